@@ -4,8 +4,17 @@ use super::Files;
 
 const VAGUE_NAMES: &[&str] = &["common", "helper", "helpers", "misc", "shared", "util", "utils"];
 
-/// What the product's code may say only in these places. The first is the mechanism's home.
-const ONE_OF_EACH: &[(&str, &[&str])] = &[];
+/// What the product's code may say only in the crate that is the mechanism's home.
+const ONE_OF_EACH: &[(&str, &str)] = &[
+    ("ClientConfig::builder", "hostos/net-tls/"),
+    ("ServerConfig::builder", "hostos/net-tls/"),
+    ("ServerCertVerifier for", "hostos/net-tls/"),
+    ("ClientCertVerifier for", "hostos/net-tls/"),
+    ("client::conn::", "hostos/net-transport/"),
+    ("hyper_util::client", "hostos/net-transport/"),
+    ("Client::builder", "hostos/internet-client/"),
+    ("/ 2 + 1", "fleetd/cluster-core/"),
+];
 
 pub(super) fn check(files: &Files) -> Vec<String> {
     let vague = |part: &str| VAGUE_NAMES.contains(&part.strip_suffix(".rs").unwrap_or(part));
@@ -17,10 +26,10 @@ pub(super) fn check(files: &Files) -> Vec<String> {
         if !text.starts_with("//!") {
             findings.push(format!("{path}: open the file with `//!`: what it is, what it does not do"));
         }
-        for (code, homes) in ONE_OF_EACH {
-            let is_home = path == file!() || homes.iter().any(|home| path.starts_with(home));
+        for (code, home) in ONE_OF_EACH {
+            let is_home = path == file!() || path.starts_with(home);
             if !is_home && product_uses(path, text, code) {
-                findings.push(format!("{path}: `{code}` belongs in {}: use what is there", homes[0]));
+                findings.push(format!("{path}: `{code}` belongs in {home}: use what is there"));
             }
         }
     }
