@@ -17,9 +17,9 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::TcpListener;
+use net_transport::accept::{self, OnStop};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use crate::error::{Error, Result};
 use crate::routes::{Access, Dashboard, is_from_another_site};
@@ -86,24 +86,20 @@ impl Loopback {
     }
 
     async fn accept(&self) {
-        let mut connections = JoinSet::new();
         let limit = connection_limit::Limit::new("dashboard", 512);
-        loop {
-            let (stream, _, permit) = limit.accept(|| self.listener.accept()).await;
+        let connection = |stream: TcpStream, _| {
             let _ = stream.set_nodelay(true);
             let server = Arc::clone(&self.server);
             let service = service_fn(move |request| {
-                let _held_by_the_connection = &permit;
                 let server = Arc::clone(&server);
                 async move { Ok::<_, Infallible>(server.handle(request).await.unwrap_or_else(reply::error)) }
             });
-            connections.spawn(
-                http1::Builder::new()
-                    .timer(TokioTimer::new())
-                    .serve_connection(TokioIo::new(stream), service),
-            );
-            while connections.try_join_next().is_some() {}
-        }
+            let serving = http1::Builder::new()
+                .timer(TokioTimer::new())
+                .serve_connection(TokioIo::new(stream), service);
+            async { drop(serving.await) }
+        };
+        accept::each(limit, OnStop::Close, || self.listener.accept(), connection).await;
     }
 }
 

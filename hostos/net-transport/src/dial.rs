@@ -23,7 +23,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 pub type Stream = Box<dyn Wire>;
 
 /// A connection being opened.
-pub type Dialing = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
+pub type Dialing = Pin<Box<dyn Future<Output = io::Result<Box<dyn Wire>>> + Send>>;
 
 /// Opens a connection to a host and a port.
 #[derive(Clone)]

@@ -16,6 +16,7 @@ mod history;
 mod lag;
 mod lease;
 pub mod resolve;
+pub mod tls;
 mod txn;
 mod watch;
 
@@ -30,7 +31,7 @@ pub use kv_api::{
 };
 pub use lag::{Interruption, Lag};
 pub use lease::LeaseKeeper;
-pub use net_transport::tls::{self, ConfigError, Tls, Trust};
+pub use net_transport::tls::{ConfigError, Tls, Trust};
 pub use txn::{Txn, compare, op};
 pub use watch::{WatchError, WatchOptions, Watched, Watcher};
 

@@ -10,12 +10,12 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use net_transport::accept::{self, OnStop};
 use swarm_api::ApiError;
 use swarm_node::Key;
 use swarm_node::wire::{Info, UnlockKey};
-use tokio::net::UnixListener;
+use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 
 use super::error::{self, status};
 use super::{Node, Result};
@@ -86,13 +86,10 @@ pub(super) async fn serve<F>(
 ) where
     F: Future<Output = Result<Reply>> + Send + 'static,
 {
-    let mut connections = JoinSet::new();
     let limit = connection_limit::Limit::new("engine", CONNECTIONS).privileged();
-    loop {
-        let (stream, _, permit) = limit.accept(|| listener.accept()).await;
+    let connection = move |stream: UnixStream, _| {
         let handle = handle.clone();
         let service = service_fn(move |request: Request<Incoming>| {
-            let _held_by_the_connection = &permit;
             let (handle, (head, body)) = (handle.clone(), request.into_parts());
             let reply = async move {
                 let body = body.collect().await?.to_bytes();
@@ -100,11 +97,11 @@ pub(super) async fn serve<F>(
             };
             async { Ok::<_, Infallible>(reply.await.unwrap_or_else(error::to_engine)) }
         });
-        connections.spawn(
-            hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service),
-        );
-        while connections.try_join_next().is_some() {}
-    }
+        let serving =
+            hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service);
+        async { drop(serving.await) }
+    };
+    accept::each(limit, OnStop::Close, || listener.accept(), connection).await;
 }
 
 /// All calls that leave this node's own membership as it is.

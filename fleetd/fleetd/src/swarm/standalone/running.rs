@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use fleet_registry::MachineRecord;
+use net_transport::accept::{self, OnStop};
 use swarm_api::{Availability, Swarm};
 use swarm_node::kvd::{Kvd, Launcher, Ports};
 use swarm_node::state::{Directories, NodeState};
 use swarm_node::{Key, dial, port};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use super::Daemon;
 use crate::api::{self, Api};
@@ -172,19 +172,16 @@ fn config(directories: &Directories, state: &NodeState) -> Config {
 }
 
 async fn serve_port(listener: TcpListener, api: Api, ports: watch::Receiver<Option<Ports>>) {
-    let mut connections = JoinSet::new();
     let limit = connection_limit::Limit::new("swarm port", api::CONNECTIONS);
-    loop {
-        let (stream, source, permit) = limit.accept(|| listener.accept()).await;
+    let connection = move |stream: TcpStream, source: SocketAddr| {
         let (api, store, source) = (api.clone(), *ports.borrow(), Some(source));
-        connections.spawn(async move {
-            let _permit = permit;
+        async move {
             match port::dispatch(stream, store).await {
                 Ok(Some(stream)) => api::serve_tls_connection(stream, source, api).await,
                 Ok(None) => {}
                 Err(error) => tracing::debug!(%error, "connection ended"),
             }
-        });
-        while connections.try_join_next().is_some() {}
-    }
+        }
+    };
+    accept::each(limit, OnStop::Close, || listener.accept(), connection).await;
 }
