@@ -38,8 +38,9 @@ pub(super) fn check(files: &Files) -> Vec<String> {
 
 /// Whether the file says `code` outside of comments and tests.
 pub(super) fn product_uses(path: &str, text: &str, code: &str) -> bool {
-    let is_test =
-        path.split('/').any(|part| part == "tests" || part == "tests.rs" || part.ends_with("-testbed"));
+    let is_test = path
+        .split('/')
+        .any(|part| ["tests", "tests.rs", "simulation"].contains(&part) || part.ends_with("-testbed"));
     let product = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let says = |line: &str| {
         let in_word = |at: usize| {
