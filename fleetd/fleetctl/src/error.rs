@@ -21,7 +21,7 @@ pub(crate) enum CliError {
     /// The command was not to be called like that; in fleet's own words.
     #[error("{0}")]
     Misused(String),
-    #[error("{}", chain(.0.as_ref()))]
+    #[error("{}", error_causes::with_causes(.0.as_ref()))]
     Join(Box<fleet_join::JoinError>),
     #[error("could not run {program}: {reason}")]
     Program { program: String, reason: String },
@@ -50,15 +50,4 @@ impl CliError {
             _ => None,
         }
     }
-}
-
-/// A failure with its causes.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text.push_str(&format!(": {error}"));
-        cause = error.source();
-    }
-    text
 }

@@ -125,7 +125,8 @@ impl Request<'_> {
                 let seconds = start.elapsed().as_secs();
                 return Err(HttpError::GaveUp { attempts: attempt, seconds, last: Box::new(error) });
             }
-            tracing::warn!(url = self.url, attempt, error = %chain(&error), "fetch failed, trying again");
+            let reason = error_causes::with_causes(&error);
+            tracing::warn!(url = self.url, attempt, error = %reason, "fetch failed, trying again");
             std::thread::sleep(pause);
             pause = (pause * 2).min(MAX_RETRY_DELAY);
         }
@@ -250,15 +251,4 @@ fn failed(address: &Address, source: io::Error) -> HttpError {
     } else {
         HttpError::Connection { authority: address.authority(), source }
     }
-}
-
-/// An error with its causes, in one line.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text.push_str(&format!(": {error}"));
-        cause = error.source();
-    }
-    text
 }
