@@ -41,6 +41,8 @@ const ROLLING_UPGRADE: &str = "(package(upgrade-tests) and test(rolling::))";
 const UNIT: &[&str] = &["--tests"];
 pub(crate) const INTEGRATION: &[&str] = &["--test", "*"];
 
+const NO_FLAKY: &str = "--flaky-result=fail";
+
 /// Flags of `test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -50,7 +52,7 @@ pub(crate) struct Args {
     /// Only the tests that boot machines
     #[arg(long)]
     system: bool,
-    /// Also the long stories on machines and the rolling upgrade, as before a release
+    /// Also the long stories on machines and the rolling upgrade, and no test may be flaky, as before a release
     #[arg(long)]
     long: bool,
     /// Only tests whose name contains this, long ones too
@@ -60,6 +62,11 @@ pub(crate) struct Args {
 impl Args {
     fn may_select(&self, test: &str) -> bool {
         self.filter.is_empty() || self.filter.iter().any(|name| name.contains(test))
+    }
+
+    /// For nextest.
+    fn flags(&self) -> Vec<&str> {
+        self.filter.iter().map(String::as_str).chain(self.long.then_some(NO_FLAKY)).collect()
     }
 
     fn includes_long(&self) -> bool {
@@ -81,7 +88,7 @@ fn stages(args: &Args, progress: &mut Progress) -> Result<()> {
     if !args.fast && !args.system && args.filter.is_empty() {
         gates(progress)?;
     }
-    let inner_rings = if args.system { Ok(()) } else { inner_rings(&args.filter, progress) };
+    let inner_rings = if args.system { Ok(()) } else { inner_rings(args, progress) };
     let Some(image) = image else { return inner_rings };
     let wants_rolling = args.includes_long() && args.may_select("rolling");
     let rolling = if wants_rolling { rolling_upgrade(progress) } else { Ok(()) };
@@ -96,13 +103,14 @@ fn gates(progress: &mut Progress) -> Result<()> {
     progress.stage("lints and docs", || docs::run(&docs::Args { check: true }))
 }
 
-fn inner_rings(filter: &[String], progress: &mut Progress) -> Result<()> {
+fn inner_rings(args: &Args, progress: &mut Progress) -> Result<()> {
     let selection = format!("not {ON_MACHINES} and not {ROLLING_UPGRADE}");
-    let contracts = progress.stage("contract tests", || nextest(INTEGRATION, &selection, filter, None));
-    let units = progress.stage("unit tests", || nextest(UNIT, "not kind(test)", filter, None));
+    let contracts =
+        progress.stage("contract tests", || nextest(INTEGRATION, &selection, &args.flags(), None));
+    let units = progress.stage("unit tests", || nextest(UNIT, "not kind(test)", &args.flags(), None));
     let mut examples = cargo::cargo(["test", "--quiet", "--workspace", "--doc"]);
-    let examples =
-        progress.stage("doc examples", || cargo::output(cargo::checked(examples.args(filter))).map(drop));
+    let examples = progress
+        .stage("doc examples", || cargo::output(cargo::checked(examples.args(&args.filter))).map(drop));
     contracts.and(units).and(examples)
 }
 
@@ -112,7 +120,7 @@ fn rolling_upgrade(progress: &mut Progress) -> Result<()> {
         "the rolling upgrade needs history: run `git fetch --unshallow`"
     );
     progress.stage("previous release", previous_release::build)?;
-    progress.stage("rolling upgrade", || nextest(INTEGRATION, ROLLING_UPGRADE, &[], None))
+    progress.stage("rolling upgrade", || nextest(INTEGRATION, ROLLING_UPGRADE, &[NO_FLAKY], None))
 }
 
 fn system_tests(args: &Args, progress: &mut Progress) -> Result<()> {
@@ -125,13 +133,13 @@ fn system_tests(args: &Args, progress: &mut Progress) -> Result<()> {
     if !args.includes_long() {
         selection = format!("{selection} and not test(/^({})/)", LONG.join("|"));
     }
-    progress.stage("system tests", || nextest(INTEGRATION, &selection, &args.filter, packages.as_deref()))
+    progress.stage("system tests", || nextest(INTEGRATION, &selection, &args.flags(), packages.as_deref()))
 }
 
-fn nextest(targets: &[&str], selection: &str, filter: &[String], packages: Option<&Path>) -> Result<()> {
+fn nextest(targets: &[&str], selection: &str, flags: &[&str], packages: Option<&Path>) -> Result<()> {
     let mut command = cargo::cargo(["nextest", "run", "--no-fail-fast"]);
     // Always the whole workspace: for fewer packages cargo chooses other features, and compiles again.
-    command.args(["--workspace", "-E", selection]).args(targets).args(filter).arg("--no-tests=pass");
+    command.args(["--workspace", "-E", selection]).args(targets).args(flags).arg("--no-tests=pass");
     command.env("PATH", setup::path_with_references()).env("RMACHINE_BIN", image::rmachine());
     command.env("PREVIOUS_RELEASE", previous_release::programs());
     // Everything was set up: a test that cannot run is a failure.
