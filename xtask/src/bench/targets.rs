@@ -56,7 +56,7 @@ impl Table {
     }
 
     fn text(&self, figures: fn(Part) -> Value) -> String {
-        let mut lines = vec![format!("{:<44}{:>8}{:>9}{:>10}", "", "099d3b7", "today", "target")];
+        let mut lines = vec![format!("{:<44}{:>8}{:>9}{:>10}", "", "0.1.0", "today", "target")];
         for Target { what, part, figure, before, bound } in &self.target {
             let today = find(&figures(*part), figure);
             let (bound, is_met) = match *bound {
