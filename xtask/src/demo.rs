@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use hostos_api::Report;
-use images::programs::Profile;
 
 use crate::progress::Progress;
 use crate::{cargo, image, setup};
@@ -20,9 +19,6 @@ pub(crate) struct Args {
     /// Leave the machines running and tell how to use them
     #[arg(long)]
     keep: bool,
-    /// Use optimised programs, which take three times as long to build [default: if they were built before]
-    #[arg(long)]
-    release: bool,
 }
 
 const CLUSTER: &str = "demo";
@@ -36,9 +32,8 @@ const UNIT: &str = "[Unit]\nDescription=Says hello\n\n[Service]\nExecStart=/bin/
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut progress = Progress::new();
     progress.stage("setup", || setup::run(&setup::Args::default()))?;
-    let profile = if args.release || image::rmachine().exists() { Profile::Release } else { Profile::Quick };
-    image::build(&image::Args::of(profile), &mut progress)?;
-    let demo = Demo::new(image::programs_dir(profile).join("rmachine"))?;
+    image::build(&image::Args::default(), &mut progress)?;
+    let demo = Demo::new()?;
     let began = Instant::now();
     let outcome = demo.story(&mut progress);
     progress.note("  all of it once built", began.elapsed());
@@ -53,7 +48,6 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 }
 
 struct Demo {
-    rmachine: PathBuf,
     store: PathBuf,
 }
 
@@ -69,10 +63,10 @@ impl Drop for KillOnDrop {
 }
 
 impl Demo {
-    fn new(rmachine: PathBuf) -> Result<Self> {
+    fn new() -> Result<Self> {
         let store = cargo::target_dir().join("demo");
         std::fs::create_dir_all(&store).with_context(|| format!("could not make {}", store.display()))?;
-        let demo = Self { rmachine, store };
+        let demo = Self { store };
         // What an interrupted demo left behind.
         demo.remove()?;
         Ok(demo)
@@ -213,7 +207,7 @@ impl Demo {
     }
 
     fn command(&self, words: &[&str]) -> Command {
-        let mut command = Command::new(&self.rmachine);
+        let mut command = Command::new(image::rmachine());
         command.arg("-s").arg(&self.store).args(words);
         command
     }
@@ -223,7 +217,7 @@ impl Demo {
     }
 
     fn shown(&self) -> String {
-        format!("{} -s {}", relative(&self.rmachine), relative(&self.store))
+        format!("{} -s {}", relative(&image::rmachine()), relative(&self.store))
     }
 }
 

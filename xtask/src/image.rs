@@ -24,7 +24,7 @@ pub(crate) struct Args {
     /// Kernel series: 6.1 of Debian 12, or 6.12 of Debian 13 [default: 6.1]
     #[arg(long, value_name = "SERIES")]
     kernel: Option<Series>,
-    /// Build in a third of the time, with programs that run slower
+    /// Build unoptimised programs, which is faster; without KVM they are too slow for a cluster
     #[arg(long)]
     quick: bool,
 }
@@ -45,10 +45,6 @@ impl Args {
 
     pub(crate) fn metal() -> Self {
         Self { flavor: FlavorArg::Metal, ..Self::default() }
-    }
-
-    pub(crate) fn of(profile: Profile) -> Self {
-        Self { quick: profile == Profile::Quick, ..Self::default() }
     }
 }
 

@@ -30,7 +30,7 @@ impl Demo {
             return Ok(());
         }
         let mut push = self.shell("exec \"$@\"")?;
-        cargo::output(push.arg(&self.rmachine).arg("-s").arg(&self.store).args([
+        cargo::output(push.arg(crate::image::rmachine()).arg("-s").arg(&self.store).args([
             "image",
             "push",
             "localhost/busybox",
