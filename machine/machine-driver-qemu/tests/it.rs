@@ -125,7 +125,7 @@ fn a_panic_is_told_with_the_kernels_own_words() {
     assert_eq!(error.kind, ErrorKind::Guest);
     assert!(error.message.contains("Kernel panic"), "{error}");
     assert!(!error.evidence.is_empty());
-    assert!(after < Duration::from_secs(15), "reported {after:?} after the panic");
+    assert!(after < Duration::from_secs(3), "reported {after:?} after the panic");
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn a_machine_that_says_nothing_ends_at_the_limit() {
     let (error, took) = stage.failure(stage.driver(|_| {}), IGNITION, limit);
     assert_eq!(error.kind, ErrorKind::TimedOut);
     assert!(error.message.contains("within 1 s"), "{error}");
-    assert!(took >= limit && took < limit + Duration::from_secs(15), "it took {took:?}");
+    assert!(took >= limit && took < limit + Duration::from_secs(3), "it took {took:?}");
 }
 
 #[test]

@@ -44,7 +44,7 @@ fn ctrl_c_in_the_middle_leaves_nothing() -> Result<()> {
     ran(Command::new("kill").args(["-INT", &create.id().to_string()]))?.stdout_if_ok("kill")?;
     let began = Instant::now();
     ensure!(create.wait()?.code() == Some(130));
-    ensure!(began.elapsed() < Duration::from_secs(15), "it took {:?}", began.elapsed());
+    ensure!(began.elapsed() < Duration::from_secs(5), "it took {:?}", began.elapsed());
     ensure!(here.rmachine(&["ls", "-q"])?.is_empty());
     ensure!(processes_naming(id.trim()).is_empty(), "a QEMU is left");
     Ok(())

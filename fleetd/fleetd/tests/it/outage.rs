@@ -9,8 +9,8 @@ use test_kit::{contains, equal};
 
 use crate::world::{PLAIN, World};
 
-/// For a lost machine's units to run elsewhere: several times its lease.
-pub(crate) const TAKEN_OVER: Duration = Duration::from_secs(30);
+/// A lost machine's units run elsewhere within this time.
+pub(crate) const TAKEN_OVER: Duration = Duration::from_secs(10);
 
 pub(crate) fn six_units(world: &World) -> BTreeSet<String> {
     let units: BTreeSet<String> = (1..=6).map(|n| format!("u{n}.service")).collect();

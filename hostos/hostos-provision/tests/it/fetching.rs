@@ -105,7 +105,7 @@ fn a_silent_server_is_given_up_in_time() {
     });
     let error = error.expect_err("it is silent");
     assert!(error.contains("gave up after") && error.contains("no answer in time"), "{error}");
-    assert!(start.elapsed() < Duration::from_secs(18), "{:?}", start.elapsed());
+    assert!(start.elapsed() < Duration::from_secs(8), "{:?}", start.elapsed());
 }
 
 #[test]

@@ -81,7 +81,7 @@ fn a_stuck_service_does_not_hold_up_the_end() {
     assert_eq!(world.systemctl(&["start", "stuck", "forker"]).0, 0);
     let start = Instant::now();
     assert_eq!(world.systemctl(&["poweroff"]).0, 0);
-    WAIT.until("the deadline of 10 s ends it, long before the service's own 90 s", || world.has_ended());
+    test_kit::eventually("the deadline of 10 s ends it", Duration::from_secs(12), || world.has_ended());
     let left = fs::read_to_string(world.cgroup().join("cgroup.events")).unwrap_or_default();
     assert!(left.contains("populated 0"), "{left}");
     eprintln!("ended after {:?}", start.elapsed());
