@@ -2,7 +2,6 @@
 
 use engine_image::Platform;
 
-use crate::grpc::{self, Call, Code, Status};
 use crate::messages::control::{
     self, DiskUsageRequest, DiskUsageResponse, InfoResponse, ListWorkersResponse, PruneRequest, Version,
     Worker,
@@ -11,6 +10,7 @@ use crate::messages::progress::StatusRequest;
 use crate::session::{self, SessionHead};
 use crate::usage::{PruneOptions, RecordFilter};
 use crate::{BuildKit, job};
+use engine_grpc::{self as grpc, Call, Code, Status};
 
 /// The release of BuildKit that the engine is compared with.
 const VERSION: &str = "v0.13.2+rmachine";

@@ -10,11 +10,11 @@ use engine_image::archive::{self, PackMode};
 use engine_image::{ImageId, Reference};
 
 use crate::files;
-use crate::grpc::{Receiver, Sender, Status};
 use crate::messages::control::Typed;
 use crate::messages::session::Data;
 use crate::progress::{Reporter, Step};
 use crate::session::SessionClient;
+use engine_grpc::{Receiver, Sender, Status};
 
 /// Attributes that are honoured, or that ask for what the engine does anyway.
 const KNOWN_ATTRIBUTES: [&str; 6] =
@@ -100,7 +100,9 @@ impl Exports {
         let names: Vec<String> =
             references.iter().map(|name| name.clone().with_default_tag().canonical()).collect();
         let (solved, tags, inline_cache) = (solved.clone(), names.clone(), self.inline_cache);
-        let id = tokio::task::spawn_blocking(move || solved.store_image(&tags, inline_cache)).await??;
+        let id = tokio::task::spawn_blocking(move || solved.store_image(&tags, inline_cache))
+            .await?
+            .map_err(crate::progress::status_of)?;
         step.done("exporting layers", 0);
         step.done(format!("writing image {id}"), 0);
         let names: Vec<String> = references.iter().map(Reference::canonical).collect();
@@ -132,7 +134,8 @@ async fn send(
     step: &Step<'_>,
 ) -> Result<(), Status> {
     let solved = solved.clone();
-    let root = tokio::task::spawn_blocking(move || solved.files()).await??;
+    let root =
+        tokio::task::spawn_blocking(move || solved.files()).await?.map_err(crate::progress::status_of)?;
     let metadata = [("buildkit-attachable-exporter-id".to_owned(), position.to_string())];
     let (sender, mut receiver) =
         client.channel()?.open("/moby.filesync.v1.FileSend/DiffCopy", &metadata).await?;

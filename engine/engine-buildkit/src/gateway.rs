@@ -11,12 +11,12 @@ use prost::Message;
 
 use crate::BuildKit;
 use crate::frontend::{Invocation, NO_LLB};
-use crate::grpc::{Call, Code, Status};
 use crate::job::Job;
 use crate::messages::gateway::{
     self, Capability, Definition, Input, Operation, Outcome, PingResponse, Reference, SolveRequest,
     SolveResponse, StatFileRequest,
 };
+use engine_grpc::{Call, Code, Status};
 
 const RESULT_SCHEME: &str = "result://";
 /// The ID of the result of [`solve_llb`].

@@ -14,10 +14,10 @@ use tokio::sync::{Notify, mpsc};
 
 use crate::BuildKit;
 use crate::export::Exports;
-use crate::grpc::Status;
 use crate::messages::control::Typed;
 use crate::progress::{self, Reporter};
 use crate::session::SessionClient;
+use engine_grpc::Status;
 
 /// A request with its context in the body can do without its session. dockerode's never works over TLS, where Node
 /// refuses HTTP/2 without ALPN; its credentials come in a header too.
@@ -138,7 +138,9 @@ impl BuildKit {
 
     async fn unpack(&self, archive: Archive) -> Result<Directory, Status> {
         let store = self.engine.solver().store().clone();
-        Ok(tokio::task::spawn_blocking(move || Directory::unpack(&store, archive)).await??)
+        tokio::task::spawn_blocking(move || Directory::unpack(&store, archive))
+            .await?
+            .map_err(crate::progress::status_of)
     }
 }
 

@@ -8,13 +8,13 @@ use tokio::sync::{mpsc, watch};
 
 use crate::export::Exports;
 use crate::frontend::{Invocation, NO_LLB};
-use crate::grpc::Status;
 use crate::messages::control::{SolveRequest, SolveResponse, Typed};
 use crate::messages::gateway::ReturnRequest;
 use crate::progress::{self, Reporter, Updates};
 use crate::rendezvous::{self, Registration};
 use crate::session::{SessionClient, UPLOAD_PREFIX};
 use crate::{BuildKit, State};
+use engine_grpc::Status;
 
 const NO_POLICIES: &str = "build policies are not supported by this engine: pass --policy disabled=true, or build \
     with `docker buildx create --use`";

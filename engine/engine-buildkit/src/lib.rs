@@ -15,7 +15,6 @@ mod export;
 mod files;
 mod frontend;
 mod gateway;
-mod grpc;
 mod http_build;
 mod job;
 mod messages;
@@ -31,11 +30,11 @@ use std::time::SystemTime;
 
 use engine_build::solve::{Request, Solved, Solver};
 
-use grpc::{Call, Code, Status};
+use engine_grpc::{self as grpc, Call, Code, Status};
 use rendezvous::Rendezvous;
 
 pub use engine_build::solve::CacheRecord as Record;
-pub use grpc::Transport;
+pub use engine_grpc::Transport;
 pub use http_build::{Archive, HttpBuild};
 pub use session::SessionHead;
 pub use usage::{PruneOptions, RecordFilter};
@@ -138,6 +137,6 @@ impl BuildKit {
     ) -> Result<Arc<Solved>, Status> {
         let solved = self.engine.solver().solve(request, Arc::new(client), reporter.sink()).await;
         self.engine.count_build(solved.is_ok());
-        Ok(solved?)
+        solved.map_err(progress::status_of)
     }
 }

@@ -13,10 +13,10 @@ use prost::Message;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::grpc::{Any, Status};
 use crate::messages::progress::{
     Position, Range, SourceInfo, StatusResponse, Vertex, VertexLog, VertexStatus, VertexWarning,
 };
+use engine_grpc::{Any, Status};
 
 /// The output of steps is dropped while the client is this far behind. Steps never wait for it.
 const MAX_BACKLOG: usize = 8 << 20;
@@ -181,23 +181,20 @@ fn to_message(progress: Progress) -> StatusResponse {
 }
 
 /// Clients print the lines of the Dockerfile from this detail, which is JSON although it is in an `Any`.
-impl From<SolveError> for Status {
-    fn from(error: SolveError) -> Status {
-        /// A larger excerpt would not fit into the trailers.
-        const MAX_SOURCE: usize = 1 << 20;
-        let source = |at: Location| {
-            let ranges: Vec<_> =
-                at.lines.map(|line| json!({ "start": { "line": line }, "end": { "line": line } })).collect();
-            let info = json!({ "filename": at.filename, "data": STANDARD.encode(&*at.text) });
-            Any {
-                type_url: "github.com/moby/buildkit/errdefs.Source+json".into(),
-                value: json!({ "info": info, "ranges": ranges }).to_string().into_bytes(),
-            }
-        };
-        let details =
-            error.location.filter(|at| at.text.len() <= MAX_SOURCE).map(source).into_iter().collect();
-        Status { details, ..Status::failed(error.message) }
-    }
+pub(crate) fn status_of(error: SolveError) -> Status {
+    /// A larger excerpt would not fit into the trailers.
+    const MAX_SOURCE: usize = 1 << 20;
+    let source = |at: Location| {
+        let ranges: Vec<_> =
+            at.lines.map(|line| json!({ "start": { "line": line }, "end": { "line": line } })).collect();
+        let info = json!({ "filename": at.filename, "data": STANDARD.encode(&*at.text) });
+        Any {
+            type_url: "github.com/moby/buildkit/errdefs.Source+json".into(),
+            value: json!({ "info": info, "ranges": ranges }).to_string().into_bytes(),
+        }
+    };
+    let details = error.location.filter(|at| at.text.len() <= MAX_SOURCE).map(source).into_iter().collect();
+    Status { details, ..Status::failed(error.message) }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::grpc::{Code, Status};
+use engine_grpc::{Code, Status};
 
 /// How long a call waits for its counterpart. Over ssh each connection has to log in first.
 pub(crate) const WAIT: Duration = Duration::from_secs(60);

@@ -9,9 +9,9 @@ use engine_image::Store;
 use engine_image::registry::{Auth, AuthConfigs};
 use http::HeaderMap;
 
-use crate::grpc::{self, Channel, Code, Status, Transport};
 use crate::messages::session::{Credentials, Data, Name};
 use crate::{State, files};
+use engine_grpc::{self as grpc, Channel, Code, Status, Transport};
 
 /// The address of an archive that the client streams, followed by its ID.
 pub(crate) const UPLOAD_PREFIX: &str = "http://buildkit-session/";

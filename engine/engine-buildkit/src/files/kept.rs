@@ -14,8 +14,8 @@ use tokio::sync::mpsc;
 use super::listing;
 use super::receive::{QUEUE, Transfer};
 use super::tree::Tree;
-use crate::grpc::{Channel, Status};
 use crate::messages::session::Stat;
+use engine_grpc::{Channel, Status};
 
 /// Limits of all unused trees together, beside a tenth of the disk.
 const MAX_TREES: usize = 256;

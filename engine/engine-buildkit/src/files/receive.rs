@@ -7,8 +7,8 @@ use prost::Message;
 use tokio::sync::mpsc;
 
 use super::{DATA, ERROR, FINISH, REQUEST, STAT, listing};
-use crate::grpc::{self, Channel, Receiver, Sender, Status};
 use crate::messages::session::{Packet, Stat};
+use engine_grpc::{self as grpc, Channel, Receiver, Sender, Status};
 
 const METHOD: &str = "/moby.filesync.v1.FileSync/DiffCopy";
 const MAX_ENTRIES: usize = 1_000_000;

@@ -14,8 +14,8 @@ use rustix::fs::{AtFlags, FileType};
 
 use super::tree::at;
 use super::{DATA, ERROR, FINISH, REQUEST, STAT, listing};
-use crate::grpc::{self, Receiver, Sender, Status};
 use crate::messages::session::{Packet, Stat};
+use engine_grpc::{self as grpc, Receiver, Sender, Status};
 
 /// The size of a piece of a file, and of a batch of packets.
 const PIECE: usize = 32 * 1024;

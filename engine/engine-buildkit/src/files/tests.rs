@@ -11,8 +11,8 @@ use engine_build::solve::{Directory, Filter};
 use rand::{Rng, SeedableRng};
 
 use super::*;
-use crate::grpc::{self, Call, Channel, Status};
 use crate::messages::session::{Packet, Stat};
+use engine_grpc::{self as grpc, Call, Channel, Status};
 
 struct Rig {
     temporary: tempfile::TempDir,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use prost::Message;
 
 use super::control::{Typed, Worker};
-use crate::grpc::Status;
+use engine_grpc::Status;
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct PingResponse {

@@ -5,12 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 
-/// A piece of a byte stream, or a secret.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct Data {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) data: Bytes,
-}
+pub(crate) use engine_grpc::Data;
 
 /// Names a secret, an ssh agent or a registry.
 #[derive(Clone, PartialEq, Message)]

@@ -8,12 +8,10 @@ use super::{CONNECTION_WINDOW, FRAME_BUDGET, Receiver, STREAM_WINDOW, Sender, St
 
 /// The calling end of a connection.
 #[derive(Clone)]
-pub(crate) struct Channel(SendRequest<Bytes>);
+pub struct Channel(SendRequest<Bytes>);
 
 /// The future drives the connection, and resolves at its end.
-pub(crate) async fn connect(
-    transport: impl Transport,
-) -> Result<(Channel, impl Future<Output = ()>), Status> {
+pub async fn connect(transport: impl Transport) -> Result<(Channel, impl Future<Output = ()>), Status> {
     let handshake = h2::client::Builder::new()
         .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -33,7 +31,7 @@ pub(crate) async fn connect(
 
 impl Channel {
     /// Begins a call. Dropping both halves cancels it.
-    pub(crate) async fn open(
+    pub async fn open(
         &self,
         method: &str,
         metadata: &[(String, String)],
@@ -50,7 +48,7 @@ impl Channel {
     }
 
     /// A call with one message each way.
-    pub(crate) async fn unary<M: Message + Default>(
+    pub async fn unary<M: Message + Default>(
         &self,
         method: &str,
         request: &impl Message,

@@ -11,15 +11,21 @@ use prost::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Status, Transport};
-use crate::messages::session::Data;
 
 /// A flag for compression, and the length.
 const PREFIX: usize = 5;
 /// The largest message, as in BuildKit.
 const MAX_MESSAGE: usize = 16 << 20;
 
+/// A piece of a byte stream, or a secret.
+#[derive(Clone, PartialEq, Message)]
+pub struct Data {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub data: Bytes,
+}
+
 /// Appends a message in its wire form.
-pub(crate) fn frame(message: &impl Message, out: &mut Vec<u8>) {
+pub fn frame(message: &impl Message, out: &mut Vec<u8>) {
     out.push(0);
     out.extend_from_slice(&(message.encoded_len() as u32).to_be_bytes());
     message.encode(out).expect("a Vec grows");
@@ -27,21 +33,21 @@ pub(crate) fn frame(message: &impl Message, out: &mut Vec<u8>) {
 
 /// Sends the messages of a call. All clones must be used on one task, since `h2` wakes only the last to wait.
 #[derive(Clone)]
-pub(crate) struct Sender(Arc<Mutex<SendStream<Bytes>>>);
+pub struct Sender(Arc<Mutex<SendStream<Bytes>>>);
 
 impl Sender {
-    pub(super) fn new(stream: SendStream<Bytes>) -> Sender {
+    pub(crate) fn new(stream: SendStream<Bytes>) -> Sender {
         Sender(Arc::new(Mutex::new(stream)))
     }
 
-    pub(crate) async fn send(&self, message: &impl Message) -> Result<(), Status> {
+    pub async fn send(&self, message: &impl Message) -> Result<(), Status> {
         let mut frames = Vec::new();
         frame(message, &mut frames);
         self.send_frames(frames).await
     }
 
     /// Sends what [`frame`] has collected, as fast as the peer reads.
-    pub(crate) async fn send_frames(&self, frames: Vec<u8>) -> Result<(), Status> {
+    pub async fn send_frames(&self, frames: Vec<u8>) -> Result<(), Status> {
         let mut rest = Bytes::from(frames);
         while !rest.is_empty() {
             self.stream().reserve_capacity(rest.len());
@@ -61,18 +67,18 @@ impl Sender {
     }
 
     /// Ends the request of a call that the engine made.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         // If the peer has ended the call, the receiver reports why.
         let _ = self.stream().send_data(Bytes::new(), true);
     }
 
     /// Ends the response of a call that the engine serves.
-    pub(super) fn finish(&self, result: &Result<(), Status>) {
+    pub(crate) fn finish(&self, result: &Result<(), Status>) {
         // The client may have canceled the call.
         let _ = self.stream().send_trailers(Status::to_trailers(result));
     }
 
-    pub(super) async fn canceled(&self) {
+    pub(crate) async fn canceled(&self) {
         let _reason = poll_fn(|context| self.stream().poll_reset(context)).await;
     }
 
@@ -82,7 +88,7 @@ impl Sender {
 }
 
 /// Receives the messages of a call.
-pub(crate) struct Receiver {
+pub struct Receiver {
     state: State,
     buffer: BytesMut,
 }
@@ -96,20 +102,24 @@ enum State {
 }
 
 impl Receiver {
-    pub(super) fn of_request(body: RecvStream) -> Receiver {
+    pub(crate) fn of_request(body: RecvStream) -> Receiver {
         Receiver { state: State::Request(body), buffer: BytesMut::new() }
     }
 
-    pub(super) fn of_response(response: ResponseFuture) -> Receiver {
+    pub(crate) fn of_response(response: ResponseFuture) -> Receiver {
         Receiver { state: State::AwaitingResponse(response), buffer: BytesMut::new() }
     }
 
     /// The next message; `None` at a successful end.
-    pub(crate) async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
+    pub async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
+        Ok(self.next_encoded().await?.map(M::decode).transpose()?)
+    }
+
+    /// The same, for the caller to decode.
+    pub async fn next_encoded(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(message) = take_message(&mut self.buffer)? {
-                let decoded = M::decode(message).map_err(|error| format!("invalid gRPC message: {error}"))?;
-                return Ok(Some(decoded));
+                return Ok(Some(message));
             }
             if matches!(self.state, State::Ended) {
                 return if self.buffer.is_empty() { Ok(None) } else { Err(Status::disconnected()) };
@@ -119,12 +129,12 @@ impl Receiver {
     }
 
     /// The next message, which must come.
-    pub(crate) async fn expect<M: Message + Default>(&mut self) -> Result<M, Status> {
+    pub async fn expect<M: Message + Default>(&mut self) -> Result<M, Status> {
         self.next().await?.ok_or_else(|| Status::failed("the client ended a call early"))
     }
 
     /// Waits for the end of the call, and returns how it ended.
-    pub(crate) async fn end(&mut self) -> Result<(), Status> {
+    pub async fn end(&mut self) -> Result<(), Status> {
         while self.next::<()>().await?.is_some() {}
         Ok(())
     }
@@ -178,7 +188,7 @@ fn take_message(buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
 
 /// Carries a connection's bytes as messages, both ways, until the peer of the call ends it.
 /// `at_eof` runs when the connection has no more to send; returning `false` ends the relay there.
-pub(crate) async fn relay(
+pub async fn relay(
     connection: impl Transport,
     sender: &Sender,
     receiver: &mut Receiver,

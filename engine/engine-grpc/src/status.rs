@@ -10,50 +10,56 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b' ');
 
 /// The status codes that the engine sends or looks at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Code {
+#[non_exhaustive]
+pub enum Code {
     Unknown = 2,
+    InvalidArgument = 3,
+    DeadlineExceeded = 4,
     NotFound = 5,
+    AlreadyExists = 6,
+    ResourceExhausted = 8,
+    FailedPrecondition = 9,
     Unimplemented = 12,
 }
 
 /// Why a call failed.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Status {
+pub struct Status {
     #[prost(int32, tag = "1")]
-    pub(crate) code: i32,
+    pub code: i32,
     #[prost(string, tag = "2")]
-    pub(crate) message: String,
+    pub message: String,
     #[prost(message, repeated, tag = "3")]
-    pub(crate) details: Vec<Any>,
+    pub details: Vec<Any>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Any {
+pub struct Any {
     #[prost(string, tag = "1")]
-    pub(crate) type_url: String,
+    pub type_url: String,
     #[prost(bytes = "vec", tag = "2")]
-    pub(crate) value: Vec<u8>,
+    pub value: Vec<u8>,
 }
 
 impl Status {
-    pub(crate) fn new(code: Code, message: impl Into<String>) -> Status {
+    pub fn new(code: Code, message: impl Into<String>) -> Status {
         Status { code: code as i32, message: message.into(), details: Vec::new() }
     }
 
     /// An error that clients print as it is.
-    pub(crate) fn failed(message: impl Into<String>) -> Status {
+    pub fn failed(message: impl Into<String>) -> Status {
         Status::new(Code::Unknown, message)
     }
 
-    pub(crate) fn disconnected() -> Status {
+    pub fn disconnected() -> Status {
         Status::failed("the client closed the connection")
     }
 
-    pub(crate) fn is(&self, code: Code) -> bool {
+    pub fn is(&self, code: Code) -> bool {
         self.code == code as i32
     }
 
-    pub(super) fn to_trailers(result: &Result<(), Status>) -> HeaderMap {
+    pub(crate) fn to_trailers(result: &Result<(), Status>) -> HeaderMap {
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", result.as_ref().err().map_or(0, |status| status.code).into());
         if let Err(status) = result {
@@ -67,7 +73,7 @@ impl Status {
     }
 
     /// `None` if the headers have no status.
-    pub(super) fn from_trailers(trailers: &HeaderMap) -> Option<Result<(), Status>> {
+    pub(crate) fn from_trailers(trailers: &HeaderMap) -> Option<Result<(), Status>> {
         let code = trailers.get("grpc-status")?.to_str().ok().and_then(|code| code.parse().ok());
         let message = trailers.get("grpc-message").map(HeaderValue::as_bytes).unwrap_or_default();
         let message = percent_decode(message).decode_utf8_lossy().into_owned();
@@ -81,6 +87,12 @@ impl Status {
 impl From<String> for Status {
     fn from(message: String) -> Status {
         Status::failed(message)
+    }
+}
+
+impl From<prost::DecodeError> for Status {
+    fn from(error: prost::DecodeError) -> Status {
+        Status::failed(format!("invalid gRPC message: {error}"))
     }
 }
 

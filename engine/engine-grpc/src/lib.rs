@@ -1,7 +1,7 @@
-//! As much of gRPC as BuildKit's clients use, on any byte stream: no compression, deadlines or retries.
+//! As much of gRPC as BuildKit's clients and kubelet use, on any byte stream: no compression, deadlines or retries.
 //!
-//! The engine is the server on a control connection and the client on a session, and both begin as something else
-//! (an HTTP/1.1 request, or a gRPC stream), so this sits directly on `h2`.
+//! For BuildKit the engine is the server on a control connection and the client on a session, and both begin as
+//! something else (an HTTP/1.1 request, or a gRPC stream), so this sits directly on `h2`.
 
 mod client;
 mod server;
@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub(crate) use client::{Channel, connect};
-pub(crate) use server::{Call, serve};
-pub(crate) use status::{Any, Code, Status};
-pub(crate) use stream::{Receiver, Sender, frame, relay};
+pub use client::{Channel, connect};
+pub use server::{Call, serve};
+pub use status::{Any, Code, Status};
+pub use stream::{Data, Receiver, Sender, frame, relay};
 
 /// What a peer may send ahead on one stream, and on all streams of a connection.
 const STREAM_WINDOW: u32 = 2 << 20;

@@ -13,16 +13,16 @@ use super::{
 const MAX_CALLS: u32 = 4096;
 
 /// A call that a client has begun.
-pub(crate) struct Call {
+pub struct Call {
     /// `/package.Service/Method`.
-    pub(crate) method: String,
-    pub(crate) metadata: HeaderMap,
-    pub(crate) receiver: Receiver,
-    pub(crate) sender: Sender,
+    pub method: String,
+    pub metadata: HeaderMap,
+    pub receiver: Receiver,
+    pub sender: Sender,
 }
 
 /// Returns when the connection has ended.
-pub(crate) async fn serve<F>(transport: impl Transport, handle: impl Fn(Call) -> F)
+pub async fn serve<F>(transport: impl Transport, handle: impl Fn(Call) -> F)
 where
     F: Future<Output = Result<(), Status>> + Send + 'static,
 {
@@ -46,7 +46,7 @@ where
         };
         let (request, mut respond) = match accepted {
             Some(Ok(accepted)) => accepted,
-            Some(Err(error)) => return tracing::debug!(%error, "control connection failed"),
+            Some(Err(error)) => return tracing::debug!(%error, "gRPC connection failed"),
             None => return,
         };
         let mut head = Response::new(());
