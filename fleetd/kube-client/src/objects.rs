@@ -1,0 +1,301 @@
+//! Kubernetes' objects, with only the fields that we read, under Kubernetes' names.
+//!
+//! A missing field has its default, and enumerations are strings, so that later releases decode too. There is no
+//! `resourceVersion` and no time of a heartbeat: two values are equal unless something that we read has changed.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+/// A kind of object.
+pub trait Object: PartialEq + Send + Sync + Sized + 'static {
+    /// The collection, across all namespaces.
+    const PATH: &'static str;
+
+    /// Its name, labels and so on.
+    fn metadata(&self) -> &Metadata;
+
+    /// From the API's JSON.
+    ///
+    /// # Errors
+    /// When a field has another type than it should.
+    fn decode(value: Value) -> serde_json::Result<Self>;
+}
+
+macro_rules! kinds {
+    ($($kind:ident at $path:literal,)*) => {$(
+        impl Object for $kind {
+            const PATH: &'static str = $path;
+
+            fn metadata(&self) -> &Metadata {
+                &self.metadata
+            }
+
+            fn decode(mut value: Value) -> serde_json::Result<Self> {
+                prune(&mut value);
+                Self::deserialize(&value)
+            }
+        }
+    )*};
+}
+
+kinds! {
+    Node at "/api/v1/nodes",
+    Service at "/api/v1/services",
+    EndpointSlice at "/apis/discovery.k8s.io/v1/endpointslices",
+    Pod at "/api/v1/pods",
+    PersistentVolume at "/api/v1/persistentvolumes",
+    PersistentVolumeClaim at "/api/v1/persistentvolumeclaims",
+}
+
+/// Removes nulls, which Go writes for empty lists, and kubectl's copy of the whole object.
+fn prune(value: &mut Value) {
+    match value {
+        Value::Object(fields) => fields.retain(|name, field| {
+            prune(field);
+            !field.is_null() && name != "kubectl.kubernetes.io/last-applied-configuration"
+        }),
+        Value::Array(items) => items.iter_mut().for_each(prune),
+        _ => {}
+    }
+}
+
+macro_rules! structs {
+    ($($(#[$doc:meta])* $name:ident { $($(#[$note:meta])* $field:ident: $type:ty),* $(,)? })*) => {$(
+        $(#[$doc])*
+        #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+        #[serde(default, rename_all = "camelCase")]
+        #[non_exhaustive]
+        pub struct $name {
+            $($(#[$note])* pub $field: $type,)*
+        }
+    )*};
+}
+
+structs! {
+    /// Times are in RFC 3339 and UTC, so they sort as text.
+    Metadata {
+        name: String,
+        namespace: String,
+        uid: String,
+        labels: BTreeMap<String, String>,
+        annotations: BTreeMap<String, String>,
+        creation_timestamp: String,
+        deletion_timestamp: Option<String>,
+        owner_references: Vec<Reference>,
+        finalizers: Vec<String>,
+    }
+    /// Another object: an owner, or a volume's claim.
+    Reference { kind: String, namespace: String, name: String, uid: String, controller: bool }
+    /// `status` is `True`, `False` or `Unknown`.
+    Condition { r#type: String, status: String, reason: String, message: String, last_transition_time: String }
+
+    Node { metadata: Metadata, spec: NodeSpec, status: NodeStatus }
+    NodeSpec {
+        #[serde(rename = "podCIDR")]
+        pod_cidr: String,
+        unschedulable: bool,
+    }
+    NodeStatus { addresses: Vec<NodeAddress>, conditions: Vec<Condition>, node_info: NodeInfo }
+    NodeAddress { r#type: String, address: String }
+    NodeInfo { kubelet_version: String }
+
+    Service { metadata: Metadata, spec: ServiceSpec, status: ServiceStatus }
+    ServiceSpec {
+        r#type: String,
+        /// `None` for a headless Service, empty for an ExternalName.
+        #[serde(rename = "clusterIP")]
+        cluster_ip: String,
+        #[serde(rename = "externalIPs")]
+        external_ips: Vec<String>,
+        external_name: String,
+        ports: Vec<ServicePort>,
+        session_affinity: String,
+        session_affinity_config: SessionAffinityConfig,
+        external_traffic_policy: String,
+        internal_traffic_policy: String,
+        traffic_distribution: String,
+        health_check_node_port: u16,
+        publish_not_ready_addresses: bool,
+        load_balancer_class: Option<String>,
+        #[serde(rename = "loadBalancerIP")]
+        load_balancer_ip: String,
+        load_balancer_source_ranges: Vec<String>,
+    }
+    /// `node_port` is 0 without one. The target port is that of the same name in the EndpointSlices.
+    ServicePort { name: String, protocol: String, port: u16, node_port: u16 }
+    SessionAffinityConfig {
+        #[serde(rename = "clientIP")]
+        client_ip: ClientIpConfig,
+    }
+    ClientIpConfig { timeout_seconds: u32 }
+    ServiceStatus { load_balancer: LoadBalancerStatus }
+    LoadBalancerStatus { ingress: Vec<Ingress> }
+    Ingress { ip: String, ip_mode: String }
+
+    EndpointSlice { metadata: Metadata, address_type: String, endpoints: Vec<Endpoint>, ports: Vec<EndpointPort> }
+    Endpoint { addresses: Vec<String>, conditions: EndpointConditions, hostname: String, node_name: String }
+    /// Read them through the methods of [`Endpoint`], which know the defaults.
+    EndpointConditions { ready: Option<bool>, serving: Option<bool>, terminating: bool }
+    /// The API does not check the range of `port`, which is 0 if it is missing.
+    EndpointPort { name: String, protocol: String, port: i32 }
+
+    Pod { metadata: Metadata, spec: PodSpec, status: PodStatus }
+    PodSpec { node_name: String }
+    PodStatus {
+        phase: String,
+        reason: String,
+        message: String,
+        conditions: Vec<Condition>,
+        init_container_statuses: Vec<ContainerStatus>,
+        container_statuses: Vec<ContainerStatus>,
+    }
+    ContainerStatus {
+        name: String,
+        ready: bool,
+        restart_count: u32,
+        state: ContainerState,
+        last_state: ContainerState,
+    }
+    /// A running container has neither.
+    ContainerState { waiting: Option<StateDetail>, terminated: Option<StateDetail> }
+    StateDetail { reason: String, message: String, exit_code: i32 }
+
+    PersistentVolume { metadata: Metadata, spec: VolumeSpec, status: Phase }
+    VolumeSpec { claim_ref: Reference, local: LocalVolume, persistent_volume_reclaim_policy: String }
+    LocalVolume { path: String }
+    Phase { phase: String }
+
+    PersistentVolumeClaim { metadata: Metadata, spec: ClaimSpec }
+    ClaimSpec {
+        access_modes: Vec<String>,
+        resources: ClaimResources,
+        storage_class_name: String,
+        volume_mode: String,
+        volume_name: String,
+        selector: Option<Value>,
+        data_source_ref: Option<Reference>,
+    }
+    ClaimResources { requests: BTreeMap<String, String> }
+}
+
+impl Metadata {
+    /// `namespace/name`, or the name alone for a kind without namespaces.
+    #[must_use]
+    pub fn key(&self) -> String {
+        if self.namespace.is_empty() {
+            self.name.clone()
+        } else {
+            format!("{}/{}", self.namespace, self.name)
+        }
+    }
+
+    /// Empty if there is none.
+    #[must_use]
+    pub fn label(&self, name: &str) -> &str {
+        self.labels.get(name).map_or("", String::as_str)
+    }
+
+    /// Empty if there is none.
+    #[must_use]
+    pub fn annotation(&self, name: &str) -> &str {
+        self.annotations.get(name).map_or("", String::as_str)
+    }
+}
+
+impl Node {
+    /// Whether its condition `Ready` is true.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        is_ready(&self.status.conditions)
+    }
+
+    /// Its first `InternalIP` of IPv4.
+    #[must_use]
+    pub fn internal_ip(&self) -> Option<Ipv4Addr> {
+        let internal = self.status.addresses.iter().filter(|it| it.r#type == "InternalIP");
+        internal.map(|it| it.address.parse()).find_map(Result::ok)
+    }
+}
+
+impl Pod {
+    /// Whether its condition `Ready` is true.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        is_ready(&self.status.conditions)
+    }
+}
+
+fn is_ready(conditions: &[Condition]) -> bool {
+    conditions.iter().any(|it| it.r#type == "Ready" && it.status == "True")
+}
+
+impl Service {
+    /// A headless Service and an ExternalName have none.
+    #[must_use]
+    pub fn cluster_ip(&self) -> Option<Ipv4Addr> {
+        self.spec.cluster_ip.parse().ok()
+    }
+
+    /// Whether it is a LoadBalancer that no other implementation was requested for.
+    #[must_use]
+    pub fn is_our_load_balancer(&self) -> bool {
+        self.spec.r#type == "LoadBalancer" && self.spec.load_balancer_class.is_none()
+    }
+}
+
+impl EndpointSlice {
+    /// The [key](Metadata::key) of the Service that it belongs to.
+    #[must_use]
+    pub fn service_key(&self) -> String {
+        format!("{}/{}", self.metadata.namespace, self.metadata.label("kubernetes.io/service-name"))
+    }
+}
+
+impl Endpoint {
+    /// The first address, if it is of IPv4. Kubernetes gives further ones no meaning.
+    #[must_use]
+    pub fn ip(&self) -> Option<Ipv4Addr> {
+        self.addresses.first()?.parse().ok()
+    }
+
+    /// Whether it takes new connections.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.conditions.ready.unwrap_or(true)
+    }
+
+    /// Whether it passes its readiness probe, even while it terminates.
+    #[must_use]
+    pub fn is_serving(&self) -> bool {
+        self.conditions.serving.unwrap_or(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn nulls_and_missing_conditions_have_their_defaults() {
+        let slice = json!({"ports": null, "endpoints": [{"addresses": ["10.244.0.2"], "conditions": {}}]});
+        let slice = EndpointSlice::decode(slice).unwrap();
+        assert!(slice.ports.is_empty() && slice.endpoints[0].is_ready());
+        assert_eq!(slice.endpoints[0].ip(), Some(Ipv4Addr::new(10, 244, 0, 2)));
+    }
+
+    #[test]
+    fn a_heartbeat_is_no_change() {
+        let node = |time: &str| {
+            let ready = json!({"type": "Ready", "status": "True", "lastHeartbeatTime": time});
+            Node::decode(json!({"metadata": {"resourceVersion": time}, "status": {"conditions": [ready]}}))
+                .unwrap()
+        };
+        assert!(node("1").is_ready());
+        assert_eq!(node("1"), node("2"));
+    }
+}
