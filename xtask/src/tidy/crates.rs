@@ -26,6 +26,7 @@ const PURE: &[&str] = &[
     "hostos-config",
     "hostos-translate",
     "iptables-rules",
+    "kube-core",
     "kv-core",
     "machine-core",
     "machine-types",

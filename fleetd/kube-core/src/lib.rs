@@ -1,0 +1,14 @@
+//! What a machine needs to know to be a Kubernetes node, as plain values.
+//!
+//! rmachine sends an [`Installation`] to `kubed install` and reads a [`Status`] from `kubed status`. kubed does the I/O.
+
+pub mod layout;
+mod range;
+mod settings;
+mod status;
+mod version;
+
+pub use range::Range;
+pub use settings::{FORMAT, Installation, Network, Secrets, Settings};
+pub use status::{Problem, Status};
+pub use version::Version;

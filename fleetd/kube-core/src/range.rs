@@ -1,0 +1,65 @@
+//! A range of IPv4 addresses in CIDR notation.
+
+use std::net::Ipv4Addr;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+/// Such as `10.244.0.0/16`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Range {
+    /// Its first address.
+    pub address: Ipv4Addr,
+    /// The length of its prefix, at most 32.
+    pub prefix: u8,
+}
+
+impl Range {
+    /// Whether `address` is in it.
+    #[must_use]
+    pub fn contains(self, address: Ipv4Addr) -> bool {
+        address.to_bits() & self.mask() == self.address.to_bits()
+    }
+
+    pub(crate) fn nth(self, index: u32) -> Ipv4Addr {
+        Ipv4Addr::from_bits(self.address.to_bits() | index)
+    }
+
+    fn mask(self) -> u32 {
+        !u32::MAX.checked_shr(self.prefix.into()).unwrap_or(0)
+    }
+}
+
+impl FromStr for Range {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parse = |(address, prefix): (&str, &str)| {
+            Some(Self { address: address.parse().ok()?, prefix: prefix.parse().ok()? })
+        };
+        let range =
+            text.split_once('/').and_then(parse).filter(|it| it.prefix <= 32 && it.contains(it.address));
+        range.ok_or_else(|| format!("`{text}` is not a valid IPv4 range such as 10.244.0.0/16"))
+    }
+}
+
+impl std::fmt::Display for Range {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.address, self.prefix)
+    }
+}
+
+impl TryFrom<String> for Range {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Range> for String {
+    fn from(range: Range) -> Self {
+        range.to_string()
+    }
+}

@@ -1,0 +1,165 @@
+//! What all nodes of a cluster agree on, and what only its managers know.
+
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Range, Version};
+
+/// The format of [`Settings`] and of kubed's directory. A newer one is refused.
+pub const FORMAT: u32 = 1;
+
+/// The settings of a cluster's Kubernetes. They hold no secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Settings {
+    /// [`FORMAT`] of the writer.
+    pub format: u32,
+    /// Of two settings, those with the larger number are newer. `kubed install` counts it; callers leave it 0.
+    #[serde(default)]
+    pub serial: u64,
+    /// The cluster's name.
+    pub cluster: String,
+    /// The version that all programs are to run.
+    pub version: Version,
+    /// Each node gets a /24 of it.
+    pub pod_range: Range,
+    /// The addresses of Services.
+    pub service_range: Range,
+    /// What connects pods.
+    pub network: Network,
+    /// Further names and addresses under which clients reach the API servers. Loopback, and each manager's own names and
+    /// addresses, are always included.
+    #[serde(default)]
+    pub api_names: Vec<String>,
+}
+
+/// What connects pods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Network {
+    /// The engine's bridge and kubed's routes.
+    Builtin,
+    /// CNI plugins that the user installs.
+    Cni,
+}
+
+impl Settings {
+    /// The defaults.
+    #[must_use]
+    pub fn new(cluster: &str, version: Version) -> Self {
+        Self {
+            format: FORMAT,
+            serial: 0,
+            cluster: cluster.to_owned(),
+            version,
+            pod_range: Range { address: Ipv4Addr::new(10, 244, 0, 0), prefix: 16 },
+            service_range: Range { address: Ipv4Addr::new(10, 96, 0, 0), prefix: 16 },
+            network: Network::Builtin,
+            api_names: Vec::new(),
+        }
+    }
+
+    /// The address of the Service `kubernetes`.
+    #[must_use]
+    pub fn api_service_address(&self) -> Ipv4Addr {
+        self.service_range.nth(1)
+    }
+
+    /// The address of the Service `kube-dns`.
+    #[must_use]
+    pub fn dns_address(&self) -> Ipv4Addr {
+        self.service_range.nth(10)
+    }
+
+    /// Checks that a cluster can run with them.
+    ///
+    /// # Errors
+    /// The first thing that is wrong.
+    pub fn check(&self) -> Result<(), String> {
+        let (pods, services) = (self.pod_range, self.service_range);
+        if self.format > FORMAT {
+            let format = self.format;
+            return Err(format!(
+                "the settings have format {format}, which needs a newer release on this machine"
+            ));
+        }
+        self.version.check_supported()?;
+        if !(8..=24).contains(&pods.prefix) {
+            return Err(format!("the pod range {pods} must be between /8 and /24"));
+        }
+        if !(12..=27).contains(&services.prefix) {
+            return Err(format!("the Service range {services} must be between /12 and /27"));
+        }
+        if pods.contains(services.address) || services.contains(pods.address) {
+            return Err(format!("the pod range {pods} overlaps the Service range {services}"));
+        }
+        Ok(())
+    }
+
+    /// Checks that a running cluster can change from these to `next`.
+    ///
+    /// # Errors
+    /// What cannot change.
+    pub fn check_change_to(&self, next: &Self) -> Result<(), String> {
+        if (self.pod_range, self.service_range, self.network)
+            != (next.pod_range, next.service_range, next.network)
+        {
+            return Err("the ranges and the network of a running Kubernetes cannot be changed".into());
+        }
+        self.version.check_change_to(next.version)
+    }
+}
+
+/// The keys of a cluster's Kubernetes, which `kube_pki::create_secrets` creates. All but the last are PEM.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Secrets {
+    /// The certificate of the CA that clients trust, and that signs theirs. It is public.
+    pub ca: String,
+    /// Its key.
+    pub ca_key: String,
+    /// The certificate of the CA of the aggregation layer.
+    pub front_proxy_ca: String,
+    /// Its key.
+    pub front_proxy_ca_key: String,
+    /// Signs the tokens of service accounts.
+    pub service_account_key: String,
+    /// Encrypts Secrets in kv: 32 bytes in base64.
+    pub encryption_key: String,
+}
+
+impl std::fmt::Debug for Secrets {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Secrets { .. }")
+    }
+}
+
+/// What `kubed install` reads from its standard input, as JSON.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Installation {
+    /// The desired settings.
+    pub settings: Settings,
+    /// The same at every installation.
+    pub secrets: Secrets,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_that_cannot_work_are_refused() {
+        let good = Settings::new("k", Version::DEFAULT);
+        assert_eq!(good.check(), Ok(()));
+        assert_eq!(good.dns_address(), Ipv4Addr::new(10, 96, 0, 10));
+        let with_pods = |range: &str| Settings { pod_range: range.parse().expect("a range"), ..good.clone() };
+        assert!(with_pods("10.0.0.0/8").check().expect_err("overlap").contains("overlaps"));
+        assert!(with_pods("10.1.0.0/25").check().is_err());
+        assert!(good.check_change_to(&with_pods("10.1.0.0/16")).is_err());
+        assert!(Settings { format: FORMAT + 1, ..good.clone() }.check().is_err());
+        assert!(Settings::new("k", Version { minor: 20, patch: 0 }).check().is_err());
+        assert!("10.1.0.1/16".parse::<Range>().is_err());
+    }
+}

@@ -1,0 +1,104 @@
+//! Versions of Kubernetes, and which may follow which.
+
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+/// A release of Kubernetes 1. It is written `v1.34.3`, and read with or without the `v`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Version {
+    /// The 34 of v1.34.3.
+    pub minor: u16,
+    /// The 3 of v1.34.3.
+    pub patch: u16,
+}
+
+impl Version {
+    /// The version that this release is tested with.
+    pub const DEFAULT: Self = Self { minor: 34, patch: 3 };
+
+    /// Accepts the default's minor version and its two neighbours.
+    ///
+    /// # Errors
+    /// It is another one.
+    pub fn check_supported(self) -> Result<(), String> {
+        let default = Self::DEFAULT.minor;
+        if self.minor.abs_diff(default) <= 1 {
+            return Ok(());
+        }
+        Err(format!("Kubernetes {self} is not supported: use v1.{} to v1.{}", default - 1, default + 1))
+    }
+
+    /// Accepts any patch of the same minor version, and of the next one.
+    ///
+    /// # Errors
+    /// `next` skips a minor version or goes back to an earlier one.
+    pub fn check_change_to(self, next: Self) -> Result<(), String> {
+        match next.minor.checked_sub(self.minor) {
+            Some(0 | 1) => Ok(()),
+            Some(_) => Err(format!(
+                "Kubernetes is upgraded one minor version at a time: go from {self} to v1.{} before {next}",
+                self.minor + 1
+            )),
+            None => Err(format!("Kubernetes cannot go back from {self} to the earlier minor version {next}")),
+        }
+    }
+}
+
+impl FromStr for Version {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let number = |digits: &str| digits.parse().ok().filter(|number: &u16| number.to_string() == digits);
+        let parts =
+            text.strip_prefix('v').unwrap_or(text).strip_prefix("1.").and_then(|it| it.split_once('.'));
+        parts
+            .and_then(|(minor, patch)| Some(Self { minor: number(minor)?, patch: number(patch)? }))
+            .ok_or_else(|| format!("`{text}` is not a valid Kubernetes version such as {}", Self::DEFAULT))
+    }
+}
+
+impl std::fmt::Display for Version {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "v1.{}.{}", self.minor, self.patch)
+    }
+}
+
+impl TryFrom<String> for Version {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Version> for String {
+    fn from(version: Version) -> Self {
+        version.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn version(text: &str) -> Version {
+        text.parse().expect("a version")
+    }
+
+    #[test]
+    fn only_whole_releases_are_versions() {
+        assert_eq!(version("1.34.3").to_string(), "v1.34.3");
+        for text in ["", "1.34", "2.0.0", "v1.34.3-rc.1", "1.+34.3", "1.034.3", "1.34.3/.."] {
+            assert!(text.parse::<Version>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_change_goes_at_most_one_minor_version_ahead() {
+        for (next, allowed) in [("1.34.1", true), ("1.35.0", true), ("1.36.0", false), ("1.33.9", false)] {
+            assert_eq!(version("1.34.3").check_change_to(version(next)).is_ok(), allowed, "{next}");
+        }
+    }
+}
