@@ -90,7 +90,7 @@ impl SessionClient {
             && pipe.send(piece.data).await
         {}
         pipe.finish().await;
-        Ok(unpacking.await??)
+        unpacking.await?.map_err(crate::progress::status_of)
     }
 
     async fn session_of(&self, directory: &str) -> Result<Arc<Session>, Status> {
