@@ -197,6 +197,12 @@ impl Container {
         self.inner.cgroup.update(resources)
     }
 
+    /// For the limits that [`Resources`] has no field for.
+    #[must_use]
+    pub fn cgroup(&self) -> &CgroupSet {
+        &self.inner.cgroup
+    }
+
     pub fn stats(&self) -> Result<Stats, RuntimeError> {
         self.inner.cgroup.stats()
     }

@@ -32,6 +32,7 @@ mod stream;
 
 pub use cgroup::{CgroupSet, Cgroups};
 pub use container::Container;
+pub use engine_shim::pod::PodOptions;
 pub use engine_shim::rootpath::SafeRoot;
 pub use engine_shim::{caps, spec, wire::Exit, wire::Started};
 pub use engine_types::limits::{BlkioDevice, DeviceRule, Resources, Stats};

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use engine_shim::pod::{POD_FILE, PodOptions};
 use engine_shim::spec::Spec;
 use engine_shim::wire::{
     Exit, Reply, Request, SOCKET_FILE, SPEC_FILE, STARTED_FILE, Started, secret_variable,
@@ -98,6 +99,20 @@ impl Runtime {
         spec: &Spec,
         secret_env: &[String],
     ) -> Result<Container, RuntimeError> {
+        self.prepare_with(spec, secret_env, None).await
+    }
+
+    /// [`Runtime::prepare`] for a pod's sandbox or one of its containers.
+    pub async fn prepare_in_pod(&self, spec: &Spec, options: &PodOptions) -> Result<Container, RuntimeError> {
+        self.prepare_with(spec, &[], Some(options)).await
+    }
+
+    async fn prepare_with(
+        &self,
+        spec: &Spec,
+        secret_env: &[String],
+        pod: Option<&PodOptions>,
+    ) -> Result<Container, RuntimeError> {
         let state = self.state(&spec.id);
         match std::fs::create_dir(&state) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -106,7 +121,7 @@ impl Runtime {
             }
             other => other.at("create", &state)?,
         }
-        match self.spawn(spec, secret_env, &state).await {
+        match self.spawn(spec, secret_env, pod, &state).await {
             Err(error) => {
                 let _ = std::fs::remove_dir_all(&state);
                 Err(error)
@@ -119,12 +134,17 @@ impl Runtime {
         &self,
         spec: &Spec,
         secret_env: &[String],
+        pod: Option<&PodOptions>,
         state: &Path,
     ) -> Result<Container, RuntimeError> {
         let failed = |source| RuntimeError::Spawn { id: spec.id.clone(), source };
         let path = state.join(SPEC_FILE);
         let text = serde_json::to_vec(spec).map_err(|error| failed(io::Error::other(error)))?;
         std::fs::write(&path, text).at("write", &path)?;
+        if let Some(pod) = pod {
+            let text = serde_json::to_vec(pod).map_err(|error| failed(io::Error::other(error)))?;
+            std::fs::write(state.join(POD_FILE), text).at("write", state.join(POD_FILE))?;
+        }
         let (ours, theirs) = std::os::unix::net::UnixStream::pair().map_err(failed)?;
         let mut child = Command::new(self.program.path().map_err(failed)?)
             .arg0("engine-shim")

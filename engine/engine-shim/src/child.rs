@@ -10,6 +10,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::{During, Failure, SETUP};
+use crate::pod::{self, PodOptions};
 use crate::program::{self, Program};
 use crate::rootfs::{self, Built, Sources};
 use crate::rootpath::SafeRoot;
@@ -71,9 +72,9 @@ impl Joined {
 }
 
 /// The new process's whole life in our code.
-pub(crate) fn run(spec: &Spec, inherited: Inherited) -> ! {
+pub(crate) fn run(spec: &Spec, pod: Option<&PodOptions>, inherited: Inherited) -> ! {
     let socket = inherited.socket.try_clone();
-    let failure = match set_up_and_exec(spec, inherited) {
+    let failure = match set_up_and_exec(spec, pod, inherited) {
         Ok(never) => match never {},
         Err(failure) => failure,
     };
@@ -83,6 +84,17 @@ pub(crate) fn run(spec: &Spec, inherited: Inherited) -> ! {
     sys::exit_now(failure.code)
 }
 
+/// Hands the terminal's master, if there is one, over to the shim.
+pub(crate) fn report_prepared(
+    socket: &OwnedFd,
+    warnings: &[String],
+    master: Option<OwnedFd>,
+) -> Result<(), Failure> {
+    let mut packet = vec![PREPARED];
+    packet.extend(serde_json::to_vec(warnings).unwrap_or_default());
+    sys::send_packet(socket.as_fd(), &packet, master.as_ref().map(AsFd::as_fd)).during(|| "reporting".into())
+}
+
 pub(crate) fn report_failure(socket: &OwnedFd, failure: &Failure) {
     let packet = FailedPacket { code: failure.code, message: failure.message.clone() };
     let mut bytes = vec![FAILED];
@@ -90,7 +102,11 @@ pub(crate) fn report_failure(socket: &OwnedFd, failure: &Failure) {
     let _ = sys::send_packet(socket.as_fd(), &bytes, None);
 }
 
-fn set_up_and_exec(spec: &Spec, inherited: Inherited) -> Result<std::convert::Infallible, Failure> {
+fn set_up_and_exec(
+    spec: &Spec,
+    pod: Option<&PodOptions>,
+    inherited: Inherited,
+) -> Result<std::convert::Infallible, Failure> {
     let Inherited { socket, stdio, joined, place } = inherited;
     sys::restore_signals(crate::IGNORED_SIGNALS);
     sys::setsid();
@@ -104,6 +120,9 @@ fn set_up_and_exec(spec: &Spec, inherited: Inherited) -> Result<std::convert::In
     drop(joined);
     set_up_loopback(spec)?;
     enter_cgroups(spec)?;
+    if pod.is_some_and(|pod| pod.sandbox) {
+        return pod::run_sandbox(spec, &socket, &place);
+    }
     let sources = Sources::open(spec)?;
     sys::set_root_propagation(libc::MS_REC | libc::MS_SLAVE)
         .during(|| "making the root mount a slave".into())?;
@@ -130,11 +149,7 @@ fn set_up_and_exec(spec: &Spec, inherited: Inherited) -> Result<std::convert::In
             None
         }
     };
-    let mut packet = vec![PREPARED];
-    packet.extend(serde_json::to_vec(&warnings).unwrap_or_default());
-    sys::send_packet(socket.as_fd(), &packet, master.as_ref().map(AsFd::as_fd))
-        .during(|| "reporting".into())?;
-    drop(master);
+    report_prepared(&socket, &warnings, master)?;
     await_go(&socket)?;
     if spec.init {
         crate::init::run(spec, &root, &user, &socket)
@@ -190,7 +205,7 @@ fn set_up_loopback(spec: &Spec) -> Result<(), Failure> {
     sys::set_loopback_up().during(|| "setting up the loopback interface".into())
 }
 
-fn set_names(spec: &Spec) -> Result<(), Failure> {
+pub(crate) fn set_names(spec: &Spec) -> Result<(), Failure> {
     if matches!(spec.namespaces.uts, Namespace::New) {
         if !spec.hostname.is_empty() {
             sys::set_hostname(&spec.hostname).during(|| "error during container init: sethostname".into())?;
@@ -236,7 +251,7 @@ pub(crate) fn wire_pipes(root: &SafeRoot, stdio: Stdio, user: &User) -> Result<(
     Ok(())
 }
 
-fn await_go(socket: &OwnedFd) -> Result<(), Failure> {
+pub(crate) fn await_go(socket: &OwnedFd) -> Result<(), Failure> {
     let mut byte = [0];
     match sys::receive_packet(socket.as_fd(), &mut byte) {
         Ok((1, _)) if byte[0] == GO => Ok(()),

@@ -2,7 +2,7 @@
 
 use std::os::fd::{AsFd, OwnedFd};
 
-use crate::child::{self, PREPARED, Stdio};
+use crate::child::{self, Stdio};
 use crate::failure::{During, Failure};
 use crate::launch::{Ends, EnteredPids, Prepared, make_pipes};
 use crate::program;
@@ -84,12 +84,7 @@ fn enter_and_exec(
         child::wire_pipes(&root, stdio, &user)?;
         None
     };
-    let mut packet = vec![PREPARED];
-    packet.extend(serde_json::to_vec(&warnings).unwrap_or_default());
-    sys::send_packet(socket.as_fd(), &packet, master.as_ref().map(AsFd::as_fd))
-        .during(|| "reporting".into())?;
-    drop(master);
-
+    child::report_prepared(socket, &warnings, master)?;
     child::finish(&exec.process, &root, &user)
 }
 

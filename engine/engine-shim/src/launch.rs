@@ -7,6 +7,7 @@ use std::path::Path;
 
 use crate::child::{self, FAILED, FailedPacket, GO, Inherited, Joined, PREPARED, Stdio};
 use crate::failure::{During, Failure, SETUP};
+use crate::pod::PodOptions;
 use crate::spec::{Namespace, Spec, Stdin, UserNamespace};
 use crate::sys::{self, CloneRequest};
 
@@ -45,8 +46,12 @@ pub(crate) fn make_pipes(stdin: bool) -> Result<(Ends, Stdio), Failure> {
 }
 
 /// Clones the first process of the container; it then sets itself up.
-pub(crate) fn clone_container(spec: &Spec, state: &Path) -> Result<Prepared, Failure> {
-    let (ends, stdio) = if spec.process.tty {
+pub(crate) fn clone_container(
+    spec: &Spec,
+    pod: Option<&PodOptions>,
+    state: &Path,
+) -> Result<Prepared, Failure> {
+    let (ends, stdio) = if spec.process.tty || pod.is_some_and(|pod| pod.sandbox) {
         (Ends::default(), Stdio { stdin: None, stdout: None, stderr: None })
     } else {
         make_pipes(spec.stdin != Stdin::Closed)?
@@ -62,7 +67,7 @@ pub(crate) fn clone_container(spec: &Spec, state: &Path) -> Result<Prepared, Fai
     let Some(pid) = pid else {
         drop(ours);
         let place = child::default_place(state);
-        child::run(spec, Inherited { socket: theirs, stdio, joined, place });
+        child::run(spec, pod, Inherited { socket: theirs, stdio, joined, place });
     };
     if let Some(user) = &spec.namespaces.user {
         write_id_maps(pid, user)?;

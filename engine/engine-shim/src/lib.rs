@@ -2,7 +2,7 @@
 //!
 //! `engined` spawns one `engine-shim` per container. It is single-threaded and
 //! small, outlives `engined`, and owns what must not be lost when the daemon
-//! dies: the container's stdio or terminal, its json log file, its exec
+//! dies: the container's stdio or terminal, its log file, its exec
 //! sessions and its exit code. [`spec`] is what it is to run, [`wire`]
 //! how it is spoken to. It knows nothing of images, networks or names.
 //!
@@ -18,6 +18,7 @@ mod init;
 mod launch;
 mod log;
 pub mod overlay;
+pub mod pod;
 mod program;
 mod rootfs;
 pub mod rootpath;
@@ -39,6 +40,7 @@ use std::process::ExitCode;
 
 use crate::failure::{During, Failure};
 use crate::log::LogWriter;
+use crate::pod::PodOptions;
 use crate::server::Server;
 use crate::spec::Spec;
 use crate::wire::{Kind, Reply};
@@ -103,12 +105,17 @@ fn start(control: &UnixStream) -> Result<Server, Failure> {
     let mut spec: Spec = serde_json::from_slice(&text)
         .map_err(|error| Failure::new(failure::SETUP, format!("reading the spec: {error}")))?;
     spec.process.env.extend((0..).map_while(|number| std::env::var(wire::secret_variable(number)).ok()));
+    let pod = PodOptions::read()?;
     let signals = sys::child_signal_fd().during(|| "signalfd".into())?;
-    let mut container = launch::clone_container(&spec, Path::new("."))?;
+    let mut container = launch::clone_container(&spec, pod.as_ref(), Path::new("."))?;
     // While the child sets itself up:
     let listener = UnixListener::bind(wire::SOCKET_FILE).during(|| "binding the shim's socket".into())?;
-    let log = LogWriter::open(&spec.log).during(|| "opening the log file".into())?;
+    let log = match pod.as_ref().and_then(|pod| pod.log.as_deref()) {
+        Some(path) => LogWriter::open_cri(path),
+        None => LogWriter::open(&spec.log),
+    };
+    let log = log.during(|| "opening the log file".into())?;
     let control = control.try_clone().during(|| "control socket".into())?;
     container.await_setup()?;
-    Server::new(spec, container, log, listener, signals, control).during(|| "starting to serve".into())
+    Server::new(spec, pod, container, log, listener, signals, control).during(|| "starting to serve".into())
 }

@@ -1,9 +1,12 @@
-//! Docker's json-file log, written fast.
+//! Docker's json-file log and the log of the CRI, written fast.
 //!
 //! One line of output becomes `{"log":"…\n","stream":"stdout","time":"…"}`.
 //! Lines longer than 16 KiB are cut into parts without a newline at their end,
 //! as Docker does. Files rotate by size: `x.log`, `x.log.1`, … A file that
 //! cannot be written does not stop the container; its lines are lost.
+//!
+//! In a pod a line becomes `TIME stdout F …`, with `P` instead of `F` for a part
+//! without a newline. kubelet rotates these files.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -25,7 +28,7 @@ pub(crate) enum Stream {
 
 /// Takes the program's output and writes the log file.
 pub(crate) struct LogWriter {
-    file: Option<JsonFile>,
+    file: Option<LogFile>,
     /// The unfinished lines of both streams.
     partial: [Vec<u8>; 2],
     out: Vec<u8>,
@@ -37,10 +40,19 @@ impl LogWriter {
         let file = match log {
             Log::None => None,
             Log::JsonFile { path, max_size, max_file, attrs } => {
-                Some(JsonFile::open(path, *max_size, *max_file, attrs)?)
+                Some(LogFile::open(path, *max_size, *max_file, attrs)?)
             }
         };
-        Ok(Self { file, partial: [Vec::new(), Vec::new()], out: Vec::new(), clock: Clock::default() })
+        Ok(Self::new(file))
+    }
+
+    pub(crate) fn open_cri(path: &Path) -> io::Result<Self> {
+        path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+        Ok(Self::new(Some(LogFile { is_cri: true, ..LogFile::open(path, 0, 1, &Default::default())? })))
+    }
+
+    fn new(file: Option<LogFile>) -> Self {
+        Self { file, partial: [Vec::new(), Vec::new()], out: Vec::new(), clock: Clock::default() }
     }
 
     /// Takes a piece of output as it was read.
@@ -85,13 +97,14 @@ impl LogWriter {
     }
 
     pub(crate) fn reopen(&mut self) -> io::Result<()> {
-        self.file.as_mut().map_or(Ok(()), JsonFile::reopen)
+        self.file.as_mut().map_or(Ok(()), LogFile::reopen)
     }
 }
 
-struct JsonFile {
+struct LogFile {
     path: PathBuf,
     file: File,
+    is_cri: bool,
     size: u64,
     max_size: u64,
     max_file: u32,
@@ -99,7 +112,7 @@ struct JsonFile {
     attrs: Vec<u8>,
 }
 
-impl JsonFile {
+impl LogFile {
     fn open(
         path: &Path,
         max_size: u64,
@@ -113,7 +126,15 @@ impl JsonFile {
         };
         let file = open_append(path)?;
         let size = file.metadata()?.len();
-        Ok(Self { path: path.to_owned(), file, size, max_size, max_file: max_file.max(1), attrs })
+        Ok(Self {
+            path: path.to_owned(),
+            file,
+            is_cri: false,
+            size,
+            max_size,
+            max_file: max_file.max(1),
+            attrs,
+        })
     }
 
     fn reopen(&mut self) -> io::Result<()> {
@@ -123,6 +144,12 @@ impl JsonFile {
     }
 
     fn entry(&mut self, out: &mut Vec<u8>, clock: &mut Clock, stream: Stream, pieces: &[&[u8]]) {
+        if self.is_cri {
+            return match pieces {
+                [line] => cri_entry(out, clock, stream, line),
+                _ => cri_entry(out, clock, stream, &pieces.concat()),
+            };
+        }
         let before = out.len();
         out.extend_from_slice(b"{\"log\":\"");
         if pieces.len() == 1 {
@@ -173,6 +200,19 @@ impl JsonFile {
             let _ = self.reopen();
         }
     }
+}
+
+/// A terminal's carriage return is dropped with the newline, as containerd does.
+fn cri_entry(out: &mut Vec<u8>, clock: &mut Clock, stream: Stream, line: &[u8]) {
+    let complete = line.strip_suffix(b"\n").map(|text| text.strip_suffix(b"\r").unwrap_or(text));
+    clock.write_next(out);
+    out.extend_from_slice(match stream {
+        Stream::Stdout => b" stdout ",
+        Stream::Stderr => b" stderr ",
+    });
+    out.extend_from_slice(if complete.is_some() { b"F " } else { b"P " });
+    out.extend_from_slice(complete.unwrap_or(line));
+    out.push(b'\n');
 }
 
 fn open_append(path: &Path) -> io::Result<File> {

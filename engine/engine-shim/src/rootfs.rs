@@ -17,7 +17,7 @@ use crate::sys::{
     clone_tree, new_mount, set_mount_attributes,
 };
 
-const HARDENED: u64 = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC;
+pub(crate) const HARDENED: u64 = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC;
 /// Targets below `/proc` that a user may mount over.
 const PROC_TARGETS: [&str; 11] = [
     "/proc/cpuinfo",
@@ -254,11 +254,7 @@ fn mount_dev_children(
             Some(tree) => {
                 tree.and_then(|tree| set_mount_attributes(tree.as_fd(), HARDENED, 0, false).map(|()| tree))
             }
-            None => {
-                let size =
-                    if spec.standard_mounts.shm_size == 0 { 64 << 20 } else { spec.standard_mounts.shm_size };
-                new_mount("tmpfs", &format!("source=shm,mode=1777,size={size}"), HARDENED)
-            }
+            None => new_shm(spec),
         }
         .during(|| "mounting /dev/shm".into())?;
         attach_mount(tree.as_fd(), shm.as_fd()).during(|| "mounting /dev/shm".into())?;
@@ -276,6 +272,11 @@ fn mount_dev_children(
         }
     }
     Ok(terminal)
+}
+
+pub(crate) fn new_shm(spec: &Spec) -> io::Result<OwnedFd> {
+    let size = if spec.standard_mounts.shm_size == 0 { 64 << 20 } else { spec.standard_mounts.shm_size };
+    new_mount("tmpfs", &format!("source=shm,mode=1777,size={size}"), HARDENED)
 }
 
 /// A terminal from this devpts, both ends by descriptor.
@@ -461,7 +462,7 @@ fn make_cwd(root: &SafeRoot, cwd: &str) -> Result<(), Failure> {
 }
 
 /// Writes sysctls through the container's own procfs, whatever is mounted over it.
-fn set_sysctls(spec: &Spec, proc: &OwnedFd) -> Result<(), Failure> {
+pub(crate) fn set_sysctls(spec: &Spec, proc: &OwnedFd) -> Result<(), Failure> {
     for (key, value) in &spec.sysctl {
         let path = format!("sys/{}", sysctl_path(key));
         let during = |what: &str| format!("error during container init: {what} /proc/{path}");

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use crate::connection::{BACKLOG, Connection, StreamOf};
 use crate::launch::Prepared;
 use crate::log::{LogWriter, Stream};
+use crate::pod::PodOptions;
 use crate::session::{Output, Session};
 use crate::spec::{ExecSpec, Spec, Stdin};
 use crate::status;
@@ -33,6 +34,7 @@ const BUFFER: usize = 256 * 1024;
 
 pub(crate) struct Server {
     spec: Spec,
+    pod: Option<PodOptions>,
     container: Prepared,
     /// The container's program first, exec sessions after it.
     sessions: Vec<Session>,
@@ -59,6 +61,7 @@ enum Token {
 impl Server {
     pub(crate) fn new(
         spec: Spec,
+        pod: Option<PodOptions>,
         mut container: Prepared,
         log: LogWriter,
         listener: UnixListener,
@@ -81,6 +84,7 @@ impl Server {
             linger_until: None,
             buffer: vec![0; BUFFER],
             spec,
+            pod,
         })
     }
 
@@ -89,6 +93,11 @@ impl Server {
         let warnings = std::mem::take(&mut self.container.warnings);
         self.connections[0].send_json(Kind::Reply, &Reply::Prepared { pid: self.container.pid, warnings });
         loop {
+            for index in 0..self.connections.len() {
+                if self.connections[index].broken {
+                    self.client_left(index);
+                }
+            }
             self.connections.retain(|connection| !connection.is_over());
             self.give_up_unclaimed();
             if self.is_over() {
@@ -288,7 +297,8 @@ impl Server {
 
     fn forget_old_execs(&mut self) {
         let over = self.sessions.iter().skip(1).filter(|session| session.exit.is_some()).count();
-        if over > REMEMBERED
+        let remembered = if self.pod.is_some() { 0 } else { REMEMBERED };
+        if over > remembered
             && let Some(oldest) = self.sessions.iter().skip(1).position(|session| session.exit.is_some())
         {
             self.sessions.remove(oldest + 1);
@@ -315,17 +325,17 @@ impl Server {
         if !alive {
             self.connections[index].broken = true;
         }
-        if self.connections[index].broken {
-            self.client_left(index);
-        }
     }
 
     fn client_left(&mut self, index: usize) {
         let Some(stream) = self.connections[index].stream.clone() else { return };
-        if let Some(session) = self.sessions.iter_mut().find(|session| session.id == stream.session)
-            && stream.stdin
-            && session.stdin_once
-        {
+        let Some(session) = self.sessions.iter_mut().find(|session| session.id == stream.session) else {
+            return;
+        };
+        if self.pod.is_some() && !session.id.is_empty() {
+            let _ = session.kill_group();
+        }
+        if stream.stdin && session.stdin_once {
             session.end_stdin();
         }
     }
@@ -387,6 +397,9 @@ impl Server {
             },
             Request::Resize { exec, rows, columns } => {
                 done(self.session(&exec).map(|session| session.resize(rows, columns)))
+            }
+            Request::Signal { exec: exec @ Some(_), signal: libc::SIGKILL } if self.pod.is_some() => {
+                done(self.session(&exec).map(Session::kill_group))
             }
             Request::Signal { exec, signal } => {
                 done(self.session(&exec).map(|session| session.signal(signal)))

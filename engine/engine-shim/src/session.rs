@@ -194,6 +194,11 @@ impl Session {
         }
     }
 
+    /// Kills the process with those that it started; it leads their process group.
+    pub(crate) fn kill_group(&self) -> io::Result<()> {
+        if self.is_running() { sys::kill(-self.pid, libc::SIGKILL) } else { Ok(()) }
+    }
+
     pub(crate) fn reopen_log(&mut self) -> io::Result<()> {
         self.log.as_mut().map_or(Ok(()), LogWriter::reopen)
     }

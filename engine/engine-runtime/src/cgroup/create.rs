@@ -47,8 +47,7 @@ pub(super) fn create(spec: &Cgroup, resources: &Resources) -> Result<(), Runtime
     }
     let unified = spec.v2.as_ref().filter(|_| v2);
     if let Some(dir) = unified {
-        let above: Vec<&Path> = dir.ancestors().skip(1).take(spec.path.matches('/').count()).collect();
-        above.into_iter().rev().for_each(enable_controllers);
+        enable_controllers(dir, &spec.path, &CONTROLLERS);
     }
     match (unified, v1_dir(spec, "devices")) {
         _ if resources.all_devices => Ok(()),
@@ -69,12 +68,20 @@ fn inherit(dir: &Path, file: &str) -> Result<String, RuntimeError> {
     Ok(value)
 }
 
+/// From the root down to the parent of `dir`, which is `path` in its hierarchy.
+pub(super) fn enable_controllers(dir: &Path, path: &str, controllers: &[&str]) {
+    let above: Vec<&Path> = dir.ancestors().skip(1).take(path.matches('/').count()).collect();
+    for dir in above.into_iter().rev() {
+        enable_for_children(dir, controllers);
+    }
+}
+
 /// One by one, as a single refused name would refuse them all. What stays off
 /// shows later, when a limit is requested that needs it.
-fn enable_controllers(dir: &Path) {
+fn enable_for_children(dir: &Path, controllers: &[&str]) {
     let file = dir.join("cgroup.subtree_control");
     let on = std::fs::read_to_string(&file).unwrap_or_default();
-    for name in CONTROLLERS.iter().filter(|name| !on.split_whitespace().any(|word| word == **name)) {
+    for name in controllers.iter().filter(|name| !on.split_whitespace().any(|word| word == **name)) {
         let _ = std::fs::write(&file, format!("+{name}"));
     }
 }

@@ -15,6 +15,7 @@ mod bpf;
 mod create;
 mod layout;
 mod limits;
+mod pod;
 mod stats;
 
 use std::io;

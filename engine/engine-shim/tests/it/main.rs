@@ -8,5 +8,6 @@ mod life;
 mod limits;
 mod logs;
 mod mounts;
+mod pods;
 mod rig;
 mod speed;
