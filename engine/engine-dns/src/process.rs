@@ -47,7 +47,7 @@ pub fn run(_args: Vec<OsString>) -> ExitCode {
 struct Process {
     directory: Arc<Mutex<Directory>>,
     containers: BTreeMap<String, Served>,
-    workstation: Option<DnsServer>,
+    workstation: Option<workstation::Served>,
 }
 
 /// The sockets in one container.

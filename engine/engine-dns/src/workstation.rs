@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use engine_net::dual_stack::{DnsServer, Interception, Names, Reverse};
+use engine_net::dual_stack::{DnsServer, Interception, Names, PrivateLink, Reverse, Subnet};
 
 /// The key of the entry that requests it. It is no container's id.
 pub(crate) const KEY: &str = "workstation";
@@ -19,11 +19,20 @@ const INTERCEPTION: Interception = Interception {
 /// QEMU's other name server, the only one that works if the workstation's are all IPv6.
 const SERVER6: Ipv6Addr = Ipv6Addr::new(0xfec0, 0, 0, 0, 0, 0, 0, 3);
 
-pub(crate) fn serve() -> io::Result<DnsServer> {
+/// Both end when this is dropped.
+pub(crate) struct Served {
+    _server: DnsServer,
+    _guards: [PrivateLink; 2],
+}
+
+/// Also closes QEMU's network to neighbours: QEMU passes a datagram from any source on to the workstation's loopback.
+pub(crate) fn serve() -> io::Result<Served> {
+    let guard = |subnet| PrivateLink::guard(subnet).map_err(io::Error::other);
+    let guards = [guard(Subnet::new(INTERCEPTION.server, 24))?, guard(Subnet::new(SERVER6, 64))?];
     let server = DnsServer::intercept(INTERCEPTION, Arc::new(Workstation))?;
     // At the first boot the engine starts us from its lowest priority, which suits the kernel modules loaded above.
     let _ = rustix::process::setpriority_process(None, 0);
-    Ok(server)
+    Ok(Served { _server: server, _guards: guards })
 }
 
 struct Workstation;

@@ -17,6 +17,7 @@
 //! Overlay::create(path, settings)?.update(&topology)    a network across machines, with its load balancer
 //! Underlay::ensure(path, port)?.set_peers(own, &peers)  WireGuard, below the overlays that are encrypted
 //! SenderFilter::install()                               which hosts may send into overlays
+//! PrivateLink::guard(subnet)                            no neighbour is forwarded into it
 //! DnsServer::start(&ns, Arc<dyn Names>)                 127.0.0.11:53 inside the namespace
 //! DnsServer::intercept(addresses, Arc<dyn Names>)       the host's name server, for the host and its containers
 //! files::{hosts, hostname, Resolver}                    contents of the three files
@@ -49,6 +50,6 @@ pub use error::NetError;
 pub use mac::{address_by_mac, mac_of};
 pub use netlink::NetlinkError;
 pub use netns::Netns;
-pub use nft::{Firewall, Monitor, Openings, Rules, TABLE, USER_CHAIN, load_host_firewall};
+pub use nft::{Firewall, Monitor, Openings, PrivateLink, Rules, TABLE, USER_CHAIN, load_host_firewall};
 pub use ports::{Ports, has_ipv6};
 pub use subnet::Subnet;

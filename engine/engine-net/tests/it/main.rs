@@ -7,6 +7,7 @@ mod host;
 mod interception;
 mod ipv4;
 mod overlay;
+mod private_link;
 mod rig;
 
 use std::net::{IpAddr, Ipv4Addr};

@@ -19,6 +19,9 @@ pub(super) enum Expression {
     OutputIs(String, bool),
     /// It came in by a bridge, as the packets of containers do.
     InputIsBridge,
+    InputIsVeth,
+    /// No route to its source leaves by the interface that it came in by. Only before routing.
+    SourceIsForged,
     /// The frame carries packets of a family; for the bridge family, which sees all frames.
     Carries(Family),
     SourceIn(Subnet, bool),
@@ -97,6 +100,14 @@ impl Expression {
             InputIs(name, yes) => interface(list, META_INPUT_NAME, name, *yes),
             OutputIs(name, yes) => interface(list, META_OUTPUT_NAME, name, *yes),
             InputIsBridge => interface(list, META_INPUT_KIND, "bridge", true),
+            InputIsVeth => interface(list, META_INPUT_KIND, "veth", true),
+            SourceIsForged => {
+                // Result "outgoing interface", of the source and by the incoming interface.
+                expression(list, "fib", |data| {
+                    data.big(1, FIRST).big(2, 1).big(3, 1 | 8);
+                });
+                compare(list, &[0; 4], true);
+            }
             Carries(family) => {
                 let kind = if *family == Family::Ip6 { libc::ETH_P_IPV6 } else { libc::ETH_P_IP };
                 meta(list, META_ETHERTYPE, FIRST);

@@ -12,6 +12,7 @@ pub(crate) mod balancer;
 mod expression;
 mod host;
 mod monitor;
+mod private_link;
 mod published;
 pub(crate) mod resolver;
 mod rules;
@@ -29,6 +30,7 @@ pub use engine_types::network::Openings;
 
 pub use host::load_host_firewall;
 pub use monitor::Monitor;
+pub use private_link::PrivateLink;
 use published::Published;
 use rules::{Chain, Circumstances};
 
