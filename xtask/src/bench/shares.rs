@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
@@ -16,10 +16,13 @@ use crate::progress::Progress;
 use crate::{cargo, image, setup};
 
 const ROUNDS: usize = 5;
+/// No round begins that would end later. Under emulation one takes over a minute, and several on a busy computer.
+const BUDGET: Duration = Duration::from_secs(240);
 const SERVERS: [&str; 3] = ["ours", "virtiofsd", "9p"];
 
-/// Each row with its command, in the order in which they run. The caches are empty at each `cold`.
-const WORK: [(&str, &str); 8] = [
+/// Each row with its command, in the order in which they run. The caches are empty at each `cold`. The last two
+/// have no target: they show the transport without the page cache, which 9p never uses for `read` and `write`.
+const WORK: [(&str, &str); 10] = [
     ("list", "cold; begin; find tree -size +9k"),
     ("list again", "begin; find tree -size +9k"),
     ("read all", "cold; begin; find tree -type f | xargs cat >/dev/null"),
@@ -28,6 +31,11 @@ const WORK: [(&str, &str); 8] = [
     ("remove the tree", "begin; rm -r new"),
     ("read 64 MB", "cold; begin; dd if=large of=/dev/null bs=1M status=none"),
     ("write 64 MB", "rm -f written; begin; dd if=/dev/zero of=written bs=1M count=64 status=none"),
+    ("read, O_DIRECT", "cold; begin; dd if=large of=/dev/null bs=1M iflag=direct status=none"),
+    (
+        "write, O_DIRECT",
+        "rm written; begin; dd if=/dev/zero of=written bs=1M count=64 oflag=direct status=none",
+    ),
 ];
 
 /// Prints the table. A directory among `rest` is a metal release to measure instead of this checkout's.
@@ -48,6 +56,7 @@ pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
         println!("{row:<18}{ours:>10.0}{virtiofsd:>10.0}{nine:>10.0}{:>8.2}", number(&figures[row]["ratio"]));
     }
     println!("{:<18}{:>10.0}", "one more share", number(&figures["mount_ms"]));
+    println!("{:<18}{:>10.0}", "rounds", number(&figures["rounds"]));
     Ok(())
 }
 
@@ -72,18 +81,20 @@ fn measure(release: &Path) -> Result<Value> {
          mount -t 9p -o trans=virtio,version=9p2000.L,msize=512000,cache=mmap plan9 /mnt/9p && cp /mnt/ours/tree.tar /tmp",
     )?;
     let mut times: BTreeMap<(&str, &str), Vec<f64>> = BTreeMap::new();
-    for round in 0..ROUNDS {
-        for server in SERVERS.iter().cycle().skip(round).take(SERVERS.len()) {
+    let (began, mut rounds) = (Instant::now(), 0);
+    while rounds < ROUNDS && is_time_for_another(rounds, began.elapsed()) {
+        for server in SERVERS.iter().cycle().skip(rounds).take(SERVERS.len()) {
             let output = guest.ssh(&script(server))?;
             let measured: Vec<f64> = output.lines().map(milliseconds).collect::<Result<_>>()?;
             ensure!(measured.len() == WORK.len(), "unexpected output from {server}: {output}");
-            eprintln!("round {} of {ROUNDS}, {server}: {measured:.0?} ms", round + 1);
+            eprintln!("round {}, {server}: {measured:.0?} ms", rounds + 1);
             for ((row, _), time) in WORK.iter().zip(measured) {
                 times.entry((row, server)).or_default().push(time);
             }
         }
+        rounds += 1;
     }
-    let mut figures = json!({ "mount_ms": one_more_share(&guest, &files)? });
+    let mut figures = json!({ "rounds": rounds, "mount_ms": one_more_share(&guest, &files)? });
     for (row, _) in WORK {
         let [ours, virtiofsd, nine] = SERVERS.map(|server| median(&times[&(row, server)]));
         figures[row] =
@@ -92,6 +103,10 @@ fn measure(release: &Path) -> Result<Value> {
     drop(guest);
     fs::remove_dir_all(&files)?;
     Ok(figures)
+}
+
+fn is_time_for_another(rounds: usize, spent: Duration) -> bool {
+    rounds == 0 || spent + spent / rounds as u32 <= BUDGET
 }
 
 /// For each server 40 directories with 2,000 files of 1 kB, or as many as `FILES` says, and a large file.

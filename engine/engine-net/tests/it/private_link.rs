@@ -44,16 +44,17 @@ fn containers_and_replies_get_in_but_no_neighbours_datagram() {
     let (workstation, neighbour, one) = (rig.container("workstation"), &rig.world, rig.container("one"));
     rig::run("sh", &["-ec", &(link(2, 15, workstation.address) + &link(3, 15, neighbour.address))]);
     let route = |to, by| {
-        format!("ip route add 10.200.{to}.0/24 via 10.200.{by}.15; ip route add fd00:{to}::/64 via fd00:{by}::15")
+        format!(
+            "ip route add 10.200.{to}.0/24 via 10.200.{by}.15; ip route add fd00:{to}::/64 via fd00:{by}::15"
+        )
     };
     sh(&workstation, &(link(2, 2, rig::gateway(&rig.network).unwrap()) + &route(3, 2)));
     sh(neighbour, &(link(3, 9, rig::HOST) + &route(2, 3)));
     sh(neighbour, "ip address add 10.200.2.7/32 dev card3; ip address add fd00:2::7/128 dev card3 nodad");
 
-    for (prefix, length, container) in [
-        ("10.200.N.", 24, IpAddr::from(one.address)),
-        ("fd00:N::", 64, one.address6.unwrap().into()),
-    ] {
+    for (prefix, length, container) in
+        [("10.200.N.", 24, IpAddr::from(one.address)), ("fd00:N::", 64, one.address6.unwrap().into())]
+    {
         let address = |network: &str, host: u8| format!("{}{host}", prefix.replace('N', network));
         let ip = |network, host| address(network, host).parse::<IpAddr>().unwrap();
         let (inside, outside) = (|| socket(&workstation, ip("2", 2)), || socket(neighbour, ip("3", 9)));
