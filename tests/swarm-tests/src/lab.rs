@@ -29,6 +29,12 @@ impl Lab {
         Some(Self { switch, nodes: AtomicU8::new(0) })
     }
 
+    /// The file of the network namespace that holds the bridge, whose name is `switch`.
+    #[must_use]
+    pub fn network(&self) -> String {
+        self.switch.file("net")
+    }
+
     /// A swarm of one manager, which comes first, and workers. All are ready.
     #[must_use]
     pub fn swarm<const N: usize>(&self) -> [Node; N] {

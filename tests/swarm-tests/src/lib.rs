@@ -7,6 +7,7 @@
 
 mod faults;
 mod lab;
+pub mod machines;
 mod namespaces;
 mod node;
 

@@ -4,10 +4,10 @@ use std::fs;
 
 use fleet_join::{Authority, Identity, Joined, MemberRole, SigningRequest};
 use serde_json::Value;
+use swarm_tests::machines::cluster;
 use swarm_tests::{Lab, Node};
 use time::{Duration, OffsetDateTime};
 
-use crate::machines::cluster;
 use crate::membership::IDLE;
 
 const ERROR: &str = "docker info --format '{{.Swarm.Error}}'";

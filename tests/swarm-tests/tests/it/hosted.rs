@@ -1,8 +1,8 @@
 //! Docker's commands about membership, on the machines of an rmachine cluster.
 
+use swarm_tests::machines::{boot, cluster};
 use swarm_tests::{Lab, Node};
 
-use crate::machines::{boot, cluster};
 use crate::membership::{IDLE, ROLES, STATE};
 
 const VOTERS: &str = "set -a; . /etc/environment; etcdctl member list | grep -c 'started.*false'";

@@ -6,7 +6,6 @@ mod failures;
 mod health;
 mod hosted;
 mod limits;
-mod machines;
 mod membership;
 mod networks;
 mod own_client;

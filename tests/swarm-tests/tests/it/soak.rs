@@ -15,9 +15,9 @@ use nix::sched::{CloneFlags, unshare};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
+use swarm_tests::machines::{boot, cluster};
 use swarm_tests::{Lab, Node, built, eventually};
 
-use crate::machines::{boot, cluster};
 
 const VOTERS: &str = "set -a; . /etc/environment; etcdctl member list | grep -c 'started.*false'";
 const WRITER: &str = r#"trap 'sleep 0.5; echo $id >>$1; exit' TERM

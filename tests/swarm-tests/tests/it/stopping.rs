@@ -1,8 +1,8 @@
 //! A container that holds data gets its own signal and its time, and has ended before another takes its place.
 
+use swarm_tests::machines::cluster;
 use swarm_tests::{Lab, Node};
 
-use crate::machines::cluster;
 
 /// Notes its start and its end in the file `writers` of a node's directory. It takes its time after SIGINT only.
 fn database(node: &Node, seconds: u32) -> String {

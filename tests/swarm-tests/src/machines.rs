@@ -6,42 +6,47 @@ use std::os::unix::fs::symlink;
 
 use fleet_join::{Authority, MEMBER_LIFE, MemberRole, SigningRequest};
 use machine_core::cluster::{self, Bootstrap, Part, Proof};
-use swarm_tests::{Lab, Node, built};
 use time::OffsetDateTime;
 
+use crate::{Lab, Node, built};
+
 const SERVICES: [(&str, &str); 2] = [
-    ("kv", include_str!("../../../../images/rootfs/usr/lib/systemd/system/kv.service")),
-    ("fleet", include_str!("../../../../images/rootfs/usr/lib/systemd/system/fleet.service")),
+    ("kv", include_str!("../../../images/rootfs/usr/lib/systemd/system/kv.service")),
+    ("fleet", include_str!("../../../images/rootfs/usr/lib/systemd/system/fleet.service")),
 ];
 
 /// A cluster whose first node is its manager; the others are workers.
-pub(crate) fn cluster<const N: usize>(lab: &Lab) -> [Node; N] {
-    let authority = Authority::create("cluster", OffsetDateTime::now_utc()).unwrap();
+#[must_use]
+pub fn cluster<const N: usize>(lab: &Lab) -> [Node; N] {
     let nodes: [Node; N] = std::array::from_fn(|_| lab.node());
-    for node in &nodes {
-        provision(node, &nodes[0], &authority);
-        boot(node);
-    }
+    provision(&nodes, 1);
+    nodes.iter().for_each(boot);
     nodes[0].wait_for("docker node ls --format '{{.Status}}'", &["Ready"; N].join("\n"));
     nodes
 }
 
 /// Starts the enabled services of a node that is powered on.
-pub(crate) fn boot(node: &Node) {
+pub fn boot(node: &Node) {
     node.must(
         "mount --bind etc /etc && mount --bind var/lib /var/lib && ln -s $PWD/host/run/units.sock /run && \
          setsid -f hostos-units --below $PWD/host --start multi-user.target >>log 2>&1",
     );
 }
 
-fn provision(node: &Node, manager: &Node, authority: &Authority) {
+/// Writes the files of a cluster whose first nodes are managers.
+pub fn provision(nodes: &[Node], managers: usize) {
+    let authority = Authority::create("cluster", OffsetDateTime::now_utc()).unwrap();
+    nodes.iter().for_each(|node| provision_one(node, &nodes[..managers], &authority));
+}
+
+fn provision_one(node: &Node, managers: &[Node], authority: &Authority) {
     let write = |path: &str, contents: &[u8]| {
         let path = node.dir().join(path.trim_start_matches('/'));
         fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(path, contents)).unwrap();
     };
     let id = format!("{:032x}", node.address.to_bits());
     write("etc/machine-id", id.as_bytes());
-    let config = ignition(node, &id, manager, authority);
+    let config = ignition(node, &id, managers, authority);
     for file in config["storage"]["files"].as_array().unwrap() {
         let contents = hostos_config::data_url::decode(file["contents"]["source"].as_str().unwrap()).unwrap();
         write(file["path"].as_str().unwrap(), &contents);
@@ -67,8 +72,10 @@ fn provision(node: &Node, manager: &Node, authority: &Authority) {
     }
 }
 
-fn ignition(node: &Node, id: &str, manager: &Node, authority: &Authority) -> serde_json::Value {
-    let (is_manager, now) = (node.address == manager.address, OffsetDateTime::now_utc());
+fn ignition(node: &Node, id: &str, managers: &[Node], authority: &Authority) -> serde_json::Value {
+    let initial_members = managers.iter().map(|it| (it.name.clone(), it.address)).collect();
+    let others: Vec<_> = managers.iter().map(|it| it.address).filter(|it| *it != node.address).collect();
+    let (is_manager, now) = (others.len() < managers.len(), OffsetDateTime::now_utc());
     let role = if is_manager { MemberRole::Manager } else { MemberRole::Worker };
     let (request, names) =
         (SigningRequest::create(id).unwrap(), [node.address.to_string(), "127.0.0.1".into()]);
@@ -77,11 +84,11 @@ fn ignition(node: &Node, id: &str, manager: &Node, authority: &Authority) -> ser
     cluster::config(&Part {
         name: &node.name.parse().unwrap(),
         address: node.address,
-        bootstrap: is_manager.then_some(&Bootstrap::Founders(vec![(node.name.clone(), node.address)])),
+        bootstrap: is_manager.then_some(&Bootstrap::Founders(initial_members)),
         token: "token",
         heartbeat_ms: 150,
         metadata: &[],
-        others: (!is_manager).then_some(manager.address).as_slice(),
+        others: &others,
         ca: &authority.pair().cert,
         proof: Proof::Made { cert: &cert, key: &request.key },
         authority: is_manager.then_some(cluster::Authority { key: &authority.pair().key, revoked: &revoked }),
