@@ -18,7 +18,6 @@ use rand::{Rng as _, SeedableRng as _};
 use swarm_tests::machines::{boot, cluster};
 use swarm_tests::{Lab, Node, built, eventually};
 
-
 const VOTERS: &str = "set -a; . /etc/environment; etcdctl member list | grep -c 'started.*false'";
 const WRITER: &str = r#"trap 'sleep 0.5; echo $id >>$1; exit' TERM
 id=$(cat /proc/sys/kernel/random/uuid); while :; do echo $id >>$1; sleep 0.2; done"#;

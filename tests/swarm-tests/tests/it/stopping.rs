@@ -3,7 +3,6 @@
 use swarm_tests::machines::cluster;
 use swarm_tests::{Lab, Node};
 
-
 /// Notes its start and its end in the file `writers` of a node's directory. It takes its time after SIGINT only.
 fn database(node: &Node, seconds: u32) -> String {
     let script = format!(

@@ -1,0 +1,45 @@
+//! Kubernetes in namespaces outside a test: a cluster to look into, and the benchmark. It needs root.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use kube_tests::Cluster;
+use serde_json::json;
+use test_kit::Wait;
+
+const USAGE: &str = "usage: kube-lab keep MINUTES [MANAGERS WORKERS]
+SWARM_TESTS_PROGRAMS names the directory of our programs, such as target/debug.";
+
+fn main() -> ExitCode {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let numbers: Result<Vec<usize>, _> = args.iter().skip(1).map(|text| text.parse()).collect();
+    let outcome = match (args.first().map(String::as_str), numbers.as_deref()) {
+        (Some("keep"), Ok(&[minutes @ 1..=240])) => keep(minutes, 1, 1),
+        (Some("keep"), Ok(&[minutes @ 1..=240, managers @ 1..=5, workers @ 0..=5])) => {
+            keep(minutes, managers, workers)
+        }
+        _ => {
+            eprintln!("{USAGE}");
+            return ExitCode::from(2);
+        }
+    };
+    outcome.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn keep(minutes: usize, managers: usize, workers: usize) -> Option<()> {
+    let overrides = json!({ "flags": { "kube-apiserver": ["--etcd-compaction-interval=15s"] } });
+    let cluster = Cluster::start(managers, workers, overrides)?;
+    let (dir, steps) = (cluster.dir().display(), concat!(env!("CARGO_MANIFEST_DIR"), "/steps"));
+    println!(
+        "sh {dir}/workstation kubectl get nodes
+sh {dir}/workstation {steps}/run nodes          # then any other step, with a new namespace as second argument
+sh {dir}/workstation on node1 'journalctl -u kubelet'
+sh {dir}/workstation on node1 'systemctl restart kubernetes; kill $(cat /run/docker.pid)'   # new builds
+touch {dir}/end"
+    );
+    let wait = Wait::up_to(Duration::from_secs(60 * minutes as u64)).every_ms(500);
+    if wait.try_until("the end", || cluster.dir().join("end").exists()).is_err() {
+        println!("the cluster's {minutes} minutes are over");
+    }
+    Some(())
+}

@@ -1,0 +1,175 @@
+//! A cluster of lab nodes with Kubernetes, installed as rmachine installs it, and a workstation beside them.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
+
+use kube_core::{Installation, Settings, Version, layout};
+use serde_json::{Value, json};
+use swarm_tests::{Lab, Node, built, machines};
+use test_kit::installed;
+
+use crate::Story;
+
+const OURS: [&str; 7] = ["engined", "fleetd", "hostos-units", "hostos-userland", "kubed", "kvctl", "kvd"];
+const THEIRS: [&str; 5] = ["kube-apiserver", "kubectl", "helm", "curl", "script"];
+/// Also the nodes' default gateway, which forwards nothing.
+const WORKSTATION: &str = "192.168.77.254";
+/// Of each unit's log, when a test fails.
+const LOG_LINES: usize = 25;
+
+/// Its processes, mounts and cgroups end with it.
+pub struct Cluster {
+    /// The managers come first.
+    pub nodes: Vec<Node>,
+    _lab: Lab,
+    dir: tempfile::TempDir,
+}
+
+impl Cluster {
+    /// Installs Kubernetes on the first manager and lets the others join; the step `nodes` waits for them. `overrides`
+    /// are keys of each node's `/etc/kubed.json`. `None`, and the test is skipped, where a program is missing.
+    #[must_use]
+    pub fn start(managers: usize, workers: usize, mut overrides: Value) -> Option<Self> {
+        if let Some(name) = OURS.into_iter().find(|name| !built(name).exists()) {
+            must_run::skip(format_args!("{name} is not built"));
+            return None;
+        }
+        let lab = THEIRS.into_iter().all(test_kit::has).then(Lab::new)??;
+        let dir = tempfile::Builder::new().prefix("kube-").tempdir().expect("a directory");
+        crate::copy("lab", dir.path());
+        fs::create_dir(dir.path().join("programs")).expect("a directory");
+        for name in OURS {
+            symlink(built(name), dir.path().join("programs").join(name)).expect("a link");
+        }
+        let nodes: Vec<Node> =
+            (0..managers + workers).map(|_| lab.node_of(&dir.path().join("lab/engine"))).collect();
+        machines::provision(&nodes, managers);
+        write_workstation(&lab, &nodes, dir.path());
+        let cluster = Self { nodes, _lab: lab, dir };
+
+        // How full this host's disk is must not matter.
+        overrides["kubelet"]["evictionHard"] =
+            json!({ "memory.available": "100Mi", "nodefs.available": "100Mi" });
+        overrides["kubelet"]["imageGCHighThresholdPercent"] = 100.into();
+        overrides["kubelet"]["failSwapOn"] = false.into();
+        for node in &cluster.nodes {
+            fs::write(node.dir().join("etc/kubed.json"), overrides.to_string()).expect("written");
+            node.must(&format!("ln -sf {}/lab/supervisor bin/hostos-units", cluster.dir().display()));
+            symlink(node.dir(), cluster.dir().join(format!("{}.dir", node.name))).expect("a link");
+            cluster.boot(node);
+        }
+        let address = format!("{WORKSTATION}/24");
+        let added = cluster.workstation("ip").args(["address", "add", &address, "dev", "switch"]).status();
+        assert!(added.is_ok_and(|status| status.success()));
+        cluster.install(&cluster.nodes[managers - 1]);
+        Some(cluster)
+    }
+
+    fn install(&self, endpoint: &Node) {
+        let secrets = kube_pki::create_secrets("lab").expect("keys");
+        let admin =
+            kube_pki::admin(&secrets, "admin", time::OffsetDateTime::now_utc()).expect("a certificate");
+        let server = format!("https://{}:{}", endpoint.address, layout::API_PORT);
+        let kubeconfig = json!({
+            "apiVersion": "v1",
+            "kind": "Config",
+            "current-context": "lab",
+            "contexts": [{ "name": "lab", "context": { "cluster": "lab", "user": "admin" } }],
+            "clusters": [{ "name": "lab", "cluster": { "server": server, "certificate-authority": "ca.pem" } }],
+            "users": [{ "name": "admin", "user": { "client-certificate": "cert.pem", "client-key": "key.pem" } }],
+        });
+        let (ca, kubeconfig) = (secrets.ca.clone(), kubeconfig.to_string());
+        for (name, text) in
+            [("kubeconfig", kubeconfig), ("ca.pem", ca), ("cert.pem", admin.cert), ("key.pem", admin.key)]
+        {
+            fs::write(self.dir().join(name), text).expect("written");
+        }
+
+        let installation = Installation { settings: Settings::new("lab", Version::DEFAULT), secrets };
+        let first = &self.nodes[0];
+        fs::write(first.dir().join("installation"), json!(installation).to_string()).expect("written");
+        let server =
+            installed("kube-apiserver").and_then(|path| path.canonicalize().ok()).expect("it is there");
+        let (source, programs) = (server.with_file_name(""), layout::programs(Version::DEFAULT));
+        first.wait_for("set -a; . /etc/environment; kvctl get nothing", "");
+        first.must(&format!(
+            "mkdir -p $(dirname {programs}) && ln -s '{}' {programs} && kubed install <installation",
+            source.display()
+        ));
+        for node in &self.nodes[1..] {
+            node.must("kubed join");
+        }
+    }
+
+    /// Starts the services of a node that is powered on.
+    pub fn boot(&self, node: &Node) {
+        machines::boot(node);
+        node.wait_for("test -S /run/units.sock", "");
+        // For `lab/on`: the node's command, with the line as its argument.
+        let command = node.command("");
+        let variables = command
+            .get_envs()
+            .map(|(name, value)| format!("'{}={}'", name.display(), value.unwrap_or_default().display()));
+        let words =
+            [command.get_program()].into_iter().chain(command.get_args()).filter(|word| !word.is_empty());
+        let words: Vec<String> = variables.chain(words.map(|word| format!("'{}'", word.display()))).collect();
+        fs::write(self.dir().join(&node.name), format!("exec env -i {} \"$1\"\n", words.join(" ")))
+            .expect("written");
+    }
+
+    /// Cuts a node's power.
+    pub fn power_off(&self, node: &Node) {
+        fs::remove_file(self.dir().join(&node.name)).expect("the node is on");
+        node.power_off();
+    }
+
+    /// The workstation's home. `sh workstation PROGRAM` in it runs a program there.
+    #[must_use]
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// A program on the workstation, whose kubectl is an administrator of the last manager.
+    #[must_use]
+    pub fn workstation(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new("sh");
+        command.arg(self.dir().join("workstation")).arg(program);
+        command
+    }
+
+    /// Runs steps on the workstation.
+    #[must_use]
+    pub fn story(&self) -> Story<'_> {
+        Story::new(self.dir(), |program| self.workstation(program))
+    }
+}
+
+/// The workstation is the lab's network namespace alone, from where it can enter the nodes.
+fn write_workstation(lab: &Lab, nodes: &[Node], dir: &Path) {
+    let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
+    let (home, path) = (dir.display(), std::env::var("PATH").unwrap_or_default());
+    let script = format!(
+        "exec nsenter --net={} env -i HOME={home} KUBECONFIG={home}/kubeconfig PATH='{home}/lab:{path}' \
+         NODES='{}' PATIENCE=\"${{PATIENCE:-120}}\" WORKSTATION={WORKSTATION} \"$@\"\n",
+        lab.network(),
+        names.join(" "),
+    );
+    fs::write(dir.join("workstation"), script).expect("written");
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let logs = format!(
+                "kubed status; for unit in kubernetes kubelet kube-apiserver; do \
+                 journalctl -u $unit | grep -v ': I[0-9]' | tail -n {LOG_LINES} | cut -c-400; done"
+            );
+            for node in &self.nodes {
+                eprintln!("--- {}\n{}", node.name, String::from_utf8_lossy(&node.shell(&logs).stdout));
+            }
+        }
+    }
+}

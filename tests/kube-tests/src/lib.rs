@@ -1,0 +1,23 @@
+//! Kubernetes for tests: its own programs on our daemons, in the namespaces of swarm-tests' lab.
+//!
+//! An API server takes long to start, so a story is one [`Cluster`] and many steps. A step is a script in `steps/`
+//! with the commands that a user types, and the system tests run the same ones on machines. `lab/` has the scripts that
+//! keep a kubelet away from this host's settings and cgroups.
+//!
+//! It needs `cargo build --workspace`, and in `PATH` what `cargo xtask setup --references` installs.
+
+mod cluster;
+mod story;
+
+use std::path::Path;
+use std::process::Command;
+
+pub use cluster::Cluster;
+pub use story::{EVERYDAY, Story};
+
+/// Copies a directory of this crate into `destination`.
+fn copy(directory: &str, destination: &Path) {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
+    let status = Command::new("cp").arg("-r").arg(&source).arg(destination).status();
+    assert!(status.is_ok_and(|status| status.success()), "could not copy {}", source.display());
+}

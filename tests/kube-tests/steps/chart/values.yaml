@@ -1,0 +1,3 @@
+title: Shop
+image: tools:1
+password: hunter2

@@ -1,0 +1,15 @@
+# An image that was just built runs as it is, and Docker's containers live beside pods.
+printf 'FROM tools:1\nENV VERSION=built\n' >Dockerfile
+for node in $NODES; do docker-on "$node" build -q -t app . >/dev/null; done
+kubectl create deployment app --image=app >/dev/null
+rolled_out deployment/app
+is built kubectl exec deployment/app -- sh -c 'echo $VERSION'
+
+node=$(kubectl get pods -o 'jsonpath={.items[0].spec.nodeName}')
+docker-on "$node" run -d --name plain -p 8094:80 tools:1 >/dev/null
+is plain docker-on "$node" ps -a --format '{{.Names}}'
+for from in $NODES; do eventually has ' none$' on "$from" "curl -fsS -m 20 http://$(address "$node"):8094/cgi-bin/who"; done
+docker-on "$node" rm -f plain >/dev/null
+docker-on "$node" container prune -f >/dev/null
+refuses 'conflict|in use|being used' docker-on "$node" rmi app
+is built kubectl exec deployment/app -- sh -c 'echo $VERSION'

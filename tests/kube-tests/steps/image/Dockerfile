@@ -1,0 +1,4 @@
+FROM busybox
+COPY serve /bin/
+COPY who /www/cgi-bin/
+CMD ["serve"]

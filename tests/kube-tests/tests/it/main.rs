@@ -1,0 +1,34 @@
+//! The stories of Kubernetes in namespaces. Their steps are the scripts in `steps/`.
+
+use kube_tests::{Cluster, EVERYDAY};
+use serde_json::json;
+
+#[test]
+fn a_manager_and_a_worker_run_everyday_workloads() {
+    let overrides = json!({ "flags": { "kube-apiserver": ["--etcd-compaction-interval=15s"] } });
+    let Some(cluster) = Cluster::start(1, 1, overrides) else { return };
+    let story = cluster.story();
+    if story.run(&["nodes"], 1) {
+        story.run(&[&["compaction"], EVERYDAY, &["outside", "workers"]].concat(), 12);
+        story.run(&["crashes", "drain"], 1);
+    }
+    story.finish();
+}
+
+#[test]
+#[ignore = "takes minutes: certificates expire, and Kubernetes notices a lost node"]
+fn three_managers_renew_certificates_and_survive_a_loss_and_a_restart() {
+    let Some(cluster) = Cluster::start(3, 0, json!({ "certificateSeconds": 180 })) else { return };
+    let story = cluster.story();
+    if story.run(&["nodes"], 1) && story.run(&["renewal", "autoscaler", "before-loss"], 3) {
+        cluster.power_off(&cluster.nodes[0]);
+        story.run(&["after-loss"], 1);
+        cluster.nodes[1..].iter().for_each(|node| cluster.power_off(node));
+        for node in &cluster.nodes {
+            node.power_on();
+            cluster.boot(node);
+        }
+        story.run(&["after-restart"], 1);
+    }
+    story.finish();
+}
