@@ -107,6 +107,9 @@ impl Daemon {
 
     /// An event about an image, with its labels.
     pub(crate) fn emit_image(&self, action: &str, id: &ImageId, name: &str) {
+        if matches!(action, "pull" | "tag" | "load" | "import") {
+            self.pod_images.set_collectable(id, false);
+        }
         let image = self.store.image(id);
         let labels = image.and_then(|image| image.config.config.as_ref()?.labels.clone());
         let mut attributes = attributes([("name", name)]);

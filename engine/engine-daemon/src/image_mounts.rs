@@ -2,7 +2,7 @@
 //!
 //! Such a mount keeps the image's name in `name` and its ID in `data`; `source` is where the engine mounts it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use engine_core::mounts::Planned;
 use engine_core::record::{Mounted, Record};
@@ -38,22 +38,33 @@ impl Daemon {
     }
 
     pub(super) fn mount_images(&self, record: &Record) -> Result<()> {
-        for mount in record.mounts.iter().filter(|mount| is_image(mount) && !mount.source.exists()) {
-            let mut lowers = self.store.lower_dirs(&*self.store.lookup(&mount.data)?)?;
-            // An overlay without an upper directory needs two lower ones.
-            while lowers.len() < 2 {
-                lowers.push(self.image_mounts_dir(&record.id).join(format!("empty{}", lowers.len())));
-                std::fs::create_dir_all(&lowers[lowers.len() - 1])?;
-            }
-            std::fs::create_dir_all(self.image_mounts_dir(&record.id))?;
-            overlay::mount_at(&lowers, None, &mount.source).map_err(|error| {
-                Error::internal(format!("could not mount the image {}: {error}", mount.name))
-            })?;
-        }
-        Ok(())
+        let mut mounts = record.mounts.iter().filter(|mount| is_image(mount));
+        mounts.try_for_each(|mount| self.mount_image_at(&record.id, &mount.data, &mount.name, &mount.source))
     }
 
-    pub(super) fn unmount_images(&self, container: &str) {
+    /// Mounts an image as the volume `number` of a pod's container, unless that is done, and returns where. Blocking.
+    pub fn mount_image(&self, container: &str, number: usize, image: &str) -> Result<PathBuf> {
+        let place = self.image_mounts_dir(container).join(number.to_string());
+        self.mount_image_at(container, image, image, &place).map(|()| place)
+    }
+
+    fn mount_image_at(&self, container: &str, id: &str, name: &str, place: &Path) -> Result<()> {
+        if place.exists() {
+            return Ok(());
+        }
+        let mut lowers = self.store.lower_dirs(&*self.store.lookup(id)?)?;
+        // An overlay without an upper directory needs two lower ones.
+        while lowers.len() < 2 {
+            lowers.push(self.image_mounts_dir(container).join(format!("empty{}", lowers.len())));
+            std::fs::create_dir_all(&lowers[lowers.len() - 1])?;
+        }
+        std::fs::create_dir_all(self.image_mounts_dir(container))?;
+        overlay::mount_at(&lowers, None, place)
+            .map_err(|error| Error::internal(format!("could not mount the image {name}: {error}")))
+    }
+
+    /// Unmounts all images that were mounted for a container. Blocking.
+    pub fn unmount_images(&self, container: &str) {
         let dir = self.image_mounts_dir(container);
         let Ok(entries) = std::fs::read_dir(&dir) else { return };
         for path in entries.flatten().map(|entry| entry.path()).chain([dir]) {

@@ -32,8 +32,12 @@ impl Daemon {
         Ok(image)
     }
 
-    /// The containers that are of an image or mount it.
+    /// The containers that are of an image or mount it, those of pods included.
     pub fn users_of_image(&self, id: &ImageId) -> Vec<Usage> {
+        [self.docker_users_of_image(id), self.pod_images.users(id)].concat()
+    }
+
+    pub(crate) fn docker_users_of_image(&self, id: &ImageId) -> Vec<Usage> {
         let text = id.to_string();
         let all = self.containers.all().into_iter().filter(|c| uses_image(&c.record(), &text));
         all.map(|c| Usage { container: c.id.clone(), running: c.record().state.is_running() }).collect()
@@ -79,7 +83,7 @@ impl Daemon {
         (removed, freed)
     }
 
-    fn emit_removed(&self, image: Option<&ImageId>, removed: &[Removed]) {
+    pub(crate) fn emit_removed(&self, image: Option<&ImageId>, removed: &[Removed]) {
         for one in removed {
             match (one, image) {
                 (Removed::Untagged(_), Some(id)) => self.emit_image("untag", id, &id.to_string()),

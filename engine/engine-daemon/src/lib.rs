@@ -1,7 +1,7 @@
 //! The container engine as a library: its containers, images, networks and volumes.
 //!
-//! A front end holds one [`Daemon`] and translates a protocol into its methods; engined has one for the Docker API
-//! and one for BuildKit. Nothing here listens on a socket or shapes a response. Front ends read the stores through
+//! A front end holds one [`Daemon`] and translates a protocol into its methods; engined has one for the Docker API,
+//! one for BuildKit and one for Kubernetes' CRI. Nothing here listens on a socket or shapes a response. Front ends read the stores through
 //! [`Daemon::image_store`], [`Daemon::volume_store`] and [`Container::view`], and change them only through methods,
 //! which keep the order of locks and emit the events.
 //!
@@ -35,6 +35,7 @@ mod netfiles;
 mod networks;
 mod node;
 mod overlays;
+mod pods;
 mod publish;
 mod registry;
 mod reload;
@@ -106,6 +107,7 @@ pub struct Daemon {
     health_checks: AtomicU64,
     health_failures: AtomicU64,
     seccomp: seccomp::Profiles,
+    pod_images: pods::PodImages,
     stopping: AtomicBool,
 }
 
@@ -162,6 +164,7 @@ impl Daemon {
             health_checks: AtomicU64::new(0),
             health_failures: AtomicU64::new(0),
             seccomp,
+            pod_images: pods::PodImages::read(root),
             stopping: AtomicBool::new(false),
             config,
         });

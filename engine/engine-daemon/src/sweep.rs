@@ -24,7 +24,7 @@ impl Daemon {
         let builds = self.config.data_root.join("build");
         let mut strays = directories(&builds);
         let shims = self.runtime.list().unwrap_or_default();
-        strays.extend(shims.into_iter().filter(|id| self.containers.find(id).is_err()));
+        strays.extend(shims.into_iter().filter(|id| self.is_stray(id)));
         for id in strays {
             self.end_stray(&id).await;
             // Only a build step has it.
@@ -32,10 +32,14 @@ impl Daemon {
         }
         engine_build::solve::remove_leftover_mounts(&self.build_mounts());
         for id in self.store.writables() {
-            if self.containers.find(&id).is_err() {
+            if self.is_stray(&id) {
                 self.store.remove_writable(&id);
             }
         }
+    }
+
+    fn is_stray(&self, id: &str) -> bool {
+        self.containers.find(id).is_err() && !self.pod_records().join(id).exists()
     }
 
     async fn end_stray(&self, id: &str) {

@@ -8,7 +8,7 @@
 //! | `volumes/` | [`volumes`] |
 //! | `overlay2`, `image/overlay2/` | [`layout`] |
 //!
-//! Images belong to `engine-image`. Nothing here knows whether a container runs.
+//! Images belong to `engine-image`, and `pods/` to `engine-cri`. Nothing here knows whether a container runs.
 
 pub mod claim;
 pub mod durable;

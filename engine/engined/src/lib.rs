@@ -1,4 +1,4 @@
-//! The container engine's daemon: the Docker Remote API and BuildKit's protocol in front of engine-daemon.
+//! The container engine's daemon: the Docker Remote API, BuildKit's protocol and CRI in front of engine-daemon.
 //!
 //! [`run`] is the whole program: it reads flags and daemon.json, takes the data root for itself, opens the
 //! sockets, takes over the containers that ran on without it, and serves until SIGTERM. Containers are not
@@ -93,6 +93,7 @@ fn serve(config: Config, builder: &options::BuilderConfig, args: Vec<OsString>) 
         let hangups = signals::hangups()?;
         let listeners = listen::open(&config)?;
         let daemon = Daemon::open(config, builder).await?;
+        let cri = engine_cri::Cri::open(daemon.clone()).await;
         let own_socket = engine_swarm::Swarm::engine_socket(&daemon.config().exec_root).ok();
         let recorder = metrics_recorder::Recorder::new(own_socket, daemon.config().data_root.clone());
         let api = Arc::new(api::Api::new(daemon.clone(), recorder.clone()));
@@ -111,7 +112,7 @@ fn serve(config: Config, builder: &options::BuilderConfig, args: Vec<OsString>) 
             supervisor::notify(sd_notify::NotifyState::Stopping);
             daemon.wind_down(Box::pin(supervisor::is_shutting_down()), supervisor::extend_timeout).await
         };
-        let ending = listen::serve(listeners, api, metrics, until).await;
+        let ending = listen::serve(listeners, api, metrics, cri, until).await;
         recording.abort();
         daemon.stop_containers(ending).await;
         anyhow::Ok(())

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use connection_limit::Limit;
+use engine_cri::Cri;
 use engine_http::{Handler, Limits, serve_connection};
 use net_transport::accept::{self, OnStop};
 use nix::sys::socket::sockopt::SndBufForce;
@@ -25,6 +26,7 @@ use crate::supervisor::{Socket, Sockets};
 /// Connections served at once on unix sockets, and as many on TCP: remote clients cannot lock out local ones.
 pub(crate) const CONNECTIONS: usize = 4096;
 const METRICS_CONNECTIONS: usize = 256;
+const CRI_CONNECTIONS: usize = 256;
 const HANDSHAKE: Duration = Duration::from_secs(15);
 /// Bytes the kernel keeps for a client that has not read them yet.
 const SEND_ROOM: usize = 512 * 1024;
@@ -44,6 +46,8 @@ pub(crate) enum Listener {
     Tcp(TcpListener, Option<TlsAcceptor>),
     /// Figures for Prometheus, and nothing else.
     Metrics(TcpListener),
+    /// Kubernetes' runtime interface, with the socket's path.
+    Cri(UnixListener, PathBuf),
 }
 
 /// Opens every socket, so that a mistake shows before anything is served.
@@ -77,6 +81,14 @@ pub(crate) fn open(config: &Config) -> anyhow::Result<Vec<Listener>> {
     match for_agent.and_then(|path| Ok(Listener::Unix(open_unix(&path, Some(""))?, Some(path)))) {
         Ok(listener) => open.push(listener),
         Err(error) => tracing::warn!("this engine cannot run the tasks of a swarm: {error:#}"),
+    }
+    let for_kubelet = config.exec_root.join(engine_cri::SOCKET);
+    match open_unix(&for_kubelet, Some("")) {
+        Ok(listener) => {
+            std::fs::set_permissions(&for_kubelet, std::fs::Permissions::from_mode(0o600))?;
+            open.push(Listener::Cri(listener, for_kubelet));
+        }
+        Err(error) => tracing::warn!("this engine cannot run the pods of Kubernetes: {error:#}"),
     }
     let serves_tls = open.iter().any(|listener| matches!(listener, Listener::Tcp(_, Some(_))));
     if let Some(address) = config.default_tls_address.filter(|_| !serves_tls) {
@@ -215,6 +227,7 @@ pub(crate) async fn serve<T>(
     listeners: Vec<Listener>,
     api: Arc<Api>,
     metrics: Arc<MetricsPage>,
+    cri: Arc<Cri>,
     until: impl Future<Output = T>,
 ) -> T {
     let api = Arc::new(InFlight::new(api));
@@ -246,6 +259,10 @@ pub(crate) async fn serve<T>(
                 }
                 loops.spawn(accept_tcp(listener, None, metrics, Limit::new("metrics", METRICS_CONNECTIONS)));
             }
+            Listener::Cri(listener, path) => {
+                sockets.push(path);
+                loops.spawn(accept_cri(listener, cri.clone()));
+            }
         }
     }
     let outcome = until.await;
@@ -274,6 +291,11 @@ async fn accept_unix(listener: UnixListener, api: Arc<InFlight>, limit: Limit) {
         }
     };
     accept::each(limit, OnStop::Finish, || listener.accept(), connection).await;
+}
+
+async fn accept_cri(listener: UnixListener, cri: Arc<Cri>) {
+    let limit = Limit::new("cri", CRI_CONNECTIONS).privileged();
+    accept::each(limit, OnStop::Close, || listener.accept(), |stream, _| cri.clone().serve(stream)).await;
 }
 
 async fn accept_tcp<H: Handler>(listener: TcpListener, tls: Option<TlsAcceptor>, api: Arc<H>, limit: Limit) {

@@ -17,7 +17,8 @@ use crate::system::System;
 
 pub use cgroup::{apply_writable_cgroups, cgroup_parent, resources};
 pub use mount::{file_mount, mount};
-pub use process::{ProcessContext, Seccomp};
+pub use process::{DEFAULT_PATH, ProcessContext, Seccomp, override_env};
+pub use sysctl::namespaced_sysctls;
 
 /// What the names in a record stand for on this host, now.
 #[derive(Debug, Default)]

@@ -10,7 +10,8 @@ use crate::network::links::KnownLink;
 use crate::record::Record;
 use crate::{caps, settings};
 
-const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// For an image that sets none.
+pub const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Which system call filter a process gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,7 +118,7 @@ fn environment(record: &Record, tty: bool) -> Vec<String> {
 }
 
 /// `KEY=value` replaces or adds; `KEY` alone takes it away.
-fn override_env(env: &mut Vec<String>, own: &[String]) {
+pub fn override_env(env: &mut Vec<String>, own: &[String]) {
     for entry in own {
         let (key, value) = entry.split_once('=').map_or((entry.as_str(), None), |(k, v)| (k, Some(v)));
         let place = env.iter().position(|e| e.split('=').next() == Some(key));

@@ -9,17 +9,31 @@ use engine_types::{Error, Result};
 
 use crate::system::System;
 
-/// Only what lies in the container's own namespaces may be set.
 pub(super) fn sysctls(
     host: &HostConfig,
     namespaces: &Namespaces,
     system: &dyn System,
 ) -> Result<BTreeMap<String, String>> {
+    let requested = host.sysctls.clone().unwrap_or_default();
+    let has_own_network = namespaces.net != Namespace::Host && host.network_of().is_none();
+    namespaced_sysctls(&requested, namespaces, has_own_network, system).map_err(|reason| {
+        Error::internal(format!(
+            "failed to create shim task: OCI runtime create failed: runc create failed: {reason}: unknown"
+        ))
+    })
+}
+
+/// The requested settings with the engine's defaults. Only what lies in the container's own namespaces may be set.
+pub fn namespaced_sysctls(
+    requested: &BTreeMap<String, String>,
+    namespaces: &Namespaces,
+    has_own_network: bool,
+    system: &dyn System,
+) -> Result<BTreeMap<String, String>, String> {
     const IPC: [&str; 8] =
         ["msgmax", "msgmnb", "msgmni", "sem", "shmall", "shmmax", "shmmni", "shm_rmid_forced"];
-    let requested = host.sysctls.iter().flatten();
     let mut all: BTreeMap<String, String> =
-        requested.map(|(key, value)| (dotted(key), value.clone())).collect();
+        requested.iter().map(|(key, value)| (dotted(key), value.clone())).collect();
     for key in all.keys() {
         let kernel = key.strip_prefix("kernel.");
         let own = match () {
@@ -35,12 +49,10 @@ pub(super) fn sysctls(
             } else {
                 "is not in a separate kernel namespace"
             };
-            return Err(Error::internal(format!(
-                "failed to create shim task: OCI runtime create failed: runc create failed: sysctl \"{key}\" {why}: unknown"
-            )));
+            return Err(format!("sysctl \"{key}\" {why}"));
         }
     }
-    if namespaces.net != Namespace::Host && host.network_of().is_none() {
+    if has_own_network {
         // In a network of its own every user may ping, and serve on any port.
         for (key, value) in [("ip_unprivileged_port_start", "0"), ("ping_group_range", "0 2147483647")] {
             if system.exists(&Path::new("/proc/sys/net/ipv4").join(key)) {

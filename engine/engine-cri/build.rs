@@ -1,0 +1,10 @@
+//! Compiles the messages without protoc. There are no generated services: `methods.rs` is the table of calls.
+
+use std::error::Error;
+
+fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo:rerun-if-changed=proto");
+    let set = protox::compile(["proto/cri.proto", "proto/records.proto"], ["proto"])?;
+    tonic_prost_build::Config::new().btree_map(["."]).compile_fds(set)?;
+    Ok(())
+}

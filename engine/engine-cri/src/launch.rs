@@ -1,0 +1,286 @@
+//! What a container needs of the host: its layer, user, mounts, cgroup and shim.
+//!
+//! Its spec is made twice: at creation, so that a mistake is reported there, and at the start. In between, the whole
+//! configuration waits in the exec root. The record on disk has neither environment nor command line, because kubelet
+//! puts Secrets into both.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use engine_api::host_config::{DeviceMapping, HostConfig};
+use engine_core::spec::Seccomp;
+use engine_core::system::System;
+use engine_grpc::Status;
+use engine_host::devices;
+use engine_host::host::LocalSystem;
+use engine_image::{Image, ImageId, RunConfig};
+use engine_runtime::{CgroupSet, Container as Program, Exit, PodOptions, Resources, SafeRoot};
+use engine_types::spec::{Mount, Rlimit, Rootfs, Spec};
+use prost::Message;
+
+use crate::proto::{self, ContainerConfig, Creation, Entry};
+use crate::state::{Container, Sandbox};
+use crate::translate::process::Filter;
+use crate::translate::user::Accounts;
+use crate::translate::{self, container::Surroundings, resources};
+use crate::{Cri, Result, containers, failure, file_error, images, invalid, now};
+
+/// How long a killed program may take to be gone.
+const KILL_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_ACCOUNTS_FILE: u64 = 4 << 20;
+const MAX_CACHED_IMAGES: usize = 64;
+
+/// The users and groups of recently used images: reading them takes a mount.
+#[derive(Default)]
+pub(crate) struct AccountCache(Mutex<BTreeMap<ImageId, Arc<Accounts>>>);
+
+/// Makes a container that can be started. Blocking.
+pub(crate) fn create(cri: &Cri, sandbox: &Sandbox, mut config: ContainerConfig) -> Result<Container> {
+    let store = cri.daemon.image_store();
+    let requested = config.image.clone().unwrap_or_default();
+    let image = store.lookup(&requested.image).map_err(failure)?;
+    for mounted in config.mounts.iter_mut().filter_map(|mount| mount.image.as_mut()) {
+        mounted.image_ref = store.lookup(&mounted.image).map_err(failure)?.id.to_string();
+    }
+    let defaults = image.config.config.clone().unwrap_or_default();
+    let (image_name, image_ref) = images::names_for_container(store, &image.id, &requested);
+    let creation = Creation {
+        sandbox_id: sandbox.id.clone(),
+        config: Some(ContainerConfig { envs: vec![], command: vec![], args: vec![], ..config.clone() }),
+        image_id: image.id.to_string(),
+        image_name,
+        image_ref,
+        user: Some(translate::user::resolve(
+            &translate::security(&config),
+            &defaults.user,
+            &*accounts(cri, &image)?,
+        )?),
+        log_path: translate::container::log_path(&sandbox.config, &config),
+        cgroup_parent: translate::sandbox::cgroup_parent(&sandbox.config).unwrap_or_default(),
+        stop_signal: translate::process::stop_signal(config.stop_signal, &defaults.stop_signal)?,
+    };
+    let (id, created_at) = (engine_host::random::id(), now());
+    let container = Container::new(id.clone(), creation.clone(), created_at);
+    let make = || {
+        cri.create_record(&id, &Entry { created_at, container: Some(creation), ..Entry::default() })?;
+        store.create_writable(&id, Some(&image.id), false).map_err(failure)?;
+        describe(cri, sandbox, &container, &config, &defaults)?;
+        let path = config_path(cri, &container);
+        fs::write(&path, config.encode_to_vec()).map_err(|error| file_error("write", &path, &error))
+    };
+    match make() {
+        Ok(()) => Ok(container),
+        Err(status) => {
+            // A record that stays is removed with its sandbox, after the engine's next start.
+            let _ = delete(cri, &id);
+            Err(status)
+        }
+    }
+}
+
+/// Removes what [`create`] has made. Blocking.
+pub(crate) fn delete(cri: &Cri, id: &str) -> Result<()> {
+    cri.daemon.unmount_images(id);
+    cri.daemon.image_store().remove_writable(id);
+    cri.remove_record(id)
+}
+
+/// Runs the container's program. After a failure the caller cleans up.
+pub(crate) async fn start(
+    cri: &Arc<Cri>,
+    sandbox: &Arc<Sandbox>,
+    container: &Arc<Container>,
+) -> Result<Program> {
+    let (owner, pod, own) = (cri.clone(), sandbox.clone(), container.clone());
+    let spec = tokio::task::spawn_blocking(move || set_up(&owner, &pod, &own)).await??;
+    let options =
+        PodOptions::container((!container.log_path.is_empty()).then(|| (&container.log_path).into()));
+    let program = cri.daemon.runtime().prepare_in_pod(&spec, &options).await.map_err(failure)?;
+    for warning in program.warnings() {
+        tracing::debug!(container = container.id, "{warning}");
+    }
+    if let Err(error) = program.start().await {
+        // The caller reports the first error.
+        let _ = kill(&program).await;
+        return Err(failure(error));
+    }
+    Ok(program)
+}
+
+/// Makes the cgroup, and the spec that names it.
+fn set_up(cri: &Cri, sandbox: &Sandbox, container: &Container) -> Result<Spec> {
+    let path = config_path(cri, container);
+    let bytes = fs::read(&path).map_err(|error| file_error("read", &path, &error))?;
+    let config = ContainerConfig::decode(bytes::Bytes::from(bytes))?;
+    let image = cri.daemon.image_store().lookup(&container.image_id).map_err(failure)?;
+    let (spec, limits) =
+        describe(cri, sandbox, container, &config, &image.config.config.clone().unwrap_or_default())?;
+    let cgroup =
+        cri.daemon.runtime().make_cgroup_below(container.cgroup_parent.as_deref(), &container.id, &limits);
+    let cgroup = cgroup.map_err(failure)?;
+    let wanted = container.live().resources.clone();
+    set_further_limits(&cgroup, &wanted)?;
+    Ok(Spec { cgroup: cgroup.spec(), ..spec })
+}
+
+pub(crate) fn set_further_limits(cgroup: &CgroupSet, wanted: &proto::LinuxContainerResources) -> Result<()> {
+    for huge in &wanted.hugepage_limits {
+        cgroup.set_hugepage_limit(&huge.page_size, huge.limit).map_err(failure)?;
+    }
+    wanted.unified.iter().try_for_each(|(name, value)| cgroup.set_unified(name, value)).map_err(failure)
+}
+
+/// Kills a sandbox's or a container's processes, and waits for the exit.
+pub(crate) async fn kill(program: &Program) -> Result<Exit> {
+    if program.is_running() && program.kill_all().is_err() {
+        // It may end by itself in this moment.
+        let _ = program.signal(None, engine_core::signal::KILL).await;
+    }
+    tokio::time::timeout(KILL_TIMEOUT, program.wait()).await.map_err(|_| {
+        Status::failed(format!(
+            "{} still runs a minute after SIGKILL; it may be waiting for a disk",
+            program.id()
+        ))
+    })
+}
+
+/// Removes the cgroup with the processes that are left in it, and the shim's files.
+pub(crate) async fn clean_up(cri: &Cri, container: &Container) {
+    if let Err(error) =
+        cri.daemon.runtime().remove_below(container.cgroup_parent.as_deref(), &container.id).await
+    {
+        tracing::warn!(container = container.id, %error, "could not clean up after a pod's container");
+    }
+    if container.state() == proto::ContainerState::ContainerExited {
+        // It is absent after a reboot.
+        let _ = fs::remove_file(config_path(cri, container));
+    }
+}
+
+fn config_path(cri: &Cri, container: &Container) -> PathBuf {
+    cri.run_directory(&container.sandbox_id).join(&container.id)
+}
+
+/// The spec except its cgroup, and the cgroup's limits. Makes the sources of mounts that are missing.
+fn describe(
+    cri: &Cri,
+    sandbox: &Sandbox,
+    container: &Container,
+    config: &ContainerConfig,
+    image: &RunConfig,
+) -> Result<(Spec, Resources)> {
+    let security = translate::security(config);
+    let target =
+        translate::container::target_id(&security).map(|id| target_pid(cri, sandbox, id)).transpose()?;
+    let surroundings = Surroundings {
+        sandbox: &sandbox.config,
+        sandbox_pid: containers::ready(sandbox)?.pid(),
+        target_pid: target,
+        files: &cri.run_directory(&sandbox.id),
+        hostname: &translate::sandbox::hostname(&sandbox.config, &LocalSystem),
+        is_cgroup2: LocalSystem.is_cgroup2(),
+    };
+    let mut spec = translate::container::spec(config, image, &container.user, &surroundings)?;
+    let layer = cri
+        .daemon
+        .image_store()
+        .writable(&container.id)
+        .ok_or_else(|| Status::failed("the container's layer is gone"))?;
+    spec.id.clone_from(&container.id);
+    add_mounts(cri, &mut spec, config, image, &layer.upper.with_file_name("volumes"))?;
+    // Volatile: no container outlives a reboot, and its end need not wait for the disk.
+    let (lower, upper, work) = (layer.lowers.clone(), layer.upper.clone(), layer.work.clone());
+    spec.rootfs = Rootfs::Overlay { lower, upper, work, volatile: true };
+    spec.process.seccomp = filter(cri, translate::process::filter(&security)?, &spec.process.capabilities)?;
+    for limit in &cri.daemon.config().ulimits {
+        spec.process.rlimits.push(Rlimit { name: limit.name.clone(), soft: limit.soft, hard: limit.hard });
+    }
+    let mapping = |device: &proto::Device| DeviceMapping {
+        path_on_host: device.host_path.clone(),
+        path_in_container: device.container_path.clone(),
+        cgroup_permissions: device.permissions.clone(),
+    };
+    let mappings = Some(config.devices.iter().map(mapping).collect());
+    let host = HostConfig { privileged: security.privileged, devices: mappings, ..HostConfig::default() };
+    spec.devices = devices::nodes(&host).map_err(failure)?;
+    let (devices, all_devices) = (devices::rules(&host).map_err(failure)?, security.privileged);
+    Ok((spec, Resources { devices, all_devices, ..resources::limits(&container.live().resources) }))
+}
+
+fn target_pid(cri: &Cri, sandbox: &Sandbox, id: &str) -> Result<i32> {
+    let target = cri.container(id)?;
+    if target.sandbox_id != sandbox.id {
+        return Err(invalid(format!("the target container {id} belongs to another pod")));
+    }
+    Ok(target.running()?.pid())
+}
+
+/// kubelet's mounts, and a directory in `volumes` for each `VOLUME` of the image that they do not cover.
+fn add_mounts(
+    cri: &Cri,
+    spec: &mut Spec,
+    config: &ContainerConfig,
+    image: &RunConfig,
+    volumes: &Path,
+) -> Result<()> {
+    let mut mounts = Vec::new();
+    for (number, requested) in config.mounts.iter().enumerate() {
+        let mut mount = translate::mounts::mount(requested)?;
+        if let Some(mounted) = &requested.image {
+            mount.source = cri.daemon.mount_image(&spec.id, number, &mounted.image_ref).map_err(failure)?;
+            if SafeRoot::open(&mount.source).and_then(|root| root.handle(&mount.subpath)).is_err() {
+                return Err(invalid(format!("the image {} has no path {:?}", mounted.image, mount.subpath)));
+            }
+        } else if !mount.source.exists() {
+            fs::create_dir_all(&mount.source).map_err(|error| file_error("create", &mount.source, &error))?;
+        }
+        mounts.push(mount);
+    }
+    for (number, target) in translate::mounts::uncovered_volumes(image, &mounts).into_iter().enumerate() {
+        let source = volumes.join(number.to_string());
+        if !source.exists() {
+            fs::create_dir_all(&source).map_err(|error| file_error("create", &source, &error))?;
+            cri.daemon.fill_image_volume(&spec.id, &target, &source).map_err(failure)?;
+        }
+        mounts.push(Mount { source, target, ..Mount::default() });
+    }
+    translate::mounts::add(spec, mounts);
+    Ok(())
+}
+
+fn filter(cri: &Cri, wanted: Filter<'_>, capabilities: &[String]) -> Result<Vec<u64>> {
+    match wanted {
+        Filter::Unconfined => Ok(Vec::new()),
+        Filter::Default => cri.daemon.seccomp_filter(Seccomp::EngineDefault, capabilities).map_err(failure),
+        Filter::File(path) => {
+            let unusable =
+                |reason: String| invalid(format!("cannot load the seccomp profile {path}: {reason}"));
+            let text = text_input::read(path).map_err(|error| unusable(error.to_string()))?;
+            cri.daemon
+                .seccomp_filter(Seccomp::Profile(&text), capabilities)
+                .map_err(|error| unusable(error.message))
+        }
+    }
+}
+
+fn accounts(cri: &Cri, image: &Image) -> Result<Arc<Accounts>> {
+    let cache = || cri.accounts.0.lock().expect("no code panics holding it");
+    if let Some(known) = cache().get(&image.id) {
+        return Ok(known.clone());
+    }
+    let store = cri.daemon.image_store();
+    let root =
+        SafeRoot::from_fd(store.lower_dirs(image).and_then(|it| store.view_image(&it)).map_err(failure)?);
+    let read =
+        |path| String::from_utf8_lossy(&root.read(path, MAX_ACCOUNTS_FILE).unwrap_or_default()).into_owned();
+    let accounts = Arc::new(Accounts { passwd: read("etc/passwd"), group: read("etc/group") });
+    let mut cache = cache();
+    if cache.len() >= MAX_CACHED_IMAGES {
+        cache.clear();
+    }
+    cache.insert(image.id, accounts.clone());
+    Ok(accounts)
+}

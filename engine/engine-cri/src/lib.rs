@@ -1,0 +1,90 @@
+//! Kubernetes' container runtime interface (CRI v1) in front of engine-daemon.
+//!
+//! kubelet creates a *sandbox* for each pod, which holds its namespaces and address, and then the pod's containers
+//! inside it. The runtime never restarts anything: kubelet lists everything each second and acts on what it finds.
+//! Those lists are answered from memory.
+//!
+//! Sandboxes and containers run under shims like Docker's containers and use the same image store, but have records
+//! of their own, so the Docker API neither shows nor stops them. They outlive the engine. The crate listens on no unix
+//! socket: engined hands it connections. engined's `cri` tests drive it as kubelet does.
+
+mod containers;
+mod images;
+mod launch;
+mod listing;
+mod methods;
+mod network;
+mod records;
+mod recover;
+mod sandboxes;
+mod state;
+mod status;
+mod translate;
+
+/// The messages of CRI, for clients too, and of the engine's records.
+pub mod proto {
+    include!(concat!(env!("OUT_DIR"), "/cri.rs"));
+}
+
+use std::sync::{Arc, Mutex};
+
+use engine_daemon::{BoxFuture, Daemon};
+use engine_grpc::{Code, Status};
+use engine_host::clock::now;
+use tokio::net::UnixStream;
+
+/// The name of the socket in the engine's exec root.
+pub const SOCKET: &str = "cri.sock";
+
+type Result<T, E = Status> = std::result::Result<T, E>;
+
+/// The pods of one engine.
+pub struct Cri {
+    daemon: Arc<Daemon>,
+    index: Mutex<state::Index>,
+    accounts: launch::AccountCache,
+    /// Held while an image is removed.
+    image_removal: Mutex<()>,
+}
+
+impl Cri {
+    /// Takes over the pods that an earlier engine left. Without any, this is one failed look-up of a directory.
+    pub fn open(daemon: Arc<Daemon>) -> BoxFuture<'static, Arc<Cri>> {
+        Box::pin(async move {
+            let cri = Arc::new(Cri {
+                daemon,
+                index: Mutex::default(),
+                accounts: launch::AccountCache::default(),
+                image_removal: Mutex::default(),
+            });
+            recover::recover(&cri).await;
+            cri
+        })
+    }
+
+    /// Serves a connection to its end.
+    pub fn serve(self: Arc<Self>, stream: UnixStream) -> BoxFuture<'static, ()> {
+        Box::pin(engine_grpc::serve(stream, move |call| methods::answer(self.clone(), call)))
+    }
+}
+
+/// An error of the engine, with the closest status code.
+fn failure(error: impl Into<engine_types::Error>) -> Status {
+    let error = error.into();
+    let code = match error.status.as_u16() {
+        400 => Code::InvalidArgument,
+        404 => Code::NotFound,
+        409 => Code::FailedPrecondition,
+        _ => Code::Unknown,
+    };
+    Status::new(code, error.message)
+}
+
+fn invalid(message: impl Into<String>) -> Status {
+    Status::new(Code::InvalidArgument, message)
+}
+
+/// A failed operation on a file.
+fn file_error(action: &str, path: &std::path::Path, error: &std::io::Error) -> Status {
+    Status::failed(format!("could not {action} {}: {error}", path.display()))
+}

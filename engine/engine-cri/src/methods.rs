@@ -1,0 +1,73 @@
+//! The table of calls. Each takes one message and returns one; all others are `Unimplemented`, on which clients fall
+//! back or go without.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine_grpc::{Call, Code, Status};
+use prost::Message;
+
+use crate::{Cri, Result, containers, images, listing, sandboxes, status};
+
+/// Calls that run to their end although the client has canceled them, so that nothing stays half made.
+const CHANGES: [&str; 5] = ["Run", "Create", "Start", "Stop", "Remove"];
+
+pub(crate) async fn answer(cri: Arc<Cri>, call: Call) -> Result<()> {
+    let Call { method, mut receiver, sender, .. } = call;
+    let request = receiver.next_encoded().await?.ok_or_else(Status::disconnected)?;
+    // Unread, the end of the request would make HTTP/2 reset the stream.
+    receiver.end().await?;
+    let name = method.rsplit('/').next().unwrap_or_default();
+    let is_change = CHANGES.iter().any(|verb| name.starts_with(verb));
+    let work = Box::pin(async move {
+        let began = std::time::Instant::now();
+        let response = route(&cri, &method, request).await;
+        let error = response.as_ref().err().map(|status| &status.message);
+        tracing::debug!(method, error, micros = began.elapsed().as_micros(), "CRI call");
+        response
+    });
+    let response = if is_change { tokio::spawn(work).await?? } else { work.await? };
+    sender.send_frames(response).await
+}
+
+macro_rules! methods {
+    ($($path:literal => $handler:path,)*) => {
+        async fn route(cri: &Arc<Cri>, method: &str, request: Bytes) -> Result<Vec<u8>> {
+            let mut response = Vec::new();
+            match method {
+                $($path => {
+                    let request = Message::decode(request)?;
+                    // Boxed, so that a poll does not allocate the state of the largest call.
+                    engine_grpc::frame(&Box::pin($handler(cri, request)).await?, &mut response);
+                })*
+                _ => return Err(Status::new(Code::Unimplemented, format!("{method} is not implemented"))),
+            }
+            Ok(response)
+        }
+    };
+}
+
+methods! {
+    "/runtime.v1.RuntimeService/ListPodSandbox" => listing::sandboxes,
+    "/runtime.v1.RuntimeService/ListContainers" => listing::containers,
+    "/runtime.v1.RuntimeService/PodSandboxStatus" => listing::sandbox_status,
+    "/runtime.v1.RuntimeService/ContainerStatus" => listing::container_status,
+    "/runtime.v1.RuntimeService/Version" => status::version,
+    "/runtime.v1.RuntimeService/Status" => status::status,
+    "/runtime.v1.RuntimeService/RuntimeConfig" => status::runtime_config,
+    "/runtime.v1.RuntimeService/UpdateRuntimeConfig" => status::update_runtime_config,
+    "/runtime.v1.RuntimeService/RunPodSandbox" => sandboxes::run,
+    "/runtime.v1.RuntimeService/StopPodSandbox" => sandboxes::stop,
+    "/runtime.v1.RuntimeService/RemovePodSandbox" => sandboxes::remove,
+    "/runtime.v1.RuntimeService/CreateContainer" => containers::create,
+    "/runtime.v1.RuntimeService/StartContainer" => containers::start,
+    "/runtime.v1.RuntimeService/StopContainer" => containers::stop,
+    "/runtime.v1.RuntimeService/RemoveContainer" => containers::remove,
+    "/runtime.v1.RuntimeService/UpdateContainerResources" => containers::update_resources,
+    "/runtime.v1.RuntimeService/ReopenContainerLog" => containers::reopen_log,
+    "/runtime.v1.ImageService/ListImages" => images::list,
+    "/runtime.v1.ImageService/ImageStatus" => images::status,
+    "/runtime.v1.ImageService/PullImage" => images::pull,
+    "/runtime.v1.ImageService/RemoveImage" => images::remove,
+    "/runtime.v1.ImageService/ImageFsInfo" => images::filesystem,
+}

@@ -1,0 +1,65 @@
+//! A container's mounts. kubelet prepares every volume on the host, so all are binds.
+
+use engine_core::mounts::clean;
+use engine_types::RunConfig;
+use engine_types::spec::{Mount, Propagation, Spec};
+
+use crate::proto::{self, MountPropagation};
+use crate::{Result, invalid};
+
+/// An image volume gets its source from the caller.
+pub(crate) fn mount(requested: &proto::Mount) -> Result<Mount> {
+    let propagation = match requested.propagation() {
+        MountPropagation::PropagationPrivate => Propagation::Rprivate,
+        MountPropagation::PropagationHostToContainer => Propagation::Rslave,
+        MountPropagation::PropagationBidirectional => Propagation::Rshared,
+    };
+    let is_image = requested.image.is_some();
+    let problem =
+        if requested.recursive_read_only && !(requested.readonly && propagation == Propagation::Rprivate) {
+            "is recursively read-only, so it must be read-only and have no propagation"
+        } else if !requested.uid_mappings.is_empty() || !requested.gid_mappings.is_empty() {
+            "maps ids, which is not supported"
+        } else if is_image && !(requested.readonly && requested.host_path.is_empty()) {
+            "is an image, so it must be read-only and have no host path"
+        } else if !is_image && !requested.host_path.starts_with('/') {
+            "has no absolute host path"
+        } else {
+            return Ok(Mount {
+                source: (&requested.host_path).into(),
+                target: clean(&requested.container_path),
+                readonly: requested.readonly,
+                readonly_below: requested.recursive_read_only,
+                subpath: if is_image { requested.image_sub_path.clone() } else { String::new() },
+                propagation,
+                ..Mount::default()
+            });
+        };
+    Err(invalid(format!("the mount at {} {problem}", requested.container_path)))
+}
+
+/// The image's `VOLUME`s that are neither at nor below one of the mounts, where they would hide a part of it.
+pub(crate) fn uncovered_volumes(image: &RunConfig, mounts: &[Mount]) -> Vec<String> {
+    let targets = image.volumes.iter().flatten().map(|(target, _)| clean(target));
+    targets.filter(|target| !mounts.iter().any(|mount| is_within(target, &mount.target))).collect()
+}
+
+/// Adds mounts to the engine's own. A volume at /etc keeps the pod's files, as with other runtimes.
+pub(crate) fn add(spec: &mut Spec, mounts: Vec<Mount>) {
+    let is_covered = |target: &str| mounts.iter().any(|mount| mount.target == target);
+    spec.mounts.retain(|own| !is_covered(&own.target));
+    spec.standard_mounts.cgroup = !is_covered("/sys/fs/cgroup") && !is_covered("/sys");
+    let has = |propagation| mounts.iter().any(|mount| mount.propagation == propagation);
+    if has(Propagation::Rshared) {
+        spec.root_propagation = Propagation::Shared;
+    } else if has(Propagation::Rslave) {
+        spec.root_propagation = Propagation::Rslave;
+    }
+    spec.mounts.extend(mounts);
+    // Parents before children.
+    spec.mounts.sort_by_key(|mount| mount.target.split('/').count());
+}
+
+fn is_within(path: &str, directory: &str) -> bool {
+    std::path::Path::new(path).starts_with(directory)
+}

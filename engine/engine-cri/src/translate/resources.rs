@@ -1,0 +1,55 @@
+//! A container's limits. In CRI, 0 means "not set": no limit at creation, no change in an update.
+
+use engine_types::limits::Resources;
+
+use crate::proto::LinuxContainerResources;
+
+/// Except huge pages and the files of cgroup v2.
+pub(crate) fn limits(wanted: &LinuxContainerResources) -> Resources {
+    let positive = |number: i64| u64::try_from(number).ok().filter(|number| *number > 0);
+    let with_swap = [wanted.memory_swap_limit_in_bytes, wanted.memory_limit_in_bytes];
+    Resources {
+        memory: positive(wanted.memory_limit_in_bytes),
+        memory_swap: with_swap.into_iter().find(|bytes| *bytes != 0),
+        cpu_shares: positive(wanted.cpu_shares),
+        cpu_period: positive(wanted.cpu_period),
+        cpu_quota: Some(wanted.cpu_quota).filter(|quota| *quota != 0),
+        cpuset_cpus: wanted.cpuset_cpus.clone(),
+        cpuset_mems: wanted.cpuset_mems.clone(),
+        ..Resources::default()
+    }
+}
+
+/// The OOM score stays: it belongs to processes that run already.
+pub(crate) fn updated(
+    mut current: LinuxContainerResources,
+    change: LinuxContainerResources,
+) -> LinuxContainerResources {
+    if change.memory_limit_in_bytes != 0 {
+        // The old limit of memory and swap together could be below the new one of memory.
+        current.memory_swap_limit_in_bytes = 0;
+    }
+    for (field, value) in [
+        (&mut current.cpu_period, change.cpu_period),
+        (&mut current.cpu_quota, change.cpu_quota),
+        (&mut current.cpu_shares, change.cpu_shares),
+        (&mut current.memory_limit_in_bytes, change.memory_limit_in_bytes),
+        (&mut current.memory_swap_limit_in_bytes, change.memory_swap_limit_in_bytes),
+    ] {
+        if value != 0 {
+            *field = value;
+        }
+    }
+    for (field, value) in
+        [(&mut current.cpuset_cpus, change.cpuset_cpus), (&mut current.cpuset_mems, change.cpuset_mems)]
+    {
+        if !value.is_empty() {
+            *field = value;
+        }
+    }
+    if !change.hugepage_limits.is_empty() {
+        current.hugepage_limits = change.hugepage_limits;
+    }
+    current.unified.extend(change.unified);
+    current
+}
