@@ -23,6 +23,9 @@ pub const FORWARDER_PORT: u16 = 6444;
 /// Where a manager's kubed serves the other members.
 pub const PEER_PORT: u16 = 6445;
 
+/// A kubelet, on all addresses of its node.
+pub const KUBELET_PORT: u16 = 10250;
+
 /// The group of kubed's own certificate on every node. On managers it is an administrator too.
 pub const KUBED_GROUP: &str = "rmachine:kubed";
 
@@ -30,6 +33,12 @@ pub const KUBED_GROUP: &str = "rmachine:kubed";
 #[must_use]
 pub fn programs(version: Version) -> String {
     format!("{DIRECTORY}/programs/{version}")
+}
+
+/// The path of a file that only root may read.
+#[must_use]
+pub fn private(name: &str) -> String {
+    format!("{DIRECTORY}/private/{name}")
 }
 
 /// One of Kubernetes' programs.

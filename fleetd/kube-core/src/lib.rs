@@ -3,7 +3,10 @@
 //! rmachine sends an [`Installation`] to `kubed install` and reads a [`Status`] from `kubed status`. kubed does the I/O.
 
 pub mod layout;
+pub mod node;
 mod range;
+pub mod rollout;
+pub mod service;
 mod settings;
 mod status;
 mod version;

@@ -1,9 +1,11 @@
 //! What all nodes of a cluster agree on, and what only its managers know.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::layout::Program;
 use crate::{Range, Version};
 
 /// The format of [`Settings`] and of kubed's directory. A newer one is refused.
@@ -33,6 +35,12 @@ pub struct Settings {
     /// addresses, are always included.
     #[serde(default)]
     pub api_names: Vec<String>,
+    /// Further flags such as `--v=2`, by the name of the program. They follow kubed's own.
+    #[serde(default)]
+    pub flags: BTreeMap<String, Vec<String>>,
+    /// How long the certificates of programs and nodes are valid, if not 90 days.
+    #[serde(default)]
+    pub certificate_seconds: Option<u32>,
 }
 
 /// What connects pods.
@@ -58,6 +66,8 @@ impl Settings {
             service_range: Range { address: Ipv4Addr::new(10, 96, 0, 0), prefix: 16 },
             network: Network::Builtin,
             api_names: Vec::new(),
+            flags: BTreeMap::new(),
+            certificate_seconds: None,
         }
     }
 
@@ -94,6 +104,30 @@ impl Settings {
         }
         if pods.contains(services.address) || services.contains(pods.address) {
             return Err(format!("the pod range {pods} overlaps the Service range {services}"));
+        }
+        if self.certificate_seconds.is_some_and(|seconds| seconds < 60) {
+            return Err("certificates must be valid for at least 60 seconds".into());
+        }
+        let is_valid =
+            |name: &str| name.parse::<std::net::IpAddr>().is_ok() || crate::node::is_host_name(name);
+        if let Some(name) = self.api_names.iter().find(|name| !is_valid(name)) {
+            return Err(format!(
+                "`{}` is neither a host name in lower case nor an address",
+                name.escape_debug()
+            ));
+        }
+        for (program, flags) in &self.flags {
+            let known = Program::ALL.map(Program::name);
+            if !known.contains(&program.as_str()) {
+                return Err(format!("`{program}` is not a program of Kubernetes: use {}", known.join(", ")));
+            }
+            if let Some(flag) = flags.iter().find(|it| !it.starts_with("--") || it.contains(char::is_control))
+            {
+                return Err(format!(
+                    "`{}` is not a valid flag of {program}: write --NAME=VALUE",
+                    flag.escape_debug()
+                ));
+            }
         }
         Ok(())
     }
@@ -160,6 +194,10 @@ mod tests {
         assert!(good.check_change_to(&with_pods("10.1.0.0/16")).is_err());
         assert!(Settings { format: FORMAT + 1, ..good.clone() }.check().is_err());
         assert!(Settings::new("k", Version { minor: 20, patch: 0 }).check().is_err());
+        for (program, flag) in [("kubelet", "v=2"), ("kubelet", "--v=2\nUser=x"), ("kube-proxy", "--v=2")] {
+            let flags = [(program.to_owned(), vec![flag.to_owned()])].into();
+            assert!(Settings { flags, ..good.clone() }.check().is_err(), "{program} {flag}");
+        }
         assert!("10.1.0.1/16".parse::<Range>().is_err());
     }
 }

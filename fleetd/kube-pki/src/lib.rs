@@ -57,6 +57,18 @@ pub fn admin(secrets: &Secrets, user: &str, now: OffsetDateTime) -> Result<Pair,
         .issue(&Subject::client(user, Some("system:masters")), now + ADMIN_LIFE)
 }
 
+/// A kubeconfig, in JSON, that needs no other file. Its cluster, user and context are all called `name`.
+#[must_use]
+pub fn kubeconfig(name: &str, server: &str, ca: &str, user: &Pair) -> String {
+    let encode = |text: &str| base64::engine::general_purpose::STANDARD.encode(text);
+    kube_core::service::kubeconfig(
+        name,
+        server,
+        "-data",
+        [&encode(ca), &encode(&user.cert), &encode(&user.key)],
+    )
+}
+
 /// Who a certificate is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
