@@ -18,12 +18,14 @@
 //! Underlay::ensure(path, port)?.set_peers(own, &peers)  WireGuard, below the overlays that are encrypted
 //! SenderFilter::install()                               which hosts may send into overlays
 //! PrivateLink::guard(subnet)                            no neighbour is forwarded into it
+//! PodNetwork::open(dir, exec_root)?.attach(&pod, &ns)   Kubernetes pods, on a bridge or through CNI plugins
+//! Installed::new(name).apply(table)                     a table of the caller's own rules
 //! DnsServer::start(&ns, Arc<dyn Names>)                 127.0.0.11:53 inside the namespace
 //! DnsServer::intercept(addresses, Arc<dyn Names>)       the host's name server, for the host and its containers
 //! files::{hosts, hostname, Resolver}                    contents of the three files
 //! ```
 //!
-//! It keeps no state of its own: what is in [`model`] is given in, changed and
+//! Except for [`pods`], it keeps no state of its own: what is in [`model`] is given in, changed and
 //! kept by `engined`. All calls but the resolver and the monitor are blocking
 //! and short (a millisecond at most, but for `disconnect` and bridge removal).
 //! Host-side calls act in the network namespace of the calling thread.
@@ -40,6 +42,7 @@ mod netlink;
 mod netns;
 mod nft;
 pub mod overlay;
+pub mod pods;
 mod ports;
 mod relay;
 mod route;
@@ -50,6 +53,8 @@ pub use error::NetError;
 pub use mac::{address_by_mac, mac_of};
 pub use netlink::NetlinkError;
 pub use netns::Netns;
-pub use nft::{Firewall, Monitor, Openings, PrivateLink, Rules, TABLE, USER_CHAIN, load_host_firewall};
+pub use nft::{
+    Firewall, Monitor, Openings, PrivateLink, Rules, TABLE, USER_CHAIN, load_host_firewall, table,
+};
 pub use ports::{Ports, has_ipv6};
 pub use subnet::Subnet;

@@ -19,6 +19,7 @@ pub(crate) const APPEND: u16 = 0x800;
 const ERROR: u16 = 2;
 const DONE: u16 = 3;
 const NESTED: u16 = 0x8000;
+const BUFFER: i32 = 4 << 20;
 
 /// One message under construction.
 #[derive(Debug, Clone)]
@@ -131,7 +132,7 @@ impl Socket {
         set_option(&fd, libc::SOL_SOCKET, libc::SO_RCVTIMEO, &timeout)?;
         // Refusals come without a copy of what was sent.
         set_option(&fd, 270, 10, &1i32)?;
-        let bytes: i32 = 4 << 20;
+        let bytes = BUFFER;
         // A transaction must fit into one send, whatever the host's limit for buffers is.
         let _ = set_option(&fd, libc::SOL_SOCKET, libc::SO_SNDBUFFORCE, &bytes)
             .or_else(|_| set_option(&fd, libc::SOL_SOCKET, libc::SO_SNDBUF, &bytes));
@@ -271,6 +272,10 @@ impl Socket {
     }
 
     fn send(&self, bytes: &[u8]) -> io::Result<()> {
+        if bytes.len() > BUFFER as usize {
+            let size = i32::try_from(bytes.len()).unwrap_or(i32::MAX);
+            set_option(&self.fd, libc::SOL_SOCKET, libc::SO_SNDBUFFORCE, &size).ok();
+        }
         // SAFETY: pointer and length belong to `bytes`.
         let sent = unsafe { libc::send(self.fd.as_raw_fd(), bytes.as_ptr().cast(), bytes.len(), 0) };
         if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }

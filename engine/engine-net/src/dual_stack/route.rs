@@ -8,6 +8,8 @@ use crate::dual_stack::netlink::{
     CREATE, DUMP, EXCLUSIVE, Message, NetlinkError, REPLACE, Socket, attributes,
 };
 
+/// The protocol number of the routes to pods and Services.
+pub(crate) const POD_ROUTES: u8 = 244;
 const IFF_UP: u32 = 1;
 const VETH_INFO_PEER: u16 = 1;
 pub(crate) const IFLA_INFO_KIND: u16 = 1;
@@ -231,8 +233,8 @@ pub(crate) fn routed_subnets(socket: &mut Socket) -> Result<Vec<crate::dual_stac
     let mut message = Message::new(libc::RTM_GETROUTE, DUMP, &[0; 12], "list routes");
     socket.dump(&mut message, |_, body| {
         let (Some(head), Some(rest)) = (body.get(..12), body.get(12..)) else { return };
-        // Prefix length, the main table, and unicast only.
-        if head[1] == 0 || head[4] != 254 || head[7] != 1 {
+        // Prefix length, the main table, and unicast only, but for the range that is kept for pods.
+        if head[1] == 0 || head[4] != 254 || (head[7] != 1 && head[5] != POD_ROUTES) {
             return;
         }
         let target = attributes(rest).find(|(kind, _)| *kind == libc::RTA_DST).map(|(_, value)| value);

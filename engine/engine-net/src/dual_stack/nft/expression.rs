@@ -1,5 +1,6 @@
 //! The kernel's rule expressions: load something, compare it, act.
 
+pub(super) mod statement;
 pub(super) mod steps;
 
 use std::net::Ipv4Addr;

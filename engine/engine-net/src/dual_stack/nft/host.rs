@@ -12,6 +12,7 @@ use super::rules::{FORWARD, Family, Hook, INPUT, OUTPUT, POSTROUTING};
 use super::transaction::{NEW_RULE, about_in, commit, delete_table, new_chain, new_table_named};
 use crate::dual_stack::error::NetError;
 use crate::dual_stack::netlink::{APPEND, CREATE, Message};
+use crate::dual_stack::pods;
 
 const INPUT_NAME: Field = Field::Meta(6);
 const OUTPUT_NAME: Field = Field::Meta(7);
@@ -97,11 +98,17 @@ fn accept_udp(from: u16, to: u16) -> Vec<Step> {
     vec![equals(PROTOCOL, &[17]), equals(Field::Transport(0), &ports), Step::Accept]
 }
 
-/// What leaves a bridge of the engine, and what enters one as a reply or through a published port.
+/// What leaves a bridge of the engine, and what enters one as a reply or through a published port; also the
+/// traffic of pods and Services.
 fn container_traffic() -> Vec<Vec<Step>> {
     let is_reply = any_bit(Field::Connection(0), &6u32.to_ne_bytes());
     let inward = [is_reply, is_redirected()].map(|condition| accept_bridges(OUTPUT_NAME, &[condition]));
-    [accept_bridges(INPUT_NAME, &[]), inward.concat()].concat()
+    // Who may reach pods is decided by the pod network's own rules.
+    let kubernetes = vec![
+        vec![is_pod_bridge(OUTPUT_NAME), Step::Accept],
+        vec![is_redirected(), any_bit(Field::Connection(3), &pods::SERVICE_MARK.to_ne_bytes()), Step::Accept],
+    ];
+    [accept_bridges(INPUT_NAME, &[]), inward.concat(), kubernetes].concat()
 }
 
 /// A rule for each form that the names of the engine's bridges have.
@@ -109,10 +116,15 @@ fn accept_bridges(field: Field, conditions: &[Step]) -> Vec<Vec<Step>> {
     let bridges = [
         vec![equals(field, b"docker0\0")],
         vec![equals(field, b"docker_gwbridge\0")],
+        vec![is_pod_bridge(field)],
         // With twelve digits of an id, unlike an operator's `br-lan`.
         vec![equals(field, b"br-"), any_bit(field, &0xff00u128.to_be_bytes())],
     ];
     bridges.map(|name| [name.as_slice(), conditions, &[Step::Accept]].concat()).into()
+}
+
+fn is_pod_bridge(field: Field) -> Step {
+    equals(field, &[pods::BRIDGE.as_bytes(), &[0]].concat())
 }
 
 fn is_redirected() -> Step {

@@ -17,6 +17,7 @@ mod published;
 pub(crate) mod resolver;
 mod rules;
 pub(crate) mod senders;
+pub mod table;
 mod transaction;
 
 use std::collections::BTreeSet;

@@ -16,15 +16,16 @@ const SUBSYSTEM: u16 = 10 << 8;
 const NEW_TABLE: u16 = SUBSYSTEM;
 const DELETE_TABLE: u16 = SUBSYSTEM | 2;
 const NEW_CHAIN: u16 = SUBSYSTEM | 3;
+pub(super) const DELETE_CHAIN: u16 = SUBSYSTEM | 5;
 pub(super) const NEW_RULE: u16 = SUBSYSTEM | 6;
 const GET_RULE: u16 = SUBSYSTEM | 7;
-const DELETE_RULE: u16 = SUBSYSTEM | 8;
-const NEW_SET: u16 = SUBSYSTEM | 9;
+pub(super) const DELETE_RULE: u16 = SUBSYSTEM | 8;
+pub(super) const NEW_SET: u16 = SUBSYSTEM | 9;
 const GET_SET: u16 = SUBSYSTEM | 10;
-const DELETE_SET: u16 = SUBSYSTEM | 11;
+pub(super) const DELETE_SET: u16 = SUBSYSTEM | 11;
 pub(super) const NEW_ELEMENTS: u16 = SUBSYSTEM | 12;
 const GET_ELEMENTS: u16 = SUBSYSTEM | 13;
-const DELETE_ELEMENTS: u16 = SUBSYSTEM | 14;
+pub(super) const DELETE_ELEMENTS: u16 = SUBSYSTEM | 14;
 const BEGIN: u16 = 0x10;
 const END: u16 = 0x11;
 
@@ -187,8 +188,8 @@ pub(super) fn write_chains_in<'a>(
 /// Types of the parts of keys and values, as nft shows them.
 pub(super) const ADDRESS: u32 = 7;
 const ADDRESS6: u32 = 8;
-const PROTOCOL: u32 = 12;
-const PORT: u32 = 13;
+pub(super) const PROTOCOL: u32 = 12;
+pub(super) const PORT: u32 = 13;
 pub(super) const NUMBER: u32 = 19;
 
 /// Type and length of a set's keys, and of its values if it is a map.

@@ -12,7 +12,7 @@
 //! It also means one rule set per network and machine, however many containers there are. The namespace is created
 //! on first use, the tunnel with the first remote address.
 
-mod tunnel;
+pub(crate) mod tunnel;
 mod underlay;
 mod wireguard;
 

@@ -18,10 +18,10 @@ use crate::dual_stack::{NetError, Netns};
 
 pub(super) const DEVICE: &str = "vxlan0";
 
-const IFLA_VXLAN_ID: u16 = 1;
-const IFLA_VXLAN_LEARNING: u16 = 7;
+pub(crate) const IFLA_VXLAN_ID: u16 = 1;
+pub(crate) const IFLA_VXLAN_LEARNING: u16 = 7;
 const IFLA_VXLAN_PROXY: u16 = 11;
-const IFLA_VXLAN_PORT: u16 = 15;
+pub(crate) const IFLA_VXLAN_PORT: u16 = 15;
 const IFLA_VXLAN_LOCAL6: u16 = 17;
 const IFLA_BRPORT_LEARNING: u16 = 8;
 
@@ -130,6 +130,6 @@ impl Tunnel {
 }
 
 /// `struct ndmsg`
-fn header(family: i32, index: u32, state: u16, flags: u8) -> Vec<u8> {
+pub(crate) fn header(family: i32, index: u32, state: u16, flags: u8) -> Vec<u8> {
     [&[family as u8, 0, 0, 0][..], &index.to_ne_bytes(), &state.to_ne_bytes(), &[flags, 0]].concat()
 }

@@ -1,0 +1,174 @@
+//! The parts of a rule in a [`Table`](crate::dual_stack::table::Table), and the kernel's expressions for them.
+
+use std::net::SocketAddrV4;
+
+use super::{
+    End, Expression, FIRST, LOCAL_ADDRESS, META_PROTOCOL, TRANSPORT_HEADER, VALUE, VERDICT_REGISTER, WORDS,
+    compare, conntrack, expression, load, load_end, look_up, meta, verdict,
+};
+use crate::dual_stack::Subnet;
+use crate::dual_stack::model::Protocol;
+use crate::dual_stack::netlink::Message;
+use crate::dual_stack::nft::rules::Family;
+
+const CONNTRACK_MARK: u32 = 3;
+pub(in crate::dual_stack::nft) const GOTO: i32 = -4;
+
+/// A condition or an action. A rule ends at its first condition that is false; a `bool` says which result is wanted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Statement {
+    InputIs(&'static str, bool),
+    OutputIs(&'static str, bool),
+    /// The packet came in by a bridge, as those of pods and containers do.
+    InputIsBridge,
+    SourceIn(Subnet, bool),
+    DestinationIn(Subnet, bool),
+    /// The address is one of this host's.
+    SourceIsLocal,
+    DestinationIsLocal,
+    ProtocolIs(Protocol),
+    /// The protocol and the destination port.
+    PortIs(Protocol, u16),
+    /// The UDP datagram is VXLAN with this network identifier.
+    VniIs(u32),
+    /// The connection is established or related.
+    Established,
+    /// The connection's destination was rewritten.
+    Redirected,
+    /// The connection's mark has one of these bits.
+    Marked(u32),
+    /// True at random, for one packet in so many.
+    OneIn(u32),
+    InSet(Key, String),
+    /// Goes to the chain that the named map has for the packet, if it has one.
+    Dispatch(Key, String),
+    /// Adds the source address to the named set, or renews it there. False if the set is full.
+    Remember(String),
+    /// Sets bits of the connection's mark.
+    Mark(u32),
+    /// Clears them.
+    Unmark(u32),
+    RedirectTo(SocketAddrV4),
+    /// With a random source port, so that connections which start together do not collide.
+    Masquerade,
+    /// Answers with a TCP reset, which unlike ICMP has no rate limit.
+    Reset,
+    /// Answers with "port unreachable".
+    Reject,
+    Accept,
+    Drop,
+    Goto(String),
+}
+
+/// What of a packet is looked up in a set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Key {
+    Source,
+    Destination,
+    SourceAndDestination,
+    /// The protocol and the destination port.
+    Port,
+    DestinationAndPort,
+}
+
+impl Statement {
+    pub(in crate::dual_stack::nft) fn encode(&self, list: &mut Message) {
+        let mut plain = |known: Expression| known.encode(Family::Ip, list);
+        match self {
+            Self::InputIs(name, yes) => plain(Expression::InputIs((*name).into(), *yes)),
+            Self::OutputIs(name, yes) => plain(Expression::OutputIs((*name).into(), *yes)),
+            Self::InputIsBridge => plain(Expression::InputIsBridge),
+            Self::SourceIn(subnet, yes) => plain(Expression::SourceIn(*subnet, *yes)),
+            Self::DestinationIn(subnet, yes) => plain(Expression::DestinationIn(*subnet, *yes)),
+            Self::DestinationIsLocal => plain(Expression::DestinationIsLocal),
+            Self::ProtocolIs(protocol) => plain(Expression::Protocol(*protocol)),
+            Self::PortIs(protocol, port) => {
+                plain(Expression::Protocol(*protocol));
+                plain(Expression::DestinationPort(*port));
+            }
+            Self::VniIs(number) => plain(Expression::VniIs(*number)),
+            Self::Established => plain(Expression::Established),
+            Self::Redirected => plain(Expression::Redirected),
+            Self::RedirectTo(target) => plain(Expression::RedirectTo(*target.ip(), Some(target.port()))),
+            Self::Accept => plain(Expression::Accept),
+            Self::Drop => plain(Expression::Drop),
+            Self::SourceIsLocal => {
+                // Result "type of address", of the source.
+                numbers(list, "fib", &[(1, FIRST), (2, 3), (3, 1)]);
+                compare(list, &LOCAL_ADDRESS.to_ne_bytes(), true);
+            }
+            Self::Marked(bits) => conntrack(list, CONNTRACK_MARK, *bits),
+            Self::OneIn(count) => {
+                // Register, modulus, kind: random.
+                numbers(list, "numgen", &[(1, FIRST), (2, *count), (3, 1)]);
+                compare(list, &[0; 4], true);
+            }
+            Self::InSet(key, set) => {
+                key.load(list);
+                look_up(list, set, None);
+            }
+            Self::Dispatch(key, map) => {
+                key.load(list);
+                look_up(list, map, Some(VERDICT_REGISTER));
+            }
+            Self::Remember(set) => {
+                Key::Source.load(list);
+                // Set; operation: update; register of the key.
+                expression(list, "dynset", |data| {
+                    data.text(1, set).big(3, 1).big(4, WORDS);
+                });
+            }
+            Self::Mark(bits) => set_mark(list, *bits, *bits),
+            Self::Unmark(bits) => set_mark(list, *bits, 0),
+            // `NF_NAT_RANGE_PROTO_RANDOM_FULLY`
+            Self::Masquerade => numbers(list, "masq", &[(1, 0x10)]),
+            Self::Reset => numbers(list, "reject", &[(1, 1)]),
+            Self::Reject => expression(list, "reject", |data| {
+                data.big(1, 0).attribute(2, &[3]);
+            }),
+            Self::Goto(chain) => verdict(list, GOTO, Some(chain)),
+        }
+    }
+}
+
+impl Key {
+    /// Each part takes a word.
+    fn load(self, list: &mut Message) {
+        let mut word = WORDS;
+        if matches!(self, Self::Source | Self::SourceAndDestination) {
+            word += load_end(list, Family::Ip, End::Source, word);
+        }
+        if matches!(self, Self::Destination | Self::SourceAndDestination | Self::DestinationAndPort) {
+            word += load_end(list, Family::Ip, End::Destination, word);
+        }
+        if matches!(self, Self::Port | Self::DestinationAndPort) {
+            meta(list, META_PROTOCOL, word);
+            load(list, word + 1, TRANSPORT_HEADER, 2, 2);
+        }
+    }
+}
+
+/// An expression whose attributes are all numbers.
+fn numbers(list: &mut Message, name: &str, attributes: &[(u16, u32)]) {
+    expression(list, name, |data| {
+        for &(kind, number) in attributes {
+            data.big(kind, number);
+        }
+    });
+}
+
+/// Gives the bits of `mask` in the connection's mark this value.
+fn set_mark(list: &mut Message, mask: u32, value: u32) {
+    numbers(list, "ct", &[(1, FIRST), (2, CONNTRACK_MARK)]);
+    expression(list, "bitwise", |data| {
+        data.big(1, FIRST).big(2, FIRST).big(3, 4);
+        for (kind, number) in [(4, !mask), (5, value)] {
+            data.nest(kind, |inner| {
+                inner.attribute(VALUE, &number.to_ne_bytes());
+            });
+        }
+    });
+    numbers(list, "ct", &[(2, CONNTRACK_MARK), (4, FIRST)]);
+}

@@ -1,0 +1,284 @@
+//! An IPv4 nftables table as a value, for callers that compute their rules as a whole.
+//!
+//! [`Installed::apply`] sends only the chains and members that differ, in one transaction. So a change costs what it
+//! changes, and what rules have added to a set stays.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use super::expression::statement::GOTO;
+pub use super::expression::statement::{Key, Statement};
+use super::rules::{self, FORWARD, Family, INPUT, OUTPUT, POSTROUTING, PREROUTING};
+use super::transaction::{
+    self, ADDRESS, DELETE_CHAIN, DELETE_ELEMENTS, DELETE_RULE, DELETE_SET, NEW_ELEMENTS, NEW_RULE, NEW_SET,
+    PORT, PROTOCOL,
+};
+use crate::dual_stack::NetError;
+use crate::dual_stack::model::Protocol;
+use crate::dual_stack::netlink::{APPEND, CREATE, Message};
+
+/// Conditions, then actions.
+pub type Rule = Vec<Statement>;
+
+/// Chains and sets by name. A name keeps its hook, or its key and kind, for as long as it is in the table.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Table {
+    pub chains: BTreeMap<String, Chain>,
+    pub sets: BTreeMap<String, Set>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Chain {
+    /// Without one, only other chains lead here.
+    pub hook: Option<Hook>,
+    pub rules: Vec<Rule>,
+}
+
+/// Where packets enter a chain. NAT chains see only a connection's first packet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Hook {
+    /// Arriving packets, before connection tracking.
+    Raw,
+    Input,
+    Forward,
+    /// Destination NAT of arriving packets, with a priority. The engine's published ports have -100.
+    Prerouting(i32),
+    /// The same for this host's own packets.
+    Output(i32),
+    /// Source NAT.
+    Postrouting,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Set {
+    /// For [`Statement::InSet`].
+    Members(Key, Vec<Member>),
+    /// For [`Statement::Dispatch`]: each member has a chain.
+    Map(Key, BTreeMap<Member, String>),
+    /// For [`Statement::Remember`]: source addresses, each kept for this long.
+    Recent(Duration),
+}
+
+/// A value of a [`Key`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Member {
+    Address(Ipv4Addr),
+    Addresses(Ipv4Addr, Ipv4Addr),
+    Port(Protocol, u16),
+    AddressAndPort(Ipv4Addr, Protocol, u16),
+}
+
+impl Table {
+    /// Adds a chain, or replaces it.
+    pub fn chain(&mut self, name: &str, hook: Option<Hook>, rules: Vec<Rule>) {
+        self.chains.insert(name.to_owned(), Chain { hook, rules });
+    }
+}
+
+/// A table in the network namespace of the calling thread. Dropping this changes nothing in the kernel.
+#[derive(Debug)]
+pub struct Installed {
+    name: &'static str,
+    /// `None` while the kernel's state is unknown.
+    applied: Option<Table>,
+}
+
+impl Installed {
+    #[must_use]
+    pub fn new(name: &'static str) -> Self {
+        Self { name, applied: None }
+    }
+
+    /// Makes the kernel's table this one. The first call replaces whatever an earlier process left.
+    pub fn apply(&mut self, table: Table) -> Result<(), NetError> {
+        let changed = self.applied.take().map(|old| transaction::commit(changes(self.name, &old, &table)));
+        // A change fails if another program has altered the table.
+        if !matches!(changed, Some(Ok(()))) {
+            let create = || transaction::new_table_named(self.name, Family::Ip);
+            // Only a table that exists can be deleted.
+            let mut batch = vec![create(), transaction::delete_table(self.name, Family::Ip), create()];
+            batch.extend(changes(self.name, &Table::default(), &table));
+            transaction::commit(batch)?;
+        }
+        self.applied = Some(table);
+        Ok(())
+    }
+
+    /// Writes the table again if another program has added or removed rules.
+    pub fn heal(&mut self) -> Result<(), NetError> {
+        let Some(table) = &self.applied else { return Ok(()) };
+        let expected: usize = table.chains.values().map(|chain| chain.rules.len()).sum();
+        if transaction::count_rules(self.name)? == expected {
+            return Ok(());
+        }
+        tracing::warn!(table = self.name, "restoring a firewall table that another program changed");
+        self.applied.take().map_or(Ok(()), |table| self.apply(table))
+    }
+}
+
+/// Chains and sets are created before anything refers to them, and deleted when nothing does any more.
+fn changes(table: &str, old: &Table, new: &Table) -> Vec<Message> {
+    let (mut first, mut batch, mut last) = (Vec::new(), Vec::new(), Vec::new());
+    let empty = |name| about(table, DELETE_RULE, 0, name, "empty the firewall chain");
+    for (name, chain) in &new.chains {
+        match old.chains.get(name) {
+            Some(before) if before == chain => continue,
+            Some(_) => batch.push(empty(name)),
+            None => {
+                first.push(transaction::new_chain(table, Family::Ip, name, chain.hook.and_then(Hook::place)))
+            }
+        }
+        for rule in &chain.rules {
+            let mut message =
+                about(table, NEW_RULE, CREATE | APPEND, name, "add a rule to the firewall chain");
+            message.nest(4, |list| rule.iter().for_each(|statement| statement.encode(list)));
+            batch.push(message);
+        }
+    }
+    for (name, set) in &new.sets {
+        let before = old.sets.get(name);
+        if before.is_none() {
+            first.push(set.create(table, name));
+        }
+        if before != Some(set) {
+            let (before, after) = (before.map(Set::members).unwrap_or_default(), set.members());
+            batch.extend(change_members(table, DELETE_ELEMENTS, name, &before, &after));
+            batch.extend(change_members(table, NEW_ELEMENTS, name, &after, &before));
+        }
+    }
+    for name in old.sets.keys().filter(|name| !new.sets.contains_key(*name)) {
+        last.push(about(table, DELETE_SET, 0, name, "delete the firewall's set"));
+    }
+    for name in old.chains.keys().filter(|name| !new.chains.contains_key(*name)) {
+        batch.push(empty(name));
+        let purpose = format!("delete the firewall chain {name}");
+        let mut message = Message::new(DELETE_CHAIN, 0, &[Family::Ip.number(), 0, 0, 0], purpose);
+        message.text(1, table).text(3, name);
+        last.push(message);
+    }
+    first.extend(batch);
+    first.extend(last);
+    first
+}
+
+fn about(table: &str, kind: u16, flags: u16, name: &str, action: &str) -> Message {
+    transaction::about_in(table, kind, flags, Family::Ip, name, action)
+}
+
+/// Members with their chains, if they have any.
+type Members<'a> = BTreeMap<Member, Option<&'a str>>;
+
+/// Adds or deletes those of `members` that are not in `except`.
+fn change_members(
+    table: &str,
+    kind: u16,
+    set: &str,
+    members: &Members<'_>,
+    except: &Members<'_>,
+) -> Vec<Message> {
+    /// A list has a length of 16 bits, and a chain's name up to 256 bytes.
+    const MOST: usize = 200;
+    let adds = kind == NEW_ELEMENTS;
+    let differing: Vec<_> =
+        members.iter().filter(|(member, chain)| except.get(*member) != Some(*chain)).collect();
+    let mut messages = Vec::new();
+    for part in differing.chunks(MOST) {
+        let mut message = about(table, kind, if adds { CREATE } else { 0 }, set, "change the firewall's set");
+        message.nest(3, |list| {
+            for (member, chain) in part {
+                list.nest(1, |element| member.encode(chain.filter(|_| adds), element));
+            }
+        });
+        messages.push(message);
+    }
+    messages
+}
+
+impl Hook {
+    fn place(self) -> Option<rules::Hook> {
+        match self {
+            Self::Raw => rules::hook("filter", PREROUTING, -300),
+            Self::Input => rules::hook("filter", INPUT, 0),
+            Self::Forward => rules::hook("filter", FORWARD, 0),
+            Self::Prerouting(priority) => rules::hook("nat", PREROUTING, priority),
+            Self::Output(priority) => rules::hook("nat", OUTPUT, priority),
+            Self::Postrouting => rules::hook("nat", POSTROUTING, 100),
+        }
+    }
+}
+
+impl Set {
+    fn members(&self) -> Members<'_> {
+        let mut all = Members::new();
+        match self {
+            Self::Members(_, members) => all.extend(members.iter().map(|member| (*member, None))),
+            Self::Map(_, map) => {
+                all.extend(map.iter().map(|(member, chain)| (*member, Some(chain.as_str()))))
+            }
+            Self::Recent(_) => {}
+        }
+        all
+    }
+
+    fn create(&self, table: &str, name: &str) -> Message {
+        const IS_MAP: u32 = 8;
+        const EXPIRES_AND_DYNAMIC: u32 = 0x10 | 0x20;
+        const VERDICT: u32 = 0xffff_ff00;
+        let mut message = about(table, NEW_SET, CREATE, name, "create the firewall's set");
+        let key = match self {
+            Self::Members(key, _) => *key,
+            Self::Map(key, _) => {
+                message.big(3, IS_MAP).big(6, VERDICT);
+                *key
+            }
+            // With a size the kernel would allocate for it at once; without, the limit is 65,535.
+            Self::Recent(timeout) => {
+                message
+                    .big(3, EXPIRES_AND_DYNAMIC)
+                    .attribute(11, &(timeout.as_millis() as u64).to_be_bytes());
+                Key::Source
+            }
+        };
+        let parts: &[u32] = match key {
+            Key::Source | Key::Destination => &[ADDRESS],
+            Key::SourceAndDestination => &[ADDRESS, ADDRESS],
+            Key::Port => &[PROTOCOL, PORT],
+            Key::DestinationAndPort => &[ADDRESS, PROTOCOL, PORT],
+        };
+        let kind = parts.iter().fold(0, |all, part| all << 6 | part);
+        // Any id will do: rules and members refer to the set by name.
+        message.big(4, kind).big(5, 4 * parts.len() as u32).big(10, 1);
+        message
+    }
+}
+
+impl Member {
+    fn encode(self, chain: Option<&str>, element: &mut Message) {
+        let words = |protocol: Protocol, port: u16| {
+            let [high, low] = port.to_be_bytes();
+            [protocol.number(), 0, 0, 0, high, low, 0, 0]
+        };
+        let key = match self {
+            Self::Address(address) => address.octets().to_vec(),
+            Self::Addresses(source, destination) => [source.octets(), destination.octets()].concat(),
+            Self::Port(protocol, port) => words(protocol, port).to_vec(),
+            Self::AddressAndPort(address, protocol, port) => {
+                [&address.octets()[..], &words(protocol, port)].concat()
+            }
+        };
+        element.nest(1, |inner| {
+            inner.attribute(1, &key);
+        });
+        if let Some(chain) = chain {
+            element.nest(2, |data| {
+                data.nest(2, |verdict| {
+                    verdict.big(1, GOTO as u32).text(2, chain);
+                });
+            });
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! What can go wrong with a pod's network.
+
+use std::io;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use crate::dual_stack::{NetError, Subnet};
+
+/// The messages reach users as events of a pod, or as a condition of its node.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PodError {
+    #[error(transparent)]
+    Net(#[from] NetError),
+    #[error("the node has no pod range yet; kube-controller-manager assigns it")]
+    NoRange,
+    #[error("cannot use the pod range {range}: {reason}")]
+    Range { range: String, reason: &'static str },
+    #[error("all addresses of the node's pod range {0} are in use")]
+    Exhausted(Subnet),
+    #[error("cannot open hostPort {port}")]
+    HostPort {
+        port: u16,
+        #[source]
+        source: NetError,
+    },
+    #[error("hostIP {0} is not supported: the built-in network has only IPv4")]
+    HostIp(IpAddr),
+    #[error("could not {action} {path}")]
+    File {
+        action: &'static str,
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
+    #[error("no CNI configuration in {0}; install a network plugin")]
+    NoConfiguration(PathBuf),
+    #[error("invalid CNI configuration {path}: {reason}")]
+    Configuration { path: PathBuf, reason: &'static str },
+    #[error("CNI plugin {plugin} failed ({command}): {message}")]
+    Plugin { plugin: String, command: &'static str, message: String },
+}

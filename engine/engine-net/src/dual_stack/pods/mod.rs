@@ -1,0 +1,269 @@
+//! The network of Kubernetes pods on one node: a bridge of the engine's, or CNI plugins instead.
+//!
+//! ```text
+//! pod ── veth ──┐
+//! pod ── veth ── kube0 ── the host's routes ── other nodes ([`peers`]), or masqueraded to the outside
+//! ```
+//!
+//! The node's range comes from kubelet, and the rest from [`Settings`], a file that kubed writes before it starts
+//! kubelet. An engine that has never seen that file uses a range of its own, so any CRI client can run pods.
+//!
+//! Each attachment is a file, written before the kernel or a plugin is asked for anything, so whatever a crash leaves
+//! can be detached. All calls block. Callers do not attach and detach the same pod at once.
+
+mod bridge;
+mod cni;
+mod error;
+pub mod peers;
+mod store;
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+
+use crate::dual_stack::model::Protocol;
+use crate::dual_stack::{Netns, Subnet};
+use bridge::PodBridge;
+pub use error::PodError;
+use store::{Attachment, Node, Store};
+
+/// The pods' bridge.
+pub const BRIDGE: &str = "kube0";
+/// The bit of a connection's mark by which the host firewall recognises connections to Services.
+pub const SERVICE_MARK: u32 = 0x8000;
+const SETTINGS_FILE: &str = "pod-network.json";
+
+/// What the engine must know of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The pods of all nodes. Packets to them are not masqueraded.
+    pub pods: Subnet,
+    pub mtu: u32,
+    /// If set, plugins connect the pods.
+    pub cni: Option<CniDirectories>,
+}
+
+/// Where CNI's files are.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CniDirectories {
+    pub configuration: PathBuf,
+    pub plugins: PathBuf,
+}
+
+impl Default for CniDirectories {
+    fn default() -> Self {
+        Self { configuration: "/etc/cni/net.d".into(), plugins: "/opt/cni/bin".into() }
+    }
+}
+
+impl Settings {
+    #[must_use]
+    pub fn new(pods: Subnet, mtu: u32, cni: Option<CniDirectories>) -> Self {
+        Self { pods, mtu, cni }
+    }
+
+    /// Hands the settings to the engine with this exec root, which need not be running.
+    pub fn write(&self, exec_root: &Path) -> Result<(), PodError> {
+        store::write(&exec_root.join(SETTINGS_FILE), self)
+    }
+}
+
+/// A sandbox with a network namespace of its own.
+#[derive(Debug, Clone, Copy)]
+pub struct Pod<'a> {
+    /// The sandbox's id: letters and digits, of which the first 11 are unique.
+    pub id: &'a str,
+    pub name: &'a str,
+    pub namespace: &'a str,
+    pub uid: &'a str,
+    pub annotations: &'a BTreeMap<String, String>,
+    pub ports: &'a [HostPort],
+}
+
+/// A port of the node that leads to a pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostPort {
+    pub protocol: Protocol,
+    /// `None` for all of the node's addresses.
+    pub host_ip: Option<IpAddr>,
+    pub host_port: u16,
+    pub container_port: u16,
+}
+
+/// Connects and disconnects pods. Dropping it changes no interface and no rule.
+#[derive(Debug)]
+pub struct PodNetwork {
+    store: Store,
+    settings_file: PathBuf,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    node: Node,
+    attachments: BTreeMap<String, Attachment>,
+    bridge: PodBridge,
+}
+
+impl PodNetwork {
+    /// Takes over the pods that an earlier process recorded in `directory`, which must survive a reboot.
+    pub fn open(directory: &Path, exec_root: &Path) -> Result<Self, PodError> {
+        let store = Store::new(directory);
+        let mut attachments = store.attachments()?;
+        // After a reboot the bridge's addresses are free, but plugins still expect to be called.
+        attachments.retain(|id, attachment| {
+            let stays = attachment.cni.is_some() || attachment.has_namespace();
+            stays || store.remove(id).is_err()
+        });
+        let bridge = PodBridge::resume(&attachments);
+        let state = Mutex::new(State { node: store.node(), attachments, bridge });
+        Ok(Self { store, settings_file: exec_root.join(SETTINGS_FILE), state })
+    }
+
+    /// Stores kubelet's `pod_cidr`: the node's ranges, separated by commas. An empty text changes nothing.
+    pub fn set_range(&self, text: &str) -> Result<(), PodError> {
+        if text.is_empty() {
+            return Ok(());
+        }
+        let wrong = |reason| PodError::Range { range: text.to_owned(), reason };
+        let ranges: Result<Vec<Subnet>, _> = text.split(',').map(|part| part.trim().parse()).collect();
+        let ranges = ranges.map_err(|_| wrong("it is not in CIDR notation"))?;
+        let mut state = self.refreshed()?;
+        if state.node.cni().is_none() {
+            match ranges[..] {
+                [range] if !range.is_ipv6() && range.prefix() <= 30 => {}
+                [range] if !range.is_ipv6() => return Err(wrong("it has no address for a pod")),
+                _ => return Err(wrong("the built-in network takes one IPv4 range; IPv6 needs CNI plugins")),
+            }
+        }
+        let node = Node { ranges, settings: state.node.settings.clone() };
+        self.replace_node(&mut state, node)
+    }
+
+    /// Whether pods can be attached, or why not. Also restores rules that another program has flushed.
+    pub fn check(&self) -> Result<(), PodError> {
+        let mut state = self.refreshed()?;
+        let State { node, attachments, bridge } = &mut *state;
+        match node.cni() {
+            Some(directories) => cni::Network::load(directories).map(drop),
+            // An engine outside a cluster has no bridge until its first pod.
+            None if node.settings.is_none() && attachments.is_empty() => Ok(()),
+            None => {
+                bridge.ensure(node, attachments)?;
+                Ok(bridge.heal()?)
+            }
+        }
+    }
+
+    /// Gives a pinned namespace its `eth0`, and returns the pod's addresses, the primary one first. A failure leaves
+    /// nothing that outlives the namespace.
+    pub fn attach(&self, pod: &Pod<'_>, namespace: &Netns) -> Result<Vec<IpAddr>, PodError> {
+        let attached = self.connect(pod, namespace);
+        if attached.is_err()
+            && let Err(error) = self.detach(pod.id)
+        {
+            tracing::warn!(pod = pod.id, error = %engine_types::error::chain(&error), "could not detach the pod");
+        }
+        attached
+    }
+
+    fn connect(&self, pod: &Pod<'_>, namespace: &Netns) -> Result<Vec<IpAddr>, PodError> {
+        let mut attachment = Attachment { namespace: namespace.path().to_owned(), ..Attachment::default() };
+        let mut state = self.refreshed()?;
+        let State { node, attachments, bridge } = &mut *state;
+        if let Some(directories) = node.cni() {
+            let mut call = cni::Network::load(directories)?.call(pod, &node.ranges);
+            drop(state);
+            attachment.cni = Some(call.clone());
+            self.record(pod.id, attachment.clone())?;
+            let addresses = call.add(pod.id, namespace.path())?;
+            attachment.cni = Some(call);
+            self.record(pod.id, attachment)?;
+            return Ok(addresses);
+        }
+        let network = bridge.ensure(node, attachments)?;
+        let address = bridge.allocate(node.range()?, attachments)?;
+        attachment.address = Some(address);
+        attachment.ports = bridge.reserve(pod.ports)?;
+        let ports = attachment.ports.clone();
+        attachments.insert(pod.id.to_owned(), attachment.clone());
+        self.store.save(pod.id, &attachment)?;
+        if !ports.is_empty() {
+            bridge.write_rules(node, attachments)?;
+        }
+        drop(state);
+        bridge::connect(namespace, &network, pod.id, address)?;
+        bridge::forget_flows(&ports, None);
+        Ok(vec![address.into()])
+    }
+
+    /// Frees a pod's address and ports; an unknown id is no error. Remove its namespace next: the interface goes with it.
+    pub fn detach(&self, id: &str) -> Result<(), PodError> {
+        let Some(attachment) = self.lock().attachments.get(id).cloned() else { return Ok(()) };
+        if let Some(call) = &attachment.cni {
+            call.delete(id, Some(attachment.namespace.as_path()).filter(|_| attachment.has_namespace()))?;
+        }
+        let mut state = self.lock();
+        let State { node, attachments, bridge } = &mut *state;
+        self.store.remove(id)?;
+        attachments.remove(id);
+        if !attachment.ports.is_empty() {
+            bridge.release(&attachment.ports);
+            bridge.write_rules(node, attachments)?;
+            drop(state);
+            bridge::forget_flows(&attachment.ports, attachment.address);
+        }
+        Ok(())
+    }
+
+    /// Detaches the pods that the caller does not know, and logs failures.
+    pub fn retain(&self, is_known: &dyn Fn(&str) -> bool) {
+        let all: Vec<String> = self.lock().attachments.keys().cloned().collect();
+        for id in all.iter().filter(|id| !is_known(id)) {
+            if let Err(error) = self.detach(id) {
+                tracing::warn!(pod = id, error = %engine_types::error::chain(&error), "could not detach the pod");
+            }
+        }
+    }
+
+    fn record(&self, id: &str, attachment: Attachment) -> Result<(), PodError> {
+        self.store.save(id, &attachment)?;
+        self.lock().attachments.insert(id.to_owned(), attachment);
+        Ok(())
+    }
+
+    /// The state with kubed's latest settings. Their file is gone after a reboot, so the last ones are stored.
+    fn refreshed(&self) -> Result<MutexGuard<'_, State>, PodError> {
+        let mut state = self.lock();
+        if let Some(settings) = store::read::<Settings>(&self.settings_file)? {
+            let node = Node { ranges: state.node.ranges.clone(), settings: Some(settings) };
+            self.replace_node(&mut state, node)?;
+        }
+        Ok(state)
+    }
+
+    fn replace_node(&self, state: &mut State, node: Node) -> Result<(), PodError> {
+        if state.node != node {
+            self.store.save_node(&node)?;
+            state.node = node;
+            state.bridge.invalidate();
+        }
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The address at a place in an IPv4 range.
+fn nth(range: Subnet, offset: u128) -> Option<Ipv4Addr> {
+    match range.nth(offset)? {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(_) => None,
+    }
+}
