@@ -4,13 +4,13 @@
 //! The client is in PATH as `docker-current`, a link into a directory that has `cli-plugins` beside it.
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
-use crate::{cargo, setup};
+use crate::{cargo, fetch, setup};
 
 /// A program, by its package in conda-forge and by its makers' release.
 struct Program {
@@ -54,35 +54,15 @@ pub(crate) fn install_clients() -> Result<()> {
     for needed in [dir.join("cli-plugins"), references.join("usr/bin")] {
         fs::create_dir_all(&needed).with_context(|| format!("could not create {}", needed.display()))?;
     }
-    let has_micromamba = Command::new("micromamba").arg("--version").output().is_ok();
-    if has_micromamba { from_conda_forge(&dir) } else { from_releases(&dir) }?;
+    if fetch::has_micromamba() { from_conda_forge(&dir) } else { from_releases(&dir) }?;
     let _ = fs::remove_file(&link);
     symlink(target, &link).with_context(|| format!("could not create {}", link.display()))
 }
 
 fn from_conda_forge(dir: &Path) -> Result<()> {
-    let prefix = dir.join("conda");
-    let mut create = Command::new("micromamba");
-    create.args([
-        "create",
-        "--yes",
-        "--quiet",
-        "--override-channels",
-        "--channel",
-        "conda-forge",
-        "--prefix",
-    ]);
-    create.arg(&prefix).args([CLI, BUILDX, COMPOSE].map(|it| format!("{}={}", it.package, it.version)));
-    cargo::run(create.stdout(Stdio::null()))?;
-    for (program, place) in [
-        ("docker", "docker"),
-        ("docker-compose", "cli-plugins/docker-compose"),
-        ("docker-buildx", "cli-plugins/buildx"),
-    ] {
-        fs::hard_link(prefix.join("bin").join(program), dir.join(place))
-            .with_context(|| format!("could not take {program} from its package"))?;
-    }
-    fs::remove_dir_all(&prefix).with_context(|| format!("could not remove {}", prefix.display()))?;
+    let places =
+        [("docker", "docker"), ("docker-compose", "cli-plugins/docker-compose"), ("docker-buildx", "cli-plugins/buildx")];
+    fetch::from_conda_forge(dir, &[CLI, BUILDX, COMPOSE].map(|it| format!("{}={}", it.package, it.version)), &places)?;
     // This build of buildx reports version 0.0.0, which compose refuses.
     let metadata = serde_json::json!({
         "SchemaVersion": "0.1.0",
@@ -96,14 +76,14 @@ fn from_conda_forge(dir: &Path) -> Result<()> {
     );
     let wrapper = dir.join("cli-plugins/docker-buildx");
     fs::write(&wrapper, script).with_context(|| format!("could not write {}", wrapper.display()))?;
-    make_executable(&wrapper)
+    fetch::make_executable(&wrapper)
 }
 
 fn from_releases(dir: &Path) -> Result<()> {
     for plugin in [BUILDX, COMPOSE] {
         let path = dir.join("cli-plugins").join(plugin.package);
         download(&plugin, &path)?;
-        make_executable(&path)?;
+        fetch::make_executable(&path)?;
     }
     let archive = dir.join("docker.tgz");
     download(&CLI, &archive)?;
@@ -113,17 +93,7 @@ fn from_releases(dir: &Path) -> Result<()> {
 }
 
 fn download(program: &Program, path: &Path) -> Result<()> {
-    let url = program.url.replace("{}", program.version);
-    cargo::run(Command::new("curl").args(["-fsSL", "--retry", "3", &url, "-o"]).arg(path))
-        .context("could not download it; with micromamba in PATH it comes from conda-forge instead")?;
-    let found = cargo::output(Command::new("sha256sum").arg(path))?;
-    ensure!(found.starts_with(program.sha256), "{url} has the SHA-256 {found:.64}, not {}", program.sha256);
-    Ok(())
-}
-
-fn make_executable(path: &Path) -> Result<()> {
-    fs::set_permissions(path, fs::Permissions::from_mode(0o755))
-        .with_context(|| format!("could not make {} executable", path.display()))
+    fetch::download(&program.url.replace("{}", program.version), program.sha256, path)
 }
 
 /// Unpacks Debian 13's dockerd and containerd, unless they are there, and returns the path of dockerd. It uses the

@@ -32,6 +32,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     if args.references {
         unpack(&packages.unpack)?;
         crate::current_docker::install_clients()?;
+        crate::kubernetes::install()?;
         crate::moto::install()?;
     }
     Ok(())
