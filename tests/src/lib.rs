@@ -81,6 +81,14 @@ impl Workstation {
         &self.user().home
     }
 
+    /// Gives the ordinary user kubectl and Helm, and returns a directory for `--kubernetes-dir`.
+    ///
+    /// # Errors
+    /// Kubernetes' programs are not installed.
+    pub fn add_kubernetes(&self) -> Result<PathBuf> {
+        self.user().add_kubernetes()
+    }
+
     /// The ordinary user's id.
     #[must_use]
     pub fn uid(&self) -> u32 {

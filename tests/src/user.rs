@@ -66,6 +66,18 @@ impl User {
         crate::ran(&mut tar)?.stdout_if_ok("tar").map(drop)
     }
 
+    /// Links kubectl and Helm into `~/.local/bin`, and returns the directory of Kubernetes' programs.
+    pub(crate) fn add_kubernetes(&self) -> Result<PathBuf> {
+        let server =
+            installed("kube-apiserver").context("no Kubernetes: `cargo xtask setup --references`")?;
+        let beside_home = self.home.parent().context("a directory")?;
+        let programs = reachable(server.canonicalize()?.parent().context("a directory")?, beside_home)?;
+        for name in ["kubectl", "helm"] {
+            symlink(programs.join(name), self.home.join(".local/bin").join(name))?;
+        }
+        Ok(programs)
+    }
+
     pub(crate) fn rmachine(&self) -> PathBuf {
         self.home.join(".local/bin/rmachine")
     }

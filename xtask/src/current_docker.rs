@@ -60,9 +60,16 @@ pub(crate) fn install_clients() -> Result<()> {
 }
 
 fn from_conda_forge(dir: &Path) -> Result<()> {
-    let places =
-        [("docker", "docker"), ("docker-compose", "cli-plugins/docker-compose"), ("docker-buildx", "cli-plugins/buildx")];
-    fetch::from_conda_forge(dir, &[CLI, BUILDX, COMPOSE].map(|it| format!("{}={}", it.package, it.version)), &places)?;
+    let places = [
+        ("docker", "docker"),
+        ("docker-compose", "cli-plugins/docker-compose"),
+        ("docker-buildx", "cli-plugins/buildx"),
+    ];
+    fetch::from_conda_forge(
+        dir,
+        &[CLI, BUILDX, COMPOSE].map(|it| format!("{}={}", it.package, it.version)),
+        &places,
+    )?;
     // This build of buildx reports version 0.0.0, which compose refuses.
     let metadata = serde_json::json!({
         "SchemaVersion": "0.1.0",

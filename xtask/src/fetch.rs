@@ -17,7 +17,15 @@ pub(crate) fn has_micromamba() -> bool {
 pub(crate) fn from_conda_forge(dir: &Path, packages: &[String], places: &[(&str, &str)]) -> Result<()> {
     let prefix = dir.join("conda");
     let mut create = Command::new("micromamba");
-    create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
+    create.args([
+        "create",
+        "--yes",
+        "--quiet",
+        "--override-channels",
+        "--channel",
+        "conda-forge",
+        "--prefix",
+    ]);
     cargo::run(create.arg(&prefix).args(packages).stdout(Stdio::null()))?;
     for (program, place) in places {
         fs::hard_link(prefix.join("bin").join(program), dir.join(place))

@@ -1,7 +1,8 @@
 # What every step may use. A step is a bash script that runs on the workstation, in a Kubernetes namespace of its name.
 #
 # The rig provides the programs `on NODE LINE` (a line of shell as root) and `docker-on NODE ARGUMENTS`, and the variables
-# NODES (their names, managers first) and PATIENCE (the seconds that one wait may take).
+# NODES (their names, managers first) and PATIENCE (the seconds that one wait may take). With CLEAN_UP set,
+# a step that passed deletes its pods.
 #
 # `is`, `has` and `refuses` report a mismatch and continue. `eventually`, and any command that fails, end the step.
 set -Eeuo pipefail
@@ -78,7 +79,11 @@ report() {
 }
 
 finish() {
-    [ $? != 0 ] || [ $failures != 0 ] || return 0
+    if [ $? = 0 ] && [ $failures = 0 ]; then
+        [ -z "${CLEAN_UP:-}" ] || [ "$STEP" = before-loss ] ||
+            kubectl delete --wait=false --all deployments,statefulsets,daemonsets,pods >/dev/null
+        return
+    fi
     trap - ERR
     set +e
     kubectl --request-timeout=20s get pods,services,persistentvolumeclaims -o wide

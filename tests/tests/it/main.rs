@@ -16,6 +16,7 @@ mod full_disk;
 mod generic;
 mod install;
 mod kernel_arguments;
+mod kubernetes;
 mod life;
 mod manual;
 mod metal;

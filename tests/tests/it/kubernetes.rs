@@ -1,0 +1,125 @@
+//! Kubernetes on machines, as an ordinary user: the first commands of its guide on one machine, and the steps of
+//! `kube-tests` on three.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use kube_tests::{EVERYDAY, Story};
+use system_tests::{Workstation, busybox, eventually};
+use test_kit::contains;
+
+/// Of one wait. Kubernetes' programs are very slow on emulated machines.
+const SECONDS: u64 = 400;
+
+const DOCKERFILE: &str = r#"
+    printf '%s\n' 'FROM scratch' 'ADD root.tar /' 'CMD ["httpd", "-f", "-h", "/etc"]' > app/Dockerfile
+"#;
+const WITH_SUB_PATH: &str = r#"
+    kubectl create configmap settings --from-literal=app.conf=configured
+    kubectl create --validate=false -f - <<END
+apiVersion: v1
+kind: Pod
+metadata: {name: reader}
+spec:
+  containers:
+  - {name: main, image: app, volumeMounts: [{name: settings, mountPath: /etc/app.conf, subPath: app.conf}]}
+  volumes: [{name: settings, configMap: {name: settings}}]
+END
+"#;
+/// What the steps need of their rig.
+const PROGRAMS: &str = r#"
+    cd .local/bin
+    cat > on <<'END'
+#!/bin/bash
+exec rmachine ssh "$1" "sudo sh -c $(printf %q "$2")" < /dev/null
+END
+    cat > docker-on <<'END'
+#!/bin/sh
+eval "$(rmachine env --shell sh "$1")" && shift && exec docker "$@"
+END
+    chmod +x on docker-on
+"#;
+
+#[test]
+fn one_machine_runs_an_image_that_was_just_built() -> Result<()> {
+    let here = workstation()?;
+    let began = Instant::now();
+    create(&here, "a")?;
+    println!("created after {:.0?}", began.elapsed());
+    ensure!(here.sh("docker images -q")?.is_empty(), "an image was pulled");
+    here.sh(&format!(
+        "{DOCKERFILE}cd app; docker build -t app . && kubectl create deployment app --image=app"
+    ))?;
+    succeeds(&here, &format!("kubectl rollout status --timeout={SECONDS}s deployment/app"), "successfully")?;
+    let lookup = "kubectl exec deployment/app -- nslookup -type=a kubernetes.default.svc.cluster.local";
+    succeeds(&here, lookup, "10.96.0.1\n")?;
+    println!("a pod resolved a Service's name after {:.0?}", began.elapsed());
+
+    let port = test_kit::free_port();
+    here.sh(&format!("kubectl expose deployment app --type=LoadBalancer --port={port} --target-port=80"))?;
+    here.sh(WITH_SUB_PATH)?;
+    succeeds(&here, &format!("curl -fsS -m 20 http://localhost:{port}/hostname"), "app-")?;
+    succeeds(&here, &format!("kubectl wait --timeout={SECONDS}s --for=condition=Ready pod/reader"), "met")?;
+    let said =
+        here.sh(&format!("kubectl exec reader -- sh -c 'cat /etc/app.conf; wget -qO- app:{port}/hostname'"))?;
+    ensure!(said.starts_with("configuredapp-"), "{said}");
+    succeeds(&here, "rmachine status --cluster k", "Kubernetes")?;
+
+    let contexts = here.sh("rmachine cluster rm -f k >&2; kubectl config get-contexts -o name")?;
+    ensure!(contexts.is_empty(), "{contexts}");
+    Ok(())
+}
+
+#[test]
+fn three_machines_run_everyday_workloads_and_survive_a_loss_and_a_restart() -> Result<()> {
+    let here = workstation()?;
+    create(&here, "a b c")?;
+    here.sh(PROGRAMS)?;
+    here.sh("for node in a b c; do docker-on $node import -c 'ENV PATH=/bin' app/root.tar busybox; done")?;
+    let story = Story::new(here.home(), |program| {
+        let mut command = here.as_user("bash");
+        command
+            .arg(program)
+            .env("NODES", "a b c")
+            .env("PATIENCE", SECONDS.to_string())
+            .env("CLEAN_UP", "yes");
+        command
+    });
+    if story.run(&["nodes"], 1) {
+        story.run(EVERYDAY, 3);
+        story.run(&["crashes", "drain", "before-loss"], 1);
+        here.sh("rmachine kill a")?;
+        story.run(&["after-loss"], 1);
+        here.sh("rmachine cluster stop k; rmachine cluster start k")?;
+        story.run(&["after-restart"], 1);
+    }
+    story.finish();
+    Ok(())
+}
+
+/// With busybox in `~/app/root.tar`.
+fn workstation() -> Result<Workstation> {
+    let here = Workstation::unprivileged()?;
+    here.sh("mkdir app")?;
+    fs::copy(busybox(tempfile::tempdir()?.path())?, here.home().join("app/root.tar"))?;
+    Ok(here)
+}
+
+fn create(here: &Workstation, machines: &str) -> Result<String> {
+    let (programs, limit) = (here.add_kubernetes()?, SECONDS * machines.split(' ').count() as u64);
+    let flags = format!("--kubernetes --kubernetes-dir '{}' --timeout {limit}", programs.display());
+    here.sh(&format!("rmachine create --cluster k {flags} {machines}"))
+}
+
+/// Repeats a script until it succeeds and prints this.
+fn succeeds(here: &Workstation, script: &str, part: &str) -> Result<()> {
+    let outcome = eventually(script, Duration::from_secs(SECONDS), || {
+        here.sh(script).map_err(|error| error.to_string()).and_then(|said| contains(&said, part))
+    });
+    outcome.inspect_err(|_| {
+        let state = "set +e; rmachine status --cluster k; kubectl get pods -o wide; kubectl events; \
+                     rmachine ssh a 'journalctl -n 60 -u kubelet -u kubernetes -u docker'; true";
+        eprintln!("{}", here.sh(state).unwrap_or_default());
+    })
+}
