@@ -42,6 +42,7 @@ type Result<T, E = Status> = std::result::Result<T, E>;
 pub struct Cri {
     daemon: Arc<Daemon>,
     index: Mutex<state::Index>,
+    network: network::Network,
     accounts: launch::AccountCache,
     /// Held while an image is removed.
     image_removal: Mutex<()>,
@@ -54,6 +55,7 @@ impl Cri {
             let cri = Arc::new(Cri {
                 daemon,
                 index: Mutex::default(),
+                network: network::Network::default(),
                 accounts: launch::AccountCache::default(),
                 image_removal: Mutex::default(),
             });

@@ -1,34 +1,135 @@
-//! A sandbox's network.
+//! A sandbox's network: a pinned namespace, which engine-net connects to the pod bridge or hands to CNI plugins.
+//!
+//! The work blocks. It begins when a function is called, not when its future is awaited, so the caller can do its own
+//! meanwhile.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use engine_grpc::Status;
+use engine_net::dual_stack::Netns;
+use engine_net::dual_stack::pods::{HostPort, Pod, PodNetwork};
+use engine_types::error::chain;
+use engine_types::network::Protocol;
+use tokio::task::{JoinHandle, spawn_blocking};
 
+use crate::proto::{self, PortMapping};
 use crate::state::Sandbox;
-use crate::{Cri, Result};
+use crate::{Cri, Result, file_error, invalid};
 
-const HOST_ONLY: &str = "only pods on the host's network are supported";
+/// Opened at its first use.
+#[derive(Default)]
+pub(crate) struct Network(Mutex<Option<Arc<PodNetwork>>>);
 
-/// Why pods cannot get a network now. From memory.
-pub(crate) fn readiness(_: &Cri) -> Result<(), String> {
-    Err(HOST_ONLY.into())
+/// Whether pods can get a network, or why not. Also takes over the addresses and ports of an earlier engine's pods.
+pub(crate) async fn check(cri: &Arc<Cri>) -> Result<()> {
+    let cri = cri.clone();
+    spawn_blocking(move || open(&cri)?.check().map_err(|error| failed(&error))).await?
 }
 
 /// The node's pod range, from kubelet.
-pub(crate) async fn set_range(_: &Arc<Cri>, _: String) -> Result<()> {
-    Err(Status::failed(HOST_ONLY))
+pub(crate) async fn set_range(cri: &Arc<Cri>, range: String) -> Result<()> {
+    let cri = cri.clone();
+    spawn_blocking(move || open(&cri)?.set_range(&range).map_err(|error| failed(&error))).await?
 }
 
 /// Makes the sandbox's network namespace, and returns it with its addresses. `None` on the host's network.
-pub(crate) async fn attach(_: &Arc<Cri>, sandbox: &Arc<Sandbox>) -> Result<Option<(PathBuf, Vec<String>)>> {
-    if sandbox.uses_host_network() { Ok(None) } else { Err(Status::failed(HOST_ONLY)) }
+pub(crate) fn attach(
+    cri: &Arc<Cri>,
+    sandbox: &Arc<Sandbox>,
+) -> JoinHandle<Result<Option<(PathBuf, Vec<String>)>>> {
+    let (cri, sandbox) = (cri.clone(), sandbox.clone());
+    spawn_blocking(move || {
+        if sandbox.uses_host_network() {
+            return Ok(None);
+        }
+        let (config, path) = (&sandbox.config, namespace_path(&cri, &sandbox));
+        let names = config.metadata.clone().unwrap_or_default();
+        let pod = Pod {
+            id: &sandbox.id,
+            name: &names.name,
+            namespace: &names.namespace,
+            uid: &names.uid,
+            annotations: &config.annotations,
+            ports: &host_ports(&config.port_mappings)?,
+        };
+        let namespace = Netns::create(&path).map_err(|error| failed(&error))?;
+        let addresses = open(&cri)?.attach(&pod, &namespace).map_err(|error| failed(&error))?;
+        Ok(Some((path, addresses.iter().map(IpAddr::to_string).collect())))
+    })
 }
 
 /// Frees namespace, addresses and ports, as far as there are any.
-pub(crate) async fn detach(_: &Arc<Cri>, _: &Arc<Sandbox>) -> Result<()> {
-    Ok(())
+pub(crate) fn detach(cri: &Arc<Cri>, sandbox: &Arc<Sandbox>) -> JoinHandle<Result<()>> {
+    let (cri, sandbox) = (cri.clone(), sandbox.clone());
+    spawn_blocking(move || {
+        open(&cri)?.detach(&sandbox.id).map_err(|error| failed(&error))?;
+        let path = namespace_path(&cri, &sandbox);
+        Netns::remove(&path).map_err(|error| file_error("remove", &path, &error))
+    })
 }
 
-/// Takes over the network of a sandbox that an earlier engine made.
-pub(crate) async fn restore(_: &Arc<Cri>, _: &Sandbox) {}
+fn open(cri: &Cri) -> Result<Arc<PodNetwork>> {
+    let mut slot = cri.network.0.lock().expect("no code panics holding it");
+    if let Some(network) = &*slot {
+        return Ok(network.clone());
+    }
+    let config = cri.daemon.config();
+    let network = PodNetwork::open(&config.data_root.join("pods/network"), &config.exec_root);
+    let network = network.map_err(|error| failed(&error))?;
+    network.retain(&|id| cri.sandbox(id).is_ok());
+    Ok(slot.insert(Arc::new(network)).clone())
+}
+
+fn namespace_path(cri: &Cri, sandbox: &Sandbox) -> PathBuf {
+    cri.daemon.config().exec_root.join("pod-netns").join(&sandbox.id)
+}
+
+/// kubelet also lists the ports that a container merely declares, with a host port of 0.
+fn host_ports(mappings: &[PortMapping]) -> Result<Vec<HostPort>> {
+    let convert = |mapping: &PortMapping| {
+        let wrong = |what: &str| invalid(format!("hostPort {}: {what}", mapping.host_port));
+        let port =
+            |number| u16::try_from(number).ok().filter(|port| *port > 0).ok_or_else(|| wrong("invalid port"));
+        let host_ip = match mapping.host_ip.as_str() {
+            "" | "0.0.0.0" => None,
+            text => Some(text.parse().map_err(|_| wrong("hostIP is not an IP address"))?),
+        };
+        let protocol = match mapping.protocol() {
+            proto::Protocol::Tcp => Protocol::Tcp,
+            proto::Protocol::Udp => Protocol::Udp,
+            proto::Protocol::Sctp => return Err(wrong("SCTP is not supported")),
+        };
+        Ok(HostPort {
+            protocol,
+            host_ip,
+            host_port: port(mapping.host_port)?,
+            container_port: port(mapping.container_port)?,
+        })
+    };
+    mappings.iter().filter(|mapping| mapping.host_port != 0).map(convert).collect()
+}
+
+fn failed(error: &dyn std::error::Error) -> Status {
+    Status::failed(chain(error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_mappings_with_a_host_port_count() {
+        let mapping = |protocol, host_port| PortMapping {
+            protocol,
+            host_port,
+            container_port: 53,
+            ..Default::default()
+        };
+        let expected =
+            HostPort { protocol: Protocol::Udp, host_ip: None, host_port: 5353, container_port: 53 };
+        assert_eq!(host_ports(&[mapping(2, 0), mapping(1, 5353)]), Ok(vec![expected]));
+        assert!(host_ports(&[mapping(2, 1)]).is_err() && host_ports(&[mapping(0, 65536)]).is_err());
+    }
+}

@@ -20,6 +20,11 @@ pub(crate) async fn recover(cri: &Arc<Cri>) {
             recover_container(cri, id, record).await;
         }
     }
+    if !cri.sandboxes().is_empty()
+        && let Err(status) = network::check(cri).await
+    {
+        tracing::warn!(error = status.message, "the pod network is not ready");
+    }
 }
 
 async fn recover_sandbox(cri: &Arc<Cri>, sandbox: Sandbox, addresses: Vec<String>) {
@@ -28,7 +33,6 @@ async fn recover_sandbox(cri: &Arc<Cri>, sandbox: Sandbox, addresses: Vec<String
         let mut live = sandbox.live();
         (live.is_listed, live.program, live.addresses) = (true, program, addresses);
     }
-    network::restore(cri, &sandbox).await;
     cri.index().sandboxes.insert(sandbox.id.clone(), Arc::new(sandbox));
 }
 

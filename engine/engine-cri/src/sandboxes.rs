@@ -60,12 +60,13 @@ async fn set_up(cri: &Arc<Cri>, sandbox: &Arc<Sandbox>, mut spec: Spec) -> Resul
     )?;
     let runtime = cri.daemon.runtime();
     // The network is made on another thread meanwhile.
-    let (attached, cgroup) = tokio::join!(network::attach(cri, sandbox), async {
-        write_files(cri, sandbox)?;
+    let attaching = network::attach(cri, sandbox);
+    let cgroup = write_files(cri, sandbox).and_then(|()| {
         // Its process has no capability and no /dev.
         let limits = Resources { cpu_shares: Some(2), all_devices: true, ..Resources::default() };
         runtime.make_cgroup_below(translate::cgroup_parent(config).as_deref(), id, &limits).map_err(failure)
     });
+    let attached = attaching.await?;
     (spec.id, spec.cgroup) = (id.clone(), cgroup?.spec());
     if let Some((namespace, addresses)) = attached? {
         spec.namespaces.net = Namespace::Join(namespace);
@@ -123,7 +124,7 @@ async fn tear_down(cri: &Arc<Cri>, sandbox: &Arc<Sandbox>) -> Result<()> {
     let (detached, removed) = tokio::join!(network::detach(cri, sandbox), removal);
     // It is absent after a reboot.
     let _ = fs::remove_dir_all(cri.run_directory(&sandbox.id));
-    detached.and(removed.map_err(failure))
+    detached?.and(removed.map_err(failure))
 }
 
 async fn destroy(cri: &Arc<Cri>, sandbox: &Arc<Sandbox>) -> Result<()> {

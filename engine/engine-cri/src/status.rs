@@ -19,12 +19,12 @@ pub(crate) async fn version(_: &Arc<Cri>, (): ()) -> Result<proto::VersionRespon
 
 pub(crate) async fn status(cri: &Arc<Cri>, (): ()) -> Result<proto::StatusResponse> {
     let ready = |name: &str| RuntimeCondition { r#type: name.into(), status: true, ..Default::default() };
-    let network = match network::readiness(cri) {
+    let network = match network::check(cri).await {
         Ok(()) => ready("NetworkReady"),
-        Err(message) => RuntimeCondition {
+        Err(error) => RuntimeCondition {
             status: false,
             reason: "NetworkPluginNotReady".into(),
-            message,
+            message: error.message,
             ..ready("NetworkReady")
         },
     };

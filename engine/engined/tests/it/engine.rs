@@ -125,6 +125,11 @@ impl Engine {
         format!("/proc/{}/ns/net", self.holder.id()).into()
     }
 
+    /// A file in its exec root, which is mounted in its namespace only.
+    pub(crate) fn in_exec_root(&self, name: &str) -> PathBuf {
+        format!("/proc/{}/root{}/exec/{name}", self.holder.id(), self.dir.path().display()).into()
+    }
+
     /// The mounts in its namespace.
     pub(crate) fn mount_table(&self) -> PathBuf {
         format!("/proc/{}/mountinfo", self.holder.id()).into()

@@ -1,0 +1,6 @@
+//! CRI on the engine's socket, called as kubelet and critest call it.
+
+mod containers;
+mod images;
+mod node;
+mod pods;
