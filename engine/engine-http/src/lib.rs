@@ -12,6 +12,7 @@ mod body;
 mod exchange;
 mod head;
 mod serve;
+pub mod websocket;
 
 pub use body::Body;
 pub use exchange::{Exchange, HeadRead, Hijacked, StreamReply};

@@ -6,31 +6,18 @@
 use std::io;
 use std::sync::Arc;
 
-use base64::Engine as _;
 use engine_daemon::Daemon;
+use engine_http::websocket::{self, BINARY, CLOSE, NORMAL, PONG, Piece, Reader, TEXT};
 use engine_http::{BoxRead, BoxWrite};
 use engine_runtime::Streams;
-use sha1::{Digest, Sha1};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Mutex;
 
 use super::call::{ApiError, ApiResult, Call};
 use super::streams::{Attaching, Raw};
 
-/// Ends every key that is answered.
-const MAGIC: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// Bytes are carried in pieces of this size.
 const PIECE: usize = 32 * 1024;
-/// No control frame is longer.
-const LONGEST_CONTROL: u64 = 125;
-
-const TEXT: u8 = 1;
-const BINARY: u8 = 2;
-const CLOSE: u8 = 8;
-const PING: u8 = 9;
-const PONG: u8 = 10;
-/// What a connection that ends well is closed with: 1000.
-const NORMAL: [u8; 2] = [0x03, 0xe8];
 
 pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let streams = {
@@ -38,17 +25,14 @@ pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
         Streams { stdin: requested("stdin"), stdout: requested("stdout"), stderr: requested("stderr") }
     };
     let mut attaching = Attaching::prepare(d, &call.query, id, streams).await?;
-    let key = call.ex.head.header("sec-websocket-key").unwrap_or_default().trim().to_owned();
-    let upgrades = call.ex.head.header("upgrade").is_some_and(|u| u.eq_ignore_ascii_case("websocket"));
-    if key.is_empty() || !upgrades {
+    let Some(accepted) = websocket::accept(&call.ex.head) else {
         return Err(ApiError::bad(
             "this is not a WebSocket handshake: Upgrade or Sec-WebSocket-Key is missing",
         ));
-    }
+    };
     attaching.options.tty = true;
     // Text it was before 1.28, whatever the bytes.
     let opcode = if call.at_least(28) { BINARY } else { TEXT };
-    let accepted = accept(&key);
     let fields = [("Sec-WebSocket-Accept", accepted.as_str())];
     let (reader, writer, head) = call.ex.upgrade("websocket", &fields).await?.into_parts();
     let (ours, theirs) = tokio::io::duplex(PIECE);
@@ -65,12 +49,6 @@ pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
         }
         _ = &mut relaying => Ok(()),
     }
-}
-
-/// The answer to a client's key.
-fn accept(key: &str) -> String {
-    let digest = Sha1::digest(format!("{key}{MAGIC}"));
-    base64::engine::general_purpose::STANDARD.encode(digest)
 }
 
 /// Carries frames on one side and bytes on the other until either side ends.
@@ -92,8 +70,14 @@ async fn relay(
         }
     };
     let inward = async {
-        let mut reader = reader;
-        while receive(&mut reader, &mut input, &writer).await? {}
+        let mut reader = Reader::new(reader);
+        loop {
+            match reader.next().await? {
+                Piece::Start(bytes) | Piece::More(bytes) => input.write_all(&bytes).await?,
+                Piece::Ping(payload) => send(&writer, PONG, &payload).await?,
+                Piece::Close(payload) => break send(&writer, CLOSE, &payload).await?,
+            }
+        }
         input.shutdown().await?;
         io::Result::Ok(())
     };
@@ -108,89 +92,14 @@ async fn relay(
 
 /// Sends one message in one frame.
 async fn send(writer: &Mutex<BoxWrite>, opcode: u8, bytes: &[u8]) -> io::Result<()> {
-    let mut frame = Vec::with_capacity(bytes.len() + 10);
-    frame.push(0x80 | opcode);
-    match (u8::try_from(bytes.len()), u16::try_from(bytes.len())) {
-        (Ok(short @ 0..=125), _) => frame.push(short),
-        (_, Ok(length)) => {
-            frame.push(126);
-            frame.extend_from_slice(&length.to_be_bytes());
-        }
-        _ => {
-            frame.push(127);
-            frame.extend_from_slice(&(bytes.len() as u64).to_be_bytes());
-        }
-    }
-    frame.extend_from_slice(bytes);
     let mut writer = writer.lock().await;
-    writer.write_all(&frame).await?;
+    writer.write_all(&websocket::frame(opcode, bytes)).await?;
     writer.flush().await
-}
-
-/// Takes one frame. False: the client said goodbye.
-async fn receive(
-    reader: &mut BoxRead,
-    input: &mut (impl tokio::io::AsyncWrite + Unpin),
-    writer: &Mutex<BoxWrite>,
-) -> io::Result<bool> {
-    let mut head = [0; 2];
-    reader.read_exact(&mut head).await?;
-    let (opcode, masked) = (head[0] & 0x0f, head[1] & 0x80 != 0);
-    let length = match head[1] & 0x7f {
-        126 => u64::from(reader.read_u16().await?),
-        127 => reader.read_u64().await?,
-        short => u64::from(short),
-    };
-    let wrong = |what| Err(io::Error::new(io::ErrorKind::InvalidData, what));
-    if !masked {
-        return wrong("a client's frame is not masked");
-    }
-    let mut mask = [0; 4];
-    reader.read_exact(&mut mask).await?;
-    if opcode >= CLOSE {
-        if length > LONGEST_CONTROL {
-            return wrong("a control frame is too long");
-        }
-        let mut payload = vec![0; length as usize];
-        reader.read_exact(&mut payload).await?;
-        unmask(&mut payload, mask, 0);
-        match opcode {
-            CLOSE => {
-                send(writer, CLOSE, &payload).await?;
-                return Ok(false);
-            }
-            PING => send(writer, PONG, &payload).await?,
-            _ => {}
-        }
-        return Ok(true);
-    }
-    let mut done = 0;
-    let mut piece = vec![0; PIECE];
-    while done < length {
-        let want = usize::try_from(length - done).map_or(PIECE, |left| left.min(PIECE));
-        reader.read_exact(&mut piece[..want]).await?;
-        unmask(&mut piece[..want], mask, done);
-        input.write_all(&piece[..want]).await?;
-        done += want as u64;
-    }
-    Ok(true)
-}
-
-/// `from` is where in the frame the bytes stand.
-fn unmask(bytes: &mut [u8], mask: [u8; 4], from: u64) {
-    for (at, byte) in (from..).zip(bytes) {
-        *byte ^= mask[(at % 4) as usize];
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_key_is_answered() {
-        assert_eq!(accept("dGhlIHNhbXBsZSBub25jZQ=="), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
-    }
 
     #[tokio::test]
     async fn frames_go_both_ways() {
