@@ -16,6 +16,6 @@ pub use header::{Entry, Kind};
 pub(crate) use pack::pack_announcing;
 pub use pack::{PackMode, pack, pack_entry};
 pub use reader::{Content, NoWatch, Reader, Watch};
-pub use size::tree_size;
+pub use size::{disk_usage, tree_size};
 pub use split::{Recorder, assemble};
 pub use writer::Writer;

@@ -4,19 +4,33 @@ use std::collections::HashSet;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 
 /// Sum of the sizes of everything but directories below an opened directory, down to 512 levels.
 pub fn tree_size(root: BorrowedFd<'_>) -> io::Result<u64> {
-    let mut seen = HashSet::new();
-    size_below(root, 0, &mut seen)
+    let mut sum = 0;
+    visit_below(root, 0, &mut HashSet::new(), &mut |stat| {
+        if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
+            sum += u64::try_from(stat.st_size).unwrap_or(0);
+        }
+    })?;
+    Ok(sum)
 }
 
-fn size_below(directory: BorrowedFd<'_>, depth: usize, seen: &mut HashSet<(u64, u64)>) -> io::Result<u64> {
+/// The bytes on disk and the inodes that everything below an opened directory occupies, as `du` counts them.
+pub fn disk_usage(root: BorrowedFd<'_>) -> io::Result<(u64, u64)> {
+    let (mut bytes, mut inodes) = (0, 0);
+    visit_below(root, 0, &mut HashSet::new(), &mut |stat| {
+        bytes += u64::try_from(stat.st_blocks).unwrap_or(0) * 512;
+        inodes += 1;
+    })?;
+    Ok((bytes, inodes))
+}
+
+fn visit_below(directory: BorrowedFd<'_>, depth: usize, seen: &mut HashSet<(u64, u64)>, visit: &mut dyn FnMut(&Stat)) -> io::Result<()> {
     if depth > crate::dirfd::MAX_DEPTH {
-        return Ok(0);
+        return Ok(());
     }
-    let mut sum = 0;
     for name in crate::dirfd::entries(directory)? {
         let stat = match rustix::fs::statat(directory, &name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => stat,
@@ -25,15 +39,16 @@ fn size_below(directory: BorrowedFd<'_>, depth: usize, seen: &mut HashSet<(u64, 
             Err(error) => return Err(error.into()),
         };
         if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
+            visit(&stat);
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             match rustix::fs::openat(directory, &name, flags, Mode::empty()) {
-                Ok(child) => sum += size_below(child.as_fd(), depth + 1, seen)?,
+                Ok(child) => visit_below(child.as_fd(), depth + 1, seen, visit)?,
                 Err(rustix::io::Errno::NOENT) => {}
                 Err(error) => return Err(error.into()),
             }
         } else if stat.st_nlink < 2 || seen.insert((stat.st_dev, stat.st_ino)) {
-            sum += u64::try_from(stat.st_size).unwrap_or(0);
+            visit(&stat);
         }
     }
-    Ok(sum)
+    Ok(())
 }
