@@ -239,10 +239,12 @@ impl Container {
         PathBuf::from(format!("/proc/{}/ns/{name}", self.inner.pid))
     }
 
+    /// On a task, because a caller that is cancelled would leave its reply for the next one.
     async fn call(&self, request: &Request) -> Result<Reply, RuntimeError> {
-        let mut control = self.inner.control.lock().await;
-        let reply = control.call(request).await.map_err(|source| self.gone(source))?;
-        checked(reply)
+        let (inner, request) = (self.inner.clone(), request.clone());
+        let call = tokio::spawn(async move { inner.control.lock().await.call(&request).await });
+        let reply = call.await.unwrap_or_else(|error| Err(io::Error::other(error)));
+        checked(reply.map_err(|source| self.gone(source))?)
     }
 
     async fn stream(&self, request: Request) -> Result<(SessionStream, i32), RuntimeError> {
