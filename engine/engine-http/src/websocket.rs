@@ -122,7 +122,8 @@ mod tests {
 
     #[test]
     fn a_key_is_answered() {
-        let request = b"GET / HTTP/1.1\r\nUpgrade: WebSocket\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
+        let request =
+            b"GET / HTTP/1.1\r\nUpgrade: WebSocket\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
         let (head, _) = Head::parse(request).unwrap().unwrap();
         assert_eq!(accept(&head).unwrap(), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
     }

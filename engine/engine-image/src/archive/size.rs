@@ -27,7 +27,12 @@ pub fn disk_usage(root: BorrowedFd<'_>) -> io::Result<(u64, u64)> {
     Ok((bytes, inodes))
 }
 
-fn visit_below(directory: BorrowedFd<'_>, depth: usize, seen: &mut HashSet<(u64, u64)>, visit: &mut dyn FnMut(&Stat)) -> io::Result<()> {
+fn visit_below(
+    directory: BorrowedFd<'_>,
+    depth: usize,
+    seen: &mut HashSet<(u64, u64)>,
+    visit: &mut dyn FnMut(&Stat),
+) -> io::Result<()> {
     if depth > crate::dirfd::MAX_DEPTH {
         return Ok(());
     }

@@ -1,0 +1,136 @@
+//! The upgrade of a request, and numbered streams on either transport.
+
+use std::io;
+use std::time::Duration;
+
+use engine_http::websocket::{self, Piece};
+use engine_http::{BoxRead, Exchange, Head};
+use http::StatusCode;
+use tokio::io::BufReader;
+
+use crate::headers::Headers;
+use crate::sender::{Sender, Transport};
+use crate::spdy;
+
+/// A WebSocket message on this stream names a stream that has ended (`v5.channel.k8s.io`).
+const END_OF_STREAM: u8 = 255;
+/// How long the answer to a client's goodbye may take to leave.
+const GOODBYE: Duration = Duration::from_secs(1);
+
+/// What a client did to a stream.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Frame {
+    /// It waits for [`Connection::accept`] or [`Connection::refuse`].
+    Open(u32, Headers),
+    /// Never empty.
+    Data(u32, Vec<u8>),
+    /// It sends no more.
+    End(u32),
+    /// It neither sends nor reads any more.
+    Reset(u32),
+}
+
+/// The subprotocols that can be served on each transport.
+pub(crate) struct Protocols {
+    pub spdy: &'static [&'static str],
+    pub websocket: &'static [&'static str],
+}
+
+pub(crate) struct Connection {
+    /// Empty if a WebSocket client named none.
+    pub protocol: &'static str,
+    pub sender: Sender,
+    reader: Reader,
+    has_replied: bool,
+}
+
+enum Reader {
+    Spdy(spdy::Reader),
+    /// With the stream of the current message.
+    WebSocket(websocket::Reader, Option<u8>),
+}
+
+impl Connection {
+    /// `None` if the request was refused.
+    pub(crate) async fn upgrade(exchange: &mut Exchange, served: &Protocols) -> io::Result<Option<Self>> {
+        let key = websocket::accept(&exchange.head);
+        let (transport, upgrade, field, served) = match key {
+            Some(_) => (Transport::WebSocket, "websocket", "Sec-WebSocket-Protocol", served.websocket),
+            None => (Transport::Spdy, "SPDY/3.1", "X-Stream-Protocol-Version", served.spdy),
+        };
+        let upgrades = exchange.head.header("upgrade").is_some_and(|name| name.eq_ignore_ascii_case(upgrade));
+        let Some(protocol) = choose(&exchange.head, field, served).filter(|_| upgrades) else {
+            let status = if upgrades { StatusCode::FORBIDDEN } else { StatusCode::BAD_REQUEST };
+            let text =
+                format!("unable to upgrade: send Upgrade: {upgrade}, and {field} with one of {served:?}\n");
+            return exchange.reply(status, "text/plain", text.as_bytes()).await.map(|()| None);
+        };
+        let mut fields =
+            vec![(field, protocol), ("Sec-WebSocket-Accept", key.as_deref().unwrap_or_default())];
+        fields.retain(|(_, value)| !value.is_empty());
+        let (read, write, _) = exchange.upgrade(upgrade, &fields).await?.into_parts();
+        let read: BoxRead = Box::new(BufReader::new(read));
+        let reader = match transport {
+            Transport::Spdy => Reader::Spdy(spdy::Reader::new(read)),
+            Transport::WebSocket => Reader::WebSocket(websocket::Reader::new(read), None),
+        };
+        Ok(Some(Self { protocol, sender: Sender::new(transport, write), reader, has_replied: false }))
+    }
+
+    /// An error when the client has left. Not cancel-safe.
+    pub(crate) async fn next(&mut self) -> io::Result<Frame> {
+        match &mut self.reader {
+            Reader::Spdy(reader) => reader.next(&self.sender).await,
+            Reader::WebSocket(reader, stream) => next_message(reader, stream, &self.sender).await,
+        }
+    }
+
+    pub(crate) async fn accept(&mut self, id: u32) -> io::Result<()> {
+        let is_first = !std::mem::replace(&mut self.has_replied, true);
+        self.sender.control(spdy::reply(id, is_first)).await
+    }
+
+    pub(crate) async fn refuse(&mut self, id: u32) -> io::Result<()> {
+        self.sender.control(spdy::refusal(id)).await
+    }
+}
+
+/// The client's first choice among those served.
+fn choose(head: &Head, field: &str, served: &[&'static str]) -> Option<&'static str> {
+    let lines = head.headers.get_all(field).iter().filter_map(|line| line.to_str().ok());
+    let offered = lines.collect::<Vec<_>>().join(",");
+    offered.split(',').find_map(|name| served.iter().copied().find(|known| *known == name.trim()))
+}
+
+async fn next_message(
+    reader: &mut websocket::Reader,
+    stream: &mut Option<u8>,
+    sender: &Sender,
+) -> io::Result<Frame> {
+    loop {
+        let mut bytes = match reader.next().await? {
+            Piece::Start(bytes) => {
+                *stream = None;
+                bytes
+            }
+            Piece::More(bytes) => bytes,
+            Piece::Ping(payload) => {
+                sender.control(websocket::frame(websocket::PONG, &payload)).await?;
+                continue;
+            }
+            Piece::Close(payload) => {
+                sender.control(websocket::frame(websocket::CLOSE, &payload)).await?;
+                let _ = tokio::time::timeout(GOODBYE, sender.flush()).await;
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
+        };
+        if stream.is_none() && !bytes.is_empty() {
+            *stream = Some(bytes.remove(0));
+        }
+        match (*stream, bytes.first().copied()) {
+            (Some(END_OF_STREAM), Some(id)) => return Ok(Frame::End(id.into())),
+            (Some(id), Some(_)) => return Ok(Frame::Data(id.into(), bytes)),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The frames on their way to a client: one queue, written by one task.
+//!
+//! Control frames have room of their own in it, so that the reader can answer a ping while output is held up. A quiet
+//! connection is pinged, because the reader cannot see that a client is gone while a program does not take its input.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine_http::{BoxWrite, websocket};
+use tokio::io::AsyncWriteExt;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::task::JoinSet;
+
+use crate::spdy;
+
+/// The most data in one frame.
+pub(crate) const PIECE: usize = 32 * 1024;
+const DATA_FRAMES: usize = 8;
+const CONTROL_FRAMES: usize = 4096;
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a client has to read the last bytes. It closes first: were we to, its next ping would reset the connection.
+const LINGER: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Transport {
+    Spdy,
+    /// A message starts with its stream's number. Streams are neither opened nor ended.
+    WebSocket,
+}
+
+/// The connection is closed when its reader and the last clone are dropped.
+#[derive(Clone)]
+pub(crate) struct Sender {
+    pub transport: Transport,
+    queue: mpsc::UnboundedSender<(Vec<u8>, OwnedSemaphorePermit)>,
+    data_room: Arc<Semaphore>,
+    control_room: Arc<Semaphore>,
+    _writer: Arc<JoinSet<io::Result<()>>>,
+}
+
+impl Sender {
+    pub(crate) fn new(transport: Transport, mut io: BoxWrite) -> Self {
+        let (queue, mut frames) = mpsc::unbounded_channel::<(Vec<u8>, OwnedSemaphorePermit)>();
+        let ping = match transport {
+            Transport::Spdy => spdy::ping(),
+            Transport::WebSocket => websocket::frame(websocket::PING, &[]),
+        };
+        let mut writer = JoinSet::new();
+        writer.spawn(async move {
+            loop {
+                match tokio::time::timeout(PING_INTERVAL, frames.recv()).await {
+                    Ok(Some((frame, _room))) => io.write_all(&frame).await?,
+                    Ok(None) => return io::Result::Ok(()),
+                    Err(_) => io.write_all(&ping).await?,
+                }
+            }
+        });
+        let room = |frames| Arc::new(Semaphore::new(frames));
+        let (data_room, control_room) = (room(DATA_FRAMES), room(CONTROL_FRAMES));
+        Self { transport, queue, data_room, control_room, _writer: Arc::new(writer) }
+    }
+
+    pub(crate) async fn data(&self, id: u32, bytes: &[u8]) -> io::Result<()> {
+        for piece in bytes.chunks(PIECE) {
+            let frame = match self.transport {
+                Transport::Spdy => spdy::frame(id, 0, piece),
+                Transport::WebSocket => {
+                    websocket::frame(websocket::BINARY, &[&[id as u8][..], piece].concat())
+                }
+            };
+            self.push(&self.data_room, frame).await?;
+        }
+        Ok(())
+    }
+
+    /// No more data follows on this stream.
+    pub(crate) async fn end(&self, id: u32) -> io::Result<()> {
+        match self.transport {
+            Transport::Spdy => self.control(spdy::frame(id, spdy::FIN, &[])).await,
+            Transport::WebSocket => Ok(()),
+        }
+    }
+
+    pub(crate) async fn control(&self, frame: Vec<u8>) -> io::Result<()> {
+        self.push(&self.control_room, frame).await
+    }
+
+    /// Sends what is left and gives the client time to close, which the reader sees.
+    pub(crate) async fn finish(&self) -> io::Result<()> {
+        if self.transport == Transport::WebSocket {
+            self.control(websocket::frame(websocket::CLOSE, &websocket::NORMAL)).await?;
+        }
+        self.flush().await;
+        tokio::time::sleep(LINGER).await;
+        Ok(())
+    }
+
+    /// Resolves when all that is queued now has been written, or lost.
+    pub(crate) async fn flush(&self) {
+        let marker = Arc::new(Semaphore::new(1));
+        if self.push(&marker, Vec::new()).await.is_ok() {
+            let _ = marker.acquire().await;
+        }
+    }
+
+    /// Resolves when a write has failed.
+    pub(crate) async fn broken(&self) {
+        self.queue.closed().await;
+    }
+
+    async fn push(&self, room: &Arc<Semaphore>, frame: Vec<u8>) -> io::Result<()> {
+        let room = room.clone().acquire_owned().await.map_err(io::Error::other)?;
+        self.queue.send((frame, room)).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
