@@ -48,7 +48,7 @@ mod relay;
 mod route;
 pub mod subnet;
 
-pub use dns::{DnsServer, Interception, Names, Reverse};
+pub use dns::{DnsServer, Interception, Names, Reverse, zone};
 pub use error::NetError;
 pub use mac::{address_by_mac, mac_of};
 pub use netlink::NetlinkError;

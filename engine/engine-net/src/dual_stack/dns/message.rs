@@ -2,18 +2,18 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-pub(super) const A: u16 = 1;
-pub(super) const PTR: u16 = 12;
-pub(super) const AAAA: u16 = 28;
-const INTERNET: u16 = 1;
-const HEADER: usize = 12;
+pub const A: u16 = 1;
+pub const PTR: u16 = 12;
+pub const AAAA: u16 = 28;
+pub(super) const INTERNET: u16 = 1;
+pub(super) const HEADER: usize = 12;
 /// Answers are trusted this long, seconds; Docker's figure.
 const TTL: u32 = 600;
 /// The longest answer over UDP that every client accepts.
-const LONGEST_DATAGRAM: usize = 512;
-const LONGEST_STREAM: usize = 65_535;
+pub(super) const LONGEST_DATAGRAM: usize = 512;
+pub(super) const LONGEST_STREAM: usize = 65_535;
 /// The flag that makes a client repeat its query over TCP.
-const TRUNCATED: u8 = 2;
+pub(super) const TRUNCATED: u8 = 2;
 
 /// A query's only question.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(super) struct Question {
     pub(super) name: String,
     pub(super) kind: u16,
     /// Where the question ends in the message.
-    end: usize,
+    pub(super) end: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub(super) fn parse(message: &[u8]) -> Option<Question> {
 }
 
 /// The address a reverse question asks about.
-pub(super) fn reverse_address(name: &str) -> Option<IpAddr> {
+pub fn reverse_address(name: &str) -> Option<IpAddr> {
     if let Some(digits) = name.strip_suffix(".ip6.arpa") {
         let mut number = 0;
         let mut count = 0;
@@ -126,7 +126,7 @@ pub(super) fn refuse(query: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// A name as its labels.
-pub(super) fn encode_name(name: &str) -> Vec<u8> {
+pub fn encode_name(name: &str) -> Vec<u8> {
     let mut out = Vec::new();
     for label in name.split('.').filter(|label| !label.is_empty() && label.len() < 64) {
         out.push(label.len() as u8);

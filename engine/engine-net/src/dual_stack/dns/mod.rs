@@ -6,5 +6,6 @@
 
 mod message;
 mod server;
+pub mod zone;
 
 pub use server::{DnsServer, Interception, Names, Reverse};

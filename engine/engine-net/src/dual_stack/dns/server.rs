@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::message::{self, A, AAAA, Code, PTR, Question};
+use super::zone::{self, Answer};
 use crate::dual_stack::model::Protocol;
 use crate::dual_stack::netlink::Socket;
 use crate::dual_stack::netns::{self, Netns};
@@ -38,6 +39,14 @@ pub trait Names: Send + Sync + 'static {
     /// namespace, so they may be on its loopback or in an internal network.
     fn named_servers(&self) -> Vec<IpAddr> {
         Vec::new()
+    }
+    /// The whole answer for a lower-case name in a zone of ours. It takes precedence over the methods above.
+    fn zone_answer(&self, _name: &str, _kind: u16) -> Option<Answer> {
+        None
+    }
+    /// Whether this client gets any response.
+    fn serves(&self, _client: IpAddr) -> bool {
+        true
     }
 }
 
@@ -99,6 +108,11 @@ impl DnsServer {
         Ok(Self { _rules: Some(rules), ..server })
     }
 
+    /// Serves on sockets of this process's namespace. Needs a tokio runtime.
+    pub fn on(udp: UdpSocket, tcp: TcpListener, names: Arc<dyn Names>) -> io::Result<Self> {
+        Self::serve(udp, tcp, names, Path::new("/proc/self/ns/net"))
+    }
+
     fn serve(udp: UdpSocket, tcp: TcpListener, names: Arc<dyn Names>, namespace: &Path) -> io::Result<Self> {
         let resolver =
             Arc::new(Resolver { names, namespace: namespace.to_owned(), slots: Semaphore::new(AT_ONCE) });
@@ -127,12 +141,15 @@ async fn serve_udp(socket: Arc<UdpSocket>, resolver: Arc<Resolver>) {
     loop {
         while work.try_join_next().is_some() {}
         let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
+        if !resolver.names.serves(client.ip()) {
+            continue;
+        }
         let query = buffer[..length].to_vec();
         // What is known here is answered here; only waiting costs a task.
         match resolver.answer_locally(&query, false) {
             Local::Answer(answer) => drop(socket.send_to(&answer, client).await),
             Local::Ignore => {}
-            Local::Forward(question) => {
+            Local::Forward(question, partial) => {
                 if work.len() >= AT_ONCE {
                     let answer = message::respond(&query, &question, Code::ServerFailure, &[], false);
                     let _ = socket.send_to(&answer, client).await;
@@ -140,7 +157,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, resolver: Arc<Resolver>) {
                 }
                 let (socket, resolver) = (socket.clone(), resolver.clone());
                 work.spawn(async move {
-                    let answer = resolver.forward(&query, &question, false).await;
+                    let answer = resolver.complete(&query, &question, partial, false).await;
                     let _ = socket.send_to(&answer, client).await;
                 });
             }
@@ -152,11 +169,11 @@ async fn serve_tcp(listener: TcpListener, resolver: Arc<Resolver>) {
     let mut work = JoinSet::new();
     loop {
         while work.try_join_next().is_some() {}
-        let Ok((client, _)) = listener.accept().await else {
+        let Ok((client, peer)) = listener.accept().await else {
             tokio::time::sleep(Duration::from_millis(10)).await;
             continue;
         };
-        if work.len() < AT_ONCE {
+        if work.len() < AT_ONCE && resolver.names.serves(peer.ip()) {
             let resolver = resolver.clone();
             work.spawn(async move { drop(serve_client(client, &resolver).await) });
         }
@@ -171,7 +188,7 @@ async fn serve_client(mut client: TcpStream, resolver: &Resolver) -> io::Result<
         let answer = match resolver.answer_locally(&query, true) {
             Local::Answer(answer) => answer,
             Local::Ignore => return Ok(()),
-            Local::Forward(question) => resolver.forward(&query, &question, true).await,
+            Local::Forward(question, partial) => resolver.complete(&query, &question, partial, true).await,
         };
         let mut out = (answer.len() as u16).to_be_bytes().to_vec();
         out.extend(answer);
@@ -181,7 +198,8 @@ async fn serve_client(mut client: TcpStream, resolver: &Resolver) -> io::Result<
 
 enum Local {
     Answer(Vec<u8>),
-    Forward(Question),
+    /// With the aliases that lead out of our zone, if the name is in it.
+    Forward(Question, Option<Answer>),
     Ignore,
 }
 
@@ -190,12 +208,17 @@ impl Resolver {
         let Some(question) = message::parse(query) else {
             return message::refuse(query).map_or(Local::Ignore, Local::Answer);
         };
+        match self.names.zone_answer(&question.name, question.kind) {
+            Some(answer) if answer.unresolved.is_some() => return Local::Forward(question, Some(answer)),
+            Some(answer) => return Local::Answer(zone::respond(query, &question, &answer, tcp)),
+            None => {}
+        }
         let answer =
             |code, records: &[Vec<u8>]| Local::Answer(message::respond(query, &question, code, records, tcp));
         match question.kind {
             A | AAAA => {
                 let Some(addresses) = self.names.addresses(&question.name) else {
-                    return Local::Forward(question);
+                    return Local::Forward(question, None);
                 };
                 // A name without an address of the wanted family exists all the same.
                 let wanted = addresses.into_iter().filter(|a| a.is_ipv4() == (question.kind == A));
@@ -206,14 +229,29 @@ impl Resolver {
                 match message::reverse_address(&question.name).map(|address| self.names.name_of(address)) {
                     Some(Reverse::Name(name)) => answer(Code::Ok, &[message::encode_name(&name)]),
                     Some(Reverse::Nobody) => answer(Code::NoSuchName, &[]),
-                    Some(Reverse::Foreign) | None => Local::Forward(question),
+                    Some(Reverse::Foreign) | None => Local::Forward(question, None),
                 }
             }
             _ => match self.names.addresses(&question.name) {
                 Some(_) => answer(Code::Ok, &[]),
-                None => Local::Forward(question),
+                None => Local::Forward(question, None),
             },
         }
+    }
+
+    /// Forwards the query, or else one for the name that `partial` ends in: stub resolvers do not follow an alias.
+    async fn complete(&self, query: &[u8], question: &Question, partial: Option<Answer>, tcp: bool) -> Vec<u8> {
+        let Some(mut answer) = partial else { return self.forward(query, question, tcp).await };
+        let target = answer.unresolved.take().unwrap_or_default();
+        let inner = zone::query(&target, question.kind);
+        if let Some(inner_question) = message::parse(&inner) {
+            let mut response = self.forward(&inner, &inner_question, false).await;
+            if response.get(2).is_some_and(|flags| flags & message::TRUNCATED != 0) {
+                response = self.forward(&inner, &inner_question, true).await;
+            }
+            answer.add_addresses(&inner_question, &response);
+        }
+        zone::respond(query, question, &answer, tcp)
     }
 
     async fn forward(&self, query: &[u8], question: &Question, tcp: bool) -> Vec<u8> {
