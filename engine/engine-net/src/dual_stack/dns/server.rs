@@ -240,7 +240,13 @@ impl Resolver {
     }
 
     /// Forwards the query, or else one for the name that `partial` ends in: stub resolvers do not follow an alias.
-    async fn complete(&self, query: &[u8], question: &Question, partial: Option<Answer>, tcp: bool) -> Vec<u8> {
+    async fn complete(
+        &self,
+        query: &[u8],
+        question: &Question,
+        partial: Option<Answer>,
+        tcp: bool,
+    ) -> Vec<u8> {
         let Some(mut answer) = partial else { return self.forward(query, question, tcp).await };
         let target = answer.unresolved.take().unwrap_or_default();
         let inner = zone::query(&target, question.kind);

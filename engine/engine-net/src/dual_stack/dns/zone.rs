@@ -110,7 +110,8 @@ pub(super) fn respond(query: &[u8], question: &Question, answer: &Answer, tcp: b
 
 /// Returns false if the message would be longer than `room`.
 fn append(out: &mut Vec<u8>, question: &Question, record: &Record, ttl: u32, room: usize) -> bool {
-    let name = if record.name == question.name { vec![0xc0, HEADER as u8] } else { encode_name(&record.name) };
+    let name =
+        if record.name == question.name { vec![0xc0, HEADER as u8] } else { encode_name(&record.name) };
     let length = (record.data.len() as u16).to_be_bytes();
     let (kind, class) = (record.kind.to_be_bytes(), INTERNET.to_be_bytes());
     let bytes = [&name[..], &kind, &class, &ttl.to_be_bytes(), &length, &record.data].concat();
