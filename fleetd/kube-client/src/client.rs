@@ -19,7 +19,7 @@ use crate::{BoxFuture, Error};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// One for each watch of a node, and some for requests.
-const KEPT_CONNECTIONS: usize = 8;
+const KEPT_CONNECTIONS: usize = 12;
 /// Small, because a page takes ten times its size in memory while it is decoded.
 const PAGE: usize = 100;
 pub(crate) const MAX_RESPONSE: usize = 64 << 20;

@@ -50,6 +50,29 @@ kinds! {
     PersistentVolumeClaim at "/api/v1/persistentvolumeclaims",
 }
 
+/// An object of any kind, whole. For collections that are small.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct Untyped {
+    pub metadata: Metadata,
+    /// All other fields.
+    pub fields: Value,
+}
+
+impl Object for Untyped {
+    const PATH: &'static str = "/";
+
+    fn metadata(&self) -> &Metadata {
+        &self.metadata
+    }
+
+    fn decode(mut fields: Value) -> serde_json::Result<Self> {
+        prune(&mut fields);
+        let metadata = fields.get_mut("metadata").map(Value::take).unwrap_or_default();
+        Ok(Self { metadata: Metadata::deserialize(&metadata)?, fields })
+    }
+}
+
 /// Removes nulls, which Go writes for empty lists, and kubectl's copy of the whole object.
 fn prune(value: &mut Value) {
     match value {
@@ -111,6 +134,7 @@ structs! {
         #[serde(rename = "externalIPs")]
         external_ips: Vec<String>,
         external_name: String,
+        selector: BTreeMap<String, String>,
         ports: Vec<ServicePort>,
         session_affinity: String,
         session_affinity_config: SessionAffinityConfig,

@@ -1,0 +1,70 @@
+//! The roles and bindings that our parts need.
+//!
+//! They are treated as the API server treats its own: set at each start, unless the user has annotated one with
+//! `rbac.authorization.kubernetes.io/autoupdate=false`.
+
+use std::time::Duration;
+
+use kube_client::{Client, Error};
+use kube_core::layout::KUBED_GROUP;
+use serde_json::{Value, json};
+
+const GROUP: &str = "rbac.authorization.k8s.io";
+/// The API server's name towards kubelets.
+const KUBELET_CLIENT: &str = "kube-apiserver-kubelet-client";
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Returns once all are in place.
+pub(crate) async fn grant(client: &Client) {
+    let mut reported = None;
+    for object in objects() {
+        while let Err(error) = set(client, &object).await {
+            // The caches report a server that is not there yet.
+            if error.code().is_some() && std::mem::replace(&mut reported, error.code()) != error.code() {
+                tracing::warn!(%error, "could not grant access; trying again");
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+}
+
+async fn set(client: &Client, object: &Value) -> Result<(), Error> {
+    let collection = if object["kind"] == "ClusterRole" { "clusterroles" } else { "clusterrolebindings" };
+    let path =
+        format!("/apis/{GROUP}/v1/{collection}/{}", object["metadata"]["name"].as_str().unwrap_or_default());
+    match client.get(&path).await {
+        Ok(old)
+            if old["metadata"]["annotations"]["rbac.authorization.kubernetes.io/autoupdate"] == "false" =>
+        {
+            Ok(())
+        }
+        Err(error) if !error.is_not_found() => Err(error),
+        _ => client.apply(&path, object).await.map(drop),
+    }
+}
+
+fn objects() -> [Value; 4] {
+    let version = format!("{GROUP}/v1");
+    let read = |group: &str, resources: &[&str]| json!({"apiGroups": [group], "resources": resources, "verbs": ["get", "list", "watch"]});
+    let role = |metadata: Value, rules: &[Value]| json!({"apiVersion": version, "kind": "ClusterRole", "metadata": metadata, "rules": rules});
+    let binding = |name: &str, role: &str, kind: &str, subject: &str| {
+        json!({
+            "apiVersion": version, "kind": "ClusterRoleBinding", "metadata": {"name": name},
+            "roleRef": {"apiGroup": GROUP, "kind": "ClusterRole", "name": role},
+            "subjects": [{"apiGroup": GROUP, "kind": kind, "name": subject}],
+        })
+    };
+    let kubed = [
+        read("", &["nodes", "services", "persistentvolumes"]),
+        read("discovery.k8s.io", &["endpointslices"]),
+    ];
+    // The roles `edit` and `admin` include `view`.
+    let for_viewers =
+        json!({"name": "rmachine:metrics-reader", "labels": {format!("{GROUP}/aggregate-to-view"): "true"}});
+    [
+        role(json!({"name": KUBED_GROUP}), &kubed),
+        binding(KUBED_GROUP, KUBED_GROUP, "Group", KUBED_GROUP),
+        binding("rmachine:apiserver-kubelet-client", "system:kubelet-api-admin", "User", KUBELET_CLIENT),
+        role(for_viewers, &[read("metrics.k8s.io", &["pods", "nodes"])]),
+    ]
+}

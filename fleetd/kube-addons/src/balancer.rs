@@ -1,0 +1,175 @@
+//! The status of LoadBalancer Services: the addresses of the ready nodes, which open the Service's ports.
+//!
+//! All Services share those addresses, so a port goes to one of them. The others stay pending, and an event says why.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use kube_client::Snapshot;
+use kube_client::objects::{EndpointSlice, Node, Service};
+use kube_core::layout::{API_PORT, FORWARDER_PORT, PEER_PORT};
+use serde_json::{Value, json};
+
+use crate::writes::Write;
+
+/// A Service that took one of these would cut the machines off.
+const RESERVED: &[(&str, u16, &str)] = &[
+    ("TCP", 22, "ssh"),
+    ("TCP", 2376, "the Docker API"),
+    ("TCP", 2377, "swarm"),
+    ("TCP", 2379, "kv"),
+    ("TCP", 2380, "kv"),
+    ("TCP", API_PORT, "the API server"),
+    ("TCP", FORWARDER_PORT, "kubed"),
+    ("TCP", PEER_PORT, "kubed"),
+    ("TCP", crate::metrics::PORT, "kubed"),
+    ("TCP", kube_dns::PORT, "cluster DNS"),
+    ("UDP", kube_dns::PORT, "cluster DNS"),
+    ("TCP", 10250, "kubelet"),
+    ("TCP", 49153, "fleet"),
+    ("UDP", 68, "DHCP"),
+    ("UDP", 4789, "overlay networks"),
+    ("UDP", 4790, "overlay networks"),
+];
+const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+
+pub(crate) fn plan(
+    nodes: &Snapshot<Node>,
+    services: &Snapshot<Service>,
+    slices: &Snapshot<EndpointSlice>,
+) -> Vec<Write> {
+    let mut ours: Vec<&Service> = services.iter().filter(|service| service.is_our_load_balancer()).collect();
+    ours.sort_by_key(|it| (it.status.load_balancer.ingress.is_empty(), &it.metadata.creation_timestamp));
+    let mut taken: BTreeMap<(&str, u16), String> = BTreeMap::new();
+    for &(protocol, port, user) in RESERVED {
+        taken.insert((protocol, port), user.to_owned());
+    }
+    for service in services.iter() {
+        for port in service.spec.ports.iter().filter(|port| port.node_port != 0) {
+            taken.insert((port.protocol.as_str(), port.node_port), owner(service));
+        }
+    }
+    let mut plan = Vec::new();
+    for service in ours {
+        let desired = match conflict(service, &taken).map_or_else(|| addresses(service, nodes, slices), Err) {
+            Ok(addresses) => {
+                for port in &service.spec.ports {
+                    taken.insert((port.protocol.as_str(), port.port), owner(service));
+                }
+                // After a restart of the whole cluster the addresses will be the same again.
+                if addresses.is_empty() {
+                    continue;
+                }
+                addresses
+            }
+            Err(message) => {
+                plan.push(Write::warn("Service", &service.metadata, "SyncLoadBalancerFailed", message));
+                Vec::new()
+            }
+        };
+        let current = service.status.load_balancer.ingress.iter().map(|ingress| ingress.ip.parse().ok());
+        if !current.eq(desired.iter().copied().map(Some)) {
+            let ingress: Vec<Value> = desired.iter().map(|ip| json!({"ip": ip.to_string()})).collect();
+            let (namespace, name) = (&service.metadata.namespace, &service.metadata.name);
+            let path = format!("/api/v1/namespaces/{namespace}/services/{name}/status");
+            plan.push(Write::Patch(path, json!({"status": {"loadBalancer": {"ingress": ingress}}})));
+        }
+    }
+    plan
+}
+
+fn owner(service: &Service) -> String {
+    format!("the Service {}", service.metadata.key())
+}
+
+fn conflict(service: &Service, taken: &BTreeMap<(&str, u16), String>) -> Option<String> {
+    service.spec.ports.iter().find_map(|port| {
+        let (protocol, port) = (port.protocol.as_str(), port.port);
+        let user = taken.get(&(protocol, port)).filter(|user| **user != owner(service))?;
+        Some(format!("port {port}/{protocol} of the nodes is in use by {user}; choose another port"))
+    })
+}
+
+fn addresses(
+    service: &Service,
+    nodes: &Snapshot<Node>,
+    slices: &Snapshot<EndpointSlice>,
+) -> Result<Vec<Ipv4Addr>, String> {
+    let requested = &service.spec.load_balancer_ip;
+    if !requested.is_empty() {
+        let found = nodes.iter().filter_map(Node::internal_ip).find(|ip| ip.to_string() == *requested);
+        let message =
+            || format!("loadBalancerIP {requested} is not the address of a node; remove it or use one");
+        return found.map(|ip| vec![ip]).ok_or_else(message);
+    }
+    let is_usable = |node: &&Node| node.is_ready() && !node.metadata.labels.contains_key(EXCLUDED);
+    let mut usable: Vec<&Node> = nodes.iter().filter(is_usable).collect();
+    if service.spec.external_traffic_policy == "Local" {
+        let key = service.metadata.key();
+        let endpoints = slices.iter().filter(|slice| slice.service_key() == key).flat_map(|it| &it.endpoints);
+        let hosts: Vec<&String> = endpoints.filter(|it| it.is_serving()).map(|it| &it.node_name).collect();
+        let is_host = |node: &&Node| hosts.contains(&&node.metadata.name);
+        // Without endpoints it keeps addresses, and with them its ports.
+        if usable.iter().any(is_host) {
+            usable.retain(is_host);
+        }
+    }
+    Ok(usable.into_iter().filter_map(Node::internal_ip).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::snapshot;
+
+    fn service(name: &str, port: u16) -> Value {
+        json!({
+            "metadata": {"name": name, "namespace": "n", "creationTimestamp": name},
+            "spec": {"type": "LoadBalancer", "ports": [{"protocol": "TCP", "port": port}]},
+        })
+    }
+
+    fn planned(services: &[Value]) -> Vec<String> {
+        let nodes = [(1, "True"), (2, "True"), (3, "Unknown")].map(|(number, ready)| {
+            let addresses = json!([{"type": "InternalIP", "address": format!("192.0.2.{number}")}]);
+            let status = json!({"addresses": addresses, "conditions": [{"type": "Ready", "status": ready}]});
+            json!({"metadata": {"name": format!("m{number}")}, "status": status})
+        });
+        let metadata = json!({"namespace": "n", "labels": {"kubernetes.io/service-name": "a"}});
+        let slice = json!({"metadata": metadata, "endpoints": [{"nodeName": "m2"}]});
+        let describe = |write| match write {
+            Write::Patch(path, patch) => {
+                let ingress = patch["status"]["loadBalancer"]["ingress"].as_array().unwrap();
+                let ips: Vec<&str> = ingress.iter().map(|it| it["ip"].as_str().unwrap()).collect();
+                format!("{}={}", path.rsplit('/').nth(1).unwrap(), ips.join(","))
+            }
+            Write::Warn { message, .. } => message,
+            other => panic!("{other:?}"),
+        };
+        plan(&snapshot(&nodes), &snapshot(services), &snapshot(&[slice])).into_iter().map(describe).collect()
+    }
+
+    #[test]
+    fn a_port_stays_with_its_holder_or_else_goes_to_the_oldest() {
+        let (a, mut b) = (service("a", 80), service("b", 80));
+        let in_use =
+            |by| format!("port 80/TCP of the nodes is in use by the Service n/{by}; choose another port");
+        assert_eq!(planned(&[a.clone(), b.clone()]), ["a=192.0.2.1,192.0.2.2".to_owned(), in_use("a")]);
+        b["status"] = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}, {"ip": "192.0.2.2"}]}});
+        assert_eq!(planned(&[a, b]), [in_use("b")]);
+        assert!(planned(&[service("git", 22)])[0].contains("in use by ssh"));
+    }
+
+    #[test]
+    fn class_policy_and_requested_address_are_respected() {
+        let with = |field: &str, value: &str| {
+            let mut service = service("a", 80);
+            service["spec"][field] = value.into();
+            planned(&[service])
+        };
+        assert!(with("loadBalancerClass", "example.com/other").is_empty());
+        assert_eq!(with("externalTrafficPolicy", "Local"), ["a=192.0.2.2"]);
+        assert_eq!(with("loadBalancerIP", "192.0.2.1"), ["a=192.0.2.1"]);
+        assert!(with("loadBalancerIP", "192.0.2.9")[0].contains("not the address of a node"));
+    }
+}

@@ -1,0 +1,142 @@
+//! The objects that a new cluster gets once. From then on they are the user's, to change or to delete.
+//!
+//! The ConfigMap `kube-system/rmachine-addons` records what was created. Removing a key creates its object again, and
+//! `load-balancer: "off"` leaves Services of that type to another implementation.
+
+use std::net::Ipv4Addr;
+
+use kube_client::Snapshot;
+use kube_client::objects::{Service, Untyped};
+use serde_json::{Value, json};
+
+use crate::writes::Write;
+use crate::{dns_endpoints, metrics, volumes};
+
+const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
+const SERVICES: &str = "/api/v1/namespaces/kube-system/services";
+const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
+const RECORD: &str = "rmachine-addons";
+const API: &str = "v1beta1.metrics.k8s.io";
+const METRICS_SERVICE: &str = "rmachine-metrics";
+
+pub(crate) fn record_watch() -> String {
+    format!("{CONFIG_MAPS}?fieldSelector=metadata.name%3D{RECORD}")
+}
+
+pub(crate) fn api_watch() -> String {
+    format!("{API_SERVICES}?fieldSelector=metadata.name%3D{API}")
+}
+
+pub(crate) fn has_load_balancer(record: &Snapshot<Untyped>) -> bool {
+    record.iter().all(|record| record.fields["data"]["load-balancer"] != "off")
+}
+
+pub(crate) fn plan(
+    record: &Snapshot<Untyped>,
+    api: &Snapshot<Untyped>,
+    services: &Snapshot<Service>,
+    dns_address: Ipv4Addr,
+) -> Vec<Write> {
+    let Some(record) = record.iter().next() else {
+        let record = json!({"metadata": {"name": RECORD}, "data": {"load-balancer": "on"}});
+        return vec![Write::Create(CONFIG_MAPS.into(), record)];
+    };
+    let is_recorded = |key: &str| record.fields["data"].get(key).is_some();
+    let then_record = |mut writes: Vec<Write>, key: &str, value: Option<&str>| {
+        writes.push(Write::Patch(format!("{CONFIG_MAPS}/{RECORD}"), json!({"data": {key: value}})));
+        Write::Sequence(writes)
+    };
+    let mut plan = Vec::new();
+    if !is_recorded("kube-dns") {
+        // Creating it twice is no conflict, but an address that is taken.
+        let is_missing = services.get(dns_endpoints::SERVICE).is_none();
+        let create = is_missing.then(|| Write::Create(SERVICES.into(), dns_service(dns_address)));
+        plan.push(then_record(Vec::from_iter(create), "kube-dns", Some("created")));
+    }
+    if !is_recorded("storage-class") {
+        let create = Write::Create(volumes::CLASSES.into(), storage_class());
+        plan.push(then_record(vec![create], "storage-class", Some("created")));
+    }
+    let backend = api.get(API).map(|api| &api.fields["spec"]["service"]);
+    match (backend.filter(|backend| backend["name"] != METRICS_SERVICE), is_recorded("metrics-api")) {
+        (None, false) if api.is_synced() => {
+            plan.push(then_record(metrics_api(), "metrics-api", Some("created")))
+        }
+        // metrics-server has taken over. Its manifest names no port, so `kubectl apply` has left ours in place. Without
+        // the record, our API returns when theirs is deleted.
+        (Some(theirs), true) => {
+            let reset =
+                || Write::Patch(format!("{API_SERVICES}/{API}"), json!({"spec": {"service": {"port": 443}}}));
+            let reset = (theirs["port"] == metrics::PORT).then(reset);
+            plan.push(then_record(Vec::from_iter(reset), "metrics-api", None));
+        }
+        _ => {}
+    }
+    plan
+}
+
+fn dns_service(address: Ipv4Addr) -> Value {
+    let ports =
+        dns_endpoints::PORTS.map(|(name, protocol)| json!({"name": name, "protocol": protocol, "port": 53}));
+    let labels = json!({"k8s-app": "kube-dns", "kubernetes.io/cluster-service": "true", "kubernetes.io/name": "KubeDNS"});
+    json!({
+        "metadata": {"name": "kube-dns", "labels": labels},
+        "spec": {"clusterIP": address.to_string(), "internalTrafficPolicy": "Local", "ports": ports},
+    })
+}
+
+fn storage_class() -> Value {
+    json!({
+        "metadata": {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
+        "provisioner": volumes::PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer", "reclaimPolicy": "Delete",
+    })
+}
+
+/// Each API server calls the kubed beside it, so the API does not depend on another machine or on Services. There is no
+/// `caBundle`: the call stays on loopback, and with one, the API server would reject metrics-server's manifest.
+fn metrics_api() -> Vec<Write> {
+    let service = json!({
+        "metadata": {"name": METRICS_SERVICE},
+        "spec": {"type": "ExternalName", "externalName": "127.0.0.1"},
+    });
+    let api = json!({
+        "metadata": {"name": API},
+        "spec": {
+            "group": "metrics.k8s.io", "version": "v1beta1", "groupPriorityMinimum": 100, "versionPriority": 100,
+            "service": {"namespace": "kube-system", "name": METRICS_SERVICE, "port": metrics::PORT},
+            "insecureSkipTLSVerify": true,
+        },
+    });
+    vec![Write::Create(SERVICES.into(), service), Write::Create(API_SERVICES.into(), api)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::snapshot;
+
+    fn planned(recorded: &[&str], backend: Option<Value>) -> Vec<Write> {
+        let data: Value = recorded.iter().map(|key| (*key, "created")).collect();
+        let record = snapshot(&[json!({"metadata": {"name": RECORD}, "data": data})]);
+        let api = backend.map(|backend| json!({"metadata": {"name": API}, "spec": {"service": backend}}));
+        plan(&record, &snapshot(api.as_slice()), &snapshot(&[]), Ipv4Addr::new(10, 96, 0, 10))
+    }
+
+    #[test]
+    fn what_the_user_deleted_is_not_created_again() {
+        assert_eq!(planned(&[], None).len(), 3);
+        assert_eq!(planned(&["kube-dns", "storage-class", "metrics-api"], None), []);
+    }
+
+    #[test]
+    fn metrics_server_takes_over_and_hands_back() {
+        let theirs = |port: u16| Some(json!({"name": "metrics-server", "port": port}));
+        let plan = planned(&["kube-dns", "storage-class", "metrics-api"], theirs(metrics::PORT));
+        let [Write::Sequence(writes)] = &plan[..] else { panic!("{plan:?}") };
+        let [Write::Patch(_, api), Write::Patch(_, record)] = &writes[..] else { panic!("{plan:?}") };
+        assert_eq!(api["spec"]["service"]["port"], 443);
+        assert_eq!(*record, json!({"data": {"metrics-api": null}}));
+        assert_eq!(planned(&["kube-dns", "storage-class"], theirs(443)), []);
+        assert_eq!(planned(&["kube-dns", "storage-class"], None).len(), 1);
+    }
+}

@@ -1,0 +1,112 @@
+//! What users expect of a Kubernetes cluster beyond its four programs, as tasks of kubed.
+//!
+//! Every manager runs all of it, without a leader: pure functions turn the caches into writes that may be repeated, and
+//! all managers arrive at the same ones. A worker writes nothing but an annotation of its own Node.
+
+mod access;
+mod balancer;
+mod defaults;
+mod dns_endpoints;
+mod metrics;
+mod volumes;
+mod writes;
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use kube_client::objects::{Object, PersistentVolume, PersistentVolumeClaim, Untyped};
+use kube_client::{BoxFuture, Caches, Client};
+use kube_core::Settings;
+use tokio::time::sleep;
+
+use crate::writes::Writer;
+
+/// Lets a burst of changes, and those of our own writes, reach the caches before the next round.
+const SETTLE: Duration = Duration::from_millis(100);
+
+/// PEM files of a manager. They are read again for each connection.
+#[derive(Debug, Clone)]
+pub struct Files {
+    /// Kubernetes' CA, which signed the kubelets' certificates.
+    pub ca: PathBuf,
+    /// The certificate and key with which to call kubelets.
+    pub admin: PathBuf,
+    /// A server's certificate and key.
+    pub serving: PathBuf,
+    /// The CA of the API server's certificate as a front proxy.
+    pub front_proxy_ca: PathBuf,
+}
+
+/// The tasks of every node, until they are dropped. `kubelet` is a client with the identity of the node `name`.
+pub fn run_node(client: Client, kubelet: Client, name: String) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (cache, watching) = client.cache(PersistentVolume::PATH);
+        let root = Path::new(kube_core::layout::DIRECTORY).join(volumes::DIRECTORY);
+        tokio::join!(watching, volumes::keep_directories(cache, &kubelet, &name, &root));
+    })
+}
+
+/// The further tasks of a manager, until they are dropped. `client` is an administrator.
+pub fn run_manager(
+    client: Client,
+    caches: Caches,
+    settings: &Settings,
+    files: Files,
+) -> BoxFuture<'static, ()> {
+    let dns_address = settings.dns_address();
+    Box::pin(async move {
+        let metrics = metrics::serve(client.clone(), caches.nodes.clone(), files);
+        tokio::join!(access::grant(&client), metrics, control(&client, caches, dns_address));
+    })
+}
+
+async fn control(client: &Client, caches: Caches, dns_address: Ipv4Addr) {
+    let Caches { mut nodes, mut services, endpoint_slices: mut slices } = caches;
+    let (mut record, first) = client.cache::<Untyped>(&defaults::record_watch());
+    let (mut api, second) = client.cache::<Untyped>(&defaults::api_watch());
+    let (mut classes, third) = client.cache::<Untyped>(volumes::CLASSES);
+    let (mut claims, fourth) = client.cache::<PersistentVolumeClaim>(PersistentVolumeClaim::PATH);
+    let (mut volumes, fifth) = client.cache::<PersistentVolume>(PersistentVolume::PATH);
+    let rounds = async {
+        let mut writer = Writer::default();
+        loop {
+            let mut plan = Vec::new();
+            {
+                let (nodes, services) = (nodes.borrow_and_update(), services.borrow_and_update());
+                let (slices, record) = (slices.borrow_and_update(), record.borrow_and_update());
+                let (api, classes) = (api.borrow_and_update(), classes.borrow_and_update());
+                let (claims, volumes) = (claims.borrow_and_update(), volumes.borrow_and_update());
+                if nodes.is_synced() && services.is_synced() && slices.is_synced() && record.is_synced() {
+                    plan.extend(defaults::plan(&record, &api, &services, dns_address));
+                    plan.extend(dns_endpoints::plan(&nodes, &services, &slices));
+                    if defaults::has_load_balancer(&record) {
+                        plan.extend(balancer::plan(&nodes, &services, &slices));
+                    }
+                }
+                if nodes.is_synced() && classes.is_synced() && volumes.is_synced() {
+                    plan.extend(volumes::plan(&nodes, &classes, &claims, &volumes));
+                }
+            }
+            let again = writer.perform(client, plan).await;
+            tokio::select! {
+                Ok(()) = nodes.changed() => {}
+                Ok(()) = services.changed() => {}
+                Ok(()) = slices.changed() => {}
+                Ok(()) = record.changed() => {}
+                Ok(()) = api.changed() => {}
+                Ok(()) = classes.changed() => {}
+                Ok(()) = claims.changed() => {}
+                Ok(()) = volumes.changed() => {}
+                () = sleep(again) => {}
+            }
+            sleep(SETTLE).await;
+        }
+    };
+    tokio::join!(first, second, third, fourth, fifth, rounds);
+}
+
+#[cfg(test)]
+fn snapshot<T: Object>(objects: &[serde_json::Value]) -> kube_client::Snapshot<T> {
+    objects.iter().map(|object| T::decode(object.clone()).unwrap()).collect()
+}

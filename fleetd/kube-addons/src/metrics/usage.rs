@@ -1,0 +1,70 @@
+//! From a kubelet's summary to the fields of NodeMetrics and PodMetrics. Pure.
+
+use std::collections::BTreeMap;
+
+use kube_client::objects::Metadata;
+use serde_json::{Value, json};
+
+/// The interval at which kubelet samples the CPU time.
+const WINDOW: &str = "10s";
+
+/// What one kubelet has measured.
+pub(super) struct Usage {
+    node: Option<Value>,
+    /// By UID.
+    pods: BTreeMap<String, Value>,
+}
+
+impl Usage {
+    pub(super) fn new(summary: &Value) -> Self {
+        let node = &summary["node"];
+        let pods = summary["pods"].as_array().into_iter().flatten();
+        Self {
+            node: usage(node)
+                .map(|usage| json!({"timestamp": node["cpu"]["time"], "window": WINDOW, "usage": usage})),
+            pods: pods.filter_map(|it| Some((it["podRef"]["uid"].as_str()?.to_owned(), pod(it)?))).collect(),
+        }
+    }
+
+    pub(super) fn node(&self) -> Option<&Value> {
+        self.node.as_ref()
+    }
+
+    /// kubelet knows a static pod by another UID than the API server does.
+    pub(super) fn pod(&self, pod: &Metadata) -> Option<&Value> {
+        self.pods.get(pod.annotations.get("kubernetes.io/config.mirror").unwrap_or(&pod.uid))
+    }
+}
+
+/// `None` unless every container is measured: the autoscaler would take a part for the whole.
+fn pod(summary: &Value) -> Option<Value> {
+    let measured = summary["containers"].as_array()?;
+    let container = |container: &Value| Some(json!({"name": container["name"], "usage": usage(container)?}));
+    let containers: Vec<Value> = measured.iter().map(container).collect::<Option<_>>()?;
+    Some(json!({"timestamp": measured.first()?["cpu"]["time"], "window": WINDOW, "containers": containers}))
+}
+
+fn usage(summary: &Value) -> Option<Value> {
+    let (cpu, memory) =
+        (summary["cpu"]["usageNanoCores"].as_u64()?, summary["memory"]["workingSetBytes"].as_u64()?);
+    Some(json!({"cpu": format!("{cpu}n"), "memory": format!("{}Ki", memory / 1024)}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_is_reported_whole_or_not_at_all() {
+        let measured = json!({"name": "a", "cpu": {"time": "t", "usageNanoCores": 5}, "memory": {"workingSetBytes": 2048}});
+        let new = json!({"name": "b", "cpu": {"time": "t"}, "memory": {"workingSetBytes": 2048}});
+        let pods = json!([
+            {"podRef": {"uid": "1"}, "containers": [measured]},
+            {"podRef": {"uid": "2"}, "containers": [measured, new]},
+        ]);
+        let usage = Usage::new(&json!({"node": measured, "pods": pods}));
+        assert_eq!(usage.node().unwrap()["usage"], json!({"cpu": "5n", "memory": "2Ki"}));
+        assert_eq!(usage.pods.keys().collect::<Vec<_>>(), ["1"]);
+        assert_eq!(usage.pods["1"]["containers"][0]["usage"]["cpu"], "5n");
+    }
+}

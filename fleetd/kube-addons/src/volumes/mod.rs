@@ -1,0 +1,34 @@
+//! Volumes that are directories on one node's disk.
+//!
+//! The right to create a PersistentVolume is the right to mount any directory of any node, so only managers write them
+//! (`provision`). Each node watches the volumes and keeps their `directories`. It reports the ones that it has deleted in
+//! an annotation of its own Node, and a manager then deletes the object. The volumes are of the type `local`, for which
+//! kubelet applies `fsGroup`. Their size is not enforced.
+
+mod directories;
+mod provision;
+
+use kube_client::objects::PersistentVolume;
+
+pub(crate) use directories::keep_directories;
+pub(crate) use provision::plan;
+
+pub(crate) const CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
+pub(crate) const PROVISIONER: &str = "rmachine.io/local";
+/// In kubed's directory.
+pub(crate) const DIRECTORY: &str = "volumes";
+
+const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
+/// On a volume: the name of its node.
+const NODE: &str = "rmachine.io/node";
+/// On a node: the UIDs of the volumes whose directories are gone, separated by commas.
+const DELETED: &str = "rmachine.io/deleted-volumes";
+
+fn is_ours(volume: &PersistentVolume) -> bool {
+    volume.metadata.annotation(PROVISIONED_BY) == PROVISIONER
+}
+
+/// Whether its data is to be deleted.
+fn is_discarded(volume: &PersistentVolume) -> bool {
+    volume.status.phase == "Released" && volume.spec.persistent_volume_reclaim_policy == "Delete"
+}
