@@ -7,6 +7,7 @@ mod boot;
 mod create;
 mod footprint;
 mod guest;
+mod kubernetes;
 mod parts;
 mod ports;
 mod shares;

@@ -1,5 +1,7 @@
 //! Kubernetes in namespaces outside a test: a cluster to look into, and the benchmark. It needs root.
 
+mod bench;
+
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -7,7 +9,7 @@ use kube_tests::Cluster;
 use serde_json::json;
 use test_kit::Wait;
 
-const USAGE: &str = "usage: kube-lab keep MINUTES [MANAGERS WORKERS]
+const USAGE: &str = "usage: kube-lab keep MINUTES [MANAGERS WORKERS] | kube-lab bench
 SWARM_TESTS_PROGRAMS names the directory of our programs, such as target/debug.";
 
 fn main() -> ExitCode {
@@ -18,6 +20,7 @@ fn main() -> ExitCode {
         (Some("keep"), Ok(&[minutes @ 1..=240, managers @ 1..=5, workers @ 0..=5])) => {
             keep(minutes, managers, workers)
         }
+        (Some("bench"), Ok(&[])) => bench::run(),
         _ => {
             eprintln!("{USAGE}");
             return ExitCode::from(2);

@@ -1,0 +1,43 @@
+//! Runs `steps/measure.sh` on one node with our daemons, and again after `lab/reference` has replaced them.
+
+use kube_tests::Cluster;
+use serde_json::{Value, json};
+
+/// Prints `{FIGURE: {ours, reference, ratio}}`.
+pub(crate) fn run() -> Option<()> {
+    ["etcd", "containerd", "runc", "kube-proxy", "nft", "cc"].into_iter().all(test_kit::has).then_some(())?;
+    let cluster = Cluster::start(1, 0, json!({}))?;
+    let story = cluster.story();
+    story.run(&["nodes"], 1);
+    story.finish();
+
+    let mut figures = json!({});
+    measure(&cluster, "ours", &mut figures);
+    let node = &cluster.nodes[0];
+    cluster.power_off(node);
+    node.power_on();
+    node.must(&format!("{}/lab/reference", cluster.dir().display()));
+    cluster.boot(node);
+    measure(&cluster, "reference", &mut figures);
+
+    for figure in figures.as_object_mut()?.values_mut() {
+        if let Some((ours, reference)) = figure["ours"].as_f64().zip(figure["reference"].as_f64()) {
+            figure["ratio"] = (ours / reference).into();
+        }
+    }
+    println!("{figures:#}");
+    Some(())
+}
+
+fn measure(cluster: &Cluster, side: &str, figures: &mut Value) {
+    let output = cluster.workstation(cluster.dir().join("steps/run")).args(["measure", side]).output();
+    let output = output.expect("bash starts");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "could not measure {side}:\n{text}");
+    for (name, number) in text.lines().filter_map(|line| line.split_once(' ')) {
+        if let Ok(number) = number.parse::<f64>() {
+            eprintln!("    {side}: {name} {number:.2}");
+            figures[name][side] = number.into();
+        }
+    }
+}
