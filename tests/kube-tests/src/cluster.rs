@@ -126,6 +126,22 @@ impl Cluster {
         node.power_off();
     }
 
+    /// Replaces our daemons with etcd, containerd, CNI plugins and kube-proxy, in a cluster of one manager that has passed
+    /// the step `nodes`. False, and the test is skipped, where one of them is missing.
+    #[must_use]
+    pub fn become_reference(&self) -> bool {
+        if !["etcd", "containerd", "runc", "kube-proxy", "nft", "cc"].into_iter().all(test_kit::has) {
+            return false;
+        }
+        self.nodes.iter().for_each(|node| self.power_off(node));
+        for node in &self.nodes {
+            node.power_on();
+            node.must(&format!("{0}/lab/reference {0}", self.dir().display()));
+            self.boot(node);
+        }
+        true
+    }
+
     /// The workstation's home. `sh workstation PROGRAM` in it runs a program there.
     #[must_use]
     pub fn dir(&self) -> &Path {

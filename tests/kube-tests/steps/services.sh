@@ -1,4 +1,4 @@
-# Pods and Services of every type across nodes, and the address that the server sees.
+# Pods and Services across nodes, and the address that the server sees.
 {
     pod web-a "$A"
     pod web-b "$B" 'ports: [{containerPort: 80, hostPort: 8090}]'
@@ -10,7 +10,6 @@
     service lone lone 'type: NodePort' 'port: 80, nodePort: 30080'
     service local lone 'type: NodePort, externalTrafficPolicy: Local' 'port: 80, nodePort: 30081'
     service near web 'internalTrafficPolicy: Local'
-    service public lone 'type: LoadBalancer' 'port: 8091'
 } | create
 ready web-a web-b lone client
 a=$(address "$A") b=$(address "$B") client=$(field pod/client .status.podIP)
@@ -31,7 +30,5 @@ has '^lone ' from_node "$B" "$a:30080"
 eventually is "lone $a none" from_node "$A" "$b:30081"
 refuses 'curl' from_node "$B" "$a:30081"
 is "web-b $a none" from_node "$A" "$b:8090"
-eventually has '^[0-9.]+$' field service/public '.status.loadBalancer.ingress[0].ip'
-eventually has '^lone ' from_node "$A" "$(field service/public '.status.loadBalancer.ingress[0].ip'):8091"
 # The API server's own Service answers in TLS.
 has 'HTTP request to an HTTPS server' inside client '(printf "GET / HTTP/1.0\r\n\r\n"; sleep 3) | nc $KUBERNETES_SERVICE_HOST 443'

@@ -32,3 +32,14 @@ fn three_managers_renew_certificates_and_survive_a_loss_and_a_restart() {
     }
     story.finish();
 }
+
+#[test]
+#[ignore = "starts two control planes, and checks the steps rather than the product"]
+fn the_steps_hold_on_containerd_and_kube_proxy() {
+    let Some(cluster) = Cluster::start(1, 1, json!({})) else { return };
+    let story = cluster.story();
+    if story.run(&["nodes"], 1) && cluster.become_reference() {
+        story.run(&["services", "streams", "probes", "mounts", "limits", "eviction"], 6);
+    }
+    story.finish();
+}

@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 
 /// Prints `{FIGURE: {ours, reference, ratio}}`.
 pub(crate) fn run() -> Option<()> {
-    ["etcd", "containerd", "runc", "kube-proxy", "nft", "cc"].into_iter().all(test_kit::has).then_some(())?;
     let cluster = Cluster::start(1, 0, json!({}))?;
     let story = cluster.story();
     story.run(&["nodes"], 1);
@@ -13,11 +12,7 @@ pub(crate) fn run() -> Option<()> {
 
     let mut figures = json!({});
     measure(&cluster, "ours", &mut figures);
-    let node = &cluster.nodes[0];
-    cluster.power_off(node);
-    node.power_on();
-    node.must(&format!("{}/lab/reference", cluster.dir().display()));
-    cluster.boot(node);
+    cluster.become_reference().then_some(())?;
     measure(&cluster, "reference", &mut figures);
 
     for figure in figures.as_object_mut()?.values_mut() {
