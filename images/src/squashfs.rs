@@ -82,9 +82,9 @@ fn blocks_of(tree: &Tree, level: i32) -> Vec<(&[u8], i32)> {
     let mut blocks = Vec::new();
     for (path, entry) in tree.iter() {
         let Node::File(content) = &entry.node else { continue };
-        // At 19 these would be 3 % smaller, and take seven times as long.
-        let is_of_kernel = path.starts_with("usr/lib/modules/") || path.starts_with("usr/lib/firmware/");
-        let level = if is_of_kernel { level.min(12) } else { level };
+        // Most of metal's size. At 19 they would be 3 % smaller, and take seven times as long.
+        let is_of_hardware = path.contains("/kernel/drivers/") || path.starts_with("usr/lib/firmware/");
+        let level = if is_of_hardware { level.min(12) } else { level };
         if content.len() >= BLOCK_SIZE as usize {
             blocks.extend(content.chunks(BLOCK_SIZE as usize).map(|block| (block, level)));
         }
