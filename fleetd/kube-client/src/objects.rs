@@ -160,7 +160,15 @@ structs! {
     Ingress { ip: String, ip_mode: String }
 
     EndpointSlice { metadata: Metadata, address_type: String, endpoints: Vec<Endpoint>, ports: Vec<EndpointPort> }
-    Endpoint { addresses: Vec<String>, conditions: EndpointConditions, hostname: String, node_name: String }
+    Endpoint {
+        addresses: Vec<String>,
+        conditions: EndpointConditions,
+        hostname: String,
+        node_name: String,
+        hints: EndpointHints,
+    }
+    /// Which zones and nodes should prefer an endpoint. Only the names are set.
+    EndpointHints { for_zones: Vec<Reference>, for_nodes: Vec<Reference> }
     /// Read them through the methods of [`Endpoint`], which know the defaults.
     EndpointConditions { ready: Option<bool>, serving: Option<bool>, terminating: bool }
     /// The API does not check the range of `port`, which is 0 if it is missing.

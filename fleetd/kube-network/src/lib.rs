@@ -1,0 +1,140 @@
+//! A Kubernetes node's network beyond its own pods: what flannel and kube-proxy do elsewhere.
+//!
+//! ```text
+//! Nodes ───────────────────── nodes ───────────────▶ routes, the VXLAN device, the table `kube-nodes`
+//! Services, EndpointSlices ── services ── rules ───▶ the table `kube-services`
+//!                                 ├────── flows ───▶ stale UDP flows are forgotten
+//!                                 └────── health ──▶ listeners for `healthCheckNodePort`
+//! ```
+//!
+//! All decisions are pure functions of the three collections. Packets never pass through this process, and it removes
+//! nothing when it ends, so pods and Services keep working without it. Only IPv4, TCP and UDP are proxied.
+
+mod flows;
+mod health;
+mod kernel;
+mod nodes;
+mod rules;
+mod services;
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::time::Duration;
+
+use engine_net::dual_stack::pods::peers::{OVERHEAD, Uplink};
+use engine_net::dual_stack::pods::{self, CniDirectories, PodError};
+use engine_net::dual_stack::{Monitor, NetError};
+use kube_client::objects::{EndpointSlice, Node, Service};
+use kube_client::{BoxFuture, Cache, Caches, Snapshot};
+use tokio::time::sleep;
+
+pub use engine_net::dual_stack::Subnet;
+
+/// How soon lost routes, failures and ports that other programs took or freed are looked at again.
+const RECHECK: Duration = Duration::from_secs(10);
+/// Changes within this time of an update are applied together.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// What is fixed for a node.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    pub node_name: String,
+    /// The node's `InternalIP`.
+    pub node_address: Ipv4Addr,
+    /// The pods of all nodes.
+    pub pods: Subnet,
+    pub services: Subnet,
+    /// Where cluster DNS listens on the node's address. Other hosts cannot reach it.
+    pub dns_port: u16,
+    /// CNI plugins connect pods and nodes. Services are still proxied.
+    pub cni: bool,
+    /// Tunnel even to nodes of the same subnet: clouds drop packets with addresses that they have not assigned.
+    pub always_tunnel: bool,
+}
+
+/// Why a node cannot have pods.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    #[error(
+        "the node's address {address} is in Kubernetes' range {range}; choose other ranges for the cluster"
+    )]
+    Overlap { address: Ipv4Addr, range: Subnet },
+    #[error("could not find the node's interface")]
+    Interface(#[source] NetError),
+    #[error("could not pass the pod network's settings to the engine")]
+    Engine(#[source] PodError),
+}
+
+/// Tells the engine with this exec root how to connect pods. Call it before kubelet starts, after every boot.
+pub fn prepare(settings: &Settings, exec_root: &Path) -> Result<(), Error> {
+    const JUMBO: u32 = 9000;
+    let address = settings.node_address;
+    if let Some(range) = [settings.pods, settings.services].into_iter().find(|it| it.contains(address.into()))
+    {
+        return Err(Error::Overlap { address, range });
+    }
+    // Pods always leave room for the tunnel: a node that needs it may join at any time.
+    let mtu = Uplink::find(address).map_err(Error::Interface)?.mtu.min(JUMBO).saturating_sub(OVERHEAD);
+    let cni = settings.cni.then(CniDirectories::default);
+    pods::Settings::new(settings.pods, mtu, cni).write(exec_root).map_err(Error::Engine)
+}
+
+/// Keeps the kernel in line with the caches until it is dropped. Failures are logged and retried.
+pub fn run(settings: Settings, mut caches: Caches) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut kernel = kernel::Kernel::new(settings);
+        let mut health = health::Servers::default();
+        let monitor = Monitor::new().ok();
+        loop {
+            let objects = Objects::latest(&mut caches);
+            // Until all have arrived, the rules of the previous process are the better ones.
+            if objects.nodes.is_synced() && objects.services.is_synced() && objects.slices.is_synced() {
+                let update = tokio::task::spawn_blocking(move || (kernel.update(&objects), kernel));
+                let checks;
+                (checks, kernel) = update.await.expect("an update does not panic");
+                health.update(checks);
+                sleep(PAUSE).await;
+            }
+            tokio::select! {
+                () = changed(&mut caches.nodes) => {}
+                () = changed(&mut caches.services) => {}
+                () = changed(&mut caches.endpoint_slices) => {}
+                () = firewall_changed(monitor.as_ref()) => {}
+                () = sleep(RECHECK) => {}
+            }
+        }
+    })
+}
+
+/// The cluster at one moment.
+struct Objects {
+    nodes: Snapshot<Node>,
+    services: Snapshot<Service>,
+    slices: Snapshot<EndpointSlice>,
+}
+
+impl Objects {
+    fn latest(caches: &mut Caches) -> Self {
+        Self {
+            nodes: caches.nodes.borrow_and_update().clone(),
+            services: caches.services.borrow_and_update().clone(),
+            slices: caches.endpoint_slices.borrow_and_update().clone(),
+        }
+    }
+}
+
+async fn changed<T>(cache: &mut Cache<T>) {
+    if cache.changed().await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}
+
+async fn firewall_changed(monitor: Option<&Monitor>) {
+    if let Some(monitor) = monitor
+        && monitor.changed().await.is_ok()
+    {
+        return;
+    }
+    std::future::pending::<()>().await;
+}

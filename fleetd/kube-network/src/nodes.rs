@@ -1,0 +1,143 @@
+//! The ways to other nodes' pods, and who may use the ways to this node's. Pure.
+//!
+//! Pods and cluster IPs are closed to hosts outside the cluster, as containers without published ports are. VXLAN has no
+//! authentication, so only nodes may send it, and nothing that a node forwards counts as sent by that node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use engine_net::dual_stack::model::Protocol::{Tcp, Udp};
+use engine_net::dual_stack::pods::BRIDGE;
+use engine_net::dual_stack::pods::peers::{PORT, VNI, Way};
+use engine_net::dual_stack::table::Statement::*;
+use engine_net::dual_stack::table::{Hook, Key, Member, Set, Table};
+use kube_client::Snapshot;
+use kube_client::objects::Node;
+
+use crate::{Settings, Subnet};
+
+const NODES: &str = "nodes";
+
+/// The range of this node's bridge. Plugins may ignore a node's range, so with them it means nothing.
+pub(crate) fn own_range(settings: &Settings, nodes: &Snapshot<Node>) -> Option<Subnet> {
+    nodes.get(&settings.node_name).filter(|_| !settings.cni)?.spec.pod_cidr.parse().ok()
+}
+
+/// All IPv4 addresses of all nodes.
+pub(crate) fn addresses(nodes: &Snapshot<Node>) -> BTreeSet<Ipv4Addr> {
+    nodes.iter().flat_map(|node| &node.status.addresses).filter_map(|it| it.address.parse().ok()).collect()
+}
+
+/// The node's routes. `link` is the subnet of its address.
+pub(crate) fn ways(
+    settings: &Settings,
+    link: Subnet,
+    nodes: &Snapshot<Node>,
+    problems: &mut BTreeSet<String>,
+) -> Vec<(Subnet, Way)> {
+    // Without it the node's own calls would need a default route, and would come from that route's address.
+    let mut ways = BTreeMap::from([(settings.services, Way::Uplink)]);
+    if settings.cni {
+        return ways.into_iter().collect();
+    }
+    ways.insert(settings.pods, Way::Unreachable);
+    let own = own_range(settings, nodes);
+    for node in nodes.iter().filter(|node| node.metadata.name != settings.node_name) {
+        let (Ok(range), Some(address)) = (node.spec.pod_cidr.parse::<Subnet>(), node.internal_ip()) else {
+            continue;
+        };
+        let name = &node.metadata.name;
+        let is_inside = range.prefix() > settings.pods.prefix() && range.overlaps(settings.pods);
+        if !is_inside || own.is_some_and(|own| own.overlaps(range)) || ways.contains_key(&range) {
+            problems.insert(format!(
+                "node {name}: {range} is not a free part of the pod range {}",
+                settings.pods
+            ));
+        } else if address == settings.node_address {
+            problems.insert(format!("node {name} has this node's address; delete it if its machine is gone"));
+        } else if link.contains(address.into()) && !settings.always_tunnel {
+            ways.insert(range, Way::Direct(address));
+        } else {
+            ways.insert(range, Way::Tunnel(address));
+        }
+    }
+    ways.into_iter().collect()
+}
+
+/// The table `kube-nodes`.
+pub(crate) fn guard(settings: &Settings, nodes: &Snapshot<Node>) -> Table {
+    let mut table = Table::default();
+    let own = DestinationIn(Subnet::new(settings.node_address, 32), true);
+    let mut input: Vec<_> = [Udp, Tcp]
+        .map(|protocol| vec![PortIs(protocol, settings.dns_port), own.clone(), Goto("dns".into())])
+        .into();
+    table.chain("dns", None, vec![vec![Redirected, Accept], vec![InputIs("lo", true), Accept], vec![Drop]]);
+    if !settings.cni {
+        let members = addresses(nodes).into_iter().map(Member::Address).collect();
+        table.sets.insert(NODES.into(), Set::Members(Key::Source, members));
+        let node = |key| InSet(key, NODES.into());
+        input.push(vec![PortIs(Udp, PORT), VniIs(VNI), Goto("vxlan".into())]);
+        let vxlan = vec![vec![InputIs(BRIDGE, true), Drop], vec![node(Key::Source), Accept], vec![Drop]];
+        table.chain("vxlan", None, vxlan);
+
+        let forward = vec![
+            vec![PortIs(Udp, PORT), node(Key::Destination), InputIs(BRIDGE, true), Drop],
+            vec![PortIs(Udp, PORT), node(Key::Destination), VniIs(VNI), Drop],
+            vec![DestinationIn(settings.pods, true), Goto("to-pods".into())],
+        ];
+        table.chain("forward", Some(Hook::Forward), forward);
+        let allowed =
+            [Established, Redirected, InputIsBridge, SourceIn(settings.pods, true), node(Key::Source)];
+        table.chain(
+            "to-pods",
+            None,
+            allowed.into_iter().map(|it| vec![it, Accept]).chain([vec![Drop]]).collect(),
+        );
+
+        let service = DestinationIn(settings.services, true);
+        let raw = vec![vec![service.clone(), InputIsBridge, Accept], vec![service, Drop]];
+        table.chain("prerouting", Some(Hook::Raw), raw);
+    }
+    table.chain("input", Some(Hook::Input), input);
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::services::tests::{node, settings};
+
+    fn ways_to(settings: &Settings, others: &[(&str, &str)]) -> (Vec<String>, usize) {
+        let others = others
+            .iter()
+            .enumerate()
+            .map(|(index, (address, range))| node(&format!("n{index}"), address, range));
+        let nodes = others.chain([node("a", "192.0.2.1", "10.244.0.0/24")]).collect();
+        let mut problems = BTreeSet::new();
+        let ways = ways(settings, "192.0.2.0/24".parse().unwrap(), &nodes, &mut problems);
+        (ways.iter().map(|(range, way)| format!("{range} {way:?}")).collect(), problems.len())
+    }
+
+    #[test]
+    fn neighbours_get_routes_and_others_the_tunnel() {
+        let others = [("192.0.2.2", "10.244.1.0/24"), ("198.51.100.3", "10.244.2.0/24"), ("192.0.2.4", "")];
+        let expected = [
+            "10.96.0.0/16 Uplink",
+            "10.244.0.0/16 Unreachable",
+            "10.244.1.0/24 Direct(192.0.2.2)",
+            "10.244.2.0/24 Tunnel(198.51.100.3)",
+        ];
+        assert_eq!(ways_to(&settings(), &others).0, expected);
+        let cloud = Settings { always_tunnel: true, ..settings() };
+        assert_eq!(ways_to(&cloud, &others).0[2], "10.244.1.0/24 Tunnel(192.0.2.2)");
+        assert_eq!(ways_to(&Settings { cni: true, ..settings() }, &others).0, expected[..1]);
+    }
+
+    #[test]
+    fn a_node_cannot_attract_other_traffic() {
+        for range in ["0.0.0.0/0", "10.244.0.0/16", "192.0.2.0/25", "10.244.0.128/25", "fd00::/64"] {
+            let (ways, problems) = ways_to(&settings(), &[("192.0.2.2", range)]);
+            assert_eq!((ways.len(), problems), (2, 1), "{range}");
+        }
+    }
+}
