@@ -4,7 +4,8 @@ use std::error::Error;
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
-    let set = protox::compile(["proto/cri.proto", "proto/records.proto"], ["proto"])?;
+    let set =
+        protox::compile(["proto/cri.proto", "proto/records.proto", "proto/containerd.proto"], ["proto"])?;
     tonic_prost_build::Config::new().btree_map(["."]).compile_fds(set)?;
     Ok(())
 }

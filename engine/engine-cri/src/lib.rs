@@ -8,6 +8,7 @@
 //! of their own, so the Docker API neither shows nor stops them. They outlive the engine. The crate listens on no unix
 //! socket: engined hands it connections. engined's `cri` tests drive it as kubelet does.
 
+mod cadvisor;
 mod containers;
 mod images;
 mod launch;
@@ -18,7 +19,9 @@ mod records;
 mod recover;
 mod sandboxes;
 mod state;
+mod stats;
 mod status;
+mod streaming;
 mod translate;
 
 /// The messages of CRI, for clients too, and of the engine's records.
@@ -44,6 +47,8 @@ pub struct Cri {
     index: Mutex<state::Index>,
     network: network::Network,
     accounts: launch::AccountCache,
+    streaming: streaming::Server,
+    layers: stats::Layers,
     /// Held while an image is removed.
     image_removal: Mutex<()>,
 }
@@ -57,6 +62,8 @@ impl Cri {
                 index: Mutex::default(),
                 network: network::Network::default(),
                 accounts: launch::AccountCache::default(),
+                streaming: streaming::Server::default(),
+                layers: stats::Layers::default(),
                 image_removal: Mutex::default(),
             });
             recover::recover(&cri).await;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use engine_grpc::{Call, Code, Status};
 use prost::Message;
 
-use crate::{Cri, Result, containers, images, listing, sandboxes, status};
+use crate::{Cri, Result, cadvisor, containers, images, listing, sandboxes, stats, status, streaming};
 
 /// Calls that run to their end although the client has canceled them, so that nothing stays half made.
 const CHANGES: [&str; 5] = ["Run", "Create", "Start", "Stop", "Remove"];
@@ -65,9 +65,20 @@ methods! {
     "/runtime.v1.RuntimeService/RemoveContainer" => containers::remove,
     "/runtime.v1.RuntimeService/UpdateContainerResources" => containers::update_resources,
     "/runtime.v1.RuntimeService/ReopenContainerLog" => containers::reopen_log,
+    "/runtime.v1.RuntimeService/ExecSync" => streaming::exec_sync,
+    "/runtime.v1.RuntimeService/Exec" => streaming::exec,
+    "/runtime.v1.RuntimeService/Attach" => streaming::attach,
+    "/runtime.v1.RuntimeService/PortForward" => streaming::port_forward,
+    "/runtime.v1.RuntimeService/ContainerStats" => stats::container,
+    "/runtime.v1.RuntimeService/ListContainerStats" => stats::containers,
+    "/runtime.v1.RuntimeService/PodSandboxStats" => stats::sandbox,
+    "/runtime.v1.RuntimeService/ListPodSandboxStats" => stats::sandboxes,
     "/runtime.v1.ImageService/ListImages" => images::list,
     "/runtime.v1.ImageService/ImageStatus" => images::status,
     "/runtime.v1.ImageService/PullImage" => images::pull,
     "/runtime.v1.ImageService/RemoveImage" => images::remove,
     "/runtime.v1.ImageService/ImageFsInfo" => images::filesystem,
+    "/containerd.services.version.v1.Version/Version" => cadvisor::version,
+    "/containerd.services.containers.v1.Containers/Get" => cadvisor::container,
+    "/containerd.services.tasks.v1.Tasks/Get" => cadvisor::task,
 }

@@ -4,3 +4,4 @@ mod containers;
 mod images;
 mod node;
 mod pods;
+mod streams;

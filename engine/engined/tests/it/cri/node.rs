@@ -61,12 +61,14 @@ impl Node {
         request: &impl Message,
     ) -> Result<R, Status> {
         let service = if method.contains("Image") { "ImageService" } else { "RuntimeService" };
+        let path =
+            if method.starts_with('/') { method.into() } else { format!("/runtime.v1.{service}/{method}") };
         let call = async {
             let socket = tokio::net::UnixStream::connect(self.engine.in_exec_root(engine_cri::SOCKET)).await;
             let (channel, connection) =
                 engine_grpc::connect(socket.map_err(|error| error.to_string())?).await?;
             tokio::spawn(connection);
-            channel.unary::<R>(&format!("/runtime.v1.{service}/{method}"), request).await
+            channel.unary::<R>(&path, request).await
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let answer = runtime.block_on(async { tokio::time::timeout(2 * PATIENCE, call).await });

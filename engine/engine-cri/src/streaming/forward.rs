@@ -1,0 +1,63 @@
+//! Port forwarding: connections to loopback in a pod's network namespace.
+
+use std::fs::File;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::os::fd::AsFd;
+use std::sync::Arc;
+
+use engine_grpc::{Code, Status};
+use engine_http::Exchange;
+use engine_runtime::Container as Program;
+use engine_spdy::forward::{self, Dial};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::oneshot;
+
+use crate::{Cri, Result};
+
+const CONNECT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// The sandbox's process.
+pub(super) fn ready(cri: &Cri, id: &str) -> Result<Program> {
+    cri.sandbox(id)?
+        .program()
+        .ok_or_else(|| Status::new(Code::FailedPrecondition, format!("sandbox {id} is not ready")))
+}
+
+/// Until the client leaves or the pod ends.
+pub(super) async fn serve(
+    cri: &Cri,
+    exchange: &mut Exchange,
+    sandbox: &str,
+    ports: &[u16],
+) -> io::Result<()> {
+    let program = match ready(cri, sandbox) {
+        Ok(program) => program,
+        Err(status) => return super::not_found(exchange, &status.message).await,
+    };
+    let namespace = Arc::new(File::open(program.namespace("net"))?);
+    let dial: Dial = Arc::new(move |port| {
+        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, connect(namespace.clone(), port));
+        Box::pin(async move { connecting.await? })
+    });
+    tokio::select! {
+        done = forward::serve(exchange, ports, dial) => done,
+        _ = program.wait() => Ok(()),
+    }
+}
+
+/// Over IPv4, else over IPv6.
+async fn connect(namespace: Arc<File>, port: u16) -> io::Result<TcpStream> {
+    let (sender, sockets) = oneshot::channel();
+    // A socket stays in the namespace in which it was created. The thread that went there is not used again.
+    std::thread::Builder::new().name("port-forward".into()).spawn(move || {
+        let entered = move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network));
+        let _ = sender.send(entered.map(|()| (TcpSocket::new_v4(), TcpSocket::new_v6())));
+    })?;
+    let (v4, v6) = sockets.await.map_err(io::Error::other)??;
+    match (v4?.connect((Ipv4Addr::LOCALHOST, port).into()).await, v6) {
+        (Err(error), Ok(v6)) => v6.connect((Ipv6Addr::LOCALHOST, port).into()).await.map_err(|_| error),
+        (first, _) => first,
+    }
+}

@@ -1,0 +1,54 @@
+//! ExecSync: a command's output and exit code in one answer, for probes and lifecycle hooks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine_grpc::{Code, Status};
+use engine_runtime::{Chunk, OutputStream, Streams};
+use tokio::time::timeout;
+
+use super::command;
+use crate::proto::{ExecSyncRequest, ExecSyncResponse};
+use crate::{Cri, Result};
+
+/// Output beyond this, of both streams together, is discarded. kubelet accepts messages of up to 16 MiB.
+const MOST_OUTPUT: usize = (16 << 20) - 1024;
+/// How long the answer waits for a killed command to be gone.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A call that is cancelled drops its stream, for which the shim kills the command.
+pub(crate) async fn exec_sync(cri: &Arc<Cri>, request: ExecSyncRequest) -> Result<ExecSyncResponse> {
+    command::check(&request.cmd)?;
+    let program = cri.container(&request.container_id)?.running()?;
+    let seconds = u64::try_from(request.timeout).ok().filter(|seconds| *seconds > 0);
+    let (id, mut stream) = command::start(&program, request.cmd, Streams::OUTPUT, false).await?;
+    let mut collecting = std::pin::pin!(collect(&mut stream.output));
+    let Some(seconds) = seconds else { return collecting.await };
+    if let Ok(response) = timeout(Duration::from_secs(seconds), &mut collecting).await {
+        return response;
+    }
+    // It may end by itself in this moment.
+    let _ = program.signal(Some(&id), engine_core::signal::KILL).await;
+    let _ = timeout(KILL_TIMEOUT, collecting).await;
+    Err(Status::new(
+        Code::DeadlineExceeded,
+        format!("the command did not end within {seconds} s, and was killed"),
+    ))
+}
+
+async fn collect(output: &mut OutputStream) -> Result<ExecSyncResponse> {
+    let mut response = ExecSyncResponse::default();
+    loop {
+        let chunk = output
+            .next()
+            .await
+            .map_err(|error| Status::failed(format!("lost the command's output: {error}")))?;
+        let room = MOST_OUTPUT - response.stdout.len() - response.stderr.len();
+        let (kept, bytes) = match chunk {
+            Chunk::Stdout(bytes) => (&mut response.stdout, bytes),
+            Chunk::Stderr(bytes) => (&mut response.stderr, bytes),
+            Chunk::Exit(exit) => return Ok(ExecSyncResponse { exit_code: exit.code, ..response }),
+        };
+        kept.extend_from_slice(&bytes[..bytes.len().min(room)]);
+    }
+}
