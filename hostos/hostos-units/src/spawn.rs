@@ -134,7 +134,11 @@ impl Plan {
             return Err(code);
         }
         if let Some(score) = self.oom_score_adjust {
-            fs::write("/proc/self/oom_score_adj", score.to_string()).map_err(|_| exit::OOM_ADJUST)?;
+            // As systemd, which goes on in a container that may not lower the score.
+            let written = fs::write("/proc/self/oom_score_adj", score.to_string());
+            if written.is_err_and(|error| error.kind() != io::ErrorKind::PermissionDenied) {
+                return Err(exit::OOM_ADJUST);
+            }
         }
         self.set_scheduling()?;
         for (resource, soft, hard) in &self.limits {

@@ -125,7 +125,9 @@ pub(crate) fn unmount(args: Vec<OsString>) -> ExitCode {
     let mut code = ExitCode::SUCCESS;
     for at in &call.at {
         if let Err(error) = umount2(at, flags) {
-            code = crate::failed("umount", &format!("{}: {}", at.display(), error.desc().to_lowercase()));
+            // util-linux's words, which kubelet looks for.
+            let reason = if error == nix::errno::Errno::EINVAL { "not mounted." } else { error.desc() };
+            code = crate::failed("umount", &format!("{}: {}", at.display(), reason.to_lowercase()));
         }
     }
     code

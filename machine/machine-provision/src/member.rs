@@ -27,7 +27,8 @@ pub fn install_member_units(shell: &Shell, machine: &MachineDir) -> Result<(), D
             .hint("only machines that rmachine created can join a cluster")
     })?;
     let kv = &format!(
-        "Environment=ETCD_DATA_DIR=/var/lib/kv\nLimitNOFILE=65536\nExecStartPre=-{BIN}/fleetd --upgrade-store-rules /etc"
+        "Environment=ETCD_DATA_DIR=/var/lib/kv\nLimitNOFILE=65536\nOOMScoreAdjust=-999\n\
+         ExecStartPre=-{BIN}/fleetd --upgrade-store-rules /etc"
     );
     // The host keeps its own /etc/machine-id; the cluster knows it by the id in its certificate.
     let fleet = format!("Environment=FLEET_MACHINE_ID={}\nKillMode=process", machine.id.simple());
