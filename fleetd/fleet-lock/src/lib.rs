@@ -3,7 +3,8 @@
 //!
 //! A client repeats `pre-reboot` until it gets 200, restarts, and repeats `steady-state` until it gets 200. For a
 //! machine of the cluster the first also checks the store's quorum and drains the machine; the second ends the drain
-//! and waits for its units. A lock never expires: a machine that does not return must stop the others.
+//! and waits for its units. Both wait for its [`kubernetes`] node too.
+//! A lock never expires: a machine that does not return must stop the others.
 //!
 //! | key | value |
 //! | --- | --- |
@@ -15,6 +16,7 @@
 //! Because the server drains and checks the quorum, machines and `rmachine upgrade` are plain FleetLock clients.
 
 mod error;
+pub mod kubernetes;
 mod lock;
 mod quorum;
 mod restart;

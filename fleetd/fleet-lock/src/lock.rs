@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::restart::Restart;
 use crate::stored::Stored;
-use crate::{Coordinator, quorum};
+use crate::{Coordinator, kubernetes, quorum};
 
 /// airlock's value.
 #[derive(Serialize, Deserialize)]
@@ -76,7 +76,12 @@ impl Coordinator<'_> {
         if restart.drains && !cluster.draining.contains(&client.id) {
             self.registry.set_draining(&client.id, true).await?;
         }
-        restart.moving_unit(&cluster, self.now).map_or(Ok(()), |unit| Err(Error::Draining(unit.clone())))
+        if let Some(unit) = restart.moving_unit(&cluster, self.now) {
+            return Err(Error::Draining(unit.clone()));
+        }
+        let has_pods = restart.waits_for_drain(self.now)
+            && kubernetes::is_drained(self.registry.client(), &client.id).await? == Some(false);
+        if has_pods { Err(Error::Draining("a pod of Kubernetes".into())) } else { Ok(()) }
     }
 
     /// Succeeds once the client holds no lock.
@@ -84,7 +89,11 @@ impl Coordinator<'_> {
         let mut lock = self.read(&client.group).await?;
         if let Some(restart) = lock.restart_of(client) {
             self.end_drain(restart).await?;
-            if let Some(unit) = restart.missing_unit(&self.registry.snapshot().await?, self.now).cloned() {
+            let unit = restart.missing_unit(&self.registry.snapshot().await?, self.now).cloned();
+            let lacks_node = restart.drains
+                && restart.waits_for_return(self.now)
+                && kubernetes::is_drained(self.registry.client(), &client.id).await? == Some(true);
+            if let Some(unit) = unit.or_else(|| lacks_node.then(|| "its Kubernetes node".into())) {
                 if restart.returned.is_none_or(|returned| returned > self.now) {
                     restart.returned = Some(self.now);
                     self.write(&lock).await?;

@@ -54,16 +54,23 @@ impl Restart {
             Some(machine) => machine == self.holder.client.id || !is_active(cluster, unit, machine),
             None => waited < SCHEDULE_TIMEOUT && !self.global_units.contains(unit),
         };
-        self.launched_units(cluster).find(is_moving).filter(|_| self.drains && waited < UNIT_TIMEOUT)
+        self.launched_units(cluster).find(is_moving).filter(|_| self.waits_for_drain(now))
+    }
+
+    pub(crate) fn waits_for_drain(&self, now: u64) -> bool {
+        self.drains && now.saturating_sub(self.holder.since) < UNIT_TIMEOUT
+    }
+
+    pub(crate) fn waits_for_return(&self, now: u64) -> bool {
+        self.returned.map_or(0, |returned| now.saturating_sub(returned)) < UNIT_TIMEOUT
     }
 
     /// A unit that does not run again after the restart.
     pub(crate) fn missing_unit(&self, cluster: &Snapshot, now: u64) -> Option<&String> {
-        let waited = self.returned.map_or(0, |returned| now.saturating_sub(returned));
         let is_missing = |unit: &&String| {
             !is_active(cluster, unit, place(cluster, unit).unwrap_or(&self.holder.client.id))
         };
-        self.launched_units(cluster).find(is_missing).filter(|_| waited < UNIT_TIMEOUT)
+        self.launched_units(cluster).find(is_missing).filter(|_| self.waits_for_return(now))
     }
 
     /// Without those that a user has stopped or destroyed meanwhile.
