@@ -37,7 +37,7 @@ pub fn flags(program: Program, settings: &Settings, node: &Node) -> Vec<String> 
              --etcd-healthcheck-timeout=10s --etcd-readycheck-timeout=10s
              --encryption-provider-config={dir}encryption.json
              --service-account-issuer=https://kubernetes.default.svc.cluster.local
-             --service-account-key-file={dir}service-account.key
+             --service-account-key-file={dir}service-account.pub
              --service-account-signing-key-file={dir}service-account.key
              --kubelet-certificate-authority={dir}ca.crt --kubelet-preferred-address-types=InternalIP
              --kubelet-client-certificate={dir}kubelet-client.pem --kubelet-client-key={dir}kubelet-client.pem

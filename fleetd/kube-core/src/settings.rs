@@ -31,6 +31,9 @@ pub struct Settings {
     pub service_range: Range,
     /// What connects pods.
     pub network: Network,
+    /// Tunnel pods' packets even between nodes of one subnet. Clouds drop those with addresses that they did not assign.
+    #[serde(default)]
+    pub always_tunnel: bool,
     /// Further names and addresses under which clients reach the API servers. Loopback, and each manager's own names and
     /// addresses, are always included.
     #[serde(default)]
@@ -65,6 +68,7 @@ impl Settings {
             pod_range: Range { address: Ipv4Addr::new(10, 244, 0, 0), prefix: 16 },
             service_range: Range { address: Ipv4Addr::new(10, 96, 0, 0), prefix: 16 },
             network: Network::Builtin,
+            always_tunnel: false,
             api_names: Vec::new(),
             flags: BTreeMap::new(),
             certificate_seconds: None,
@@ -137,9 +141,8 @@ impl Settings {
     /// # Errors
     /// What cannot change.
     pub fn check_change_to(&self, next: &Self) -> Result<(), String> {
-        if (self.pod_range, self.service_range, self.network)
-            != (next.pod_range, next.service_range, next.network)
-        {
+        let fixed = |it: &Self| (it.pod_range, it.service_range, it.network, it.always_tunnel);
+        if fixed(self) != fixed(next) {
             return Err("the ranges and the network of a running Kubernetes cannot be changed".into());
         }
         self.version.check_change_to(next.version)

@@ -57,6 +57,14 @@ pub fn admin(secrets: &Secrets, user: &str, now: OffsetDateTime) -> Result<Pair,
         .issue(&Subject::client(user, Some("system:masters")), now + ADMIN_LIFE)
 }
 
+/// The public half of a key, both PEM. The API server does not derive it from an ECDSA key in PKCS #8.
+///
+/// # Errors
+/// The key is unreadable.
+pub fn public_key(key: &str) -> Result<String, PkiError> {
+    Ok(KeyPair::from_pem(key).map_err(PkiError::ReadKey)?.public_key_pem())
+}
+
 /// A kubeconfig, in JSON, that needs no other file. Its cluster, user and context are all called `name`.
 #[must_use]
 pub fn kubeconfig(name: &str, server: &str, ca: &str, user: &Pair) -> String {

@@ -33,6 +33,7 @@ const MAIN: &[Program] = &[
     program("iptables-restore", iptables_restore::run),
     program("journalctl", journalctl),
     program("jq", hostos_jq::run),
+    program("kubed", kubed::run),
     program("kvctl", kvctl::run),
     program("kvd", kvd::run),
     program("mkfs.ext4", hostos_provision::mkfs_ext4),

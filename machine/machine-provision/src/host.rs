@@ -25,7 +25,7 @@ pub(crate) fn add_clients(shell: &Shell, session: &Session<'_>) {
     // Units name /usr/bin/docker, and some distributions keep /usr/local/bin from sudo's PATH.
     let script = format!(
         r#"if test -n "$SUDO_USER" && command -v usermod; then groupadd -fr docker && usermod -aG docker "$SUDO_USER"; fi
-        for name in docker etcdctl fleetctl kvctl; do
+        for name in docker etcdctl fleetctl kubed kvctl; do
             test -e /usr/bin/$name || test -e /usr/local/bin/$name || ln -sf {BIN}/hostbox /usr/bin/$name \
                 || ln -sf {BIN}/hostbox /usr/local/bin/$name || exit
         done"#

@@ -130,7 +130,7 @@ fn install(
         None => require_hostbox(None)?,
     }
     let link = format!(
-        "cd {BIN} && for name in $(./hostbox --list | grep -E '^(engine|kv|fleet)'); do ln -sf hostbox $name; done && test -e engined"
+        "cd {BIN} && for name in $(./hostbox --list | grep -E '^(engine|kv|kube|fleet)'); do ln -sf hostbox $name; done && test -e engined"
     );
     shell.root(&link)?;
     host::add_clients(shell, session);

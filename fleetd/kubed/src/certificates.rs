@@ -1,0 +1,131 @@
+//! The keys and certificates of a node's programs. A manager signs its own, even without kv; a worker requests them.
+
+use std::net::Ipv4Addr;
+
+use anyhow::{Context as _, Result, bail};
+use fleet_join::SigningRequest;
+use kube_client::Client;
+use kube_core::layout::{KUBED_GROUP, Program, private};
+use kube_core::node::{Node, api_server_names};
+use kube_core::{Secrets, Settings, service};
+use kube_pki::{Ca, Subject};
+use time::{Duration, OffsetDateTime};
+
+use crate::files;
+use crate::member::Member;
+use crate::peer::{self, Reply, Request};
+
+/// All that a worker may keep in the private directory.
+const OF_WORKERS: [&str; 7] = [
+    "ca.crt",
+    "kubed.pem",
+    "kubelet-server.pem",
+    "kubelet.json",
+    "kubelet.kubeconfig",
+    "kubelet.pem",
+    "running.json",
+];
+
+pub(crate) fn life(settings: &Settings) -> Duration {
+    settings.certificate_seconds.map_or(kube_pki::LIFE, |seconds| Duration::seconds(seconds.into()))
+}
+
+/// The certificates that every node has, by the names of their files.
+pub(crate) fn of_node(node: &Node, settings: &Settings) -> [(&'static str, Subject); 3] {
+    let user = format!("system:node:{}", node.name);
+    [
+        ("kubelet", Subject::client(&user, Some("system:nodes"))),
+        ("kubelet-server", Subject::server(&user, node.kubelet_names(settings))),
+        ("kubed", Subject::client(&format!("{KUBED_GROUP}:{}", node.name), Some(KUBED_GROUP))),
+    ]
+}
+
+/// A client that shows the certificate `name`.
+pub(crate) fn client(url: &str, name: &str) -> Result<Client> {
+    let (ca, pair) = (private("ca.crt"), path(name));
+    Ok(Client::from_files(url, ca.as_ref(), pair.as_ref(), pair.as_ref())?)
+}
+
+pub(crate) fn path(name: &str) -> String {
+    private(&format!("{name}.pem"))
+}
+
+fn is_current(name: &str, subject: &Subject, settings: &Settings) -> bool {
+    let pem = std::fs::read_to_string(path(name)).unwrap_or_default();
+    kube_pki::is_current(&pem, subject, life(settings), OffsetDateTime::now_utc())
+}
+
+fn write_kubeconfig(name: &str) -> Result<()> {
+    files::write(&private(&format!("{name}.kubeconfig")), &service::local_kubeconfig(name))
+}
+
+/// Brings a manager's files up to date. Returns whether it replaced a certificate.
+pub(crate) fn sign(member: &Member, settings: &Settings, secrets: &Secrets) -> Result<bool> {
+    for (name, text) in [
+        ("ca.crt", &secrets.ca),
+        ("ca.key", &secrets.ca_key),
+        ("front-proxy-ca.crt", &secrets.front_proxy_ca),
+        ("service-account.key", &secrets.service_account_key),
+        ("service-account.pub", &kube_pki::public_key(&secrets.service_account_key)?),
+        ("encryption.json", &service::encryption_config(secrets)),
+    ] {
+        files::write(&private(name), text)?;
+    }
+    let (controllers, scheduler) = (Program::ControllerManager.name(), Program::Scheduler.name());
+    ["admin", controllers, scheduler, "kubelet"].into_iter().try_for_each(write_kubeconfig)?;
+    let of_manager = [
+        ("server", Subject::server("kube-apiserver", api_server_names(&member.certified, settings))),
+        ("kubelet-client", Subject::client("kube-apiserver-kubelet-client", None)),
+        ("front-proxy", Subject::client("front-proxy-client", None)),
+        (controllers, Subject::client("system:kube-controller-manager", None)),
+        (scheduler, Subject::client("system:kube-scheduler", None)),
+        ("admin", Subject::client(&format!("rmachine:admin:{}", member.node.name), Some("system:masters"))),
+    ];
+    let mut replaced = false;
+    for (name, subject) in of_manager.into_iter().chain(of_node(&member.node, settings)) {
+        if is_current(name, &subject, settings) {
+            continue;
+        }
+        let ca = match name {
+            "front-proxy" => Ca::load(&secrets.front_proxy_ca, &secrets.front_proxy_ca_key),
+            _ => Ca::load(&secrets.ca, &secrets.ca_key),
+        };
+        let pair = ca?.issue(&subject, OffsetDateTime::now_utc() + life(settings))?;
+        files::write(&path(name), &(pair.cert + &pair.key))?;
+        replaced = true;
+    }
+    Ok(replaced)
+}
+
+/// Whether a worker's certificates can be kept.
+pub(crate) fn are_current(node: &Node, settings: &Settings) -> bool {
+    of_node(node, settings).iter().all(|(name, subject)| is_current(name, subject, settings))
+}
+
+/// Gets a worker new certificates, for keys that never leave it.
+pub(crate) async fn request(node: &Node, cluster: &files::Cluster, managers: &[Ipv4Addr]) -> Result<()> {
+    let create = || SigningRequest::create(&node.name);
+    let keys = [create()?, create()?, create()?];
+    let requests = keys.iter().map(|it| it.request.clone()).collect();
+    let answer = peer::call(managers, &Request::Certificates { node: node.clone(), requests }).await;
+    let (Reply::Certificates(signed), _) = answer.context("could not get this node's certificates")? else {
+        bail!("a manager sent something else than certificates");
+    };
+    files::write(&private("ca.crt"), &cluster.ca)?;
+    write_kubeconfig("kubelet")?;
+    for (((name, _), key), certificate) in of_node(node, &cluster.settings).iter().zip(keys).zip(signed) {
+        files::write(&path(name), &(certificate + &key.key))?;
+    }
+    Ok(())
+}
+
+/// Deletes what only a manager has. The secrets go last: while they exist, this is done again.
+pub(crate) fn forget_control_plane() -> Result<()> {
+    for entry in std::fs::read_dir(private(""))? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if name != files::SECRETS && !OF_WORKERS.contains(&name.as_str()) {
+            files::remove(&private(&name))?;
+        }
+    }
+    files::remove(&private(files::SECRETS))
+}

@@ -1,0 +1,104 @@
+//! kubed's own files. All are replaced as a whole, and only root may read them. Errors name the file.
+
+use std::io::ErrorKind;
+use std::net::Ipv4Addr;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, anyhow};
+use kube_core::layout::{DIRECTORY, private};
+use kube_core::{Secrets, Settings, Version};
+use serde::{Deserialize, Serialize};
+
+/// What holds until the next boot.
+pub(crate) const RUN: &str = "/run/kubed";
+pub(crate) const SECRETS: &str = "secrets.json";
+
+/// A cluster's Kubernetes, as kv and `settings.json` have it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cluster {
+    pub(crate) settings: Settings,
+    /// The CA's certificate, which also tells one installation from another.
+    pub(crate) ca: String,
+}
+
+impl Cluster {
+    pub(crate) fn load() -> Result<Option<Self>> {
+        let path = format!("{DIRECTORY}/settings.json");
+        read(&path)?
+            .map(|text| Self::parse(text.as_bytes()).with_context(|| format!("cannot use {path}")))
+            .transpose()
+    }
+
+    pub(crate) fn parse(json: &[u8]) -> Result<Self> {
+        let cluster: Self = serde_json::from_slice(json)?;
+        // A version that a later release no longer supports must keep running until it is upgraded.
+        let mut settings = cluster.settings.clone();
+        settings.version = Version::DEFAULT;
+        settings.check().map_err(|reason| anyhow!(reason))?;
+        Ok(cluster)
+    }
+
+    pub(crate) fn save(&self) -> Result<()> {
+        write(&format!("{DIRECTORY}/settings.json"), &serde_json::to_string(self)?)
+    }
+}
+
+/// What a node needs to start as it was while kv does not answer.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Running {
+    pub(crate) api_server: Option<Version>,
+    /// Also the version of controllers and scheduler.
+    pub(crate) kubelet: Option<Version>,
+    pub(crate) managers: Vec<Ipv4Addr>,
+}
+
+impl Running {
+    pub(crate) fn load() -> Result<Self> {
+        let path = private("running.json");
+        let text = read(&path)?.unwrap_or_else(|| "{}".into());
+        serde_json::from_str(&text).with_context(|| format!("{path} is damaged; delete it"))
+    }
+
+    pub(crate) fn save(&self) -> Result<()> {
+        write(&private("running.json"), &serde_json::to_string(self)?)
+    }
+}
+
+pub(crate) fn load_secrets() -> Result<Option<Secrets>> {
+    let path = private(SECRETS);
+    // serde's message could quote a key.
+    let damaged = |_| anyhow!("{path} is damaged; delete it, and another manager supplies it");
+    read(&path)?.map(|text| serde_json::from_str(&text).map_err(damaged)).transpose()
+}
+
+pub(crate) fn save_secrets(secrets: &Secrets) -> Result<()> {
+    write(&private(SECRETS), &serde_json::to_string(secrets)?)
+}
+
+/// `None` if there is no such file.
+pub(crate) fn read(path: &str) -> Result<Option<String>> {
+    match std::fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        read => {
+            Ok(Some(String::from_utf8_lossy(&read.with_context(|| format!("could not read {path}"))?).into()))
+        }
+    }
+}
+
+/// Leaves a file alone that has this text already.
+pub(crate) fn write(path: &str, text: &str) -> Result<()> {
+    if read(path)?.as_deref() == Some(text) {
+        Ok(())
+    } else {
+        swarm_node::state::write(Path::new(path), text)
+    }
+}
+
+/// Removes a file, a link or a whole directory, if it exists.
+pub(crate) fn remove(path: &str) -> Result<()> {
+    match if Path::new(path).is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) } {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("could not remove {path}")),
+    }
+}

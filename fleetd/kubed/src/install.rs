@@ -1,0 +1,130 @@
+//! `kubed install`, `join` and `remove`. Each can be repeated, and `install` checks everything before it writes.
+
+use std::io::Read as _;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use kube_core::layout::{DIRECTORY, Program, UNIT};
+use kube_core::{Installation, Settings, service};
+use kube_pki::Ca;
+
+use crate::files::{self, Cluster, RUN};
+use crate::member::Member;
+use crate::store::{Store, View};
+use crate::units::{self, systemctl};
+use crate::{pods, programs};
+
+const LONGEST_INPUT: u64 = 256 * 1024;
+
+pub(crate) async fn install() -> Result<()> {
+    let mut input = Vec::new();
+    std::io::stdin().take(LONGEST_INPUT).read_to_end(&mut input)?;
+    let Installation { settings, secrets } = serde_json::from_slice(&input)
+        .context("standard input must have Kubernetes' settings and secrets as JSON")?;
+    let member = Member::load()?;
+    ensure!(
+        member.is_manager,
+        "this machine is a worker: install Kubernetes on a manager, and workers join it"
+    );
+    settings
+        .check()
+        .and(member.node.check(&member.id, &member.certified, &settings))
+        .map_err(|it| anyhow!(it))?;
+    Ca::load(&secrets.ca, &secrets.ca_key)
+        .and(Ca::load(&secrets.front_proxy_ca, &secrets.front_proxy_ca_key))?;
+    for program in Program::ALL {
+        programs::command(program, settings.version)?;
+    }
+    let store = Store::of(&member)?;
+    let (view, own) = (store.view().await?, Cluster::load()?);
+    let known: Vec<&Cluster> = own.iter().chain(&view.cluster).collect();
+    ensure!(
+        known.iter().all(|it| it.ca == secrets.ca) && files::load_secrets()?.is_none_or(|own| own == secrets),
+        "this cluster has a Kubernetes with other secrets; only those can read its data"
+    );
+    let newest = known.iter().map(|it| &it.settings).max_by_key(|it| it.serial);
+    let cluster = Cluster {
+        settings: succeed(newest, settings, &view).map_err(|it| anyhow!(it))?,
+        ca: secrets.ca.clone(),
+    };
+    files::save_secrets(&secrets)?;
+    cluster.save()?;
+    store.publish(&cluster, &view).await?;
+    join().await
+}
+
+/// `next` with its serial number, if it may follow `current`.
+fn succeed(current: Option<&Settings>, mut next: Settings, view: &View) -> Result<Settings, String> {
+    next.serial = current.map_or(0, |current| current.serial);
+    if current == Some(&next) {
+        return Ok(next);
+    }
+    current.map_or(Ok(()), |current| current.check_change_to(&next))?;
+    for (address, version) in &view.api_servers {
+        let unfinished =
+            |_| format!("the API server at {address} still runs {version}: let that upgrade finish first");
+        version.check_change_to(next.version).map_err(unfinished)?;
+    }
+    next.serial += 1;
+    Ok(next)
+}
+
+pub(crate) async fn join() -> Result<()> {
+    Member::load()?;
+    // As a program of hostbox it is known by the name of its link.
+    let program = std::env::current_exe().context("could not find kubed's own file")?.with_file_name("kubed");
+    let program = [program.as_path(), Path::new("/usr/bin/kubed")]
+        .into_iter()
+        .find(|it| it.exists())
+        .map(Path::to_owned);
+    let text = service::kubed_unit(
+        &program.context("there is no link `kubed` beside this program")?.to_string_lossy(),
+    );
+    if files::read(&unit_path())?.as_ref() != Some(&text) {
+        units::write(&unit_path(), &text).await?;
+    }
+    systemctl(&["enable", UNIT]).await?;
+    systemctl(&["start", "--no-block", UNIT]).await.map(drop)
+}
+
+pub(crate) async fn remove() -> Result<()> {
+    if Path::new(&unit_path()).exists() {
+        systemctl(&["stop", UNIT]).await?;
+    }
+    let erased = erase().await;
+    // Or the next upgrade would wait for this API server.
+    if let Ok(member) = Member::load()
+        && member.is_manager
+        && let Err(error) = Store::of(&member)?.report(member.node.address, None).await
+    {
+        tracing::warn!(error = %format!("{error:#}"), "kv still lists this API server");
+    }
+    erased
+}
+
+/// As [`remove`], for the daemon itself, which it ends.
+pub(crate) async fn remove_from_within() -> Result<()> {
+    erase().await?;
+    systemctl(&["stop", "--no-block", UNIT]).await.map(drop)
+}
+
+/// Volumes stay. The keys go even if the engine does not remove the pods.
+async fn erase() -> Result<()> {
+    units::remove(&Program::ALL).await?;
+    // Without it, pods on this machine are another kubelet's.
+    let settings = format!("{DIRECTORY}/settings.json");
+    let pods = if Path::new(&settings).exists() { pods::remove().await } else { Ok(()) };
+    for path in [&format!("{DIRECTORY}/private"), &format!("{DIRECTORY}/programs"), RUN] {
+        files::remove(path)?;
+    }
+    if Path::new(&unit_path()).exists() {
+        systemctl(&["disable", UNIT]).await?;
+        files::remove(&unit_path())?;
+        systemctl(&["daemon-reload"]).await?;
+    }
+    pods.and_then(|()| files::remove(&settings))
+}
+
+pub(crate) fn unit_path() -> String {
+    format!("/etc/systemd/system/{UNIT}")
+}

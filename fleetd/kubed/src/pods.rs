@@ -1,0 +1,66 @@
+//! Removes what a kubelet has left for good: its pods, their mounts and its directory.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use kube_core::service::CRI_SOCKET;
+use nix::mount::{MntFlags, umount2};
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Channel;
+
+use crate::files;
+
+const KUBELET: &str = "/var/lib/kubelet";
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A sandbox, and a request to stop or remove one. Empty, it is the request to list all.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Sandbox {
+    #[prost(string, tag = "1")]
+    id: String,
+}
+
+/// The response to a list. Those of the other two calls are empty.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Sandboxes {
+    #[prost(message, repeated, tag = "1")]
+    items: Vec<Sandbox>,
+}
+
+pub(crate) async fn remove() -> Result<()> {
+    // kv's client is the one that opens gRPC channels.
+    let channel = kv_client::Client::new(kv_client::Config::new([format!("unix://{CRI_SOCKET}")]))?.channel();
+    let mut engine = Grpc::new(channel);
+    for sandbox in call(&mut engine, "ListPodSandbox", Sandbox::default()).await?.items {
+        call(&mut engine, "StopPodSandbox", sandbox.clone()).await?;
+        call(&mut engine, "RemovePodSandbox", sandbox).await?;
+    }
+    // The directory goes only once nothing is mounted in it: a mount may lead to a volume's data.
+    let mounts = files::read("/proc/self/mounts")?.unwrap_or_default();
+    let points = mounts.lines().rev().filter_map(|line| line.split(' ').nth(1));
+    for point in points.filter(|point| point.strip_prefix(KUBELET).is_some_and(|rest| rest.starts_with('/')))
+    {
+        match umount2(point, MntFlags::MNT_DETACH) {
+            // Gone with a mount that it was shared with.
+            Ok(()) | Err(nix::errno::Errno::EINVAL) => {}
+            Err(error) => return Err(error).with_context(|| format!("could not unmount {point}")),
+        }
+    }
+    for entry in std::fs::read_dir(KUBELET).into_iter().flatten().flatten() {
+        files::remove(&entry.path().to_string_lossy())?;
+    }
+    Ok(())
+}
+
+async fn call(engine: &mut Grpc<Channel>, method: &str, sandbox: Sandbox) -> Result<Sandboxes> {
+    let path = PathAndQuery::try_from(format!("/runtime.v1.RuntimeService/{method}"))?;
+    let call = async {
+        engine.ready().await?;
+        let codec = tonic_prost::ProstCodec::<Sandbox, Sandboxes>::default();
+        anyhow::Ok(engine.unary(tonic::Request::new(sandbox), path, codec).await?.into_inner())
+    };
+    let answer =
+        tokio::time::timeout(TIMEOUT, call).await.context("it does not answer").and_then(|answer| answer);
+    answer.with_context(|| format!("pods are left: {method} failed in the engine; run `kubed remove` again"))
+}

@@ -1,0 +1,147 @@
+//! The files of Kubernetes' programs: how to start them, and their way from a manager to another node.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use kube_core::Version;
+use kube_core::layout::{self, DIRECTORY, LOADER, Program};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::files;
+use crate::peer::{self, Connection, Reply, Request};
+
+/// Four times the largest program.
+const LARGEST_FILE: u64 = 512 << 20;
+const MOST_LIBRARIES: usize = 32;
+
+/// The words that start a program: through the loader that came with it, if the host lacks its own.
+pub(crate) fn command(program: Program, version: Version) -> Result<Vec<String>> {
+    let directory = layout::programs(version);
+    let (path, loader) = (format!("{directory}/{}", program.name()), format!("{directory}/{LOADER}"));
+    ensure!(Path::new(&path).is_file(), "{path} does not exist");
+    if missing_loader::explain(Path::new(&path)).is_none() {
+        return Ok(vec![path]);
+    }
+    ensure!(Path::new(&loader).is_file(), "{path} needs a dynamic loader, and {loader} does not exist");
+    Ok(vec![loader, "--library-path".into(), format!("{directory}/lib"), path])
+}
+
+/// The programs that a node lacks.
+pub(crate) fn missing(version: Version, is_manager: bool) -> Vec<Program> {
+    let needed = Program::ALL.into_iter().filter(|program| is_manager || *program == Program::Kubelet);
+    needed.filter(|program| !Path::new(&layout::programs(version)).join(program.name()).is_file()).collect()
+}
+
+/// Deletes the programs of the versions before `version`.
+pub(crate) fn remove_older(version: Version) -> Result<()> {
+    for entry in std::fs::read_dir(format!("{DIRECTORY}/programs"))?.flatten() {
+        if let Ok(other) = entry.file_name().to_string_lossy().parse::<Version>()
+            && other < version
+        {
+            files::remove(&layout::programs(other))?;
+        }
+    }
+    Ok(())
+}
+
+/// The names and sizes of the files that a node needs for `programs`. Libraries come first, so that a node that has a
+/// program has those too.
+pub(crate) fn list(version: Version, programs: &[String]) -> Result<Vec<(String, u64)>> {
+    let directory = layout::programs(version);
+    ensure!(programs.iter().all(|name| is_program(name)), "only Kubernetes' programs can be requested");
+    let libraries = std::fs::read_dir(format!("{directory}/lib")).into_iter().flatten().flatten();
+    let libraries = libraries.map(|entry| format!("lib/{}", entry.file_name().to_string_lossy()));
+    let sized = |name: String| -> Result<_> {
+        let file = std::fs::metadata(format!("{directory}/{name}"));
+        let size = file.with_context(|| format!("it lacks {name} of {version}"))?.len();
+        Ok((name, size))
+    };
+    libraries.filter(|name| is_library(name)).chain(programs.iter().cloned()).map(sized).collect()
+}
+
+/// Writes the files of a [`list`] one after the other.
+pub(crate) async fn send(version: Version, files: &[(String, u64)], to: &mut Connection) -> Result<()> {
+    for (name, size) in files {
+        let mut file = tokio::fs::File::open(format!("{}/{name}", layout::programs(version))).await?;
+        copy(&mut file, to, *size).await?;
+    }
+    Ok(())
+}
+
+/// Gets programs from a manager.
+pub(crate) async fn fetch(version: Version, programs: &[Program], managers: &[Ipv4Addr]) -> Result<()> {
+    let names = programs.iter().map(|program| program.name().to_owned()).collect();
+    let request = Request::Programs { version, arch: std::env::consts::ARCH.into(), names };
+    let (Reply::Files(list), mut connection) = peer::call(managers, &request).await? else {
+        bail!("a manager sent something else than programs");
+    };
+    ensure!(list.len() <= MOST_LIBRARIES + programs.len(), "a manager sends {} files", list.len());
+    let directory = layout::programs(version);
+    for (name, size) in list {
+        ensure!(
+            (is_program(&name) || is_library(&name)) && size <= LARGEST_FILE,
+            "a manager sends the file {name:?}"
+        );
+        let (path, part) = (format!("{directory}/{name}"), format!("{directory}/download.part"));
+        let receive = async {
+            std::fs::create_dir_all(format!("{directory}/lib"))?;
+            let mut file = tokio::fs::File::options()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o755)
+                .open(&part)
+                .await?;
+            copy(&mut connection, &mut file, size).await?;
+            file.sync_all().await?;
+            anyhow::Ok(std::fs::rename(&part, &path)?)
+        };
+        let received = receive.await.with_context(|| format!("could not receive {path}"));
+        received.and(files::remove(&part))?;
+    }
+    Ok(())
+}
+
+/// Copies exactly `size` bytes, however slowly, as long as they keep coming.
+async fn copy(
+    from: &mut dyn net_transport::Wire,
+    to: &mut dyn net_transport::Wire,
+    mut size: u64,
+) -> Result<()> {
+    let mut buffer = vec![0; 1 << 20];
+    while size > 0 {
+        let length = size.min(buffer.len() as u64);
+        let chunk = &mut buffer[..length as usize];
+        let step = async {
+            from.read_exact(chunk).await?;
+            to.write_all(chunk).await?;
+            to.flush().await
+        };
+        tokio::time::timeout(peer::TIMEOUT, step).await.context("the transfer has stalled")??;
+        size -= length;
+    }
+    Ok(())
+}
+
+fn is_program(name: &str) -> bool {
+    Program::ALL.iter().any(|program| program.name() == name)
+}
+
+fn is_library(name: &str) -> bool {
+    name.strip_prefix("lib/").is_some_and(|file| file.contains(".so") && !file.contains('/'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_programs_and_libraries_travel() {
+        assert!(is_library(LOADER) && is_library("lib/libc.so.6"));
+        assert!(!is_library("lib/../../x.so") && !is_library("lib/..") && !is_library("/lib/libc.so.6"));
+        let refused =
+            list(Version::DEFAULT, &["../../private/secrets.json".into()]).expect_err("not a program");
+        assert!(refused.to_string().starts_with("only"));
+    }
+}

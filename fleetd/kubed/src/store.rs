@@ -1,0 +1,172 @@
+//! kubed's keys in kv. Only managers write them.
+//!
+//! | key | value | a worker may |
+//! | --- | --- | --- |
+//! | `/_rmachine/cluster/public/kubernetes/settings` | [`Cluster`] | read |
+//! | `/_rmachine/cluster/public/kubernetes/api/ADDRESS` | the version with which that API server was last ready | read |
+//! | `/_rmachine/kubernetes/node/NAME` | the id of the machine that is this node | |
+//! | `/_rmachine/kubernetes/drained/ID` | empty: its pods have left, and it takes no new ones yet | |
+//! | `/_rmachine/kubernetes/restart` | empty, with a lease: an API server is about to restart | |
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_lock::kubernetes::NODES;
+use fleet_registry::{Registry, StoredUnit};
+use fleet_unit::{TargetState, UnitOptions};
+use kube_core::Version;
+use kube_core::rollout::Position;
+use kv_client::{Client, Config, Tls, Trust, Txn, WatchOptions, compare, op};
+use swarm_node::hosted::keys::Keys;
+
+use crate::files::Cluster;
+use crate::member::Member;
+
+const PUBLIC: &str = "/_rmachine/cluster/public/kubernetes/";
+const RESTART: &str = "/_rmachine/kubernetes/restart";
+/// By then the API server of its holder is no longer ready, which keeps the others waiting.
+const RESTART_TTL: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Makes a node of every machine that is in the cluster, now or later.
+const JOIN_UNIT: [&str; 2] = [
+    "kubernetes-join.service",
+    "[Unit]\nDescription=Joining Kubernetes\n\n[Service]\nType=oneshot\nRemainAfterExit=yes\n\
+     ExecStart=/usr/bin/env kubed join\n\n[X-Fleet]\nGlobal=true\n",
+];
+
+#[derive(Clone)]
+pub(crate) struct Store(pub(crate) Registry);
+
+/// What every node reads.
+pub(crate) struct View {
+    pub(crate) position: Position,
+    pub(crate) cluster: Option<Cluster>,
+    /// At which `cluster` was written; 0 without it.
+    written: i64,
+    /// The voting members of kv.
+    pub(crate) managers: Vec<Ipv4Addr>,
+    /// Those of `managers` whose API server has ever been ready.
+    pub(crate) api_servers: BTreeMap<Ipv4Addr, Version>,
+}
+
+impl Store {
+    pub(crate) fn of(member: &Member) -> Result<Self> {
+        let [ca, identity] = ["ca.pem", "identity.pem"].map(|name| Keys::default().path(name));
+        let tls = Tls::reloading(Trust::Ca(&ca), Some((&identity, &identity)))?;
+        let config =
+            Config { request_timeout: TIMEOUT, ..Config::new(member.endpoints.clone()).with_tls(tls) };
+        let client = Client::new(config).context("cannot use `etcd_servers` of fleet.conf")?;
+        Ok(Self(Registry::new(client, fleet_registry::DEFAULT_PREFIX)))
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        self.0.client()
+    }
+
+    pub(crate) async fn view(&self) -> Result<View> {
+        let range = self.client().get_prefix(PUBLIC).await.context("kv does not answer")?;
+        let members = self.client().members().await.context("kv does not answer")?;
+        let urls = members.iter().filter(|it| !it.is_learner).filter_map(|it| it.peer_ur_ls.first());
+        let address = |url: &String| Some(*url.strip_prefix("https://")?.parse::<SocketAddrV4>().ok()?.ip());
+        let managers: Vec<Ipv4Addr> = urls.filter_map(address).collect();
+        let pair = |key: String| range.kvs.iter().find(|pair| pair.key == key.as_bytes());
+        let version = |address: &Ipv4Addr| {
+            Some((*address, str::from_utf8(&pair(api_key(*address))?.value).ok()?.parse().ok()?))
+        };
+        let (settings, header) = (pair(settings_key()), range.header.unwrap_or_default());
+        let cluster = settings.map(|pair| Cluster::parse(&pair.value)).transpose();
+        Ok(View {
+            position: Position { cluster: header.cluster_id, revision: header.revision },
+            cluster: cluster.context("cannot use the settings in kv")?,
+            written: settings.map_or(0, |pair| pair.mod_revision),
+            api_servers: managers.iter().filter_map(version).collect(),
+            managers,
+        })
+    }
+
+    /// Returns when the keys of a [`View`] have changed since `revision`.
+    pub(crate) async fn view_changed(&self, revision: i64) {
+        self.changed(PUBLIC, revision).await;
+    }
+
+    /// Returns when a key below `prefix` has changed since `revision`. Never returns if the watch fails.
+    pub(crate) async fn changed(&self, prefix: &str, revision: i64) {
+        let options = WatchOptions::prefix(prefix.to_owned()).from_revision(revision + 1);
+        if let Ok(mut watcher) = self.client().watch(options).await
+            && watcher.next().await.is_ok()
+        {
+            return;
+        }
+        std::future::pending().await
+    }
+
+    /// Writes the settings unless they have changed since `view`, and submits the unit by which other machines join.
+    pub(crate) async fn publish(&self, cluster: &Cluster, view: &View) -> Result<()> {
+        let unit = StoredUnit { options: UnitOptions::parse(JOIN_UNIT[1])?, target: TargetState::Launched };
+        self.0
+            .put_unit(&JOIN_UNIT[0].parse()?, &unit)
+            .await
+            .context("could not submit the unit that joins")?;
+        let txn = Txn::new().when([compare::modified_at(settings_key(), view.written)]);
+        let written =
+            self.client().txn(txn.then([op::put(settings_key(), serde_json::to_string(cluster)?)])).await?;
+        ensure!(
+            written.succeeded || self.view().await?.cluster.as_ref() == Some(cluster),
+            "another manager has changed the settings just now; try again"
+        );
+        Ok(())
+    }
+
+    /// Notes the version with which an API server is ready, or with `None` that it is gone.
+    pub(crate) async fn report(&self, address: Ipv4Addr, version: Option<Version>) -> Result<()> {
+        match version {
+            Some(version) => self.client().put(api_key(address), version.to_string()).await?,
+            None => self.client().delete(api_key(address)).await?,
+        };
+        Ok(())
+    }
+
+    /// Whether this manager is the one that may restart its API server now.
+    pub(crate) async fn take_turn(&self) -> Result<bool> {
+        if self.client().get(RESTART).await?.is_some() {
+            return Ok(false);
+        }
+        let lease = self.client().lease_grant(RESTART_TTL, 0).await?.id;
+        let txn = Txn::new().when([compare::absent(RESTART)]).then([op::put_leased(RESTART, "", lease)]);
+        Ok(self.client().txn(txn).await?.succeeded)
+    }
+
+    /// Makes `name` the one node of the machine `id`. A worker cannot take the name of another member, even of one that
+    /// is down: that would give it the Secrets of that node's pods.
+    pub(crate) async fn bind(&self, name: &str, id: &str, is_manager: bool) -> Result<()> {
+        let (key, all) = (format!("{NODES}{name}"), self.client().get_prefix(NODES).await?.kvs);
+        let held = all.iter().find(|pair| pair.key == key.as_bytes());
+        if let Some(holder) = held.map(|pair| String::from_utf8_lossy(&pair.value)) {
+            if holder == id {
+                return Ok(());
+            }
+            let is_member = self.0.members().await?.iter().any(|member| member.machine_id == holder);
+            ensure!(
+                !self.0.is_alive(&holder).await? && (is_manager || !is_member),
+                "machine {holder} is the node `{name}`; if it is gone, run `fleetctl remove --force {holder}`"
+            );
+        }
+        let unchanged = compare::modified_at(key.clone(), held.map_or(0, |pair| pair.mod_revision));
+        let former =
+            all.iter().filter(|pair| pair.value == id.as_bytes()).map(|pair| op::delete(pair.key.clone()));
+        let txn = Txn::new().when([unchanged]).then(former).then([op::put(key, id.to_owned())]);
+        ensure!(self.client().txn(txn).await?.succeeded, "another machine has just become the node `{name}`");
+        Ok(())
+    }
+}
+
+fn settings_key() -> String {
+    format!("{PUBLIC}settings")
+}
+
+fn api_key(address: Ipv4Addr) -> String {
+    format!("{PUBLIC}api/{address}")
+}

@@ -1,0 +1,126 @@
+//! The units of Kubernetes' programs, through `systemctl`, which both our supervisor and systemd have.
+//!
+//! They are below `/run`, so nothing starts at boot before kubed has checked its certificates. A note in [`RUN`] says what
+//! each was started with, so a restart of kubed restarts none of them.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use kube_core::layout::{Program, private};
+use kube_core::{Settings, Version, service};
+use swarm_node::hosted::keys::Keys;
+
+use crate::files::{self, RUN};
+use crate::member::Member;
+use crate::programs;
+
+const TIMEOUT: Duration = Duration::from_secs(100);
+/// Where systemd-resolved lists the real name servers; its own address is of no use in a pod.
+const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
+
+/// All that a program reads only when it starts.
+pub(crate) struct Unit {
+    program: Program,
+    text: String,
+    /// Path and text.
+    file: Option<(String, String)>,
+}
+
+impl Unit {
+    pub(crate) fn new(
+        program: Program,
+        version: Version,
+        settings: &Settings,
+        member: &Member,
+    ) -> Result<Self> {
+        let command = [programs::command(program, version)?, service::flags(program, settings, &member.node)];
+        let file = match program {
+            Program::ApiServer => Some((private("kv-ca.crt"), kv_roots()?)),
+            Program::Kubelet => {
+                let resolv_conf = if Path::new(RESOLVED).exists() { RESOLVED } else { "/etc/resolv.conf" };
+                Some((
+                    private("kubelet.json"),
+                    service::kubelet_config(settings, member.is_manager, resolv_conf),
+                ))
+            }
+            Program::ControllerManager | Program::Scheduler => None,
+        };
+        Ok(Self { program, text: service::unit(program, &command.concat()), file })
+    }
+
+    /// Whether the program was started with exactly this since the machine booted.
+    pub(crate) fn is_started(&self) -> bool {
+        std::fs::read_to_string(note(self.program)).is_ok_and(|text| text == self.note())
+    }
+
+    /// Starts the program, and first stops it if it runs.
+    pub(crate) async fn restart(&self) -> Result<()> {
+        if let Some((path, text)) = &self.file {
+            files::write(path, text)?;
+        }
+        write(&path(self.program), &self.text).await?;
+        systemctl(&["restart", &self.program.unit()]).await?;
+        tracing::info!(program = self.program.name(), "program started");
+        files::write(&note(self.program), &self.note())
+    }
+
+    fn note(&self) -> String {
+        format!("{}{}", self.text, self.file.as_ref().map_or("", |(_, text)| text))
+    }
+}
+
+/// The CAs by which the API server checks kvd. Only a new one changes them, so a rotation costs one restart.
+fn kv_roots() -> Result<String> {
+    let roots =
+        std::fs::read_to_string(Keys::default().path("ca.pem")).context("could not read the cluster's CA")?;
+    let (roots, known) =
+        (swarm_node::certificates_in(&roots), files::read(&private("kv-ca.crt"))?.unwrap_or_default());
+    Ok(if roots.iter().all(|root| known.contains(root.as_str())) { known } else { roots.concat() })
+}
+
+/// Stops programs and removes their units.
+pub(crate) async fn remove(programs: &[Program]) -> Result<()> {
+    for program in programs.iter().rev().filter(|program| Path::new(&path(**program)).exists()) {
+        files::remove(&note(*program))?;
+        systemctl(&["stop", &program.unit()]).await?;
+        files::remove(&path(*program))?;
+        systemctl(&["daemon-reload"]).await?;
+    }
+    Ok(())
+}
+
+/// Starts again what an administrator has stopped.
+pub(crate) async fn resume() {
+    for program in Program::ALL.into_iter().filter(|program| Path::new(&note(*program)).exists()) {
+        let _ = systemctl(&["start", "--no-block", &program.unit()]).await;
+    }
+}
+
+/// Writes a unit's file and loads it.
+pub(crate) async fn write(path: &str, text: &str) -> Result<()> {
+    let created = Path::new(path).parent().map_or(Ok(()), std::fs::create_dir_all);
+    let written = created.and_then(|()| fleet_join::write_durably(Path::new(path), text.as_bytes(), 0o644));
+    written.with_context(|| format!("could not write {path}"))?;
+    systemctl(&["daemon-reload"]).await.map(drop)
+}
+
+pub(crate) async fn systemctl(arguments: &[&str]) -> Result<String> {
+    output("systemctl", arguments).await
+}
+
+pub(crate) async fn output(program: &str, arguments: &[&str]) -> Result<String> {
+    let failed = || format!("`{program} {}` failed", arguments.join(" "));
+    let output = tokio::process::Command::new(program).args(arguments).kill_on_drop(true).output();
+    let output = tokio::time::timeout(TIMEOUT, output).await.with_context(failed)?.with_context(failed)?;
+    ensure!(output.status.success(), "{}: {}", failed(), String::from_utf8_lossy(&output.stderr).trim());
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn path(program: Program) -> String {
+    format!("/run/systemd/system/{}", program.unit())
+}
+
+fn note(program: Program) -> String {
+    format!("{RUN}/{}.started", program.name())
+}
