@@ -14,6 +14,9 @@ use crate::flows::UdpTargets;
 use crate::health::Checks;
 use crate::{Objects, Settings, nodes, rules, services};
 
+const NODES_TABLE: &str = "kube-nodes";
+const SERVICES_TABLE: &str = "kube-services";
+
 pub(crate) struct Kernel {
     settings: Settings,
     routes: Routes,
@@ -30,8 +33,8 @@ impl Kernel {
         Self {
             settings,
             routes: Routes::default(),
-            nodes: Installed::new("kube-nodes"),
-            services: Installed::new("kube-services"),
+            nodes: Installed::new(NODES_TABLE),
+            services: Installed::new(SERVICES_TABLE),
             udp: UdpTargets::default(),
             problems: BTreeSet::new(),
         }
@@ -80,6 +83,11 @@ impl Kernel {
         }
         Ok(())
     }
+}
+
+pub(crate) fn remove_tables() -> Result<(), NetError> {
+    Installed::new(SERVICES_TABLE).remove()?;
+    Installed::new(NODES_TABLE).remove()
 }
 
 fn install(installed: &mut Installed, table: Table) -> Result<(), NetError> {

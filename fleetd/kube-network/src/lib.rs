@@ -52,7 +52,7 @@ pub struct Settings {
     pub always_tunnel: bool,
 }
 
-/// Why a node cannot have pods.
+/// Why a node's network could not be prepared or removed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -64,6 +64,8 @@ pub enum Error {
     Interface(#[source] NetError),
     #[error("could not pass the pod network's settings to the engine")]
     Engine(#[source] PodError),
+    #[error("could not remove the pod network")]
+    Remove(#[source] PodError),
 }
 
 /// Tells the engine with this exec root how to connect pods. Call it before kubelet starts, after every boot.
@@ -105,6 +107,11 @@ pub fn run(settings: Settings, mut caches: Caches) -> BoxFuture<'static, ()> {
             }
         }
     })
+}
+
+/// Removes everything that this crate and the engine have set up for pods. End the pods and [`run`] first.
+pub fn remove(exec_root: &Path) -> Result<(), Error> {
+    pods::remove(exec_root).and_then(|()| Ok(kernel::remove_tables()?)).map_err(Error::Remove)
 }
 
 /// The cluster at one moment.

@@ -50,7 +50,7 @@ pub(crate) async fn remove() -> Result<()> {
     for entry in std::fs::read_dir(KUBELET).into_iter().flatten().flatten() {
         files::remove(&entry.path().to_string_lossy())?;
     }
-    Ok(())
+    Ok(kube_network::remove(std::path::Path::new(CRI_SOCKET).parent().expect("it is in the exec root"))?)
 }
 
 async fn call(engine: &mut Grpc<Channel>, method: &str, sandbox: Sandbox) -> Result<Sandboxes> {

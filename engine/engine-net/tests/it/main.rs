@@ -7,6 +7,7 @@ mod host;
 mod interception;
 mod ipv4;
 mod overlay;
+mod pods;
 mod private_link;
 mod rig;
 

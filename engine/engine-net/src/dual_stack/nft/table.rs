@@ -108,6 +108,11 @@ impl Installed {
         Ok(())
     }
 
+    /// Deletes the table, if the kernel has it.
+    pub fn remove(self) -> Result<(), NetError> {
+        transaction::remove(self.name, &[Family::Ip])
+    }
+
     /// Writes the table again if another program has added or removed rules.
     pub fn heal(&mut self) -> Result<(), NetError> {
         let Some(table) = &self.applied else { return Ok(()) };

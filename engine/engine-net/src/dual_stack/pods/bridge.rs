@@ -117,6 +117,11 @@ impl PodBridge {
     }
 }
 
+pub(super) fn remove() -> Result<(), NetError> {
+    bridge::remove(&Network { bridge: BRIDGE.into(), ..Network::default() })?;
+    Installed::new(TABLE).remove()
+}
+
 pub(super) fn connect(
     namespace: &Netns,
     network: &Network,

@@ -260,6 +260,13 @@ impl PodNetwork {
     }
 }
 
+/// Removes the bridge with its rules, the routes to other nodes, and the settings. Detach all pods first.
+pub fn remove(exec_root: &Path) -> Result<(), PodError> {
+    peers::remove()?;
+    bridge::remove()?;
+    store::remove(&exec_root.join(SETTINGS_FILE))
+}
+
 /// The address at a place in an IPv4 range.
 fn nth(range: Subnet, offset: u128) -> Option<Ipv4Addr> {
     match range.nth(offset)? {

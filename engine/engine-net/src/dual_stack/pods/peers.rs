@@ -92,7 +92,10 @@ impl Routes {
         let needs_tunnel = ways.iter().any(|(_, way)| matches!(way, Way::Tunnel(_)));
         let tunnel = set_tunnel(&mut socket, uplink, own.filter(|_| needs_tunnel));
         let mut batch = Vec::new();
-        for &range in present.iter().filter(|range| ways.iter().all(|(wanted, _)| wanted != *range)) {
+        // A tunnel that was deleted took its routes along.
+        for &range in
+            our_routes(&mut socket)?.iter().filter(|range| ways.iter().all(|(wanted, _)| wanted != *range))
+        {
             batch.push(route_message(libc::RTM_DELROUTE, 0, range, [libc::RT_SCOPE_NOWHERE, 0], 0));
         }
         for &(range, way) in ways {
@@ -106,6 +109,12 @@ impl Routes {
         self.applied = wanted.filter(|_| result.is_ok());
         result
     }
+}
+
+/// Deletes all our routes and the tunnel.
+pub(super) fn remove() -> Result<(), NetError> {
+    let nowhere = Uplink { address: Ipv4Addr::UNSPECIFIED, subnet: Subnet::default(), mtu: 0, index: 0 };
+    Routes::default().set(nowhere, None, &[])
 }
 
 fn our_routes(socket: &mut Socket) -> Result<Vec<Subnet>, NetError> {

@@ -88,11 +88,14 @@ impl Store {
     }
 
     pub(super) fn remove(&self, id: &str) -> Result<(), PodError> {
-        let path = self.attachments.join(id);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", &path, error)),
-            _ => Ok(()),
-        }
+        remove(&self.attachments.join(id))
+    }
+}
+
+pub(super) fn remove(path: &Path) -> Result<(), PodError> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", path, error)),
+        _ => Ok(()),
     }
 }
 

@@ -1,0 +1,144 @@
+//! Pods on one node: the built-in bridge, and Debian's CNI plugins. kube-network tests several nodes.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::path::Path;
+use std::sync::Arc;
+
+use engine_net::dual_stack::Netns;
+use engine_net::dual_stack::model::Protocol;
+use engine_net::dual_stack::pods::{CniDirectories, HostPort, Pod, PodError, PodNetwork, Settings};
+use serde_json::json;
+
+use crate::rig::{self, HOST, Host, Rig, WORLD, rig};
+
+const PLUGINS: &str = "/usr/lib/cni";
+
+fn open(rig: &Rig) -> PodNetwork {
+    PodNetwork::open(&rig.dir.path().join("pods"), rig.dir.path()).unwrap()
+}
+
+fn configure(rig: &Rig, cni: Option<CniDirectories>) {
+    Settings::new("10.244.0.0/16".parse().unwrap(), 1450, cni).write(rig.dir.path()).unwrap();
+}
+
+/// A pod that serves port 80, to which these ports of the host lead.
+fn attach(rig: &Rig, network: &PodNetwork, id: &str, host_ports: &[u16]) -> Result<Host, PodError> {
+    let namespace = Arc::new(Netns::create(&rig.dir.path().join(id)).unwrap());
+    let port =
+        |&host_port: &u16| HostPort { protocol: Protocol::Tcp, host_ip: None, host_port, container_port: 80 };
+    let ports: Vec<_> = host_ports.iter().map(port).collect();
+    let pod =
+        Pod { id, name: id, namespace: "default", uid: id, annotations: &BTreeMap::new(), ports: &ports };
+    let [IpAddr::V4(address)] = network.attach(&pod, &namespace)?[..] else { panic!("one address of IPv4") };
+    let host = Host { namespace, address, address6: None };
+    host.serve(80);
+    Ok(host)
+}
+
+fn message<T>(result: Result<T, PodError>) -> String {
+    engine_types::error::chain(&result.err().expect("an error"))
+}
+
+#[test]
+fn without_a_cluster_pods_have_a_default_range_and_only_host_ports_are_open() {
+    let Some(rig) = rig() else { return };
+    let (network, interfaces) = (open(&rig), rig::interfaces());
+    network.check().unwrap();
+    assert_eq!(rig::interfaces(), interfaces, "no bridge before the first pod");
+    let (web, other) =
+        (attach(&rig, &network, "web", &[8080]).unwrap(), attach(&rig, &network, "other", &[]).unwrap());
+    assert_eq!(web.address, Ipv4Addr::new(10, 88, 0, 2));
+    rig.world.serve(80);
+    assert_eq!(web.request(WORLD, 80).unwrap(), HOST.to_string());
+    assert_eq!(other.request(web.address, 80).unwrap(), "10.88.0.3");
+    assert_eq!(other.request(HOST, 8080).unwrap(), "10.88.0.3");
+    assert_eq!(rig.world.request(HOST, 8080).unwrap(), WORLD.to_string());
+    web.request(HOST, 8080).expect("its own port");
+    rig::request(Ipv4Addr::LOCALHOST, 8080).expect("from the host's loopback");
+    assert!(rig.world.request(web.address, 80).is_err());
+
+    rig::run("nft", &["flush", "ruleset"]);
+    network.check().unwrap();
+    rig.world.request(HOST, 8080).expect("the rules are back");
+    (0..2).for_each(|_| network.detach("web").unwrap());
+    assert!(rig.world.request(HOST, 8080).is_err());
+    TcpListener::bind("0.0.0.0:8080").expect("the port is free");
+}
+
+#[test]
+fn addresses_and_ports_survive_a_restart_but_not_their_namespace() {
+    let Some(rig) = rig() else { return };
+    configure(&rig, None);
+    let network = open(&rig);
+    assert!(message(network.check()).contains("no pod range yet"));
+    for wrong in ["nonsense", "10.244.1.0/31", "10.244.1.0/24,fd00::/64"] {
+        assert!(message(network.set_range(wrong)).contains(wrong));
+    }
+    network.set_range("10.244.1.0/29").unwrap();
+    let web = attach(&rig, &network, "web", &[8080]).unwrap();
+    drop(network);
+    rig.world.request(HOST, 8080).expect("without the engine");
+
+    std::fs::remove_file(rig.dir.path().join("pod-network.json")).unwrap();
+    let network = open(&rig);
+    assert!(
+        message(attach(&rig, &network, "second", &[8081, 8080])).starts_with("cannot open hostPort 8080")
+    );
+    let others = ["p1", "p2", "p3", "p4"].map(|id| attach(&rig, &network, id, &[]).unwrap());
+    assert!(others.iter().all(|pod| pod.address != web.address));
+    assert!(message(attach(&rig, &network, "full", &[])).contains("10.244.1.0/29 are in use"));
+    rig.world.request(HOST, 8080).expect("the new engine has kept the port");
+    network.retain(&|id| id != "p2");
+    assert_eq!(attach(&rig, &network, "p5", &[8081]).unwrap().address, others[1].address);
+
+    drop(network);
+    Netns::remove(web.namespace.path()).unwrap();
+    assert_eq!(attach(&rig, &open(&rig), "heir", &[8080]).unwrap().address, web.address);
+}
+
+#[test]
+fn cni_plugins_connect_pods_and_are_called_again_after_a_restart() {
+    if !Path::new(PLUGINS).exists() {
+        return must_run::skip("containernetworking-plugins is not installed");
+    }
+    let Some(rig) = rig() else { return };
+    let (configuration, leases) = (rig.dir.path().join("net.d"), rig.dir.path().join("leases"));
+    configure(&rig, Some(CniDirectories { configuration: configuration.clone(), plugins: PLUGINS.into() }));
+    let network = open(&rig);
+    network.set_range("10.244.3.0/24").unwrap();
+    assert!(message(network.check()).contains("install a network plugin"));
+
+    let ipam = json!({"type": "host-local", "dataDir": leases, "routes": [{"dst": "0.0.0.0/0"}]});
+    let bridge =
+        json!({"type": "bridge", "isGateway": true, "ipam": ipam, "capabilities": {"ipRanges": true}});
+    let file = configuration.join("10-test.conflist");
+    let install = |last: serde_json::Value| {
+        std::fs::create_dir_all(&configuration).unwrap();
+        let list = json!({"cniVersion": "1.0.0", "name": "test", "plugins": [bridge, last]});
+        std::fs::write(&file, list.to_string()).unwrap();
+    };
+    let leased = || {
+        std::fs::read_dir(leases.join("test"))
+            .unwrap()
+            .flatten()
+            .filter(|it| it.file_name().to_string_lossy().starts_with("10."))
+            .count()
+    };
+    install(json!({"type": "absent"}));
+    assert!(message(network.check()).contains("could not find the CNI plugin /usr/lib/cni/absent"));
+    install(json!({"type": "tuning", "dataDir": leases, "sysctl": {"net.no.such": "1"}}));
+    assert!(message(attach(&rig, &network, "failed", &[])).starts_with("CNI plugin tuning failed (ADD)"));
+    assert_eq!(leased(), 0, "the first plugin's work is undone");
+
+    install(json!({"type": "portmap", "capabilities": {"portMappings": true}}));
+    network.check().unwrap();
+    let web = attach(&rig, &network, "web", &[8080]).unwrap();
+    assert_eq!(web.address.octets()[..3], [10, 244, 3]);
+    assert_eq!((rig.world.request(HOST, 8080).unwrap(), leased()), (WORLD.to_string(), 1));
+
+    std::fs::remove_file(&file).unwrap();
+    Netns::remove(web.namespace.path()).unwrap();
+    open(&rig).detach("web").unwrap();
+    assert_eq!((rig.world.request(HOST, 8080).is_ok(), leased()), (false, 0));
+}

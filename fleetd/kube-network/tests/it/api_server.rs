@@ -1,0 +1,85 @@
+//! As much of an API server as kube-proxy needs: lists and watches over plain HTTP, without selectors.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+
+use serde_json::{Value, json};
+
+/// Kind, API version and the end of the path.
+const KINDS: [(&str, &str, &str); 4] = [
+    ("Node", "v1", "/nodes"),
+    ("Service", "v1", "/services"),
+    ("EndpointSlice", "discovery.k8s.io/v1", "/endpointslices"),
+    ("ServiceCIDR", "networking.k8s.io/v1", "/servicecidrs"),
+];
+
+#[derive(Clone, Default)]
+pub(crate) struct ApiServer(Arc<Mutex<BTreeMap<&'static str, Collection>>>);
+
+#[derive(Default)]
+struct Collection {
+    objects: Vec<Value>,
+    /// One line each. A resource version is a number of events, plus one.
+    events: Vec<String>,
+    watchers: Vec<TcpStream>,
+}
+
+impl ApiServer {
+    /// Serves on the loopback of the calling thread's namespace.
+    pub(crate) fn listen(&self) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (address, server) = (listener.local_addr().unwrap(), self.clone());
+        std::thread::spawn(move || {
+            listener.incoming().flatten().for_each(|stream| drop(server.answer(stream)))
+        });
+        address
+    }
+
+    /// Sends the changes in the order of `objects`, after the deletions.
+    pub(crate) fn replace(&self, kind: &'static str, mut objects: Vec<Value>) {
+        let mut all = self.0.lock().unwrap();
+        let Collection { objects: old, events, watchers } = all.entry(kind).or_default();
+        for object in &mut objects {
+            object["kind"] = kind.into();
+            object["apiVersion"] = KINDS.iter().find(|it| it.0 == kind).unwrap().1.into();
+        }
+        let has = |list: &[Value], it: &Value| list.iter().any(|other| other["metadata"] == it["metadata"]);
+        let gone = old.iter().filter(|it| !has(&objects, it)).map(|it| ("DELETED", it));
+        let changed = objects.iter().filter(|it| !old.contains(it));
+        for (change, object) in
+            gone.chain(changed.map(|it| (if has(old, it) { "MODIFIED" } else { "ADDED" }, it)))
+        {
+            let mut event = json!({"type": change, "object": object});
+            event["object"]["metadata"]["resourceVersion"] = (events.len() + 2).to_string().into();
+            let line = format!("{event}\n");
+            watchers.retain_mut(|watcher| watcher.write_all(line.as_bytes()).is_ok());
+            events.push(line);
+        }
+        *old = objects;
+    }
+
+    fn answer(&self, mut stream: TcpStream) -> io::Result<()> {
+        const HEAD: &str = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n";
+        let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+        let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+        let target = head.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default();
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let parameter = |name: &str| query.split('&').find_map(|pair| pair.strip_prefix(name));
+        let Some(&(kind, version, _)) = KINDS.iter().find(|it| path.ends_with(it.2)) else {
+            return stream.write_all(b"HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n");
+        };
+        let mut all = self.0.lock().unwrap();
+        let Collection { objects, events, watchers } = all.entry(kind).or_default();
+        if parameter("watch=") == Some("true") {
+            let seen: usize = parameter("resourceVersion=").and_then(|it| it.parse().ok()).unwrap_or(1);
+            write!(stream, "{HEAD}{}", events[seen - 1..].concat())?;
+            watchers.push(stream);
+            return Ok(());
+        }
+        let metadata = json!({"resourceVersion": (events.len() + 1).to_string()});
+        let list = json!({"kind": format!("{kind}List"), "apiVersion": version, "metadata": metadata, "items": objects});
+        stream.write_all(format!("{HEAD}{list}").as_bytes())
+    }
+}
