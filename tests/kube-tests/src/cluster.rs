@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use kube_core::{Installation, Settings, Version, layout};
-use serde_json::{Value, json};
+use serde_json::json;
 use swarm_tests::{Lab, Node, built, machines};
 use test_kit::installed;
 
@@ -20,6 +20,20 @@ const WORKSTATION: &str = "192.168.77.254";
 /// Of each unit's log, when a test fails.
 const LOG_LINES: usize = 25;
 
+/// The default settings.
+#[must_use]
+pub fn settings() -> Settings {
+    Settings::new("lab", Version::DEFAULT)
+}
+
+/// The same with the frequent compactions that the step `compaction` needs.
+#[must_use]
+pub fn quickly_compacting() -> Settings {
+    let mut settings = settings();
+    settings.flags.insert("kube-apiserver".into(), vec!["--etcd-compaction-interval=15s".into()]);
+    settings
+}
+
 /// Its processes, mounts and cgroups end with it.
 pub struct Cluster {
     /// The managers come first.
@@ -29,10 +43,10 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Installs Kubernetes on the first manager and lets the others join; the step `nodes` waits for them. `overrides`
-    /// are keys of each node's `/etc/kubed.json`. `None`, and the test is skipped, where a program is missing.
+    /// Installs Kubernetes on the first manager, which makes the others join; the step `nodes` waits for them. `None`,
+    /// and the test is skipped, where a program is missing.
     #[must_use]
-    pub fn start(managers: usize, workers: usize, mut overrides: Value) -> Option<Self> {
+    pub fn start(managers: usize, workers: usize, settings: Settings) -> Option<Self> {
         if let Some(name) = OURS.into_iter().find(|name| !built(name).exists()) {
             must_run::skip(format_args!("{name} is not built"));
             return None;
@@ -50,13 +64,7 @@ impl Cluster {
         write_workstation(&lab, &nodes, dir.path());
         let cluster = Self { nodes, _lab: lab, dir };
 
-        // How full this host's disk is must not matter.
-        overrides["kubelet"]["evictionHard"] =
-            json!({ "memory.available": "100Mi", "nodefs.available": "100Mi" });
-        overrides["kubelet"]["imageGCHighThresholdPercent"] = 100.into();
-        overrides["kubelet"]["failSwapOn"] = false.into();
         for node in &cluster.nodes {
-            fs::write(node.dir().join("etc/kubed.json"), overrides.to_string()).expect("written");
             node.must(&format!("ln -sf {}/lab/supervisor bin/hostos-units", cluster.dir().display()));
             symlink(node.dir(), cluster.dir().join(format!("{}.dir", node.name))).expect("a link");
             cluster.boot(node);
@@ -64,31 +72,25 @@ impl Cluster {
         let address = format!("{WORKSTATION}/24");
         let added = cluster.workstation("ip").args(["address", "add", &address, "dev", "switch"]).status();
         assert!(added.is_ok_and(|status| status.success()));
-        cluster.install(&cluster.nodes[managers - 1]);
+        cluster.install(&cluster.nodes[managers - 1], settings);
         Some(cluster)
     }
 
-    fn install(&self, endpoint: &Node) {
+    fn install(&self, endpoint: &Node, mut settings: Settings) {
         let secrets = kube_pki::create_secrets("lab").expect("keys");
         let admin =
             kube_pki::admin(&secrets, "admin", time::OffsetDateTime::now_utc()).expect("a certificate");
         let server = format!("https://{}:{}", endpoint.address, layout::API_PORT);
-        let kubeconfig = json!({
-            "apiVersion": "v1",
-            "kind": "Config",
-            "current-context": "lab",
-            "contexts": [{ "name": "lab", "context": { "cluster": "lab", "user": "admin" } }],
-            "clusters": [{ "name": "lab", "cluster": { "server": server, "certificate-authority": "ca.pem" } }],
-            "users": [{ "name": "admin", "user": { "client-certificate": "cert.pem", "client-key": "key.pem" } }],
-        });
-        let (ca, kubeconfig) = (secrets.ca.clone(), kubeconfig.to_string());
-        for (name, text) in
-            [("kubeconfig", kubeconfig), ("ca.pem", ca), ("cert.pem", admin.cert), ("key.pem", admin.key)]
-        {
-            fs::write(self.dir().join(name), text).expect("written");
-        }
+        let kubeconfig = kube_pki::kubeconfig("lab", &server, &secrets.ca, &admin);
+        fs::write(self.dir().join("kubeconfig"), kubeconfig).expect("written");
 
-        let installation = Installation { settings: Settings::new("lab", Version::DEFAULT), secrets };
+        // How full this host's disk is must not matter.
+        let flags = [
+            "--eviction-hard=memory.available<100Mi,nodefs.available<100Mi",
+            "--image-gc-high-threshold=100",
+        ];
+        settings.flags.entry("kubelet".into()).or_default().extend(flags.map(String::from));
+        let installation = Installation { settings, secrets };
         let first = &self.nodes[0];
         fs::write(first.dir().join("installation"), json!(installation).to_string()).expect("written");
         let server =
@@ -99,9 +101,6 @@ impl Cluster {
             "mkdir -p $(dirname {programs}) && ln -s '{}' {programs} && kubed install <installation",
             source.display()
         ));
-        for node in &self.nodes[1..] {
-            node.must("kubed join");
-        }
     }
 
     /// Starts the services of a node that is powered on.
@@ -133,7 +132,10 @@ impl Cluster {
         if !["etcd", "containerd", "runc", "kube-proxy", "nft", "cc"].into_iter().all(test_kit::has) {
             return false;
         }
-        self.nodes.iter().for_each(|node| self.power_off(node));
+        for node in &self.nodes {
+            node.must("cp /run/systemd/system/kube[-l]*.service host/units");
+            self.power_off(node);
+        }
         for node in &self.nodes {
             node.power_on();
             node.must(&format!("{0}/lab/reference {0}", self.dir().display()));

@@ -1,7 +1,6 @@
 //! Kubernetes on the image's daemons, beside containerd, kube-proxy and etcd. `kube-lab` of kube-tests measures.
 
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -18,9 +17,11 @@ pub(super) fn figures() -> Result<Value> {
     let _ = fs::remove_dir_all(&dir);
     fs::create_dir_all(&dir).with_context(|| format!("could not create {}", dir.display()))?;
     for name in ["engined", "fleetd", "kubed", "kvctl", "kvd"] {
-        symlink(&built.hostbox, dir.join(name))?;
+        fs::hard_link(&built.hostbox, dir.join(name))?;
     }
-    symlink(built.hostbox.with_file_name("hostos-units"), dir.join("hostos-units"))?;
+    for name in ["engine-shim", "hostos-units"] {
+        fs::hard_link(built.hostbox.with_file_name(name), dir.join(name))?;
+    }
     let userland = dir.join("hostos-userland");
     fs::write(&userland, format!("#!/bin/sh\nexec '{}' \"$@\"\n", built.hostbox.display()))?;
     fetch::make_executable(&userland)?;

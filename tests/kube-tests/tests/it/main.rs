@@ -1,12 +1,10 @@
 //! The stories of Kubernetes in namespaces. Their steps are the scripts in `steps/`.
 
-use kube_tests::{Cluster, EVERYDAY};
-use serde_json::json;
+use kube_tests::{Cluster, EVERYDAY, quickly_compacting, settings};
 
 #[test]
 fn a_manager_and_a_worker_run_everyday_workloads() {
-    let overrides = json!({ "flags": { "kube-apiserver": ["--etcd-compaction-interval=15s"] } });
-    let Some(cluster) = Cluster::start(1, 1, overrides) else { return };
+    let Some(cluster) = Cluster::start(1, 1, quickly_compacting()) else { return };
     let story = cluster.story();
     if story.run(&["nodes"], 1) {
         story.run(&[&["compaction"], EVERYDAY, &["outside", "workers"]].concat(), 12);
@@ -18,7 +16,9 @@ fn a_manager_and_a_worker_run_everyday_workloads() {
 #[test]
 #[ignore = "takes minutes: certificates expire, and Kubernetes notices a lost node"]
 fn three_managers_renew_certificates_and_survive_a_loss_and_a_restart() {
-    let Some(cluster) = Cluster::start(3, 0, json!({ "certificateSeconds": 180 })) else { return };
+    let mut settings = settings();
+    settings.certificate_seconds = Some(180);
+    let Some(cluster) = Cluster::start(3, 0, settings) else { return };
     let story = cluster.story();
     if story.run(&["nodes"], 1) && story.run(&["renewal", "autoscaler", "before-loss"], 3) {
         cluster.power_off(&cluster.nodes[0]);
@@ -36,7 +36,7 @@ fn three_managers_renew_certificates_and_survive_a_loss_and_a_restart() {
 #[test]
 #[ignore = "starts two control planes, and checks the steps rather than the product"]
 fn the_steps_hold_on_containerd_and_kube_proxy() {
-    let Some(cluster) = Cluster::start(1, 1, json!({})) else { return };
+    let Some(cluster) = Cluster::start(1, 1, settings()) else { return };
     let story = cluster.story();
     if story.run(&["nodes"], 1) && cluster.become_reference() {
         story.run(&["services", "streams", "probes", "mounts", "limits", "eviction"], 6);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 /// Prints `{FIGURE: {ours, reference, ratio}}`.
 pub(crate) fn run() -> Option<()> {
-    let cluster = Cluster::start(1, 0, json!({}))?;
+    let cluster = Cluster::start(1, 0, kube_tests::settings())?;
     let story = cluster.story();
     story.run(&["nodes"], 1);
     story.finish();

@@ -6,7 +6,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use kube_tests::Cluster;
-use serde_json::json;
 use test_kit::Wait;
 
 const USAGE: &str = "usage: kube-lab keep MINUTES [MANAGERS WORKERS] | kube-lab bench
@@ -30,8 +29,7 @@ fn main() -> ExitCode {
 }
 
 fn keep(minutes: usize, managers: usize, workers: usize) -> Option<()> {
-    let overrides = json!({ "flags": { "kube-apiserver": ["--etcd-compaction-interval=15s"] } });
-    let cluster = Cluster::start(managers, workers, overrides)?;
+    let cluster = Cluster::start(managers, workers, kube_tests::quickly_compacting())?;
     let (dir, steps) = (cluster.dir().display(), concat!(env!("CARGO_MANIFEST_DIR"), "/steps"));
     println!(
         "sh {dir}/workstation kubectl get nodes
