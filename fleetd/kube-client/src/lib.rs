@@ -8,6 +8,8 @@ mod cache;
 mod client;
 mod error;
 pub mod objects;
+#[cfg(test)]
+mod tests;
 
 pub use cache::{Cache, Caches, Snapshot};
 pub use client::{Client, escape};

@@ -11,6 +11,7 @@ mod zone;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -58,6 +59,7 @@ struct Cluster {
     caches: Caches,
     settings: Settings,
     clients: Clients,
+    resolv_conf: PathBuf,
     /// The zone, and the caches as it has seen them. A query rebuilds it, so changes cost a node without queries nothing.
     zone: Mutex<(Option<Zone>, Caches)>,
 }
@@ -65,7 +67,13 @@ struct Cluster {
 impl Cluster {
     fn new(caches: Caches, settings: &Settings) -> Self {
         let zone = Mutex::new((None, caches.clone()));
-        Self { caches, settings: settings.clone(), clients: Clients::new(settings), zone }
+        Self {
+            caches,
+            settings: settings.clone(),
+            clients: Clients::new(settings),
+            resolv_conf: "/etc/resolv.conf".into(),
+            zone,
+        }
     }
 }
 
@@ -86,7 +94,7 @@ impl Names for Cluster {
     }
 
     fn upstreams(&self) -> Vec<IpAddr> {
-        let text = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+        let text = std::fs::read_to_string(&self.resolv_conf).unwrap_or_default();
         let mut servers = files::Resolver::parse(&text).servers;
         // The node may be set up to query us.
         servers.retain(|server| *server != self.settings.dns_address());

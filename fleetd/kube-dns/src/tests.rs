@@ -1,10 +1,11 @@
 //! The specification's records for a small cluster, and who may query them.
 
-use engine_net::dual_stack::zone::{A, AAAA, PTR};
+use engine_net::dual_stack::zone::{A, AAAA, PTR, encode_name};
 use kube_client::Snapshot;
 use kube_client::objects::{EndpointSlice, Node, Object, Service};
 use kube_core::Version;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 
 use super::*;
@@ -131,5 +132,60 @@ fn only_pods_and_nodes_are_served() {
         ("10.245.0.9", false),
     ] {
         assert_eq!(cluster.serves(client.parse().unwrap()), served, "{client}");
+    }
+}
+
+#[tokio::test]
+async fn it_answers_on_both_sockets_and_completes_an_alias_upstream() {
+    if !test_kit::own_mounts_and_network() {
+        return;
+    }
+    let (mut cluster, _sender) = cluster();
+    let resolv_conf = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&resolv_conf, "nameserver 127.0.0.53\n").unwrap();
+    cluster.resolv_conf = resolv_conf.path().into();
+    let cluster = Arc::new(cluster);
+    let upstream = UdpSocket::bind("127.0.0.53:53").await.unwrap();
+    let upstream = async {
+        let mut buffer = [0; 512];
+        while let Ok((length, client)) = upstream.recv_from(&mut buffer).await {
+            assert!(buffer[12..].starts_with(&encode_name("example.com")));
+            let mut response =
+                [&buffer[..length], &[0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 9, 0, 4, 192, 0, 2, 1]].concat();
+            (response[2], response[7]) = (0x81, 1);
+            upstream.send_to(&response, client).await.unwrap();
+        }
+    };
+    let query =
+        |name| [&[7, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0][..], &encode_name(name), &[0, 1, 0, 1]].concat();
+    let client = async {
+        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let mut buffer = [0; 512];
+        for (name, code, count, end) in [
+            ("Web.N.svc.cluster.local", 0, 1, [10, 96, 0, 5]),
+            ("example.com.svc.cluster.local", 3, 0, [0, 0, 0, 5]),
+            ("example.com", 0, 1, [192, 0, 2, 1]),
+            ("out.n.svc.cluster.local", 0, 2, [192, 0, 2, 1]),
+        ] {
+            socket.send_to(&query(name), (Ipv4Addr::LOCALHOST, PORT)).await.unwrap();
+            let length = socket.recv(&mut buffer).await.unwrap();
+            assert_eq!(
+                (buffer[3] & 15, buffer[7], &buffer[length - 4..length]),
+                (code, count, &end[..]),
+                "{name}"
+            );
+        }
+        let mut stream = tokio::net::TcpStream::connect((Ipv4Addr::LOCALHOST, PORT)).await.unwrap();
+        let query = query("web.n.svc.cluster.local");
+        stream.write_all(&[&[0, query.len() as u8], &query[..]].concat()).await.unwrap();
+        let mut response = vec![0; stream.read_u16().await.unwrap().into()];
+        stream.read_exact(&mut response).await.unwrap();
+        assert!(response.ends_with(&[10, 96, 0, 5]));
+    };
+    tokio::select! {
+        biased;
+        ended = serve(&cluster, Ipv4Addr::LOCALHOST) => panic!("{ended:?}"),
+        () = upstream => panic!("the upstream server ended"),
+        done = tokio::time::timeout(Duration::from_secs(30), client) => done.unwrap(),
     }
 }

@@ -4,6 +4,8 @@
 //! client that is accepted, by its certificate as a front proxy. Kubelets are queried only when there is a request.
 
 mod api;
+#[cfg(test)]
+mod tests;
 mod usage;
 
 use std::convert::Infallible;
