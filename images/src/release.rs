@@ -195,7 +195,11 @@ pub(crate) fn assemble(
         kernel: KERNEL_FILE.to_owned(),
         initramfs: INITRAMFS_FILE.to_owned(),
         files: BTreeMap::new(),
-        features: vec![NEW_IDENTITY.to_owned(), hostos_api::shares::FEATURE.to_owned()],
+        features: vec![
+            NEW_IDENTITY.to_owned(),
+            hostos_api::shares::FEATURE.to_owned(),
+            kube_core::layout::IMAGE_FEATURE.to_owned(),
+        ],
     };
     manifest.set_arch(ARCH);
     finish(

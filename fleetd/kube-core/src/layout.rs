@@ -16,6 +16,9 @@ pub const LOADER: &str = "lib/ld.so";
 /// The unit that runs `kubed run`.
 pub const UNIT: &str = "kubernetes.service";
 
+/// Among the features in the manifest of a host image that has kubed.
+pub const IMAGE_FEATURE: &str = "kubernetes";
+
 /// The API server of a manager, on all its addresses.
 pub const API_PORT: u16 = 6443;
 /// On every node's loopback: leads to an API server that is ready.

@@ -132,7 +132,10 @@ pub(crate) fn set_cluster_peers(
     } else {
         attach_own_group(api, machine, instance)?
     };
-    let (wanted, asked_for) = (rules::of_cluster(members, workstation), public_rules(api.settings)?);
+    let (mut wanted, asked_for) = (rules::of_cluster(members, workstation), public_rules(api.settings)?);
+    if machine.dir.join(machine_core::files::KUBERNETES).exists() {
+        wanted.extend(rules::of_kubernetes(members, workstation));
+    }
     authorize(api, &id, &wanted)?;
     let revoked = change(api, REVOKE, &id, |existing| {
         let mut outdated = rules::outdated(existing, &wanted, workstation.is_none() && !members.is_empty());

@@ -3,8 +3,10 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use kube_core::layout::{API_PORT, PEER_PORT};
 use machine_core::ports::{FLEET_PORT, KV_PEER_PORT, KV_PORT, OVERLAY_PORT, SWARM_PORT};
 
+const KUBELET_PORT: u16 = 10250;
 const INTERNET: &str = "0.0.0.0/0";
 /// The descriptions of the rules that follow a cluster. Rules with others are the user's.
 const MEMBER: &str = "rmachine: cluster member";
@@ -46,12 +48,6 @@ impl Rule {
 
 /// What a member allows. A group takes 60 rules by default, so neighbouring ports share one.
 pub(crate) fn of_cluster(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec<Rule> {
-    let rule = |protocol: &str, ports, source: &IpAddr, description: &str| Rule {
-        protocol: protocol.into(),
-        ports,
-        source: format!("{source}/32"),
-        description: description.into(),
-    };
     let mut rules = Vec::new();
     for member in members.iter().filter(|member| member.is_ipv4()) {
         rules.push(rule("tcp", SWARM_PORT..=KV_PEER_PORT, member, MEMBER));
@@ -63,6 +59,19 @@ pub(crate) fn of_cluster(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec
         rules.extend([KV_PORT, FLEET_PORT].map(|port| rule("tcp", port..=port, &workstation, WORKSTATION)));
     }
     rules
+}
+
+/// What a member allows besides if it runs Kubernetes. Pods' traffic uses the port of overlay networks.
+pub(crate) fn of_kubernetes(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec<Rule> {
+    let of_member =
+        |it| [API_PORT..=PEER_PORT, KUBELET_PORT..=KUBELET_PORT].map(|ports| rule("tcp", ports, it, MEMBER));
+    let workstation = workstation.filter(|it| it.is_ipv4() && !members.contains(it));
+    let of_workstation = workstation.map(|it| rule("tcp", API_PORT..=API_PORT, &it, WORKSTATION));
+    members.iter().filter(|member| member.is_ipv4()).flat_map(of_member).chain(of_workstation).collect()
+}
+
+fn rule(protocol: &str, ports: RangeInclusive<u16>, source: &IpAddr, description: &str) -> Rule {
+    Rule { protocol: protocol.into(), ports, source: format!("{source}/32"), description: description.into() }
 }
 
 /// The rules of a machine's own group that its cluster no longer needs.
@@ -92,6 +101,18 @@ mod tests {
         assert!(
             !Rule::public("udp", 22).covers(&ssh) && !Rule { ports: 23..=80, ..ssh.clone() }.covers(&ssh)
         );
+    }
+
+    #[test]
+    fn the_workstation_reaches_only_the_api_server_of_kubernetes() {
+        let [member, desk] = [1, 2].map(|host| IpAddr::from([192, 0, 2, host]));
+        let rules = of_kubernetes(&[member], Some(desk));
+        let shown: Vec<String> = rules.iter().map(|it| format!("{} {:?}", it.source, it.ports)).collect();
+        assert_eq!(
+            shown,
+            ["192.0.2.1/32 6443..=6445", "192.0.2.1/32 10250..=10250", "192.0.2.2/32 6443..=6443"]
+        );
+        assert_eq!(outdated(&rules, &[], false), rules);
     }
 
     #[test]

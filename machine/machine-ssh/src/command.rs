@@ -1,10 +1,13 @@
 //! Running a command or a shell, with the caller's streams and the remote exit code.
 
 use russh::{ChannelMsg, Sig};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::mpsc::Receiver;
 
 use crate::{Session, SshError};
+
+/// Enough to fill the largest packets, of which an emulated machine then has fewer to handle.
+const INPUT_BUFFER: usize = 256 << 10;
 
 /// How a remote command ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +54,7 @@ impl Session {
         &self,
         command: Option<&str>,
         mut pty: Option<Pty>,
-        mut input: I,
+        input: I,
         mut output: O,
         mut errors: E,
     ) -> Result<Exit, SshError>
@@ -76,7 +79,8 @@ impl Session {
         let mut writer = channel.make_writer();
         let pump = async move {
             // A command that no longer reads closes its side; that is its business.
-            let copied = tokio::io::copy(&mut input, &mut writer).await.is_ok();
+            let mut input = BufReader::with_capacity(INPUT_BUFFER, input);
+            let copied = tokio::io::copy_buf(&mut input, &mut writer).await.is_ok();
             let _ = writer.shutdown().await;
             copied
         };
@@ -117,7 +121,16 @@ impl Session {
     pub async fn output_with_input(
         &self,
         command: &str,
-        input: &[u8],
+        mut input: &[u8],
+    ) -> Result<(Exit, Vec<u8>, Vec<u8>), SshError> {
+        self.output_from(command, &mut input).await
+    }
+
+    /// As [`Self::output_with_input`], with input that need not fit in memory.
+    pub async fn output_from(
+        &self,
+        command: &str,
+        input: &mut (dyn AsyncRead + Send + Unpin),
     ) -> Result<(Exit, Vec<u8>, Vec<u8>), SshError> {
         let (mut output, mut errors) = (Vec::new(), Vec::new());
         let elevated = self.sudo.then(|| format!("sudo -n sh -c '{}'", command.replace('\'', r"'\''")));

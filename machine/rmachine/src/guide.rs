@@ -39,7 +39,10 @@ pub(crate) const GROUPS: Groups = &[
             "ssh-config",
         ],
     ),
-    ("Clusters", &["cluster", "fleetctl", "kvctl", "etcdctl", "monitoring", "pxe", "discovery", "swarm"]),
+    (
+        "Clusters",
+        &["cluster", "kubeconfig", "fleetctl", "kvctl", "etcdctl", "monitoring", "pxe", "discovery", "swarm"],
+    ),
     ("More", &["active", "completion", "config", "image", "provision", "regenerate-certs", "version"]),
 ];
 
@@ -51,7 +54,8 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
         "create",
         "rmachine create web
          rmachine create --memory 2G --cpus 2 --disk 40G web
-         rmachine create --cluster demo a b c",
+         rmachine create --cluster demo a b c
+         rmachine create --cluster k --kubernetes a b c",
     ),
     (
         "ls",
@@ -100,6 +104,16 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     ),
     ("cluster backup", "rmachine cluster backup demo demo.db"),
     ("cluster restore", "rmachine cluster restore demo demo.db"),
+    (
+        "cluster kubernetes",
+        "rmachine cluster kubernetes demo
+         rmachine cluster kubernetes demo --kubernetes-version 1.35.0",
+    ),
+    (
+        "kubeconfig",
+        "rmachine kubeconfig demo
+         rmachine kubeconfig demo --print > demo.kubeconfig",
+    ),
     ("cluster join", "rmachine cluster join demo web"),
     (
         "status",

@@ -25,6 +25,7 @@ mod image;
 mod interrupt;
 mod kernel_age;
 mod keys;
+mod kubernetes;
 mod machine;
 mod misuse;
 mod moved;

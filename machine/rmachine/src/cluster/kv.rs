@@ -182,6 +182,11 @@ impl Kv {
         self.change_fleet(Request::drain(&id.simple().to_string(), true))
     }
 
+    /// Undoes [`Self::drain_machine`].
+    pub(crate) fn undrain_machine(&self, id: Uuid) -> Result<(), Failure> {
+        self.change_fleet(Request::drain(&id.simple().to_string(), false))
+    }
+
     /// Takes a machine out of the fleet: its certificates are good no more.
     pub(crate) fn remove_machine(&self, id: Uuid) -> Result<(), Failure> {
         self.change_fleet(Request::remove_machine(&id.simple().to_string(), true))

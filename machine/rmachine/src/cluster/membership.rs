@@ -41,6 +41,9 @@ pub(crate) fn deregister(
 
 fn forget(context: &Context, kept: &mut Cluster, name: &MachineName) -> Result<(), Failure> {
     kept.members.remove(name);
+    if kept.members.is_empty() {
+        crate::kubernetes::forget(context, &kept.name);
+    }
     super::save(context, kept)
 }
 

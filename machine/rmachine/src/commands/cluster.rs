@@ -8,6 +8,7 @@ mod recover;
 mod restore;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use machine_types::MachineName;
@@ -18,6 +19,7 @@ use crate::cluster::quorum::require_majority;
 use crate::commands::confirm::Force;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::kubernetes;
 use crate::table::align;
 
 /// Words of `cluster`.
@@ -41,6 +43,8 @@ enum Action {
     Join(Join),
     /// Remove machines from their cluster; they keep running
     Leave(Leave),
+    /// Add Kubernetes to a cluster, or upgrade it
+    Kubernetes(Kubernetes),
     /// Start all stopped machines of a cluster
     Start(power::Start),
     /// Shut down all machines of a cluster
@@ -97,6 +101,17 @@ struct Join {
 }
 
 #[derive(Debug, Args)]
+struct Kubernetes {
+    /// Name of the cluster
+    name: MachineName,
+    /// Seconds that each step of a machine may take
+    #[arg(long, default_value_t = kubernetes::setup::STEP_TIMEOUT.as_secs(), value_name = "SECONDS")]
+    timeout: u64,
+    #[command(flatten)]
+    flags: kubernetes::Flags,
+}
+
+#[derive(Debug, Args)]
 struct Leave {
     /// Names of machines
     #[arg(required = true, value_name = "MACHINE")]
@@ -125,6 +140,12 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
             for machine in &args.machines {
                 join::join(context, &args.name, machine, args.cluster_address)?;
             }
+            kubernetes::setup::add_nodes(context, &args.name, &args.machines)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Action::Kubernetes(args) => {
+            let limit = Duration::from_secs(args.timeout);
+            kubernetes::setup::install(context, &args.name, &args.flags.request()?, limit)?;
             Ok(ExitCode::SUCCESS)
         }
         Action::Leave(args) => leave::leave(context, &args.machines, args.force.answer()),
@@ -203,6 +224,7 @@ fn remove(context: &Context, args: &Remove) -> Result<ExitCode, Failure> {
         crate::commands::rm::remove_all(context, &machines)?;
     }
     let _lock = cluster::lock(context, name)?;
+    kubernetes::forget(context, name);
     std::fs::remove_dir_all(&dir)
         .or_else(|error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
         .map_err(|error| Failure::because(format!("could not remove {}", dir.display()), &error))?;

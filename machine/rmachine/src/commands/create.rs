@@ -6,6 +6,7 @@ mod daemon_json;
 pub(crate) mod engine;
 mod flags;
 pub(crate) mod ignition;
+mod kubernetes;
 pub(crate) mod member;
 mod mounts;
 pub(crate) mod prepare;
@@ -40,6 +41,11 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     let kind = crate::drivers::find(&args.driver)?;
     let names = args.check(kind)?;
     crate::swarm::check(&args.swarm_options())?;
+    let request = kubernetes::request(context, kind, args, &names)?;
+    if request.is_some() && kubernetes::are_members(context, args, &names)? {
+        names.iter().for_each(|name| eprintln!("({name}) is finished already, and left as it is"));
+        return kubernetes::finish(context, args, request.as_ref(), &names);
+    }
     // Before waiting for their locks: what exists is refused in any case.
     prepare::left_to_create(context, args, &names)?;
     let extra = args
@@ -54,7 +60,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     // In one order, so that two creates never wait for each other.
     let mut sorted = names.clone();
     sorted.sort();
-    let _locks = sorted.iter().map(|name| context.lock(name)).collect::<Result<Vec<_>, _>>()?;
+    let locks = sorted.iter().map(|name| context.lock(name)).collect::<Result<Vec<_>, _>>()?;
     let all = names;
     let names = prepare::left_to_create(context, args, &all)?;
     for name in all.iter().filter(|name| !names.contains(name)) {
@@ -63,6 +69,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     cluster::check(context, args, &names)?;
     let prepare = |name| prepare::prepare(context, kind, args, name);
     let prepared = names.iter().map(prepare).collect::<Result<Vec<_>, _>>()?;
+    kubernetes::check(context, args, request.as_ref(), &prepared)?;
     let on_switch = prepared.iter().any(|it| it.machine.switch().is_some());
     let plan = if on_switch { cluster::plan(context, args, &names)? } else { None };
     let routed = prepared.iter().find_map(|it| cluster::to_join_after_boot(args, &it.machine));
@@ -81,6 +88,8 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     }
     if let (Some(cluster), Ok(_)) = (plan.map(|plan| &plan.name).or(routed.as_ref()), &made) {
         member::wait_for_fleet(context, cluster, &names)?;
+        drop(locks);
+        return kubernetes::finish(context, args, request.as_ref(), &all);
     }
     made
 }

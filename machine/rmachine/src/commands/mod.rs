@@ -21,6 +21,7 @@ pub(crate) mod gc;
 pub(crate) mod image;
 pub(crate) mod import;
 pub(crate) mod inspect;
+pub(crate) mod kubeconfig;
 pub(crate) mod logs;
 pub(crate) mod ls;
 pub(crate) mod monitoring;
@@ -124,6 +125,11 @@ commands! {
     Ip(show::Many) => show::ip,
     /// Power machines off without a shutdown
     Kill(power::Stop) => power::kill,
+    /// Point kubectl to the Kubernetes of a cluster
+    Kubeconfig(kubeconfig::Kubeconfig) => kubeconfig::run,
+    /// Be the port that leads to the API servers of a cluster
+    #[command(hide = true)]
+    KubernetesForwarder(crate::kubernetes::forwarder::Forwarder) => crate::kubernetes::forwarder::run,
     /// Read and write the key-value store of a cluster
     #[command(disable_help_flag = true)]
     Kvctl(tools::Tool) => |context, args| tools::run(context, "kvctl", args),

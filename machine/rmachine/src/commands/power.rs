@@ -208,6 +208,11 @@ pub(crate) fn bring_up(
     if let Err(failure) = ports::launch(context, machine) {
         observer.notice(Event::Warning(failure.message));
     }
+    if let Some(cluster) = crate::kubernetes::cluster_of(machine)
+        && let Err(failure) = crate::kubernetes::forwarder::ensure(context, cluster)
+    {
+        observer.notice(Event::Warning(failure.message));
+    }
     Ok(())
 }
 

@@ -70,6 +70,9 @@ impl Removal {
     }
 
     fn perform(mut self, context: &Context) -> Result<ExitCode, Failure> {
+        self.departures
+            .iter()
+            .try_for_each(|it| crate::kubernetes::departure::drain(context, it, self.force))?;
         let departing =
             self.departures.iter().flat_map(|it| it.machines().iter().map(move |name| (it, name)));
         let stay = |(departure, name): (&Departure, &MachineName)| {
@@ -192,6 +195,7 @@ fn remove_resources(context: &Context, name: &MachineName) -> Result<(), Failure
     };
     // The host outlives its record, and must not keep the cluster's keys.
     if machine.kind.info().scope == Scope::Daemons && dir.join(MEMBER[0]).exists() {
+        crate::kubernetes::departure::uninstall(&machine);
         crate::cluster::daemons::stop(&machine);
     }
     machine.remove_resources(context.cancel())

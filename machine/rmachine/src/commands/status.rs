@@ -189,8 +189,9 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     problems.extend(alarms.iter().map(|alarm| format!("alarm {alarm}")));
     let failed = units.iter().filter(|unit| unit["systemdActiveState"] == "failed");
     problems.extend(failed.map(|unit| format!("unit {} failed", unit["name"].as_str().unwrap_or_default())));
+    let kubernetes = crate::kubernetes::status::look(context, &kept, quorum.has_majority(), &mut problems);
     let leading = members.iter().find(|member| Some(member.id) == leader).map(|member| member.name.clone());
-    Ok(json!({
+    let mut seen = json!({
         "Name": name,
         "Healthy": problems.is_empty() && leading.is_some(),
         "Leader": leading,
@@ -200,7 +201,11 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         "Alarms": alarms,
         "Updates": updates.notes(),
         "Problems": problems,
-    }))
+    });
+    if let Some(kubernetes) = kubernetes {
+        seen["Kubernetes"] = kubernetes;
+    }
+    Ok(seen)
 }
 
 /// Whether a machine has a record, or is being made right now.
@@ -304,6 +309,7 @@ fn print(seen: &Value) {
         say!("");
         put!("{}", align(&lines));
     }
+    crate::kubernetes::status::print(&seen["Kubernetes"]);
     for machine in seen["Machines"].as_array().into_iter().flatten().filter(|it| it["Update"].is_string()) {
         say!("update: {}: {}", text(&machine["Name"]), text(&machine["Update"]));
     }

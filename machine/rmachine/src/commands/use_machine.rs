@@ -1,4 +1,5 @@
 //! `rmachine use`: selects the machine that this user's Docker clients talk to, in every terminal and editor.
+//! If the machine runs Kubernetes, kubectl follows.
 
 use std::process::ExitCode;
 
@@ -8,6 +9,7 @@ use crate::commands::config::reach;
 use crate::commands::power::locked;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::kubernetes::{self, kubectl};
 use crate::machine::name_or_default;
 use crate::socket::{self, variable};
 
@@ -24,6 +26,7 @@ pub(crate) struct Use {
 pub(crate) fn run(context: &Context, args: &Use) -> Result<ExitCode, Failure> {
     if args.unset {
         report(&socket::unselect()?);
+        socket::warn(kubectl::unselect());
         return Ok(ExitCode::SUCCESS);
     }
     let name = name_or_default(context, args.name.as_ref())?;
@@ -31,6 +34,9 @@ pub(crate) fn run(context: &Context, args: &Use) -> Result<ExitCode, Failure> {
     let (machine, _lock) = locked(context, &name)?;
     socket::select(context, &machine)?;
     report(&socket::context_name(&name));
+    if let Some(cluster) = kubernetes::cluster_of(&machine) {
+        socket::warn(kubectl::select(context, cluster));
+    }
     if !socket::can_share(&machine) {
         let driver = &machine.record.driver_name;
         eprintln!("hint: the driver {driver} shares no files: bind mounts name paths on the machine");
@@ -38,7 +44,7 @@ pub(crate) fn run(context: &Context, args: &Use) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn report(selected: &str) {
+pub(crate) fn report(selected: &str) {
     eprintln!("Current Docker context is now \"{selected}\"");
     if let Some(host) = variable("DOCKER_HOST") {
         eprintln!(

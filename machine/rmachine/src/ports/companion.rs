@@ -15,17 +15,19 @@ use machine_core::driver::{Forward, MachineDir};
 use machine_core::files;
 use machine_core::published::Bindings;
 use machine_driver::{DriverKind, RunningMachine};
+use machine_store::Store;
 use machine_types::{MachineName, Record};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use super::engine::{Change, Engine, follow};
+use super::services::{self, ApiServer};
 use super::table::Table;
 use super::tunnel::Login;
 use super::watch::engine_starts;
-use super::{Request, SOCKET, agent};
+use super::{OWN, Request, SOCKET, agent};
 use crate::commands::ssh;
 use crate::context::Context;
 use crate::failure::{Failure, chain};
@@ -61,6 +63,9 @@ pub(crate) fn run(context: &Context, args: &Companion) -> Result<ExitCode, Failu
     let target = ssh::target(&machine)?;
     let recorded = machine.driver.forwards();
     let mut companion = State {
+        store: context.store.clone(),
+        api_server: watch::Sender::new(None),
+        services: Bindings::new(),
         table: Table::new(vm.ports()?.as_mut(), &recorded, Login::new(target.clone()))?,
         vm,
         kind: machine.kind,
@@ -89,6 +94,11 @@ struct State {
     /// What containers that are just starting will publish, by their ids.
     starting: BTreeMap<String, Bindings>,
     table: Table,
+    store: Store,
+    /// Of a machine that runs Kubernetes.
+    api_server: watch::Sender<Option<ApiServer>>,
+    /// What Kubernetes' Services publish, if this is the machine that serves them here.
+    services: Bindings,
 }
 
 impl State {
@@ -108,18 +118,26 @@ impl State {
         // Commands wait for an answer until there is something to say.
         let deadline = sleep(SETTLE);
         let mut is_settled = url.is_none();
+        let (ports, mut service_ports) = watch::channel(Bindings::new());
+        let services = services::follow(url.is_some(), self.api_server.subscribe(), ports);
         let follower = async move {
             match url {
                 Some(url) => follow(url, Path::new("."), starts, sender).await,
                 None => while starts.changed().await.is_ok() {},
             }
         };
-        tokio::pin!(follower, agent, deadline);
+        tokio::pin!(follower, agent, services, deadline);
         self.update().await;
         loop {
             tokio::select! {
                 () = &mut follower => return Ok(ExitCode::SUCCESS),
                 () = &mut agent => return Ok(ExitCode::SUCCESS),
+                () = &mut services => return Ok(ExitCode::SUCCESS),
+                Ok(()) = service_ports.changed() => {
+                    self.services = service_ports.borrow().clone();
+                    self.services.retain(|(port, only_at), _| only_at.is_some() || !OWN.contains(&port.port));
+                    self.update().await;
+                }
                 () = &mut deadline, if !is_settled => is_settled = true,
                 Some(change) = changes.recv() => {
                     is_settled = true;
@@ -190,11 +208,13 @@ impl State {
 
     async fn update(&mut self) {
         // While the record cannot be read, its last forwards hold.
-        if let Some(recorded) = self.read_forwards() {
+        if let Some((recorded, cluster)) = self.read_record() {
+            let server = cluster.and_then(|name| ApiServer::of(self.store.cluster(&name), &recorded));
+            self.api_server.send_if_modified(|old| std::mem::replace(old, server) != *old);
             self.recorded = recorded;
         }
         let mut published = self.running.clone().unwrap_or_default();
-        for (binding, container) in self.starting.values().flatten() {
+        for (binding, container) in self.starting.values().flatten().chain(&self.services) {
             published.entry(*binding).or_insert_with(|| container.clone());
         }
         let is_complete = self.running.is_some();
@@ -205,8 +225,9 @@ impl State {
         }
     }
 
-    fn read_forwards(&self) -> Option<Vec<Forward>> {
+    /// The machine's forwards and its cluster.
+    fn read_record(&self) -> Option<(Vec<Forward>, Option<MachineName>)> {
         let record: Record = serde_json::from_slice(&std::fs::read("config.json").ok()?).ok()?;
-        Some(self.kind.load(&self.place, record.driver).ok()?.forwards())
+        Some((self.kind.load(&self.place, record.driver).ok()?.forwards(), record.host_options.cluster))
     }
 }

@@ -8,6 +8,7 @@ mod companion;
 mod engine;
 mod front;
 mod listener;
+mod services;
 mod table;
 mod tunnel;
 mod watch;

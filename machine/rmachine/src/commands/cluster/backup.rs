@@ -30,6 +30,7 @@ pub(super) fn backup(context: &Context, Backup { name, file }: &Backup) -> Resul
     }
     cluster::backup::save(context, name, &Machine::load(context, source)?, file)?;
     eprintln!("saved revision {revision} of cluster `{name}` to {}", file.display());
+    crate::kubernetes::backup::save(context, name, file)?;
     eprintln!(
         "hint: keep a copy of {} too: swarm secrets can be read only with its CA key",
         context.store.cluster(name).display()

@@ -42,6 +42,10 @@ pub(super) fn join(
     let record = cluster::load(context, cluster)?;
     let on_switch = routing::joins_on_switch(&record, &machine);
     routing::check(&record, &machine, on_switch)?;
+    if crate::kubernetes::installed(context, cluster)?.is_some() {
+        let hint = format!("change it with `rmachine set {name} --memory 2G --disk 20G --restart`");
+        crate::kubernetes::setup::check_machine(context, &machine, &hint)?;
+    }
     let printer = Printer::new(name);
     if on_switch {
         return add(context, cluster, &mut machine, None, &printer);

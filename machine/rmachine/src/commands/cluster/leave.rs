@@ -15,6 +15,7 @@ use crate::cluster::membership::{Departure, plan_departures};
 use crate::commands::confirm::Answer;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::kubernetes;
 use crate::machine::Machine;
 
 /// For units to move away from a machine that leaves.
@@ -35,6 +36,7 @@ pub(super) fn leave(
         marks.extend(own_marks);
     }
     let departures = plan_departures(context, cluster::all(context)?, machines, answer)?;
+    departures.iter().try_for_each(|it| kubernetes::departure::drain(context, it, answer == Answer::Yes))?;
     marks.into_iter().try_for_each(remove_file)?;
     for departure in departures {
         for name in departure.machines() {
@@ -61,6 +63,7 @@ pub(super) fn detach(context: &Context, name: &MachineName) -> Result<Machine, F
     let mut machine = Machine::load(context, name)?;
     // Its certificate was revoked: should the machine join again, it needs another.
     MEMBER.iter().try_for_each(|file| remove_file(machine.place.dir.join(file)))?;
+    kubernetes::departure::release(context, &mut machine)?;
     crate::firewall::leave(context, &machine);
     machine.record.host_options.cluster = None;
     super::join::attach(context, &mut machine, Attachment::Detached)?;

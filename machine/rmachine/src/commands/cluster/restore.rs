@@ -57,6 +57,7 @@ pub(super) fn restore(context: &Context, args: &Restore) -> Result<ExitCode, Fai
     let (name, file) = (&args.name, args.file.display());
     let kept = cluster::load(context, name)?;
     let snapshot = read_snapshot(&args.file)?;
+    let kubernetes = crate::kubernetes::backup::check(context, name, &args.file)?;
     crate::moved::follow_cluster(context, name);
     let observation = observe(context, &kept)?;
     let (mut machines, mut locks) = (Vec::new(), Vec::new());
@@ -84,6 +85,7 @@ pub(super) fn restore(context: &Context, args: &Restore) -> Result<ExitCode, Fai
         let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
         failure.within(&format!("cluster `{name}` is not restored")).hint(hint)
     })?;
+    kubernetes.map_or(Ok(()), |saved| crate::kubernetes::backup::adopt(context, name, saved))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -61,6 +61,12 @@ pub(crate) struct Create {
     /// cluster's switch: public, private or an IPv4 address
     #[arg(long, value_name = "ADDRESS", default_value = "public", requires = "cluster")]
     pub(crate) cluster_address: PeerAddress,
+    /// Run Kubernetes on the cluster, and point kubectl and docker to it;
+    /// machines then get 2G of memory by default
+    #[arg(long, help_heading = "Kubernetes")]
+    pub(super) kubernetes: bool,
+    #[command(flatten)]
+    pub(super) kubernetes_flags: crate::kubernetes::Flags,
     #[command(flatten)]
     engine: Engine,
     #[command(flatten)]
@@ -132,7 +138,8 @@ struct Swarm {
 }
 
 impl Create {
-    /// The cluster to be in; docker-machine's swarm flags name it by their discovery URL.
+    /// The cluster to be in; docker-machine's swarm flags name it by their discovery URL, and `--kubernetes` after the
+    /// first machine.
     pub(crate) fn cluster_name(&self) -> Option<MachineName> {
         let swarm = || {
             let url = self.swarm.swarm_discovery.as_deref().filter(|_| self.is_swarm())?;
@@ -140,7 +147,8 @@ impl Create {
                 url.rsplit('/').next()?.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
             format!("swarm-{id}").trim_end_matches('-').parse().ok()
         };
-        self.cluster.clone().or_else(swarm)
+        let first = || self.names.first().filter(|_| self.kubernetes)?.parse().ok();
+        self.cluster.clone().or_else(swarm).or_else(first)
     }
 
     /// How initial members find each other, if not through rmachine.

@@ -1,0 +1,228 @@
+//! What the workstation stores of a cluster's Kubernetes, in `kubernetes/` of the cluster's directory.
+//!
+//! ```text
+//! record.json    settings, the local port, and the kubeconfig files that have its context
+//! secrets.json   the CAs, the service accounts' key and the encryption key
+//! ca.pem         the CA's certificate again, for clients
+//! admin.pem      the administrator's certificate and key, in one file so that they are replaced together
+//! ```
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use kube_client::{Client, Tls};
+use kube_core::{Installation, Secrets, Settings};
+use kube_pki::Subject;
+use machine_core::driver::DriverError;
+use net_transport::tls::Trust;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use time::format_description::well_known::Rfc3339;
+use time::{Duration, OffsetDateTime};
+
+use crate::{Result, could_not};
+
+const RECORD: &str = "record.json";
+const SECRETS: &str = "secrets.json";
+const CA: &str = "ca.pem";
+const ADMIN: &str = "admin.pem";
+const ADMIN_USER: &str = "rmachine-admin";
+/// After this a client that keeps running calls rmachine again, which restarts a forwarder that has ended.
+const CREDENTIAL_LIFE: Duration = Duration::minutes(5);
+
+/// The files of one cluster's Kubernetes. They need not exist.
+#[derive(Clone, Debug)]
+pub struct Directory(PathBuf);
+
+/// What `record.json` holds.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Record {
+    /// As last requested.
+    pub settings: Settings,
+    /// Whether a manager has accepted them. Until then all of them may change.
+    pub installed: bool,
+    /// The port on 127.0.0.1 that leads to the API servers, or 0 before one is chosen.
+    pub port: u16,
+    /// The files that the cluster's context was written to.
+    pub kubeconfigs: BTreeSet<PathBuf>,
+}
+
+impl Directory {
+    /// In the directory of a cluster.
+    #[must_use]
+    pub fn of(cluster: &Path) -> Self {
+        Self(cluster.join("kubernetes"))
+    }
+
+    /// Where it is.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// Whether the cluster has Kubernetes, or is about to get it.
+    #[must_use]
+    pub fn exists(&self) -> bool {
+        self.0.join(RECORD).exists()
+    }
+
+    /// `None` for a cluster without Kubernetes.
+    pub fn record(&self) -> Result<Option<Record>> {
+        let path = self.0.join(RECORD);
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(could_not("read", &path))?,
+        };
+        let record: Value = serde_json::from_slice(&bytes).map_err(could_not("read", &path))?;
+        if record["settings"]["format"].as_u64() > Some(kube_core::FORMAT.into()) {
+            return Err(DriverError::failed(format!("{} was written by a newer rmachine", path.display()))
+                .hint("use that version, or a newer one"));
+        }
+        serde_json::from_value(record).map(Some).map_err(could_not("read", &path))
+    }
+
+    /// Changes the record. The caller holds the cluster's lock.
+    pub fn update(&self, change: &dyn Fn(&mut Record)) -> Result<()> {
+        let gone = || DriverError::failed(format!("{} was removed meanwhile", self.0.display()));
+        let mut record = self.record()?.ok_or_else(gone)?;
+        change(&mut record);
+        self.save(&record)
+    }
+
+    /// Creates the files, with new secrets unless some are given. The caller holds the cluster's lock.
+    pub fn create(&self, settings: &Settings, secrets: Option<&Secrets>) -> Result<()> {
+        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
+        made.map_err(could_not("create", &self.0))?;
+        let secrets = match secrets {
+            Some(secrets) => secrets.clone(),
+            None => {
+                kube_pki::create_secrets(&settings.cluster).map_err(could_not("create keys in", &self.0))?
+            }
+        };
+        self.write(SECRETS, &serde_json::to_vec_pretty(&secrets).expect("secrets are plain JSON"))?;
+        self.write(CA, secrets.ca.as_bytes())?;
+        self.issue_admin(&secrets, OffsetDateTime::now_utc())?;
+        self.save(&Record {
+            settings: settings.clone(),
+            installed: false,
+            port: 0,
+            kubeconfigs: BTreeSet::new(),
+        })
+    }
+
+    /// Removes the files, and the cluster's context from every kubeconfig. Returns what failed.
+    #[must_use]
+    pub fn remove(&self) -> Vec<DriverError> {
+        let mut errors = Vec::new();
+        if let Ok(Some(record)) = self.record() {
+            let remove =
+                |file: &PathBuf| crate::kubeconfig::remove(file, &record.settings.cluster, &self.0).err();
+            errors.extend(record.kubeconfigs.iter().filter_map(remove));
+        }
+        let removed = fs::remove_dir_all(&self.0).err().filter(|error| error.kind() != ErrorKind::NotFound);
+        errors.extend(removed.map(could_not("remove", &self.0)));
+        errors
+    }
+
+    /// These settings with the cluster's secrets.
+    pub fn installation(&self, settings: &Settings) -> Result<Installation> {
+        Ok(Installation { settings: settings.clone(), secrets: self.secrets()? })
+    }
+
+    /// The certificate of the CA, in PEM.
+    pub fn ca(&self) -> Result<String> {
+        self.read(CA)
+    }
+
+    /// The administrator's certificate and key in PEM, renewed if they are old.
+    pub fn admin(&self, now: OffsetDateTime) -> Result<(String, String)> {
+        let subject = Subject::client(ADMIN_USER, Some("system:masters"));
+        let is_current = |pem: &String| kube_pki::is_current(pem, &subject, kube_pki::ADMIN_LIFE, now);
+        let pem = match self.read(ADMIN).ok().filter(is_current) {
+            Some(pem) => pem,
+            None => self.issue_admin(&self.secrets()?, now)?,
+        };
+        let (cert, key) = pem.split_at(pem.rfind("-----BEGIN").unwrap_or(0));
+        Ok((cert.to_owned(), key.to_owned()))
+    }
+
+    /// What a credential plugin of kubectl prints.
+    pub fn exec_credential(&self) -> Result<String> {
+        let now = OffsetDateTime::now_utc();
+        let (cert, key) = self.admin(now)?;
+        let until = (now + CREDENTIAL_LIFE).format(&Rfc3339).expect("the present has a date");
+        let status =
+            json!({"clientCertificateData": cert, "clientKeyData": key, "expirationTimestamp": until});
+        Ok(json!({"apiVersion": crate::kubeconfig::EXEC_API, "kind": "ExecCredential", "status": status})
+            .to_string())
+    }
+
+    /// The administrator's client of the API server at this address, which its certificate need not name.
+    pub fn client(&self, address: SocketAddr) -> Result<Client> {
+        self.admin(OffsetDateTime::now_utc())?;
+        let (ca, admin) = (self.0.join(CA), self.0.join(ADMIN));
+        let tls = Tls::reloading(Trust::Ca(&ca), Some((&admin, &admin)));
+        let mut tls = tls.map_err(could_not("use the keys in", &self.0))?;
+        tls.server_name = Some("localhost".into());
+        Ok(Client::new(&format!("https://{address}"), Some(tls), None))
+    }
+
+    fn secrets(&self) -> Result<Secrets> {
+        serde_json::from_str(&self.read(SECRETS)?).map_err(could_not("read", &self.0.join(SECRETS)))
+    }
+
+    fn issue_admin(&self, secrets: &Secrets, now: OffsetDateTime) -> Result<String> {
+        let pair = kube_pki::admin(secrets, ADMIN_USER, now);
+        let pair = pair.map_err(could_not("issue a certificate with", &self.0.join(SECRETS)))?;
+        let pem = pair.cert + &pair.key;
+        self.write(ADMIN, pem.as_bytes())?;
+        Ok(pem)
+    }
+
+    fn save(&self, record: &Record) -> Result<()> {
+        self.write(
+            RECORD,
+            &serde_json::to_vec_pretty(record).map_err(could_not("write", &self.0.join(RECORD)))?,
+        )
+    }
+
+    fn read(&self, name: &str) -> Result<String> {
+        let path = self.0.join(name);
+        fs::read_to_string(&path).map_err(could_not("read", &path))
+    }
+
+    fn write(&self, name: &str, contents: &[u8]) -> Result<()> {
+        machine_store::write_atomic(&self.0.join(name), contents, 0o600).map_err(could_not("update", &self.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kube_core::Version;
+
+    use super::*;
+
+    #[test]
+    fn the_administrators_certificate_is_kept_until_it_is_old() {
+        let cluster = tempfile::tempdir().unwrap();
+        let directory = Directory::of(cluster.path());
+        assert!(directory.record().unwrap().is_none());
+        directory.create(&Settings::new("k", Version::DEFAULT), None).unwrap();
+        let now = OffsetDateTime::now_utc();
+        let (cert, key) = directory.admin(now).unwrap();
+        assert!(cert.starts_with("-----BEGIN CERTIFICATE") && key.starts_with("-----BEGIN PRIVATE KEY"));
+        assert_eq!(directory.admin(now + Duration::days(200)).unwrap().0, cert);
+        let later = now + Duration::days(400);
+        assert!(kube_pki::expiry(&directory.admin(later).unwrap().0).unwrap() > later);
+        directory.client("127.0.0.1:1".parse().unwrap()).expect("the files make a TLS configuration");
+        directory.update(&|record| record.settings.format += 1).unwrap();
+        assert!(directory.record().unwrap_err().message.contains("newer rmachine"));
+        assert!(directory.remove().is_empty() && !directory.exists());
+    }
+}

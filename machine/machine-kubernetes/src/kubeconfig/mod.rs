@@ -1,0 +1,273 @@
+//! Adds a cluster's context to the user's kubeconfig, selects it, and removes it again. Other entries stay as they are.
+//!
+//! The context holds no key. Its user is rmachine as a credential plugin, which at each call renews the certificate and
+//! starts the forwarder if need be, so that kubectl works a year later and after this workstation restarted. An
+//! extension marks the context as ours, and names the one that was selected before.
+
+#[cfg(test)]
+mod tests;
+mod yaml;
+
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use machine_core::driver::DriverError;
+use serde_json::{Value, json};
+use yaml::Node;
+
+use crate::{Result, could_not};
+
+pub(crate) const EXEC_API: &str = "client.authentication.k8s.io/v1";
+const CURRENT: &str = "current-context";
+const LISTS: [&str; 3] = ["clusters", "users", "contexts"];
+const EXTENSION: &str = "rmachine";
+const MAX_SIZE: u64 = 16 << 20;
+const LOCK_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 10 });
+
+/// A cluster as kubectl reaches it.
+pub struct Entry<'a> {
+    /// The cluster's name.
+    pub cluster: &'a str,
+    /// The port on 127.0.0.1.
+    pub port: u16,
+    /// The CA's certificate, in PEM.
+    pub ca: &'a str,
+    /// Its [`Directory`](crate::Directory), which tells it from a cluster of the same name in another storage path.
+    pub directory: &'a Path,
+}
+
+/// The name of a cluster's context, and of the entries that it refers to.
+#[must_use]
+pub fn context_name(cluster: &str) -> String {
+    format!("rmachine-{cluster}")
+}
+
+/// The files that kubectl reads, from the variables `KUBECONFIG` and `HOME`.
+pub fn files(list: Option<OsString>, home: Option<OsString>) -> Result<Vec<PathBuf>> {
+    let listed = list.iter().flat_map(std::env::split_paths).filter(|path| !path.as_os_str().is_empty());
+    let mut files: Vec<PathBuf> = listed.map(|path| std::path::absolute(&path).unwrap_or(path)).collect();
+    if files.is_empty() {
+        let home = home.filter(|home| !home.is_empty());
+        let none =
+            || DriverError::failed("there is no home directory for a kubeconfig").hint("set KUBECONFIG");
+        files.push(Path::new(&home.ok_or_else(none)?).join(".kube/config"));
+    }
+    Ok(files)
+}
+
+/// A whole kubeconfig that carries the administrator's certificate and key.
+#[must_use]
+pub fn standalone(entry: &Entry<'_>, cert: &str, key: &str) -> String {
+    let mut config = Node::Map(Vec::new());
+    let user =
+        json!({"client-certificate-data": STANDARD.encode(cert), "client-key-data": STANDARD.encode(key)});
+    let name = context_name(entry.cluster);
+    add(&mut config, entry, user, json!({"cluster": name, "user": name}));
+    config.set(CURRENT, Node::of(&name.into()));
+    config.render()
+}
+
+/// Writes the context and selects it. `plugin` is the command that prints its credential. Returns the changed files.
+///
+/// Of several files, kubectl believes the first that has a name or a selection, and adds to the first that exists.
+pub fn select(files: &[PathBuf], entry: &Entry<'_>, plugin: &[String]) -> Result<Vec<PathBuf>> {
+    let name = context_name(entry.cluster);
+    let configs = files.iter().map(|file| read(file)).collect::<Result<Vec<_>>>()?;
+    let has_name = |config: &Node| LISTS.iter().any(|list| find(config, list, &name).is_some());
+    let index = configs.iter().position(has_name).or_else(|| files.iter().position(|file| file.exists()));
+    let index = index.unwrap_or(files.len() - 1);
+    if has_name(&configs[index])
+        && mark(&configs[index], &name).is_none()
+        && is_referred_to(&configs[index], &name)
+    {
+        let file = files[index].display();
+        return Err(DriverError::failed(format!("{file} has an entry `{name}` that rmachine did not add"))
+            .hint("rename or delete it, or choose another file with KUBECONFIG"));
+    }
+    let selecting = configs.iter().position(|config| !config.get(CURRENT).text().is_empty());
+    let current = selecting.map_or("", |index| configs[index].get(CURRENT).text());
+    let previous = previous(&configs, current).unwrap_or(current);
+    let selecting = selecting.map_or(index, |selecting| selecting.min(index));
+    change(&files[index], &|config| {
+        let exec = json!({"apiVersion": EXEC_API, "command": plugin[0], "args": plugin[1..], "interactiveMode": "Never"});
+        let extension = json!({"directory": entry.directory.to_string_lossy(), "previous": previous});
+        let mut context = json!({"cluster": name, "user": name, "extensions": [{"name": EXTENSION, "extension": extension}]});
+        let namespace =
+            find(config, "contexts", &name).map_or("", |it| it.get("context").get("namespace").text());
+        if !namespace.is_empty() {
+            context["namespace"] = namespace.into();
+        }
+        add(config, entry, json!({"exec": exec}), context);
+    })?;
+    change(&files[selecting], &|config| config.set(CURRENT, Node::of(&name.as_str().into())))?;
+    Ok(vec![files[index].clone(), files[selecting].clone()])
+}
+
+/// If one of our contexts is selected, selects the one from before, and returns its name, which may be empty.
+pub fn unselect(files: &[PathBuf]) -> Result<Option<String>> {
+    // A file that cannot be read has none of ours.
+    let configs: Vec<Node> = files.iter().map(|file| read(file).unwrap_or(Node::Map(Vec::new()))).collect();
+    let Some(index) = configs.iter().position(|it| !it.get(CURRENT).text().is_empty()) else {
+        return Ok(None);
+    };
+    let Some(previous) = previous(&configs, configs[index].get(CURRENT).text()) else { return Ok(None) };
+    change(&files[index], &|config| config.set(CURRENT, Node::of(&previous.into())))?;
+    Ok(Some(previous.to_owned()))
+}
+
+/// Removes a cluster's entries from a file, unless they are the user's or another storage path's by now.
+pub(crate) fn remove(file: &Path, cluster: &str, directory: &Path) -> Result<()> {
+    let name = context_name(cluster);
+    if !file.exists() {
+        return Ok(());
+    }
+    change(file, &|config| {
+        let ours = mark(config, &name).filter(|mark| Path::new(mark.get("directory").text()) == directory);
+        if ours.is_none() && find(config, "contexts", &name).is_some() {
+            return;
+        }
+        let previous = Node::of(&ours.map_or("", |mark| mark.get("previous").text()).into());
+        if config.get(CURRENT).text() == name {
+            config.set(CURRENT, previous);
+        }
+        for list in LISTS {
+            if find(config, list, &name).is_some() {
+                replace(config, list, &name, None);
+            }
+        }
+    })
+}
+
+fn add(config: &mut Node, entry: &Entry<'_>, user: Value, context: Value) {
+    let name = context_name(entry.cluster);
+    for (key, value) in [("apiVersion", "v1"), ("kind", "Config")] {
+        if config.get(key).is_null() {
+            config.set(key, Node::Plain(value.to_owned()));
+        }
+    }
+    let server = format!("https://127.0.0.1:{}", entry.port);
+    let cluster = json!({"server": server, "certificate-authority-data": STANDARD.encode(entry.ca)});
+    let items = [
+        json!({"name": name, "cluster": cluster}),
+        json!({"name": name, "user": user}),
+        json!({"name": name, "context": context}),
+    ];
+    for (list, item) in LISTS.into_iter().zip(items) {
+        replace(config, list, &name, Some(Node::of(&item)));
+    }
+}
+
+fn replace(config: &mut Node, list: &str, name: &str, new: Option<Node>) {
+    let others = config.get(list).items().iter().filter(|item| item.get("name").text() != name);
+    let items = others.cloned().chain(new).collect();
+    config.set(list, Node::List(items));
+}
+
+fn find<'a>(config: &'a Node, list: &str, name: &str) -> Option<&'a Node> {
+    config.get(list).items().iter().find(|item| item.get("name").text() == name)
+}
+
+/// `kubectl config delete-context` leaves a cluster and a user that no context needs.
+fn is_referred_to(config: &Node, name: &str) -> bool {
+    config.get("contexts").items().iter().any(|item| {
+        let is_ours = mark(config, item.get("name").text()).is_some();
+        let refers = ["cluster", "user"].iter().any(|key| item.get("context").get(key).text() == name);
+        item.get("name").text() == name || refers && !is_ours
+    })
+}
+
+/// Our extension of a context.
+fn mark<'a>(config: &'a Node, context: &str) -> Option<&'a Node> {
+    Some(find(find(config, "contexts", context)?.get("context"), "extensions", EXTENSION)?.get("extension"))
+}
+
+/// What was selected before `context`, if that is ours.
+fn previous<'a>(configs: &'a [Node], context: &str) -> Option<&'a str> {
+    configs.iter().find_map(|config| mark(config, context)).map(|mark| mark.get("previous").text())
+}
+
+/// A file that does not exist is empty.
+fn read(file: &Path) -> Result<Node> {
+    let unusable = |reason: String| {
+        DriverError::failed(format!(
+            "{} is not a kubeconfig that rmachine can change: {reason}",
+            file.display()
+        ))
+        .hint("repair it, or choose another file with KUBECONFIG")
+    };
+    match fs::metadata(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Node::Map(Vec::new())),
+        Ok(it) if !it.is_file() || it.len() > MAX_SIZE => {
+            return Err(unusable("it is not a small regular file".into()));
+        }
+        _ => {}
+    }
+    let config = Node::parse(&text_input::read(file).map_err(could_not("read", file))?).map_err(unusable)?;
+    match LISTS.iter().find(|list| !config.get(list).is_null() && !matches!(config.get(list), Node::List(_)))
+    {
+        Some(list) => Err(unusable(format!("`{list}` is not a list"))),
+        None => Ok(config),
+    }
+}
+
+/// Replaces a file at once, under kubectl's lock. It keeps its owner, and a link to it stays a link.
+fn change(file: &Path, edit: &dyn Fn(&mut Node)) -> Result<()> {
+    let parent = file.parent().unwrap_or(file);
+    DirBuilder::new().recursive(true).mode(0o700).create(parent).map_err(could_not("create", parent))?;
+    let _lock = Lock::take(file)?;
+    let old = read(file)?;
+    let mut new = old.clone();
+    edit(&mut new);
+    if new == old {
+        return Ok(());
+    }
+    let real =
+        if file.is_symlink() { file.canonicalize().map_err(could_not("follow", file))? } else { file.into() };
+    let before = fs::metadata(&real).ok();
+    machine_store::write_atomic(&real, new.render().as_bytes(), 0o600).map_err(could_not("change", file))?;
+    if let Some(before) = before {
+        // Only root can give a file away, as under `sudo` with the user's HOME.
+        let _ = std::os::unix::fs::chown(&real, Some(before.uid()), Some(before.gid()));
+    }
+    Ok(())
+}
+
+/// `FILE.lock` exists while a program changes the file.
+struct Lock(PathBuf);
+
+impl Lock {
+    fn take(file: &Path) -> Result<Self> {
+        let (mut path, start) = (file.as_os_str().to_owned(), Instant::now());
+        path.push(".lock");
+        let path = PathBuf::from(path);
+        loop {
+            match File::create_new(&path) {
+                Ok(_) => return Ok(Self(path)),
+                Err(error) if error.kind() != ErrorKind::AlreadyExists => {
+                    return Err(could_not("create", &path)(error));
+                }
+                Err(_) if start.elapsed() < LOCK_TIMEOUT => std::thread::sleep(Duration::from_millis(20)),
+                Err(_) => {
+                    return Err(DriverError::failed(format!(
+                        "another program is changing {}",
+                        file.display()
+                    ))
+                    .hint(format!("if none is, remove {}", path.display())));
+                }
+            }
+        }
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // The next program says which file is in its way.
+        let _ = fs::remove_file(&self.0);
+    }
+}

@@ -1,0 +1,182 @@
+//! A YAML document whose scalars are written back as they were read, plain or quoted.
+//!
+//! kubectl reads YAML 1.1, where `yes` is true and `"1_000"` must keep its quotes; a round trip through the values of
+//! YAML 1.2 would change both. Comments are lost and aliases expanded, as when kubectl itself rewrites the file.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use yaml_rust2::Event;
+use yaml_rust2::parser::Parser;
+use yaml_rust2::scanner::TScalarStyle;
+
+const MAX_DEPTH: usize = 64;
+/// Of all expanded aliases together.
+const MAX_EXPANSION: usize = 16 << 20;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Node {
+    Plain(String),
+    Quoted(String),
+    List(Vec<Node>),
+    Map(Vec<(Node, Node)>),
+}
+
+struct Reader<'a> {
+    parser: Parser<std::str::Chars<'a>>,
+    anchors: BTreeMap<usize, Node>,
+    expanded: usize,
+}
+
+impl Node {
+    /// An empty text is an empty map.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let mut reader = Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new(), expanded: 0 };
+        let mut documents = Vec::new();
+        loop {
+            match reader.event()? {
+                Event::DocumentStart => documents.extend(reader.node(0)?.filter(|node| !node.is_null())),
+                Event::StreamEnd => break,
+                _ => {}
+            }
+        }
+        match (documents.pop(), documents.is_empty()) {
+            (None, _) => Ok(Self::Map(Vec::new())),
+            (Some(map @ Self::Map(_)), true) => Ok(map),
+            _ => Err("it is not one YAML mapping".into()),
+        }
+    }
+
+    /// Keys are plain, and so are the strings that are certain to stay strings.
+    pub(super) fn of(value: &Value) -> Self {
+        let is_word = |text: &str| {
+            text.len() > 5
+                && text.starts_with(|c: char| c.is_ascii_alphabetic())
+                && text.chars().all(|c| c.is_ascii_alphanumeric() || "-./+=".contains(c))
+        };
+        match value {
+            Value::String(text) if is_word(text) => Self::Plain(text.clone()),
+            Value::String(text) => Self::Quoted(text.clone()),
+            Value::Array(items) => Self::List(items.iter().map(Self::of).collect()),
+            Value::Object(map) => {
+                Self::Map(map.iter().map(|(key, it)| (Self::Plain(key.clone()), Self::of(it))).collect())
+            }
+            other => Self::Plain(other.to_string()),
+        }
+    }
+
+    pub(super) fn is_null(&self) -> bool {
+        matches!(self, Self::Plain(text) if ["", "~", "null", "Null", "NULL"].contains(&text.as_str()))
+    }
+
+    /// Empty for all but a scalar.
+    pub(super) fn text(&self) -> &str {
+        match self {
+            Self::Plain(text) | Self::Quoted(text) if !self.is_null() => text,
+            _ => "",
+        }
+    }
+
+    /// Null if there is no such key.
+    pub(super) fn get(&self, key: &str) -> &Self {
+        static NULL: Node = Node::Plain(String::new());
+        let Self::Map(pairs) = self else { return &NULL };
+        pairs.iter().find(|(name, _)| name.text() == key).map_or(&NULL, |(_, value)| value)
+    }
+
+    /// Empty for all but a list.
+    pub(super) fn items(&self) -> &[Self] {
+        if let Self::List(items) = self { items } else { &[] }
+    }
+
+    /// Does nothing to all but a map.
+    pub(super) fn set(&mut self, key: &str, value: Self) {
+        let Self::Map(pairs) = self else { return };
+        match pairs.iter_mut().find(|(name, _)| name.text() == key) {
+            Some((_, old)) => *old = value,
+            None => pairs.push((Self::Plain(key.to_owned()), value)),
+        }
+    }
+
+    /// In kubectl's layout.
+    pub(super) fn render(&self) -> String {
+        self.lines().into_iter().map(|line| line + "\n").collect()
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let indented = |first: &str, rest: &str, node: &Self| -> Vec<String> {
+            let prefixes = std::iter::once(first).chain(std::iter::repeat(rest));
+            prefixes.zip(node.lines()).map(|(prefix, line)| format!("{prefix}{line}")).collect()
+        };
+        match self {
+            Self::Plain(text) if text.is_empty() => vec!["null".to_owned()],
+            Self::Plain(text) if !text.contains('\n') => vec![text.clone()],
+            Self::Plain(text) | Self::Quoted(text) => vec![Value::from(text.as_str()).to_string()],
+            Self::List(items) if items.is_empty() => vec!["[]".to_owned()],
+            Self::Map(pairs) if pairs.is_empty() => vec!["{}".to_owned()],
+            Self::List(items) => items.iter().flat_map(|item| indented("- ", "  ", item)).collect(),
+            Self::Map(pairs) => {
+                let mut lines = Vec::new();
+                for (key, value) in pairs {
+                    let key = key.lines().concat();
+                    match value {
+                        Self::List(items) if !items.is_empty() => {
+                            lines.extend([format!("{key}:")].into_iter().chain(value.lines()));
+                        }
+                        Self::Map(pairs) if !pairs.is_empty() => {
+                            lines.extend([format!("{key}:")].into_iter().chain(indented("  ", "  ", value)));
+                        }
+                        _ => lines.extend(indented(&format!("{key}: "), "", value)),
+                    }
+                }
+                lines
+            }
+        }
+    }
+}
+
+impl Reader<'_> {
+    fn event(&mut self) -> Result<Event, String> {
+        self.parser.next_token().map(|(event, _)| event).map_err(|error| error.to_string())
+    }
+
+    /// `None` at the end of a list or map.
+    fn node(&mut self, depth: usize) -> Result<Option<Node>, String> {
+        let (node, anchor) = match self.event()? {
+            _ if depth > MAX_DEPTH => return Err("it is nested too deeply".into()),
+            Event::Scalar(text, TScalarStyle::Plain, anchor, None) => (Node::Plain(text), anchor),
+            Event::Scalar(text, _, anchor, None) => (Node::Quoted(text), anchor),
+            Event::SequenceStart(anchor, None) => {
+                let mut items = Vec::new();
+                while let Some(item) = self.node(depth + 1)? {
+                    items.push(item);
+                }
+                (Node::List(items), anchor)
+            }
+            Event::MappingStart(anchor, None) => {
+                let mut pairs = Vec::new();
+                while let Some(key) = self.node(depth + 1)? {
+                    if matches!(key, Node::List(_) | Node::Map(_)) {
+                        return Err("one of its keys is not a scalar".into());
+                    }
+                    pairs.push((key, self.node(depth + 1)?.ok_or("one of its keys has no value")?));
+                }
+                (Node::Map(pairs), anchor)
+            }
+            Event::Alias(anchor) => {
+                let node = self.anchors.get(&anchor).ok_or("one of its aliases contains itself")?;
+                self.expanded += node.render().len();
+                if self.expanded > MAX_EXPANSION {
+                    return Err("its aliases expand too far".into());
+                }
+                return Ok(Some(node.clone()));
+            }
+            Event::SequenceEnd | Event::MappingEnd => return Ok(None),
+            _ => return Err("it has a YAML tag, which rmachine cannot keep".into()),
+        };
+        if anchor != 0 {
+            self.anchors.insert(anchor, node.clone());
+        }
+        Ok(Some(node))
+    }
+}

@@ -1,0 +1,162 @@
+//! Calls of kubed on a manager, over ssh, and the upload of the programs.
+//!
+//! Files travel as they are. An emulated machine would take longer to unpack or hash them than to receive them, and ssh
+//! protects them on their way, so the machine checks only their lengths.
+
+use std::time::Duration;
+
+use hostos_api::Arch;
+use kube_core::layout::{self, UNIT};
+use kube_core::{Installation, Status, Version};
+use machine_core::driver::{DriverError, Event, Observer};
+use machine_ssh::{Session, Target};
+use tokio::io::AsyncRead;
+use tokio::time::timeout;
+
+use crate::{Programs, Result, could_not};
+
+/// Hosts with another system than ours have our programs there.
+const PATH: &str = "/usr/bin:/bin:/opt/rmachine/bin";
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+/// For one file, over a slow uplink.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Prints the architecture, the memory, and a word for each thing that the machine has.
+const INSPECT: &str = "uname -m; grep MemTotal /proc/meminfo; command -v kubed >/dev/null && echo kubed; \
+    rules=$(grep ^ETCD_CLIENT_CERT_RULES_FILE= /etc/kv.env | tail -n 1 | cut -d= -f2); \
+    grep -qF /registry/ \"${rules:-/dev/null}\" && echo rules; true";
+
+/// A running machine that has a member of the cluster's kv.
+pub struct Manager {
+    /// Its name.
+    pub name: String,
+    /// Its ssh server.
+    pub target: Target,
+    /// Shows its progress.
+    pub observer: Box<dyn Observer>,
+}
+
+/// What decides whether a machine can run Kubernetes.
+pub(crate) struct Facts {
+    pub(crate) arch: Option<Arch>,
+    /// MiB that its kernel leaves.
+    pub(crate) memory: u32,
+    pub(crate) has_kubed: bool,
+    /// Whether its kv closes Kubernetes' keys to workers and readers.
+    pub(crate) has_rules: bool,
+}
+
+/// A session as root.
+pub(crate) struct Kubed<'a> {
+    pub(crate) manager: &'a Manager,
+    session: Session,
+}
+
+impl Manager {
+    pub(crate) async fn connect(&self) -> Result<Kubed<'_>> {
+        let session = Session::connect_as_root(&self.target).await;
+        let failed =
+            |error| DriverError::failed(format!("could not log in to `{}`", self.name)).source(error);
+        Ok(Kubed { manager: self, session: session.map_err(failed)? })
+    }
+
+    pub(crate) fn step(&self, text: String) {
+        self.observer.notice(Event::Step(text));
+    }
+}
+
+impl Kubed<'_> {
+    pub(crate) async fn inspect(&self) -> Result<Facts> {
+        let printed = self.run("inspect the system", INSPECT).await?;
+        let words: Vec<&str> = printed.split_whitespace().collect();
+        let kibibytes = words.iter().find_map(|word| word.parse::<u64>().ok()).unwrap_or(0);
+        Ok(Facts {
+            arch: [Arch::Amd64, Arch::Arm64].into_iter().find(|arch| words.contains(&arch.uname())),
+            memory: (kibibytes >> 10) as u32,
+            has_kubed: words.contains(&"kubed"),
+            has_rules: words.contains(&"rules"),
+        })
+    }
+
+    pub(crate) async fn status(&self) -> Result<Status> {
+        let printed = self.run("query Kubernetes", "kubed status").await?;
+        serde_json::from_str(&printed).map_err(|error| self.failed("query Kubernetes").source(error))
+    }
+
+    pub(crate) async fn has_programs(&self, version: Version) -> Result<bool> {
+        let command = format!("test -d {} && echo yes; true", layout::programs(version));
+        Ok(self.run("look for Kubernetes", &command).await?.trim() == "yes")
+    }
+
+    /// The version's directory appears only when it is whole and on the disk.
+    pub(crate) async fn upload(&self, programs: &Programs, version: Version) -> Result<()> {
+        let (action, directory) = ("store Kubernetes' programs", layout::programs(version));
+        let part = format!("{directory}.upload");
+        let total: u64 = programs.files.values().filter_map(|path| Some(path.metadata().ok()?.len())).sum();
+        self.manager.step(format!("copying Kubernetes {version} ({} MB)", total / 1_000_000));
+        self.run(action, &format!("rm -rf {part} && umask 022 && mkdir -p {part}/lib")).await?;
+        for (name, path) in &programs.files {
+            let mut file = tokio::fs::File::open(path).await.map_err(could_not("read", path))?;
+            let size = file.metadata().await.map_err(could_not("read", path))?.len();
+            let command = format!(
+                "cat > {part}/{name} && chmod 755 {part}/{name} && test $(stat -c %s {part}/{name}) = {size}"
+            );
+            if let Err(error) = self.run_with(action, &command, &mut file, UPLOAD_TIMEOUT).await {
+                // The disk may be full. If the connection is lost instead, the next upload removes it.
+                let _ = self.run(action, &format!("rm -rf {part}")).await;
+                return Err(error);
+            }
+        }
+        // kubed may have fetched them from another manager meanwhile.
+        let finish =
+            format!("sync && if test -d {directory}; then rm -rf {part}; else mv {part} {directory}; fi");
+        self.run_with(action, &finish, &mut tokio::io::empty(), UPLOAD_TIMEOUT).await.map(drop)
+    }
+
+    pub(crate) async fn install(&self, installation: &Installation) -> Result<()> {
+        let input = serde_json::to_vec(installation).expect("an installation is plain JSON");
+        self.run_with("install Kubernetes", "kubed install", &mut input.as_slice(), COMMAND_TIMEOUT)
+            .await
+            .map(drop)
+    }
+
+    /// The last lines that a part of [`Status::problems`] logged, and its unit.
+    pub(crate) async fn log(&self, part: &str) -> (String, Vec<String>) {
+        let program = layout::Program::ALL.into_iter().find(|program| program.name() == part);
+        let program = program.or((part == "node").then_some(layout::Program::Kubelet));
+        let unit = program.map_or_else(|| UNIT.to_owned(), layout::Program::unit);
+        let log = self.run("read a log", &format!("journalctl -u {unit} -n 8 -o cat --no-pager")).await;
+        (unit, log.unwrap_or_default().lines().map(|line| line.chars().take(300).collect()).collect())
+    }
+
+    pub(crate) async fn run(&self, action: &str, command: &str) -> Result<String> {
+        self.run_with(action, command, &mut tokio::io::empty(), COMMAND_TIMEOUT).await
+    }
+
+    async fn run_with(
+        &self,
+        action: &str,
+        command: &str,
+        input: &mut (dyn AsyncRead + Send + Unpin),
+        limit: Duration,
+    ) -> Result<String> {
+        let command = format!("export PATH=$PATH:{PATH}; {command}");
+        let ended = timeout(limit, self.session.output_from(&command, input)).await;
+        let ended = ended
+            .map_err(|_| self.failed(action).source(format!("no answer within {} s", limit.as_secs())))?;
+        let (exit, output, errors) = ended.map_err(|error| self.failed(action).source(error))?;
+        if exit.code() == 0 {
+            return Ok(String::from_utf8_lossy(&output).into_owned());
+        }
+        let errors = String::from_utf8_lossy(&errors);
+        let reason =
+            errors.rsplit_once("error: ").filter(|(before, _)| before.is_empty() || before.ends_with('\n'));
+        Err(self.failed(action).source(match reason.map_or(&*errors, |(_, reason)| reason).trim() {
+            "" => format!("its command ended with status {}", exit.code()),
+            reason => reason.to_owned(),
+        }))
+    }
+
+    fn failed(&self, action: &str) -> DriverError {
+        DriverError::failed(format!("could not {action} on `{}`", self.manager.name))
+    }
+}

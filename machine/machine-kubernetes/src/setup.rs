@@ -1,0 +1,319 @@
+//! Installs and upgrades Kubernetes on the managers, waits for it, and takes it off a machine again.
+//!
+//! Every step can be repeated. All managers are worked on at once; their kubeds order what must not happen together.
+
+use std::time::Duration;
+
+use error_causes::with_causes;
+use futures_util::future::{join_all, try_join_all};
+use hostos_api::Arch;
+use kube_client::objects::{Object as _, Pod};
+use kube_client::{Client, escape};
+use kube_core::{Installation, Network, Problem, Settings, Status, Version};
+use machine_core::driver::{Cancel, DriverError, ErrorKind};
+use machine_core::resources::Resources;
+use tokio::time::{Instant, sleep};
+
+use crate::kubed::{Facts, Kubed};
+use crate::{Manager, Programs, Result, block_on};
+
+/// MiB that a machine gets unless the user chooses.
+pub const DEFAULT_MEMORY: u32 = 2048;
+/// MiB. kubelet reserves 700 for a manager's own programs.
+const MIN_MEMORY: u32 = 1536;
+/// MB: two versions of the programs, some images, and the tenth that kubelet keeps free.
+const MIN_DISK: u64 = 4000;
+/// What a kernel takes before it counts the rest.
+const KERNEL_MEMORY: u32 = 200;
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const API_SILENCE: Duration = Duration::from_secs(20);
+/// A part that has failed is retried, and may only have waited for another.
+const FAILURE_GRACE: Duration = Duration::from_secs(150);
+
+/// What the managers have.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Survey {
+    /// Their architecture, if there are any.
+    pub arch: Option<Arch>,
+    /// Whether Kubernetes is installed on one of them.
+    pub is_installed: bool,
+    /// Whether one of them lacks the programs of the version.
+    pub needs_programs: bool,
+}
+
+/// Refuses a machine that is too small.
+pub fn check_resources(name: &str, resources: Resources, hint: &str) -> Result<()> {
+    let (has, needed) = match resources {
+        Resources { memory, .. } if memory < MIN_MEMORY => {
+            (format!("{memory} MiB of memory"), format!("{MIN_MEMORY} MiB"))
+        }
+        Resources { disk, .. } if disk < MIN_DISK => {
+            (format!("a disk of {disk} MB"), format!("{MIN_DISK} MB"))
+        }
+        _ => return Ok(()),
+    };
+    Err(DriverError::check(format!("`{name}` has {has}, and Kubernetes needs at least {needed}")).hint(hint))
+}
+
+/// Refuses managers that cannot run Kubernetes. Changes nothing.
+pub fn survey(managers: &[Manager], version: Version, cancel: &Cancel) -> Result<Survey> {
+    let one = async |manager: &Manager| {
+        let kubed = manager.connect().await?;
+        let arch = check(&manager.name, &kubed.inspect().await?)?;
+        Ok::<_, DriverError>((arch, kubed.status().await?.installed, kubed.has_programs(version).await?))
+    };
+    let all = block_on(cancel, try_join_all(managers.iter().map(one)))?;
+    let arch = all.first().map(|(arch, ..)| *arch);
+    if all.iter().any(|(other, ..)| Some(*other) != arch) {
+        return Err(DriverError::check("Kubernetes needs managers of one architecture, and these differ"));
+    }
+    Ok(Survey { arch, is_installed: all.iter().any(|it| it.1), needs_programs: all.iter().any(|it| !it.2) })
+}
+
+fn check(name: &str, facts: &Facts) -> Result<Arch> {
+    let refuse =
+        |problem: String, hint: String| Err(DriverError::check(format!("`{name}` {problem}")).hint(hint));
+    let upgrade =
+        format!("`rmachine upgrade {name}`, or on another system than ours `rmachine provision {name}`");
+    match facts.arch {
+        None => refuse("is neither amd64 nor arm64".into(), String::new()),
+        _ if !facts.has_kubed => refuse("runs a release without Kubernetes".into(), format!("run {upgrade}")),
+        _ if !facts.has_rules => refuse(
+            "has a kv whose rules let workers and readers open Kubernetes' keys".into(),
+            format!(
+                "run `rmachine restart {name}`, which updates them; in rules of your own, close `/registry/*`"
+            ),
+        ),
+        _ if facts.memory + KERNEL_MEMORY < MIN_MEMORY => refuse(
+            format!("has {} MiB of memory, and Kubernetes needs at least {MIN_MEMORY} MiB", facts.memory),
+            format!("choose a larger machine; for a local one, `rmachine set {name} --memory 2G --restart`"),
+        ),
+        Some(arch) => Ok(arch),
+    }
+}
+
+/// Copies the programs to the managers that lack them, and hands them the settings.
+pub fn install(
+    managers: &[Manager],
+    programs: Option<&Programs>,
+    installation: &Installation,
+    cancel: &Cancel,
+) -> Result<()> {
+    let version = installation.settings.version;
+    block_on(cancel, async {
+        let sessions = try_join_all(managers.iter().map(Manager::connect)).await?;
+        let upload = async |kubed: &Kubed<'_>| match programs {
+            Some(programs) if !kubed.has_programs(version).await? => kubed.upload(programs, version).await,
+            _ => Ok(()),
+        };
+        try_join_all(sessions.iter().map(upload)).await?;
+        let statuses = try_join_all(sessions.iter().map(Kubed::status)).await?;
+        match sessions.iter().zip(&statuses).find(|(_, status)| status.installed && status.version.is_some())
+        {
+            // The others follow it.
+            Some((kubed, _)) => kubed.install(installation).await,
+            None => try_join_all(sessions.iter().map(|kubed| kubed.install(installation))).await.map(drop),
+        }
+    })
+}
+
+/// Waits until these managers are Ready with these settings, or lack only the CNI plugin that the user is to install.
+/// `limit` begins again whenever one gets further.
+pub fn wait_for_nodes(
+    managers: &[Manager],
+    settings: &Settings,
+    limit: Duration,
+    cancel: &Cancel,
+) -> Result<()> {
+    block_on(cancel, try_join_all(managers.iter().map(|it| wait_for_node(it, settings, limit)))).map(drop)
+}
+
+async fn wait_for_node(manager: &Manager, settings: &Settings, limit: Duration) -> Result<()> {
+    let (mut session, mut seen) = (None, Vec::new());
+    let (mut advanced, mut unfailed) = (Instant::now(), Instant::now());
+    loop {
+        if session.is_none() {
+            session = manager.connect().await.ok();
+        }
+        let status = match &session {
+            Some(kubed) => kubed.status().await.map_err(|error| with_causes(&error)),
+            None => Err("its ssh server does not answer".to_owned()),
+        };
+        let Some((part, reason, has_failed)) = awaited(&status, settings) else {
+            manager.step(format!("runs Kubernetes {}", settings.version));
+            return Ok(());
+        };
+        if !seen.contains(&part) {
+            manager.step(format!("waiting for {part}"));
+            seen.push(part.clone());
+            advanced = Instant::now();
+        }
+        if !has_failed {
+            unfailed = Instant::now();
+        }
+        if advanced.elapsed() > limit || unfailed.elapsed() > FAILURE_GRACE {
+            let name = &manager.name;
+            let error = DriverError::new(
+                ErrorKind::Guest,
+                format!("Kubernetes on `{name}` is not ready: {part}: {reason}"),
+            );
+            let Some(kubed) = &session else { return Err(error) };
+            let (unit, log) = kubed.log(&part).await;
+            return Err(error
+                .evidence(log)
+                .hint(format!("see `rmachine ssh {name} sudo journalctl -u {unit}`")));
+        }
+        session = session.filter(|_| status.is_ok());
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The part that a machine waits for, why, and whether it has failed.
+fn awaited(
+    status: &std::result::Result<Status, String>,
+    settings: &Settings,
+) -> Option<(String, String, bool)> {
+    let version = settings.version;
+    let lacks_plugin = |status: &Status| {
+        let is_network = |it: &Problem| it.part == "node" && it.reason.contains("NetworkReady=false");
+        settings.network == Network::Cni && status.problems.iter().all(is_network)
+    };
+    let kubed = |reason: &str, failed| Some(("kubed".to_owned(), reason.to_owned(), failed));
+    match status {
+        Err(reason) => kubed(reason, true),
+        Ok(status) if (status.ready || lacks_plugin(status)) && status.version == Some(version) => None,
+        Ok(status) => match status.problems.iter().find(|it| it.failed).or(status.problems.first()) {
+            Some(problem) => Some((problem.part.clone(), problem.reason.clone(), problem.failed)),
+            None if status.installed => {
+                kubed(&format!("it has not taken the settings of {version} yet"), false)
+            }
+            None => kubed("it has not joined yet", false),
+        },
+    }
+}
+
+/// Waits until pods can be created in the namespace `default`.
+pub fn wait_for_service_account(client: &Client, limit: Duration, cancel: &Cancel) -> Result<()> {
+    block_on(cancel, async {
+        let deadline = Instant::now() + limit;
+        loop {
+            match client.get("/api/v1/namespaces/default/serviceaccounts/default").await {
+                Ok(_) => return Ok(()),
+                Err(error) if Instant::now() > deadline => {
+                    return Err(
+                        DriverError::failed("the default ServiceAccount did not appear").source(error)
+                    );
+                }
+                Err(_) => sleep(Duration::from_millis(500)).await,
+            }
+        }
+    })
+}
+
+/// What keeps each manager from being ready, as lines of a report.
+#[must_use]
+pub fn problems(managers: &[Manager], limit: Duration) -> Vec<String> {
+    let one = async |manager: &Manager| {
+        let name = &manager.name;
+        let status = tokio::time::timeout(limit, async { manager.connect().await?.status().await }).await;
+        match status {
+            Ok(Ok(status)) if !status.installed => vec![format!("`{name}` has not joined Kubernetes")],
+            Ok(Ok(status)) => {
+                status.problems.iter().map(|it| format!("`{name}`: {}: {}", it.part, it.reason)).collect()
+            }
+            Ok(Err(error)) => vec![with_causes(&error)],
+            Err(_) => vec![format!("`{name}`: kubed did not answer within {} s", limit.as_secs())],
+        }
+    };
+    let all = block_on(&Cancel::default(), async { Ok(join_all(managers.iter().map(one)).await) });
+    all.unwrap_or_default().concat()
+}
+
+/// Waits until a node that is being drained runs only the pods that stay: those of DaemonSets, and static ones.
+pub fn wait_until_drained(client: &Client, node: &str, limit: Duration, cancel: &Cancel) -> Result<()> {
+    let path = format!("{}?fieldSelector={}", Pod::PATH, escape(&format!("spec.nodeName={node}")));
+    let must_leave = |pod: &&Pod| {
+        let stays = pod.metadata.owner_references.iter().any(|it| ["DaemonSet", "Node"].contains(&&*it.kind));
+        !stays && !["Succeeded", "Failed"].contains(&&*pod.status.phase)
+    };
+    block_on(cancel, async {
+        let (start, mut answered) = (Instant::now(), Instant::now());
+        loop {
+            match client.list::<Pod>(&path).await {
+                Ok(pods) => {
+                    let left: Vec<&Pod> = pods.iter().filter(must_leave).collect();
+                    if left.is_empty() {
+                        return Ok(());
+                    }
+                    if start.elapsed() > limit {
+                        let line = |pod: &&Pod| match pod.metadata.deletion_timestamp {
+                            Some(_) => format!("{}: still terminating", pod.metadata.key()),
+                            None => format!(
+                                "{}: not evicted; see `kubectl get poddisruptionbudgets -A`",
+                                pod.metadata.key()
+                            ),
+                        };
+                        let message = format!("pods have not left node {node} within {} s", limit.as_secs());
+                        return Err(
+                            DriverError::failed(message).evidence(left.iter().take(10).map(line).collect())
+                        );
+                    }
+                    answered = Instant::now();
+                }
+                Err(error) if answered.elapsed() > API_SILENCE => {
+                    return Err(
+                        DriverError::failed(format!("could not list the pods of node {node}")).source(error)
+                    );
+                }
+                Err(_) => {}
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    })
+}
+
+/// Stops Kubernetes on a machine, and deletes its secrets and programs there. Ctrl-C does not end it.
+pub fn uninstall(manager: &Manager) -> Result<()> {
+    let remove = async { manager.connect().await?.run("remove Kubernetes", "kubed remove").await };
+    block_on(&Cancel::default(), remove).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_machine_that_cannot_run_kubernetes_is_refused_with_the_remedy() {
+        let good = || Facts { arch: Some(Arch::Amd64), memory: 1450, has_kubed: true, has_rules: true };
+        assert_eq!(check("a", &good()).unwrap(), Arch::Amd64);
+        for (facts, remedy) in [
+            (Facts { has_kubed: false, ..good() }, "`rmachine upgrade a`"),
+            (Facts { has_rules: false, ..good() }, "`rmachine restart a`"),
+            (Facts { memory: 960, ..good() }, "--memory 2G"),
+        ] {
+            assert!(check("a", &facts).unwrap_err().hint.contains(remedy), "{remedy}");
+        }
+        let resources = |memory, disk| check_resources("a", Resources { memory, cpus: 1, disk }, "").is_ok();
+        assert!(resources(DEFAULT_MEMORY, 20_000) && !resources(1024, 20_000) && !resources(2048, 1000));
+    }
+
+    #[test]
+    fn a_node_is_awaited_until_it_is_ready_at_the_new_version_and_a_failure_comes_first() {
+        let mut settings = Settings::new("k", Version::DEFAULT);
+        let problem =
+            json!({"part": "node", "reason": "container runtime network not ready: NetworkReady=false"});
+        let status = json!({"installed": true, "version": Version::DEFAULT, "problems": [problem]});
+        let unconnected = Ok(serde_json::from_value(status).unwrap());
+        assert!(awaited(&unconnected, &settings).is_some());
+        settings.network = Network::Cni;
+        assert!(awaited(&unconnected, &settings).is_none());
+        let part = |status| awaited(&Ok(serde_json::from_value(status).unwrap()), &settings).map(|it| it.0);
+        assert_eq!(part(json!({"installed": true, "ready": true, "version": Version::DEFAULT})), None);
+        assert_eq!(part(json!({"installed": true, "ready": true, "version": "v1.33.0"})).unwrap(), "kubed");
+        let problems = json!([{"part": "kube-apiserver", "reason": ""}, {"part": "kubelet", "reason": "", "failed": true}]);
+        assert_eq!(part(json!({"installed": true, "problems": problems})).unwrap(), "kubelet");
+    }
+}

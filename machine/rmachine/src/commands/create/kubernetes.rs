@@ -1,0 +1,137 @@
+//! `create --kubernetes`, and new machines of a cluster that has Kubernetes: their size, the checks before anything is
+//! made, and the installation after the cluster stands.
+
+use std::process::ExitCode;
+
+use clap::parser::ValueSource;
+use hostos_api::Arch;
+use machine_core::resources::Change;
+use machine_driver::{DriverKind, Scope, Sizing};
+use machine_kubernetes::Request;
+use machine_kubernetes::setup::DEFAULT_MEMORY;
+use machine_types::MachineName;
+
+use super::Create;
+use super::prepare::Prepared;
+use crate::commands::power::locked;
+use crate::commands::use_machine;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::kubernetes::{installed, setup};
+use crate::{cluster, socket};
+
+/// What the flags ask for, if that is Kubernetes.
+pub(super) fn request(
+    context: &Context,
+    kind: &dyn DriverKind,
+    args: &Create,
+    names: &[MachineName],
+) -> Result<Option<Request>, Failure> {
+    let Some(name) = args.cluster_name().filter(|_| args.kubernetes) else {
+        if args.kubernetes_flags.is_empty() {
+            return Ok(None);
+        }
+        return Err(Failure::new("the flags `--kubernetes-…` have no effect without `--kubernetes`").code(2));
+    };
+    if kind.info().scope == Scope::Record {
+        let driver = &args.driver;
+        return Err(Failure::new(format!(
+            "the driver `{driver}` only records an engine, and cannot run Kubernetes"
+        ))
+        .code(3));
+    }
+    let members = cluster::find(context, &name)?.map(|kept| kept.members).unwrap_or_default();
+    if args.cluster.is_none() && members.keys().any(|member| !names.contains(member)) {
+        return Err(Failure::new(format!(
+            "the cluster would be named `{name}`, and one of that name exists"
+        ))
+        .hint("name the cluster to create or to join with `--cluster`")
+        .code(3));
+    }
+    args.kubernetes_flags.request().map(Some)
+}
+
+/// Whether all are finished machines of the cluster, so that only Kubernetes is left to add.
+pub(super) fn are_members(context: &Context, args: &Create, names: &[MachineName]) -> Result<bool, Failure> {
+    let Some(name) = args.cluster_name() else { return Ok(false) };
+    let machines = cluster::machines(context, &name)?;
+    Ok(names.iter().all(|name| machines.iter().any(|it| it.record.name == *name && it.record.is_complete())))
+}
+
+fn is_wanted(context: &Context, args: &Create) -> Result<bool, Failure> {
+    let Some(name) = args.cluster_name() else { return Ok(false) };
+    Ok(args.kubernetes || installed(context, &name)?.is_some())
+}
+
+/// The size that the user chose, with Kubernetes' defaults for the rest.
+pub(super) fn size(context: &Context, kind: &dyn DriverKind, args: &Create) -> Result<Change, Failure> {
+    let mut size = args.resources.size();
+    if kind.info().sizing != Sizing::CommonFlags || !is_wanted(context, args)? {
+        return Ok(size);
+    }
+    let flags = &args.driver_flags.0;
+    let is_given =
+        |id: &str| flags.value_source(id).is_some_and(|source| source != ValueSource::DefaultValue);
+    // Drivers have flags of their own for the same, such as `--qemu-memory`.
+    let is_open = |word: &str| !flags.ids().any(|id| id.as_str().contains(word) && is_given(id.as_str()));
+    size.memory = size.memory.or(is_open("memory").then_some(DEFAULT_MEMORY));
+    // Virtual CPUs that wait for a real one are slower than fewer.
+    let has_spare = std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() >= 2 * args.names.len());
+    size.cpus = size.cpus.or((has_spare && is_open("cpu")).then_some(2));
+    Ok(size)
+}
+
+/// Refuses what could not become a node, and then fetches the programs.
+pub(super) fn check(
+    context: &Context,
+    args: &Create,
+    request: Option<&Request>,
+    prepared: &[Prepared],
+) -> Result<(), Failure> {
+    let (Some(name), true) = (args.cluster_name(), is_wanted(context, args)?) else { return Ok(()) };
+    let hint = "leave out `--memory` and `--disk`, or give more";
+    prepared.iter().try_for_each(|it| setup::check_machine(context, &it.machine, hint))?;
+    let Some(request) = request else { return Ok(()) };
+    let plan = setup::plan(context, &name, request)?;
+    if installed(context, &name)?.is_some_and(|record| record.settings != plan.settings) {
+        return Err(Failure::new(format!(
+            "cluster `{name}` has Kubernetes already, in another version or with other flags"
+        ))
+        .hint(format!(
+            "leave out `--kubernetes` to add nodes; `rmachine cluster kubernetes {name}` changes it"
+        ))
+        .code(3));
+    }
+    let local = prepared.iter().any(|it| it.machine.kind.hypervisor().is_some()).then_some(Arch::DEFAULT);
+    request.programs(plan.settings.version, plan.survey.arch.or(local), &context.store, context.cancel())?;
+    Ok(())
+}
+
+/// For a cluster whose new machines are in its fleet.
+pub(super) fn finish(
+    context: &Context,
+    args: &Create,
+    request: Option<&Request>,
+    names: &[MachineName],
+) -> Result<ExitCode, Failure> {
+    let Some(name) = args.cluster_name() else { return Ok(ExitCode::SUCCESS) };
+    let Some(request) = request else {
+        return setup::add_nodes(context, &name, names).map(|()| ExitCode::SUCCESS);
+    };
+    setup::install(context, &name, request, args.ready_limit().max(setup::STEP_TIMEOUT))?;
+    // Pods run what `docker build` builds only if docker talks to one of the machines.
+    let first = &names[0];
+    match locked(context, first).and_then(|(machine, _lock)| socket::select(context, &machine)) {
+        Ok(()) => {
+            use_machine::report(&socket::context_name(first));
+            eprintln!(
+                "hint: `rmachine use --unset` points docker and kubectl back; `rmachine use {first}` here again"
+            );
+        }
+        Err(failure) => {
+            socket::warn(Err(failure));
+            eprintln!("hint: to build images for its pods, run `eval $(rmachine env {first})`");
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}

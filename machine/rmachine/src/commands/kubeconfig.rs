@@ -1,0 +1,55 @@
+//! `rmachine kubeconfig`: points kubectl to the Kubernetes of a cluster.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use machine_types::MachineName;
+
+use crate::cluster;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::kubernetes::{self, kubectl};
+
+/// Flags of `kubeconfig`.
+#[derive(Debug, Args)]
+pub(crate) struct Kubeconfig {
+    /// Name of the cluster [default: the only one with Kubernetes]
+    #[arg(value_name = "CLUSTER")]
+    name: Option<MachineName>,
+    /// Print a kubeconfig with the administrator's key instead of changing yours
+    #[arg(long)]
+    print: bool,
+    /// Be the credential plugin that the kubeconfig names
+    #[arg(long, hide = true, conflicts_with = "print")]
+    credential: bool,
+}
+
+pub(crate) fn run(context: &Context, args: &Kubeconfig) -> Result<ExitCode, Failure> {
+    let name = args.name.clone().map_or_else(|| only_cluster(context), Ok)?;
+    if args.credential {
+        say!("{}", kubectl::credential(context, &name)?);
+    } else if args.print {
+        put!("{}", kubectl::standalone(context, &name)?);
+    } else {
+        kubectl::select(context, &name)?;
+        kubectl::report_missing(None);
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn only_cluster(context: &Context) -> Result<MachineName, Failure> {
+    let mut names = Vec::new();
+    for kept in cluster::all(context)? {
+        names.extend(kubernetes::installed(context, &kept.name)?.map(|_| kept.name));
+    }
+    match names.as_slice() {
+        [name] => Ok(name.clone()),
+        [] => Err(Failure::new("no cluster has Kubernetes")
+            .hint("create one with `rmachine create --cluster NAME --kubernetes MACHINE …`")),
+        _ => {
+            let names: Vec<&str> = names.iter().map(MachineName::as_str).collect();
+            Err(Failure::new("several clusters have Kubernetes")
+                .hint(format!("name one: {}", names.join(", "))))
+        }
+    }
+}

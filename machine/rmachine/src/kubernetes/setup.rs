@@ -1,0 +1,179 @@
+//! Brings Kubernetes to a cluster, to another version, and to machines that come later.
+//!
+//! A failure undoes nothing: the machines are of use without Kubernetes, and the next try continues.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use machine_core::driver::{Forward, Protocol};
+use machine_core::files;
+use machine_kubernetes::setup::{self, Survey};
+use machine_kubernetes::{API_PORT, IMAGE_FEATURE, Manager, Network, Programs, Request, Settings};
+use machine_store::Image;
+use machine_types::MachineName;
+
+use super::{control_plane, directory, forwarder, installed, kubectl, manager, status, update};
+use crate::commands::power::locked;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::machine::{Machine, READY_LIMIT};
+use crate::progress::{Printer, Silent};
+use crate::{cluster, firewall, ports, socket};
+
+/// For each of a node's programs to get ready. Emulated machines that share few CPUs need minutes.
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(600);
+/// For another command that installs Kubernetes, or adds a machine.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1800);
+
+/// What was checked before anything changes.
+pub(crate) struct Plan {
+    pub(crate) settings: Settings,
+    managers: Vec<Manager>,
+    pub(crate) survey: Survey,
+}
+
+/// Checks a request against a cluster as it is, which need not exist yet.
+pub(crate) fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<Plan, Failure> {
+    let current = installed(context, name)?.map(|record| record.settings);
+    let mut settings = request.settings(name.as_str(), current.as_ref())?;
+    if current.is_none() {
+        // Providers drop packets from addresses that are not a machine's own.
+        settings.always_tunnel = cluster::find(context, name)?.is_some_and(|kept| kept.is_routed());
+    }
+    let mut managers = Vec::new();
+    for machine in control_plane(context, name)? {
+        match manager(&machine) {
+            Ok(manager) => managers.push(manager),
+            // It follows the others when it is back.
+            Err(_) if current.as_ref() == Some(&settings) => {}
+            Err(failure) => {
+                let message = format!("Kubernetes needs all machines of cluster `{name}` for this");
+                return Err(failure.within(&message).code(3));
+            }
+        }
+    }
+    let survey = setup::survey(&managers, settings.version, context.cancel())?;
+    Ok(Plan { settings, managers, survey })
+}
+
+/// Refuses a local machine that is too small, or whose image is too old. Others are inspected once they run.
+pub(crate) fn check_machine(context: &Context, machine: &Machine, hint: &str) -> Result<(), Failure> {
+    let name = &machine.record.name;
+    if let Ok((_, next)) = machine.driver.resources() {
+        setup::check_resources(name.as_str(), next, hint)?;
+    }
+    // A machine with a boot disk may have updated itself.
+    let Some(id) = machine.driver.image().filter(|_| !machine.record.driver["Boot"].is_string()) else {
+        return Ok(());
+    };
+    if Image::find(&context.store, &id)?.manifest.features.iter().any(|it| it == IMAGE_FEATURE) {
+        return Ok(());
+    }
+    Err(Failure::new(format!("the image {id} of `{name}` is too old for Kubernetes"))
+        .hint("use a newer one: see `rmachine image ls`, and for a machine that exists, `rmachine upgrade`")
+        .code(3))
+}
+
+/// Installs Kubernetes or changes its settings, waits until it is ready, and points kubectl to it.
+pub(crate) fn install(
+    context: &Context,
+    name: &MachineName,
+    request: &Request,
+    limit: Duration,
+) -> Result<(), Failure> {
+    let kept = cluster::load(context, name)?;
+    crate::moved::follow_cluster(context, name);
+    let (cancel, printer) = (context.cancel(), Printer::new(name));
+    let _turn = context.store.lock_joins(name, LOCK_TIMEOUT, &|| cancel.is_cancelled())?;
+    let plan = plan(context, name, request)?;
+    if plan.managers.is_empty() {
+        return Err(Failure::new(format!("no machine of cluster `{name}` runs")).hint(format!(
+            "start it with `rmachine cluster start {name}`, or add some with `rmachine create --cluster {name} --kubernetes NAME …`"
+        )));
+    }
+    cluster::quorum::require_majority(context, &kept)?;
+    let version = plan.settings.version;
+    let programs = plan
+        .survey
+        .needs_programs
+        .then(|| request.programs(version, plan.survey.arch, &context.store, cancel));
+    let programs = programs.transpose()?;
+    apply(context, name, &plan, programs.as_ref(), limit).map_err(|failure| {
+        let again = format!(
+            "the machines are kept; `rmachine cluster kubernetes {name}` with the same flags continues"
+        );
+        let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
+        failure.hint(hint)
+    })?;
+    if plan.settings.network == Network::Cni {
+        printer
+            .step(&format!("Kubernetes {version} runs; its nodes are Ready once a CNI plugin is installed"));
+    } else {
+        printer.step(&format!("Kubernetes {version} is ready"));
+    }
+    status::unencrypted(&kept, plan.settings.network)
+        .iter()
+        .for_each(|warning| eprintln!("warning: {warning}"));
+    socket::warn(kubectl::select(context, name));
+    kubectl::report_missing(programs.as_ref());
+    Ok(())
+}
+
+fn apply(
+    context: &Context,
+    name: &MachineName,
+    Plan { settings, managers, .. }: &Plan,
+    programs: Option<&Programs>,
+    limit: Duration,
+) -> Result<(), Failure> {
+    let (directory, cancel) = (directory(context, name), context.cancel());
+    if !directory.exists() {
+        let _lock = cluster::lock(context, name)?;
+        directory.create(settings, None)?;
+    }
+    open_ports(context, name)?;
+    setup::install(managers, programs, &directory.installation(settings)?, cancel)?;
+    update(context, name, &|record| (record.settings, record.installed) = (settings.clone(), true))?;
+    setup::wait_for_nodes(managers, settings, limit, cancel)?;
+    let client = directory.client(forwarder::ensure_anywhere(context, name)?)?;
+    Ok(setup::wait_for_service_account(&client, limit, cancel)?)
+}
+
+/// Waits for machines that have just joined a cluster with Kubernetes. They take it from the others by themselves.
+pub(crate) fn add_nodes(context: &Context, name: &MachineName, added: &[MachineName]) -> Result<(), Failure> {
+    let Some(record) = installed(context, name)? else { return Ok(()) };
+    let (new, old): (Vec<_>, Vec<_>) =
+        control_plane(context, name)?.into_iter().partition(|machine| added.contains(&machine.record.name));
+    if !old.iter().any(|machine| super::cluster_of(machine).is_some()) {
+        eprintln!("warning: no machine of cluster `{name}` has its Kubernetes any more");
+        eprintln!("hint: `rmachine cluster kubernetes {name}` installs it again");
+        return Ok(());
+    }
+    let managers = new.iter().map(manager).collect::<Result<Vec<_>, _>>()?;
+    setup::survey(&managers, record.settings.version, context.cancel())?;
+    open_ports(context, name)?;
+    Ok(setup::wait_for_nodes(&managers, &record.settings, STEP_TIMEOUT, context.cancel())?)
+}
+
+/// Marks the machines of the control plane, and opens the ways to their API servers.
+fn open_ports(context: &Context, name: &MachineName) -> Result<(), Failure> {
+    for machine in control_plane(context, name)? {
+        machine_store::write_atomic(&machine.place.dir.join(files::KUBERNETES), b"", 0o600)?;
+        let lacks_forward = |machine: &Machine| {
+            machine.kind.hypervisor().is_some()
+                && machine.driver.forwards().iter().all(|it| it.guest_port != API_PORT)
+        };
+        if lacks_forward(&machine) {
+            let (mut machine, _lock) = locked(context, &machine.record.name)?;
+            let host_address = Ipv4Addr::LOCALHOST.into();
+            let forward =
+                Forward { protocol: Protocol::Tcp, host_address, host_port: 0, guest_port: API_PORT };
+            machine.drive(context, &Silent, READY_LIMIT, |driver, session| {
+                driver.add_forward(session, forward).map(drop)
+            })?;
+        }
+        socket::warn(ports::call_companion(context, &machine, ports::Request::Look).map(drop));
+    }
+    firewall::update(context, name);
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! Kubernetes' part of `rmachine status --cluster`.
+
+use std::time::Duration;
+
+use engine_node_api::encryption::is_public;
+use machine_core::cluster::Cluster;
+use machine_kubernetes::health::{self, Health};
+use machine_kubernetes::{Network, setup};
+use machine_types::{MachineName, State};
+use serde_json::{Value, json};
+
+use super::{control_plane, directory, forwarder, manager};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::table::align;
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+const STATE_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_FINDINGS: usize = 12;
+
+/// What the API reports.
+pub(crate) fn observe(context: &Context, name: &MachineName, network: Network) -> Result<Health, Failure> {
+    let client = directory(context, name).client(forwarder::ensure(context, name)?)?;
+    Ok(health::observe(&client, network, TIMEOUT)?)
+}
+
+/// `None` for a cluster without Kubernetes. Without a quorum it is not queried, since all its problems follow from that.
+pub(crate) fn look(
+    context: &Context,
+    kept: &Cluster,
+    has_quorum: bool,
+    problems: &mut Vec<String>,
+) -> Option<Value> {
+    let name = &kept.name;
+    let record =
+        directory(context, name).record().map_err(|error| problems.push(Failure::from(error).message));
+    let record = record.ok()??;
+    let network = record.settings.network;
+    let mut health = Health::default();
+    if !record.installed {
+        problems
+            .push(format!("Kubernetes is not installed yet: `rmachine cluster kubernetes {name}` continues"));
+    } else if has_quorum {
+        let mut machines = control_plane(context, name).unwrap_or_default();
+        machines.retain(|machine| machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running));
+        let managers: Vec<_> = machines.iter().filter_map(|machine| manager(machine).ok()).collect();
+        let observed = std::thread::scope(|scope| {
+            let observing = scope.spawn(|| observe(context, name, network));
+            problems.extend(setup::problems(&managers, TIMEOUT));
+            observing.join()
+        });
+        match observed {
+            Ok(Ok(observed)) => health = observed,
+            Ok(Err(failure)) => problems.push(failure.message),
+            Err(panic) => std::panic::resume_unwind(panic),
+        }
+    }
+    problems.extend(health.findings.iter().take(MAX_FINDINGS).map(ToString::to_string));
+    if health.findings.len() > MAX_FINDINGS {
+        let more = health.findings.len() - MAX_FINDINGS;
+        problems.push(format!("{more} more nodes or pods need attention: see `kubectl get pods -A`"));
+    }
+    health.notes.extend(unencrypted(kept, network));
+    let node = |it: &health::NodeState| json!({"Name": it.name, "State": it.state, "Version": it.version, "Pods": it.pods});
+    let nodes: Vec<Value> = health.nodes.iter().map(node).collect();
+    Some(
+        json!({"Version": record.settings.version, "Network": network, "Nodes": nodes, "Notes": health.notes}),
+    )
+}
+
+/// The warning for a cluster whose pods talk across the internet.
+pub(super) fn unencrypted(kept: &Cluster, network: Network) -> Option<String> {
+    let has_public = kept.members.len() > 1 && kept.members.values().any(|it| is_public(it.address.into()));
+    (has_public && network == Network::Builtin).then(|| {
+        "traffic between pods is not encrypted, and the machines reach each other at public addresses: use \
+         `--cluster-address private`, or `--kubernetes-network cni` with a plugin that encrypts"
+            .to_owned()
+    })
+}
+
+pub(crate) fn print(seen: &Value) {
+    let Some(version) = seen["Version"].as_str() else { return };
+    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    say!("\nKubernetes {version}");
+    let mut lines = vec![["NODE", "STATUS", "VERSION", "PODS"].map(str::to_owned).to_vec()];
+    let nodes = seen["Nodes"].as_array().into_iter().flatten();
+    lines.extend(nodes.map(|node| ["Name", "State", "Version", "Pods"].map(|key| text(&node[key])).to_vec()));
+    if lines.len() > 1 {
+        put!("{}", align(&lines));
+    }
+    for note in seen["Notes"].as_array().into_iter().flatten() {
+        say!("note: {}", text(note));
+    }
+}

@@ -1,0 +1,47 @@
+//! The companion's share in opening the ports of Kubernetes' Services. Without Kubernetes it only waits.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use machine_core::driver::Forward;
+use machine_core::files;
+use machine_core::published::Bindings;
+use machine_kubernetes::{API_PORT, Directory};
+use tokio::sync::watch::{Receiver, Sender};
+
+/// The API server of the companion's machine.
+#[derive(Clone, PartialEq)]
+pub(super) struct ApiServer {
+    cluster: PathBuf,
+    address: SocketAddr,
+}
+
+impl ApiServer {
+    /// `None` unless the machine runs Kubernetes. `cluster` is the directory of its cluster.
+    pub(super) fn of(cluster: PathBuf, forwards: &[Forward]) -> Option<Self> {
+        let forward = forwards.iter().find(|it| it.guest_port == API_PORT && it.host_port != 0)?;
+        Path::new(files::KUBERNETES).exists().then(|| Self { cluster, address: super::here(forward) })
+    }
+}
+
+/// Sends the ports to open, until the sender of `server` is dropped.
+pub(super) async fn follow(
+    is_wanted: bool,
+    mut server: Receiver<Option<ApiServer>>,
+    ports: Sender<Bindings>,
+) {
+    loop {
+        let current = server.borrow_and_update().clone().filter(|_| is_wanted);
+        let following = async {
+            let Some(ApiServer { cluster, address }) = current else { return std::future::pending().await };
+            machine_kubernetes::ports::follow(&Directory::of(&cluster), address, &ports).await;
+        };
+        tokio::select! {
+            () = following => {}
+            changed = server.changed() => if changed.is_err() {
+                return;
+            },
+        }
+        ports.send_replace(Bindings::new());
+    }
+}
