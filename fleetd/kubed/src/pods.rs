@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use kube_core::service::CRI_SOCKET;
+use kv_client::connect::Channel;
 use nix::mount::{MntFlags, umount2};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::transport::Channel;
 
 use crate::files;
 
@@ -37,20 +37,25 @@ pub(crate) async fn remove() -> Result<()> {
         call(&mut engine, "RemovePodSandbox", sandbox).await?;
     }
     // The directory goes only once nothing is mounted in it: a mount may lead to a volume's data.
-    let mounts = files::read("/proc/self/mounts")?.unwrap_or_default();
-    let points = mounts.lines().rev().filter_map(|line| line.split(' ').nth(1));
-    for point in points.filter(|point| point.strip_prefix(KUBELET).is_some_and(|rest| rest.starts_with('/')))
-    {
-        match umount2(point, MntFlags::MNT_DETACH) {
-            // Gone with a mount that it was shared with.
-            Ok(()) | Err(nix::errno::Errno::EINVAL) => {}
-            Err(error) => return Err(error).with_context(|| format!("could not unmount {point}")),
-        }
+    for point in mount_points()? {
+        let _ = umount2(point.as_str(), MntFlags::MNT_DETACH);
+    }
+    if let Some(point) = mount_points()?.first() {
+        bail!("could not unmount {point}");
     }
     for entry in std::fs::read_dir(KUBELET).into_iter().flatten().flatten() {
         files::remove(&entry.path().to_string_lossy())?;
     }
     Ok(kube_network::remove(std::path::Path::new(CRI_SOCKET).parent().expect("it is in the exec root"))?)
+}
+
+/// Those in kubelet's directory, the latest first.
+fn mount_points() -> Result<Vec<String>> {
+    let Ok(directory) = std::fs::canonicalize(KUBELET) else { return Ok(Vec::new()) };
+    let (mounts, inside) =
+        (std::fs::read_to_string("/proc/self/mounts")?, format!("{}/", directory.display()));
+    let points = mounts.lines().rev().filter_map(|line| line.split(' ').nth(1));
+    Ok(points.filter(|point| point.starts_with(&inside)).map(str::to_owned).collect())
 }
 
 async fn call(engine: &mut Grpc<Channel>, method: &str, sandbox: Sandbox) -> Result<Sandboxes> {
