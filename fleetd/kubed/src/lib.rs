@@ -8,6 +8,7 @@ mod certificates;
 mod daemon;
 mod files;
 mod forwarder;
+mod images;
 mod install;
 mod member;
 mod nodes;

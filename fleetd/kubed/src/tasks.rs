@@ -51,7 +51,7 @@ pub(crate) async fn start(
             member.node.name.clone(),
         ),
     ];
-    let mut tasks = vec![forwarder.clone().listen().await?];
+    let mut tasks = vec![forwarder.clone().listen().await?, crate::images::listen(member.node.address)?];
     if member.is_manager {
         tasks.push(peer::server::listen(store.clone()).await?);
         let nodes = Nodes {

@@ -45,6 +45,15 @@ pub(crate) enum Request {
         arch: String,
         names: Vec<String>,
     },
+    /// Which container image has this name.
+    Image {
+        name: String,
+    },
+    /// The archive follows the reply, to the end of the connection.
+    ImageArchive {
+        name: String,
+        id: String,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -54,6 +63,7 @@ pub(crate) enum Reply {
     Secrets(Secrets),
     /// Names and sizes.
     Files(Vec<(String, u64)>),
+    Image(Option<crate::images::Tagged>),
     Error(String),
 }
 

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use super::{Connection, Reply, Request, TIMEOUT, read_line, roots, write_line};
 use crate::files::{self, Cluster};
 use crate::store::Store;
-use crate::{certificates, programs};
+use crate::{certificates, images, programs};
 
 const CONNECTIONS: usize = 64;
 
@@ -65,6 +65,7 @@ async fn serve(stream: TcpStream, store: &Store) -> Result<()> {
         (Ok(Request::Programs { version, .. }), Reply::Files(list)) => {
             programs::send(version, &list, &mut connection).await
         }
+        (Ok(Request::ImageArchive { id, .. }), Reply::Image(_)) => images::send(&id, &mut connection).await,
         _ => Ok(()),
     }
 }
@@ -86,6 +87,8 @@ async fn answer(store: &Store, certificate: &[u8], request: &Request) -> Result<
         Request::Certificates { node, requests } => {
             sign(store, &caller, node, requests).await.map(Reply::Certificates)
         }
+        Request::Image { name } => images::find(name).await.map(Reply::Image),
+        Request::ImageArchive { name, id } => images::check_offered(name, id).await,
         Request::Secrets => {
             ensure!(caller.is_manager, "machine {} is not a manager, and gets no secrets", caller.id);
             tracing::info!(machine = %caller.id, "secrets sent");

@@ -1,0 +1,233 @@
+//! Brings an image that was built or loaded on a manager to the node whose kubelet pulls it.
+//!
+//! Before each pull by tag, the engine writes the name to a socket and waits. Of the images that this node and the
+//! managers have under that name, the one that was tagged last counts. A copy keeps the time of its original, so it never
+//! outdates a newer build. An image that is in its registry is not passed on: pods get it there, with their credentials.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use connection_limit::Limit;
+use engine_client::{Client, Error, Request as Call};
+use futures_util::TryStreamExt as _;
+use futures_util::future::join_all;
+use http_body_util::{BodyExt as _, StreamBody};
+use kube_client::BoxFuture;
+use kube_core::layout::DIRECTORY;
+use net_transport::accept::{self, OnStop};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::timeout;
+
+use crate::files::{self, Running};
+use crate::peer::{self, Connection, Reply, Request, TIMEOUT};
+
+const SOCKET: &str = "/run/docker/cri-images.sock";
+const ENGINE: &str = "/run/docker.sock";
+/// What a lost manager adds to each pull.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(8);
+/// The engine waits no longer.
+const PULL_TIMEOUT: Duration = Duration::from_secs(600);
+const LONGEST_NAME: u64 = 1024;
+const CONNECTIONS: usize = 32;
+
+/// The image that a machine has under a name.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Tagged {
+    id: String,
+    /// Milliseconds since 1970.
+    time: i64,
+    /// It was pulled from the name's registry, or pushed there.
+    is_in_registry: bool,
+}
+
+/// Opens the socket, and returns the task that serves it.
+pub(crate) fn listen(own: Ipv4Addr) -> Result<BoxFuture<'static, ()>> {
+    files::remove(SOCKET)?;
+    let listener = UnixListener::bind(SOCKET).with_context(|| format!("could not listen on {SOCKET}"))?;
+    Ok(Box::pin(async move {
+        let connection = move |mut engine: UnixStream, _| -> BoxFuture<'static, ()> {
+            Box::pin(async move {
+                let mut name = String::new();
+                let pull = async {
+                    BufReader::new((&mut engine).take(LONGEST_NAME)).read_line(&mut name).await?;
+                    provide(name.trim(), own).await
+                };
+                let provided = timeout(PULL_TIMEOUT, pull).await.context("it took too long");
+                if let Err(error) = provided.and_then(|provided| provided) {
+                    tracing::warn!(image = name.trim(), error = %format!("{error:#}"), "image not copied");
+                }
+            })
+        };
+        accept::each(Limit::new("images", CONNECTIONS), OnStop::Close, || listener.accept(), connection).await;
+    }))
+}
+
+async fn provide(name: &str, own: Ipv4Addr) -> Result<()> {
+    let request = Request::Image { name: name.to_owned() };
+    let query = |manager: Ipv4Addr| {
+        let request = &request;
+        async move {
+            match timeout(QUERY_TIMEOUT, peer::call(&[manager], request)).await {
+                Ok(Ok((Reply::Image(tagged), _))) => Some((manager, tagged?)),
+                _ => None,
+            }
+        }
+    };
+    let others = Running::load()?.managers.into_iter().filter(|manager| *manager != own);
+    let offers = join_all(others.map(query)).await.into_iter().flatten().collect();
+    let here = find(name).await?;
+    let Some((manager, newest)) = choose(here.as_ref(), offers) else { return Ok(()) };
+    if newest.is_in_registry {
+        // An outdated copy would keep the engine from pulling.
+        if here.is_some_and(|here| !here.is_in_registry && Path::new(&record(&here.id)).exists()) {
+            engine().call(&delete(name).with("force", "1")).await?;
+        }
+        return Ok(());
+    }
+    let id = &newest.id;
+    ensure!(id.strip_prefix("sha256:").is_some_and(|it| it.bytes().all(|c| c.is_ascii_hexdigit())), "invalid id");
+    remove_unused_copies().await;
+    files::write(&record(id), &newest.time.to_string())?;
+    if inspect(id).await?.is_none() {
+        let request = Request::ImageArchive { name: name.to_owned(), id: id.clone() };
+        load(peer::call(&[manager], &request).await?.1).await?;
+    }
+    let (repository, tag) = name.rsplit_once(':').context("the name has no tag")?;
+    engine().call(&Call::post(format!("/images/{id}/tag")).with("repo", repository).with("tag", tag)).await?;
+    if let Some(copy) = inspect(id).await?.and_then(|image| describe(name, &image)) {
+        files::write(&record(id), &format!("{} {}", newest.time, copy.time))?;
+    }
+    tracing::info!(image = name, %manager, "image copied");
+    Ok(())
+}
+
+/// The newest offer, if it is another image than this node's and newer.
+fn choose(here: Option<&Tagged>, offers: Vec<(Ipv4Addr, Tagged)>) -> Option<(Ipv4Addr, Tagged)> {
+    let newest = offers.into_iter().max_by_key(|(_, it)| (it.time, it.is_in_registry));
+    newest.filter(|(_, it)| here.is_none_or(|here| here.id != it.id && here.time < it.time))
+}
+
+/// What this machine has under a name.
+pub(crate) async fn find(name: &str) -> Result<Option<Tagged>> {
+    let Some(mut tagged) = inspect(name).await?.and_then(|image| describe(name, &image)) else { return Ok(None) };
+    let times = files::read(&record(&tagged.id))?.filter(|_| !tagged.is_in_registry).unwrap_or_default();
+    let mut times = times.split(' ').filter_map(|time| time.parse::<i64>().ok());
+    // Unless the user has tagged it since.
+    if let Some(original) = times.next().filter(|_| times.next().is_none_or(|copied| copied == tagged.time)) {
+        tagged.time = original;
+    }
+    Ok(Some(tagged))
+}
+
+/// `None` unless `name` is a tag of the image: the engine finds images by their ids too.
+fn describe(name: &str, image: &Value) -> Option<Tagged> {
+    let short = name.strip_prefix("docker.io/library/").or(name.strip_prefix("docker.io/")).unwrap_or(name);
+    let repository = short.rsplit_once(':')?.0;
+    let listed = |key: &str| image[key].as_array().into_iter().flatten().filter_map(Value::as_str);
+    listed("RepoTags").find(|tag| *tag == short)?;
+    let time = OffsetDateTime::parse(image["Metadata"]["LastTagTime"].as_str()?, &Rfc3339).ok()?;
+    Some(Tagged {
+        id: image["Id"].as_str()?.to_owned(),
+        time: time.unix_timestamp() * 1000 + i64::from(time.millisecond()),
+        is_in_registry: listed("RepoDigests").any(|digest| digest.split('@').next() == Some(repository)),
+    })
+}
+
+/// Fails unless [`send`] may pass this image on.
+pub(crate) async fn check_offered(name: &str, id: &str) -> Result<Reply> {
+    let tagged = find(name).await?.filter(|it| it.id == id && !it.is_in_registry);
+    Ok(Reply::Image(Some(tagged.with_context(|| format!("it has no image {name} of its own with that id"))?)))
+}
+
+/// Writes the image's archive. Only a whole one ends with an orderly close.
+pub(crate) async fn send(id: &str, to: &mut Connection) -> Result<()> {
+    let mut archive = engine().stream(&Call::get(format!("/images/{id}/get"))).await?;
+    while let Some(frame) = timeout(TIMEOUT, archive.frame()).await? {
+        timeout(TIMEOUT, to.write_all(&frame?.into_data().unwrap_or_default())).await??;
+    }
+    Ok(timeout(TIMEOUT, to.shutdown()).await??)
+}
+
+async fn load(archive: Connection) -> Result<()> {
+    let chunks = tokio_util::io::ReaderStream::with_capacity(archive, 1 << 16).map_ok(hyper::body::Frame::data);
+    let request = Call::post("/images/load").with("quiet", "1").encode()?;
+    let stream = UnixStream::connect(ENGINE).await.context("the engine does not answer")?;
+    let mut connection = net_transport::client::Connection::open(Box::new(stream)).await?;
+    let response = connection.send(request.map(|_| StreamBody::new(chunks).boxed_unsync())).await?;
+    let is_accepted = response.status().is_success();
+    let text = net_transport::body::read(response.into_body(), 1 << 20).await?;
+    let text = String::from_utf8_lossy(&text);
+    ensure!(is_accepted && !text.contains("\"errorDetail\""), "the engine did not load it: {}", text.trim());
+    Ok(())
+}
+
+/// kubelet collects only what it pulled from a registry. The engine keeps an image that a container uses.
+async fn remove_unused_copies() {
+    for entry in std::fs::read_dir(record("")).into_iter().flatten().flatten().collect::<Vec<_>>() {
+        let id = entry.file_name().to_string_lossy().into_owned();
+        let is_gone = match inspect(&id).await {
+            Ok(Some(image)) => image["RepoTags"].get(0).is_none() && engine().call(&delete(&id)).await.is_ok(),
+            found => found.is_ok(),
+        };
+        if is_gone {
+            // The next copy is another chance.
+            let _ = files::remove(&record(&id));
+        }
+    }
+}
+
+async fn inspect(name: &str) -> Result<Option<Value>> {
+    match engine().json(&Call::get(format!("/images/{name}/json"))).await {
+        Err(Error::Status(status, _)) if status == hyper::StatusCode::NOT_FOUND => Ok(None),
+        image => Ok(Some(image?)),
+    }
+}
+
+fn delete(name: &str) -> Call {
+    Call::new(hyper::Method::DELETE, format!("/images/{name}"))
+}
+
+/// The file that marks an image as a copy, with the time of its original and then its own.
+fn record(id: &str) -> String {
+    format!("{DIRECTORY}/images/{id}")
+}
+
+fn engine() -> Client {
+    Client::local(Path::new(ENGINE), TIMEOUT)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_newer_image_replaces_this_nodes() {
+        let tagged = |id: &str, time| Tagged { id: id.into(), time, is_in_registry: false };
+        let offers = || vec![(Ipv4Addr::LOCALHOST, tagged("new", 5)), (Ipv4Addr::LOCALHOST, tagged("old", 1))];
+        let chosen = |here: Option<Tagged>| choose(here.as_ref(), offers()).map(|(_, it)| it.id);
+        assert_eq!(chosen(None).as_deref(), Some("new"));
+        assert_eq!(chosen(Some(tagged("old", 1))).as_deref(), Some("new"));
+        assert_eq!((chosen(Some(tagged("new", 2))), chosen(Some(tagged("own", 6)))), (None, None));
+    }
+
+    #[test]
+    fn an_image_is_in_a_registry_only_under_the_name_that_it_was_pulled_by() {
+        let image = json!({
+            "Id": "sha256:ab", "RepoTags": ["app:latest", "host:5000/base:1"], "RepoDigests": ["host:5000/base@sha256:cd"],
+            "Metadata": {"LastTagTime": "1970-01-01T00:00:02.5Z"},
+        });
+        let expected = Tagged { id: "sha256:ab".into(), time: 2500, is_in_registry: false };
+        assert_eq!(describe("docker.io/library/app:latest", &image), Some(expected));
+        assert!(describe("host:5000/base:1", &image).unwrap().is_in_registry);
+        assert_eq!(describe("sha256:ab", &image), None);
+    }
+}
