@@ -38,6 +38,14 @@ export function commandsOf(row) {
         summary: row.facts.Driver ? `rmachine ssh ${name}` : fleet('ssh'),
         log: has(row, 'console') && `rmachine logs -f ${name}`,
       };
+    case 'pod': {
+      const [namespace, pod] = row.name.split('/').map(quoted);
+      return { summary: `kubectl --context rmachine-${model.summary.cluster} describe -n ${namespace} pod ${pod}` };
+    }
+    case 'node':
+      return { summary: `kubectl --context rmachine-${model.summary.cluster} describe node ${name}` };
+    case 'kubernetes':
+      return { summary: tool('status') };
     default:
       return { summary: `${tool('kvctl')} endpoint status` };
   }

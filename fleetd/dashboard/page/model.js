@@ -2,7 +2,7 @@
 import { byLine, follow, request } from './api.js';
 
 const MAX_EVENTS = 1000;
-const KINDS = ['store', 'machine', 'member', 'unit', 'stack', 'service', 'project', 'container'];
+const KINDS = ['store', 'machine', 'member', 'kubernetes', 'node', 'unit', 'stack', 'service', 'project', 'container', 'pod'];
 const collator = new Intl.Collator('en', { numeric: true });
 const selections = new Map();
 
@@ -54,7 +54,8 @@ export const serverTime = () => Date.now() + model.skew;
 export const keyOf = row => row.id.split('/').pop();
 export const has = (row, trait) => row?.traits?.includes(trait);
 export const machineOf = row => (row.kind === 'machine' ? row : model.rows.get(`machine/${row.on[0]}`));
-export const kindName = row => ({ member: 'store member', project: 'compose project' })[row.kind] ?? row.kind;
+export const kindName = row =>
+  ({ member: 'store member', project: 'compose project', kubernetes: 'control plane' })[row.kind] ?? row.kind;
 export const isProblem = row => row.health === 'failed' || row.health === 'warning';
 export const rowsOf = kind => selection(kind, () => model.sorted.filter(row => row.kind === kind));
 export const unitPath = (resource, row) => `/fleet/v1/${resource}/${encodeURIComponent(row.name)}`;

@@ -34,7 +34,7 @@ pub use reply::Reply;
 pub use routes::is_from_another_site;
 pub use rows::{Health, Status};
 pub use topology::{Cluster, Machine, Probe, Topology};
-pub use workstation::{PortAccess, PowerAction, Workstation};
+pub use workstation::{KubernetesProblem, PortAccess, PowerAction, Workstation};
 
 /// Milliseconds since 1970.
 type Millis = i64;

@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+use crate::Status;
+
 /// The owner of the machines. `machine` is a [`Machine::name`](crate::Machine::name). The methods may block.
 pub trait Workstation: Send + Sync {
     /// How a browser here reaches the ports that containers on the machine publish.
@@ -12,6 +14,24 @@ pub trait Workstation: Send + Sync {
     /// # Errors
     /// The message for the page.
     fn power(&self, machine: &str, action: PowerAction) -> Result<(), String>;
+
+    /// What needs attention in the Kubernetes of a cluster, if it has one.
+    fn kubernetes(&self, _cluster: &str) -> Vec<KubernetesProblem> {
+        Vec::new()
+    }
+}
+
+/// A pod or node that needs attention, or Kubernetes as a whole.
+#[derive(Clone, Debug, PartialEq)]
+pub struct KubernetesProblem {
+    /// That of a pod.
+    pub namespace: Option<String>,
+    /// Empty for the whole.
+    pub name: String,
+    /// The node that it is, or is on; or empty.
+    pub node: String,
+    /// What is wrong.
+    pub status: Status,
 }
 
 /// What brings a machine back.

@@ -65,7 +65,8 @@ pub(crate) fn listen(own: Ipv4Addr) -> Result<BoxFuture<'static, ()>> {
                 }
             })
         };
-        accept::each(Limit::new("images", CONNECTIONS), OnStop::Close, || listener.accept(), connection).await;
+        accept::each(Limit::new("images", CONNECTIONS), OnStop::Close, || listener.accept(), connection)
+            .await;
     }))
 }
 
@@ -92,7 +93,10 @@ async fn provide(name: &str, own: Ipv4Addr) -> Result<()> {
         return Ok(());
     }
     let id = &newest.id;
-    ensure!(id.strip_prefix("sha256:").is_some_and(|it| it.bytes().all(|c| c.is_ascii_hexdigit())), "invalid id");
+    ensure!(
+        id.strip_prefix("sha256:").is_some_and(|it| it.bytes().all(|c| c.is_ascii_hexdigit())),
+        "invalid id"
+    );
     remove_unused_copies().await;
     files::write(&record(id), &newest.time.to_string())?;
     if inspect(id).await?.is_none() {
@@ -116,7 +120,9 @@ fn choose(here: Option<&Tagged>, offers: Vec<(Ipv4Addr, Tagged)>) -> Option<(Ipv
 
 /// What this machine has under a name.
 pub(crate) async fn find(name: &str) -> Result<Option<Tagged>> {
-    let Some(mut tagged) = inspect(name).await?.and_then(|image| describe(name, &image)) else { return Ok(None) };
+    let Some(mut tagged) = inspect(name).await?.and_then(|image| describe(name, &image)) else {
+        return Ok(None);
+    };
     let times = files::read(&record(&tagged.id))?.filter(|_| !tagged.is_in_registry).unwrap_or_default();
     let mut times = times.split(' ').filter_map(|time| time.parse::<i64>().ok());
     // Unless the user has tagged it since.
@@ -156,7 +162,8 @@ pub(crate) async fn send(id: &str, to: &mut Connection) -> Result<()> {
 }
 
 async fn load(archive: Connection) -> Result<()> {
-    let chunks = tokio_util::io::ReaderStream::with_capacity(archive, 1 << 16).map_ok(hyper::body::Frame::data);
+    let chunks =
+        tokio_util::io::ReaderStream::with_capacity(archive, 1 << 16).map_ok(hyper::body::Frame::data);
     let request = Call::post("/images/load").with("quiet", "1").encode()?;
     let stream = UnixStream::connect(ENGINE).await.context("the engine does not answer")?;
     let mut connection = net_transport::client::Connection::open(Box::new(stream)).await?;
@@ -173,7 +180,9 @@ async fn remove_unused_copies() {
     for entry in std::fs::read_dir(record("")).into_iter().flatten().flatten().collect::<Vec<_>>() {
         let id = entry.file_name().to_string_lossy().into_owned();
         let is_gone = match inspect(&id).await {
-            Ok(Some(image)) => image["RepoTags"].get(0).is_none() && engine().call(&delete(&id)).await.is_ok(),
+            Ok(Some(image)) => {
+                image["RepoTags"].get(0).is_none() && engine().call(&delete(&id)).await.is_ok()
+            }
             found => found.is_ok(),
         };
         if is_gone {
@@ -212,7 +221,8 @@ mod tests {
     #[test]
     fn only_a_newer_image_replaces_this_nodes() {
         let tagged = |id: &str, time| Tagged { id: id.into(), time, is_in_registry: false };
-        let offers = || vec![(Ipv4Addr::LOCALHOST, tagged("new", 5)), (Ipv4Addr::LOCALHOST, tagged("old", 1))];
+        let offers =
+            || vec![(Ipv4Addr::LOCALHOST, tagged("new", 5)), (Ipv4Addr::LOCALHOST, tagged("old", 1))];
         let chosen = |here: Option<Tagged>| choose(here.as_ref(), offers()).map(|(_, it)| it.id);
         assert_eq!(chosen(None).as_deref(), Some("new"));
         assert_eq!(chosen(Some(tagged("old", 1))).as_deref(), Some("new"));

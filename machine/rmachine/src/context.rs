@@ -52,6 +52,15 @@ impl Context {
         Ok(Self { store: self.store.clone(), certs: self.certs.clone(), cancel })
     }
 
+    /// The same for a task that is never interrupted, and leaves Ctrl-C as it is.
+    pub(crate) fn uninterrupted(&self) -> Self {
+        Self {
+            store: self.store.clone(),
+            certs: self.certs.clone(),
+            cancel: OnceLock::from(Cancel::default()),
+        }
+    }
+
     /// The switch; from its first use on Ctrl-C throws it instead of ending the program.
     pub(crate) fn cancel(&self) -> &Cancel {
         self.cancel.get_or_init(|| {

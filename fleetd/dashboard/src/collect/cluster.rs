@@ -20,6 +20,7 @@ use crate::observed::Observation;
 /// The ids of the registered machines, kept by the watch so that no poll has to read them.
 pub(super) type Registered = watch::Sender<BTreeSet<String>>;
 
+const KUBERNETES_INTERVAL: Duration = Duration::from_secs(5);
 const AUTOSCALER_INTERVAL: Duration = Duration::from_secs(3);
 /// Between two machines, so that a large cluster costs no more in a second than a small one.
 const DISK_PAUSE: Duration = Duration::from_millis(250);
@@ -55,8 +56,21 @@ impl Collector {
             self.follow_members(&cluster),
             self.poll_health(&cluster, registered),
             self.poll_autoscalers(&cluster),
+            self.poll_kubernetes(&cluster.name),
             self.poll_machines(&cluster, registered)
         );
+    }
+
+    async fn poll_kubernetes(&self, cluster: &str) {
+        let Some(workstation) = &self.workstation else { return };
+        loop {
+            let (workstation, cluster) = (Arc::clone(workstation), cluster.to_owned());
+            if let Ok(problems) = tokio::task::spawn_blocking(move || workstation.kubernetes(&cluster)).await
+            {
+                self.report(Observation::Kubernetes(problems)).await;
+            }
+            sleep(KUBERNETES_INTERVAL).await;
+        }
     }
 
     /// Reads the whole registry, and returns when the watch cannot continue.

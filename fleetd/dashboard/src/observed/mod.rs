@@ -11,7 +11,7 @@ use fleet_registry::{Change, Snapshot};
 use crate::collect::engine::Container;
 use crate::collect::members::StoreMember;
 use crate::collect::swarm::{Swarm, SwarmReading};
-use crate::{Millis, PortAccess, Status, Topology};
+use crate::{KubernetesProblem, Millis, PortAccess, Status, Topology};
 pub(crate) use fleet::Fleet;
 
 /// A disk that is fuller, in percent, needs attention.
@@ -31,6 +31,7 @@ pub(crate) enum Observation {
     Engine(String, EngineChange),
     Swarm(String, SwarmReading),
     Disk(String, u8),
+    Kubernetes(Vec<KubernetesProblem>),
     /// Of all machines whose fleetd reports any.
     Problems(BTreeMap<String, Vec<Problem>>),
 }
@@ -58,6 +59,7 @@ pub(crate) struct Observed {
     pub(crate) full_disks: BTreeMap<String, u8>,
     /// What fleetd reports, by machine.
     pub(crate) problems: BTreeMap<String, Vec<Problem>>,
+    pub(crate) kubernetes: Vec<KubernetesProblem>,
 }
 
 #[derive(Default)]
@@ -96,6 +98,7 @@ impl Observed {
             }
             Observation::StoreMembers(members) => return replace(&mut self.store_members, Some(members)),
             Observation::Problems(problems) => return replace(&mut self.problems, problems),
+            Observation::Kubernetes(problems) => return replace(&mut self.kubernetes, problems),
             Observation::Autoscalers(autoscalers) => self.autoscalers = autoscalers,
             Observation::Engine(id, change) => {
                 return self.engines.get_mut(&id).is_some_and(|it| it.apply(change));
@@ -116,6 +119,7 @@ impl Observed {
         if name(&topology) != name(&self.topology) {
             (self.fleet, self.store_members, self.autoscalers, self.problems) = Default::default();
             self.store_is_slow = false;
+            self.kubernetes.clear();
         }
         self.engines.retain(|id, _| followed.contains(id));
         for id in followed {

@@ -2,6 +2,7 @@
 
 mod causes;
 mod containers;
+mod kubernetes;
 mod machines;
 mod ports;
 mod services;
@@ -106,6 +107,9 @@ pub(crate) enum Kind {
     Stack,
     Store,
     Member,
+    Kubernetes,
+    Node,
+    Pod,
 }
 
 impl From<Kind> for &str {
@@ -119,6 +123,9 @@ impl From<Kind> for &str {
             Kind::Stack => "stack",
             Kind::Store => "store",
             Kind::Member => "member",
+            Kind::Kubernetes => "kubernetes",
+            Kind::Node => "node",
+            Kind::Pod => "pod",
         }
     }
 }
@@ -215,6 +222,7 @@ pub(crate) fn derive(observed: &Observed, now: Millis) -> (Summary, Vec<Row>) {
     rows.extend(units::rows(observed, outage));
     rows.extend(containers::rows(observed));
     rows.extend(services::rows(observed));
+    rows.extend(kubernetes::rows(observed));
     causes::resolve(&mut rows);
     let cluster = observed.topology.cluster.as_ref().map(|cluster| cluster.name.clone());
     let complete = observed

@@ -279,3 +279,20 @@ fn a_port_links_to_where_it_is_open_for_the_browser() {
         ["53/udp", "http://[2001:db8::1]:80/", "9443/tcp"]
     );
 }
+
+#[test]
+fn a_pod_on_a_node_that_is_not_ready_is_an_effect_of_that() {
+    let problem = |namespace: Option<&str>, name: &str, node: &str| crate::KubernetesProblem {
+        namespace: namespace.map(str::to_owned),
+        name: name.into(),
+        node: node.into(),
+        status: Status::new(Health::Failed, "NotReady"),
+    };
+    let problems =
+        vec![problem(None, "b", "b"), problem(Some("n"), "web", "b"), problem(Some("n"), "db", "a")];
+    let mut observed = Observed::default();
+    assert!(observed.apply(Observation::Kubernetes(problems), 0));
+    let rows: Vec<String> =
+        derive(&observed, 0).1.iter().map(|row| format!("{} {:?}", row.id, row.causes)).collect();
+    assert_eq!(rows, ["node/b []", r#"pod/n/web ["node/b"]"#, "pod/n/db []"]);
+}

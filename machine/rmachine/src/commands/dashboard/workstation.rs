@@ -1,21 +1,21 @@
-//! What the dashboard needs from this workstation: where published ports are open, and starting machines.
+//! What the dashboard needs from this workstation: where published ports are open, starting machines, and Kubernetes.
 
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
-use dashboard::{PortAccess, PowerAction, Workstation};
+use dashboard::{Health, KubernetesProblem, PortAccess, PowerAction, Status, Workstation};
 use machine_core::driver::Protocol;
-use machine_store::Store;
 
+use crate::context::Context;
 use crate::machine::Machine;
-use crate::ports;
+use crate::{kubernetes, ports};
 
-pub(super) struct Machines(pub(super) Store);
+pub(super) struct Machines(pub(super) Context);
 
 impl Machines {
     fn access(&self, name: &str) -> Option<PortAccess> {
-        let machine = Machine::in_store(&self.0, self.0.load(&name.parse().ok()?).ok()?).ok()?;
+        let machine = Machine::load(&self.0, &name.parse().ok()?).ok()?;
         if machine.kind.hypervisor().is_none() {
             let url: http::Uri = machine.driver.engine_url()?.parse().ok()?;
             return Some(PortAccess::Direct(url.host()?.to_owned()));
@@ -33,11 +33,27 @@ impl Workstation for Machines {
         self.access(machine).unwrap_or(PortAccess::Forwarded(Vec::new()))
     }
 
+    fn kubernetes(&self, cluster: &str) -> Vec<KubernetesProblem> {
+        let Ok(name) = cluster.parse() else { return Vec::new() };
+        let Ok(Some(record)) = kubernetes::installed(&self.0, &name) else { return Vec::new() };
+        match kubernetes::status::observe(&self.0, &name, record.settings.network) {
+            Ok(health) => Vec::from_iter(health.findings.into_iter().map(|it| {
+                let status = Status::new(Health::Failed, it.state).because(it.reason);
+                KubernetesProblem { namespace: it.namespace, name: it.name, node: it.node, status }
+            })),
+            Err(failure) => {
+                let status = Status::new(Health::Failed, "unreachable").because(failure.message);
+                let status = status.next("The dashboard keeps trying.");
+                vec![KubernetesProblem { namespace: None, name: String::new(), node: String::new(), status }]
+            }
+        }
+    }
+
     /// In a process and a group of its own, so that the end of the dashboard does not interrupt it.
     fn power(&self, machine: &str, action: PowerAction) -> Result<(), String> {
         let output = std::env::current_exe().and_then(|program| {
             let mut command = Command::new(program);
-            command.arg("-s").arg(self.0.root()).args([action.verb(), machine]);
+            command.arg("-s").arg(self.0.store.root()).args([action.verb(), machine]);
             command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).output()
         });
         let output = output.map_err(|error| format!("rmachine does not run: {error}"))?;
