@@ -144,6 +144,20 @@ async fn the_next_machine_waits_for_a_unit_that_could_not_move() {
 }
 
 #[tokio::test]
+async fn a_restart_waits_for_a_kubernetes_node_to_drain_and_to_return_but_not_for_ever() {
+    let Some(mut cluster) = Cluster::start() else { return };
+    cluster.populate().await;
+    cluster.put("/_rmachine/kubernetes/node/beta", "b").await;
+    assert_eq!(cluster.lock("b").await, "423 draining");
+    cluster.put("/_rmachine/kubernetes/drained/b", "").await;
+    assert_eq!([cluster.lock("b").await, cluster.unlock("b").await], ["200", "423 resuming"]);
+    cluster.registry.client().delete("/_rmachine/kubernetes/drained/b").await.unwrap();
+    assert_eq!([cluster.unlock("b").await, cluster.lock("b").await], ["200", "423 draining"]);
+    cluster.now = 300;
+    assert_eq!(cluster.lock("b").await, "200");
+}
+
+#[tokio::test]
 async fn a_clock_that_is_set_back_lengthens_no_wait() {
     let Some(mut cluster) = Cluster::start() else { return };
     cluster.populate().await;

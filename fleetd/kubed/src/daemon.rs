@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use kube_core::layout::{Program, private};
+use kube_core::layout::{self, Program, private};
 use kube_core::rollout::{self, Position};
 use kube_core::{Problem, Settings};
 use tokio::sync::watch;
@@ -278,8 +278,9 @@ impl Daemon {
         }
         match able.map(|view| rollout::check_api_servers(desired, &view.api_servers)) {
             Some(Ok(())) if running.kubelet != Some(desired) => {
-                running.kubelet = Some(desired);
+                let former = running.kubelet.replace(desired);
                 running.save()?;
+                former.map_or(Ok(()), |former| files::remove(&layout::programs(former)))?;
             }
             Some(Err(reason)) if running.kubelet != Some(desired) => waiting = waiting.or(Some(reason)),
             _ => {}
@@ -298,9 +299,6 @@ impl Daemon {
                     unit.restart().await?;
                 }
             }
-        }
-        if version == desired && waiting.is_none() && able.is_some() {
-            programs::remove_older(desired)?;
         }
         Ok(waiting.map_or(Outcome::Settled, Outcome::Waiting))
     }

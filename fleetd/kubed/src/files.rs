@@ -1,7 +1,9 @@
 //! kubed's own files. All are replaced as a whole, and only root may read them. Errors name the file.
 
+use std::fs::File;
 use std::io::ErrorKind;
 use std::net::Ipv4Addr;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow};
@@ -89,10 +91,17 @@ pub(crate) fn read(path: &str) -> Result<Option<String>> {
 /// Leaves a file alone that has this text already.
 pub(crate) fn write(path: &str, text: &str) -> Result<()> {
     if read(path)?.as_deref() == Some(text) {
-        Ok(())
-    } else {
-        swarm_node::state::write(Path::new(path), text)
+        return Ok(());
     }
+    let _lock = lock()?;
+    swarm_node::state::write(Path::new(path), text)
+}
+
+/// Held while a file is replaced: the daemon, `install` and `join` may write the same one at the same moment.
+pub(crate) fn lock() -> Result<File> {
+    let path = format!("{RUN}.lock");
+    let file = File::options().append(true).create(true).mode(0o600).open(&path);
+    file.and_then(|file| file.lock().map(|()| file)).with_context(|| format!("could not lock {path}"))
 }
 
 /// Removes a file, a link or a whole directory, if it exists.

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use kube_core::Version;
-use kube_core::layout::{self, DIRECTORY, LOADER, Program};
+use kube_core::layout::{self, LOADER, Program};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::files;
@@ -31,18 +31,6 @@ pub(crate) fn command(program: Program, version: Version) -> Result<Vec<String>>
 pub(crate) fn missing(version: Version, is_manager: bool) -> Vec<Program> {
     let needed = Program::ALL.into_iter().filter(|program| is_manager || *program == Program::Kubelet);
     needed.filter(|program| !Path::new(&layout::programs(version)).join(program.name()).is_file()).collect()
-}
-
-/// Deletes the programs of the versions before `version`.
-pub(crate) fn remove_older(version: Version) -> Result<()> {
-    for entry in std::fs::read_dir(format!("{DIRECTORY}/programs"))?.flatten() {
-        if let Ok(other) = entry.file_name().to_string_lossy().parse::<Version>()
-            && other < version
-        {
-            files::remove(&layout::programs(other))?;
-        }
-    }
-    Ok(())
 }
 
 /// The names and sizes of the files that a node needs for `programs`. Libraries come first, so that a node that has a

@@ -99,8 +99,10 @@ pub(crate) async fn resume() {
 
 /// Writes a unit's file and loads it.
 pub(crate) async fn write(path: &str, text: &str) -> Result<()> {
+    let lock = files::lock()?;
     let created = Path::new(path).parent().map_or(Ok(()), std::fs::create_dir_all);
     let written = created.and_then(|()| fleet_join::write_durably(Path::new(path), text.as_bytes(), 0o644));
+    drop(lock);
     written.with_context(|| format!("could not write {path}"))?;
     systemctl(&["daemon-reload"]).await.map(drop)
 }
