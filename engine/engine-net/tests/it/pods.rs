@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use engine_net::dual_stack::Netns;
@@ -11,8 +11,6 @@ use engine_net::dual_stack::pods::{CniDirectories, HostPort, Pod, PodError, PodN
 use serde_json::json;
 
 use crate::rig::{self, HOST, Host, Rig, WORLD, rig};
-
-const PLUGINS: &str = "/usr/lib/cni";
 
 fn open(rig: &Rig) -> PodNetwork {
     PodNetwork::open(&rig.dir.path().join("pods"), rig.dir.path()).unwrap()
@@ -99,12 +97,15 @@ fn addresses_and_ports_survive_a_restart_but_not_their_namespace() {
 
 #[test]
 fn cni_plugins_connect_pods_and_are_called_again_after_a_restart() {
-    if !Path::new(PLUGINS).exists() {
+    // Setup unpacks the plugins with containerd.
+    let unpacked = test_kit::installed("containerd").and_then(|it| Some(it.parent()?.join("../lib/cni")));
+    let Some(plugins) = unpacked.into_iter().chain([PathBuf::from("/usr/lib/cni")]).find(|it| it.exists())
+    else {
         return must_run::skip("containernetworking-plugins is not installed");
-    }
+    };
     let Some(rig) = rig() else { return };
     let (configuration, leases) = (rig.dir.path().join("net.d"), rig.dir.path().join("leases"));
-    configure(&rig, Some(CniDirectories { configuration: configuration.clone(), plugins: PLUGINS.into() }));
+    configure(&rig, Some(CniDirectories { configuration: configuration.clone(), plugins }));
     let network = open(&rig);
     network.set_range("10.244.3.0/24").unwrap();
     assert!(message(network.check()).contains("install a network plugin"));
@@ -126,7 +127,7 @@ fn cni_plugins_connect_pods_and_are_called_again_after_a_restart() {
             .count()
     };
     install(json!({"type": "absent"}));
-    assert!(message(network.check()).contains("could not find the CNI plugin /usr/lib/cni/absent"));
+    assert!(message(network.check()).contains("lib/cni/absent: No such file"));
     install(json!({"type": "tuning", "dataDir": leases, "sysctl": {"net.no.such": "1"}}));
     assert!(message(attach(&rig, &network, "failed", &[])).starts_with("CNI plugin tuning failed (ADD)"));
     assert_eq!(leased(), 0, "the first plugin's work is undone");
