@@ -77,8 +77,10 @@ fn ignition(node: &Node, id: &str, managers: &[Node], authority: &Authority) -> 
     let others: Vec<_> = managers.iter().map(|it| it.address).filter(|it| *it != node.address).collect();
     let (is_manager, now) = (others.len() < managers.len(), OffsetDateTime::now_utc());
     let role = if is_manager { MemberRole::Manager } else { MemberRole::Worker };
-    let (request, names) =
-        (SigningRequest::create(id).unwrap(), [node.address.to_string(), "127.0.0.1".into()]);
+    let (request, names) = (
+        SigningRequest::create(id).unwrap(),
+        [node.name.clone(), node.address.to_string(), "127.0.0.1".into()],
+    );
     let cert = authority.sign(&request.request, id, &names, role, now, MEMBER_LIFE).unwrap();
     let revoked = authority.revocation_list(&[], 0, now).unwrap();
     cluster::config(&Part {

@@ -34,6 +34,17 @@ fn three_managers_renew_certificates_and_survive_a_loss_and_a_restart() {
 }
 
 #[test]
+#[ignore = "takes minutes: API servers start five times"]
+fn nodes_follow_their_machines_through_a_restore_an_upgrade_and_changes_of_role() {
+    let Some(cluster) = Cluster::start(1, 1, settings()) else { return };
+    let story = cluster.story();
+    if story.run(&["nodes"], 1) {
+        story.run(&["peers", "machine-drain", "restore", "roles", "removal"], 1);
+    }
+    story.finish();
+}
+
+#[test]
 #[ignore = "starts two control planes, and checks the steps rather than the product"]
 fn the_steps_hold_on_containerd_and_kube_proxy() {
     let Some(cluster) = Cluster::start(1, 1, settings()) else { return };
