@@ -1,5 +1,5 @@
-//! The table of calls. Each takes one message and returns one; all others are `Unimplemented`, on which clients fall
-//! back or go without.
+//! The table of calls. Each takes one message, and all but the streamed lists return one. Other calls are
+//! `Unimplemented`, on which clients fall back or go without.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use engine_grpc::{Call, Code, Status};
 use prost::Message;
 
-use crate::{Cri, Result, cadvisor, containers, images, listing, sandboxes, stats, status, streaming};
+use crate::{Cri, Result, cadvisor, containers, images, listing, proto, sandboxes, stats, status, streaming};
 
 /// Calls that run to their end although the client has canceled them, so that nothing stays half made.
 const CHANGES: [&str; 5] = ["Run", "Create", "Start", "Stop", "Remove"];
@@ -40,11 +40,29 @@ macro_rules! methods {
                     // Boxed, so that a poll does not allocate the state of the largest call.
                     engine_grpc::frame(&Box::pin($handler(cri, request)).await?, &mut response);
                 })*
-                _ => return Err(Status::new(Code::Unimplemented, format!("{method} is not implemented"))),
+                _ => stream_list(cri, method, request, &mut response).await?,
             }
             Ok(response)
         }
     };
+}
+
+/// The lists with one message for each item, which newer clients request because no size limit applies to them.
+async fn stream_list(cri: &Arc<Cri>, method: &str, request: Bytes, response: &mut Vec<u8>) -> Result<()> {
+    match method {
+        "/runtime.v1.RuntimeService/StreamPodSandboxes" => {
+            for item in listing::sandboxes(cri, Message::decode(request)?).await?.items {
+                engine_grpc::frame(&proto::ListPodSandboxResponse { items: vec![item] }, response);
+            }
+        }
+        "/runtime.v1.RuntimeService/StreamContainers" => {
+            for item in listing::containers(cri, Message::decode(request)?).await?.containers {
+                engine_grpc::frame(&proto::ListContainersResponse { containers: vec![item] }, response);
+            }
+        }
+        _ => return Err(Status::new(Code::Unimplemented, format!("{method} is not implemented"))),
+    }
+    Ok(())
 }
 
 methods! {

@@ -45,6 +45,11 @@ fn every_ending_has_its_code_and_reason() {
     let filter = Some(ContainerFilter { state, pod_sandbox_id: pod.clone(), ..Default::default() });
     let running: ListContainersResponse = node.must("ListContainers", &ListContainersRequest { filter });
     assert_eq!(Vec::from_iter(running.containers.iter().map(|container| &container.id)), [&server]);
+    let filter = Some(ContainerFilter { state, ..Default::default() });
+    assert_eq!(
+        node.must::<ListContainersResponse>("StreamContainers", &ListContainersRequest { filter }),
+        running
+    );
 
     let resize = UpdateContainerResourcesRequest { container_id: server.clone(), linux: memory(32 << 20) };
     node.must::<()>("UpdateContainerResources", &resize);

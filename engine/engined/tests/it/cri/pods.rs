@@ -68,6 +68,7 @@ fn a_pod_lives_as_kubelet_expects() {
         publish(config);
     });
     let pod = node.must::<Text>("RunPodSandbox", &request).text;
+    assert_eq!(node.must::<ListPodSandboxResponse>("StreamPodSandboxes", &()).items[0].id, pod);
     assert!(node.call::<Text>("RunPodSandbox", &request).unwrap_err().is(Code::AlreadyExists));
     let other = node.pod(|_| {});
     assert_eq!(node.pods(PodSandboxFilter { label_selector: labels, ..Default::default() }), [pod.as_str()]);
