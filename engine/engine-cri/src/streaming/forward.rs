@@ -5,6 +5,7 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 use engine_grpc::{Code, Status};
 use engine_http::Exchange;
@@ -16,7 +17,10 @@ use tokio::sync::oneshot;
 
 use crate::{Cri, Result};
 
-const CONNECT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A server that has just started gets a second to listen, because kubectl exits at the first refusal.
+const RETRIES: u32 = 10;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The sandbox's process.
 pub(super) fn ready(cri: &Cri, id: &str) -> Result<Program> {
@@ -47,8 +51,20 @@ pub(super) async fn serve(
     }
 }
 
-/// Over IPv4, else over IPv6.
 async fn connect(namespace: Arc<File>, port: u16) -> io::Result<TcpStream> {
+    for _ in 0..RETRIES {
+        match connect_once(namespace.clone(), port).await {
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                tokio::time::sleep(RETRY_PAUSE).await
+            }
+            done => return done,
+        }
+    }
+    connect_once(namespace, port).await
+}
+
+/// Over IPv4, else over IPv6.
+async fn connect_once(namespace: Arc<File>, port: u16) -> io::Result<TcpStream> {
     let (sender, sockets) = oneshot::channel();
     // A socket stays in the namespace in which it was created. The thread that went there is not used again.
     std::thread::Builder::new().name("port-forward".into()).spawn(move || {
