@@ -14,7 +14,7 @@ eventually has "^Address: $ip\$" lookup a "web.$zone"
 eventually has "^Address: $pod\$" lookup a "headless.$zone"
 has "^Address: $pod\$" lookup a "first.headless.$zone"
 has " 80 web.$zone" lookup srv "_http._tcp.web.$zone"
-has "name = web.$zone" lookup ptr "$ip"
+has "name = web.$zone" lookup ptr "$(tr . '\n' <<<"$ip" | tac | paste -sd.).in-addr.arpa"
 refuses NXDOMAIN lookup a "nothing.$zone"
 for name in web "web.$STEP" alias; do eventually has '^first ' inside client "wget -qO- $name/cgi-bin/who"; done
 has '^Address: 10.96.0.1$' inside web 'nslookup -type=a kubernetes.default.svc.cluster.local'

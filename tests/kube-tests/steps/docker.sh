@@ -1,6 +1,6 @@
-# An image that was just built runs as it is, and Docker's containers live beside pods.
-printf 'FROM tools:1\nENV VERSION=built\n' >Dockerfile
-for node in $NODES; do docker-on "$node" build -q -t app . >/dev/null; done
+# An image that was just built runs as it is on every node, and Docker's containers live beside pods.
+build() { printf 'FROM tools:1\nENV VERSION=%s\n' "$1" >Dockerfile && docker-on "$A" build -q -t app . >/dev/null; }
+build built
 kubectl create deployment app --image=app >/dev/null
 rolled_out deployment/app
 is built kubectl exec deployment/app -- sh -c 'echo $VERSION'
@@ -13,3 +13,10 @@ docker-on "$node" rm -f plain >/dev/null
 docker-on "$node" container prune -f >/dev/null
 refuses 'conflict|in use|being used' docker-on "$node" rmi app
 is built kubectl exec deployment/app -- sh -c 'echo $VERSION'
+
+for version in first second; do
+    build $version
+    pod $version "$B" | sed 's/"tools:1"/app/' | create
+    ready $version
+    is $version inside $version 'echo $VERSION'
+done

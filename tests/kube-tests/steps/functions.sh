@@ -9,7 +9,7 @@ set -Eeuo pipefail
 read -r A B _ <<<"$NODES"
 export HELM_NAMESPACE=$STEP
 failures=0
-trap '[ $BASH_SUBSHELL != 0 ] || echo "FAILED at line $LINENO ${BASH_LINENO[*]}: $BASH_COMMAND"' ERR
+trap '[ $BASH_SUBSHELL != 0 ] || echo "FAILED at line $LINENO ${BASH_LINENO[*]}: $BASH_COMMAND" >&2' ERR
 trap finish EXIT
 
 kubectl() { command kubectl --namespace "$STEP" "$@"; }

@@ -17,6 +17,7 @@ has '^31 97' script -qec "stty rows 31 cols 97; kubectl -n $STEP exec -it web --
 is 'got hello' kubectl attach -qi reader <<<hello
 
 head -c 3000000 /dev/urandom >sent
+is "$(md5sum <sent)" kubectl exec -i web -- md5sum <sent
 kubectl cp sent web:/www/file
 kubectl cp web:www/file copied
 is '' cmp sent copied
