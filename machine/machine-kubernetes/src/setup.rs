@@ -231,6 +231,8 @@ pub fn problems(managers: &[Manager], limit: Duration) -> Vec<String> {
 }
 
 /// Waits until a node that is being drained runs only the pods that stay: those of DaemonSets, and static ones.
+///
+/// kubed leaves pods without a controller alone, since nothing replaces them. They are evicted here, after all others.
 pub fn wait_until_drained(client: &Client, node: &str, limit: Duration, cancel: &Cancel) -> Result<()> {
     let path = format!("{}?fieldSelector={}", Pod::PATH, escape(&format!("spec.nodeName={node}")));
     let must_leave = |pod: &&Pod| {
@@ -245,6 +247,12 @@ pub fn wait_until_drained(client: &Client, node: &str, limit: Duration, cancel: 
                     let left: Vec<&Pod> = pods.iter().filter(must_leave).collect();
                     if left.is_empty() {
                         return Ok(());
+                    }
+                    if left.iter().all(|pod| !pod.metadata.owner_references.iter().any(|it| it.controller)) {
+                        for pod in left.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
+                            // One that a budget protects is tried again, and named at the deadline.
+                            let _ = client.evict(&pod.metadata.namespace, &pod.metadata.name).await;
+                        }
                     }
                     if start.elapsed() > limit {
                         let line = |pod: &&Pod| match pod.metadata.deletion_timestamp {
