@@ -1,4 +1,4 @@
-# Everything works after the first certificates have expired. The rig gives them a life of a few minutes.
+# Everything works after the first certificates have expired. The rig gives them a short life.
 end() { date +%s -d "$(openssl s_client -connect "$1" </dev/null 2>/dev/null | openssl x509 -noout -enddate | cut -d= -f2)"; }
 servers=$(for node in $NODES; do echo "$(address "$node"):"{6443,10250}; done)
 last=$(for server in $servers; do end "$server"; done | sort -n | tail -n 1)

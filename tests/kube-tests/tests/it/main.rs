@@ -17,7 +17,7 @@ fn a_manager_and_a_worker_run_everyday_workloads() {
 #[ignore = "takes minutes: certificates expire, and Kubernetes notices a lost node"]
 fn three_managers_renew_certificates_and_survive_a_loss_and_a_restart() {
     let mut settings = settings();
-    settings.certificate_seconds = Some(180);
+    settings.certificate_seconds = Some(90);
     let Some(cluster) = Cluster::start(3, 0, settings) else { return };
     let story = cluster.story();
     if story.run(&["nodes"], 1) && story.run(&["renewal", "autoscaler", "before-loss"], 3) {
