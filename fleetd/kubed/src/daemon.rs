@@ -32,6 +32,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(180);
 /// An API server's certificate for itself is valid from an hour before its start.
 const CLOCK_STEP: Duration = Duration::from_secs(1800);
+/// Every restore replaces it. The revision does not show the restore of a recent backup without a bump.
+const KV_DATA: &str = "/var/lib/kv/member";
 const CONTROL_PLANE: [Program; 3] = [Program::ApiServer, Program::ControllerManager, Program::Scheduler];
 
 struct Daemon {
@@ -40,6 +42,8 @@ struct Daemon {
     forwarder: Arc<Forwarder>,
     tasks: JoinSet<()>,
     position: Option<Position>,
+    /// When [`KV_DATA`] was created.
+    kv_created: Option<SystemTime>,
     clock: SystemTime,
     /// Whether kv has been told since the start which node this machine is. A restore may have lost that.
     is_bound: bool,
@@ -110,6 +114,7 @@ impl Daemon {
             forwarder: Arc::default(),
             tasks: JoinSet::new(),
             position: None,
+            kv_created: None,
             clock: SystemTime::now(),
             is_bound: false,
             notes,
@@ -197,6 +202,11 @@ impl Daemon {
         let before = std::mem::replace(&mut self.clock, SystemTime::now());
         if before.duration_since(self.clock).is_ok_and(|step| step > CLOCK_STEP) {
             return Some("the clock was set back");
+        }
+        if let Ok(created) = std::fs::metadata(KV_DATA).and_then(|data| data.created())
+            && self.kv_created.replace(created).is_some_and(|before| before != created)
+        {
+            return Some("kv's data was replaced");
         }
         let position = view?.position;
         position.is_restored_since(self.position.replace(position)?).then_some("kv was restored")

@@ -84,6 +84,8 @@ pub(crate) async fn remove(programs: &[Program]) -> Result<()> {
     for program in programs.iter().rev().filter(|program| Path::new(&path(**program)).exists()) {
         files::remove(&note(*program))?;
         systemctl(&["stop", &program.unit()]).await?;
+        // An API server that has lost kv does not stop in time, and would stay listed as failed.
+        let _ = systemctl(&["reset-failed", &program.unit()]).await;
         files::remove(&path(*program))?;
         systemctl(&["daemon-reload"]).await?;
     }
