@@ -1,6 +1,7 @@
 //! The flags, configuration files and units of Kubernetes' programs.
 //!
 //! A file `NAME.pem` holds a certificate and its key, so both change at once, and the programs reload it themselves.
+//! Only kubelet is restarted for it.
 //! Every client goes through the forwarder, so the restart of an API server costs no leader its lease.
 
 use serde_json::json;

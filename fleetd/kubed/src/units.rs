@@ -1,7 +1,8 @@
 //! The units of Kubernetes' programs, through `systemctl`, which both our supervisor and systemd have.
 //!
 //! They are below `/run`, so nothing starts at boot before kubed has checked its certificates. A note in [`RUN`] says what
-//! each was started with, so a restart of kubed restarts none of them.
+//! each was started with, so a restart of kubed restarts none of them, but for a worker's kubelet, which gets a new
+//! certificate then.
 
 use std::path::Path;
 use std::time::Duration;
@@ -25,6 +26,9 @@ pub(crate) struct Unit {
     text: String,
     /// Path and text.
     file: Option<(String, String)>,
+    /// A kubelet before 1.35 presents the certificate that it started with to clients that dial its address, as the API
+    /// server does.
+    certificate: String,
 }
 
 impl Unit {
@@ -46,7 +50,9 @@ impl Unit {
             }
             Program::ControllerManager | Program::Scheduler => None,
         };
-        Ok(Self { program, text: service::unit(program, &command.concat()), file })
+        let pair = if program == Program::Kubelet { files::read(&private("kubelet-server.pem"))? } else { None };
+        let certificate = swarm_node::certificates_in(&pair.unwrap_or_default()).concat();
+        Ok(Self { program, text: service::unit(program, &command.concat()), file, certificate })
     }
 
     /// Whether the program was started with exactly this since the machine booted.
@@ -66,7 +72,7 @@ impl Unit {
     }
 
     fn note(&self) -> String {
-        format!("{}{}", self.text, self.file.as_ref().map_or("", |(_, text)| text))
+        format!("{}{}{}", self.text, self.file.as_ref().map_or("", |(_, text)| text), self.certificate)
     }
 }
 
