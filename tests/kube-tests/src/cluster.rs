@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use kube_core::{Installation, Settings, Version, layout};
@@ -93,9 +93,7 @@ impl Cluster {
         let installation = Installation { settings, secrets };
         let first = &self.nodes[0];
         fs::write(first.dir().join("installation"), json!(installation).to_string()).expect("written");
-        let server =
-            installed("kube-apiserver").and_then(|path| path.canonicalize().ok()).expect("it is there");
-        let (source, programs) = (server.with_file_name(""), layout::programs(Version::DEFAULT));
+        let (source, programs) = (kubernetes_dir(), layout::programs(Version::DEFAULT));
         first.wait_for("set -a; . /etc/environment; kvctl get nothing", "");
         first.must(&format!(
             "mkdir -p $(dirname {programs}) && ln -s '{}' {programs} && kubed install <installation",
@@ -165,14 +163,21 @@ impl Cluster {
     }
 }
 
+/// Its kubectl is used, even if this host has another.
+fn kubernetes_dir() -> PathBuf {
+    let server = installed("kube-apiserver").and_then(|path| path.canonicalize().ok());
+    server.expect("it is in PATH").with_file_name("")
+}
+
 /// The workstation is the lab's network namespace alone, from where it can enter the nodes.
 fn write_workstation(lab: &Lab, nodes: &[Node], dir: &Path) {
     let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
     let (home, path) = (dir.display(), std::env::var("PATH").unwrap_or_default());
     let script = format!(
-        "exec nsenter --net={} env -i HOME={home} KUBECONFIG={home}/kubeconfig PATH='{home}/lab:{path}' \
+        "exec nsenter --net={} env -i HOME={home} KUBECONFIG={home}/kubeconfig PATH='{home}/lab:{}:{path}' \
          NODES='{}' PATIENCE=\"${{PATIENCE:-120}}\" WORKSTATION={WORKSTATION} \"$@\"\n",
         lab.network(),
+        kubernetes_dir().display(),
         names.join(" "),
     );
     fs::write(dir.join("workstation"), script).expect("written");
