@@ -50,7 +50,8 @@ impl Unit {
             }
             Program::ControllerManager | Program::Scheduler => None,
         };
-        let pair = if program == Program::Kubelet { files::read(&private("kubelet-server.pem"))? } else { None };
+        let pair =
+            if program == Program::Kubelet { files::read(&private("kubelet-server.pem"))? } else { None };
         let certificate = swarm_node::certificates_in(&pair.unwrap_or_default()).concat();
         Ok(Self { program, text: service::unit(program, &command.concat()), file, certificate })
     }
