@@ -93,13 +93,13 @@ fn kernel(
 ) {
     args.pair("-kernel", from_machine(place, &image.kernel()));
     args.pair("-initrd", from_machine(place, &image.initramfs()));
-    let line = command_line(&image.manifest.cmdline, &config.cmdline, accel);
+    let line = command_line(&image.manifest.cmdline, &config.cmdline, accel, config.cpu > 1);
     let line = directories::announce(kernel_arguments::apply(line, config), transport, &options.directories);
     args.pair("-append", line);
 }
 
 /// The release's words, what any machine of ours needs beside them, then the user's.
-fn command_line(release: &str, user: &str, accel: &Verdict) -> String {
+fn command_line(release: &str, user: &str, accel: &Verdict, is_smp: bool) -> String {
     let mut line = release.trim().to_owned();
     let mut need = |key: &str, word: &str| {
         let given = |words: &str| words.split_whitespace().any(|word| word.starts_with(key));
@@ -113,6 +113,11 @@ fn command_line(release: &str, user: &str, accel: &Verdict) -> String {
     need("panic=", "panic=-1");
     if !accel.kvm {
         need("no_timer_check", "no_timer_check");
+        // Emulated CPUs share one counter, but cannot say so. Linux would read the HPET instead: a system call and
+        // QEMU's global lock for each look at the clock.
+        if is_smp {
+            need("tsc=", "tsc=reliable");
+        }
     }
     line.push(' ');
     line.push_str(user);
@@ -252,9 +257,10 @@ mod tests {
         let tcg = Verdict { kvm: false, reason: String::new() };
         let kvm = Verdict { kvm: true, reason: String::new() };
         assert_eq!(
-            command_line("console=ttyS0 quiet", "", &tcg),
+            command_line("console=ttyS0 quiet", "", &tcg, false),
             "console=ttyS0 quiet panic=-1 no_timer_check"
         );
-        assert_eq!(command_line("panic=5", "debug console=tty0", &kvm), "panic=5 debug console=tty0");
+        assert_eq!(command_line("panic=5", "debug console=tty0", &kvm, true), "panic=5 debug console=tty0");
+        assert!(command_line("", "", &tcg, true).ends_with(" tsc=reliable"));
     }
 }
