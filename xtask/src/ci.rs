@@ -24,6 +24,7 @@ const LONG: &[&str] = &[
     "discovery::the_swarm_flags",
     "drivers::machines_of_three_drivers",
     "install::packages_and_archive",
+    "kubernetes::",
     "metal::",
     "released::the_store_of_099d3b7",
     "server_network::a_bond",
