@@ -211,7 +211,7 @@ mod tests {
             for line in lines.lines() {
                 let line = line.split("  #").next().unwrap_or_default().trim();
                 let Some((_, line)) = line.split_once("rmachine ") else { panic!("{line}") };
-                let line = line.split([')', '|']).next().unwrap_or_default().replace('\'', "");
+                let line = line.split([')', '|', '>']).next().unwrap_or_default().replace('\'', "");
                 let words = std::iter::once("rmachine").chain(line.split_whitespace());
                 let words: Vec<&str> = if line.contains("{{") { continue } else { words.collect() };
                 let result = crate::command().try_get_matches_from(&words);
