@@ -68,7 +68,7 @@ impl PodBridge {
     }
 
     pub(super) fn heal(&mut self) -> Result<(), NetError> {
-        self.table.heal()
+        self.table.heal().inspect_err(|_| self.is_current = false)
     }
 
     pub(super) fn write_rules(&mut self, node: &Node, attachments: &Attachments) -> Result<(), PodError> {
