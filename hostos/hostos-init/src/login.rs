@@ -30,7 +30,7 @@ const START_LIMIT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// The engine's interfaces, which lead to containers only.
-const INTERNAL: [&str; 3] = ["docker", "br-", "veth"];
+const INTERNAL: [&str; 4] = ["docker", "br-", "veth", "kube"];
 const MOST_ADDRESSES: usize = 12;
 
 /// For each console, whether its login runs.

@@ -80,7 +80,9 @@ impl Configuration {
     /// The file that a link is configured by. What other software creates is left alone, unless a file means just that.
     pub(crate) fn declared(&self, device: &Device) -> Option<&(NetworkFile, Stacking)> {
         let name = device.link.name.as_str();
-        let is_engines = name.starts_with("docker") || name.starts_with("br-") && name.len() == 15;
+        let is_engines = name.starts_with("docker")
+            || name.starts_with("br-") && name.len() == 15
+            || matches!(name, "kube0" | "kube-vxlan");
         let is_containers = device.kind == "veth" && name.len() > 9 && device.controller.is_some();
         let is_foreign = (is_engines || is_containers) && !self.netdevs.iter().any(|it| it.name == name);
         if name == "lo" || is_foreign {
