@@ -35,7 +35,7 @@ pub use series::Series;
 pub use sign::{SignError, Signer, VerifyError, verify};
 
 /// What images are built for.
-const ARCH: hostos_api::Arch = hostos_api::Arch::DEFAULT;
+const ARCH: hostos_api::Arch = hostos_api::Arch::NATIVE;
 
 /// Receives what happens next, in a few words, as often as something starts.
 pub type Progress<'a> = &'a dyn Fn(&str);

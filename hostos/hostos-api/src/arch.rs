@@ -1,11 +1,10 @@
 //! CPU architectures, and what Rust, Debian, Linux, UEFI and QEMU call each of them.
-//!
-//! Only amd64 is built and run. The names of arm64 let a program recognise and refuse its images.
 
 use std::fmt;
+use std::str::FromStr;
 
 /// The CPU architecture of a machine or a host image.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Arch {
     /// 64-bit x86.
@@ -15,8 +14,8 @@ pub enum Arch {
 }
 
 impl Arch {
-    /// What images are built for, and what the workstation's machines are.
-    pub const DEFAULT: Self = Self::Amd64;
+    /// Every architecture that has images.
+    pub const ALL: [Self; 2] = [Self::Amd64, Self::Arm64];
 
     /// What this program was compiled for.
     pub const NATIVE: Self = if cfg!(target_arch = "aarch64") { Self::Arm64 } else { Self::Amd64 };
@@ -24,7 +23,7 @@ impl Arch {
     /// The architecture that has this [`name`](Self::name).
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        [Self::Amd64, Self::Arm64].into_iter().find(|arch| arch.name() == name)
+        Self::ALL.into_iter().find(|arch| arch.name() == name)
     }
 
     /// Its name in manifests and messages, which is Debian's and Docker's too.
@@ -108,7 +107,11 @@ impl Arch {
                 "/usr/share/edk2/ovmf/OVMF_CODE.fd",
                 "/usr/share/edk2/x64/OVMF.4m.fd",
             ],
-            Self::Arm64 => &["/usr/share/qemu-efi-aarch64/QEMU_EFI.fd"],
+            Self::Arm64 => &[
+                "/usr/share/qemu-efi-aarch64/QEMU_EFI.fd",
+                "/usr/share/edk2/aarch64/QEMU_EFI.fd",
+                "/usr/share/qemu/edk2-aarch64-code.fd",
+            ],
         }
     }
 }
@@ -116,5 +119,39 @@ impl Arch {
 impl fmt::Display for Arch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
+    }
+}
+
+/// A name that belongs to no [`Arch`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a supported architecture: use amd64 or arm64")]
+pub struct UnknownArchError(String);
+
+/// Reads what people and `uname -m` write: `arm64`, `aarch64` or `linux/arm64`, in any letter case.
+impl FromStr for Arch {
+    type Err = UnknownArchError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let lower = text.trim().to_ascii_lowercase().replace('-', "_");
+        let name = lower.strip_prefix("linux/").unwrap_or(&lower);
+        let found = Self::ALL.into_iter().find(|arch| name == arch.name() || name == arch.uname());
+        found.ok_or_else(|| UnknownArchError(text.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_usual_spellings_are_read() {
+        for text in ["arm64", "aarch64", "linux/ARM64", "aarch64\n"] {
+            assert_eq!(text.parse(), Ok(Arch::Arm64), "{text}");
+        }
+        for text in ["amd64", "x86_64", "x86-64", "linux/amd64"] {
+            assert_eq!(text.parse(), Ok(Arch::Amd64), "{text}");
+        }
+        let error = "armv7l".parse::<Arch>().unwrap_err();
+        assert_eq!(error.to_string(), r#""armv7l" is not a supported architecture: use amd64 or arm64"#);
     }
 }

@@ -19,7 +19,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-pub use arch::Arch;
+pub use arch::{Arch, UnknownArchError};
 
 /// The name of the virtio-serial port, as in `/sys/class/virtio-ports/*/name`.
 pub const PORT_NAME: &str = "org.rmachine.agent.0";

@@ -47,7 +47,7 @@ pub use running::{Ports, RunningQemu};
 pub const NAME: &str = "qemu";
 
 /// The architecture of its machines.
-const ARCH: hostos_api::Arch = hostos_api::Arch::DEFAULT;
+const ARCH: hostos_api::Arch = hostos_api::Arch::NATIVE;
 
 /// Files in a machine's directory.
 pub mod files {

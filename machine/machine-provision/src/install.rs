@@ -91,7 +91,7 @@ fn replace_docker_certificates(shell: &Shell, ignition: &[u8]) -> Result<(), Dri
 /// Checks that the daemons can run there, and returns the name of the operating system.
 fn inspect(shell: &Shell, session: &Session<'_>) -> Result<String, DriverError> {
     let system = shell.run("uname -sm")?;
-    let needed = format!("Linux {}", Arch::DEFAULT.uname());
+    let needed = format!("Linux {}", Arch::NATIVE.uname());
     if system != needed {
         return Err(DriverError::failed(format!("the host is {system}, our daemons need {needed}")));
     }

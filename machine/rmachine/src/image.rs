@@ -29,8 +29,8 @@ const FETCH_LIMIT: Duration = Duration::from_secs(1800);
 /// id of an image in the store.
 pub(crate) fn choose(context: &Context, wanted: Option<&str>) -> Result<Image, Failure> {
     let image = find(context, wanted)?;
-    if let Err(error) = image.manifest.check_arch(Arch::DEFAULT) {
-        return Err(Failure::new(error.to_string()).hint(format!("use an image for {}", Arch::DEFAULT)));
+    if let Err(error) = image.manifest.check_arch(Arch::NATIVE) {
+        return Err(Failure::new(error.to_string()).hint(format!("use an image for {}", Arch::NATIVE)));
     }
     // Until this process ends, so that `prune` spares an image that no record names yet, or that `pxe serve` serves.
     if let Ok(manifest) = std::fs::File::open(image.dir.join(MANIFEST_FILE))
@@ -64,7 +64,7 @@ pub(crate) fn only_copy_for_new_machines(images: &[Image]) -> Option<String> {
 
 /// The last of `images` that has our architecture, and `version` if one is given.
 fn newest_usable<'a>(images: &'a [Image], version: Option<&str>) -> Option<&'a Image> {
-    let mut usable = images.iter().filter(|image| image.manifest.check_arch(Arch::DEFAULT).is_ok());
+    let mut usable = images.iter().filter(|image| image.manifest.check_arch(Arch::NATIVE).is_ok());
     usable.rfind(|image| version.is_none_or(|version| has_version(image, version)))
 }
 

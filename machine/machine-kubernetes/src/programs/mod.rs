@@ -93,7 +93,7 @@ impl Request {
             None => download::cached(
                 self.mirror.as_deref(),
                 version,
-                arch.unwrap_or(Arch::DEFAULT),
+                arch.unwrap_or(Arch::NATIVE),
                 store,
                 cancel,
             )?,

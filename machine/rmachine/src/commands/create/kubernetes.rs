@@ -102,7 +102,7 @@ pub(super) fn check(
         ))
         .code(3));
     }
-    let local = prepared.iter().any(|it| it.machine.kind.hypervisor().is_some()).then_some(Arch::DEFAULT);
+    let local = prepared.iter().any(|it| it.machine.kind.hypervisor().is_some()).then_some(Arch::NATIVE);
     request.programs(plan.settings.version, plan.survey.arch.or(local), &context.store, context.cancel())?;
     Ok(())
 }

@@ -19,7 +19,7 @@ use crate::failure::Failure;
 use crate::machine::Machine;
 use crate::{diagnosis, engine, ports};
 
-pub(super) const QEMU: &str = hostos_api::Arch::DEFAULT.qemu_program();
+pub(super) const QEMU: &str = hostos_api::Arch::NATIVE.qemu_program();
 const KVM: &str = "/dev/kvm";
 /// For one program or request.
 const STEP_LIMIT: Duration = Duration::from_secs(5);

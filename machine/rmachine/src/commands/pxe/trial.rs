@@ -88,7 +88,7 @@ fn boot(
     let console = context.store.cluster(cluster).join(format!("pxe-{mac}.log").replace(':', ""));
     switch::ensure(context, Some(cluster))?;
     let mut qemu = Qemu::start(context, cluster, mac, args.memory, &console).map_err(|error| {
-        Failure::because(format!("could not start {}", Arch::DEFAULT.qemu_program()), &error)
+        Failure::because(format!("could not start {}", Arch::NATIVE.qemu_program()), &error)
     })?;
     if args.approve || args.name.is_some() {
         update(&inventory, |inventory| {
@@ -141,8 +141,8 @@ impl Qemu {
         let accel = if kvm_probe::probe(Path::new("/dev/kvm")).usable { "kvm" } else { "tcg" };
         let netdev = format!("stream,id=n,server=off,addr.type=unix,addr.path={}", switch::socket(cluster));
         let log = File::create(console)?;
-        let machine = format!("{},graphics=off", Arch::DEFAULT.qemu_machine());
-        Command::new(Arch::DEFAULT.qemu_program())
+        let machine = format!("{},graphics=off", Arch::NATIVE.qemu_machine());
+        Command::new(Arch::NATIVE.qemu_program())
             .args(["-nodefaults", "-machine", &machine, "-accel", accel, "-cpu", "max"])
             .args(["-m", &memory.to_string(), "-display", "none", "-serial", "stdio"])
             // Firmware that finds nothing to boot ends the machine, as a panic does.
