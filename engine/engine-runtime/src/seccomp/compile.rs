@@ -37,6 +37,10 @@ fn section(table: &Table) -> Vec<Instruction> {
     }
     by_number.push(HIDDEN);
     let mut runs: Vec<Run> = (0..).zip(by_number).map(|(first, verdict)| Run { first, verdict }).collect();
+    for &number in &table.private {
+        runs.pop_if(|run| run.first == number);
+        runs.extend([Run { first: number, verdict: ALLOWED }, Run { first: number + 1, verdict: HIDDEN }]);
+    }
     runs.dedup_by_key(|run| run.verdict);
 
     let mut out = vec![op(LOAD, 0, 0, NUMBER)];
@@ -84,28 +88,35 @@ fn check(condition: &Condition) -> Vec<Instruction> {
     out
 }
 
-#[cfg(all(test, target_arch = "x86_64"))]
+#[cfg(test)]
 mod tests {
     use engine_shim::caps;
 
     use super::*;
+    use crate::seccomp::abi::Abi;
     use crate::seccomp::policy;
 
-    const X86_64: u32 = 0xc000_003e;
-    const I386: u32 = 0x4000_0003;
+    fn mask(capabilities: &[&str]) -> u64 {
+        caps::mask(&capabilities.iter().map(ToString::to_string).collect::<Vec<_>>())
+    }
 
-    fn program(capabilities: &[&str]) -> Vec<Instruction> {
-        let names: Vec<String> = capabilities.iter().map(ToString::to_string).collect();
-        compile(&policy::tables(caps::mask(&names)))
+    /// The filter of the kernel that serves `abi`.
+    fn program(abi: Abi, capabilities: &[&str]) -> Vec<Instruction> {
+        let native = if abi.compat() == Abi::Arm { Abi::Aarch64 } else { Abi::X86_64 };
+        compile(&[native, native.compat()].map(|abi| policy::table(abi, mask(capabilities))))
+    }
+
+    fn call(abi: Abi, capabilities: &[&str], name: &str, argument: i32) -> u32 {
+        let argument = argument.cast_unsigned().into();
+        run(&program(abi, capabilities), abi.audit(), abi.number(name).unwrap(), argument)
     }
 
     #[test]
     fn each_refused_call_is_refused_and_its_neighbours_are_not() {
-        let program = program(&["SYS_CHROOT"]);
-        let tables = policy::tables(caps::mask(&["SYS_CHROOT".to_owned()]));
-        for table in &tables {
+        for abi in Abi::ALL {
+            let program = program(abi, &["SYS_CHROOT"]);
+            let table = policy::table(abi, mask(&["SYS_CHROOT"]));
             for number in 0..=table.newest {
-                let answer = run(&program, table.architecture, number, 0);
                 let expected = if table.hidden.contains(&number) {
                     UNKNOWN
                 } else if table.refused.contains(&number) {
@@ -113,51 +124,71 @@ mod tests {
                 } else {
                     ALLOW
                 };
-                assert_eq!(answer, expected, "call {number} of {:#x}", table.architecture);
+                assert_eq!(run(&program, abi.audit(), number, 0), expected, "call {number} of {abi:?}");
             }
-            assert_eq!(run(&program, table.architecture, table.newest + 1, 0), UNKNOWN);
-            assert_eq!(run(&program, table.architecture, 0x4000_0000, 0), UNKNOWN, "x32");
+            assert_eq!(run(&program, abi.audit(), table.newest + 1, 0), UNKNOWN);
+            assert_eq!(run(&program, abi.audit(), 0x4000_0000, 0), UNKNOWN, "x32");
+            assert_eq!(run(&program, 0x1234, 0, 0), KILL_PROCESS);
         }
-        assert_eq!(run(&program, 0x1234, 0, 0), KILL_PROCESS);
+    }
+
+    #[test]
+    fn only_32_bit_arm_has_private_calls() {
+        let answers = |abi: Abi| {
+            let program = program(abi, &[]);
+            Vec::from_iter((0xf_0000..=0xf_0006).map(|number| run(&program, abi.audit(), number, 0)))
+        };
+        assert_eq!(answers(Abi::Arm), [UNKNOWN, ALLOW, ALLOW, UNKNOWN, UNKNOWN, ALLOW, UNKNOWN]);
+        for abi in [Abi::X86_64, Abi::I386, Abi::Aarch64] {
+            assert_eq!(answers(abi), [UNKNOWN; 7]);
+        }
     }
 
     #[test]
     fn arguments_decide() {
-        let program = program(&[]);
-        let clone = |flags: i32| run(&program, X86_64, 56, flags as u64);
-        assert_eq!(clone(libc::SIGCHLD | libc::CLONE_VM), ALLOW);
-        assert_eq!(clone(libc::CLONE_NEWUSER), REFUSE);
-        assert_eq!(clone(libc::CLONE_NEWNS | libc::SIGCHLD), REFUSE);
-        let socket = |family: i32| run(&program, X86_64, 41, family as u64);
-        assert_eq!(socket(libc::AF_INET), ALLOW);
-        assert_eq!(socket(libc::AF_ALG), REFUSE);
-        assert_eq!(socket(libc::AF_VSOCK), REFUSE);
-        assert_eq!(run(&program, I386, 359, 40), REFUSE);
-        assert_eq!(run(&program, I386, 102, 1), ALLOW, "32-bit programs make their sockets by socketcall");
-        assert_eq!(run(&program, X86_64, 135, 0xffff_ffff), ALLOW);
-        assert_eq!(run(&program, X86_64, 135, 0x4000), REFUSE);
-        assert_eq!(run(&program, X86_64, 435, 0), UNKNOWN);
+        for abi in Abi::ALL {
+            for (name, argument, expected) in [
+                ("clone", libc::SIGCHLD | libc::CLONE_VM, ALLOW),
+                ("clone", libc::CLONE_NEWUSER, REFUSE),
+                ("clone", libc::CLONE_NEWNS | libc::SIGCHLD, REFUSE),
+                ("clone3", 0, UNKNOWN),
+                ("socket", libc::AF_INET, ALLOW),
+                ("socket", libc::AF_ALG, REFUSE),
+                ("socket", libc::AF_VSOCK, REFUSE),
+                ("personality", -1, ALLOW),
+                ("personality", 0x4000, REFUSE),
+            ] {
+                assert_eq!(call(abi, &[], name, argument), expected, "{name}({argument}) of {abi:?}");
+            }
+        }
+        assert_eq!(
+            call(Abi::I386, &[], "socketcall", 1),
+            ALLOW,
+            "i386 programs create their sockets with it"
+        );
     }
 
     #[test]
     fn capabilities_open_their_calls() {
-        let mount = libc::SYS_mount as u32;
-        assert_eq!(run(&program(&[]), X86_64, mount, 0), REFUSE);
-        assert_eq!(run(&program(&["CAP_SYS_ADMIN"]), X86_64, mount, 0), ALLOW);
-        assert_eq!(run(&program(&["CAP_SYS_ADMIN"]), X86_64, 56, libc::CLONE_NEWNS as u64), ALLOW);
-        assert_eq!(run(&program(&["CAP_SYS_ADMIN"]), X86_64, 435, 0), ALLOW);
-        assert_eq!(run(&program(&["CAP_SYS_MODULE"]), X86_64, libc::SYS_init_module as u32, 0), ALLOW);
-        assert_eq!(run(&program(&["CAP_SYSLOG"]), X86_64, libc::SYS_syslog as u32, 0), ALLOW);
-        assert_eq!(run(&program(&["CAP_SYS_ADMIN"]), X86_64, libc::SYS_keyctl as u32, 0), REFUSE);
+        for abi in Abi::ALL {
+            assert_eq!(call(abi, &[], "mount", 0), REFUSE);
+            assert_eq!(call(abi, &["CAP_SYS_ADMIN"], "mount", 0), ALLOW);
+            assert_eq!(call(abi, &["CAP_SYS_ADMIN"], "clone", libc::CLONE_NEWNS), ALLOW);
+            assert_eq!(call(abi, &["CAP_SYS_ADMIN"], "clone3", 0), ALLOW);
+            assert_eq!(call(abi, &["CAP_SYS_MODULE"], "init_module", 0), ALLOW);
+            assert_eq!(call(abi, &["CAP_SYSLOG"], "syslog", 0), ALLOW);
+            assert_eq!(call(abi, &["CAP_SYS_ADMIN"], "keyctl", 0), REFUSE);
+        }
     }
 
     #[test]
     fn every_jump_fits_in_a_byte() {
-        // Whichever capabilities open some of them, each refused call adds two runs at most.
-        for table in policy::tables(0) {
+        // Whichever capabilities open some of them, each call with a verdict of its own adds two runs at most.
+        for table in Abi::ALL.map(|abi| policy::table(abi, 0)) {
             let checks: usize =
                 table.conditional.iter().map(|(_, condition)| check(condition).len() + 2).sum();
-            assert!(2 * (table.refused.len() + table.hidden.len()) + checks + 4 <= usize::from(u8::MAX));
+            let calls = table.refused.len() + table.hidden.len() + table.private.len();
+            assert!(2 * calls + checks + 4 <= usize::from(u8::MAX));
         }
     }
 }

@@ -1,14 +1,14 @@
-//! From a user's profile to a BPF program for the native architecture; a call of any other kills the process.
+//! From a user's profile to a BPF program for the native architecture, and for 32-bit Arm if the profile lists it.
+//!
+//! A call of any other architecture kills the process. That includes i386, whose `socketcall` and `ipc` would get around
+//! the rules for the calls that they stand for.
 
 use std::collections::BTreeMap;
 
-use syscalls::Sysno;
-
+use super::abi::{Abi, FIRST_PRIVATE};
 use super::instruction::*;
-use super::profile::{Action, Comparison, Operator, Profile, ProfileError};
+use super::profile::{Action, Comparison, Operator, Profile, ProfileError, Rule};
 
-/// `AUDIT_ARCH_*`
-const NATIVE: u32 = if cfg!(target_arch = "aarch64") { 0xc000_00b7 } else { 0xc000_003e };
 /// From here on the numbers are those of x32, which would get around the rules.
 const X32: u32 = 0x4000_0000;
 /// Stands for a jump past the current alternative until its length is known.
@@ -17,7 +17,7 @@ const MISMATCH: u8 = u8::MAX;
 impl Profile {
     /// The filter for a process with these capabilities on this kernel release. As in Docker, `{}` means none.
     pub fn compile(&self, capabilities: &[String], kernel: &str) -> Result<Vec<u64>, ProfileError> {
-        let program = self.program(capabilities, kernel);
+        let program = self.program(Abi::NATIVE, capabilities, kernel);
         if program.len() > libc::BPF_MAXINSNS as usize {
             return Err(ProfileError::Invalid(
                 "it needs more than the kernel's 4096 instructions; merge rules with arguments",
@@ -26,46 +26,69 @@ impl Profile {
         Ok(pack(&program))
     }
 
-    fn program(&self, capabilities: &[String], kernel: &str) -> Vec<Instruction> {
+    fn program(&self, native: Abi, capabilities: &[String], kernel: &str) -> Vec<Instruction> {
         let Some(default_action) = self.default_action else { return Vec::new() };
-        let default = verdict(default_action, self.default_errno_ret);
-        let calls = self.rules_by_call(capabilities, kernel);
-        // Calls newer than an allow list do not exist, so that a C library falls back to older ones.
-        let permissive = matches!(default_action, Action::Allow | Action::Log | Action::Trace);
-        let unknown = calls.keys().next_back().filter(|_| !permissive).map_or(X32, |last| last + 1);
-        let mut program =
-            vec![op(LOAD, 0, 0, ARCHITECTURE), op(JUMP_EQUAL, 1, 0, NATIVE), give(KILL_PROCESS)];
-        program.extend([op(LOAD, 0, 0, NUMBER), op(JUMP_GREATER_EQUAL, 0, 1, unknown), give(UNKNOWN)]);
-        for (number, mut rules) in calls {
-            rules.retain(|(_, verdict)| *verdict != default);
-            if let Some((_, verdict)) = rules.iter().find(|(comparisons, _)| comparisons.is_empty()) {
-                program.extend([op(JUMP_EQUAL, 0, 1, number), give(*verdict)]);
-                continue;
-            }
-            let body: Vec<_> = rules.into_iter().flat_map(alternative).chain([give(default)]).collect();
-            program.extend([op(JUMP_EQUAL, 1, 0, number), op(JUMP, 0, 0, body.len() as u32)]);
-            program.extend(body);
+        let rules = self.syscalls.iter().flatten().filter(|rule| rule.applies(native, capabilities, kernel));
+        let rules: Vec<_> = rules.collect();
+        let arm = (native == Abi::Aarch64 && self.lists_arm()).then_some(Abi::Arm);
+        let mut program = vec![op(LOAD, 0, 0, ARCHITECTURE)];
+        for abi in std::iter::once(native).chain(arm) {
+            let section = self.section(abi, default_action, &rules);
+            program.extend([op(JUMP_EQUAL, 1, 0, abi.audit()), op(JUMP, 0, 0, section.len() as u32)]);
+            program.extend(section);
         }
-        program.push(give(default));
+        program.push(give(KILL_PROCESS));
         program
     }
 
-    /// Names that this architecture lacks are skipped: one profile serves all of them.
-    fn rules_by_call(
-        &self,
-        capabilities: &[String],
-        kernel: &str,
-    ) -> BTreeMap<u32, Vec<(&[Comparison], u32)>> {
-        let mut calls: BTreeMap<u32, Vec<_>> = BTreeMap::new();
-        for rule in self.syscalls.iter().flatten().filter(|rule| rule.applies(capabilities, kernel)) {
-            let verdict = verdict(rule.action, rule.errno_ret);
-            for call in rule.names().filter_map(|name| name.parse::<Sysno>().ok()) {
-                let alternatives = rule.alternatives().into_iter().map(|comparisons| (comparisons, verdict));
-                calls.entry(call.id().cast_unsigned()).or_default().extend(alternatives);
-            }
-        }
-        calls
+    fn section(&self, abi: Abi, default_action: Action, rules: &[&Rule]) -> Vec<Instruction> {
+        let default = verdict(default_action, self.default_errno_ret);
+        let mut calls = rules_by_call(abi, rules);
+        let private = calls.split_off(&FIRST_PRIVATE);
+        // Calls newer than an allow list do not exist, so that a C library falls back to older ones.
+        let permissive = matches!(default_action, Action::Allow | Action::Log | Action::Trace);
+        let unknown = calls.keys().next_back().filter(|_| !permissive).map_or(X32, |last| last + 1);
+        let argument_bits = if abi == Abi::Arm { u32::MAX.into() } else { u64::MAX };
+        let mut section = vec![op(LOAD, 0, 0, NUMBER)];
+        section.extend(decide(private, default, argument_bits));
+        section.extend([op(JUMP_GREATER_EQUAL, 0, 1, unknown), give(UNKNOWN)]);
+        section.extend(decide(calls, default, argument_bits));
+        section.push(give(default));
+        section
     }
+}
+
+/// The alternatives of each call, by its number, with their verdicts.
+type Calls<'a> = BTreeMap<u32, Vec<(&'a [Comparison], u32)>>;
+
+/// Names that this architecture lacks are skipped: one profile serves all of them.
+fn rules_by_call<'a>(abi: Abi, rules: &[&'a Rule]) -> Calls<'a> {
+    let mut calls = Calls::new();
+    for &rule in rules {
+        let verdict = verdict(rule.action, rule.errno_ret);
+        for number in rule.names().filter_map(|name| abi.number(name)) {
+            let alternatives = rule.alternatives().into_iter().map(|comparisons| (comparisons, verdict));
+            calls.entry(number).or_default().extend(alternatives);
+        }
+    }
+    calls
+}
+
+/// Returns a verdict for each of these calls, and falls through for all others.
+fn decide(calls: Calls<'_>, default: u32, argument_bits: u64) -> Vec<Instruction> {
+    let mut code = Vec::new();
+    for (number, mut rules) in calls {
+        rules.retain(|(_, verdict)| *verdict != default);
+        if let Some((_, verdict)) = rules.iter().find(|(comparisons, _)| comparisons.is_empty()) {
+            code.extend([op(JUMP_EQUAL, 0, 1, number), give(*verdict)]);
+            continue;
+        }
+        let alternatives = rules.into_iter().flat_map(|rule| alternative(rule, argument_bits));
+        let body: Vec<_> = alternatives.chain([give(default)]).collect();
+        code.extend([op(JUMP_EQUAL, 1, 0, number), op(JUMP, 0, 0, body.len() as u32)]);
+        code.extend(body);
+    }
+    code
 }
 
 fn verdict(action: Action, errno: Option<u16>) -> u32 {
@@ -82,8 +105,9 @@ fn verdict(action: Action, errno: Option<u16>) -> u32 {
 }
 
 /// Returns the verdict if all comparisons hold, of which there are six at most.
-fn alternative((comparisons, verdict): (&[Comparison], u32)) -> Vec<Instruction> {
-    let mut code: Vec<_> = comparisons.iter().flat_map(compare).chain([give(verdict)]).collect();
+fn alternative((comparisons, verdict): (&[Comparison], u32), argument_bits: u64) -> Vec<Instruction> {
+    let mut code: Vec<_> =
+        comparisons.iter().flat_map(|it| compare(it, argument_bits)).chain([give(verdict)]).collect();
     for (following, instruction) in code.iter_mut().rev().enumerate() {
         for jump in [&mut instruction.jt, &mut instruction.jf].into_iter().filter(|jump| **jump == MISMATCH) {
             *jump = following as u8;
@@ -93,8 +117,8 @@ fn alternative((comparisons, verdict): (&[Comparison], u32)) -> Vec<Instruction>
 }
 
 /// Falls through if it holds. Arguments have 64 bits and BPF has 32, so the upper halves decide first.
-fn compare(comparison: &Comparison) -> Vec<Instruction> {
-    let halves = |value: u64| ((value >> 32) as u32, value as u32);
+fn compare(comparison: &Comparison, argument_bits: u64) -> Vec<Instruction> {
+    let halves = |value: u64| (((value & argument_bits) >> 32) as u32, value as u32);
     let (high, low) = halves(comparison.value);
     let offset = FIRST_ARGUMENT + 8 * comparison.index;
     let (load_high, load_low) = (op(LOAD, 0, 0, offset + 4), op(LOAD, 0, 0, offset));
@@ -139,10 +163,11 @@ mod tests {
         rule["names"] = json!(["no_such_call", "kill"]);
         rule["action"] = "SCMP_ACT_ALLOW".into();
         let profile = json!({ "defaultAction": "SCMP_ACT_ERRNO", "syscalls": [rule] });
-        Profile::parse(&profile.to_string()).unwrap().program(&["CAP_KILL".into()], "6.1.0-9")
+        Profile::parse(&profile.to_string()).unwrap().program(Abi::X86_64, &["CAP_KILL".into()], "6.1.0-9")
     }
 
-    const KILL: u32 = libc::SYS_kill as u32;
+    const X86_64: u32 = 0xc000_003e;
+    const KILL: u32 = 62;
 
     #[test]
     fn comparisons_use_all_64_bits() {
@@ -159,7 +184,7 @@ mod tests {
             ] {
                 let program = allowing(json!({ "args": [{ "value": b, "op": format!("SCMP_CMP_{name}") }] }));
                 assert_eq!(
-                    run(&program, NATIVE, KILL, a),
+                    run(&program, X86_64, KILL, a),
                     if holds { ALLOW } else { REFUSE },
                     "{a:#x} {name} {b:#x}"
                 );
@@ -181,7 +206,7 @@ mod tests {
                 ALLOW,
             ),
         ] {
-            assert_eq!(run(&allowing(rule.clone()), NATIVE, KILL, 0), expected, "{rule}");
+            assert_eq!(run(&allowing(rule.clone()), X86_64, KILL, 0), expected, "{rule}");
         }
     }
 
@@ -189,9 +214,40 @@ mod tests {
     fn older_calls_are_denied_newer_ones_unknown_and_foreign_ones_fatal() {
         let program = allowing(json!({}));
         assert_eq!(
-            [KILL - 1, KILL + 1, X32 | KILL].map(|call| run(&program, NATIVE, call, 0)),
+            [KILL - 1, KILL + 1, X32 | KILL].map(|call| run(&program, X86_64, call, 0)),
             [REFUSE, UNKNOWN, UNKNOWN]
         );
         assert_eq!(run(&program, 0x4000_0003, KILL, 0), KILL_PROCESS);
+    }
+
+    #[test]
+    fn arm_programs_run_where_the_profile_lists_their_architecture() {
+        let answer = |key: &str, listed: Value, abi: Abi, name: &str, argument: u64| {
+            let query = json!([{ "value": u64::MAX, "op": "SCMP_CMP_EQ" }]);
+            let profile = json!({ "defaultAction": "SCMP_ACT_ERRNO", key: listed, "syscalls": [
+                { "names": ["newfstatat", "fstatat64"], "action": "SCMP_ACT_ALLOW" },
+                { "name": "personality", "action": "SCMP_ACT_ALLOW", "args": query },
+                { "name": "set_tls", "action": "SCMP_ACT_ALLOW", "includes": { "arches": ["arm", "arm64"] } },
+            ] });
+            let program = Profile::parse(&profile.to_string()).unwrap().program(Abi::Aarch64, &[], "6.1");
+            run(&program, abi.audit(), abi.number(name).unwrap(), argument)
+        };
+        let map = json!([{ "architecture": "SCMP_ARCH_AARCH64", "subArchitectures": ["SCMP_ARCH_ARM"] }]);
+        for (key, listed) in [("archMap", map), ("architectures", json!(["SCMP_ARCH_ARM"]))] {
+            for (abi, name, argument, expected) in [
+                (Abi::Aarch64, "newfstatat", 0, ALLOW),
+                (Abi::Aarch64, "read", 0, REFUSE),
+                (Abi::Arm, "fstatat64", 0, ALLOW),
+                (Abi::Arm, "set_tls", 0, ALLOW),
+                (Abi::Arm, "personality", u32::MAX.into(), ALLOW),
+                (Abi::Arm, "personality", 0, REFUSE),
+                (Abi::Arm, "read", 0, REFUSE),
+                (Abi::Arm, "clone3", 0, UNKNOWN),
+                (Abi::X86_64, "read", 0, KILL_PROCESS),
+            ] {
+                assert_eq!(answer(key, listed.clone(), abi, name, argument), expected, "{name} of {abi:?}");
+            }
+        }
+        assert_eq!(answer("architectures", json!([]), Abi::Arm, "set_tls", 0), KILL_PROCESS);
     }
 }

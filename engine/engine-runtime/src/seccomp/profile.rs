@@ -1,9 +1,9 @@
 //! Docker's seccomp profiles (`--security-opt seccomp=FILE`): their JSON, and which rules apply to a container.
 
 use serde::Deserialize;
+use serde_json::Value;
 
-/// This architecture in `includes` and `excludes`.
-const GO_ARCH: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+use super::abi::Abi;
 
 /// A profile.
 #[derive(Debug, Deserialize)]
@@ -13,7 +13,7 @@ pub struct Profile {
     pub(super) default_errno_ret: Option<u16>,
     pub(super) syscalls: Option<Vec<Rule>>,
     architectures: Option<Vec<String>>,
-    arch_map: Option<Vec<serde::de::IgnoredAny>>,
+    arch_map: Option<Vec<Value>>,
 }
 
 /// Why a profile cannot be used.
@@ -116,6 +116,14 @@ impl Profile {
         }
         Ok(profile)
     }
+
+    /// Whether 32-bit Arm programs may run on aarch64.
+    pub(super) fn lists_arm(&self) -> bool {
+        const ARM: &str = "SCMP_ARCH_ARM";
+        let mapped = self.arch_map.iter().flatten().filter(|it| it["architecture"] == "SCMP_ARCH_AARCH64");
+        mapped.filter_map(|it| it["subArchitectures"].as_array()).flatten().any(|it| it == ARM)
+            || self.architectures.iter().flatten().any(|it| it == ARM)
+    }
 }
 
 impl Rule {
@@ -124,13 +132,14 @@ impl Rule {
     }
 
     /// All of `includes` must hold, and none of `excludes`.
-    pub(super) fn applies(&self, capabilities: &[String], kernel: &str) -> bool {
+    pub(super) fn applies(&self, native: Abi, capabilities: &[String], kernel: &str) -> bool {
+        let go_arch = if native == Abi::Aarch64 { "arm64" } else { "amd64" };
         let tests = |selector: &Selector| -> Vec<bool> {
             let arches = selector
                 .arches
                 .iter()
                 .filter(|list| !list.is_empty())
-                .map(|list| list.iter().any(|arch| arch == GO_ARCH));
+                .map(|list| list.iter().any(|arch| arch == go_arch));
             let caps = selector.caps.iter().flatten().map(|name| capabilities.contains(name));
             let recent = selector.min_kernel.iter().map(|oldest| version(kernel) >= version(oldest));
             arches.chain(caps).chain(recent).collect()

@@ -23,7 +23,9 @@ pub fn resolve(name: &str) -> Option<Named> {
         }
         return Some(Named::Numbers(numbers));
     }
-    match name.parse::<Sysno>() {
+    // `Sysno` calls it `fstatat` on aarch64; the kernel, systemd and users do not.
+    let own_name = if cfg!(target_arch = "aarch64") && name == "newfstatat" { "fstatat" } else { name };
+    match own_name.parse::<Sysno>() {
         Ok(call) => Some(Named::Numbers(vec![i64::from(call.id())])),
         Err(()) => {
             let mut all = GROUPS.lines().filter_map(|line| line.split_once(": "));
@@ -54,6 +56,7 @@ mod tests {
             other => panic!("{name}: {other:?}"),
         };
         assert_eq!(number("getpid"), [libc::SYS_getpid]);
+        assert_eq!(number("newfstatat"), [libc::SYS_newfstatat]);
         assert!(number("@system-service").contains(&libc::SYS_openat), "groups hold groups");
         assert_eq!(resolve("_newselect"), Some(Named::Elsewhere));
         assert_eq!(resolve("nonsense"), None);

@@ -1,0 +1,104 @@
+//! The system call interfaces that programs use, and the number that each gives to a call's name.
+
+use std::sync::LazyLock;
+
+/// A system call interface, in the order of the columns of `calls.txt`. x32 shares x86-64's
+/// [`audit`](Abi::audit) value and has numbers above all of its, so filters treat its calls as unknown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Abi {
+    X86_64,
+    I386,
+    Aarch64,
+    Arm,
+}
+
+/// 32-bit Arm numbers its private calls from here.
+pub(super) const FIRST_PRIVATE: u32 = 0x000f_0000;
+
+/// Sorted by name.
+static CALLS: LazyLock<Vec<(&str, [Option<u32>; 4])>> = LazyLock::new(|| {
+    let rows = include_str!("calls.txt").lines().skip(1).filter_map(|line| line.split_once(' '));
+    rows.map(|(name, numbers)| {
+        let mut numbers = numbers.split(' ');
+        (name, std::array::from_fn(|_| numbers.next()?.parse().ok()))
+    })
+    .collect()
+});
+
+impl Abi {
+    #[cfg(test)]
+    pub(super) const ALL: [Abi; 4] = [Abi::X86_64, Abi::I386, Abi::Aarch64, Abi::Arm];
+
+    /// This program's own.
+    pub(super) const NATIVE: Abi = if cfg!(target_arch = "aarch64") { Abi::Aarch64 } else { Abi::X86_64 };
+
+    /// The 32-bit interface that the same kernel serves.
+    pub(super) fn compat(self) -> Abi {
+        match self {
+            Abi::X86_64 | Abi::I386 => Abi::I386,
+            Abi::Aarch64 | Abi::Arm => Abi::Arm,
+        }
+    }
+
+    /// `AUDIT_ARCH_*`
+    pub(super) fn audit(self) -> u32 {
+        match self {
+            Abi::X86_64 => 0xc000_003e,
+            Abi::I386 => 0x4000_0003,
+            Abi::Aarch64 => 0xc000_00b7,
+            Abi::Arm => 0x4000_0028,
+        }
+    }
+
+    /// `None` if this interface lacks the call.
+    pub(super) fn number(self, name: &str) -> Option<u32> {
+        let row = CALLS.binary_search_by_key(&name, |(name, _)| name).ok()?;
+        CALLS[row].1[self as usize]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use super::*;
+
+    /// The locked release of `linux-raw-sys`, which is generated from the kernel's headers. It compiles only the
+    /// target's module, so the test reads its source.
+    fn kernel_headers() -> Option<PathBuf> {
+        let lock = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../Cargo.lock")).ok()?;
+        let version = lock.rsplit_once("name = \"linux-raw-sys\"")?.1.split('"').nth(1)?;
+        let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
+        let home = home.or_else(|| Some(std::env::home_dir()?.join(".cargo")))?;
+        let registries = std::fs::read_dir(home.join("registry/src")).ok()?.flatten();
+        registries.map(|it| it.path().join(format!("linux-raw-sys-{version}/src"))).find(|it| it.is_dir())
+    }
+
+    #[test]
+    fn numbers_are_the_kernels() {
+        let Some(headers) = kernel_headers() else {
+            return must_run::skip("the source of linux-raw-sys is not in Cargo's cache");
+        };
+        for (abi, module) in Abi::ALL.into_iter().zip(["x86_64", "x86", "aarch64", "arm"]) {
+            let source = std::fs::read_to_string(headers.join(module).join("general.rs")).unwrap();
+            let number = |line: &str| {
+                let rest =
+                    line.strip_prefix("pub const __NR_").or(line.strip_prefix("pub const __ARM_NR_"))?;
+                let (name, number) = rest.strip_suffix(';')?.split_once(": u32 = ")?;
+                Some((name.to_owned(), number.parse::<u32>().ok()?))
+            };
+            let expected: std::collections::BTreeMap<_, _> = source.lines().filter_map(number).collect();
+            // That one is newer than these headers.
+            for (name, _) in CALLS.iter().filter(|(name, _)| *name != "uprobe") {
+                assert_eq!(abi.number(name), expected.get(*name).copied(), "{name} on {module}");
+            }
+        }
+    }
+
+    #[test]
+    fn native_numbers_are_libcs() {
+        assert_eq!(Abi::NATIVE.number("newfstatat"), Some(libc::SYS_newfstatat as u32));
+        assert_eq!(Abi::NATIVE.number("mount"), Some(libc::SYS_mount as u32));
+        assert_eq!(Abi::NATIVE.number("set_tls"), None);
+    }
+}
