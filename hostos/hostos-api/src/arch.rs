@@ -3,11 +3,17 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// The CPU architecture of a machine or a host image.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+use serde::{Deserialize, Serialize};
+
+use crate::manifest::Flavor;
+
+/// The CPU architecture of a machine or a host image. The default is that of stored data which names none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Arch {
     /// 64-bit x86.
+    #[default]
     Amd64,
     /// 64-bit Arm.
     Arm64,
@@ -33,6 +39,18 @@ impl Arch {
             Self::Amd64 => "amd64",
             Self::Arm64 => "arm64",
         }
+    }
+
+    /// Whether it is the one that stored data leaves out; for `skip_serializing_if`.
+    #[must_use]
+    pub const fn is_amd64(&self) -> bool {
+        matches!(self, Self::Amd64)
+    }
+
+    /// The name of a release's directory, as in `vm` and `vm-arm64`.
+    #[must_use]
+    pub fn release_directory(self, flavor: Flavor) -> String {
+        if self.is_amd64() { flavor.name().to_owned() } else { format!("{}-{self}", flavor.name()) }
     }
 
     /// What `uname -m` prints on Linux.

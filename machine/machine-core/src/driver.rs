@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use hostos_api::Stage;
+use hostos_api::{Arch, Stage};
 use machine_types::{MachineName, State};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -31,6 +31,12 @@ pub trait Driver: Send {
 
     /// What `config.json` keeps for this driver. It never holds a secret.
     fn data(&self) -> serde_json::Value;
+
+    /// The machine's architecture, at the latest after [`Self::check`]. [`Self::data`] has it under the key `Arch`,
+    /// unless it is amd64.
+    fn arch(&self) -> Arch {
+        Arch::deserialize(&self.data()["Arch"]).unwrap_or_default()
+    }
 
     /// Whether a create can work at all. Nothing is made yet.
     fn check(&mut self, session: &Session<'_>) -> Result<(), DriverError>;

@@ -8,6 +8,7 @@ mod inventory;
 mod request;
 
 use clap::{ArgMatches, Command};
+pub use hostos_api::Arch;
 pub use hypervisor::{Attachment, Hypervisor, LocalNetwork, PortTable, RunningMachine};
 pub use inventory::{Inventory, Resource};
 use machine_core::driver::{Driver, DriverError, MachineDir};

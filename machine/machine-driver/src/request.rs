@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::ArgMatches;
+use hostos_api::Arch;
 use machine_core::directory::Directory;
 use machine_core::driver::{DriverError, MachineDir};
 use machine_core::resources::Change;
@@ -27,7 +28,7 @@ pub struct CreateRequest<'a> {
 
 /// What rmachine provides to drivers.
 pub trait Workstation {
-    /// Adds the requested release, or the default one, to the store and returns its id.
+    /// Adds the requested release for amd64, or the default one, to the store and returns its id.
     fn release(&self, requested: Option<&str>) -> Result<String, DriverError>;
 
     /// A bootable qcow2 image of that release, relative to the store. Its file name identifies the release.
@@ -35,6 +36,33 @@ pub trait Workstation {
 
     /// Where the disk image of this version is published, if a release server is configured.
     fn disk_image_url(&self) -> Option<String>;
+
+    /// What `--arch` asks for.
+    fn requested_arch(&self) -> Option<Arch> {
+        None
+    }
+
+    /// As [`Self::release`], for this architecture. Without one it is that of the requested release, or else the
+    /// workstation's own.
+    fn release_for(
+        &self,
+        requested: Option<&str>,
+        arch: Option<Arch>,
+    ) -> Result<(String, Arch), DriverError> {
+        only_amd64(arch.unwrap_or_default())?;
+        Ok((self.release(requested)?, Arch::Amd64))
+    }
+
+    /// As [`Self::disk_image`], for this architecture.
+    fn disk_image_for(&self, requested: Option<&str>, arch: Arch) -> Result<PathBuf, DriverError> {
+        only_amd64(arch)?;
+        self.disk_image(requested)
+    }
+
+    /// As [`Self::disk_image_url`], for this architecture.
+    fn disk_image_url_for(&self, arch: Arch) -> Option<String> {
+        self.disk_image_url().filter(|_| arch.is_amd64())
+    }
 
     /// The program with the daemons, to be installed on other systems.
     fn hostbox(&self) -> Option<PathBuf>;
@@ -44,4 +72,8 @@ pub trait Workstation {
 
     /// Whether the program was started under the name `docker-machine`.
     fn is_docker_machine(&self) -> bool;
+}
+
+fn only_amd64(arch: Arch) -> Result<(), DriverError> {
+    if arch.is_amd64() { Ok(()) } else { Err(DriverError::check(format!("there is no image for {arch}"))) }
 }

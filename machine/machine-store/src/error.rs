@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use machine_types::{CONFIG_VERSION, MachineName};
+use machine_types::MachineName;
 
 /// What can go wrong with files of the store.
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +46,7 @@ pub enum StoreError {
         source: serde_json::Error,
     },
     /// A record has a format that this release does not know.
-    #[error("{} was written by a newer rmachine (format {found}, this one reads up to {CONFIG_VERSION}) and is left unchanged; upgrade rmachine", path.display())]
+    #[error("{} was written by a newer rmachine (format {found}) and is left unchanged; upgrade rmachine", path.display())]
     NewerFormat {
         /// Which.
         path: PathBuf,

@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use machine_types::{CONFIG_VERSION, MachineName, Progress, Record};
+use machine_types::{ARCH_CONFIG_VERSION, CONFIG_VERSION, MachineName, Progress, Record};
 
 use crate::file::{sync_dir, temporary_beside, write_atomic, write_unsynced};
 use crate::{Lock, StoreError, draft};
@@ -282,7 +282,8 @@ impl Store {
     pub fn save_in(&self, dir: &Path, record: &Record) -> Result<(), StoreError> {
         self.make_dir(dir)?;
         keep_legacy(dir)?;
-        let mut text = serde_json::to_vec_pretty(record).expect("a record is plain JSON");
+        let record = Record { config_version: record.needed_version(), ..record.clone() };
+        let mut text = serde_json::to_vec_pretty(&record).expect("a record is plain JSON");
         text.push(b'\n');
         let write = match record.progress {
             Progress::Recorded | Progress::Keys => write_unsynced,
@@ -378,7 +379,9 @@ fn version(record: &[u8]) -> Option<u64> {
 }
 
 fn reject_newer(path: &Path, record: &[u8]) -> Result<(), StoreError> {
+    let has_arch = || Record::from_json(record).is_ok_and(|it| it.driver["Arch"].is_string());
     match version(record) {
+        Some(found) if found == u64::from(ARCH_CONFIG_VERSION) && has_arch() => Ok(()),
         Some(found) if found > CONFIG_VERSION.into() => {
             Err(StoreError::NewerFormat { path: path.to_owned(), found })
         }
@@ -434,6 +437,18 @@ mod tests {
         let names: Vec<String> = store.names().expect("names").into_iter().map(String::from).collect();
         assert_eq!(names, ["a", "w", "w1", "w01", "W2", "w10", "w99999999999999999999999"]);
         assert_eq!(store.load(&"a".parse().expect("a name")).expect("loaded"), record("a"));
+    }
+
+    #[test]
+    fn a_record_with_an_architecture_has_a_version_that_release_0_2_0_refuses() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = Store::at(dir.path()).expect("a store");
+        let mut arm = record("a");
+        arm.driver["Arch"] = "arm64".into();
+        for _ in 0..2 {
+            store.save(&arm).expect("saved");
+            assert_eq!(store.load(&arm.name).expect("loaded"), Record { config_version: 5, ..arm.clone() });
+        }
     }
 
     #[test]

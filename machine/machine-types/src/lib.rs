@@ -10,5 +10,5 @@ mod state;
 
 pub use name::{MachineName, NameError};
 pub use options::{AuthOptions, EngineOptions, HostOptions, SwarmOptions};
-pub use record::{CONFIG_VERSION, Progress, Record};
+pub use record::{ARCH_CONFIG_VERSION, CONFIG_VERSION, Progress, Record};
 pub use state::{State, UnknownState};

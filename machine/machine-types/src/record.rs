@@ -8,6 +8,10 @@ use crate::{HostOptions, MachineName, legacy};
 /// The layout of `config.json` that this version writes. docker-machine's last was 3.
 pub const CONFIG_VERSION: u32 = 4;
 
+/// The layout of a machine whose driver data has the key `Arch`. It is the same as [`CONFIG_VERSION`] otherwise; the
+/// number makes release 0.2.0 refuse a machine that it would take for amd64.
+pub const ARCH_CONFIG_VERSION: u32 = 5;
+
 /// How far `create` came. Each step can be repeated without harm, so an interrupted create starts
 /// over and finds done what is done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -58,6 +62,12 @@ impl Record {
             return serde_json::from_value(value);
         }
         serde_json::from_value(legacy::upgrade(value, text))
+    }
+
+    /// The oldest layout whose readers understand it.
+    #[must_use]
+    pub fn needed_version(&self) -> u32 {
+        if self.driver["Arch"].is_string() { ARCH_CONFIG_VERSION } else { self.config_version }
     }
 
     /// Whether `create` came to its end.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hostos_api::Arch;
-use hostos_api::manifest::{MANIFEST_FILE, SIGNATURE_FILE};
+use hostos_api::manifest::{Flavor, MANIFEST_FILE, Manifest, SIGNATURE_FILE};
 use machine_release::{PublicKey, ReleaseError};
 use machine_store::Image;
 
@@ -26,12 +26,10 @@ const FETCH_LIMIT: Duration = Duration::from_secs(1800);
 
 /// The requested image, or else: `RMACHINE_IMAGE`, the one that came with this program, then that of its version in the
 /// store or on the server that `RMACHINE_RELEASE_URL` names, then the newest in the store. `wanted` is a directory or the
-/// id of an image in the store.
-pub(crate) fn choose(context: &Context, wanted: Option<&str>) -> Result<Image, Failure> {
-    let image = find(context, wanted)?;
-    if let Err(error) = image.manifest.check_arch(Arch::NATIVE) {
-        return Err(Failure::new(error.to_string()).hint(format!("use an image for {}", Arch::NATIVE)));
-    }
+/// id of an image in the store. Without `arch`, an image that the user named decides, and else the workstation.
+pub(crate) fn choose(context: &Context, wanted: Option<&str>, arch: Option<Arch>) -> Result<Image, Failure> {
+    let image = find(context, wanted, arch)?;
+    check_arch(&image.manifest, arch)?;
     // Until this process ends, so that `prune` spares an image that no record names yet, or that `pxe serve` serves.
     if let Ok(manifest) = std::fs::File::open(image.dir.join(MANIFEST_FILE))
         && manifest.try_lock_shared().is_ok()
@@ -39,6 +37,20 @@ pub(crate) fn choose(context: &Context, wanted: Option<&str>) -> Result<Image, F
         std::mem::forget(manifest);
     }
     Ok(image)
+}
+
+/// The architecture of an image, unless it is one that this program does not know.
+pub(crate) fn arch_of(image: &Image) -> Result<Arch, Failure> {
+    check_arch(&image.manifest, None)
+}
+
+/// The architecture of a release, which must be `needed` if that is given.
+fn check_arch(manifest: &Manifest, needed: Option<Arch>) -> Result<Arch, Failure> {
+    let arch = needed.or(Arch::from_name(manifest.arch_name())).unwrap_or(Arch::NATIVE);
+    match manifest.check_arch(arch) {
+        Ok(()) => Ok(arch),
+        Err(error) => Err(Failure::new(error.to_string()).hint(format!("use an image for {arch}"))),
+    }
 }
 
 /// A version that names no kernel stands for all of its builds.
@@ -52,32 +64,67 @@ pub(crate) fn is_held(image: &Image) -> bool {
     manifest.is_ok_and(|file| matches!(file.try_lock(), Err(std::fs::TryLockError::WouldBlock)))
 }
 
-/// The id of the image among those of the store that new machines get, unless it can be copied or fetched again.
-pub(crate) fn only_copy_for_new_machines(images: &[Image]) -> Option<String> {
-    let found = match std::env::var("RMACHINE_IMAGE").ok().filter(|value| !value.is_empty()) {
-        Some(wanted) => images.iter().rfind(|image| image.id.starts_with(&wanted)),
-        None if came_with(std::env::current_exe().ok().as_deref()).is_some() || server().is_some() => None,
-        None => newest_usable(images, Some(VERSION)).or(newest_usable(images, None)),
+/// The ids of the images among those of the store that new machines get, unless they can be copied or fetched again.
+pub(crate) fn only_copies_for_new_machines(images: &[Image]) -> Vec<String> {
+    let program = std::env::current_exe().ok();
+    let only_copy = |arch| match from_environment() {
+        Some(wanted) => by_prefix(images, &wanted, arch),
+        None if came_with(program.as_deref(), arch).is_some() || server().is_some() => None,
+        None => newest_usable(images, Some(VERSION), arch).or(newest_usable(images, None, arch)),
     };
-    found.map(|image| image.id.clone())
+    Arch::ALL.into_iter().filter_map(only_copy).map(|image| image.id.clone()).collect()
 }
 
-/// The last of `images` that has our architecture, and `version` if one is given.
-fn newest_usable<'a>(images: &'a [Image], version: Option<&str>) -> Option<&'a Image> {
-    let mut usable = images.iter().filter(|image| image.manifest.check_arch(Arch::NATIVE).is_ok());
+fn from_environment() -> Option<String> {
+    std::env::var("RMACHINE_IMAGE").ok().filter(|value| !value.is_empty())
+}
+
+/// The last of `images` that has this architecture and whose id begins so.
+fn by_prefix<'a>(images: &'a [Image], prefix: &str, arch: Arch) -> Option<&'a Image> {
+    images.iter().rfind(|image| image.id.starts_with(prefix) && image.manifest.check_arch(arch).is_ok())
+}
+
+/// The last of `images` that has this architecture, and `version` if one is given.
+fn newest_usable<'a>(images: &'a [Image], version: Option<&str>, arch: Arch) -> Option<&'a Image> {
+    let mut usable = images.iter().filter(|image| image.manifest.check_arch(arch).is_ok());
     usable.rfind(|image| version.is_none_or(|version| has_version(image, version)))
 }
 
-fn find(context: &Context, wanted: Option<&str>) -> Result<Image, Failure> {
-    let from_env = std::env::var("RMACHINE_IMAGE").ok().filter(|value| !value.is_empty());
-    if let Some(wanted) = wanted.map(str::to_owned).or(from_env) {
-        let dir = Path::new(&wanted);
-        if wanted.contains('/') || dir.join(MANIFEST_FILE).exists() {
-            return Ok(Image::add(&context.store, dir)?);
-        }
-        return Ok(Image::find(&context.store, &wanted)?);
+/// The manifest in a directory. What is wrong with an unreadable one is the store's to say.
+fn peek(dir: &Path) -> Option<Manifest> {
+    serde_json::from_str(&text_input::read(dir.join(MANIFEST_FILE)).ok()?).ok()
+}
+
+/// The release for `arch` that lies beside a release for another architecture, as `vm-arm64` does beside `vm`.
+fn sibling(dir: &Path, arch: Arch) -> Option<PathBuf> {
+    let other = peek(dir).filter(|manifest| manifest.check_arch(arch).is_err())?;
+    Some(dir.with_file_name(arch.release_directory(other.flavor))).filter(|dir| peek(dir).is_some())
+}
+
+/// The image that a directory, an id or a version stands for. A version may have one of each architecture.
+fn named(context: &Context, wanted: &str, arch: Option<Arch>) -> Result<Image, Failure> {
+    let dir = Path::new(wanted);
+    if wanted.contains('/') || dir.join(MANIFEST_FILE).exists() {
+        peek(dir).map(|manifest| check_arch(&manifest, arch)).transpose()?;
+        return Ok(Image::add(&context.store, dir)?);
     }
-    if let Some(dir) = came_with(std::env::current_exe().ok().as_deref()) {
+    let images = Image::list(&context.store)?;
+    let fitting = by_prefix(&images, wanted, arch.unwrap_or(Arch::NATIVE));
+    Ok(Image::find(&context.store, fitting.map_or(wanted, |image| &image.id))?)
+}
+
+fn find(context: &Context, wanted: Option<&str>, arch: Option<Arch>) -> Result<Image, Failure> {
+    if let Some(wanted) = wanted {
+        return named(context, wanted, arch);
+    }
+    if let Some(wanted) = from_environment() {
+        return match arch.and_then(|arch| sibling(Path::new(&wanted), arch)) {
+            Some(dir) => Ok(Image::add(&context.store, &dir)?),
+            None => named(context, &wanted, arch),
+        };
+    }
+    let arch = arch.unwrap_or(Arch::NATIVE);
+    if let Some(dir) = came_with(std::env::current_exe().ok().as_deref(), arch) {
         // A program that plain cargo built has no key, and so no publisher to compare with.
         if let Some(built_in) = BUILT_IN_KEY {
             check_signature(&dir, &PublicKey::parse(built_in).into_iter().chain(key()).collect::<Vec<_>>())?;
@@ -85,14 +132,22 @@ fn find(context: &Context, wanted: Option<&str>) -> Result<Image, Failure> {
         return Ok(Image::add(&context.store, &dir)?);
     }
     let images = Image::list(&context.store)?;
-    if let Some(same) = newest_usable(&images, Some(VERSION)) {
+    if let Some(same) = newest_usable(&images, Some(VERSION), arch) {
         return Ok(Image::find(&context.store, &same.id)?);
     }
     if let Some(server) = server() {
-        return fetch(context, &of_own_version(&server));
+        return fetch(context, &of_own_version(&server, arch));
     }
-    if let Some(newest) = newest_usable(&images, None) {
+    if let Some(newest) = newest_usable(&images, None, arch) {
         return Ok(Image::find(&context.store, &newest.id)?);
+    }
+    if arch != Arch::NATIVE {
+        return Err(Failure::new(format!("there is no image to boot {arch} machines from"))
+            .hint(format!(
+                "fetch one with `rmachine image pull --arch {arch}`, add one with `rmachine image add DIR`, or build one \
+                 with `cargo xtask image --arch {arch}` in the source of rmachine"
+            ))
+            .code(3));
     }
     Err(Failure::new("there is no image to boot machines from")
         .hint(format!(
@@ -121,8 +176,8 @@ pub(crate) fn server() -> Option<String> {
 }
 
 /// The image that belongs to this program on a server.
-pub(crate) fn of_own_version(server: &str) -> String {
-    format!("{}/{VERSION}/vm", server.trim_end_matches('/'))
+pub(crate) fn of_own_version(server: &str, arch: Arch) -> String {
+    format!("{}/{VERSION}/{}", server.trim_end_matches('/'), arch.release_directory(Flavor::Vm))
 }
 
 /// Brings the release at this address into the store, once its signature is right.
@@ -199,7 +254,7 @@ fn key() -> Result<PublicKey, Failure> {
 
 /// The release that this program came with: beside it, in its package, or of the checkout that built it. Nowhere else:
 /// what lies in some parent directory may be another user's.
-fn came_with(program: Option<&Path>) -> Option<PathBuf> {
+fn came_with(program: Option<&Path>, arch: Arch) -> Option<PathBuf> {
     let dir = program?.parent()?;
     // Cargo puts programs into `target/PROFILE` or `target/PLATFORM/PROFILE`, and marks `target`.
     let is_target = |dir: &&Path| {
@@ -208,8 +263,9 @@ fn came_with(program: Option<&Path>) -> Option<PathBuf> {
     let target = dir.ancestors().skip(1).take(2).filter(is_target).last();
     // A package has `bin/rmachine` and `lib/rmachine/`.
     let package = dir.parent().filter(|_| dir.ends_with("bin")).map(|prefix| prefix.join("lib/rmachine"));
+    let release = Path::new("image").join(arch.release_directory(Flavor::Vm));
     let candidates =
-        [Some(dir), package.as_deref(), target].into_iter().flatten().map(|dir| dir.join("image/vm"));
+        [Some(dir), package.as_deref(), target].into_iter().flatten().map(|dir| dir.join(&release));
     candidates.into_iter().find(|release| release.join(MANIFEST_FILE).exists())
 }
 
@@ -250,11 +306,13 @@ mod tests {
             });
             Image { id: format!("{version}-{arch}"), dir: PathBuf::new(), manifest: serde_json::from_value(manifest).unwrap() }
         });
-        let newest = |version| newest_usable(&images, version).map(|image| image.id.as_str());
+        let newest = |version| newest_usable(&images, version, Arch::Amd64).map(|image| image.id.as_str());
         assert_eq!(
             [None, Some("1.0.0"), Some("2.0.0"), Some("3.0.0")].map(newest),
             [Some("2.0.0-amd64"), Some("1.0.0-amd64"), Some("2.0.0-amd64"), None]
         );
+        let of_version = |arch| by_prefix(&images, "2.0", arch).map(|image| image.id.as_str());
+        assert_eq!(Arch::ALL.map(of_version), [Some("2.0.0-amd64"), Some("2.0.0-arm64")]);
     }
 
     #[test]
@@ -262,9 +320,14 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let found = release(&dir.path().join("target"));
         for program in ["target/debug/rmachine", "target/x86_64-unknown-linux-gnu/release/rmachine"] {
-            assert_eq!(came_with(Some(&dir.path().join(program))), Some(found.clone()), "{program}");
+            assert_eq!(
+                came_with(Some(&dir.path().join(program)), Arch::Amd64),
+                Some(found.clone()),
+                "{program}"
+            );
+            assert_eq!(came_with(Some(&dir.path().join(program)), Arch::Arm64), None);
         }
-        assert_eq!(came_with(None), None);
+        assert_eq!(came_with(None, Arch::Amd64), None);
     }
 
     #[test]
@@ -272,10 +335,10 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         release(dir.path());
         let program = dir.path().join("opt/bin/rmachine");
-        assert_eq!(came_with(Some(&program)), None);
+        assert_eq!(came_with(Some(&program), Arch::Amd64), None);
         let package = release(&dir.path().join("opt/lib/rmachine"));
-        assert_eq!(came_with(Some(&program)), Some(package));
+        assert_eq!(came_with(Some(&program), Arch::Amd64), Some(package));
         let beside = release(&dir.path().join("opt/bin"));
-        assert_eq!(came_with(Some(&program)), Some(beside));
+        assert_eq!(came_with(Some(&program), Arch::Amd64), Some(beside));
     }
 }

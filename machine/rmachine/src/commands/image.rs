@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use hostos_api::Arch;
 use machine_store::Image;
 
 use crate::context::Context;
@@ -41,6 +42,9 @@ enum Command {
         /// Where its manifest.json is [default: the one of this version below RMACHINE_RELEASE_URL]
         #[arg(value_name = "URL")]
         url: Option<String>,
+        /// CPU architecture: amd64 or arm64 [default: this workstation's, or that of the image at URL]
+        #[arg(long)]
+        arch: Option<Arch>,
     },
     /// Write a disk image that boots by BIOS and UEFI
     Disk(disk::Disk),
@@ -71,7 +75,7 @@ pub(crate) fn run(context: &Context, args: &ImageArgs) -> Result<ExitCode, Failu
     match &args.command {
         Command::Ls { format } => ls(context, format)?,
         Command::Add { dir } => say!("{}", Image::add(&context.store, dir)?.id),
-        Command::Pull { url } => say!("{}", pull(context, url.as_deref())?.id),
+        Command::Pull { url, arch } => say!("{}", pull(context, url.as_deref(), *arch)?.id),
         Command::Disk(args) => disk::run(context, args)?,
         Command::Publish(args) => publish::run(context, args)?,
         Command::Keys => publish::print_keys(context)?,
@@ -89,8 +93,8 @@ pub(crate) fn run(context: &Context, args: &ImageArgs) -> Result<ExitCode, Failu
     Ok(ExitCode::SUCCESS)
 }
 
-fn pull(context: &Context, url: Option<&str>) -> Result<Image, Failure> {
-    let own = || image::server().map(|server| image::of_own_version(&server));
+fn pull(context: &Context, url: Option<&str>, arch: Option<Arch>) -> Result<Image, Failure> {
+    let own = || image::server().map(|server| image::of_own_version(&server, arch.unwrap_or(Arch::NATIVE)));
     let url = url.map(str::to_owned).or_else(own).ok_or_else(|| {
         Failure::new("no address to fetch an image from")
             .hint("name one: `rmachine image pull URL`, or set RMACHINE_RELEASE_URL")

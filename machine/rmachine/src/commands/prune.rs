@@ -83,8 +83,8 @@ fn remove_images(context: &Context, args: &Prune) -> Result<u64, Failure> {
 /// Fails if a record is unreadable: that machine's image would look unused.
 fn unused_images(context: &Context) -> Result<Vec<Image>, Failure> {
     let mut images = Image::list(&context.store)?;
-    let needed = image::only_copy_for_new_machines(&images);
-    images.retain(|it| Some(&it.id) != needed.as_ref() && !image::is_held(it));
+    let needed = image::only_copies_for_new_machines(&images);
+    images.retain(|it| !needed.contains(&it.id) && !image::is_held(it));
     for name in context.store.names()?.iter().filter(|name| !context.store.is_unrecorded(name)) {
         let unknown = |failure: Failure| failure.within("cannot determine which host images are in use");
         let record = context.store.load(name).map_err(|error| unknown(error.into()))?;

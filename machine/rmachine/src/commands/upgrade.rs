@@ -7,12 +7,14 @@ mod direct;
 mod own_disk;
 pub(crate) mod status;
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
+use hostos_api::Arch;
 use hostos_api::update::ReleaseId;
 use machine_store::Image;
 use machine_types::{MachineName, State};
@@ -36,9 +38,10 @@ pub(crate) struct Upgrade {
     /// Names of machines [default: default]
     #[arg(value_name = "NAME")]
     names: Vec<String>,
-    /// New host image: a directory, or an id or version from `image ls`
+    /// New host image: a directory, or an id or version from `image ls`;
+    /// repeat it for machines of both architectures
     #[arg(long, value_name = "IMAGE")]
-    image: Option<String>,
+    image: Vec<String>,
     /// Seconds that a machine may take until it is ready
     #[arg(long, default_value_t = READY_LIMIT.as_secs(), value_name = "SECONDS")]
     timeout: u64,
@@ -65,8 +68,7 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
     let names = all_known(context, &args.names)?;
     let machines = names.iter().map(|name| Machine::load(context, name)).collect::<Result<Vec<_>, _>>()?;
     machines.iter().try_for_each(check_upgradable)?;
-    let image = &image::choose(context, args.image.as_deref())?;
-    let release = &release_of(image)?.id();
+    let images = images_for(context, args, &machines)?;
     let clusters = machines.iter().filter_map(|machine| machine.record.host_options.cluster.clone());
     let failed: BTreeMap<MachineName, Mutex<bool>> =
         clusters.map(|cluster| (cluster, Mutex::new(false))).collect();
@@ -80,6 +82,8 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
         if *has_failed {
             return Err(Failure::new(format!("machine `{name}` is left as it is")));
         }
+        let replaced = || Failure::new(format!("machine `{name}` was replaced meanwhile"));
+        let (image, release) = images.get(&machine.driver.arch()).ok_or_else(replaced)?;
         let mut job = Job {
             context,
             args,
@@ -98,14 +102,50 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
         result
     };
     // Those that have the image are never turned off. They go first: an interrupted run may have left one with the lock.
+    let is_new = |id: String| images.values().any(|(image, _)| image.id == id);
     let (same, other): (Vec<_>, Vec<_>) = machines
         .iter()
-        .partition(|machine| !boots_from_disk(machine) && machine.driver.image().as_ref() == Some(&image.id));
+        .partition(|machine| !boots_from_disk(machine) && machine.driver.image().is_some_and(is_new));
     let [same, other] =
         [same, other].map(|machines| machines.iter().map(|it| it.record.name.clone()).collect::<Vec<_>>());
     let results =
         [each(&same, upgrade), quorum::in_turns(context, &other, args.force.answer(), "upgrade", upgrade)];
     Failure::join(results.into_iter().filter_map(Result::err).collect()).map_or(Ok(ExitCode::SUCCESS), Err)
+}
+
+/// The new image of each architecture that the machines have. No machine is touched unless there is one for all.
+fn images_for(
+    context: &Context,
+    args: &Upgrade,
+    machines: &[Machine],
+) -> Result<BTreeMap<Arch, (Image, ReleaseId)>, Failure> {
+    let mut images = BTreeMap::new();
+    if args.image.len() > 1 {
+        for wanted in &args.image {
+            let image = image::choose(context, Some(wanted), None)?;
+            let (arch, release) = (image::arch_of(&image)?, release_of(&image)?.id());
+            if images.insert(arch, (image, release)).is_some() {
+                return Err(Failure::new(format!("`--image` names two images for {arch}")).code(2));
+            }
+        }
+    }
+    for machine in machines {
+        let (name, arch) = (&machine.record.name, machine.driver.arch());
+        if let Entry::Vacant(entry) = images.entry(arch) {
+            let image = image::choose(context, args.image.first().map(String::as_str), Some(arch));
+            let is_mixed = machines.iter().any(|other| other.driver.arch() != arch);
+            let image = image.map_err(|failure| match (is_mixed, args.image.is_empty()) {
+                (false, _) => failure,
+                (true, true) => failure.within(&format!("machine `{name}` cannot be upgraded")),
+                (true, false) => failure.within(&format!("machine `{name}` cannot be upgraded")).hint(
+                    "give `--image` once for each architecture, or a version of which the store has both",
+                ),
+            })?;
+            let release = release_of(&image)?.id();
+            entry.insert((image, release));
+        }
+    }
+    Ok(images)
 }
 
 impl Job<'_> {

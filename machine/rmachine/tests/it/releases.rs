@@ -35,7 +35,8 @@ fn an_image_for_another_architecture_is_refused() {
     let mut manifest = release.manifest().clone();
     manifest.set_arch(hostos_api::Arch::Arm64);
     fs::write(release.dir().join("manifest.json"), serde_json::to_vec(&manifest).unwrap()).unwrap();
-    let refused = here.run(&["image", "disk", &path, "--image", &release.dir().to_string_lossy()]);
+    let refused =
+        here.run(&["image", "disk", &path, "--arch", "amd64", "--image", &release.dir().to_string_lossy()]);
     let message = "image 2.0.0 is built for arm64 and cannot run on an amd64 machine";
     assert!(refused.code == 1 && refused.err.contains(message), "{}", refused.err);
     assert!(!fs::exists(&path).unwrap());

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use machine_driver::DriverKind;
+use machine_driver::{Arch, DriverKind};
 use machine_types::{EngineOptions, MachineName, NameError, SwarmOptions};
 
 use super::resources::Resources;
@@ -23,6 +23,10 @@ pub(crate) struct Create {
     /// only its flags
     #[arg(long, short, default_value = crate::drivers::default_name(), env = "MACHINE_DRIVER")]
     pub(crate) driver: String,
+    /// CPU architecture: amd64 or arm64 [default: this workstation's, or that
+    /// of the image or the server]
+    #[arg(long)]
+    pub(super) arch: Option<Arch>,
     #[command(flatten)]
     pub(crate) resources: Resources,
     /// Ignition, Butane or cloud-config file to merge into the machine's own

@@ -118,7 +118,25 @@ pub(crate) fn prepare(
             ready_limit: args.ready_limit(),
         })?;
     }
+    check_arch(args, &machine, resumed)?;
     Ok(Prepared { machine, printer, login_key, resumed })
+}
+
+/// Refuses an `--arch` that the driver did not follow.
+fn check_arch(args: &Create, machine: &Machine, resumed: bool) -> Result<(), Failure> {
+    let (name, found) = (&machine.record.name, machine.driver.arch());
+    let Some(wanted) = args.arch.filter(|wanted| *wanted != found) else { return Ok(()) };
+    let failure = if resumed {
+        Failure::new(format!("an interrupted create of \"{name}\" was for {found}, not {wanted}"))
+            .hint(format!("finish it with `--arch {found}`, or `rmachine rm {name}` first"))
+    } else {
+        Failure::new(format!(
+            "the driver `{}` would make `{name}` an {found} machine, not {wanted}",
+            args.driver
+        ))
+        .hint("leave out `--arch`, or choose another driver")
+    };
+    Err(failure.code(3))
 }
 
 fn interrupted_create(

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use boot_disk::{Format, ImageOptions, Release, write_image};
 use machine_core::directory::Directory;
 use machine_core::driver::{DriverError, ErrorKind};
-use machine_driver::Workstation;
+use machine_driver::{Arch, Workstation};
 
 use super::{Create, mounts};
 use crate::context::{Context, is_docker_machine};
@@ -19,12 +19,34 @@ pub(super) struct ThisWorkstation<'a> {
 
 impl Workstation for ThisWorkstation<'_> {
     fn release(&self, requested: Option<&str>) -> Result<String, DriverError> {
-        Ok(image::choose(self.context, requested).map_err(for_driver)?.id)
+        Ok(self.release_for(requested, Some(Arch::Amd64))?.0)
     }
 
     fn disk_image(&self, requested: Option<&str>) -> Result<PathBuf, DriverError> {
-        let (store, image) =
-            (&self.context.store, image::choose(self.context, requested).map_err(for_driver)?);
+        self.disk_image_for(requested, Arch::Amd64)
+    }
+
+    fn disk_image_url(&self) -> Option<String> {
+        self.disk_image_url_for(Arch::Amd64)
+    }
+
+    fn requested_arch(&self) -> Option<Arch> {
+        self.args.arch
+    }
+
+    fn release_for(
+        &self,
+        requested: Option<&str>,
+        arch: Option<Arch>,
+    ) -> Result<(String, Arch), DriverError> {
+        let image = image::choose(self.context, requested, arch).map_err(for_driver)?;
+        let arch = image::arch_of(&image).map_err(for_driver)?;
+        Ok((image.id, arch))
+    }
+
+    fn disk_image_for(&self, requested: Option<&str>, arch: Arch) -> Result<PathBuf, DriverError> {
+        let store = &self.context.store;
+        let image = image::choose(self.context, requested, Some(arch)).map_err(for_driver)?;
         let path = store.cache().join(format!("{}.qcow2", image.id));
         if !path.exists() {
             let failed = || DriverError::check(format!("could not create a disk from image {}", image.id));
@@ -37,8 +59,8 @@ impl Workstation for ThisWorkstation<'_> {
         Ok(self.context.relative(&path).into())
     }
 
-    fn disk_image_url(&self) -> Option<String> {
-        Some(format!("{}/disk.qcow2.gz", image::of_own_version(&image::server()?)))
+    fn disk_image_url_for(&self, arch: Arch) -> Option<String> {
+        Some(format!("{}/disk.qcow2.gz", image::of_own_version(&image::server()?, arch)))
     }
 
     fn hostbox(&self) -> Option<PathBuf> {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use boot_disk::{Format, ImageOptions, Release};
 use clap::Args;
+use hostos_api::Arch;
 use machine_store::Image;
 
 use crate::context::Context;
@@ -20,6 +21,10 @@ pub(super) struct Disk {
     /// Host image: a directory, or an id or version from `image ls`
     #[arg(long)]
     image: Option<String>,
+    /// CPU architecture: amd64 or arm64 [default: this workstation's, or that
+    /// of the image]
+    #[arg(long)]
+    arch: Option<Arch>,
     /// Size of the disk in MB, or with a unit [default: 1 GiB]
     #[arg(long, value_name = "MB", value_parser = size::megabytes)]
     size: Option<u64>,
@@ -75,7 +80,7 @@ pub(super) fn run(context: &Context, args: &Disk) -> Result<(), Failure> {
             .map(|path| read_config(path, args.files_dir.as_deref()))
             .transpose()?,
     };
-    write(&release_of(&image::choose(context, args.image.as_deref())?)?, &args.output, &options)?;
+    write(&release_of(&image::choose(context, args.image.as_deref(), args.arch)?)?, &args.output, &options)?;
     say!("{name}");
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use boot_disk::{Format, ImageOptions, Release};
 use clap::Args;
+use hostos_api::Arch;
 use hostos_api::manifest::Manifest;
 use machine_release::SigningKey;
 use machine_release::publish::{PublishError, Publisher};
@@ -53,6 +54,10 @@ struct Addition {
     /// Host image: a directory, or an id or version from `image ls`
     #[arg(long)]
     image: Option<String>,
+    /// CPU architecture: amd64 or arm64 [default: this workstation's, or that
+    /// of the image]
+    #[arg(long)]
+    arch: Option<Arch>,
     /// Publish it as this version [default: its own]
     #[arg(long = "version", value_name = "VERSION")]
     as_version: Option<Version>,
@@ -115,7 +120,7 @@ pub(super) fn print_keys(context: &Context) -> Result<(), Failure> {
 }
 
 fn release(context: &Context, args: &Addition) -> Result<Release, Failure> {
-    let image = image::choose(context, args.image.as_deref())?;
+    let image = image::choose(context, args.image.as_deref(), args.arch)?;
     let Some(version) = &args.as_version else { return release_of(&image) };
     // For /etc/os-release, which is part of the root.
     let cmdline = format!("{} rmachine.version={version}", image.manifest.cmdline);

@@ -36,7 +36,7 @@ pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Resul
     if let (Some(address), false) = (args.listen, args.proxy) {
         reaches_clients(&kept, address)?;
     }
-    let image = image::choose(context, args.image.as_deref())?;
+    let image = image::choose(context, args.image.as_deref(), None)?;
     let read = |path: PathBuf| Ok::<_, Failure>(machine_store::read(&path)?.into());
     let release = Release {
         kernel: read(image.kernel())?,

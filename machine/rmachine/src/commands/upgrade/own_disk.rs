@@ -72,7 +72,7 @@ fn upload(job: &Job<'_>) -> Result<(), Failure> {
 fn apply(job: &Job<'_>) -> Result<(), Failure> {
     let mut command = format!("hostos update apply {UPLOAD} --digest {}", job.release.digest);
     // A machine may have updated itself past this program's image: only a named image may be older.
-    if job.args.image.is_some() {
+    if !job.args.image.is_empty() {
         command.push_str(" --allow-downgrade");
     }
     if job.machine.record.host_options.cluster.is_some() && !job.takes_lock {
