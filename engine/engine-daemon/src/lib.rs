@@ -194,6 +194,7 @@ impl Daemon {
             daemon.make_firewall();
         }
         daemon.clone().guard_firewall();
+        daemon.clone().watch_backends();
         daemon.clone().forget_stale_connections();
         Ok(daemon)
     }

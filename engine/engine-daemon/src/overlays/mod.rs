@@ -5,8 +5,10 @@
 
 mod attach;
 mod encryption;
+mod failover;
 mod filter;
 mod ingress;
+mod reachability;
 mod translate;
 
 use std::collections::BTreeMap;
@@ -53,6 +55,9 @@ struct Kernel {
     open: BTreeMap<String, Overlay>,
     underlay: Option<Underlay>,
     ingress: ingress::Ingress,
+    reachability: reachability::Reachability,
+    /// A change of reachability has not reached all overlays.
+    is_unbalanced: bool,
 }
 
 #[derive(Default)]
@@ -63,6 +68,11 @@ struct Applied {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Whether this machine needs the overlay's namespace.
+fn is_used(network: &Network) -> bool {
+    network.has_local_containers() || network.services.iter().any(|it| !it.ports.is_empty())
 }
 
 impl Overlays {
@@ -124,6 +134,8 @@ impl Daemon {
         overlays.store(NETWORKS_FILE, &desired);
         overlays.filter.update(&desired);
         overlays.remove_unused_underlay(kernel, &desired);
+        let in_use = desired.networks.iter().filter(|(id, it)| is_used(it) || kernel.open.contains_key(*id));
+        kernel.reachability.watch(&Vec::from_iter(in_use));
         for (id, network) in &desired.networks {
             if let Err(error) = self.set_up_swarm_network(kernel, id, network, &mut errors) {
                 errors.insert(id.clone(), error.message);
@@ -143,6 +155,7 @@ impl Daemon {
         let overlays = &self.networks.overlays;
         let kernel = &mut *lock(&overlays.kernel);
         overlays.applied.send_replace(None);
+        kernel.reachability.watch(&[]);
         overlays.attachments.send_replace(Attachments::new());
         let mut results: Vec<_> =
             self.swarm_network_ids().iter().map(|id| self.remove_swarm_network(kernel, id)).collect();
@@ -228,9 +241,9 @@ impl Daemon {
             return Ok(());
         }
         let path = self.networks.overlays.dir.join(id);
-        let is_used =
-            network.has_local_containers() || network.services.iter().any(|it| !it.ports.is_empty());
-        if !kernel.open.contains_key(id) && (is_used || path.exists()) {
+        let reachable = kernel.reachability.reachable(network);
+        let network = &*reachable;
+        if !kernel.open.contains_key(id) && (is_used(network) || path.exists()) {
             let settings = translate::settings(network)?;
             let overlay = Overlay::open(&path, settings).or_else(|_| Overlay::create(&path, settings))?;
             kernel.open.insert(id.to_owned(), overlay);

@@ -1,9 +1,10 @@
-//! UDP connections the kernel remembers, and making it forget some.
+//! Connections the kernel remembers, and making it forget some.
 //!
 //! A remembered connection keeps the translation it began with, as long as packets
 //! come. So a client which keeps sending would for ever reach the address a container
 //! had before, or none at all. (A TCP client gets no answer and connects again.)
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::dual_stack::error::NetError;
@@ -17,6 +18,8 @@ const DELETE: u16 = SUBSYSTEM | 2;
 
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
+const STATUS: u16 = 3;
+const SEEN_REPLY: u8 = 2;
 const ZONE: u16 = 18;
 const TUPLE_ADDRESSES: u16 = 1;
 const TUPLE_PROTOCOL: u16 = 2;
@@ -39,7 +42,7 @@ pub struct Connection {
 }
 
 /// One direction of a connection: from, to.
-fn direction(nested: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
+fn direction(nested: &[u8], protocol: Protocol) -> Option<(SocketAddr, SocketAddr)> {
     let (mut addresses, mut ports) = ([None::<IpAddr>; 2], [0u16; 2]);
     let port = |value: &[u8]| value.try_into().map_or(0, u16::from_be_bytes);
     for (kind, inner) in attributes(nested) {
@@ -47,7 +50,7 @@ fn direction(nested: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
             match (kind, field) {
                 (TUPLE_ADDRESSES, SOURCE4 | SOURCE6) => addresses[0] = address_of(value),
                 (TUPLE_ADDRESSES, DESTINATION4 | DESTINATION6) => addresses[1] = address_of(value),
-                (TUPLE_PROTOCOL, NUMBER) if value != [Protocol::Udp.number()] => return None,
+                (TUPLE_PROTOCOL, NUMBER) if value != [protocol.number()] => return None,
                 (TUPLE_PROTOCOL, SOURCE_PORT) => ports[0] = port(value),
                 (TUPLE_PROTOCOL, DESTINATION_PORT) => ports[1] = port(value),
                 _ => {}
@@ -60,6 +63,22 @@ fn direction(nested: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
 /// Has the kernel forget the UDP connections that are stale when all have been listed. That takes
 /// it some ten milliseconds, however few there are.
 pub fn forget(ipv6: bool, mut is_stale: impl FnMut(&Connection) -> bool) -> Result<(), NetError> {
+    forget_where(ipv6, Protocol::Udp, &mut |connection, _| is_stale(connection))
+}
+
+/// Forgets the TCP connections over IPv4 that were redirected to one of these servers, and never answered.
+pub(crate) fn forget_unanswered(servers: &BTreeSet<IpAddr>) -> Result<(), NetError> {
+    forget_where(false, Protocol::Tcp, &mut |connection, is_answered| {
+        !is_answered && servers.contains(&connection.server.ip())
+    })
+}
+
+/// `is_stale` also learns whether the server has answered.
+fn forget_where(
+    ipv6: bool,
+    protocol: Protocol,
+    is_stale: &mut dyn FnMut(&Connection, bool) -> bool,
+) -> Result<(), NetError> {
     let opened = Socket::open(libc::NETLINK_NETFILTER);
     let mut socket = opened.map_err(|error| NetlinkError::new("open a netfilter socket", error))?;
     let family = if ipv6 { libc::NFPROTO_IPV6 } else { libc::NFPROTO_IPV4 } as u8;
@@ -70,7 +89,9 @@ pub fn forget(ipv6: bool, mut is_stale: impl FnMut(&Connection) -> bool) -> Resu
         let Some(rest) = body.get(4..) else { return };
         let find = |wanted| attributes(rest).find(|(kind, _)| *kind == wanted).map(|(_, value)| value);
         let (Some(original), Some(reply)) = (find(ORIGINAL), find(REPLY)) else { return };
-        if let (Some((client, called)), Some((server, _))) = (direction(original), direction(reply)) {
+        if let (Some((client, called)), Some((server, _))) =
+            (direction(original, protocol), direction(reply, protocol))
+        {
             let mut message = Message::new(DELETE, 0, &header, "forget a connection");
             message.nest(ORIGINAL, |inner| {
                 inner.raw(original);
@@ -78,11 +99,14 @@ pub fn forget(ipv6: bool, mut is_stale: impl FnMut(&Connection) -> bool) -> Resu
             if let Some(zone) = find(ZONE) {
                 message.attribute(ZONE, zone);
             }
-            all.push((Connection { client, called, server }, message));
+            // A number in network order.
+            let is_answered =
+                find(STATUS).and_then(|bits| bits.last()).is_none_or(|low| low & SEEN_REPLY != 0);
+            all.push((Connection { client, called, server }, is_answered, message));
         }
     })?;
-    let stale = all.into_iter().filter(|(connection, _)| is_stale(connection));
-    let mut deletions: Vec<Message> = stale.map(|(_, message)| message).collect();
+    let stale = all.into_iter().filter(|(connection, is_answered, _)| is_stale(connection, *is_answered));
+    let mut deletions: Vec<Message> = stale.map(|(_, _, message)| message).collect();
     // The answers to a batch must fit into the socket's buffer.
     for part in deletions.chunks_mut(1000) {
         match socket.batch(part) {

@@ -262,6 +262,37 @@ fn addresses_names_and_ports_outlive_all_daemons() {
 }
 
 #[test]
+fn a_silent_node_leaves_balancers_and_names_without_a_manager() {
+    let Some(lab) = Lab::new() else { return };
+    let [manager, worker] = lab.swarm();
+    manager.must("docker network create -d overlay --attachable app");
+    web(&manager, "web", "--replicas 2 --network app -p 8080:80");
+    worker.must("docker run -d --name client --network app busybox sleep 600");
+    worker.wait_for(&client_answers("web"), "web-1 web-2");
+    web(&manager, "single", "--network app --constraint node.role==manager");
+    let tasks =
+        |service: &str| format!("docker exec client nslookup -type=a tasks.{service}. | grep -c ' 10.0.1'");
+    worker.wait_for(&tasks("single"), "1");
+    worker.wait_for(&answers("127.0.0.1:8080"), "web-1 web-2");
+    let own = worker.must("docker exec $(docker ps -qf name=web) hostname");
+
+    // From now on no node can count as lost, and only the manager's kernel answers.
+    manager.kill_daemons();
+    manager.disconnect();
+    // One of two connections goes to the silent node first.
+    for _ in 0..2 {
+        assert_eq!(worker.inside(|| get(worker.address)).unwrap(), own);
+    }
+    worker.wait_for(&tasks("web"), "1");
+    assert_eq!(worker.must(&client_answers("web")), own);
+    assert_eq!(worker.must(&tasks("single")), "1", "no service loses its last task");
+
+    manager.reconnect();
+    worker.wait_for(&answers("127.0.0.1:8080"), "web-1 web-2");
+    worker.wait_for(&tasks("web"), "2");
+}
+
+#[test]
 fn names_of_a_bridge_network_outlive_the_engine() {
     let Some(lab) = Lab::new() else { return };
     let node = lab.node();

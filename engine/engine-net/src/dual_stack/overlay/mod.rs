@@ -12,12 +12,13 @@
 //! It also means one rule set per network and machine, however many containers there are. The namespace is created
 //! on first use, the tunnel with the first remote address.
 
+mod probe;
 pub(crate) mod tunnel;
 mod underlay;
 mod wireguard;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::Path;
 
 use crate::dual_stack::bridge::set_sysctl;
@@ -95,6 +96,8 @@ pub struct Overlay {
     tunnel: Option<Tunnel>,
     /// `None` while the kernel's state is unknown.
     applied: Option<Topology>,
+    /// Opened for the first ping.
+    pings: Option<UdpSocket>,
 }
 
 impl Overlay {
@@ -117,7 +120,7 @@ impl Overlay {
         let bridge = route::index_of(&mut namespace.lock(), BRIDGE)?;
         let bridge = bridge.ok_or_else(|| NetError::NoInterface(BRIDGE.into()))?;
         let tunnel = Tunnel::find(&namespace, bridge)?;
-        Ok(Self { namespace, settings, bridge, tunnel, applied: None })
+        Ok(Self { namespace, settings, bridge, tunnel, applied: None, pings: None })
     }
 
     /// Removes the overlay at `path`, if there is one. Its VNI is free when this returns.

@@ -1,0 +1,82 @@
+//! Pings the machines that have backends, and keeps those of silent ones out of the balancers and names.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine_node_api::NetworkErrors;
+
+use super::{Kernel, lock};
+use crate::{Daemon, blocking};
+
+/// Between two rounds.
+const PAUSE: Duration = Duration::from_millis(250);
+
+impl Daemon {
+    /// Ends with the process. It sleeps while no service spans machines.
+    pub(crate) fn watch_backends(self: Arc<Self>) {
+        tokio::spawn(async move {
+            let mut changes = self.networks.overlays.applied.subscribe();
+            loop {
+                if changes.borrow_and_update().is_some() {
+                    let daemon = self.clone();
+                    if blocking(move || Ok(daemon.probe_backends())).await.unwrap_or(true) {
+                        tokio::time::sleep(PAUSE).await;
+                        continue;
+                    }
+                }
+                if changes.changed().await.is_err() {
+                    return;
+                }
+            }
+        });
+    }
+
+    /// One round; returns whether another is needed. Blocking.
+    fn probe_backends(&self) -> bool {
+        let kernel = &mut *lock(&self.networks.overlays.kernel);
+        let answers: Vec<_> = kernel.open.values().flat_map(|overlay| overlay.answers()).collect();
+        let changed = kernel.reachability.judge(&answers);
+        for machine in &changed {
+            if kernel.reachability.is_silent(machine) {
+                tracing::warn!(%machine, "a node does not answer; other nodes' tasks get its connections");
+            } else {
+                tracing::info!(%machine, "a node answers again");
+            }
+        }
+        if !changed.is_empty() || kernel.is_unbalanced {
+            kernel.is_unbalanced = !self.rebalance(kernel);
+        }
+        let Kernel { open, reachability, .. } = &mut *kernel;
+        reachability.ping(&mut |network, address, machine| {
+            let Some(overlay) = open.get_mut(network) else { return false };
+            let sent = overlay.ping(address, machine);
+            sent.inspect_err(|error| tracing::debug!(%machine, %error, "could not ping a node")).is_ok()
+        });
+        !kernel.reachability.is_idle()
+    }
+
+    /// Returns whether all overlays took the change.
+    fn rebalance(&self, kernel: &mut Kernel) -> bool {
+        let applied = self.networks.overlays.applied().unwrap_or_default();
+        let mut is_complete = true;
+        for (id, network) in &applied.networks.networks {
+            if !kernel.open.contains_key(id) {
+                continue;
+            }
+            if let Err(error) = self.set_up_swarm_network(kernel, id, network, &mut NetworkErrors::new()) {
+                tracing::debug!(%id, %error, "could not change the backends");
+                is_complete = false;
+                continue;
+            }
+            let silent = network.endpoints.iter().filter(|it| kernel.reachability.is_silent(&it.host));
+            let silent: BTreeSet<_> = silent.map(|it| std::net::IpAddr::V4(it.address)).collect();
+            if let Some(overlay) = kernel.open.get(id).filter(|_| !silent.is_empty())
+                && let Err(error) = overlay.release_waiting_clients(&silent)
+            {
+                tracing::debug!(%id, %error, "waiting clients keep their backends");
+            }
+        }
+        is_complete
+    }
+}
