@@ -75,8 +75,10 @@ impl<M: Medium> Installation<M> {
         request: Option<&str>,
     ) -> Result<Self, DiskError> {
         check_size(&medium)?;
-        let (boot_code, core) = bios_loader(release)?;
-        let boot_partition = plan_boot_partition(release, options, request)?;
+        let arch = arch_of(release)?;
+        // Only x86 has a BIOS. Elsewhere its partition stays unused, so that all disks have one layout.
+        let (boot_code, core) = if arch == Arch::Amd64 { bios_loader(release)? } else { (Vec::new(), vec![0; 512]) };
+        let boot_partition = plan_boot_partition(release, arch, options, request)?;
         plan_slot(Slot::A, release)?;
         verify_payload(release)?;
 
@@ -149,8 +151,14 @@ fn bios_loader(release: &Release) -> Result<(Vec<u8>, Vec<u8>), DiskError> {
     Ok((boot_code, core))
 }
 
+fn arch_of(release: &Release) -> Result<Arch, DiskError> {
+    let name = release.manifest().arch_name();
+    Arch::from_name(name).ok_or_else(|| DiskError::Manifest(format!("`{name}` is not a known architecture")))
+}
+
 fn plan_boot_partition(
     release: &Release,
+    arch: Arch,
     options: &InstallOptions,
     request: Option<&str>,
 ) -> Result<Plan, DiskError> {
@@ -158,9 +166,7 @@ fn plan_boot_partition(
     let mut environment = state.to_sector()?;
     environment.resize(1024, b'#');
     let (shim, grub) = (release.loader(SHIM_FILE)?, release.loader(EFI_LOADER_FILE)?);
-    let name = release.manifest().arch_name();
-    let unknown = || DiskError::Manifest(format!("`{name}` is not a known architecture"));
-    let suffix = Arch::from_name(name).ok_or_else(unknown)?.efi_suffix();
+    let suffix = arch.efi_suffix();
     let (shim_name, grub_name) = (format!("boot{suffix}.efi"), format!("grub{suffix}.efi"));
     let programs = [Node::File(&shim_name, &shim), Node::File(&grub_name, &grub)];
     // Debian's signed GRUB has this path built in.

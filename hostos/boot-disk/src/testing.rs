@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use hostos_api::Arch;
 use hostos_api::manifest::{
     BIOS_LOADER_FILE, DISK_INITRAMFS_FILE, EFI_LOADER_FILE, FORMAT, Flavor, MANIFEST_FILE, Manifest,
     ReleaseFile, SHIM_FILE,
@@ -14,10 +15,16 @@ use crate::{DiskError, Release};
 
 /// Writes an unsigned release of a few hundred kilobytes to `dir`. Its content depends on `version`.
 pub fn release(dir: &Path, version: &str) -> Result<Release, DiskError> {
+    release_for(Arch::Amd64, dir, version)
+}
+
+/// The same for any architecture. That of amd64 names none, as the earliest releases do.
+pub fn release_for(arch: Arch, dir: &Path, version: &str) -> Result<Release, DiskError> {
     let content = |name: &str, count| format!("{name} {version}\n").repeat(count).into_bytes();
     let mut contents =
         vec![("vmlinuz", content("kernel", 3000)), ("initrd.zst", content("initramfs", 20_000))];
-    for name in [DISK_INITRAMFS_FILE, BIOS_LOADER_FILE, SHIM_FILE, EFI_LOADER_FILE] {
+    let bios = arch.is_amd64().then_some(BIOS_LOADER_FILE);
+    for name in [DISK_INITRAMFS_FILE, SHIM_FILE, EFI_LOADER_FILE].into_iter().chain(bios) {
         contents.push((name, zstd::bulk::compress(&content(name, 300), 1)?));
     }
     fs::create_dir_all(dir)?;
@@ -29,17 +36,20 @@ pub fn release(dir: &Path, version: &str) -> Result<Release, DiskError> {
         );
         fs::write(dir.join(name), bytes)?;
     }
-    let manifest = Manifest {
+    let mut manifest = Manifest {
         format: FORMAT,
         version: version.to_owned(),
         flavor: Flavor::Vm,
         kernel_version: "0".into(),
-        cmdline: "console=ttyS0 quiet".into(),
+        cmdline: format!("console={} quiet", arch.console()),
         kernel: "vmlinuz".into(),
         initramfs: "initrd.zst".into(),
         files,
         features: Vec::new(),
     };
+    if !arch.is_amd64() {
+        manifest.set_arch(arch);
+    }
     fs::write(dir.join(MANIFEST_FILE), serde_json::to_vec(&manifest).map_err(std::io::Error::from)?)?;
     Release::open(dir)
 }

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use boot_disk::device::Device;
-use boot_disk::{BootDisk, Extent, Format, ImageOptions, Medium as _, write_image};
+use boot_disk::{BootDisk, Extent, Format, ImageOptions, MINIMUM_SIZE, Medium as _, MemoryDisk, write_image};
+use hostos_api::Arch;
 use update_core::Slot;
 
 use crate::Fixture;
@@ -44,6 +45,20 @@ fn fsck_finds_the_volumes_clean() {
         let Some(listing) = run(fixture.dir.path(), "fsck.vfat -nl volume") else { return };
         assert!(listing.contains(file), "{listing}");
     }
+}
+
+#[test]
+fn a_disk_for_arm_has_its_own_uefi_programs_and_no_boot_code() {
+    let dir = tempfile::tempdir().unwrap();
+    let release = boot_disk::testing::release_for(Arch::Arm64, dir.path(), "1.0.0").unwrap();
+    let disk = crate::install(MemoryDisk::new(MINIMUM_SIZE), &release);
+    assert_eq!(disk.verify(Slot::A).unwrap().manifest().arch_name(), "arm64");
+    let (disk, path) = (disk.into_medium(), dir.path().join("volume"));
+    assert_eq!(disk.read_at(440, 0).unwrap(), [0; 440]);
+    fs::write(&path, disk.read_at(1 << 20, 2 << 20).unwrap()).unwrap();
+    File::options().write(true).open(&path).unwrap().set_len(32 << 20).unwrap();
+    let Some(listing) = run(dir.path(), "fsck.vfat -nl volume") else { return };
+    assert!(listing.contains("/EFI/BOOT/BOOTAA64.EFI") && listing.contains("/EFI/BOOT/GRUBAA64.EFI"), "{listing}");
 }
 
 #[test]
