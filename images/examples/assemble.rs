@@ -24,6 +24,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let series = std::env::args().nth(3).map(|name| name.parse::<Series>()).transpose()?.unwrap_or_default();
     let release = build_with(
         &Options::for_workspace(workspace, &target, flavor, programs),
+        hostos_api::Arch::NATIVE,
         series,
         programs::Profile::Release,
         &progress,

@@ -7,18 +7,32 @@
 //! The price is that the program itself is at a known address. There are no libraries, and stack, heap and mappings
 //! stay random.
 
+use std::env;
+use std::path::Path;
+use std::process::Command;
+
 /// The crate `libc` names these with the version that they have in a shared glibc. The static one has no versions.
 const UNVERSIONED: [&str; 5] = ["cfgetispeed", "cfgetospeed", "cfsetispeed", "cfsetospeed", "cfsetspeed"];
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
-    let features = std::env::var("CARGO_CFG_TARGET_FEATURE").unwrap_or_default();
-    if features.split(',').any(|feature| feature == "crt-static") {
-        println!("cargo:rustc-link-arg-bins=-static");
-        println!("cargo:rustc-link-arg-bins=-no-pie");
-        println!("cargo:rustc-link-arg-bins=-Wl,--icf=all");
-        for name in UNVERSIONED {
-            println!("cargo:rustc-link-arg-bins=-Wl,--defsym=\"{name}@GLIBC_2.2.5\"={name}");
-        }
+    let variable = |name| env::var(name).unwrap_or_default();
+    if !variable("CARGO_CFG_TARGET_FEATURE").split(',').any(|feature| feature == "crt-static") {
+        return;
+    }
+    let is_x86 = variable("CARGO_CFG_TARGET_ARCH") == "x86_64";
+    let mut arguments = ["-static", "-no-pie", "-Wl,--icf=all"].map(String::from).to_vec();
+    // GNU ld cannot merge functions. The toolchain's own linker can, but is the default only on and for x86.
+    if !is_x86 || variable("HOST") != variable("TARGET") {
+        let shown =
+            Command::new(variable("RUSTC")).args(["--print", "sysroot"]).output().expect("rustc runs");
+        let sysroot = String::from_utf8_lossy(&shown.stdout);
+        let linkers = Path::new(sysroot.trim()).join("lib/rustlib").join(variable("HOST")).join("bin/gcc-ld");
+        arguments.extend([format!("-B{}", linkers.display()), "-fuse-ld=lld".to_owned()]);
+    }
+    let glibc = if is_x86 { "2.2.5" } else { "2.17" };
+    arguments.extend(UNVERSIONED.map(|name| format!("-Wl,--defsym=\"{name}@GLIBC_{glibc}\"={name}")));
+    for argument in arguments {
+        println!("cargo:rustc-link-arg-bins={argument}");
     }
 }

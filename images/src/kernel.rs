@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use hostos_api::Arch;
 use hostos_api::manifest::Flavor;
 
 use crate::firmware::Firmware;
 use crate::module_list::Wanted;
 use crate::modules::{Module, Modules, ModulesError};
 use crate::package::{self, Lists, PackageError};
-use crate::{ARCH, Progress, Series, series};
+use crate::{Progress, Series, series};
 
 /// Why there is no kernel.
 #[derive(Debug, thiserror::Error)]
@@ -65,18 +66,19 @@ pub(crate) struct Kernel {
 }
 
 /// What the lists in the directory `lists` request for `flavor`.
-pub(crate) fn wanted(flavor: Flavor, lists: &Path) -> Result<Wanted, KernelError> {
+pub(crate) fn wanted(flavor: Flavor, arch: Arch, lists: &Path) -> Result<Wanted, KernelError> {
     let mut wanted = Wanted::default();
     if flavor == Flavor::Metal {
-        wanted.read(&lists.join("metal.list"))?;
+        wanted.read(&lists.join("metal.list"), arch)?;
     }
-    wanted.read(&lists.join("common.list"))?;
+    wanted.read(&lists.join("common.list"), arch)?;
     Ok(wanted)
 }
 
 /// The newest kernel of `series` for `flavor`.
 pub(crate) fn take(
     flavor: Flavor,
+    arch: Arch,
     series: Series,
     lists: Lists,
     wanted: &Wanted,
@@ -84,18 +86,18 @@ pub(crate) fn take(
     progress: Progress<'_>,
 ) -> Result<Kernel, KernelError> {
     let meta = match flavor {
-        Flavor::Vm => format!("linux-image-cloud-{ARCH}"),
-        Flavor::Metal => format!("linux-image-{ARCH}"),
+        Flavor::Vm => format!("linux-image-cloud-{arch}"),
+        Flavor::Metal => format!("linux-image-{arch}"),
     };
     progress(&format!("refreshing the package lists of {}", series.suite));
-    let cache = &package::of_suite(series.suite, lists, cache)?;
+    let cache = &package::of_suite(series.suite, arch.name(), lists, cache)?;
     let package = package::resolve(&meta, "linux-image-", cache)?;
     let dir = package::unpacked(&package, cache, progress)?;
     let release = package.name.trim_start_matches("linux-image-").to_owned();
     let shape = |what| KernelError::Shape { dir: dir.clone(), what };
     let image =
         fs::read(dir.join("boot").join(format!("vmlinuz-{release}"))).map_err(|_| shape("boot/vmlinuz"))?;
-    let stamp = series::stamp(&image).ok_or_else(|| shape("version and date in its boot header"))?;
+    let stamp = series::stamp(&image).ok_or_else(|| shape("version and date in its kernel"))?;
     let base = ["usr/lib/modules", "lib/modules"]
         .iter()
         .map(|parent| dir.join(parent).join(&release))

@@ -1,8 +1,8 @@
 //! Assembles releases: kernel, initramfs, read-only root and manifest.
 //!
 //! A release is a directory of files that any machine boots as they are. Building one needs no root rights, installs
-//! nothing and starts nothing but `apt-get`, `dpkg-deb`, `grub-mkimage` and `cargo`. The same inputs give the same
-//! bytes. Nothing is printed: progress goes to the caller.
+//! nothing and starts nothing but `apt-get`, `dpkg-deb`, `grub-mkimage`, `cargo`, and qemu-user for a foreign
+//! architecture. The same inputs give the same bytes. Nothing is printed: progress goes to the caller.
 
 mod bios_core;
 mod blocks;
@@ -28,14 +28,11 @@ mod tree;
 mod zones;
 
 pub use facts::Facts;
-pub use package::PackageError;
+pub use package::{PackageError, foreign_package};
 pub use rebuild::{Rebuild, RebuildError};
 pub use release::{BuildError, Options, Release, build, build_with, signing_key};
 pub use series::Series;
 pub use sign::{SignError, Signer, VerifyError, verify};
-
-/// What images are built for.
-const ARCH: hostos_api::Arch = hostos_api::Arch::NATIVE;
 
 /// Receives what happens next, in a few words, as often as something starts.
 pub type Progress<'a> = &'a dyn Fn(&str);

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use hostos_api::Arch;
+
 use crate::modinfo;
 use crate::modules::ModulesError;
 
@@ -26,30 +28,34 @@ pub(crate) struct Wanted {
 }
 
 impl Wanted {
-    /// Adds a list: `[section]` lines, words, `#` comments.
-    pub(crate) fn read(&mut self, path: &Path) -> Result<(), ModulesError> {
+    /// Adds a list: `[section]` lines, words, `#` comments. Words of another architecture than `arch` are left out.
+    pub(crate) fn read(&mut self, path: &Path, arch: Arch) -> Result<(), ModulesError> {
         let text = fs::read_to_string(path)
             .map_err(|source| ModulesError::Read { path: path.to_owned(), source })?;
-        self.add(&text, path)
+        self.add(&text, path, arch)
     }
 
     /// The same for a list that was read from `path`.
-    pub(crate) fn add(&mut self, text: &str, path: &Path) -> Result<(), ModulesError> {
+    pub(crate) fn add(&mut self, text: &str, path: &Path, arch: Arch) -> Result<(), ModulesError> {
         self.text += text;
-        self.parse(text).map_err(|(line, problem)| ModulesError::List {
+        self.parse(text, arch).map_err(|(line, problem)| ModulesError::List {
             path: path.to_owned(),
             line,
             problem,
         })
     }
 
-    fn parse(&mut self, text: &str) -> Result<(), (usize, String)> {
+    fn parse(&mut self, text: &str, arch: Arch) -> Result<(), (usize, String)> {
         let mut section = "";
         for (line, number) in text.lines().zip(1..) {
             for word in line.split('#').next().unwrap_or_default().split_whitespace() {
                 if word.starts_with('[') {
                     section = word;
                     self.section(word).ok_or_else(|| (number, format!("there is no section {word}")))?;
+                    continue;
+                }
+                let (word, only) = word.split_once(':').unwrap_or((word, arch.name()));
+                if only.parse::<Arch>().map_err(|error| (number, error.to_string()))? != arch {
                     continue;
                 }
                 let is_module = !word.ends_with('/') && section != "[firmware]";
@@ -87,8 +93,8 @@ mod tests {
     #[test]
     fn lists_add_up() {
         let mut wanted = Wanted::default();
-        wanted.parse("# x\n[root]\nloop # first\n\n[spare]\nnf-tables net/a-b/ !x-y\n").unwrap();
-        wanted.parse("[root]\nsquashfs\n[firmware]\nfirmware-bnx2\n").unwrap();
+        wanted.parse("# x\n[root]\nloop # first\n\n[spare]\nnf-tables net/a-b/ !x-y\n", Arch::Amd64).unwrap();
+        wanted.parse("[root]\nsquashfs\n[firmware]\nfirmware-bnx2\n", Arch::Amd64).unwrap();
         assert_eq!(wanted.root, ["loop", "squashfs"]);
         assert_eq!(wanted.spare, ["nf_tables", "net/a-b/"]);
         assert_eq!(wanted.excluded, ["x_y"]);
@@ -96,10 +102,20 @@ mod tests {
     }
 
     #[test]
+    fn a_word_may_be_for_one_architecture() {
+        for (arch, expected) in [(Arch::Amd64, ["a", "c"]), (Arch::Arm64, ["b_1", "c"])] {
+            let mut wanted = Wanted::default();
+            wanted.parse("[root]\na:amd64 b-1:arm64 c\n", arch).unwrap();
+            assert_eq!(wanted.root, expected);
+        }
+        assert_eq!(Wanted::default().parse("[root]\na:arm\n", Arch::Amd64).unwrap_err().0, 2);
+    }
+
+    #[test]
     fn a_stray_line_is_refused_with_its_number() {
-        assert_eq!(Wanted::default().parse("\nloop\n").unwrap_err().0, 2);
+        assert_eq!(Wanted::default().parse("\nloop\n", Arch::Amd64).unwrap_err().0, 2);
         assert_eq!(
-            Wanted::default().parse("[boot]\n").unwrap_err(),
+            Wanted::default().parse("[boot]\n", Arch::Amd64).unwrap_err(),
             (1, "there is no section [boot]".into())
         );
     }
@@ -107,7 +123,7 @@ mod tests {
     #[test]
     fn the_lists_of_the_images_parse() {
         for text in [include_str!("../modules/common.list"), include_str!("../modules/metal.list")] {
-            Wanted::default().parse(text).unwrap();
+            Wanted::default().parse(text, Arch::Amd64).unwrap();
         }
     }
 }

@@ -5,14 +5,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use crate::ARCH;
-
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 /// In a cache that does not use the host's sources.
 const SETTINGS: &str = "apt.conf";
 /// Whatever the host allows itself, signatures and their dates are checked. Its hooks, pins and installed packages
 /// play no part.
 const OWN_STATE: &str = r#"
+APT::Architecture "$ARCH";
+#clear APT::Architectures;
+APT::Architectures { "$ARCH"; };
 Dir::Etc::sourcelist "CACHE/sources.list";
 Dir::Etc::sourceparts "-";
 Dir::Etc::preferences "CACHE/no-pins";
@@ -131,6 +132,17 @@ pub(crate) fn unpacked(
     Ok(dir)
 }
 
+/// The directory below `cache` with the files of Debian's package `name` for any of its architectures, such as `armhf`.
+pub fn foreign_package(
+    name: &str,
+    arch: &str,
+    cache: &Path,
+    progress: crate::Progress<'_>,
+) -> Result<PathBuf, PackageError> {
+    let cache = of_suite(crate::Series::default().suite, arch, Lists::MayBeOld, cache)?;
+    unpacked(&candidate(name, &cache)?, &cache, progress)
+}
+
 /// What to do if package lists cannot be refreshed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lists {
@@ -140,21 +152,22 @@ pub(crate) enum Lists {
     Current,
 }
 
-/// A cache for the packages of one release of Debian, from the mirrors that this host uses. It has sources and package
-/// lists of its own, which this call refreshes, so the host's stay as they are.
-pub(crate) fn of_suite(suite: &str, lists: Lists, cache: &Path) -> Result<PathBuf, PackageError> {
+/// A cache for the packages of one release and architecture of Debian, from the mirrors that this host uses. It has
+/// sources and package lists of its own, which this call refreshes, so the host's stay as they are.
+pub(crate) fn of_suite(suite: &str, arch: &str, lists: Lists, cache: &Path) -> Result<PathBuf, PackageError> {
     let fail = |reason| PackageError::Download { name: format!("package lists of {suite}"), reason };
     let format =
         ["indextargets", "--format", "$(REPO_URI) $(LABEL)", "Origin: Debian", "Identifier: Packages"];
     let mirrors = run(apt("apt-get", cache)?.args(format))?;
-    let sources = sources(&String::from_utf8_lossy(&mirrors.stdout), suite).ok_or_else(|| {
+    let sources = sources(&String::from_utf8_lossy(&mirrors.stdout), suite, arch).ok_or_else(|| {
         fail("this host's apt must use both Debian's archive and its security archive".to_owned())
     })?;
-    let cache = cache.join(suite);
+    let cache = cache.join(if arch == "amd64" { suite.to_owned() } else { format!("{suite}-{arch}") });
+    let settings = OWN_STATE.replace("$ARCH", arch);
     let write = || {
         fs::create_dir_all(cache.join("lists/partial"))?;
         fs::write(cache.join("sources.list"), sources)?;
-        fs::write(cache.join(SETTINGS), OWN_STATE.replace("CACHE", &cache.canonicalize()?.to_string_lossy()))
+        fs::write(cache.join(SETTINGS), settings.replace("CACHE", &cache.canonicalize()?.to_string_lossy()))
     };
     write().map_err(|source| PackageError::Cache { path: cache.clone(), source })?;
     let strict = (lists == Lists::Current).then_some("--error-on=any");
@@ -168,12 +181,12 @@ pub(crate) fn of_suite(suite: &str, lists: Lists, cache: &Path) -> Result<PathBu
 }
 
 /// The sources of `suite`. Each line of `mirrors` has an address and the label of its archive.
-fn sources(mirrors: &str, suite: &str) -> Option<String> {
+fn sources(mirrors: &str, suite: &str, arch: &str) -> Option<String> {
     let line = |label: &str, suffix: &str| {
         let (address, _) =
             mirrors.lines().filter_map(|line| line.split_once(' ')).find(|it| it.1 == label)?;
         Some(format!(
-            "deb [arch={ARCH} signed-by={KEYRING}] {address} {suite}{suffix} main non-free-firmware\n"
+            "deb [arch={arch} signed-by={KEYRING}] {address} {suite}{suffix} main non-free-firmware\n"
         ))
     };
     Some(line("Debian", "")? + &line("Debian-Security", "-security")?)
@@ -241,10 +254,11 @@ mod tests {
     #[test]
     fn a_suite_comes_from_the_hosts_mirrors_and_never_without_security_fixes() {
         let mirrors = "http://a/ Debian Backports\nhttp://b/ Debian\nhttp://c/ Debian-Security\n";
-        let text = sources(mirrors, "trixie").unwrap();
+        let text = sources(mirrors, "trixie", "arm64").unwrap();
+        assert!(text.starts_with("deb [arch=arm64 "));
         assert!(
             text.contains("] http://b/ trixie main") && text.contains("] http://c/ trixie-security main")
         );
-        assert_eq!(sources("http://b/ Debian\n", "trixie"), None);
+        assert_eq!(sources("http://b/ Debian\n", "trixie", "amd64"), None);
     }
 }

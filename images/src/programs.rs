@@ -5,11 +5,13 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use hostos_api::Arch;
+
 use crate::release::signing_key;
 use crate::sign::{SignError, Signer};
 
-/// The target of everything that runs on a machine.
-pub const TARGET: &str = "x86_64-unknown-linux-gnu";
+/// The target of everything that runs on a machine of this computer's architecture.
+pub const TARGET: &str = Arch::NATIVE.rust_target();
 
 /// What matters more: how fast the programs run, or how soon they are there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -75,11 +77,13 @@ pub fn build(
     also: &[&str],
     progress: crate::Progress<'_>,
 ) -> Result<Programs, ProgramsError> {
-    build_as(Profile::Release, workspace, also, progress)
+    build_as(Arch::NATIVE, Profile::Release, workspace, also, progress)
 }
 
-/// The same in any profile.
+/// The same for any architecture and in any profile. A foreign one needs its [`cross_compiler`], and its standard
+/// library in the toolchain or in the [`sysroot`].
 pub fn build_as(
+    arch: Arch,
     profile: Profile,
     workspace: &Path,
     also: &[&str],
@@ -90,9 +94,10 @@ pub fn build_as(
     progress(&format!("building {} (static)", packages.join(", ")));
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace.join("target"), PathBuf::from);
     let target = workspace.join(target);
-    let key = Signer::at(&signing_key(&target)).map_err(ProgramsError::Key)?;
-    cargo(workspace, profile, &packages, &flags(workspace, &target), &key, progress)?;
-    let dir = target.join(TARGET).join(profile.name());
+    let mut command = cargo(arch, workspace, &target)?;
+    command.args(["build", "--profile", profile.name(), "--target", arch.rust_target()]);
+    run(command, &packages, progress)?;
+    let dir = target.join(arch.rust_target()).join(profile.name());
     Ok(Programs {
         stage1: dir.join("hostos-stage1"),
         hostbox: dir.join("hostbox"),
@@ -118,18 +123,42 @@ pub fn flags(workspace: &Path, target: &Path) -> String {
     flags.join("\x1f")
 }
 
-fn cargo(
-    workspace: &Path,
-    profile: Profile,
-    packages: &[&str],
-    flags: &str,
-    key: &Signer,
-    progress: crate::Progress<'_>,
-) -> Result<(), ProgramsError> {
+/// [`flags`], and what a foreign architecture needs besides.
+fn flags_for(arch: Arch, workspace: &Path, target: &Path) -> String {
+    let mut flags = vec![flags(workspace, target)];
+    if arch != Arch::NATIVE {
+        flags.extend(["-C".to_owned(), format!("linker={}", cross_compiler(arch))]);
+        let sysroot = sysroot(target);
+        flags.extend(sysroot.exists().then(|| format!("--sysroot={}", sysroot.display())));
+    }
+    flags.join("\x1f")
+}
+
+/// Debian's C compiler and linker for `arch`.
+#[must_use]
+pub fn cross_compiler(arch: Arch) -> String {
+    format!("{}-linux-gnu-gcc", arch.uname())
+}
+
+/// The program of qemu-user that runs programs of `arch`, unless this computer runs them itself.
+#[must_use]
+pub fn emulator(arch: Arch) -> Option<String> {
+    (arch != Arch::NATIVE).then(|| format!("qemu-{}", arch.uname()))
+}
+
+/// Where the foreign standard library is if it was built from source. The directory exists only then.
+#[must_use]
+pub fn sysroot(target: &Path) -> PathBuf {
+    target.join("sysroot")
+}
+
+/// cargo without arguments, in the environment that the programs for `arch` are built in. What it builds with
+/// `--target` shares their dependencies.
+pub fn cargo(arch: Arch, workspace: &Path, target: &Path) -> Result<Command, ProgramsError> {
+    let key = Signer::at(&signing_key(target)).map_err(ProgramsError::Key)?;
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
     let mut command = Command::new(cargo);
-    command.args(["build", "--profile", profile.name(), "--target", TARGET]).current_dir(workspace);
-    command.env("CARGO_ENCODED_RUSTFLAGS", flags).env("CARGO_TERM_COLOR", "never");
+    command.current_dir(workspace).env("CARGO_ENCODED_RUSTFLAGS", flags_for(arch, workspace, target));
     // So that `rmachine` trusts images that whoever built it has signed.
     command.env("RMACHINE_RELEASE_KEY", key.public_key().map_err(ProgramsError::Key)?);
     crate::Facts::of(workspace).tell(&mut command);
@@ -142,6 +171,11 @@ fn cargo(
             command.env_remove(name);
         }
     }
+    Ok(command)
+}
+
+fn run(mut command: Command, packages: &[&str], progress: crate::Progress<'_>) -> Result<(), ProgramsError> {
+    command.env("CARGO_TERM_COLOR", "never");
     for package in packages {
         command.args(["--package", package]);
     }
@@ -165,4 +199,22 @@ fn cargo(
     }
     let reason = first_error.unwrap_or_else(|| "it gave no reason".to_owned());
     Err(ProgramsError::Build { packages: packages.join(", "), reason })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_foreign_build_has_a_linker_and_a_sysroot_of_its_own() {
+        let dir = tempfile::tempdir().unwrap();
+        let (workspace, target) = (Path::new("/source"), dir.path());
+        let foreign = Arch::ALL.into_iter().find(|arch| *arch != Arch::NATIVE).unwrap();
+        let added = |arch| flags_for(arch, workspace, target).replace(&flags(workspace, target), "");
+        let linker = format!("\x1f-C\x1flinker={}-linux-gnu-gcc", foreign.uname());
+        assert_eq!(added(foreign), linker);
+        std::fs::create_dir(sysroot(target)).unwrap();
+        assert_eq!(added(foreign), format!("{linker}\x1f--sysroot={}/sysroot", target.display()));
+        assert_eq!(added(Arch::NATIVE), "");
+    }
 }

@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use hostos_api::Arch;
 use hostos_api::manifest::{FORMAT, MANIFEST_FILE, Manifest, ROOT_OFFSET};
 
 use crate::kernel::{self, Kernel, KernelError};
@@ -13,7 +14,7 @@ use crate::package::Lists;
 use crate::release::{self, Parts};
 use crate::squashfs::Packing;
 use crate::tree::{Node, Tree};
-use crate::{ARCH, BuildError, Progress, Release, Series, initramfs, rootfs, series, sign, squashfs};
+use crate::{BuildError, Progress, Release, Series, initramfs, rootfs, series, sign, squashfs};
 
 /// What `image publish --version` adds to the command line.
 const OTHER_VERSION: &str = " rmachine.version=";
@@ -45,6 +46,7 @@ struct Original {
     root: Tree,
     date: u32,
     stage1: Vec<u8>,
+    arch: Arch,
     wanted: Wanted,
 }
 
@@ -62,6 +64,7 @@ impl Rebuild {
         let series = series.map_err(|reason| RebuildError::Unusable(dir.to_owned(), reason))?;
         let kernel = kernel::take(
             original.manifest.flavor,
+            original.arch,
             series,
             Lists::Current,
             &original.wanted,
@@ -96,9 +99,7 @@ impl Original {
                 manifest.format
             )));
         }
-        if manifest.arch_name() != ARCH.name() {
-            return Err(unusable(format!("it is built for {}, not for {ARCH}", manifest.arch_name())));
-        }
+        let arch = manifest.arch_name().parse::<Arch>().map_err(|error| unusable(error.to_string()))?;
         let mut files = BTreeMap::new();
         for (name, expected) in &manifest.files {
             let bytes = read(name)?;
@@ -115,9 +116,9 @@ impl Original {
         let Some(Node::File(list)) = root.get(rootfs::MODULE_LIST) else { return Err(too_old()) };
         let mut wanted = Wanted::default();
         wanted
-            .add(&String::from_utf8_lossy(list), rootfs::MODULE_LIST.as_ref())
+            .add(&String::from_utf8_lossy(list), rootfs::MODULE_LIST.as_ref(), arch)
             .map_err(KernelError::from)?;
-        Ok(Self { manifest, files, root, date, stage1, wanted })
+        Ok(Self { manifest, files, root, date, stage1, arch, wanted })
     }
 
     fn with(self, kernel: Kernel) -> Rebuild {
@@ -150,12 +151,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let options = options(dir.path(), &dir.path().join("key.pem"), &["etc/shadow", "usr/lib/a"]);
         let loader = || vec![("loader".to_owned(), b"grub".to_vec())];
-        let old = release::assemble(&options, kernel(), loader(), &Packing::default(), &|_| {}).unwrap();
+        let old = release::assemble(&options, Arch::NATIVE, kernel(), loader(), &Packing::default(), &|_| {})
+            .unwrap();
         let rebuild = Original::read(&old.dir).unwrap().with(newer());
         let rebuilt = rebuild.write(&dir.path().join("new"), &options.signing_key, &|_| {}).unwrap();
         assert_eq!(
             rebuilt.manifest,
-            release::assemble(&options, newer(), loader(), &Packing::default(), &|_| {}).unwrap().manifest
+            release::assemble(&options, Arch::NATIVE, newer(), loader(), &Packing::default(), &|_| {})
+                .unwrap()
+                .manifest
         );
 
         assert_eq!(rebuilt.manifest.version, "1.2.3+6.1.10.1.20270101");
@@ -168,8 +172,12 @@ mod tests {
         assert!(error.contains("loader differs from the manifest"), "{error}");
 
         let text = fs::read_to_string(old.dir.join(MANIFEST_FILE)).unwrap();
-        fs::write(rebuilt.dir.join(MANIFEST_FILE), text.replace("arch=amd64", "arch=arm64")).unwrap();
+        fs::write(
+            rebuilt.dir.join(MANIFEST_FILE),
+            text.replace(&format!("arch={}", Arch::NATIVE), "arch=riscv64"),
+        )
+        .unwrap();
         let error = Original::read(&rebuilt.dir).err().unwrap().to_string();
-        assert!(error.contains("it is built for arm64, not for amd64"), "{error}");
+        assert!(error.contains(r#""riscv64" is not a supported architecture"#), "{error}");
     }
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use ed25519_dalek::SigningKey;
+use hostos_api::Arch;
 use hostos_api::manifest::{
     DISK_INITRAMFS_FILE, FORMAT, Flavor, MANIFEST_FILE, Manifest, NEW_IDENTITY, ReleaseFile, SIGNATURE_FILE,
 };
@@ -20,16 +21,20 @@ use crate::rootfs::{self, Identity, RootError};
 use crate::sign::{self, SignError};
 use crate::squashfs::Packing;
 use crate::tree::{Node, Tree};
-use crate::{ARCH, Progress, Series, initramfs, loader, series, squashfs};
+use crate::{Progress, Series, initramfs, loader, series, squashfs};
 
-/// What every boot needs: screen and serial port for the last words, an end instead of a hang after a panic, and
-/// no timer check, which fails at times under an emulated CPU.
+/// What every boot needs: screen and serial port for the last words, an end instead of a hang after a panic, and on
+/// x86 no timer check, which fails at times under an emulated CPU. Arm servers have one of two kinds of serial port.
 ///
-/// The last two spare an emulated CPU a third of its way to PID 1: a machine with one CPU would take the
-/// lock prefixes out of kernel and modules, one by one, and the kernel would try out all its ciphers.
-fn cmdline() -> String {
-    let serial = ARCH.console();
-    format!("console=tty0 console={serial} panic=-1 no_timer_check quiet noreplace-smp cryptomgr.notests")
+/// `noreplace-smp` and `cryptomgr.notests` spare an emulated CPU a third of its way to PID 1: a machine with one CPU
+/// would take the lock prefixes out of kernel and modules, one by one, and the kernel would try out all its ciphers.
+fn cmdline(arch: Arch) -> &'static str {
+    match arch {
+        Arch::Amd64 => {
+            "console=tty0 console=ttyS0 panic=-1 no_timer_check quiet noreplace-smp cryptomgr.notests"
+        }
+        _ => "console=tty0 console=ttyS0 console=ttyAMA0 panic=-1 quiet cryptomgr.notests",
+    }
 }
 
 const KERNEL_FILE: &str = "vmlinuz";
@@ -69,7 +74,7 @@ impl Options {
             recipes: workspace.join("images"),
             programs,
             cache: image.join("cache"),
-            output: image.join(flavor.name()),
+            output: image.join(Arch::NATIVE.release_directory(flavor)),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             date: commit_date(workspace).unwrap_or(FLOOR),
             signing_key: signing_key(target),
@@ -148,27 +153,31 @@ pub enum BuildError {
 
 /// Builds the release that `options` describe and replaces the one in `options.output`.
 pub fn build(options: &Options, progress: Progress<'_>) -> Result<Release, BuildError> {
-    build_with(options, Series::default(), Profile::Release, progress)
+    build_with(options, Arch::NATIVE, Series::default(), Profile::Release, progress)
 }
 
-/// The same with the newest kernel of `series`, compressed as `profile` asks.
+/// The same for programs of `arch`, with the newest kernel of `series`, compressed as `profile` asks.
 pub fn build_with(
     options: &Options,
+    arch: Arch,
     series: Series,
     profile: Profile,
     progress: Progress<'_>,
 ) -> Result<Release, BuildError> {
-    let wanted = kernel::wanted(options.flavor, &options.recipes.join("modules"))?;
-    let kernel = kernel::take(options.flavor, series, Lists::MayBeOld, &wanted, &options.cache, progress)?;
-    let cache = options.cache.join(format!("blocks-{}-{}", options.flavor.name(), profile.name()));
+    let wanted = kernel::wanted(options.flavor, arch, &options.recipes.join("modules"))?;
+    let kernel =
+        kernel::take(options.flavor, arch, series, Lists::MayBeOld, &wanted, &options.cache, progress)?;
+    let cache =
+        options.cache.join(format!("blocks-{}-{}", arch.release_directory(options.flavor), profile.name()));
     let packing = Packing { profile, cache: Some(cache) };
-    assemble(options, kernel, loader::take(&options.cache, progress)?, &packing, progress)
+    assemble(options, arch, kernel, loader::take(arch, &options.cache, progress)?, &packing, progress)
 }
 
 /// Everything of [`build`] that does not come from outside: the same kernel, programs, recipes, date
 /// and key give the same bytes.
 pub(crate) fn assemble(
     options: &Options,
+    arch: Arch,
     kernel: Kernel,
     loader: Vec<(String, Vec<u8>)>,
     packing: &Packing,
@@ -176,7 +185,7 @@ pub(crate) fn assemble(
 ) -> Result<Release, BuildError> {
     progress("assembling the root");
     let version = series::with_kernel(&options.version, &kernel.stamp);
-    let identity = Identity { version: &version, date: options.date };
+    let identity = Identity { version: &version, arch, date: options.date };
     let mut root = rootfs::assemble(&options.recipes.join("rootfs"), &kernel, &options.programs, &identity)?;
     let key = sign::load_or_make(&options.signing_key)?;
     root.file("usr/lib/rmachine/release.pub", 0o644, sign::public_pem(&key)?.into_bytes());
@@ -185,13 +194,13 @@ pub(crate) fn assemble(
     }
     let path = &options.programs.stage1;
     let stage1 = fs::read(path).map_err(|source| BuildError::Read { path: path.clone(), source })?;
-    let files = loader.into_iter().chain([(PXE_SCRIPT.to_owned(), pxe_script().into_bytes())]).collect();
+    let files = loader.into_iter().chain([(PXE_SCRIPT.to_owned(), pxe_script(arch).into_bytes())]).collect();
     let mut manifest = Manifest {
         format: FORMAT,
         version,
         flavor: options.flavor,
         kernel_version: kernel.release.clone(),
-        cmdline: cmdline(),
+        cmdline: cmdline(arch).to_owned(),
         kernel: KERNEL_FILE.to_owned(),
         initramfs: INITRAMFS_FILE.to_owned(),
         files: BTreeMap::new(),
@@ -201,7 +210,7 @@ pub(crate) fn assemble(
             kube_core::layout::IMAGE_FEATURE.to_owned(),
         ],
     };
-    manifest.set_arch(ARCH);
+    manifest.set_arch(arch);
     finish(
         Parts { manifest, files, root, date: options.date, stage1, kernel },
         &options.output,
@@ -272,8 +281,8 @@ fn components(root: &Tree) -> Vec<(String, u64)> {
 }
 
 /// The directory of a release is a PXE tree as it is: iPXE finds the other files beside the script.
-fn pxe_script() -> String {
-    let cmdline = cmdline();
+fn pxe_script(arch: Arch) -> String {
+    let cmdline = cmdline(arch);
     format!(
         "#!ipxe\n# Set rmachine-args before chaining here, for example to ignition.config.url=URL.\n\
          kernel {KERNEL_FILE} initrd={INITRAMFS_FILE} {cmdline} ${{rmachine-args}}\n\
@@ -392,9 +401,11 @@ pub(crate) mod tests {
         let key = one.path().join("key.pem");
         let first = options(one.path(), &key, &["etc/passwd", "etc/shadow", "usr/lib/a"]);
         let second = options(other.path(), &key, &["usr/lib/a", "etc/shadow", "etc/passwd"]);
-        let first = assemble(&first, kernel(), Vec::new(), &Packing::default(), &|_| {}).unwrap();
-        let second = assemble(&second, kernel(), Vec::new(), &Packing::default(), &|_| {}).unwrap();
-        assert!(first.manifest.features.contains(&"arch=amd64".to_owned()));
+        let first =
+            assemble(&first, Arch::NATIVE, kernel(), Vec::new(), &Packing::default(), &|_| {}).unwrap();
+        let second =
+            assemble(&second, Arch::NATIVE, kernel(), Vec::new(), &Packing::default(), &|_| {}).unwrap();
+        assert!(first.manifest.features.contains(&format!("arch={}", Arch::NATIVE)));
         let mut names: Vec<_> = first.manifest.files.keys().map(String::as_str).collect();
         assert_eq!(names, [PXE_SCRIPT, DISK_INITRAMFS_FILE, INITRAMFS_FILE, KERNEL_FILE]);
         let initramfs = fs::read(first.dir.join(INITRAMFS_FILE)).unwrap();
@@ -409,13 +420,16 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_programs_are_compiled_for_the_architecture_of_the_image() {
-        assert_eq!(crate::programs::TARGET, ARCH.rust_target());
+    fn each_architecture_has_its_serial_port_last() {
+        for arch in Arch::ALL {
+            let last = cmdline(arch).rsplit(' ').find_map(|word| word.strip_prefix("console="));
+            assert_eq!(last, Some(arch.console()));
+        }
     }
 
     #[test]
     fn the_script_for_ipxe_names_the_files_beside_it() {
-        let script = pxe_script();
+        let script = pxe_script(Arch::Amd64);
         assert!(script.starts_with("#!ipxe\n"));
         assert!(script.contains("kernel vmlinuz initrd=initrd.zst console=tty0 console=ttyS0"));
         assert!(script.contains("initrd --name initrd.zst initrd.zst\nboot\n"));

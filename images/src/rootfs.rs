@@ -6,9 +6,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use hostos_api::Arch;
+
 use crate::kernel::Kernel;
 use crate::modules::{self, Module};
-use crate::programs::Programs;
+use crate::programs::{Programs, emulator};
 use crate::tree::Tree;
 use crate::zones;
 
@@ -81,6 +83,7 @@ pub(crate) const MODULE_LIST: &str = "usr/lib/rmachine/modules.list";
 /// What the root says about itself.
 pub(crate) struct Identity<'a> {
     pub(crate) version: &'a str,
+    pub(crate) arch: Arch,
     /// Seconds since 1970: no clock of a machine is right that shows less.
     pub(crate) date: u32,
 }
@@ -100,7 +103,7 @@ pub(crate) fn assemble(
         tree.link(path, target);
     }
     copy_recipes(recipes, recipes, &mut tree)?;
-    add_programs(programs, &mut tree)?;
+    add_programs(programs, identity.arch, &mut tree)?;
     set_kernel(&mut tree, kernel, identity.version);
     zones::add(&mut tree);
     tree.file("usr/lib/build-date", 0o644, format!("{}\n", identity.date).into_bytes());
@@ -149,11 +152,11 @@ fn copy_recipes(base: &Path, dir: &Path, tree: &mut Tree) -> Result<(), RootErro
     Ok(())
 }
 
-fn add_programs(programs: &Programs, tree: &mut Tree) -> Result<(), RootError> {
+fn add_programs(programs: &Programs, arch: Arch, tree: &mut Tree) -> Result<(), RootError> {
     let read =
         |path: &Path| fs::read(path).map_err(|source| RootError::Read { path: path.to_owned(), source });
     tree.file("usr/bin/hostbox", 0o755, read(&programs.hostbox)?);
-    for name in applets(&programs.hostbox)? {
+    for name in applets(&programs.hostbox, arch)? {
         tree.link(&format!("usr/bin/{name}"), "hostbox");
     }
     if let Some(shim) = &programs.engine_shim {
@@ -163,11 +166,14 @@ fn add_programs(programs: &Programs, tree: &mut Tree) -> Result<(), RootError> {
 }
 
 /// The names under which `hostbox` does something: it lists them itself, so that the two cannot differ.
-fn applets(hostbox: &Path) -> Result<Vec<String>, RootError> {
-    let output = Command::new(hostbox)
+fn applets(hostbox: &Path, arch: Arch) -> Result<Vec<String>, RootError> {
+    let emulator = emulator(arch);
+    let program = emulator.as_ref().map_or(hostbox, Path::new);
+    let output = Command::new(program)
+        .args(emulator.is_some().then_some(hostbox))
         .arg("--list")
         .output()
-        .map_err(|source| RootError::Read { path: hostbox.to_owned(), source })?;
+        .map_err(|source| RootError::Read { path: program.to_owned(), source })?;
     let names: Vec<_> = String::from_utf8_lossy(&output.stdout).lines().map(ToOwned::to_owned).collect();
     if !output.status.success() || names.is_empty() {
         let reason = String::from_utf8_lossy(&output.stderr).trim().to_owned();

@@ -13,9 +13,11 @@ use std::str::FromStr;
 const KNOWN: [Series; 2] =
     [Series { linux: "6.1", suite: "bookworm" }, Series { linux: "6.12", suite: "trixie" }];
 
-/// Where the boot header of a kernel has the offset of its description, and what that counts from.
+/// Where the boot header of an x86 kernel has the offset of its description, and what that counts from.
 const DESCRIPTION_POINTER: usize = 0x20e;
 const HEADER_START: usize = 0x200;
+/// An arm64 kernel has this at this offset. It is not compressed, and has no pointer to its description.
+const ARM64_MAGIC: (usize, &[u8]) = (0x38, b"ARMd");
 
 /// A series of Linux, such as `6.12`, with the release of Debian that maintains it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,9 +45,17 @@ impl FromStr for Series {
 
 /// The kernel's part of a release's version, from the description that Debian's build leaves in `image`.
 pub(crate) fn stamp(image: &[u8]) -> Option<String> {
+    let (at, magic) = ARM64_MAGIC;
+    if image.get(at..)?.starts_with(magic) {
+        let strings = image.split(|byte| *byte == 0);
+        return strings.filter(|text| text.starts_with(b"Linux version ")).find_map(stamp_in);
+    }
     let offset = u16::from_le_bytes(*image.get(DESCRIPTION_POINTER..)?.first_chunk()?);
-    let description = image.get(HEADER_START + usize::from(offset)..)?.split(|byte| *byte == 0).next()?;
-    let (_, ending) = std::str::from_utf8(description).ok()?.rsplit_once(" Debian ")?;
+    stamp_in(image.get(HEADER_START + usize::from(offset)..)?.split(|byte| *byte == 0).next()?)
+}
+
+fn stamp_in(description: &[u8]) -> Option<String> {
+    let (_, ending) = std::str::from_utf8(description).ok()?.trim_end().rsplit_once(" Debian ")?;
     let (version, date) = ending.split_once(' ')?;
     // A suffix such as `+deb12u1` is left out: the date orders those.
     let numbers: Vec<&str> = version.split(|c: char| !c.is_ascii_digit()).take(4).collect();
@@ -80,6 +90,14 @@ mod tests {
         }
         assert_eq!(stamp(b"short"), None);
         assert_eq!(with_kernel("1.2.3-rc.1+6.1", "6.2"), "1.2.3-rc.1+6.2");
+    }
+
+    #[test]
+    fn an_arm64_kernel_states_them_in_its_banner() {
+        let banner =
+            "Linux version 6.1.0-59-arm64 (a@b) (gcc-12 (Debian 12.2.0-14) 12.2.0) #1 SMP Debian 6.1.195-1";
+        let text = format!("{}ARMd\0Linux version %s\0{banner} (2026-12-16)\n\0", "\0".repeat(0x38));
+        assert_eq!(stamp(text.as_bytes()).unwrap(), "6.1.195.1.20261216");
     }
 
     #[test]

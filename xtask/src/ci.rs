@@ -6,10 +6,11 @@
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use hostos_api::Arch;
 
 use crate::background::Background;
 use crate::progress::Progress;
-use crate::{cargo, docs, image, previous_release, release, setup, test_times, tidy};
+use crate::{arm64, cargo, docs, image, previous_release, release, setup, test_times, tidy};
 
 /// The tests that boot machines from the image.
 const ON_MACHINES: &str = "(package(system-tests) or binary_id(machine-driver-qemu::it))";
@@ -37,6 +38,9 @@ const LONG: &[&str] = &[
 /// The test that runs programs of the previous release.
 const ROLLING_UPGRADE: &str = "(package(upgrade-tests) and test(rolling::))";
 
+/// The tests that need arm64 machines or programs. Only `--arch arm64` runs them.
+const NEED_ARM64: &str = "(kind(test) and test(/(^|::)arm64::/))";
+
 /// Cargo's flags for the targets of each ring. Contract and system tests lie in `tests/` of their crates.
 /// For unit tests `--lib` would also build the targets that say `test = false`.
 const UNIT: &[&str] = &["--tests"];
@@ -56,6 +60,9 @@ pub(crate) struct Args {
     /// Also the long stories on machines and the rolling upgrade, and no test may be flaky, as before a release
     #[arg(long)]
     long: bool,
+    /// Instead, the tests of arm64: unit tests of engine and store, then machines and a mixed cluster
+    #[arg(long, value_parser = ["arm64"], conflicts_with = "long")]
+    arch: Option<String>,
     /// Only tests whose name contains this, long ones too
     filter: Vec<String>,
 }
@@ -85,6 +92,9 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 
 fn stages(args: &Args, progress: &mut Progress) -> Result<()> {
     progress.stage("setup", || setup::run(&setup::Args { references: true }))?;
+    if args.arch.is_some() {
+        return arm64_tests(args, progress);
+    }
     let image = (!args.fast).then(|| Background::start("image")).transpose()?;
     if !args.fast && !args.system && args.filter.is_empty() {
         gates(progress)?;
@@ -100,12 +110,13 @@ fn stages(args: &Args, progress: &mut Progress) -> Result<()> {
 fn gates(progress: &mut Progress) -> Result<()> {
     progress.stage("format", || cargo::run(&mut cargo::cargo(["fmt", "--all", "--check"])))?;
     progress.stage("tidy", tidy::run)?;
+    progress.stage("type check for arm64", arm64::check)?;
     // Clippy compiles what the contract tests are made of; unit tests are linted when they are compiled.
     progress.stage("lints and docs", || docs::run(&docs::Args { check: true }))
 }
 
 fn inner_rings(args: &Args, progress: &mut Progress) -> Result<()> {
-    let selection = format!("not {ON_MACHINES} and not {ROLLING_UPGRADE}");
+    let selection = format!("not {ON_MACHINES} and not {ROLLING_UPGRADE} and not {NEED_ARM64}");
     let contracts =
         progress.stage("contract tests", || nextest(INTEGRATION, &selection, &args.flags(), None));
     let units = progress.stage("unit tests", || nextest(UNIT, "not kind(test)", &args.flags(), None));
@@ -130,11 +141,28 @@ fn system_tests(args: &Args, progress: &mut Progress) -> Result<()> {
     if args.includes_long() && args.may_select("metal") {
         image::build(&image::Args::metal(), progress)?;
     }
-    let mut selection = ON_MACHINES.to_owned();
+    let mut selection = format!("{ON_MACHINES} and not {NEED_ARM64}");
     if !args.includes_long() {
         selection = format!("{selection} and not test(/^({})/)", LONG.join("|"));
     }
     progress.stage("system tests", || nextest(INTEGRATION, &selection, &args.flags(), packages.as_deref()))
+}
+
+fn arm64_tests(args: &Args, progress: &mut Progress) -> Result<()> {
+    let units = if args.system {
+        Ok(())
+    } else {
+        progress.stage("unit tests for arm64", || arm64::unit_tests(&args.filter))
+    };
+    if args.fast {
+        return units;
+    }
+    for arch in Arch::ALL {
+        setup::machine_tools(arch)?;
+        image::build(&image::Args::vm(arch, None), progress)?;
+    }
+    progress.stage("programs for Arm containers", arm64::fetch_busybox)?;
+    units.and(progress.stage("system tests", || nextest(INTEGRATION, NEED_ARM64, &args.flags(), None)))
 }
 
 fn nextest(targets: &[&str], selection: &str, flags: &[&str], packages: Option<&Path>) -> Result<()> {

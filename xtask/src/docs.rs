@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use hostos_api::Arch;
 
 use crate::cargo;
 use crate::workspace::Workspace;
@@ -33,12 +34,14 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let mut build = cargo::cargo(["build", "--quiet", "--workspace", "--lib", "--bins", "--examples"]);
     build.args(if args.check { crate::ci::INTEGRATION } else { &[] });
     cargo::run(cargo::checked(&mut build))?;
-    manual_pages(&cargo::target_dir().join("debug"), args)
+    manual_pages(&cargo::target_dir().join("debug"), Arch::NATIVE, args)
 }
 
-/// Runs the generator that was built into the directory `programs`.
-pub(crate) fn manual_pages(programs: &Path, args: &Args) -> Result<()> {
-    let mut command = Command::new(programs.join(MANUAL_PAGES));
+/// Runs the generator that was built for `arch` into the directory `programs`.
+pub(crate) fn manual_pages(programs: &Path, arch: Arch, args: &Args) -> Result<()> {
+    let (program, emulator) = (programs.join(MANUAL_PAGES), images::programs::emulator(arch));
+    let mut command = Command::new(emulator.as_ref().map_or(program.as_path(), Path::new));
+    command.args(emulator.is_some().then_some(&program));
     command.arg(cargo::root()).arg(cargo::target_dir().join("docs"));
     cargo::run(command.args(args.check.then_some("--check")))
 }

@@ -16,6 +16,16 @@ pub(crate) fn has_micromamba() -> bool {
 /// Takes programs out of packages (`NAME=VERSION`), each to its place below `dir`.
 pub(crate) fn from_conda_forge(dir: &Path, packages: &[String], places: &[(&str, &str)]) -> Result<()> {
     let prefix = dir.join("conda");
+    conda_prefix(&prefix, packages)?;
+    for (program, place) in places {
+        fs::hard_link(prefix.join("bin").join(program), dir.join(place))
+            .with_context(|| format!("could not take {program} from its package"))?;
+    }
+    fs::remove_dir_all(&prefix).with_context(|| format!("could not remove {}", prefix.display()))
+}
+
+/// Installs packages of conda-forge in a new directory. `words` may have flags of micromamba too.
+pub(crate) fn conda_prefix(prefix: &Path, words: &[String]) -> Result<()> {
     let mut create = Command::new("micromamba");
     create.args([
         "create",
@@ -26,12 +36,7 @@ pub(crate) fn from_conda_forge(dir: &Path, packages: &[String], places: &[(&str,
         "conda-forge",
         "--prefix",
     ]);
-    cargo::run(create.arg(&prefix).args(packages).stdout(Stdio::null()))?;
-    for (program, place) in places {
-        fs::hard_link(prefix.join("bin").join(program), dir.join(place))
-            .with_context(|| format!("could not take {program} from its package"))?;
-    }
-    fs::remove_dir_all(&prefix).with_context(|| format!("could not remove {}", prefix.display()))
+    cargo::run(create.arg(prefix).args(words).stdout(Stdio::null()))
 }
 
 pub(crate) fn download(url: &str, sha256: &str, path: &Path) -> Result<()> {

@@ -8,12 +8,13 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use hostos_api::Arch;
 use hostos_api::manifest::Flavor;
 use images::programs::{self, Profile};
 use images::{Options, Release, Series};
 
 use crate::progress::Progress;
-use crate::{cargo, setup};
+use crate::{cargo, cross, setup};
 
 /// Flags of `image`.
 #[derive(clap::Args, Default)]
@@ -21,6 +22,9 @@ pub(crate) struct Args {
     /// Which computers it is for
     #[arg(long, value_enum, default_value_t = FlavorArg::Vm)]
     flavor: FlavorArg,
+    /// CPU architecture: amd64 or arm64 [default: this computer's]
+    #[arg(long)]
+    arch: Option<Arch>,
     /// Kernel series: 6.1 of Debian 12, or 6.12 of Debian 13 [default: 6.1]
     #[arg(long, value_name = "SERIES")]
     kernel: Option<Series>,
@@ -39,8 +43,8 @@ enum FlavorArg {
 }
 
 impl Args {
-    pub(crate) fn vm(kernel: Option<Series>) -> Self {
-        Self { kernel, ..Self::default() }
+    pub(crate) fn vm(arch: Arch, kernel: Option<Series>) -> Self {
+        Self { arch: Some(arch), kernel, ..Self::default() }
     }
 
     pub(crate) fn metal() -> Self {
@@ -69,18 +73,21 @@ pub(crate) fn build_also(args: &Args, also: &[&str], progress: &mut Progress) ->
         FlavorArg::Vm => Flavor::Vm,
         FlavorArg::Metal => Flavor::Metal,
     };
+    let arch = args.arch.unwrap_or(Arch::NATIVE);
+    if arch != Arch::NATIVE {
+        progress.stage(&format!("toolchain for {arch}"), || cross::prepare(arch))?;
+    }
     let report = |what: &str| eprintln!("    {what}");
     let built = progress.stage("programs", || {
-        programs::build_as(profile, &cargo::root(), &[&["rmachine"], also].concat(), &report)
+        programs::build_as(arch, profile, &cargo::root(), &[&["rmachine"], also].concat(), &report)
             .context("could not build the programs")
     })?;
     let release = progress.stage("release", || {
         let mut options = Options::for_workspace(&cargo::root(), &cargo::target_dir(), flavor, built);
-        if args.quick {
-            // Beside its own `rmachine`, where no other one takes it for a release.
-            options.output = programs_dir(profile).join("image").join(flavor.name());
-        }
-        images::build_with(&options, args.kernel.unwrap_or_default(), profile, &report)
+        // A quick one goes beside this computer's quick `rmachine`, where no other one takes it for a release.
+        let parent = if args.quick { programs_dir(Arch::NATIVE, profile) } else { cargo::target_dir() };
+        options.output = parent.join("image").join(arch.release_directory(flavor));
+        images::build_with(&options, arch, args.kernel.unwrap_or_default(), profile, &report)
             .context("could not assemble the release")
     })?;
     let size: u64 = release.manifest.files.values().map(|file| file.size).sum();
@@ -94,11 +101,16 @@ pub(crate) fn build_also(args: &Args, also: &[&str], progress: &mut Progress) ->
 }
 
 /// Where [`build`] leaves the programs.
-pub(crate) fn programs_dir(profile: Profile) -> PathBuf {
-    cargo::target_dir().join(programs::TARGET).join(profile.name())
+pub(crate) fn programs_dir(arch: Arch, profile: Profile) -> PathBuf {
+    cargo::target_dir().join(arch.rust_target()).join(profile.name())
+}
+
+/// Where [`build`] leaves the release for virtual machines.
+pub(crate) fn vm_dir(arch: Arch) -> PathBuf {
+    cargo::target_dir().join("image").join(arch.release_directory(Flavor::Vm))
 }
 
 /// The optimised `rmachine`.
 pub(crate) fn rmachine() -> PathBuf {
-    programs_dir(Profile::Release).join("rmachine")
+    programs_dir(Arch::NATIVE, Profile::Release).join("rmachine")
 }

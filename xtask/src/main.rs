@@ -1,9 +1,11 @@
 //! Every chore of the project: `cargo xtask TASK`. Nothing depends on this crate.
 
+mod arm64;
 mod background;
 mod bench;
 mod cargo;
 mod ci;
+mod cross;
 mod current_docker;
 mod demo;
 mod docs;
@@ -55,6 +57,8 @@ enum Task {
     Docs(docs::Args),
     /// Check what no lint can: layers, purity, duplicate versions, links, licences
     Tidy,
+    /// Type-check the crates with architecture-specific code for arm64
+    CheckArm64,
     /// Build the daemons that the rolling upgrade test starts from
     PreviousRelease,
 }
@@ -71,6 +75,7 @@ fn main() -> std::process::ExitCode {
         Task::Fuzz(args) => fuzz::run(&args),
         Task::Docs(args) => docs::run(&args),
         Task::PreviousRelease => previous_release::build(),
+        Task::CheckArm64 => arm64::check(),
         Task::Tidy => tidy::run(),
     };
     match outcome {

@@ -6,13 +6,14 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use hostos_api::manifest::MANIFEST_FILE;
+use hostos_api::Arch;
+use hostos_api::manifest::{Flavor, MANIFEST_FILE};
 use images::{Rebuild, Series};
 
 use crate::{cargo, image};
 
-/// Where the package `rmachine` has its image.
-const INSTALLED: &str = "/usr/lib/rmachine/image/vm";
+/// Where the package `rmachine` has its images.
+const INSTALLED: &str = "/usr/lib/rmachine/image";
 
 /// Flags of `new-kernel`.
 #[derive(clap::Args)]
@@ -20,6 +21,9 @@ pub(crate) struct Args {
     /// Directory of the release [default: this checkout's image, else the installed one]
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
+    /// Take that image of this architecture, amd64 or arm64 [default: this computer's]
+    #[arg(long, conflicts_with = "from")]
+    arch: Option<Arch>,
     /// Kernel series, 6.1 or 6.12 [default: that of the release]
     #[arg(long, value_name = "SERIES")]
     kernel: Option<Series>,
@@ -33,19 +37,23 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args) -> Result<()> {
     let target = cargo::target_dir();
-    let built = Some(target.join("image/vm")).filter(|dir| dir.exists());
-    let from = args.from.clone().or(built).unwrap_or_else(|| INSTALLED.into());
+    let arch = args.arch.unwrap_or(Arch::NATIVE);
+    let installed = PathBuf::from(INSTALLED).join(arch.release_directory(Flavor::Vm));
+    let built = Some(image::vm_dir(arch)).filter(|dir| dir.exists());
+    let from = args.from.clone().or(built).unwrap_or(installed);
     let report = |what: &str| eprintln!("    {what}");
     let rebuild = Rebuild::prepare(&from, args.kernel, &target.join("image/cache"), &report)?;
-    let (version, flavor) = (&rebuild.manifest().version, rebuild.manifest().flavor.name());
+    let manifest = rebuild.manifest();
+    let (version, name) =
+        (&manifest.version, manifest.arch_name().parse::<Arch>()?.release_directory(manifest.flavor));
     // The files of a withdrawn release stay, so it is not offered again.
     if let Some(source) = &args.publish
-        && source.join(version).join(flavor).join(MANIFEST_FILE).exists()
+        && source.join(version).join(&name).join(MANIFEST_FILE).exists()
     {
         eprintln!("{version} has the newest kernel, and {} has it already", source.display());
         return Ok(());
     }
-    let output = target.join(format!("image/{flavor}-new-kernel"));
+    let output = target.join(format!("image/{name}-new-kernel"));
     let release = rebuild.write(&output, &images::signing_key(&target), &report)?;
     let Some(source) = &args.publish else {
         eprintln!("    release {}", release.manifest.version);

@@ -1,5 +1,5 @@
 //! `cargo xtask release`: what users install. Two Debian packages, an archive for other systems, the image by itself for
-//! `rmachine image pull`, a list of all that is in them, and their digests with a signature.
+//! `rmachine image pull` and a list of all that is in them, for each architecture; then their digests with a signature.
 //!
 //! Dates are the commit's and names are sorted, so that the same source under the same key gives the same bytes.
 
@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use hostos_api::Arch;
+use hostos_api::manifest::Flavor;
 use images::Signer;
 use images::programs::Profile;
 
@@ -39,16 +41,25 @@ pub(crate) struct Args {
     /// Kernel series, as for `image`
     #[arg(long, value_name = "SERIES")]
     kernel: Option<images::Series>,
+    /// Only for this architecture, amd64 or arm64 [default: both]
+    #[arg(long)]
+    arch: Option<Arch>,
 }
 
 /// Builds everything, and replaces the release of this version.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut progress = Progress::new();
-    image::build_also(&image::Args::vm(args.kernel), &[docs::MANUAL_PAGES], &mut progress)?;
-    let programs = image::programs_dir(Profile::Release);
-    progress.stage("manual pages", || docs::manual_pages(&programs, &docs::Args { check: false }))?;
+    let arches = args.arch.map_or(Arch::ALL.to_vec(), |arch| vec![arch]);
+    // The pages are the same for both.
+    let writer = args.arch.unwrap_or(Arch::NATIVE);
+    for &arch in &arches {
+        let also: &[&str] = if arch == writer { &[docs::MANUAL_PAGES] } else { &[] };
+        image::build_also(&image::Args::vm(arch, args.kernel), also, &mut progress)?;
+    }
+    let programs = image::programs_dir(writer, Profile::Release);
+    progress.stage("manual pages", || docs::manual_pages(&programs, writer, &docs::Args { check: false }))?;
     let output = args.output.clone().unwrap_or_else(|| cargo::target_dir().join("dist")).join(VERSION);
-    progress.stage("packages", || pack(&output))?;
+    progress.stage("packages", || pack(&arches, &output))?;
     progress.print_table();
     println!("{}", output.display());
     Ok(())
@@ -60,12 +71,13 @@ pub(crate) fn pack_built() -> Result<PathBuf> {
         docs::run(&docs::Args { check: true })?;
     }
     let output = cargo::target_dir().join("dist").join(VERSION);
-    pack(&output)?;
+    pack(&[Arch::NATIVE], &output)?;
     Ok(output)
 }
 
 /// The parts of a release as they were built, and the directory where packages are put together.
 struct Parts {
+    arch: Arch,
     image: PathBuf,
     programs: PathBuf,
     docs: PathBuf,
@@ -75,28 +87,33 @@ struct Parts {
     date: String,
 }
 
-fn pack(output: &Path) -> Result<()> {
+fn pack(arches: &[Arch], output: &Path) -> Result<()> {
+    replace(output)?;
+    arches.iter().try_for_each(|arch| pack_one(*arch, output))?;
+    sign(output, &images::signing_key(&cargo::target_dir()))
+}
+
+fn pack_one(arch: Arch, output: &Path) -> Result<()> {
     let target = cargo::target_dir();
     let date = cargo::output(&mut cargo::git(["log", "-1", "--format=%ct"]))?;
     let parts = Parts {
-        image: target.join("image/vm"),
-        programs: image::programs_dir(Profile::Release),
+        arch,
+        image: image::vm_dir(arch),
+        programs: image::programs_dir(arch, Profile::Release),
         docs: target.join("docs"),
         recipes: cargo::root().join("images/packages"),
         staging: target.join("dist.new"),
         date: date.trim().to_owned(),
     };
     replace(&parts.staging)?;
-    replace(output)?;
     let daemons = daemons(&parts)?;
     let rmachine = rmachine(&parts)?;
     for root in [&daemons, &rmachine] {
         debian_package(&parts, root, output)?;
     }
     archive(&parts, &[&daemons, &rmachine], output)?;
-    copy_all(&parts.image, &output.join("vm"))?;
-    sbom::write(&parts.image, &output.join(format!("rmachine-{VERSION}.spdx.json")), &parts.date)?;
-    sign(output, &images::signing_key(&target))?;
+    copy_all(&parts.image, &output.join(arch.release_directory(Flavor::Vm)))?;
+    sbom::write(arch, &parts.image, output, &parts.date)?;
     fs::remove_dir_all(&parts.staging).context("could not remove what the packages were made of")
 }
 
@@ -128,7 +145,8 @@ fn daemons(parts: &Parts) -> Result<PathBuf> {
 fn rmachine(parts: &Parts) -> Result<PathBuf> {
     let root = parts.staging.join("rmachine");
     place(&parts.programs.join("rmachine"), &root.join("usr/bin/rmachine"), 0o755)?;
-    copy_all(&parts.image, &root.join("usr/lib/rmachine/image/vm"))?;
+    let image = root.join("usr/lib/rmachine/image").join(parts.arch.release_directory(Flavor::Vm));
+    copy_all(&parts.image, &image)?;
     manual(parts, &root, "rmachine")?;
     Ok(root)
 }
@@ -174,7 +192,10 @@ fn debian_package(parts: &Parts, root: &Path, output: &Path) -> Result<()> {
     let recipe = parts.recipes.join(&name);
     let size = installed_kib(root)?;
     let control = fs::read_to_string(recipe.join("control")).context("a package without a recipe")?;
-    let head = format!("Version: {VERSION}\nArchitecture: amd64\nInstalled-Size: {size}\n");
+    let arch = parts.arch;
+    let qemu = if arch == Arch::Amd64 { "qemu-system-x86" } else { "qemu-system-arm, qemu-efi-aarch64" };
+    let control = control.replace("EMULATOR", qemu);
+    let head = format!("Version: {VERSION}\nArchitecture: {arch}\nInstalled-Size: {size}\n");
     let control = control.replace("VERSION", VERSION).replacen("Section:", &format!("{head}Section:"), 1);
     let maintainer = std::env::var(MAINTAINER).unwrap_or_else(|_| "rmachine developers".to_owned());
     let control = control.replace("MAINTAINER", &maintainer);
@@ -185,7 +206,7 @@ fn debian_package(parts: &Parts, root: &Path, output: &Path) -> Result<()> {
         place(&recipe.join("prerm"), &info.join("prerm"), 0o755)?;
     }
     normalize_modes(root)?;
-    let package = output.join(format!("{name}_{VERSION}_amd64.deb"));
+    let package = output.join(format!("{name}_{VERSION}_{arch}.deb"));
     let mut build = Command::new("dpkg-deb");
     build.env("SOURCE_DATE_EPOCH", &parts.date).args(["--root-owner-group", "-Zzstd", "-z12", "--build"]);
     cargo::output(build.arg(root).arg(package)).map(drop)?;
@@ -208,7 +229,7 @@ fn normalize_modes(tree: &Path) -> Result<()> {
 
 /// One tree for systems without Debian's packages: unpack it anywhere and run `bin/rmachine`.
 fn archive(parts: &Parts, roots: &[&PathBuf], output: &Path) -> Result<()> {
-    let name = format!("rmachine-{VERSION}-linux-x86_64");
+    let name = format!("rmachine-{VERSION}-linux-{}", parts.arch.uname());
     let tree = parts.staging.join(&name);
     for root in roots {
         copy_all(&root.join("usr"), &tree)?;

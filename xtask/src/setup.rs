@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
+use hostos_api::Arch;
 use serde::Deserialize;
 
 use crate::cargo;
@@ -19,14 +20,26 @@ pub(crate) struct Args {
 
 #[derive(Deserialize)]
 struct Packages {
-    install: BTreeMap<String, String>,
-    unpack: BTreeMap<String, String>,
+    install: List,
+    unpack: List,
+    /// By the name of the architecture, as is the next.
+    machines: BTreeMap<String, List>,
+    cross: BTreeMap<String, List>,
+}
+
+/// Names of packages, each with its reason.
+type List = BTreeMap<String, String>;
+
+impl Packages {
+    fn read() -> Result<Self> {
+        toml::from_str(include_str!("../packages.toml")).context("xtask/packages.toml does not parse")
+    }
 }
 
 /// Installs what is missing; a second run finds nothing to do and says nothing.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let packages: Packages =
-        toml::from_str(include_str!("../packages.toml")).context("xtask/packages.toml does not parse")?;
+    let mut packages = Packages::read()?;
+    packages.install.extend(packages.machines.remove(Arch::NATIVE.name()).unwrap_or_default());
     install(&packages.install)?;
     ensure_nextest()?;
     if args.references {
@@ -36,6 +49,16 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         crate::moto::install()?;
     }
     Ok(())
+}
+
+/// Installs what runs machines of `arch`.
+pub(crate) fn machine_tools(arch: Arch) -> Result<()> {
+    install(&Packages::read()?.machines.remove(arch.name()).unwrap_or_default())
+}
+
+/// Installs what builds the programs of a foreign architecture.
+pub(crate) fn cross_tools(arch: Arch) -> Result<()> {
+    install(&Packages::read()?.cross.remove(arch.name()).unwrap_or_default())
 }
 
 /// Where the reference programs are unpacked; below it `usr/bin` and `usr/sbin`.
@@ -56,7 +79,7 @@ pub(crate) fn path_with_references() -> std::ffi::OsString {
     std::env::join_paths(dirs).unwrap_or(path)
 }
 
-fn install(packages: &BTreeMap<String, String>) -> Result<()> {
+fn install(packages: &List) -> Result<()> {
     let missing: Vec<&str> = packages.keys().map(String::as_str).filter(|name| !is_installed(name)).collect();
     if missing.is_empty() {
         return Ok(());
@@ -104,7 +127,7 @@ fn ensure_nextest() -> Result<()> {
     cargo::run(&mut cargo::cargo(["install", "--locked", "--quiet", "cargo-nextest"]))
 }
 
-fn unpack(packages: &BTreeMap<String, String>) -> Result<()> {
+fn unpack(packages: &List) -> Result<()> {
     let dir = references_dir();
     let marks = dir.join("packages");
     let missing: Vec<&str> =

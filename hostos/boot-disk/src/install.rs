@@ -77,7 +77,8 @@ impl<M: Medium> Installation<M> {
         check_size(&medium)?;
         let arch = arch_of(release)?;
         // Only x86 has a BIOS. Elsewhere its partition stays unused, so that all disks have one layout.
-        let (boot_code, core) = if arch == Arch::Amd64 { bios_loader(release)? } else { (Vec::new(), vec![0; 512]) };
+        let (boot_code, core) =
+            if arch == Arch::Amd64 { bios_loader(release)? } else { (Vec::new(), vec![0; 512]) };
         let boot_partition = plan_boot_partition(release, arch, options, request)?;
         plan_slot(Slot::A, release)?;
         verify_payload(release)?;

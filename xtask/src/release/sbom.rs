@@ -6,6 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use hostos_api::Arch;
 use hostos_api::manifest::{EFI_LOADER_FILE, MANIFEST_FILE, Manifest, SHIM_FILE};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -66,19 +67,27 @@ struct Locked {
     checksum: Option<String>,
 }
 
-pub(super) fn write(image: &Path, to: &Path, date: &str) -> Result<()> {
-    let words =
-        ["metadata", "--format-version", "1", "--locked", "--filter-platform", images::programs::TARGET];
+/// Writes the list for the release of `arch` to the directory `output`.
+pub(super) fn write(arch: Arch, image: &Path, output: &Path, date: &str) -> Result<()> {
+    let suffix = if arch == Arch::Amd64 { String::new() } else { format!("-{arch}") };
+    let to = output.join(format!("rmachine-{}{suffix}.spdx.json", env!("CARGO_PKG_VERSION")));
+    let words = ["metadata", "--format-version", "1", "--locked", "--filter-platform", arch.rust_target()];
     let metadata: Metadata = serde_json::from_str(&cargo::output(&mut cargo::cargo(words))?)
         .context("cargo's answer does not read")?;
     let lock = fs::read_to_string(cargo::root().join("Cargo.lock")).context("there is no Cargo.lock")?;
     let lock: Lock = toml::from_str(&lock).context("Cargo.lock does not read")?;
     let manifest: Manifest = serde_json::from_slice(&fs::read(image.join(MANIFEST_FILE))?)?;
-    let text = serde_json::to_string_pretty(&document(&metadata, &lock, &manifest, date)?)?;
-    fs::write(to, text + "\n").with_context(|| format!("could not write {}", to.display()))
+    let text = serde_json::to_string_pretty(&document(&metadata, &lock, &manifest, &suffix, date)?)?;
+    fs::write(&to, text + "\n").with_context(|| format!("could not write {}", to.display()))
 }
 
-fn document(metadata: &Metadata, lock: &Lock, manifest: &Manifest, date: &str) -> Result<Value> {
+fn document(
+    metadata: &Metadata,
+    lock: &Lock,
+    manifest: &Manifest,
+    suffix: &str,
+    date: &str,
+) -> Result<Value> {
     let sums: BTreeMap<(&str, &str), &str> = lock
         .package
         .iter()
@@ -118,9 +127,9 @@ fn document(metadata: &Metadata, lock: &Lock, manifest: &Manifest, date: &str) -
         "spdxVersion": "SPDX-2.3",
         "dataLicense": "CC0-1.0",
         "SPDXID": "SPDXRef-DOCUMENT",
-        "name": concat!("rmachine-", env!("CARGO_PKG_VERSION")),
+        "name": format!("rmachine-{}{suffix}", env!("CARGO_PKG_VERSION")),
         // SPDX's prefix for creators without a web site. It names the document and is never fetched.
-        "documentNamespace": format!("https://spdx.org/spdxdocs/rmachine-{}-{date}", manifest.version),
+        "documentNamespace": format!("https://spdx.org/spdxdocs/rmachine-{}{suffix}-{date}", manifest.version),
         "creationInfo": { "created": created.trim(), "creators": ["Tool: cargo-xtask-release"] },
         "documentDescribes": described,
         "packages": packages,

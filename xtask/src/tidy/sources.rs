@@ -16,6 +16,17 @@ const ONE_OF_EACH: &[(&str, &str)] = &[
     ("/ 2 + 1", "fleetd/cluster-core/"),
 ];
 
+/// Code that a build for x86 does not show to be right for arm64. `cfg!` is compiled for both.
+const ARCH_SPECIFIC: &[&str] =
+    &["cfg(target_arch", "cfg(not(target_arch", "cfg(all(target_arch", "cfg(any(target_arch", "libc::SYS_"];
+/// Files with such code in crates that are too large for the type check. The first only asks an x86 CPU for its level,
+/// and the others name system calls that every architecture has.
+const UNCHECKED: &[&str] = &[
+    "engine/engine-image/src/platform.rs",
+    "engine/engine-daemon/src/shutdown.rs",
+    "hostos/hostos-sshd/src/identity.rs",
+];
+
 pub(super) fn check(files: &Files) -> Vec<String> {
     let vague = |part: &str| VAGUE_NAMES.contains(&part.strip_suffix(".rs").unwrap_or(part));
     let mut findings = Vec::new();
@@ -25,6 +36,14 @@ pub(super) fn check(files: &Files) -> Vec<String> {
         }
         if !text.starts_with("//!") {
             findings.push(format!("{path}: open the file with `//!`: what it is, what it does not do"));
+        }
+        let is_checked =
+            crate::arm64::CHECKED.iter().any(|directory| path.starts_with(&format!("{directory}/")));
+        let is_exempt = is_checked || path == file!() || UNCHECKED.contains(&path.as_str());
+        if !is_exempt && let Some(code) = ARCH_SPECIFIC.iter().find(|code| product_uses(path, text, code)) {
+            findings.push(format!(
+                "{path}: `{code}` is not type-checked for arm64: use `Arch::NATIVE`, or add the crate to CHECKED in xtask/src/arm64.rs"
+            ));
         }
         for (code, home) in ONE_OF_EACH {
             let is_home = path == file!() || path.starts_with(home);
@@ -54,7 +73,17 @@ pub(super) fn product_uses(path: &str, text: &str, code: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::product_uses;
+    use super::{check, product_uses};
+
+    #[test]
+    fn code_for_one_architecture_belongs_in_a_crate_that_is_checked_for_both() {
+        let findings =
+            |path: &str, code: &str| check(&[(path.to_owned(), format!("//! A.\n{code}"))].into()).len();
+        let gated = r#"#[cfg(target_arch = "x86_64")]"#;
+        assert_eq!(findings("kv/kvd/src/lib.rs", gated), 1);
+        assert_eq!(findings("engine/engine-shim/src/lib.rs", gated), 0);
+        assert_eq!(findings("kv/kvd/src/lib.rs", r#"cfg!(target_arch = "x86_64")"#), 0);
+    }
 
     #[test]
     fn only_the_products_own_code_counts() {

@@ -58,7 +58,10 @@ fn a_disk_for_arm_has_its_own_uefi_programs_and_no_boot_code() {
     fs::write(&path, disk.read_at(1 << 20, 2 << 20).unwrap()).unwrap();
     File::options().write(true).open(&path).unwrap().set_len(32 << 20).unwrap();
     let Some(listing) = run(dir.path(), "fsck.vfat -nl volume") else { return };
-    assert!(listing.contains("/EFI/BOOT/BOOTAA64.EFI") && listing.contains("/EFI/BOOT/GRUBAA64.EFI"), "{listing}");
+    assert!(
+        listing.contains("/EFI/BOOT/BOOTAA64.EFI") && listing.contains("/EFI/BOOT/GRUBAA64.EFI"),
+        "{listing}"
+    );
 }
 
 #[test]

@@ -1,0 +1,81 @@
+//! What `cargo xtask test` does for arm64: a type check in every run, and with `--arch arm64` unit tests under qemu-user.
+
+use std::fs;
+
+use anyhow::{Context, Result};
+use hostos_api::Arch;
+use images::programs;
+
+use crate::workspace::{Package, Workspace};
+use crate::{cargo, cross, setup};
+
+const ARCH: Arch = Arch::Arm64;
+
+/// The crates with code for one architecture, or with system calls by number. `tidy` keeps such code in them. None of
+/// them may depend on C code, which would need the cross compiler and minutes.
+pub(crate) const CHECKED: &[&str] =
+    &["engine/engine-runtime", "engine/engine-shim", "hostos/hostos-units", "machine/kvm-probe"];
+
+/// The unit tests that qemu-user cannot run, as crate and start of the name.
+const NEED_A_KERNEL: &[(&str, &str)] = &[];
+
+/// Type-checks [`CHECKED`] and all that it uses.
+pub(crate) fn check() -> Result<()> {
+    let flags = cross::prepare_check(ARCH)?;
+    let mut check = cargo::cargo(["check", "--quiet", "--target", ARCH.rust_target(), "--target-dir"]);
+    // A directory of its own, so that it waits for no other build's lock.
+    check.arg(cargo::target_dir().join("check-arm64"));
+    for directory in CHECKED {
+        check.args(["--package", directory.rsplit('/').next().unwrap_or_default()]);
+    }
+    cargo::run(check.env("CARGO_ENCODED_RUSTFLAGS", flags).env("CARGO_INCREMENTAL", "0"))
+}
+
+/// Runs the unit tests of engine and store whose names contain one of `filters`, or all of them.
+///
+/// They are unoptimised. Their own dependencies turn on further features, so they could share little with the image.
+pub(crate) fn unit_tests(filters: &[String]) -> Result<()> {
+    cross::prepare(ARCH)?;
+    let mut tests = programs::cargo(ARCH, &cargo::root(), &cargo::target_dir())?;
+    tests.args([
+        "nextest",
+        "run",
+        "--no-fail-fast",
+        "--no-tests=pass",
+        "--lib",
+        "--target",
+        ARCH.rust_target(),
+    ]);
+    for package in Workspace::read()?.ours.iter().filter(|package| has_unit_tests(package)) {
+        tests.args(["--package", &package.name]);
+    }
+    if let Some(emulator) = programs::emulator(ARCH) {
+        let left_out =
+            NEED_A_KERNEL.iter().map(|(name, test)| format!(" - (package({name}) & test(/^{test}/))"));
+        tests.arg("-E").arg(format!("all(){}", left_out.collect::<String>()));
+        tests.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER", emulator);
+    }
+    tests.env("PATH", setup::path_with_references()).env("TESTS_MUST_RUN", "1").env("CARGO_INCREMENTAL", "0");
+    cargo::run(tests.args(filters))
+}
+
+fn has_unit_tests(package: &Package) -> bool {
+    ["engine", "kv"].contains(&package.area().as_str())
+        && !package.name.ends_with("-bench")
+        && package.targets.iter().any(|target| target.test && target.kind == ["lib"])
+}
+
+/// Debian's static busybox for 64-bit and 32-bit Arm, as `busybox-ARCH` among the reference programs.
+pub(crate) fn fetch_busybox() -> Result<()> {
+    let cache = cargo::target_dir().join("image/cache");
+    for arch in ["arm64", "armhf"] {
+        let place = setup::references_dir().join(format!("busybox-{arch}"));
+        if !place.exists() {
+            let files =
+                images::foreign_package("busybox-static", arch, &cache, &|what| eprintln!("    {what}"))?;
+            fs::hard_link(files.join("bin/busybox"), &place)
+                .with_context(|| format!("could not create {}", place.display()))?;
+        }
+    }
+    Ok(())
+}

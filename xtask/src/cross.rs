@@ -1,0 +1,115 @@
+//! The toolchain for the architecture that this computer does not have: Debian's cross compiler, and Rust's standard
+//! library.
+//!
+//! Where rustup cannot add the target, the library is built from its source, once for each compiler, into a sysroot
+//! below `target`. Only that build uses unstable flags.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+use hostos_api::Arch;
+use images::programs;
+
+use crate::{cargo, fetch, setup};
+
+/// In a complete sysroot: what `rustc -V` printed.
+const VERSION_FILE: &str = "rustc-version";
+/// Below a toolchain or a conda prefix.
+const SOURCE: &str = "lib/rustlib/src/rust";
+
+/// Gets what is missing to build for `arch`.
+pub(crate) fn prepare(arch: Arch) -> Result<()> {
+    if arch == Arch::NATIVE {
+        return Ok(());
+    }
+    setup::cross_tools(arch)?;
+    library(arch, "build", &programs::sysroot(&cargo::target_dir()))
+}
+
+/// Gets what is missing to type-check crates without C code for `arch`, and returns the compiler's flags. The
+/// library's metadata is enough for that, and takes less time than its code.
+pub(crate) fn prepare_check(arch: Arch) -> Result<String> {
+    let sysroot = cargo::target_dir().join("sysroot-check");
+    library(arch, "check", &sysroot)?;
+    Ok(if sysroot.exists() { format!("--sysroot={}", sysroot.display()) } else { String::new() })
+}
+
+/// Afterwards `sysroot` has what cargo's `verb` makes of the standard library, or is absent and the toolchain has it.
+fn library(arch: Arch, verb: &str, sysroot: &Path) -> Result<()> {
+    let version = rustc(&["-V"])?;
+    if fs::read_to_string(sysroot.join(VERSION_FILE)).is_ok_and(|built_by| built_by == version) {
+        return Ok(());
+    }
+    remove(sysroot)?;
+    let toolchain = PathBuf::from(rustc(&["--print", "sysroot"])?.trim());
+    if libraries(&toolchain, arch).exists() || rustup(&["target", "add", arch.rust_target()]) {
+        return Ok(());
+    }
+    eprintln!("    rustup cannot add {}: compiling its standard library", arch.rust_target());
+    let work = sysroot.with_extension("new");
+    remove(&work)?;
+    let built = compile(arch, verb, &source(&toolchain, &version, &work)?, &work)?;
+    fs::write(built.join(VERSION_FILE), version)?;
+    fs::rename(built, sysroot).with_context(|| format!("could not create {}", sysroot.display()))?;
+    remove(&work)
+}
+
+/// The directory with the source of this compiler's standard library.
+fn source(toolchain: &Path, version: &str, work: &Path) -> Result<PathBuf> {
+    if toolchain.join(SOURCE).exists() || rustup(&["component", "add", "rust-src"]) {
+        return Ok(toolchain.join(SOURCE));
+    }
+    ensure!(
+        fetch::has_micromamba(),
+        "there is no standard library for the other architecture: add the target or `rust-src` to the toolchain, \
+         or put micromamba in PATH, which gets the source from conda-forge"
+    );
+    let number = version.split(' ').nth(1).context("`rustc -V` printed no version")?;
+    let prefix = work.join("conda");
+    fetch::conda_prefix(&prefix, &["--no-deps".to_owned(), format!("rust-src={number}")])?;
+    Ok(prefix.join(SOURCE))
+}
+
+/// Returns a new sysroot in `work`.
+fn compile(arch: Arch, verb: &str, source: &Path, work: &Path) -> Result<PathBuf> {
+    let remap = format!("--remap-path-prefix={}=/rustc", source.display());
+    let flags = ["-Zforce-unstable-if-unmarked", "-Ctarget-feature=+crt-static", &remap].join("\x1f");
+    let mut build = cargo::cargo([verb, "--quiet", "--release", "--features", "backtrace"]);
+    build.args(["--target", arch.rust_target(), "--target-dir"]).arg(work);
+    build.arg("--manifest-path").arg(source.join("library/sysroot/Cargo.toml"));
+    cargo::run(build.env("RUSTC_BOOTSTRAP", "1").env("CARGO_ENCODED_RUSTFLAGS", flags))?;
+    let sysroot = work.join("sysroot");
+    let libraries = libraries(&sysroot, arch);
+    fs::create_dir_all(&libraries)?;
+    for entry in fs::read_dir(work.join(arch.rust_target()).join("release/deps"))? {
+        let entry = entry?;
+        if entry.path().extension().is_some_and(|extension| extension == "rlib" || extension == "rmeta") {
+            fs::rename(entry.path(), libraries.join(entry.file_name()))?;
+        }
+    }
+    Ok(sysroot)
+}
+
+fn libraries(sysroot: &Path, arch: Arch) -> PathBuf {
+    sysroot.join("lib/rustlib").join(arch.rust_target()).join("lib")
+}
+
+fn rustc(words: &[&str]) -> Result<String> {
+    cargo::output(Command::new("rustc").args(words).current_dir(cargo::root()))
+}
+
+/// Whether it succeeded. It may be absent, or unable to reach its server.
+fn rustup(words: &[&str]) -> bool {
+    let mut rustup = Command::new("timeout");
+    rustup.args(["300", "rustup"]).args(words).current_dir(cargo::root());
+    rustup.stdin(Stdio::null()).output().is_ok_and(|output| output.status.success())
+}
+
+fn remove(dir: &Path) -> Result<()> {
+    if !dir.exists() {
+        return Ok(());
+    }
+    fs::remove_dir_all(dir).with_context(|| format!("could not remove {}", dir.display()))
+}
