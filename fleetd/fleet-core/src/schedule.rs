@@ -126,7 +126,9 @@ fn groups_of<'a>(cluster: &'a Cluster, placement: &Placement) -> Vec<&'a ByLoad>
     let with = |(key, values): (&String, &BTreeSet<String>)| -> Vec<&'a ByLoad> {
         values.iter().filter_map(|value| cluster.by_pair.get(&(key.clone(), value.clone()))).collect()
     };
-    let rarest = placement.metadata.any_of.iter().map(with).min_by_key(|groups| size(groups));
+    // Machines without that key have a value all the same.
+    let indexed = placement.metadata.any_of.iter().filter(|(key, _)| *key != fleet_unit::ARCH_KEY);
+    let rarest = indexed.map(with).min_by_key(|groups| size(groups));
     rarest.unwrap_or_else(|| vec![&cluster.by_load])
 }
 

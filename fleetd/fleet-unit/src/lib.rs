@@ -5,6 +5,7 @@
 //! understood is an error here, where fleet dropped it and ran the unit anywhere. An item without a value
 //! (`ip=`) demands nothing, as in fleet; [`lint`] names it.
 
+mod architecture;
 mod glob;
 mod lint;
 mod metadata;
@@ -14,6 +15,7 @@ mod placement;
 mod resources;
 mod state;
 
+pub use architecture::ARCH_KEY;
 pub use glob::glob_matches;
 pub use lint::lint;
 pub use metadata::{Comparison, Metadata, MetadataError};

@@ -5,6 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use crate::UnitOptions;
+use crate::architecture::{self, ARCH_KEY};
+
 /// What a machine's metadata must be.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
@@ -30,6 +33,8 @@ enum Operator {
     Is,
     Below,
     Above,
+    /// From `ConditionArchitecture`.
+    Architecture,
 }
 
 /// Those of two characters first: the others are their beginnings.
@@ -85,6 +90,13 @@ impl Metadata {
         Ok(wanted)
     }
 
+    /// Adds the architecture that a unit's conditions require.
+    pub(crate) fn with_conditions(mut self, options: &UnitOptions) -> Self {
+        let comparison = |wanted| Comparison { key: ARCH_KEY.into(), operator: Operator::Architecture, wanted };
+        self.comparisons.extend(architecture::required(options).map(comparison));
+        self
+    }
+
     /// The first item of a line that names a key and no value, so that it demands nothing.
     #[must_use]
     pub fn without_value(line: &str) -> Option<String> {
@@ -100,13 +112,16 @@ impl Metadata {
     /// The first thing that a machine lacks, as `key=value|value` or `key>=value`.
     #[must_use]
     pub fn missing(&self, machine: &BTreeMap<String, String>) -> Option<String> {
+        let value = |key: &str| {
+            machine.get(key).map(String::as_str).or_else(|| (key == ARCH_KEY).then_some(architecture::DEFAULT))
+        };
         let has_one = |key: &String, values: &BTreeSet<String>| {
-            machine.get(key).is_some_and(|has| values.contains(has))
+            value(key).is_some_and(|has| values.contains(has))
         };
         if let Some((key, values)) = self.any_of.iter().find(|(key, values)| !has_one(key, values)) {
             return Some(format!("{key}={}", values.iter().cloned().collect::<Vec<_>>().join("|")));
         }
-        let holds = |it: &&Comparison| machine.get(&it.key).is_some_and(|has| it.holds(has));
+        let holds = |it: &&Comparison| value(&it.key).is_some_and(|has| it.holds(has));
         self.comparisons.iter().find(|it| !holds(it)).map(Comparison::to_string)
     }
 }
@@ -136,13 +151,14 @@ impl Comparison {
             Operator::Above => order().is_some_and(std::cmp::Ordering::is_gt),
             Operator::Is => has == self.wanted,
             Operator::Not => has != self.wanted,
+            Operator::Architecture => architecture::of_machine(has) == self.wanted,
         }
     }
 }
 
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let operator = OPERATORS.iter().find(|(_, it)| *it == self.operator).map_or("", |(text, _)| text);
+        let operator = OPERATORS.iter().find(|(_, it)| *it == self.operator).map_or("=", |(text, _)| text);
         write!(f, "{}{operator}{}", self.key, self.wanted)
     }
 }

@@ -45,7 +45,7 @@ pub struct Placement {
     pub machine_id: Option<String>,
     /// Only the machine that runs all of these units.
     pub machine_of: Vec<String>,
-    /// Only machines with this metadata.
+    /// Only machines with this metadata, and of the architecture that `ConditionArchitecture` requires.
     pub metadata: Metadata,
     /// Not beside units whose names match one of these globs.
     pub conflicts: Vec<String>,
@@ -122,7 +122,7 @@ impl Placement {
         let placement = Self {
             machine_id,
             machine_of: names(&["X-ConditionMachineOf", "MachineOf"]),
-            metadata: Metadata::parse(metadata.iter().map(String::as_str))?,
+            metadata: Metadata::parse(metadata.iter().map(String::as_str))?.with_conditions(options),
             conflicts: names(&["X-Conflicts", "Conflicts"]),
             replaces: names(&["Replaces"]),
             global: expanded("Global").last().map_or(Ok(false), |value| parse_bool(value))?,

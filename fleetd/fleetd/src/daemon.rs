@@ -252,9 +252,13 @@ pub(crate) fn record(config: &Config) -> MachineRecord {
     };
     let port = config.listen.iter().find(|it| !it.starts_with('/')).and_then(|it| it.rsplit_once(':'));
     let api = port.map(|(_, port)| format!("https://{public_ip}:{port}")).unwrap_or_default();
+    let mut metadata = config.metadata.clone();
+    if cfg!(target_arch = "aarch64") {
+        metadata.entry(fleet_unit::ARCH_KEY.into()).or_insert_with(|| "arm64".into());
+    }
     MachineRecord {
         public_ip,
-        metadata: config.metadata.clone(),
+        metadata,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         memory: total_memory().unwrap_or(0),
         milli_cpus: std::thread::available_parallelism().map_or(0, |cpus| cpus.get() as u64 * 1000),

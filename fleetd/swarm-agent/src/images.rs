@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use engine_client::{Error, Request};
 use serde::Deserialize;
+use swarm_core::platforms::{UNSUPPORTED_PLATFORM, image_architecture};
 use tokio::time::{Instant, timeout};
 
 use crate::engine::{Engine, EngineError, Result, found, invalid};
@@ -61,6 +62,17 @@ async fn ensure(engine: &Engine, image: &str, auth: &str) -> Outcome {
         Err(EngineError::Status(_, error)) => Err(invalid(format!("No such image: {image} ({error})"))),
         other => other.map(|()| None),
     }
+}
+
+/// Says so if a container did not start because its image is for another architecture. The leader then tries other nodes.
+pub(crate) async fn platform_mismatch(engine: &Engine, image: &str, error: &str) -> Option<String> {
+    // A script without `#!` causes the same error, on every node.
+    error.contains("exec format error").then_some(())?;
+    let found = engine.call(Request::get(format!("/images/{image}/json"))).await.ok()?;
+    let found: serde_json::Value = serde_json::from_slice(&found).ok()?;
+    let (theirs, own) = (found["Architecture"].as_str()?, image_architecture(std::env::consts::ARCH));
+    (!["", own].contains(&image_architecture(theirs)))
+        .then(|| format!("{UNSUPPORTED_PLATFORM}: the image is for {theirs}, and this node is {own}"))
 }
 
 async fn pull(engine: &Engine, image: &str, auth: &str) -> Result<()> {

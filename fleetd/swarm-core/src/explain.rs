@@ -7,6 +7,7 @@ use swarm_api::{SECOND, TaskState, Timestamp};
 use crate::admit::{Result, find};
 use crate::leftovers::Leftovers;
 use crate::placement::{Candidates, Constraint, Request, Reservations, candidates};
+use crate::platforms::Mismatches;
 use crate::{Mode, ServiceRecord, State, TaskRecord, defaults, render};
 
 /// The explanation of a service or of one of its tasks.
@@ -36,11 +37,17 @@ pub fn explain(state: &State, term: &str, units: &Reservations, now: Timestamp) 
     }
     let candidates = candidates(state, state.tasks.values().map(Box::as_ref), units);
     let (leftovers, lines) = (Leftovers::of(state), vec![summary(state, service)]);
-    let mut report = Report { state, service, leftovers, candidates, now, lines, detailed: None };
+    let mismatches = Mismatches::of(state);
+    let mut report = Report { state, service, leftovers, mismatches, candidates, now, lines, detailed: None };
     slots.into_values().for_each(|tasks| report.add_slot(tasks));
     if slot.is_none() && matches!(service.mode(), Mode::Global | Mode::GlobalJob) {
-        let request =
-            Request { constraints: Constraint::all_of(&service.spec.task_template), ..Request::default() };
+        let template = &service.spec.task_template;
+        let request = Request {
+            group: service.id.clone(),
+            constraints: Constraint::all_of(template),
+            platforms: template.placement.as_ref().map(|it| it.platforms.clone()).unwrap_or_default(),
+            ..Request::default()
+        };
         report.add_obstacles("no new task: ", &request, None);
     }
     Ok(Explanation { name: service.spec.name.clone(), lines: report.lines })
@@ -58,6 +65,7 @@ struct Report<'a> {
     state: &'a State,
     service: &'a ServiceRecord,
     leftovers: Leftovers<'a>,
+    mismatches: Mismatches<'a>,
     candidates: Candidates<'a>,
     now: Timestamp,
     lines: Vec<String>,
@@ -123,6 +131,9 @@ impl<'a> Report<'a> {
                     format!("the restart delay ends in {} s", (left - 1) / SECOND + 1)
                 }
             }),
+            TaskState::Shutdown if self.mismatches.contains(task) => {
+                Some(format!("`docker service update --force {}` tries it again", task.service_name))
+            }
             TaskState::Shutdown if task.evicted => {
                 Some("its machine was lost, drained or no longer fits".to_owned())
             }

@@ -12,6 +12,7 @@ pub mod explain;
 mod leftovers;
 mod orchestrator;
 pub mod placement;
+pub mod platforms;
 mod records;
 pub mod render;
 mod state;

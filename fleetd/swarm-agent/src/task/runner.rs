@@ -19,7 +19,7 @@ use super::create;
 use super::plan::{self, Phase, Step};
 use crate::container::Container;
 use crate::engine::{EngineError, Result, invalid};
-use crate::{Agent, DRAIN, RETRY, network, retry};
+use crate::{Agent, DRAIN, RETRY, images, network, retry};
 
 /// How long managers may fail to send a secret before the task fails.
 const SECRET_TIMEOUT: Duration = Duration::from_secs(30);
@@ -161,7 +161,10 @@ impl Runner {
             agent.engine.send(request, &files).await?;
         }
         match agent.engine.call(Request::post(format!("/containers/{container}/start"))).await {
-            Err(EngineError::Status(_, error)) => Err(invalid(format!("starting container failed: {error}"))),
+            Err(EngineError::Status(_, error)) => {
+                let cause = images::platform_mismatch(&agent.engine, &assignment.container.image, &error).await;
+                Err(invalid(format!("{}: {error}", cause.as_deref().unwrap_or("starting container failed"))))
+            }
             other => other.map(drop),
         }
     }

@@ -20,6 +20,7 @@ use swarm_api::{TaskState, Timestamp};
 
 use crate::leftovers::Leftovers;
 use crate::placement::{Constraint, Reservation, Reservations};
+use crate::platforms::Mismatches;
 use crate::{Change, ServiceRecord, State};
 
 /// One leader's term.
@@ -74,6 +75,7 @@ impl Orchestrator {
             now: inputs.now,
             date,
             leftovers: Leftovers::of(state),
+            mismatches: Mismatches::of(state),
             new_id: inputs.new_id,
             plan: Plan::default(),
             rollback: None,
@@ -125,6 +127,7 @@ struct Pass<'a> {
     /// For users.
     date: Timestamp,
     leftovers: Leftovers<'a>,
+    mismatches: Mismatches<'a>,
     new_id: &'a mut dyn FnMut() -> String,
     plan: Plan,
     /// A service whose update failed, with its previous spec restored.

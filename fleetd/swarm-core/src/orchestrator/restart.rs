@@ -5,7 +5,7 @@ use swarm_api::{Availability, Nanos, RestartCondition, SECOND, TaskState, Timest
 use super::Pass;
 use super::draft::{Task, create, desire};
 use crate::placement::Constraint;
-use crate::{ServiceRecord, Slot, State, TaskRecord, Trial, defaults};
+use crate::{ServiceRecord, Slot, State, TaskRecord, Trial, defaults, platforms};
 
 /// Keeps a task that fails at once, without a restart delay, from flooding the store.
 const SHORTEST_LIFE: Nanos = SECOND / 10;
@@ -26,7 +26,16 @@ pub(super) fn replace_ended(
         let is_newest = !tasks[index + 1..].iter().any(|task| task.is_live());
         // A node that is stopped shuts its tasks down unasked.
         let went_with_node = state == TaskState::Shutdown;
-        if state.is_terminal() && !went_with_node {
+        let is_global = matches!(task.slot, Slot::Machine(_));
+        if is_global && pass.mismatches.contains(task) {
+            desire(&mut tasks[index], TaskState::Shutdown);
+        } else if pass.mismatches.is_misplaced(task) {
+            // It never ran, so no restart policy applies.
+            desire(&mut tasks[index], TaskState::Shutdown);
+            if is_newest {
+                hand_over(pass, service, tasks, index);
+            }
+        } else if state.is_terminal() && !went_with_node {
             // One that is rejected while it waits still sits out its delay.
             let rest_of_life = (SHORTEST_LIFE - defaults::restart_delay(&task.spec)).max(0);
             if pass.has_reached(task.not_before + rest_of_life) {
@@ -35,7 +44,7 @@ pub(super) fn replace_ended(
                     restart(pass, service, tasks, index);
                 }
             }
-        } else if went_with_node || must_leave(pass.state, task, constraints) {
+        } else if went_with_node || must_leave(pass.state, service, task, constraints) {
             desire(&mut tasks[index], TaskState::Shutdown);
             tasks[index].to_mut().evicted = true;
             if is_newest {
@@ -46,14 +55,16 @@ pub(super) fn replace_ended(
 }
 
 /// A replica that only breaks the service's new constraints is left to the rolling update.
-fn must_leave(state: &State, task: &TaskRecord, constraints: &[Constraint]) -> bool {
+fn must_leave(state: &State, service: &ServiceRecord, task: &TaskRecord, constraints: &[Constraint]) -> bool {
     let Some(machine) = task.bound_machine() else { return false };
+    let is_global = matches!(task.slot, Slot::Machine(_));
     let breaks =
         |constraints: &[Constraint]| !constraints.is_empty() && !state.satisfies(machine, constraints);
     state.is_down(machine)
         || state.availability(machine) == Availability::Drain
+        || is_global && !platforms::allows(state, &service.spec.task_template, machine)
         || breaks(constraints)
-            && (matches!(task.slot, Slot::Machine(_)) || breaks(&Constraint::all_of(&task.spec)))
+            && (is_global || breaks(&Constraint::all_of(&task.spec)))
 }
 
 fn restart(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'_>>, index: usize) {
@@ -86,12 +97,17 @@ fn relocate(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'
     let evicted = &tasks[index];
     let runs_once =
         evicted.spec.restart_policy.iter().any(|policy| policy.condition == RestartCondition::None);
-    if runs_once || matches!(evicted.slot, Slot::Machine(_)) {
-        return;
+    if !runs_once && matches!(evicted.slot, Slot::Number(_)) {
+        hand_over(pass, service, tasks, index);
     }
-    let trial = evicted.trial.filter(|trial| trial.settled_at.is_none());
-    let restarts = inherited_restarts(evicted, service);
-    let task = create(pass, service, evicted.slot.clone(), tasks);
+}
+
+/// Adds a task that continues where another was, in its update and in its restarts.
+fn hand_over(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'_>>, index: usize) {
+    let ended = &tasks[index];
+    let trial = ended.trial.filter(|trial| trial.settled_at.is_none());
+    let restarts = inherited_restarts(ended, service);
+    let task = create(pass, service, ended.slot.clone(), tasks);
     (task.trial, task.restarts) = (trial, restarts);
 }
 

@@ -11,7 +11,7 @@ use crate::{Change, Progress, ServiceRecord, Slot, State, TaskRecord, Trial, adm
 /// Records how a slot's new task fares, and ends the overlap of a start-first update.
 pub(super) fn observe(pass: &Pass<'_>, service: &ServiceRecord, tasks: &mut [Task<'_>]) {
     let state = pass.state;
-    for task in tasks.iter_mut().filter(|task| task.is_live()) {
+    for task in tasks.iter_mut().filter(|task| task.is_live() && !pass.mismatches.is_misplaced(task)) {
         let Some(trial) = task.trial.filter(|trial| !trial.failed) else { continue };
         let reached = state.status(task).state;
         let settled_at = trial.settled_at.or((reached >= TaskState::Running).then_some(pass.now));
@@ -93,7 +93,7 @@ fn outdated_slots(state: &State, service: &ServiceRecord, slots: &Slots<'_>) -> 
     let constraints = Constraint::all_of(&service.spec.task_template);
     let is_replaceable = |task: &&TaskRecord| match &task.slot {
         Slot::Number(_) => true,
-        Slot::Machine(machine) => accepts_tasks(state, machine, &constraints),
+        Slot::Machine(machine) => accepts_tasks(state, service, machine, &constraints),
     };
     let tasks = slots.values().filter_map(|tasks| current(tasks));
     let mut outdated: Vec<_> =

@@ -8,7 +8,7 @@ use swarm_api::{Availability, TaskState};
 use super::Pass;
 use super::draft::{Slots, create, current, desire};
 use crate::placement::Constraint;
-use crate::{Mode, ServiceRecord, Slot, State};
+use crate::{Mode, ServiceRecord, Slot, State, platforms};
 
 /// New slots of one service in one pass, so that a huge service does not hold up the others.
 const BATCH: u64 = 1000;
@@ -87,7 +87,7 @@ fn cover_nodes(
             desire(task, TaskState::Remove);
         }
     }
-    for machine in state.nodes.keys().filter(|machine| accepts_tasks(state, machine, constraints)) {
+    for machine in state.nodes.keys().filter(|machine| accepts_tasks(state, service, machine, constraints)) {
         let slot = Slot::Machine(machine.clone());
         let tasks = slots.entry(slot.clone()).or_default();
         if current(tasks).is_none_or(|task| task.evicted) {
@@ -97,8 +97,9 @@ fn cover_nodes(
 }
 
 /// Whether a global service gets a new task on a machine.
-pub(super) fn accepts_tasks(state: &State, machine: &str, constraints: &[Constraint]) -> bool {
+pub(super) fn accepts_tasks(state: &State, service: &ServiceRecord, machine: &str, constraints: &[Constraint]) -> bool {
     state.can_start_tasks(machine)
         && state.availability(machine) == Availability::Active
         && state.satisfies(machine, constraints)
+        && platforms::allows(state, &service.spec.task_template, machine)
 }

@@ -20,7 +20,8 @@ pub(super) fn assign(pass: &Pass<'_>, draft: &mut Draft<'_>, mesh: &mut Mesh<'_>
     }
     let mut candidates = candidates(pass.state, draft.tasks(), units);
     for (service, slots) in &mut draft.services {
-        let avoid = failing_machines(pass, service, slots);
+        let mut avoid = failing_machines(pass, service, slots);
+        avoid.extend(pass.mismatches.doubtful_machines(service).into_iter().cloned());
         // Tasks of one generation are alike, unless each is bound to a machine.
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for task in slots.values_mut().flatten().filter(|task| is_pending(task)) {

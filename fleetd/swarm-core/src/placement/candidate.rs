@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use swarm_api::{Availability, DiscreteResource, GenericResource, Platform, Protocol, TaskSpec};
+use swarm_api::{Availability, DiscreteResource, GenericResource, Protocol, TaskSpec};
 
 use super::request::fixed_ports;
 use super::{Attributes, Obstacle, Request};
+use crate::platforms::{Mismatches, is_listed};
 use crate::{State, TaskRecord};
 
 /// CPU time and memory.
@@ -85,6 +86,8 @@ pub struct Candidate<'a> {
     free_generic: Vec<GenericResource>,
     used_ports: BTreeSet<(Protocol, u32)>,
     groups: BTreeMap<String, usize>,
+    /// The groups whose image it has tried and cannot run.
+    unsupported: BTreeSet<&'a str>,
 }
 
 /// By machine id.
@@ -113,6 +116,11 @@ pub fn candidates<'a, 't>(
             candidate.count(&task.service_id);
         }
     }
+    for (service, machines) in Mismatches::of(state).machines {
+        for machine in machines {
+            candidates.entry(machine).and_modify(|it| it.unsupported.extend([service]));
+        }
+    }
     candidates
 }
 
@@ -129,6 +137,7 @@ impl<'a> Candidate<'a> {
             free_generic: resources.generic_resources.clone(),
             used_ports: BTreeSet::new(),
             groups: BTreeMap::new(),
+            unsupported: BTreeSet::new(),
         }
     }
 
@@ -185,8 +194,7 @@ impl<'a> Candidate<'a> {
             return Some(Obstacle::Constraint(constraint.to_string()));
         }
         let actual = &description.platform;
-        let fits =
-            request.platforms.is_empty() || request.platforms.iter().any(|wanted| runs_on(wanted, actual));
+        let fits = is_listed(&request.platforms, actual) && !self.unsupported.contains(request.group.as_str());
         (!fits).then(|| Obstacle::Platform(format!("{}/{}", actual.os, actual.architecture)))
     }
 
@@ -236,16 +244,4 @@ impl<'a> Candidate<'a> {
         self.containers += 1;
         *self.groups.entry(group.to_owned()).or_default() += 1;
     }
-}
-
-fn runs_on(wanted: &Platform, actual: &Platform) -> bool {
-    fn architecture(platform: &Platform) -> &str {
-        match platform.architecture.as_str() {
-            "x86_64" => "amd64",
-            "aarch64" => "arm64",
-            other => other,
-        }
-    }
-    ["", architecture(actual)].contains(&architecture(wanted))
-        && (wanted.os.is_empty() || wanted.os == actual.os)
 }

@@ -7,6 +7,8 @@ use ipnet::IpNet;
 use swarm_api::agent::Presence;
 use swarm_api::{NodeSpec, TaskSpec, node_id};
 
+use crate::platforms::image_architecture;
+
 /// What constraints and preferences see of a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Attributes<'a> {
@@ -61,7 +63,10 @@ impl Constraint {
             "node.hostname" => is(&description.hostname),
             "node.role" => is(node.spec.role.as_str()),
             "node.platform.os" => is(&description.platform.os),
-            "node.platform.arch" => is(&description.platform.architecture),
+            "node.platform.arch" => {
+                let actual = image_architecture(&description.platform.architecture);
+                Some(actual.eq_ignore_ascii_case(image_architecture(&self.value.to_ascii_lowercase())))
+            }
             "node.ip" => {
                 let range =
                     self.value.parse::<IpAddr>().map(IpNet::from).or_else(|_| self.value.parse()).ok()?;

@@ -6,6 +6,7 @@ mod drivers;
 mod faults;
 mod lifecycle;
 mod placement;
+mod platforms;
 mod successors;
 mod updates;
 mod world;

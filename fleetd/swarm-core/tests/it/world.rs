@@ -246,10 +246,16 @@ impl World {
         for (key, assignment) in self.assignments.iter().filter(|(key, _)| works(&key.0)) {
             let state = self.containers.entry(key.clone()).or_insert(TaskState::Assigned);
             *state = next_state(*state, assignment);
+            // The image `only/x86_64` has no manifest for other architectures.
+            let own = &self.state.presences[&key.0].description.platform.architecture;
+            let mut err = String::new();
+            if assignment.container.image.strip_prefix("only/").is_some_and(|only| only != own) {
+                (*state, err) = (TaskState::Rejected, format!("no matching manifest for {own}"));
+            }
             if self.state.status(&self.state.tasks[&key.1]).state < *state {
                 reports.push(Change::Report(
                     key.clone(),
-                    Some(TaskStatus { state: *state, ..TaskStatus::default() }),
+                    Some(TaskStatus { state: *state, err, ..TaskStatus::default() }),
                 ));
             }
         }

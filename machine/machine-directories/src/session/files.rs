@@ -270,6 +270,9 @@ impl Window {
 }
 
 /// Empty for reading. Appending is decided for each write, and the kernel follows synchronous writes with an `FSYNC`.
+///
+/// The machine may be of another architecture. The flags used here, `O_EXCL` and `O_APPEND` have the same numbers on
+/// amd64 and arm64; `O_DIRECTORY`, `O_NOFOLLOW`, `O_DIRECT` and `O_LARGEFILE` have each other's, and must not pass.
 fn open_flags(flags: u32) -> OFlags {
     OFlags::from_bits_retain(flags) & (OFlags::WRONLY | OFlags::RDWR | OFlags::TRUNC)
 }
@@ -278,4 +281,10 @@ fn small_content(file: &OwnedFd, size: u64) -> Option<Vec<u8>> {
     let size = usize::try_from(size).ok().filter(|size| (1..=SMALL_FILE).contains(size))?;
     let mut content = vec![0; size];
     (pread(file, &mut content[..], 0) == Ok(size)).then_some(content)
+}
+
+#[test]
+fn flags_whose_numbers_depend_on_the_architecture_are_dropped() {
+    assert_eq!(open_flags(0o74_0000 | 0o1002), OFlags::RDWR | OFlags::TRUNC);
+    assert_eq!((OFlags::EXCL.bits(), OFlags::APPEND.bits()), (0o200, 0o2000));
 }

@@ -1,0 +1,78 @@
+//! The CPU architecture of a machine, and the one that a unit's conditions require.
+//!
+//! It is the metadata `arch`. Only arm64 machines publish it, because the machines of earlier releases, which are all
+//! amd64, do not.
+
+use crate::UnitOptions;
+
+/// The key of a machine's metadata that names its architecture. Without it a machine is `amd64`.
+pub const ARCH_KEY: &str = "arch";
+pub(crate) const DEFAULT: &str = "amd64";
+/// Our names and systemd's.
+const NAMES: [(&str, &str); 2] = [(DEFAULT, "x86-64"), ("arm64", "arm64")];
+
+/// What a value of the metadata means. Users may have set it in their own words.
+pub(crate) fn of_machine(value: &str) -> &'static str {
+    if ["arm64", "aarch64"].contains(&value) { "arm64" } else { DEFAULT }
+}
+
+/// The one architecture on which the unit's conditions and assertions can hold; `None` if it may start on any.
+/// For a unit that starts on none, its conditions as they are written.
+pub(crate) fn required(options: &UnitOptions) -> Option<String> {
+    let starts = |systemd: &str| ["Condition", "Assert"].iter().all(|kind| may_hold(options, kind, systemd));
+    match NAMES.map(|(own, systemd)| starts(systemd).then_some(own)) {
+        [Some(_), Some(_)] => None,
+        [Some(only), None] | [None, Some(only)] => Some(only.to_owned()),
+        [None, None] => {
+            let written = options.section("Unit").filter(|option| option.name.ends_with("Architecture"));
+            Some(written.map(|option| option.value.as_str()).collect::<Vec<_>>().join(","))
+        }
+    }
+}
+
+/// All plain conditions must hold, and one of those that begin with `|`. An empty one removes all before it.
+fn may_hold(options: &UnitOptions, kind: &str, architecture: &str) -> bool {
+    let (mut all, mut any) = (true, None);
+    for option in options.section("Unit") {
+        let Some(subject) = option.name.strip_prefix(kind) else { continue };
+        let value = option.value.trim();
+        let plain = value.trim_start_matches('|').trim_start();
+        let name = plain.trim_start_matches('!').trim_start();
+        // Other conditions, and specifiers, are for the machine to decide.
+        let holds = subject != "Architecture"
+            || name.contains('%')
+            || [architecture, "native"].contains(&name) != plain.starts_with('!');
+        if value.is_empty() {
+            (all, any) = (true, None);
+        } else if value.starts_with('|') {
+            any = Some(holds || any == Some(true));
+        } else {
+            all &= holds;
+        }
+    }
+    all && any != Some(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conditions_are_combined_as_systemd_does() {
+        for (lines, expected) in [
+            ("ConditionArchitecture=arm64", Some("arm64")),
+            ("AssertArchitecture=x86-64", Some("amd64")),
+            ("ConditionArchitecture=!x86-64", Some("arm64")),
+            ("ConditionArchitecture=|s390x\nConditionArchitecture=|arm64", Some("arm64")),
+            ("ConditionArchitecture=aarch64", Some("aarch64")),
+            ("ConditionArchitecture=|x86-64\nConditionArchitecture=|arm64", None),
+            ("ConditionArchitecture=|arm64\nConditionPathExists=|/opt/emulator", None),
+            ("ConditionArchitecture=arm64\nConditionHost=", None),
+            ("ConditionArchitecture=native", None),
+            ("Description=any", None),
+        ] {
+            let options = UnitOptions::parse(&format!("[Unit]\n{lines}\n")).expect("parses");
+            assert_eq!(required(&options).as_deref(), expected, "{lines}");
+        }
+    }
+}

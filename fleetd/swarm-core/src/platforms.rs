@@ -1,0 +1,94 @@
+//! Which nodes can run a service's image.
+//!
+//! A client that reaches the registry lists the image's platforms in the spec. Otherwise only a node finds out, by
+//! trying, and its failed task is the record of that: it is kept for as long as the service has the same image and
+//! settings. So a node that emulates the image's architecture runs it, and `service update --force` tries all again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_api::{Platform, TaskSpec};
+
+use crate::{State, TaskRecord};
+
+/// Begins the error of a task whose node cannot execute its image.
+pub const UNSUPPORTED_PLATFORM: &str = "unsupported platform";
+/// In the error of a pull, in all releases and in Docker's.
+const NOT_IN_INDEX: &str = "no matching manifest for";
+
+/// The name that images use for an architecture. Nodes use the kernel's.
+pub fn image_architecture(name: &str) -> &str {
+    match name {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}
+
+/// Whether a node is one of these platforms. An empty list allows all.
+pub(crate) fn is_listed(platforms: &[Platform], node: &Platform) -> bool {
+    let fits = |wanted: &Platform| {
+        ["", image_architecture(&node.architecture)].contains(&image_architecture(&wanted.architecture))
+            && (wanted.os.is_empty() || wanted.os == node.os)
+    };
+    platforms.is_empty() || platforms.iter().any(fits)
+}
+
+/// Whether the spec's list of platforms allows a machine.
+pub(crate) fn allows(state: &State, spec: &TaskSpec, machine: &str) -> bool {
+    let Some(placement) = &spec.placement else { return true };
+    state.presence(machine).is_none_or(|it| is_listed(&placement.platforms, &it.description.platform))
+}
+
+/// The tasks of each service's present spec that failed because their machine cannot run the image.
+pub(crate) struct Mismatches<'a> {
+    state: &'a State,
+    tasks: BTreeSet<&'a str>,
+    /// By service id.
+    pub(crate) machines: BTreeMap<&'a str, BTreeSet<&'a str>>,
+}
+
+impl<'a> Mismatches<'a> {
+    pub(crate) fn of(state: &'a State) -> Self {
+        let mut found = Self { state, tasks: BTreeSet::new(), machines: BTreeMap::new() };
+        for (machine, reports) in &state.reports {
+            let failed = reports.iter().filter(|(_, report)| {
+                report.state.is_terminal()
+                    && (report.err.starts_with(UNSUPPORTED_PLATFORM) || report.err.contains(NOT_IN_INDEX))
+            });
+            for task in failed.filter_map(|(id, _)| state.tasks.get(id)) {
+                let service = state.services.get(&task.service_id);
+                if task.machine.as_ref() == Some(machine)
+                    && state.nodes.contains_key(machine)
+                    && service.is_some_and(|service| service.fingerprint == task.fingerprint)
+                {
+                    found.tasks.insert(&task.id);
+                    found.machines.entry(&task.service_id).or_default().insert(machine);
+                }
+            }
+        }
+        found
+    }
+
+    pub(crate) fn contains(&self, task: &TaskRecord) -> bool {
+        self.tasks.contains(task.id.as_str())
+    }
+
+    /// Whether such a task only went to the wrong node: others have an architecture that has not failed. If not, it
+    /// counts as a failure, so that an update to an image that runs nowhere pauses or rolls back.
+    pub(crate) fn is_misplaced(&self, task: &TaskRecord) -> bool {
+        self.contains(task) && self.doubtful_machines(&task.service_id).len() < self.state.nodes.len()
+    }
+
+    /// The machines of an architecture on which the service has failed.
+    pub(crate) fn doubtful_machines(&self, service: &str) -> Vec<&'a String> {
+        let Some(machines) = self.machines.get(service) else { return Vec::new() };
+        let state = self.state;
+        let architecture = |machine: &str| Some(&state.presence(machine)?.description.platform.architecture);
+        let failed: BTreeSet<_> = machines.iter().map(|machine| architecture(machine)).collect();
+        let is_doubtful = |machine: &&String| {
+            let own = architecture(machine);
+            own.is_none() || failed.contains(&own)
+        };
+        state.nodes.keys().filter(is_doubtful).collect()
+    }
+}
