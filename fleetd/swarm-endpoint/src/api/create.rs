@@ -121,6 +121,10 @@ impl Order {
     async fn locate_image(&mut self, engines: &Engines) -> Result {
         let found = images::find(engines, &self.config.image).await?;
         self.holders = ids(&found);
+        self.needs.architectures = match self.request.parameter("platform") {
+            "" => found.iter().map(|(_, image)| image.architecture.clone()).collect(),
+            platform => platform.split('/').map(str::to_owned).collect(),
+        };
         if found[0].1.repo_digests.is_empty() {
             self.require_image("`docker save IMAGE | docker load` copies it to all machines");
         }

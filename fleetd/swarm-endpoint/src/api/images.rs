@@ -21,6 +21,7 @@ pub(super) struct Image {
     id: String,
     parent: String,
     created: Timestamp,
+    pub(super) architecture: String,
     pub(super) repo_digests: Vec<String>,
 }
 

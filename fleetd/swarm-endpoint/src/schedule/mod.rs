@@ -14,6 +14,7 @@ use swarm_api::ApiError;
 use swarm_api::agent::Presence;
 pub(crate) use swarm_core::placement::plain::{CPUS_LABEL, NANOS_PER_CPU, PLACED_LABEL};
 use swarm_core::placement::{Attributes, Candidate, Obstacle, Reservation};
+use swarm_core::platforms::image_architecture;
 
 use crate::engine::Info;
 use crate::inventory::Containers;
@@ -41,6 +42,8 @@ pub(crate) struct Needs {
     pub(crate) required: Vec<(String, BTreeSet<String>)>,
     /// Sets of machine ids, the most important first.
     pub(crate) preferred: Vec<BTreeSet<String>>,
+    /// Those that the image has. Other machines come last, since they can only emulate it.
+    pub(crate) architectures: Vec<String>,
 }
 
 /// The index of the best machine, or an error with the obstacle of each.
@@ -61,6 +64,10 @@ pub(crate) fn choose(machines: &[Machine], needs: &Needs, settings: Settings, ra
             eligible.retain(|index| suits(&machines[*index]));
         }
     };
+    prefer(&|machine| {
+        let own = image_architecture(&machine.info.architecture);
+        needs.architectures.iter().any(|it| image_architecture(it) == own)
+    });
     needs.expressions.iter().filter(|it| it.is_soft).for_each(|it| prefer(&|machine| machine.satisfies(it)));
     needs.preferred.iter().for_each(|ids| prefer(&|machine| ids.contains(&machine.member.id)));
     let ranked: Vec<_> = eligible.iter().map(|index| &candidates[*index]).collect();

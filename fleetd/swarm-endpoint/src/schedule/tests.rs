@@ -64,6 +64,18 @@ fn strategies_rank_by_reservations_then_by_containers() {
 }
 
 #[test]
+fn a_machine_of_another_architecture_comes_last() {
+    let mut machines = machines();
+    for (machine, architecture) in machines.iter_mut().zip(["aarch64", "x86_64", "x86_64"]) {
+        machine.info.architecture = architecture.into();
+    }
+    for (architecture, expected) in [("arm64", 0), ("amd64", 2), ("s390x", 2)] {
+        let needs = Needs { architectures: vec![architecture.into()], ..Needs::default() };
+        assert_eq!(choose(&machines, &needs, Settings::default(), 0).ok(), Some(expected), "{architecture}");
+    }
+}
+
+#[test]
 fn expressions_select_machines() {
     for (env, expected) in [
         ("constraint:node==a", "a"),
