@@ -45,6 +45,8 @@ pub(crate) struct Tagged {
     time: i64,
     /// It was pulled from the name's registry, or pushed there.
     is_in_registry: bool,
+    #[serde(default)]
+    architecture: String,
 }
 
 /// Opens the socket, and returns the task that serves it.
@@ -112,10 +114,14 @@ async fn provide(name: &str, own: Ipv4Addr) -> Result<()> {
     Ok(())
 }
 
-/// The newest offer, if it is another image than this node's and newer.
+/// The newest offer, if it is another image than this node's and newer. One that was built for another architecture
+/// counts only if there is no other: the node may emulate it, or else the container's error names the cause.
 fn choose(here: Option<&Tagged>, offers: Vec<(Ipv4Addr, Tagged)>) -> Option<(Ipv4Addr, Tagged)> {
-    let newest = offers.into_iter().max_by_key(|(_, it)| (it.time, it.is_in_registry));
-    newest.filter(|(_, it)| here.is_none_or(|here| here.id != it.id && here.time < it.time))
+    let own = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+    let fits = |it: &Tagged| it.is_in_registry || ["", own].contains(&it.architecture.as_str());
+    let rank = |it: &Tagged| (fits(it), it.time);
+    let newest = offers.into_iter().max_by_key(|(_, it)| (rank(it), it.is_in_registry));
+    newest.filter(|(_, it)| here.is_none_or(|here| here.id != it.id && rank(here) < rank(it)))
 }
 
 /// What this machine has under a name.
@@ -143,6 +149,7 @@ fn describe(name: &str, image: &Value) -> Option<Tagged> {
         id: image["Id"].as_str()?.to_owned(),
         time: time.unix_timestamp() * 1000 + i64::from(time.millisecond()),
         is_in_registry: listed("RepoDigests").any(|digest| digest.split('@').next() == Some(repository)),
+        architecture: image["Architecture"].as_str().unwrap_or_default().to_owned(),
     })
 }
 
@@ -220,13 +227,16 @@ mod tests {
 
     #[test]
     fn only_a_newer_image_replaces_this_nodes() {
-        let tagged = |id: &str, time| Tagged { id: id.into(), time, is_in_registry: false };
+        let tagged = |id: &str, time| Tagged { id: id.into(), time, is_in_registry: false, architecture: String::new() };
         let offers =
             || vec![(Ipv4Addr::LOCALHOST, tagged("new", 5)), (Ipv4Addr::LOCALHOST, tagged("old", 1))];
         let chosen = |here: Option<Tagged>| choose(here.as_ref(), offers()).map(|(_, it)| it.id);
         assert_eq!(chosen(None).as_deref(), Some("new"));
         assert_eq!(chosen(Some(tagged("old", 1))).as_deref(), Some("new"));
         assert_eq!((chosen(Some(tagged("new", 2))), chosen(Some(tagged("own", 6)))), (None, None));
+        let foreign = Tagged { architecture: "s390x".into(), ..tagged("foreign", 9) };
+        assert_eq!(chosen(Some(foreign.clone())).as_deref(), Some("new"));
+        assert_eq!(choose(Some(&tagged("own", 1)), vec![(Ipv4Addr::LOCALHOST, foreign)]), None);
     }
 
     #[test]
@@ -235,7 +245,7 @@ mod tests {
             "Id": "sha256:ab", "RepoTags": ["app:latest", "host:5000/base:1"], "RepoDigests": ["host:5000/base@sha256:cd"],
             "Metadata": {"LastTagTime": "1970-01-01T00:00:02.5Z"},
         });
-        let expected = Tagged { id: "sha256:ab".into(), time: 2500, is_in_registry: false };
+        let expected = Tagged { id: "sha256:ab".into(), time: 2500, is_in_registry: false, architecture: String::new() };
         assert_eq!(describe("docker.io/library/app:latest", &image), Some(expected));
         assert!(describe("host:5000/base:1", &image).unwrap().is_in_registry);
         assert_eq!(describe("sha256:ab", &image), None);

@@ -2,6 +2,7 @@
 //!
 //! Every step can be repeated. All managers are worked on at once; their kubeds order what must not happen together.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use error_causes::with_causes;
@@ -34,12 +35,10 @@ const FAILURE_GRACE: Duration = Duration::from_secs(150);
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Survey {
-    /// Their architecture, if there are any.
-    pub arch: Option<Arch>,
+    /// The architectures of those that lack the programs of the version.
+    pub lacking: BTreeSet<Arch>,
     /// Whether Kubernetes is installed on one of them.
     pub is_installed: bool,
-    /// Whether one of them lacks the programs of the version.
-    pub needs_programs: bool,
 }
 
 /// Refuses a machine that is too small.
@@ -64,11 +63,8 @@ pub fn survey(managers: &[Manager], version: Version, cancel: &Cancel) -> Result
         Ok::<_, DriverError>((arch, kubed.status().await?.installed, kubed.has_programs(version).await?))
     };
     let all = block_on(cancel, try_join_all(managers.iter().map(one)))?;
-    let arch = all.first().map(|(arch, ..)| *arch);
-    if all.iter().any(|(other, ..)| Some(*other) != arch) {
-        return Err(DriverError::check("Kubernetes needs managers of one architecture, and these differ"));
-    }
-    Ok(Survey { arch, is_installed: all.iter().any(|it| it.1), needs_programs: all.iter().any(|it| !it.2) })
+    let lacking = all.iter().filter(|it| !it.2).map(|it| it.0).collect();
+    Ok(Survey { lacking, is_installed: all.iter().any(|it| it.1) })
 }
 
 fn check(name: &str, facts: &Facts) -> Result<Arch> {
@@ -93,21 +89,30 @@ fn check(name: &str, facts: &Facts) -> Result<Arch> {
     }
 }
 
-/// Copies the programs to the managers that lack them, and hands them the settings.
+/// Copies to each manager that lacks them the programs of its architecture, if they are among these.
+pub fn upload(managers: &[Manager], programs: &[Programs], version: Version, cancel: &Cancel) -> Result<()> {
+    let one = async |manager: &Manager| {
+        let kubed = manager.connect().await?;
+        let arch = kubed.inspect().await?.arch;
+        match programs.iter().find(|it| Some(it.arch) == arch) {
+            Some(programs) if !kubed.has_programs(version).await? => kubed.upload(programs, version).await,
+            _ => Ok(()),
+        }
+    };
+    if programs.is_empty() {
+        return Ok(());
+    }
+    block_on(cancel, try_join_all(managers.iter().map(one))).map(drop)
+}
+
+/// Hands the settings to managers that have the programs.
 pub fn install(
     managers: &[Manager],
-    programs: Option<&Programs>,
     installation: &Installation,
     cancel: &Cancel,
 ) -> Result<()> {
-    let version = installation.settings.version;
     block_on(cancel, async {
         let sessions = try_join_all(managers.iter().map(Manager::connect)).await?;
-        let upload = async |kubed: &Kubed<'_>| match programs {
-            Some(programs) if !kubed.has_programs(version).await? => kubed.upload(programs, version).await,
-            _ => Ok(()),
-        };
-        try_join_all(sessions.iter().map(upload)).await?;
         let statuses = try_join_all(sessions.iter().map(Kubed::status)).await?;
         match sessions.iter().zip(&statuses).find(|(_, status)| status.installed && status.version.is_some())
         {

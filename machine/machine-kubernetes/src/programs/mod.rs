@@ -34,7 +34,7 @@ const VERSION_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Request {
     /// Otherwise that of `directory`, the cluster's present one, or the default.
     pub version: Option<Version>,
-    /// Has the programs, so that nothing is downloaded.
+    /// Has the programs, so that nothing is downloaded. Those of another architecture are in `amd64/` or `arm64/` there.
     pub directory: Option<PathBuf>,
     /// Replaces `https://dl.k8s.io`.
     pub mirror: Option<String>,
@@ -47,7 +47,7 @@ pub struct Request {
 /// The files to copy to a machine.
 #[derive(Debug)]
 pub struct Programs {
-    arch: Arch,
+    pub(crate) arch: Arch,
     directory: PathBuf,
     /// By their paths in the version's directory on a machine.
     pub(crate) files: BTreeMap<String, PathBuf>,
@@ -89,7 +89,10 @@ impl Request {
         cancel: &Cancel,
     ) -> Result<Programs> {
         let directory = match &self.directory {
-            Some(directory) => directory.clone(),
+            Some(directory) => match arch.map(|arch| directory.join(arch.name())).filter(|own| own.is_dir()) {
+                Some(own) => version_in(&own, Some(version)).map(|_| own)?,
+                None => directory.clone(),
+            },
             None => download::cached(
                 self.mirror.as_deref(),
                 version,
@@ -101,9 +104,9 @@ impl Request {
         let programs = Programs::open(&directory)?;
         if let Some(arch) = arch.filter(|arch| *arch != programs.arch) {
             let (directory, found) = (directory.display(), programs.arch);
-            return Err(DriverError::check(format!(
-                "the programs in {directory} are for {found}, and the machines are {arch}"
-            )));
+            let message = format!("the programs in {directory} are for {found}, and a machine is {arch}");
+            return Err(DriverError::check(message)
+                .hint(format!("put those for {arch} into the subdirectory `{arch}` of `--kubernetes-dir`")));
         }
         Ok(programs)
     }

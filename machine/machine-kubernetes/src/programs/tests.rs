@@ -130,3 +130,23 @@ fn a_download_is_checked_and_happens_once() {
     get(1).unwrap();
     assert_eq!(requests.load(Ordering::Relaxed), before);
 }
+
+#[test]
+fn the_programs_of_another_architecture_are_in_a_subdirectory() {
+    let (directory, root) = (directory(), tempfile::tempdir().unwrap());
+    let (other, machine) = if Arch::NATIVE.is_amd64() { (Arch::Arm64, 183) } else { (Arch::Amd64, 62) };
+    let request = Request { directory: Some(directory.path().into()), ..Request::default() };
+    let store = Store::at(root.path()).unwrap();
+    let get = |arch| request.programs(UNPINNED, Some(arch), &store, &Cancel::default());
+    assert!(refusal(get(other)).ends_with(&format!("and a machine is {other}")));
+
+    // The header of a static program without segments.
+    let mut header = [0; 64];
+    header[..6].copy_from_slice(b"\x7fELF\x02\x01");
+    header[18] = machine;
+    let own = directory.path().join(other.name());
+    fs::create_dir(&own).unwrap();
+    Program::ALL.iter().for_each(|program| fs::write(own.join(program.name()), header).unwrap());
+    assert_eq!(get(other).unwrap().files["kubelet"], own.join("kubelet"));
+    assert_eq!(get(Arch::NATIVE).unwrap().files["kubelet"], directory.path().join("kubelet"));
+}

@@ -2,13 +2,15 @@
 //!
 //! A failure undoes nothing: the machines are of use without Kubernetes, and the next try continues.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use hostos_api::Arch;
 use machine_core::driver::{Forward, Protocol};
 use machine_core::files;
 use machine_kubernetes::setup::{self, Survey};
-use machine_kubernetes::{API_PORT, IMAGE_FEATURE, Manager, Network, Programs, Request, Settings};
+use machine_kubernetes::{API_PORT, IMAGE_FEATURE, Manager, Network, Programs, Request, Settings, Version};
 use machine_store::Image;
 use machine_types::MachineName;
 
@@ -93,12 +95,8 @@ pub(crate) fn install(
     }
     cluster::quorum::require_majority(context, &kept)?;
     let version = plan.settings.version;
-    let programs = plan
-        .survey
-        .needs_programs
-        .then(|| request.programs(version, plan.survey.arch, &context.store, cancel));
-    let programs = programs.transpose()?;
-    apply(context, name, &plan, programs.as_ref(), limit).map_err(|failure| {
+    let programs = fetch(context, request, version, plan.survey.lacking.clone())?;
+    apply(context, name, &plan, &programs, limit).map_err(|failure| {
         let again = format!(
             "the machines are kept; `rmachine cluster kubernetes {name}` with the same flags continues"
         );
@@ -115,15 +113,39 @@ pub(crate) fn install(
         .iter()
         .for_each(|warning| eprintln!("warning: {warning}"));
     socket::warn(kubectl::select(context, name));
-    kubectl::report_missing(programs.as_ref());
+    kubectl::report_missing(programs.iter().find(|it| it.kubectl().is_some()));
     Ok(())
+}
+
+/// The programs of each of these architectures.
+pub(crate) fn fetch(
+    context: &Context,
+    request: &Request,
+    version: Version,
+    arches: BTreeSet<Arch>,
+) -> Result<Vec<Programs>, Failure> {
+    let one = |arch| Ok(request.programs(version, Some(arch), &context.store, context.cancel())?);
+    arches.into_iter().map(one).collect()
+}
+
+/// Those of `arches` that no manager of the cluster has, the `added` ones apart.
+pub(crate) fn new_architectures(
+    context: &Context,
+    name: &MachineName,
+    added: &[MachineName],
+    mut arches: BTreeSet<Arch>,
+) -> Result<BTreeSet<Arch>, Failure> {
+    for machine in control_plane(context, name)?.iter().filter(|it| !added.contains(&it.record.name)) {
+        arches.remove(&machine.driver.arch());
+    }
+    Ok(arches)
 }
 
 fn apply(
     context: &Context,
     name: &MachineName,
     Plan { settings, managers, .. }: &Plan,
-    programs: Option<&Programs>,
+    programs: &[Programs],
     limit: Duration,
 ) -> Result<(), Failure> {
     let (directory, cancel) = (directory(context, name), context.cancel());
@@ -132,14 +154,16 @@ fn apply(
         directory.create(settings, None)?;
     }
     open_ports(context, name)?;
-    setup::install(managers, programs, &directory.installation(settings)?, cancel)?;
+    setup::upload(managers, programs, settings.version, cancel)?;
+    setup::install(managers, &directory.installation(settings)?, cancel)?;
     update(context, name, &|record| (record.settings, record.installed) = (settings.clone(), true))?;
     setup::wait_for_nodes(managers, settings, limit, cancel)?;
     let client = directory.client(forwarder::ensure_anywhere(context, name)?)?;
     Ok(setup::wait_for_service_account(&client, limit, cancel)?)
 }
 
-/// Waits for machines that have just joined a cluster with Kubernetes. They take it from the others by themselves.
+/// Waits for machines that have just joined a cluster with Kubernetes. They take it from the others by themselves,
+/// unless they are the first of their architecture.
 pub(crate) fn add_nodes(context: &Context, name: &MachineName, added: &[MachineName]) -> Result<(), Failure> {
     let Some(record) = installed(context, name)? else { return Ok(()) };
     let (new, old): (Vec<_>, Vec<_>) =
@@ -150,7 +174,10 @@ pub(crate) fn add_nodes(context: &Context, name: &MachineName, added: &[MachineN
         return Ok(());
     }
     let managers = new.iter().map(manager).collect::<Result<Vec<_>, _>>()?;
-    setup::survey(&managers, record.settings.version, context.cancel())?;
+    let version = record.settings.version;
+    let lacking = setup::survey(&managers, version, context.cancel())?.lacking;
+    let programs = fetch(context, &Request::default(), version, new_architectures(context, name, added, lacking)?)?;
+    setup::upload(&managers, &programs, version, context.cancel())?;
     open_ports(context, name)?;
     Ok(setup::wait_for_nodes(&managers, &record.settings, STEP_TIMEOUT, context.cancel())?)
 }

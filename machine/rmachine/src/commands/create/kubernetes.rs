@@ -1,6 +1,7 @@
 //! `create --kubernetes`, and new machines of a cluster that has Kubernetes: their size, the checks before anything is
 //! made, and the installation after the cluster stands.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use clap::parser::ValueSource;
@@ -91,7 +92,16 @@ pub(super) fn check(
     let (Some(name), true) = (args.cluster_name(), is_wanted(context, args)?) else { return Ok(()) };
     let hint = "leave out `--memory` and `--disk`, or give more";
     prepared.iter().try_for_each(|it| setup::check_machine(context, &it.machine, hint))?;
-    let Some(request) = request else { return Ok(()) };
+    // That of a host that exists already is known only after the login.
+    let known = prepared.iter().filter(|it| it.machine.kind.info().scope == Scope::Machine);
+    let mut arches: BTreeSet<Arch> = known.map(|it| it.machine.driver.arch()).collect();
+    let Some(request) = request else {
+        let Some(record) = installed(context, &name)? else { return Ok(()) };
+        let arches = setup::new_architectures(context, &name, &[], arches)?;
+        return setup::fetch(context, &Request::default(), record.settings.version, arches).map(drop).map_err(
+            |failure| failure.hint("without internet, add `--kubernetes --kubernetes-dir DIR`"),
+        );
+    };
     let plan = setup::plan(context, &name, request)?;
     if installed(context, &name)?.is_some_and(|record| record.settings != plan.settings) {
         return Err(Failure::new(format!(
@@ -102,9 +112,11 @@ pub(super) fn check(
         ))
         .code(3));
     }
-    let local = prepared.iter().any(|it| it.machine.kind.hypervisor().is_some()).then_some(Arch::NATIVE);
-    request.programs(plan.settings.version, plan.survey.arch.or(local), &context.store, context.cancel())?;
-    Ok(())
+    arches.extend(&plan.survey.lacking);
+    if arches.is_empty() && !plan.survey.is_installed {
+        request.programs(plan.settings.version, None, &context.store, context.cancel())?;
+    }
+    setup::fetch(context, request, plan.settings.version, arches).map(drop)
 }
 
 /// For a cluster whose new machines are in its fleet.
