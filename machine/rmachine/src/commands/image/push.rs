@@ -7,6 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use hostos_api::Arch;
 use machine_types::MachineName;
 
 use crate::cluster;
@@ -14,7 +15,7 @@ use crate::commands::config::{Reach, reach};
 use crate::commands::each;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::machine::{all_known, known};
+use crate::machine::{Machine, all_known, known};
 use crate::progress::Printer;
 
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,12 +51,16 @@ pub(super) fn run(context: &Context, args: &Push) -> Result<std::process::ExitCo
 }
 
 fn push(context: &Context, name: &MachineName, args: &Push, ids: &str) -> Result<(), Failure> {
-    let images = &args.images;
     let printer = Printer::new(name);
     let reach = reach(context, name).map_err(|failure| failure.within(name.as_str()))?;
+    let images = &to_send(&reach, Machine::load(context, name)?.driver.arch(), args, ids, &printer);
     let list = images.join(", ");
-    if self::ids(&mut client(&reach), images).is_ok_and(|there| there == ids) {
+    let there = self::ids(&mut client(&reach), &args.images);
+    if there.is_ok_and(|there| there == ids) {
         printer.step(&format!("has {list} already"));
+        return Ok(());
+    }
+    if images.is_empty() {
         return Ok(());
     }
     let failed = |what: &str| Failure::new(format!("{name}: {what} failed")).hint("its reason is above");
@@ -77,6 +82,25 @@ fn push(context: &Context, name: &MachineName, args: &Push, ids: &str) -> Result
     Ok(())
 }
 
+/// An image of another architecture is sent, since the machine may emulate it, but never replaces one of its own.
+fn to_send(reach: &Reach, arch: Arch, args: &Push, ids: &str, printer: &Printer) -> Vec<String> {
+    let architecture = |line: &str| line.split_whitespace().nth(1).map(str::to_owned);
+    let mut images = Vec::new();
+    for (index, image) in args.images.iter().enumerate() {
+        let theirs = ids.lines().nth(index).and_then(architecture);
+        if let Some(theirs) = theirs.filter(|theirs| theirs != arch.name()) {
+            let there = self::ids(&mut client(reach), std::slice::from_ref(image)).ok();
+            if there.as_deref().and_then(architecture).is_some_and(|own| own == arch.name()) {
+                printer.step(&format!("warning: keeps its own {image} for {arch}; the new one is for {theirs}"));
+                continue;
+            }
+            printer.step(&format!("warning: is {arch}, and {image} is for {theirs}: it needs emulation there"));
+        }
+        images.push(image.clone());
+    }
+    images
+}
+
 /// The stock client, pointed to a machine whatever the environment says.
 fn client(reach: &Reach) -> Command {
     let mut docker = Command::new("docker");
@@ -90,9 +114,9 @@ fn client(reach: &Reach) -> Command {
     docker
 }
 
-/// Ids of the images at an engine, one a line.
+/// The id and the architecture of each image at an engine, one image a line.
 fn ids(docker: &mut Command, images: &[String]) -> Result<String, Failure> {
-    docker.args(["image", "inspect", "--format", "{{.Id}}"]).args(images).stdin(Stdio::null());
+    docker.args(["image", "inspect", "--format", "{{.Id}} {{.Architecture}}"]).args(images).stdin(Stdio::null());
     let child = docker.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let output = child
         .and_then(|mut child| wait(&mut child, INSPECT_TIMEOUT).and(child.wait_with_output()))
