@@ -92,7 +92,8 @@ impl Metadata {
 
     /// Adds the architecture that a unit's conditions require.
     pub(crate) fn with_conditions(mut self, options: &UnitOptions) -> Self {
-        let comparison = |wanted| Comparison { key: ARCH_KEY.into(), operator: Operator::Architecture, wanted };
+        let comparison =
+            |wanted| Comparison { key: ARCH_KEY.into(), operator: Operator::Architecture, wanted };
         self.comparisons.extend(architecture::required(options).map(comparison));
         self
     }
@@ -113,11 +114,13 @@ impl Metadata {
     #[must_use]
     pub fn missing(&self, machine: &BTreeMap<String, String>) -> Option<String> {
         let value = |key: &str| {
-            machine.get(key).map(String::as_str).or_else(|| (key == ARCH_KEY).then_some(architecture::DEFAULT))
+            machine
+                .get(key)
+                .map(String::as_str)
+                .or_else(|| (key == ARCH_KEY).then_some(architecture::DEFAULT))
         };
-        let has_one = |key: &String, values: &BTreeSet<String>| {
-            value(key).is_some_and(|has| values.contains(has))
-        };
+        let has_one =
+            |key: &String, values: &BTreeSet<String>| value(key).is_some_and(|has| values.contains(has));
         if let Some((key, values)) = self.any_of.iter().find(|(key, values)| !has_one(key, values)) {
             return Some(format!("{key}={}", values.iter().cloned().collect::<Vec<_>>().join("|")));
         }

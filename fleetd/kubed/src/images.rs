@@ -227,7 +227,12 @@ mod tests {
 
     #[test]
     fn only_a_newer_image_replaces_this_nodes() {
-        let tagged = |id: &str, time| Tagged { id: id.into(), time, is_in_registry: false, architecture: String::new() };
+        let tagged = |id: &str, time| Tagged {
+            id: id.into(),
+            time,
+            is_in_registry: false,
+            architecture: String::new(),
+        };
         let offers =
             || vec![(Ipv4Addr::LOCALHOST, tagged("new", 5)), (Ipv4Addr::LOCALHOST, tagged("old", 1))];
         let chosen = |here: Option<Tagged>| choose(here.as_ref(), offers()).map(|(_, it)| it.id);
@@ -245,7 +250,8 @@ mod tests {
             "Id": "sha256:ab", "RepoTags": ["app:latest", "host:5000/base:1"], "RepoDigests": ["host:5000/base@sha256:cd"],
             "Metadata": {"LastTagTime": "1970-01-01T00:00:02.5Z"},
         });
-        let expected = Tagged { id: "sha256:ab".into(), time: 2500, is_in_registry: false, architecture: String::new() };
+        let expected =
+            Tagged { id: "sha256:ab".into(), time: 2500, is_in_registry: false, architecture: String::new() };
         assert_eq!(describe("docker.io/library/app:latest", &image), Some(expected));
         assert!(describe("host:5000/base:1", &image).unwrap().is_in_registry);
         assert_eq!(describe("sha256:ab", &image), None);

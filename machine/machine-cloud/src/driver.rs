@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use machine_core::driver::{Cancel, Driver, DriverError, ErrorKind, MachineDir, Session, SshEndpoint};
 use machine_core::ports::CLUSTER_PORTS;
-use machine_driver::CreateRequest;
+use machine_driver::{Arch, CreateRequest};
 use machine_provision::{
-    Shell, check_engine, generate_login_key, provision_host, require_hostbox, wait_for_login,
+    Shell, check_engine, generate_login_key, host_arch, hostbox_for, provision_host, wait_for_login,
 };
 use machine_types::State;
 use serde_json::Value;
@@ -35,6 +35,8 @@ pub struct ServerDriver {
     secrets: Secrets,
     /// The programs to install; `None` keeps those that the server has.
     hostbox: Option<PathBuf>,
+    /// What `--arch` says.
+    requested_arch: Option<Arch>,
 }
 
 impl ServerDriver {
@@ -48,7 +50,8 @@ impl ServerDriver {
     ) -> Self {
         let driver =
             Self::with_record(name, Box::new(provider), ServerRecord::new(request.machine, settings));
-        Self { secrets, hostbox: request.workstation.hostbox(), ..driver }
+        let (hostbox, requested_arch) = (request.workstation.hostbox(), request.workstation.requested_arch());
+        Self { secrets, hostbox, requested_arch, ..driver }
     }
 
     /// For a stored machine.
@@ -70,6 +73,7 @@ impl ServerDriver {
             timing: Timing::DEFAULT,
             secrets: Secrets::new(),
             hostbox: None,
+            requested_arch: None,
         }
     }
 
@@ -79,10 +83,28 @@ impl ServerDriver {
         Self { timing, ..self }
     }
 
+    /// For a create that is resumed, and so not checked again.
+    pub(crate) fn with_arch(mut self, arch: Arch) -> Self {
+        self.record.get_mut().arch = arch;
+        self
+    }
+
     /// The provider's id of the server, once that has run.
     #[must_use]
     pub fn server_id(&self) -> Option<&str> {
         self.server_id.as_deref()
+    }
+
+    fn check_provider(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
+        if let Some((name, arch)) = self.provider.server_type(call)? {
+            if let Some(wanted) = self.requested_arch.filter(|wanted| *wanted != arch) {
+                return Err(DriverError::check(format!("servers of type `{name}` are {arch}, not {wanted}"))
+                    .hint(format!("choose a type for {wanted}, or leave out `--arch`: the type decides"))
+                    .into());
+            }
+            self.record.borrow_mut().arch = arch;
+        }
+        self.provider.check(call, machine)
     }
 
     fn launch(&mut self, session: &Session<'_>, ignition: Option<&str>) -> Result<(), DriverError> {
@@ -187,11 +209,14 @@ impl Driver for ServerDriver {
     fn check(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         // A mistyped endpoint should not take minutes to report.
         let call = Call::of(session, Timing { call: self.timing.call / 3, ..self.timing });
-        self.provider.check(&call, session.place).map_err(|error| match DriverError::from(error) {
+        self.check_provider(&call, session.place).map_err(|error| match DriverError::from(error) {
             error if error.kind == ErrorKind::Cancelled => error,
             error => DriverError { kind: ErrorKind::Check, ..error },
         })?;
-        if self.has_own_ssh() { require_hostbox(self.hostbox.as_deref()) } else { Ok(()) }
+        if self.has_own_ssh() {
+            hostbox_for(self.hostbox.as_deref(), self.arch())?;
+        }
+        Ok(())
     }
 
     fn allocate(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
@@ -203,7 +228,17 @@ impl Driver for ServerDriver {
             return self.launch(session, Some(&String::from_utf8_lossy(ignition)));
         }
         self.launch(session, None)?;
-        provision_host(&|| self.login(session), self.hostbox.as_deref(), ignition, session)
+        let login = || {
+            let shell = self.login(session)?;
+            // An external driver does not say what it has created.
+            if self.hostbox.is_some()
+                && let Some(arch) = host_arch(&shell, self.requested_arch)?
+            {
+                self.record.borrow_mut().arch = arch;
+            }
+            Ok(shell)
+        };
+        provision_host(&login, self.hostbox.as_deref(), ignition, session)
     }
 
     fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use clap::{ArgMatches, Args, Command};
 use machine_core::driver::{Cancel, Driver, DriverError, MachineDir};
 use machine_driver::flags::parse;
-use machine_driver::{CreateRequest, DriverInfo, DriverKind, Inventory, Resource};
+use machine_driver::{Arch, CreateRequest, DriverInfo, DriverKind, Inventory, Resource};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -67,10 +67,10 @@ impl<C: Cloud> CloudKind<C> {
         cloud: C,
         request: &CreateRequest<'_>,
         secrets: Secrets,
-    ) -> Result<Box<dyn Driver>, DriverError> {
+    ) -> Result<ServerDriver, DriverError> {
         let settings = serde_json::to_value(&cloud)
             .map_err(|error| DriverError::check("the flags cannot be stored").source(error))?;
-        Ok(Box::new(ServerDriver::new(C::INFO.name, cloud, request, settings, secrets).with_timing(self.0)))
+        Ok(ServerDriver::new(C::INFO.name, cloud, request, settings, secrets).with_timing(self.0))
     }
 
     fn stored(data: &Value, secrets: Secrets) -> Result<C, DriverError> {
@@ -97,7 +97,11 @@ impl<C: Cloud> DriverKind for CloudKind<C> {
     fn configure(&self, request: &CreateRequest<'_>) -> Result<Box<dyn Driver>, DriverError> {
         let mut cloud = Self::completed(request.flags)?;
         cloud.configure(request)?;
-        self.driver(cloud, request, credentials::from_command_line(request.flags, C::SECRETS))
+        Ok(Box::new(self.driver(
+            cloud,
+            request,
+            credentials::from_command_line(request.flags, C::SECRETS),
+        )?))
     }
 
     fn load(&self, machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {
@@ -109,7 +113,8 @@ impl<C: Cloud> DriverKind for CloudKind<C> {
     fn resume(&self, request: &CreateRequest<'_>, data: Value) -> Result<Box<dyn Driver>, DriverError> {
         let mut secrets = credentials::load(request.machine)?;
         secrets.extend(credentials::from_command_line(request.flags, C::SECRETS));
-        self.driver(Self::stored(&data, secrets.clone())?, request, secrets)
+        let arch = data["Arch"].as_str().and_then(Arch::from_name).unwrap_or_default();
+        Ok(Box::new(self.driver(Self::stored(&data, secrets.clone())?, request, secrets)?.with_arch(arch)))
     }
 
     fn login_key(&self, flags: &ArgMatches) -> Result<Option<Vec<u8>>, DriverError> {

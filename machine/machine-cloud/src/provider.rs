@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use machine_core::driver::MachineDir;
 use machine_core::ports::{ENGINE_PORT, SSH_PORT};
+use machine_driver::Arch;
 use machine_types::State;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,11 @@ pub trait Provider: Send {
     /// The login on a [`System::Hostos`].
     fn login_user(&self) -> &str {
         "core"
+    }
+
+    /// The name of the server's type and its architecture, if the provider has types of several. Creates nothing.
+    fn server_type(&self, _call: &Call<'_>) -> ApiResult<Option<(&str, Arch)>> {
+        Ok(None)
     }
 
     /// Validates settings and credentials. Creates nothing.

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use machine_core::driver::{DriverError, MachineDir};
 use machine_core::files::LOGIN_KEY;
 use machine_core::ports::{ENGINE_PORT, SSH_PORT};
+use machine_driver::Arch;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -33,6 +34,8 @@ pub(crate) struct ServerRecord {
     ssh_key_path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     engine_port: Option<u16>,
+    #[serde(skip_serializing_if = "Arch::is_amd64")]
+    pub(crate) arch: Arch,
     /// Set once the server has run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) provider_id: Option<String>,

@@ -4,54 +4,18 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use machine_cloud::cleanup::create_once;
 use machine_cloud::{ApiResult, Launch, binary_user_data};
-use machine_core::driver::DriverError;
-use serde::Deserialize;
 
 use crate::api::{Api, Query};
+use crate::image::{self, Image};
 use crate::provider::{INSTANCE, KEY_PAIR, instances, key_pairs};
 use crate::{AmazonEc2, firewall, network};
 
 pub(crate) const MAX_USER_DATA: usize = 16 * 1024;
-/// Canonical's account. Anyone can publish an image of the same name.
-const UBUNTU_OWNER: &str = "099720109477";
-const UBUNTU_NAME: &str = "ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-amd64-server-*";
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Image {
-    image_id: String,
-    architecture: String,
-    root_device_name: String,
-    creation_date: Option<String>,
-}
-
-pub(crate) fn image(api: &Api<'_>) -> ApiResult<Image> {
-    let query = match &api.settings.ami {
-        Some(id) => Query::new("DescribeImages").with("ImageId.1", id),
-        None => Query::new("DescribeImages").with("Owner.1", UBUNTU_OWNER).filter("name", UBUNTU_NAME),
-    };
-    let usable = api.list::<Image>(&query, "imagesSet")?.into_iter().filter(|it| it.architecture == "x86_64");
-    usable.max_by_key(|image| image.creation_date.clone()).ok_or_else(|| {
-        let name = api.settings.ami.as_deref().unwrap_or("of Ubuntu 24.04");
-        let message = format!("{} has no x86_64 image {name}", api.settings.region);
-        DriverError::check(message).hint("name one with `--amazonec2-ami`").into()
-    })
-}
-
-/// By the name, which needs no permission: Graviton's families have a `g` after the generation, as `t4g` and `c7gn`.
-pub(crate) fn is_arm(instance_type: &str) -> bool {
-    let family = instance_type.split('.').next().unwrap_or_default();
-    let generation = family.trim_start_matches(|c: char| !c.is_ascii_digit());
-    generation.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with('g')
-        || family == "a1"
-        || family.contains("-gb")
-        || family.starts_with("mac") && family != "mac1"
-}
 
 pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
     let (settings, machine) = (api.settings, launch.machine);
     let user_data = binary_user_data(launch.ignition, settings.userdata.as_deref(), MAX_USER_DATA)?;
-    let (image, subnet) = (image(api)?, network::subnet(api)?);
+    let (image, subnet) = (image::find(api)?, network::subnet(api)?);
     let mut query = run_instances(settings, &image)
         // EC2 itself then answers a repeated request with the first instance.
         .with("ClientToken", machine.id)
@@ -125,16 +89,4 @@ fn run_instances(settings: &AmazonEc2, image: &Image) -> Query {
         .with("InstanceMarketOptions.SpotOptions.SpotInstanceType", "one-time")
         .with("InstanceMarketOptions.SpotOptions.MaxPrice", &settings.spot_price)
         .with_some("InstanceMarketOptions.SpotOptions.BlockDurationMinutes", block)
-}
-
-#[test]
-fn arm_types_are_known_by_their_names() {
-    assert!(
-        ["t4g.small", "a1.large", "g5g.xlarge", "im4gn.large", "hpc7g.4xlarge", "mac2.metal"]
-            .into_iter()
-            .all(is_arm)
-    );
-    assert!(
-        !["t3.micro", "g4dn.xlarge", "gr6.4xlarge", "c7i-flex.large", "u-6tb1.metal"].into_iter().any(is_arm)
-    );
 }

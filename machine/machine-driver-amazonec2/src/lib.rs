@@ -6,6 +6,7 @@ mod api;
 mod config;
 mod credentials;
 mod firewall;
+mod image;
 mod launch;
 mod network;
 mod provider;

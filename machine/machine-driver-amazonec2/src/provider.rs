@@ -9,7 +9,7 @@ use machine_cloud::{
 };
 use machine_core::driver::{DriverError, MachineDir};
 use machine_driver::flags::invalid;
-use machine_driver::{CreateRequest, DriverInfo, Resource, Scope, Sizing};
+use machine_driver::{Arch, CreateRequest, DriverInfo, Resource, Scope, Sizing};
 use machine_types::State;
 use serde::Deserialize;
 use serde_json::Value;
@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::api::{Api, Query, Tags};
 use crate::firewall::{self, Group};
-use crate::{AmazonEc2, launch, network};
+use crate::{AmazonEc2, image, launch, network};
 
 pub(crate) const INSTANCE: &str = "instance";
 pub(crate) const KEY_PAIR: &str = "key-pair";
@@ -115,18 +115,16 @@ impl Provider for AmazonEc2 {
         if self.hostos { System::Hostos } else { System::Linux }
     }
 
-    fn check(&self, call: &Call<'_>, _machine: &MachineDir) -> ApiResult<()> {
-        if launch::is_arm(&self.instance_type) {
-            let message = format!("`{}` is an Arm instance type; the daemons need x86", self.instance_type);
-            return Err(DriverError::check(message)
-                .hint("choose a type such as t3.small or m7i.large")
-                .into());
-        }
+    fn server_type(&self, call: &Call<'_>) -> ApiResult<Option<(&str, Arch)>> {
         let at = self.endpoint.as_ref().map(|url| format!(" at {url}")).unwrap_or_default();
         call.step(format!("using the region {}{at}", self.region));
+        Ok(Some((&self.instance_type, image::architecture(&Api::new(self, call)?)?)))
+    }
+
+    fn check(&self, call: &Call<'_>, _machine: &MachineDir) -> ApiResult<()> {
         let api = Api::new(self, call)?;
         network::subnet(&api)?;
-        launch::image(&api).map(drop)
+        image::find(&api).map(drop)
     }
 
     fn create(&self, call: &Call<'_>, launch: &Launch<'_>) -> ApiResult<()> {

@@ -51,7 +51,7 @@ pub struct AmazonEc2 {
     /// The image holds a disk from `rmachine image disk`
     #[arg(id = "amazonec2-hostos", long)]
     pub(crate) hostos: bool,
-    /// Instance type; it must be x86
+    /// Instance type; the image follows its architecture
     #[arg(id = "amazonec2-instance-type", long, env = "AWS_INSTANCE_TYPE")]
     #[arg(default_value = "t3.micro", value_name = "TYPE")]
     pub(crate) instance_type: String,

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use machine_core::driver::{Driver, DriverError};
+use machine_driver::Arch;
 use machine_driver::flags::invalid;
 use machine_ssh::LoginKey;
 use machine_types::MachineName;
@@ -35,7 +36,11 @@ pub(crate) struct Generic {
 }
 
 impl Generic {
-    pub(crate) fn driver(&self, name: &MachineName) -> Result<Box<dyn Driver>, DriverError> {
+    pub(crate) fn driver(
+        &self,
+        name: &MachineName,
+        arch: Option<Arch>,
+    ) -> Result<Box<dyn Driver>, DriverError> {
         let address = self
             .generic_ip_address
             .as_deref()
@@ -49,7 +54,7 @@ impl Generic {
             engine_port: self.generic_engine_port,
             program: machine_provision::find_hostbox(),
         };
-        named::at(address, driver)
+        named::at(address, arch, driver)
     }
 
     /// The text of the user's private key; empty for the keys of ssh-agent.

@@ -57,7 +57,19 @@ impl GenericDriver {
         SocketAddr::new(self.ip_address, self.ssh_port)
     }
 
-    fn shell(&self, place: &MachineDir) -> Result<Shell, DriverError> {
+    /// A wrong key was reported by the `first` login at once; a host that reboots later is waited for.
+    pub(crate) fn install(
+        &self,
+        first: Shell,
+        session: &Session<'_>,
+        ignition: &[u8],
+    ) -> Result<(), DriverError> {
+        let first = Cell::new(Some(first));
+        let again = || wait_for_login(session, self.address_of_ssh(), &self.ssh_user);
+        provision_host(&|| first.take().map_or_else(again, Ok), self.program.as_deref(), ignition, session)
+    }
+
+    pub(crate) fn shell(&self, place: &MachineDir) -> Result<Shell, DriverError> {
         Shell::connect(place, self.address_of_ssh(), &self.ssh_user)
     }
 
@@ -87,10 +99,7 @@ impl Driver for GenericDriver {
     }
 
     fn create(&mut self, session: &Session<'_>, ignition: &[u8]) -> Result<(), DriverError> {
-        // A wrong key is reported at once; a host that reboots later is waited for.
-        let first = Cell::new(Some(self.shell(session.place)?));
-        let again = || wait_for_login(session, self.address_of_ssh(), &self.ssh_user);
-        provision_host(&|| first.take().map_or_else(again, Ok), self.program.as_deref(), ignition, session)
+        self.install(self.shell(session.place)?, session, ignition)
     }
 
     fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {

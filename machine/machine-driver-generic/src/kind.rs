@@ -29,7 +29,7 @@ impl DriverKind for GenericKind {
     }
 
     fn configure(&self, request: &CreateRequest<'_>) -> Result<Box<dyn Driver>, DriverError> {
-        parse::<Generic>(request.flags)?.driver(&request.machine.name)
+        parse::<Generic>(request.flags)?.driver(&request.machine.name, request.workstation.requested_arch())
     }
 
     fn load(&self, _machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {

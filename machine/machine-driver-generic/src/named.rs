@@ -1,9 +1,11 @@
-//! A `generic` host that is given by name. The name is stored, certified and printed, and is resolved at each use.
+//! What a `generic` host has beyond an address: its architecture, and a name if it is given by one. The name is stored,
+//! certified and printed, and is resolved at each use.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use machine_core::driver::{Driver, DriverError, MachineDir, Session, SshEndpoint};
+use machine_driver::Arch;
 use machine_types::State;
 use serde_json::Value;
 
@@ -12,17 +14,24 @@ use crate::GenericDriver;
 /// In place of the address of a driver that is passed to [`at`].
 pub(crate) const UNRESOLVED: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 const ADDRESS: &str = "IPAddress";
+const ARCH: &str = "Arch";
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 
-struct NamedHost {
-    host: String,
+struct Host {
+    name: Option<String>,
+    /// Until the first login, what `--arch` says.
+    arch: Option<Arch>,
     driver: GenericDriver,
 }
 
 /// The driver for the host with this address or name.
-pub(crate) fn at(host: &str, driver: GenericDriver) -> Result<Box<dyn Driver>, DriverError> {
+pub(crate) fn at(
+    host: &str,
+    arch: Option<Arch>,
+    driver: GenericDriver,
+) -> Result<Box<dyn Driver>, DriverError> {
     if let Ok(ip_address) = host.trim_matches(['[', ']']).parse() {
-        return Ok(Box::new(GenericDriver { ip_address, ..driver }));
+        return Ok(Box::new(Host { name: None, arch, driver: GenericDriver { ip_address, ..driver } }));
     }
     let name = host.strip_suffix('.').unwrap_or(host);
     let is_label = |label: &str| {
@@ -32,37 +41,48 @@ pub(crate) fn at(host: &str, driver: GenericDriver) -> Result<Box<dyn Driver>, D
         return Err(DriverError::failed(format!("`{host}` is not a valid IP address or host name"))
             .hint("the user and the port have their own flags: `--generic-ssh-user`, `--generic-ssh-port`"));
     }
-    Ok(Box::new(NamedHost { host: name.to_owned(), driver }))
+    Ok(Box::new(Host { name: Some(name.to_owned()), arch, driver }))
 }
 
 /// The driver for what `config.json` stores.
 pub(crate) fn load(mut data: Value) -> Result<Box<dyn Driver>, DriverError> {
     let stored = data.get_mut(ADDRESS).map(|it| std::mem::replace(it, UNRESOLVED.to_string().into()));
-    at(stored.as_ref().and_then(Value::as_str).unwrap_or_default(), GenericDriver::load(data)?)
+    let arch = data[ARCH].as_str().and_then(Arch::from_name);
+    at(stored.as_ref().and_then(Value::as_str).unwrap_or_default(), arch, GenericDriver::load(data)?)
 }
 
-impl NamedHost {
+impl Host {
     fn resolve(&self, limit: Duration) -> Result<GenericDriver, DriverError> {
-        let failed = || DriverError::check(format!("could not resolve `{}`", self.host));
-        let found = hostos_names::lookup(&self.host, Instant::now() + limit);
+        let Some(name) = &self.name else { return Ok(self.driver.clone()) };
+        let failed = || DriverError::check(format!("could not resolve `{name}`"));
+        let found = hostos_names::lookup(name, Instant::now() + limit);
         let ip_address = *found.map_err(|error| failed().source(error))?.first().ok_or_else(failed)?;
         Ok(GenericDriver { ip_address, ..self.driver.clone() })
     }
 }
 
-impl Driver for NamedHost {
+impl Driver for Host {
     fn name(&self) -> &'static str {
         GenericDriver::NAME
     }
 
     fn data(&self) -> Value {
         let mut data = self.driver.data();
-        data[ADDRESS] = self.host.clone().into();
+        data[ADDRESS] = self.address().into();
+        if let Some(arch) = self.arch.filter(|arch| !arch.is_amd64()) {
+            data[ARCH] = arch.name().into();
+        }
         data
     }
 
     fn create(&mut self, session: &Session<'_>, ignition: &[u8]) -> Result<(), DriverError> {
-        self.resolve(LOOKUP_TIMEOUT)?.create(session, ignition)
+        let driver = self.resolve(LOOKUP_TIMEOUT)?;
+        let shell = driver.shell(session.place)?;
+        // Only a new machine has programs to install.
+        if driver.program.is_some() {
+            self.arch = machine_provision::host_arch(&shell, self.arch)?;
+        }
+        driver.install(shell, session, ignition)
     }
 
     fn check(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
@@ -98,19 +118,20 @@ impl Driver for NamedHost {
     }
 
     fn address(&self) -> Option<String> {
-        Some(self.host.clone())
+        self.name.clone().or_else(|| self.driver.address())
     }
 
     fn engine_url(&self) -> Option<String> {
-        Some(format!("tcp://{}:{}", self.host, self.driver.engine_port))
+        let named = self.name.as_ref().map(|name| format!("tcp://{name}:{}", self.driver.engine_port));
+        named.or_else(|| self.driver.engine_url())
     }
 
     fn ssh(&self) -> Option<SshEndpoint> {
-        Some(SshEndpoint { host: self.host.clone(), ..self.driver.ssh()? })
+        Some(SshEndpoint { host: self.address()?, ..self.driver.ssh()? })
     }
 
     fn certificate_names(&self) -> Vec<String> {
-        vec![self.host.clone(), "localhost".into()]
+        self.address().into_iter().chain(["localhost".into()]).collect()
     }
 
     fn has_own_ssh(&self) -> bool {

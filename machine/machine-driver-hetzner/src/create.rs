@@ -8,9 +8,9 @@ use machine_core::driver::DriverError;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::Hetzner;
 use crate::api::{Action, Api, Object};
 use crate::provider::{KEY, SERVER};
+use crate::{Hetzner, image};
 
 const MAX_USER_DATA: usize = 32 * 1024;
 
@@ -48,7 +48,7 @@ pub(crate) fn describe<'a>(
     Ok(NewServer {
         name,
         server_type: &settings.server_type,
-        image: settings.image_id.map_or_else(|| settings.image.clone(), |id| id.to_string()),
+        image: image::find(settings, api)?,
         location: settings.server_location.as_deref(),
         placement_group: ids("placement_groups", settings.placement_group.as_slice())?.pop(),
         user_data: user_data(text, settings.user_data_file.as_deref(), MAX_USER_DATA)?,

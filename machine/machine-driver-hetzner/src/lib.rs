@@ -4,6 +4,7 @@
 
 mod api;
 mod create;
+mod image;
 mod provider;
 mod settings;
 mod token;

@@ -3,14 +3,14 @@
 use machine_cloud::{ApiResult, Call, Cloud, Launch, Power, Provider, Server, System, cleanup, optional};
 use machine_core::driver::{DriverError, MachineDir};
 use machine_driver::flags::invalid;
-use machine_driver::{CreateRequest, DriverInfo, Resource, Scope, Sizing};
+use machine_driver::{Arch, CreateRequest, DriverInfo, Resource, Scope, Sizing};
 use machine_types::State;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::api::{Api, Object};
 use crate::settings::IMAGE;
-use crate::{Hetzner, create};
+use crate::{Hetzner, create, image};
 
 pub(crate) const SERVER: &str = "server";
 pub(crate) const KEY: &str = "ssh_key";
@@ -20,12 +20,12 @@ impl Provider for Hetzner {
         if self.hostos { System::Hostos } else { System::Linux }
     }
 
+    fn server_type(&self, call: &Call<'_>) -> ApiResult<Option<(&str, Arch)>> {
+        Ok(Some((&self.server_type, image::architecture(self, &Api::new(self, call)?)?)))
+    }
+
     fn check(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
         let (api, name) = (Api::new(self, call)?, machine.name.host_name());
-        if api.named("server_types", &self.server_type)?.architecture.as_deref() == Some("arm") {
-            let message = format!("`{}` is an Arm server type; the daemons need x86", self.server_type);
-            return Err(DriverError::check(message).hint("choose a cx, cpx or ccx type").into());
-        }
         if !api.list("servers", ("name", &name))?.is_empty() {
             let hint = "choose another name; `rmachine gc -d hetzner` removes leftovers";
             return Err(DriverError::check(format!("the project has a server `{name}` already"))

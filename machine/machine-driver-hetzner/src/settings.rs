@@ -28,7 +28,7 @@ pub struct Hetzner {
     /// The snapshot holds a disk from `rmachine image disk`
     #[arg(id = "hetzner-hostos", long)]
     pub(crate) hostos: bool,
-    /// Server type; it must be x86
+    /// Server type; the image follows its architecture
     #[arg(id = "hetzner-server-type", long, env = "HETZNER_TYPE")]
     #[arg(default_value = "cx23", value_name = "TYPE")]
     pub(crate) server_type: String,

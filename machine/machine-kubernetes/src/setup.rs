@@ -106,11 +106,7 @@ pub fn upload(managers: &[Manager], programs: &[Programs], version: Version, can
 }
 
 /// Hands the settings to managers that have the programs.
-pub fn install(
-    managers: &[Manager],
-    installation: &Installation,
-    cancel: &Cancel,
-) -> Result<()> {
+pub fn install(managers: &[Manager], installation: &Installation, cancel: &Cancel) -> Result<()> {
     block_on(cancel, async {
         let sessions = try_join_all(managers.iter().map(Manager::connect)).await?;
         let statuses = try_join_all(sessions.iter().map(Kubed::status)).await?;

@@ -1,13 +1,13 @@
 //! Installs the engine: inspects the host, copies the programs, keys and settings, and starts the unit.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use hostos_api::Arch;
 use machine_core::driver::{DriverError, Event, MachineDir, Session};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
+use crate::hostbox::{hostbox_for, of_system, require_hostbox};
 use crate::login::is_from_docker_machine;
 use crate::shell::quote;
 use crate::{Shell, cloud_init, host, settings};
@@ -51,30 +51,14 @@ pub fn provision(
     if is_from_docker_machine(session.place) {
         return replace_docker_certificates(shell, ignition);
     }
-    session.observer.notice(Event::Step(format!("found {}", inspect(shell, session)?)));
+    let system = shell.run("uname -sm")?;
+    let arch = of_system(&system).ok_or_else(|| {
+        DriverError::failed(format!("the host is {system}, our daemons need Linux x86_64 or aarch64"))
+    })?;
+    let hostbox = hostbox.map(|given| hostbox_for(Some(given), arch)).transpose()?;
+    session.observer.notice(Event::Step(format!("found {}", inspect(shell, system, session)?)));
     session.cancel.check()?;
-    install(shell, hostbox, ignition, session)
-}
-
-/// The static program with all daemons: `RMACHINE_HOSTBOX`, the one beside this program, or that of its package.
-#[must_use]
-pub fn find_hostbox() -> Option<PathBuf> {
-    if let Some(path) = std::env::var_os("RMACHINE_HOSTBOX") {
-        return Some(path.into());
-    }
-    let own = std::env::current_exe().ok()?;
-    let dir = own.parent()?;
-    [dir.join("hostbox"), dir.join("../lib/rmachine/hostbox")].into_iter().find(|path| path.is_file())
-}
-
-/// Fails if there is nothing to install, so that no server is paid for in vain.
-pub fn require_hostbox(hostbox: Option<&Path>) -> Result<(), DriverError> {
-    if hostbox.is_some_and(Path::is_file) {
-        return Ok(());
-    }
-    Err(DriverError::check("there is no `hostbox` to install on the host").hint(
-        "install rmachine's package, build one with `cargo xtask image`, or name one with RMACHINE_HOSTBOX",
-    ))
+    install(shell, hostbox.as_deref(), ignition, session)
 }
 
 fn replace_docker_certificates(shell: &Shell, ignition: &[u8]) -> Result<(), DriverError> {
@@ -89,12 +73,7 @@ fn replace_docker_certificates(shell: &Shell, ignition: &[u8]) -> Result<(), Dri
 }
 
 /// Checks that the daemons can run there, and returns the name of the operating system.
-fn inspect(shell: &Shell, session: &Session<'_>) -> Result<String, DriverError> {
-    let system = shell.run("uname -sm")?;
-    let needed = format!("Linux {}", Arch::NATIVE.uname());
-    if system != needed {
-        return Err(DriverError::failed(format!("the host is {system}, our daemons need {needed}")));
-    }
+fn inspect(shell: &Shell, system: String, session: &Session<'_>) -> Result<String, DriverError> {
     shell.root("true").map_err(|error| {
         DriverError::failed("the user may not become root on the host")
             .source(error)

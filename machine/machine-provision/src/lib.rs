@@ -4,13 +4,15 @@
 
 mod cloud_init;
 mod host;
+mod hostbox;
 mod install;
 mod login;
 mod member;
 mod settings;
 mod shell;
 
-pub use install::{check_engine, find_hostbox, provision, provision_host, require_hostbox};
+pub use hostbox::{find_hostbox, host_arch, hostbox_for, require_hostbox};
+pub use install::{check_engine, provision, provision_host};
 pub use login::{generate_login_key, read_private_key, replace_login_key, wait_for_login};
 pub use member::{install_member_units, write_member_files};
 pub use shell::Shell;

@@ -35,6 +35,8 @@ pub struct Ec2Mock {
     pub throttled_lookups: u32,
     /// How many requests the metadata service has answered.
     pub lookups: u32,
+    /// As under a policy that lacks `DescribeInstanceTypes`.
+    hides_types: bool,
     objects: Vec<Object>,
     clock: u64,
 }
@@ -49,6 +51,7 @@ struct Object {
     states: Vec<&'static str>,
     ports: Vec<(String, String)>,
     public_key: String,
+    is_arm: bool,
     host: Option<Host>,
 }
 
@@ -114,6 +117,11 @@ impl Ec2Mock {
             .collect()
     }
 
+    /// Refuses `DescribeInstanceTypes` from now on.
+    pub fn hide_types(&mut self) {
+        self.hides_types = true;
+    }
+
     fn act(&mut self, request: &Request) -> Outcome {
         let field = |name| request.field(name);
         match field("Action") {
@@ -121,7 +129,21 @@ impl Ec2Mock {
             "DescribeSubnets" => {
                 Ok(xml("subnetSet/item", &(xml("subnetId", "subnet-1") + &xml("vpcId", "vpc-1"))))
             }
-            "DescribeImages" => Ok(xml("imagesSet", &["2025", "2026", "2024"].map(image).concat())),
+            "DescribeImages" => {
+                let is_arm = [field("Filter.1.Value.1"), field("ImageId.1")].concat().contains("-arm64-");
+                Ok(xml("imagesSet", &["2025", "2026", "2024"].map(|year| image(year, is_arm)).concat()))
+            }
+            "DescribeInstanceTypes" if self.hides_types => Err("UnauthorizedOperation"),
+            "DescribeInstanceTypes" => {
+                let names: &[&str] = match field("InstanceType.1") {
+                    "t4g.small" | "future.large" => &["arm64"],
+                    "mac2.metal" => &["arm64_mac"],
+                    "t3.tiny" => return Err("InvalidInstanceType"),
+                    _ => &["i386", "x86_64"],
+                };
+                let items: String = names.iter().map(|name| xml("item", name)).collect();
+                Ok(xml("instanceTypeSet/item/processorInfo/supportedArchitectures", &items))
+            }
             "DescribeInstances" => {
                 Ok(self.describe(request, INSTANCE, "reservationSet", "item/instancesSet/item"))
             }
@@ -195,6 +217,7 @@ impl Ec2Mock {
             ("privateIpAddress", "172.31.0.5".into()),
         ]);
         (instance.public_key, instance.states) = (key, vec!["stopped"]);
+        instance.is_arm = request.field("ImageId").starts_with("ami-arm64");
         instance.change("StartInstances")
     }
 
@@ -273,7 +296,7 @@ impl Object {
             _ => return Err("IncorrectInstanceState"),
         };
         self.states = vec![after, during, during, during];
-        self.host = (after == "running").then(|| Host::start("ubuntu", &self.public_key));
+        self.host = (after == "running").then(|| Host::start("ubuntu", &self.public_key).on_arm(self.is_arm));
         Ok(xml("instancesSet/item", &self.xml()))
     }
 
@@ -308,11 +331,12 @@ fn xml(path: &str, contents: &str) -> String {
     path.rsplit('/').fold(contents.into(), |inner, name| format!("<{name}>{inner}</{name}>"))
 }
 
-fn image(year: &str) -> String {
+fn image(year: &str, is_arm: bool) -> String {
+    let (prefix, architecture) = if is_arm { ("ami-arm64", "arm64") } else { ("ami", "x86_64") };
     let fields = [
-        ("imageId", &*format!("ami-{year}")),
+        ("imageId", &*format!("{prefix}-{year}")),
         ("creationDate", year),
-        ("architecture", "x86_64"),
+        ("architecture", architecture),
         ("rootDeviceName", "/dev/sda1"),
     ]
     .map(|(name, value)| xml(name, value));

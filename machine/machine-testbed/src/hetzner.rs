@@ -11,6 +11,8 @@ use crate::{Host, Request, Response, SECRET, Service};
 const PAGE: usize = 2;
 /// Added to the id of a server, this is the id of the action that applies its firewall. The firewall 13 fails.
 const APPLY_FIREWALL: u64 = 1000;
+/// Other ids below 1000 are images for x86.
+const ARM_IMAGE: u64 = 64;
 
 /// One project.
 #[derive(Default)]
@@ -59,6 +61,10 @@ impl Service for HetznerMock {
         let body: Value = serde_json::from_slice(&request.body).unwrap_or_default();
         match (request.method.as_str(), path.as_slice()) {
             ("GET", [collection]) => self.list(collection, request),
+            ("GET", ["images", _]) if id < 1000 => {
+                let architecture = if id == ARM_IMAGE { "arm" } else { "x86" };
+                Response::ok(json!({ "image": { "id": id, "name": null, "architecture": architecture } }))
+            }
             ("GET", ["actions", _]) => self.action(id),
             ("GET", ["servers", _, "actions"]) => {
                 Response::ok(json!({ "actions": [self.describe(id), self.describe(id + APPLY_FIREWALL)] }))
@@ -101,6 +107,9 @@ impl HetznerMock {
             "servers" => self.servers.values().map(|server| server.object.clone()).collect(),
             "ssh_keys" => self.keys.values().cloned().collect(),
             "networks" => vec![json!({ "id": 7, "name": "internal" })],
+            "images" if request.field("architecture") == "arm" => {
+                vec![json!({ "id": ARM_IMAGE, "name": "ubuntu-24.04" })]
+            }
             "server_types" => [("cx23", "x86"), ("cax11", "arm")]
                 .map(|(name, it)| json!({ "id": 1, "name": name, "architecture": it }))
                 .into(),
@@ -130,7 +139,8 @@ impl HetznerMock {
         let Some(key) = body["ssh_keys"][0].as_u64().and_then(|id| self.keys.get(&id)) else {
             return error(422, "invalid_input");
         };
-        let host = Host::start("root", &key["public_key"].to_string());
+        let is_arm = body["image"].as_str().and_then(|id| id.parse().ok()) == Some(ARM_IMAGE);
+        let host = Host::start("root", &key["public_key"].to_string()).on_arm(is_arm);
         let mut object = self.with_id(body);
         let ipv4 = (object["public_net"]["enable_ipv4"] == true).then(|| json!({ "ip": host.address }));
         object["public_net"] = json!({ "ipv4": ipv4, "ipv6": { "ip": "2001:db8::/64" } });

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use machine_core::ports::ENGINE_PORT;
@@ -36,6 +37,7 @@ struct System {
     user: String,
     authorized_keys: String,
     files: Files,
+    is_arm: Arc<AtomicBool>,
     engine: Arc<Mutex<Option<TlsAcceptor>>>,
 }
 
@@ -47,6 +49,13 @@ impl Host {
     #[must_use]
     pub fn start(user: &str, authorized_keys: &str) -> Self {
         Self::start_at(Self::random_address(), user, authorized_keys)
+    }
+
+    /// Sets whether it reports arm64 as its architecture.
+    #[must_use]
+    pub fn on_arm(self, is_arm: bool) -> Self {
+        self.system.is_arm.store(is_arm, Ordering::SeqCst);
+        self
     }
 
     pub(crate) fn random_address() -> Ipv4Addr {
@@ -145,7 +154,8 @@ impl System {
         } else if command.contains("boot2docker") {
             return None;
         }
-        Some(if command == "uname -sm" { "Linux x86_64" } else { "" })
+        let system = if self.is_arm.load(Ordering::SeqCst) { "Linux aarch64" } else { "Linux x86_64" };
+        Some(if command == "uname -sm" { system } else { "" })
     }
 }
 

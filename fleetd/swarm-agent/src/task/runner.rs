@@ -162,7 +162,8 @@ impl Runner {
         }
         match agent.engine.call(Request::post(format!("/containers/{container}/start"))).await {
             Err(EngineError::Status(_, error)) => {
-                let cause = images::platform_mismatch(&agent.engine, &assignment.container.image, &error).await;
+                let cause =
+                    images::platform_mismatch(&agent.engine, &assignment.container.image, &error).await;
                 Err(invalid(format!("{}: {error}", cause.as_deref().unwrap_or("starting container failed"))))
             }
             other => other.map(drop),

@@ -59,15 +59,23 @@ fn release(pass: &Pass<'_>, task: &mut Task<'_>) {
 }
 
 /// Deletes only tasks whose stored record says that they are over, oldest first, so that any part of it is safe.
-fn prune_slot<'a>(pass: &Pass<'_>, tasks: &mut Vec<Task<'a>>, limit: usize, deleted: &mut Vec<&'a TaskRecord>) {
+fn prune_slot<'a>(
+    pass: &Pass<'_>,
+    tasks: &mut Vec<Task<'a>>,
+    limit: usize,
+    deleted: &mut Vec<&'a TaskRecord>,
+) {
     let (state, mut newer) = (pass.state, tasks.len());
     tasks.retain(|task| {
         newer -= 1;
         let Cow::Borrowed(task) = *task else { return true };
         let never_placed = task.status.state == TaskState::Shutdown;
         // The last task of a slot is the evidence that it is not to be restarted.
-        let is_surplus =
-            newer > 0 && (newer >= limit || never_placed) && !task.is_live() && !is_on_trial(state, task) && !pass.mismatches.contains(task);
+        let is_surplus = newer > 0
+            && (newer >= limit || never_placed)
+            && !task.is_live()
+            && !is_on_trial(state, task)
+            && !pass.mismatches.contains(task);
         let goes = (is_surplus || task.desired == TaskState::Remove) && !state.occupies_machine(task);
         deleted.extend(goes.then_some(task));
         !goes

@@ -63,8 +63,7 @@ fn must_leave(state: &State, service: &ServiceRecord, task: &TaskRecord, constra
     state.is_down(machine)
         || state.availability(machine) == Availability::Drain
         || is_global && !platforms::allows(state, &service.spec.task_template, machine)
-        || breaks(constraints)
-            && (is_global || breaks(&Constraint::all_of(&task.spec)))
+        || breaks(constraints) && (is_global || breaks(&Constraint::all_of(&task.spec)))
 }
 
 fn restart(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'_>>, index: usize) {

@@ -97,7 +97,12 @@ fn cover_nodes(
 }
 
 /// Whether a global service gets a new task on a machine.
-pub(super) fn accepts_tasks(state: &State, service: &ServiceRecord, machine: &str, constraints: &[Constraint]) -> bool {
+pub(super) fn accepts_tasks(
+    state: &State,
+    service: &ServiceRecord,
+    machine: &str,
+    constraints: &[Constraint],
+) -> bool {
     state.can_start_tasks(machine)
         && state.availability(machine) == Availability::Active
         && state.satisfies(machine, constraints)

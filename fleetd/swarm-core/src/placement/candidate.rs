@@ -194,7 +194,8 @@ impl<'a> Candidate<'a> {
             return Some(Obstacle::Constraint(constraint.to_string()));
         }
         let actual = &description.platform;
-        let fits = is_listed(&request.platforms, actual) && !self.unsupported.contains(request.group.as_str());
+        let fits =
+            is_listed(&request.platforms, actual) && !self.unsupported.contains(request.group.as_str());
         (!fits).then(|| Obstacle::Platform(format!("{}/{}", actual.os, actual.architecture)))
     }
 

@@ -30,7 +30,8 @@ fn global() -> Value {
 }
 
 fn machines(world: &World, service: &str) -> Vec<String> {
-    let mut all: Vec<_> = world.tasks(service, Running).iter().filter_map(|task| task.machine.clone()).collect();
+    let mut all: Vec<_> =
+        world.tasks(service, Running).iter().filter_map(|task| task.machine.clone()).collect();
     all.sort();
     all
 }

@@ -89,10 +89,12 @@ impl Request {
         cancel: &Cancel,
     ) -> Result<Programs> {
         let directory = match &self.directory {
-            Some(directory) => match arch.map(|arch| directory.join(arch.name())).filter(|own| own.is_dir()) {
-                Some(own) => version_in(&own, Some(version)).map(|_| own)?,
-                None => directory.clone(),
-            },
+            Some(directory) => {
+                match arch.map(|arch| directory.join(arch.name())).filter(|own| own.is_dir()) {
+                    Some(own) => version_in(&own, Some(version)).map(|_| own)?,
+                    None => directory.clone(),
+                }
+            }
             None => download::cached(
                 self.mirror.as_deref(),
                 version,

@@ -176,7 +176,8 @@ pub(crate) fn add_nodes(context: &Context, name: &MachineName, added: &[MachineN
     let managers = new.iter().map(manager).collect::<Result<Vec<_>, _>>()?;
     let version = record.settings.version;
     let lacking = setup::survey(&managers, version, context.cancel())?.lacking;
-    let programs = fetch(context, &Request::default(), version, new_architectures(context, name, added, lacking)?)?;
+    let programs =
+        fetch(context, &Request::default(), version, new_architectures(context, name, added, lacking)?)?;
     setup::upload(&managers, &programs, version, context.cancel())?;
     open_ports(context, name)?;
     Ok(setup::wait_for_nodes(&managers, &record.settings, STEP_TIMEOUT, context.cancel())?)

@@ -98,9 +98,9 @@ pub(super) fn check(
     let Some(request) = request else {
         let Some(record) = installed(context, &name)? else { return Ok(()) };
         let arches = setup::new_architectures(context, &name, &[], arches)?;
-        return setup::fetch(context, &Request::default(), record.settings.version, arches).map(drop).map_err(
-            |failure| failure.hint("without internet, add `--kubernetes --kubernetes-dir DIR`"),
-        );
+        return setup::fetch(context, &Request::default(), record.settings.version, arches)
+            .map(drop)
+            .map_err(|failure| failure.hint("without internet, add `--kubernetes --kubernetes-dir DIR`"));
     };
     let plan = setup::plan(context, &name, request)?;
     if installed(context, &name)?.is_some_and(|record| record.settings != plan.settings) {

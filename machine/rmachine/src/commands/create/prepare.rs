@@ -119,6 +119,10 @@ pub(crate) fn prepare(
         })?;
     }
     check_arch(args, &machine, resumed)?;
+    if !machine.driver.arch().is_amd64() {
+        // A cloud's check has found that out, and a resumed create is not checked again.
+        machine.record.driver = machine.driver.data();
+    }
     Ok(Prepared { machine, printer, login_key, resumed })
 }
 

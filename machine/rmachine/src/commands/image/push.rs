@@ -91,10 +91,12 @@ fn to_send(reach: &Reach, arch: Arch, args: &Push, ids: &str, printer: &Printer)
         if let Some(theirs) = theirs.filter(|theirs| theirs != arch.name()) {
             let there = self::ids(&mut client(reach), std::slice::from_ref(image)).ok();
             if there.as_deref().and_then(architecture).is_some_and(|own| own == arch.name()) {
-                printer.step(&format!("warning: keeps its own {image} for {arch}; the new one is for {theirs}"));
+                printer
+                    .step(&format!("warning: keeps its own {image} for {arch}; the new one is for {theirs}"));
                 continue;
             }
-            printer.step(&format!("warning: is {arch}, and {image} is for {theirs}: it needs emulation there"));
+            printer
+                .step(&format!("warning: is {arch}, and {image} is for {theirs}: it needs emulation there"));
         }
         images.push(image.clone());
     }
@@ -116,7 +118,10 @@ fn client(reach: &Reach) -> Command {
 
 /// The id and the architecture of each image at an engine, one image a line.
 fn ids(docker: &mut Command, images: &[String]) -> Result<String, Failure> {
-    docker.args(["image", "inspect", "--format", "{{.Id}} {{.Architecture}}"]).args(images).stdin(Stdio::null());
+    docker
+        .args(["image", "inspect", "--format", "{{.Id}} {{.Architecture}}"])
+        .args(images)
+        .stdin(Stdio::null());
     let child = docker.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let output = child
         .and_then(|mut child| wait(&mut child, INSPECT_TIMEOUT).and(child.wait_with_output()))

@@ -143,3 +143,47 @@ fn the_generic_driver_passes_the_conformance_suite() {
         host.file("/etc/docker/rmachine.json").is_some() && host.file("/etc/docker/daemon.json").is_none()
     );
 }
+
+/// The ELF header of a program for arm64.
+const ARM_PROGRAM: &[u8] = b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0\x02\0\xb7\0";
+
+#[test]
+fn an_arm_server_gets_its_own_image_and_refuses_another_architecture() {
+    let (home, ec2, hetzner) = (Home::new(), Mock::<Ec2Mock>::start(), Mock::<HetznerMock>::start());
+    std::fs::write(home.path("hostbox-arm64"), ARM_PROGRAM).unwrap();
+    let graviton =
+        format!("create -d amazonec2 {} --amazonec2-instance-type t4g.small", ec2.flags().join(" "));
+    let cax = format!("create -d hetzner {} --hetzner-server-type cax11", hetzner.flags().join(" "));
+    for create in [&graviton, &cax] {
+        home.fails(&format!("{create} --arch amd64 web"), 3, "are arm64, not amd64");
+    }
+    assert_eq!([ec2.resources(), hetzner.resources()].concat(), [""; 0]);
+    home.ok(&format!("{graviton} --arch arm64 a"));
+    home.ok(&format!("{cax} b"));
+    ec2.world().service.hide_types();
+    home.ok(&format!("{graviton} c"));
+    for name in ["a", "b", "c"] {
+        assert_eq!(home.ok(&format!("ssh {name} uname -sm")), "Linux aarch64");
+        assert_eq!(home.read_json(&format!("{name}/config.json"))["Driver"]["Arch"], "arm64");
+    }
+}
+
+#[test]
+fn an_existing_host_gets_the_daemons_of_its_architecture() {
+    let (home, key) = (Home::new(), machine_ssh::KeyPair::generate("test").unwrap());
+    std::fs::write(home.path("key"), &key.private).unwrap();
+    let (host, port) = (Host::start("root", &key.public).on_arm(true), Host::SSH_PORT);
+    let create = format!(
+        "create -d generic --generic-ip-address {} --generic-ssh-port {port} --generic-ssh-key key",
+        host.address
+    );
+    let installed = || host.file("/opt/rmachine/bin/hostbox");
+    home.fails(&format!("{create} web"), 3, "hostbox-arm64");
+    std::fs::write(home.path("hostbox-arm64"), ARM_PROGRAM).unwrap();
+    home.fails(&format!("{create} --arch amd64 web"), 3, "the host is arm64, not amd64");
+    assert_eq!(installed(), None);
+    home.ok(&format!("{create} web"));
+    assert_eq!(installed().as_deref(), Some(ARM_PROGRAM));
+    home.ok("provision web");
+    assert_eq!(home.read_json("web/config.json")["Driver"]["Arch"], "arm64");
+}

@@ -27,6 +27,13 @@ fn a_cluster_on_ec2_works_and_is_closed_to_strangers() {
          --amazonec2-userdata data.gz --engine-opt cgroup-parent={}",
         cloud.cgroup()
     );
+    for (kind, refusal) in [("t4g.small", "`t4g.small` instances are arm64"), ("t3.tiny", "no instance type")]
+    {
+        let output = cloud.ok(&format!(
+            "! rmachine create -d amazonec2 --amazonec2-ami {ami} --amazonec2-instance-type {kind} x 2>&1"
+        ));
+        assert!(output.contains(refusal), "{output}");
+    }
     let output = cloud.ok(&format!("gzip data; {create} --cluster prod a b 2>&1"));
     assert!(output.contains("region eu-central-1") && output.contains("went away"), "{output}");
 

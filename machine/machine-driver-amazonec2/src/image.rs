@@ -1,0 +1,89 @@
+//! Chooses the image by the architecture of the instance type.
+
+use machine_cloud::{ApiError, ApiResult};
+use machine_core::driver::{DriverError, ErrorKind};
+use machine_driver::Arch;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::api::{Api, Query};
+
+/// Canonical's account. Anyone can publish an image of the same name.
+const UBUNTU_OWNER: &str = "099720109477";
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Image {
+    pub(crate) image_id: String,
+    architecture: String,
+    pub(crate) root_device_name: String,
+    creation_date: Option<String>,
+}
+
+/// The image that the flags name, or the newest Ubuntu. It fits the instance type.
+pub(crate) fn find(api: &Api<'_>) -> ApiResult<Image> {
+    let (settings, arch) = (api.settings, architecture(api)?);
+    let query = match &settings.ami {
+        Some(id) => Query::new("DescribeImages").with("ImageId.1", id),
+        None => Query::new("DescribeImages")
+            .with("Owner.1", UBUNTU_OWNER)
+            .filter("name", &format!("ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-{arch}-server-*")),
+    };
+    let (usable, other): (Vec<_>, Vec<_>) = api
+        .list::<Image>(&query, "imagesSet")?
+        .into_iter()
+        .partition(|it| it.architecture.parse() == Ok(arch));
+    usable.into_iter().max_by_key(|image| image.creation_date.clone()).ok_or_else(|| {
+        let (region, kind) = (&settings.region, &settings.instance_type);
+        let message = match (&settings.ami, other.first()) {
+            (Some(id), Some(image)) => {
+                format!("the image {id} is for {}, and `{kind}` instances are {arch}", image.architecture)
+            }
+            (id, _) => format!("{region} has no {arch} image {}", id.as_deref().unwrap_or("of Ubuntu 24.04")),
+        };
+        DriverError::check(message).hint(format!("name one for {arch} with `--amazonec2-ami`")).into()
+    })
+}
+
+/// That of the instance type. Where EC2 does not say, as under a policy for an earlier release, the name decides.
+pub(crate) fn architecture(api: &Api<'_>) -> ApiResult<Arch> {
+    let (region, name) = (&api.settings.region, &api.settings.instance_type);
+    let refuse = |message: String| {
+        Err(DriverError::check(message).hint("choose a type such as t3.small, or t4g.small for arm64").into())
+    };
+    let query = Query::new("DescribeInstanceTypes").with("InstanceType.1", name);
+    let types: Vec<Value> = match api.list(&query, "instanceTypeSet") {
+        Err(ApiError::Fatal(error)) if error.message.contains("InvalidInstanceType") => {
+            return refuse(format!("{region} has no instance type `{name}`"));
+        }
+        // The next request reports wrong credentials.
+        Err(ApiError::Fatal(error)) if error.kind != ErrorKind::Cancelled => Vec::new(),
+        Err(ApiError::NotFound(_)) => Vec::new(),
+        other => other?,
+    };
+    let Some(listed) = types.first().and_then(|it| it["processorInfo"]["supportedArchitectures"].as_array())
+    else {
+        return Ok(if is_arm(name) { Arch::Arm64 } else { Arch::Amd64 });
+    };
+    match listed.iter().find_map(|it| it.as_str()?.parse().ok()) {
+        Some(arch) => Ok(arch),
+        None => refuse(format!("`{name}` instances do not run Linux for amd64 or arm64")),
+    }
+}
+
+/// Graviton's families have a `g` after the generation, as `t4g` and `c7gn`.
+fn is_arm(instance_type: &str) -> bool {
+    let family = instance_type.split('.').next().unwrap_or_default();
+    let generation = family.trim_start_matches(|c: char| !c.is_ascii_digit());
+    generation.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with('g')
+        || family == "a1"
+        || family.contains("-gb")
+}
+
+#[test]
+fn arm_types_are_known_by_their_names() {
+    assert!(["t4g.small", "a1.large", "g5g.xlarge", "im4gn.large", "hpc7g.4xlarge"].into_iter().all(is_arm));
+    assert!(
+        !["t3.micro", "g4dn.xlarge", "gr6.4xlarge", "c7i-flex.large", "u-6tb1.metal"].into_iter().any(is_arm)
+    );
+}

@@ -1,0 +1,89 @@
+//! Finds `hostbox`, the static program with all daemons, for the architecture of a host.
+//!
+//! Drivers pass on the one that [`find_hostbox`] returns. That of another architecture is beside it, as `hostbox-ARCH`.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use hostos_api::Arch;
+use machine_core::driver::DriverError;
+
+use crate::Shell;
+
+/// `RMACHINE_HOSTBOX`, the one beside this program, or that of its package.
+#[must_use]
+pub fn find_hostbox() -> Option<PathBuf> {
+    if let Some(path) = std::env::var_os("RMACHINE_HOSTBOX") {
+        return Some(path.into());
+    }
+    let own = std::env::current_exe().ok()?;
+    let dirs = [own.parent()?.to_owned(), own.parent()?.join("../lib/rmachine")];
+    let names = ["hostbox".to_owned()].into_iter().chain(Arch::ALL.map(file_name));
+    names.flat_map(|name| dirs.clone().map(|dir| dir.join(&name))).find(|path| path.is_file())
+}
+
+/// Fails if there is nothing to install, so that no server is paid for in vain.
+pub fn require_hostbox(hostbox: Option<&Path>) -> Result<(), DriverError> {
+    if hostbox.is_some_and(Path::is_file) {
+        return Ok(());
+    }
+    Err(DriverError::check("there is no `hostbox` to install on the host").hint(
+        "install rmachine's package, build one with `cargo xtask image`, or name one with RMACHINE_HOSTBOX",
+    ))
+}
+
+/// `hostbox` if it is for this architecture; otherwise the one beside it, or in the checkout that built it.
+pub fn hostbox_for(hostbox: Option<&Path>, arch: Arch) -> Result<PathBuf, DriverError> {
+    require_hostbox(hostbox)?;
+    let given = hostbox.unwrap_or(Path::new(""));
+    let beside = given.with_file_name(file_name(arch));
+    // Cargo marks its `target`.
+    let targets = given.ancestors().skip(2).take(2).filter(|dir| dir.join("CACHEDIR.TAG").is_file());
+    let built = targets.map(|target| target.join(arch.rust_target()).join("release/hostbox"));
+    let mut candidates = [given.to_owned(), beside.clone()].into_iter().chain(built);
+    candidates.find(|path| runs_on(path, arch)).ok_or_else(|| {
+        DriverError::check(format!("the host is {arch}, and there is no `hostbox` for {arch} to install on it")).hint(
+            format!(
+                "copy usr/lib/rmachine/hostbox of the package rmachine-daemons for {arch} (unpack it with \
+                 `dpkg-deb -x`) to {}, name it with RMACHINE_HOSTBOX, or build it with `cargo xtask image --arch {arch}`",
+                beside.display()
+            ),
+        )
+    })
+}
+
+/// The architecture of a host, if it is one of ours. It must be the `expected` one.
+pub fn host_arch(shell: &Shell, expected: Option<Arch>) -> Result<Option<Arch>, DriverError> {
+    // The installation reports a host that does not answer.
+    let found = shell.run("uname -sm").ok().and_then(|system| of_system(&system));
+    match found.zip(expected) {
+        Some((found, expected)) if found != expected => {
+            Err(DriverError::check(format!("the host is {found}, not {expected}")).hint("leave out `--arch`"))
+        }
+        _ => Ok(found),
+    }
+}
+
+/// Reads the output of `uname -sm`. Login scripts may have written before.
+pub(crate) fn of_system(system: &str) -> Option<Arch> {
+    system.lines().last()?.strip_prefix("Linux ")?.parse().ok()
+}
+
+fn file_name(arch: Arch) -> String {
+    format!("hostbox-{arch}")
+}
+
+/// By its ELF header. A file without one, such as a script, is taken to be for this workstation.
+fn runs_on(path: &Path, arch: Arch) -> bool {
+    let mut head = Vec::new();
+    if File::open(path).and_then(|file| file.take(20).read_to_end(&mut head)).is_err() {
+        return false;
+    }
+    match head.as_slice() {
+        [0x7f, b'E', b'L', b'F', .., 62, 0] => arch == Arch::Amd64,
+        [0x7f, b'E', b'L', b'F', .., 183, 0] => arch == Arch::Arm64,
+        [0x7f, b'E', b'L', b'F', ..] => false,
+        _ => arch == Arch::NATIVE,
+    }
+}
