@@ -62,6 +62,17 @@ pub(crate) struct Current {
     pub maintainer: String,
     /// `CMD` was given in this Dockerfile, so that `ENTRYPOINT` leaves it.
     pub cmd_set: bool,
+    /// As requested, if it was.
+    pub platform: Option<Platform>,
+}
+
+impl Current {
+    /// What a first image from scratch says of itself.
+    pub(crate) fn scratch(&self) -> engine_image::ImageConfig {
+        let here = || Platform { variant: String::new(), ..Platform::here() };
+        let Platform { os, architecture, variant } = self.platform.clone().unwrap_or_else(here);
+        engine_image::ImageConfig { os, architecture, variant, ..Default::default() }
+    }
 }
 
 impl Builder {
@@ -139,12 +150,12 @@ impl Builder {
         }
         let platform = expander.word(&stage.platform).map_err(BuildError::bad_request)?;
         let platform = if platform.is_empty() { self.options.platform.clone() } else { platform };
-        if !platform.is_empty() {
-            Platform::parse(&platform).map_err(|error| {
-                BuildError::bad_request(format!("failed to parse platform {platform}: {error}"))
-            })?;
-        }
         let mut current = Current { index, ..Current::default() };
+        if !platform.is_empty() {
+            current.platform = Some(Platform::parse(&platform).map_err(|error| {
+                BuildError::bad_request(format!("failed to parse platform {platform}: {error}"))
+            })?);
+        }
         let base = match self.document.named(&name, index) {
             _ if name == "scratch" => None,
             Some(earlier) => self.stage_image(earlier)?,
@@ -187,9 +198,9 @@ impl Builder {
         let here = if self.options.pull { None } else { self.store.lookup(name).ok() };
         let Some(here) = here else { return self.pull_image(name, platform) };
         let own = here.platform();
-        let fits = Platform::parse(platform).map_or(true, |wanted| wanted.runs(&own));
-        if platform.is_empty() || fits {
-            return Ok(here.id);
+        let Ok(wanted) = Platform::parse(platform) else { return Ok(here.id) };
+        if let Some(image) = self.store.for_platform(here.clone(), &wanted) {
+            return Ok(image.id);
         }
         match self.pull_image(name, platform) {
             Err(BuildError::Cancelled) => Err(BuildError::Cancelled),
@@ -218,10 +229,12 @@ impl Builder {
         let pulled = self.wait({
             let (host, sink) = (self.host.clone(), self.quiet_sink());
             let (reference, platform) = (reference.clone(), platform.to_owned());
-            async move { host.pull(&reference, &platform, sink).await }
+            async move { host.pull_base(&reference, &platform, sink).await }
         })?;
-        pulled.map_err(BuildError::failed)?;
-        Ok(self.store.lookup(&reference.canonical())?.id)
+        match pulled.map_err(BuildError::failed)? {
+            Some(id) => Ok(id),
+            None => Ok(self.store.lookup(&reference.canonical())?.id),
+        }
     }
 
     pub(crate) fn quiet_sink(&self) -> Arc<dyn Sink> {

@@ -384,7 +384,7 @@ impl Builder {
         layer: Option<LayerHold>,
     ) -> Result<(), BuildError> {
         let parent = self.stage.image.and_then(|image| self.store.image(&image));
-        let base = parent.as_ref().map(|image| image.config.clone()).unwrap_or_default();
+        let base = parent.as_ref().map_or_else(|| self.stage.scratch(), |image| image.config.clone());
         let here = engine_image::Platform::here();
         let layer = layer.filter(|layer| !layer.diff_id().is_of_nothing());
         let created = now_rfc3339();
@@ -436,7 +436,12 @@ impl Builder {
             Some(Hit::Step { next, layer }) => self.restore(step, next, layer),
             None => None,
         };
-        let Some(image) = image else {
+        // Steps from scratch are alike on all platforms.
+        let is_for_this_platform = |id: &ImageId| {
+            let wanted = self.stage.scratch().platform();
+            self.store.image(id).is_some_and(|image| image.platform() == wanted)
+        };
+        let Some(image) = image.filter(|id| self.stage.image.is_some() || is_for_this_platform(id)) else {
             self.cache_missed = true;
             return false;
         };
@@ -448,7 +453,7 @@ impl Builder {
     /// An image of the step of one that came from elsewhere. What cannot be made is built again.
     fn restore(&self, step: &RunConfig, next: History, layer: Option<DiffId>) -> Option<ImageId> {
         let parent = self.stage.image.and_then(|image| self.store.image(&image));
-        let mut config = parent.as_ref().map(|image| image.config.clone()).unwrap_or_default();
+        let mut config = parent.as_ref().map_or_else(|| self.stage.scratch(), |image| image.config.clone());
         let here = engine_image::Platform::here();
         if config.architecture.is_empty() {
             (config.architecture, config.os) = (here.architecture, here.os);

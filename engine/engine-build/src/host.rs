@@ -54,6 +54,16 @@ pub trait Host: Send + Sync {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<(), String>>;
 
+    /// As [`Host::pull`], for a host that may leave the image without its name. `None` if the name finds it.
+    fn pull_base<'a>(
+        &'a self,
+        reference: &'a Reference,
+        platform: &'a str,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'a, Result<Option<engine_image::ImageId>, String>> {
+        Box::pin(async move { self.pull(reference, platform, sink).await.map(|()| None) })
+    }
+
     /// Fetches a file into `into`, reporting to `sink`; never with credentials.
     fn download<'a>(
         &'a self,

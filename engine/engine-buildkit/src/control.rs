@@ -9,7 +9,7 @@ use crate::messages::control::{
 use crate::messages::progress::StatusRequest;
 use crate::session::{self, SessionHead};
 use crate::usage::{PruneOptions, RecordFilter};
-use crate::{BuildKit, job};
+use crate::{BuildKit, emulators, job};
 use engine_grpc::{self as grpc, Call, Code, Status};
 
 /// The release of BuildKit that the engine is compared with.
@@ -61,18 +61,25 @@ pub(crate) async fn handle(buildkit: &BuildKit, method: &str, call: &mut Call) -
     }
 }
 
-/// It has no label for a snapshotter, so buildx itself refuses what Docker's classic image store cannot hold.
+/// Only with a label for a snapshotter does buildx pass on several platforms. It then also leaves pushing to the engine,
+/// and no longer refuses the outputs and cache exports that the engine lacks.
 pub(crate) fn worker(buildkit: &BuildKit) -> Worker {
     let gateways: Vec<String> = buildkit.engine.host_gateways().iter().map(ToString::to_string).collect();
-    let label = ("org.mobyproject.buildkit.worker.moby.host-gateway-ip".to_owned(), gateways.join(","));
+    let labels = [("snapshotter", "overlayfs".to_owned()), ("moby.host-gateway-ip", gateways.join(","))];
+    let labels = labels.into_iter().filter(|(_, value)| !value.is_empty());
     let mut platforms = vec![Platform::here(), Platform::best_here()];
     platforms.dedup();
-    platforms.extend(Platform::parse("linux/386").ok().filter(|_| cfg!(target_arch = "x86_64")));
+    let compat = cfg!(target_arch = "x86_64").then_some("linux/386");
+    for other in compat.into_iter().chain(emulators::platforms()).flat_map(Platform::parse) {
+        if !platforms.contains(&other) {
+            platforms.push(other);
+        }
+    }
     let platform =
         |Platform { os, architecture, variant, .. }| control::Platform { architecture, os, variant };
     Worker {
         id: "engine".into(),
-        labels: (!gateways.is_empty()).then_some(label).into_iter().collect(),
+        labels: labels.map(|(name, value)| (format!("org.mobyproject.buildkit.worker.{name}"), value)).collect(),
         platforms: platforms.into_iter().map(platform).collect(),
         version: Some(version()),
     }

@@ -1,15 +1,15 @@
-//! Where the result of a build goes: into the image store, or to the client as a directory or an archive.
+//! Where the result of a build goes: into the image store and on to a registry, or to the client as a directory or an archive.
 
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use engine_build::solve::Solved;
+use engine_build::solve::{Client, Solved};
 use engine_image::archive::{self, PackMode};
-use engine_image::{ImageId, Reference};
+use engine_image::{Event, ImageId, Reference};
 
-use crate::files;
+use crate::{Engine, files};
 use crate::messages::control::Typed;
 use crate::messages::session::Data;
 use crate::progress::{Reporter, Step};
@@ -17,8 +17,8 @@ use crate::session::SessionClient;
 use engine_grpc::{Receiver, Sender, Status};
 
 /// Attributes that are honoured, or that ask for what the engine does anyway.
-const KNOWN_ATTRIBUTES: [&str; 6] =
-    ["name", "push", "unpack", "store", "buildinfo-attrs", "attestation-inline"];
+const KNOWN_ATTRIBUTES: [&str; 7] =
+    ["name", "push", "unpack", "store", "buildinfo-attrs", "attestation-inline", "prefer-image-digest"];
 
 /// The outputs of one build.
 pub(crate) struct Exports {
@@ -30,13 +30,15 @@ pub(crate) struct Exports {
 pub(crate) struct Stored {
     pub(crate) id: ImageId,
     names: Vec<String>,
+    /// Of the manifest or index.
+    pushed: Option<String>,
 }
 
 impl Stored {
     /// What `--metadata-file` and `--iidfile` are written from.
     pub(crate) fn response(&self) -> BTreeMap<String, String> {
-        let ids =
-            ["containerimage.digest", "containerimage.config.digest"].map(|key| (key, self.id.to_string()));
+        let digest = self.pushed.clone().unwrap_or_else(|| self.id.to_string());
+        let ids = [("containerimage.digest", digest), ("containerimage.config.digest", self.id.to_string())];
         let names = (!self.names.is_empty()).then(|| ("image.name", self.names.join(",")));
         ids.into_iter().chain(names).map(|(key, value)| (key.to_owned(), value)).collect()
     }
@@ -47,7 +49,11 @@ impl Exports {
     pub(crate) fn new(exporters: Vec<Typed>, cache_exports: &[Typed]) -> Result<Exports, String> {
         for exporter in &exporters {
             match exporter.kind.as_str() {
-                "moby" | "image" => drop(names(exporter)?),
+                "moby" | "image" => {
+                    if names(exporter)?.is_empty() && pushes(exporter) {
+                        return Err("the image needs a name to be pushed: pass --tag".into());
+                    }
+                }
                 "local" | "tar" => {}
                 other => {
                     return Err(format!(
@@ -62,16 +68,9 @@ impl Exports {
         Ok(Exports { exporters, inline_cache: !cache_exports.is_empty() })
     }
 
-    /// buildx passes `push` on but pushes by itself afterwards. Other clients would wait for the engine to do it.
-    pub(crate) fn refuse_push(&self) -> Result<(), String> {
-        match self.exporters.iter().any(|it| it.attributes.get("push").is_some_and(|push| push == "true")) {
-            true => Err("the output option push is not supported: build the image, then push it".into()),
-            false => Ok(()),
-        }
-    }
-
     pub(crate) async fn run(
         &self,
+        engine: &dyn Engine,
         solved: &Arc<Solved>,
         client: &SessionClient,
         reporter: &Reporter,
@@ -91,6 +90,11 @@ impl Exports {
                 _ => self.store(solved, exporter, &step).await.map(|image| stored = Some(image)),
             };
             step.finish(result)?;
+            if let (Some(image), "moby" | "image", true) = (&mut stored, exporter.kind.as_str(), pushes(exporter)) {
+                for reference in names(exporter)? {
+                    image.pushed = push(engine, reference.with_default_tag(), client, reporter).await?;
+                }
+            }
         }
         Ok(stored)
     }
@@ -109,8 +113,39 @@ impl Exports {
         for name in &names {
             step.done(format!("naming to {name}"), 0);
         }
-        Ok(Stored { id, names })
+        Ok(Stored { id, names, pushed: None })
     }
+}
+
+fn pushes(exporter: &Typed) -> bool {
+    let value = exporter.attributes.get("push").map(|value| value.to_ascii_lowercase());
+    matches!(value.as_deref(), Some("true" | "t" | "1"))
+}
+
+/// Returns the digest of the manifest or index.
+async fn push(
+    engine: &dyn Engine,
+    reference: Reference,
+    client: &SessionClient,
+    reporter: &Reporter,
+) -> Result<Option<String>, Status> {
+    let name = reference.canonical();
+    let step = reporter.step(&format!("pushing {name}"));
+    let auth = client.credentials(reference.domain()).await;
+    let digest = Arc::new(OnceLock::<String>::new());
+    let (show, reported) = (step.uploads(), digest.clone());
+    let sink = move |event: Event| {
+        show(&event);
+        if let Event::Aux { value, .. } = event {
+            reported.get_or_init(|| value["Digest"].as_str().unwrap_or_default().to_owned());
+        }
+    };
+    let pushed = engine.push(reference, auth, Arc::new(sink)).await;
+    if let Some(digest) = digest.get() {
+        step.done(format!("pushing manifest for {name}@{digest}"), 0);
+    }
+    step.finish(pushed.map_err(|reason| Status::failed(format!("failed to push {name}: {reason}"))))?;
+    Ok(digest.get().cloned())
 }
 
 fn names(exporter: &Typed) -> Result<Vec<Reference>, String> {
@@ -125,7 +160,7 @@ fn names(exporter: &Typed) -> Result<Vec<Reference>, String> {
     names.split(',').filter(|name| !name.is_empty()).map(parse).collect()
 }
 
-/// Sends the result's files to the client's output at this position.
+/// Sends the result's files to the client's output at this position; of several platforms, each in a directory.
 async fn send(
     solved: &Arc<Solved>,
     client: &SessionClient,
@@ -134,14 +169,13 @@ async fn send(
     step: &Step<'_>,
 ) -> Result<(), Status> {
     let solved = solved.clone();
-    let root =
-        tokio::task::spawn_blocking(move || solved.files()).await?.map_err(crate::progress::status_of)?;
+    let roots = tokio::task::spawn_blocking(move || roots(&solved)).await??;
     let metadata = [("buildkit-attachable-exporter-id".to_owned(), position.to_string())];
     let (sender, mut receiver) =
         client.channel()?.open("/moby.filesync.v1.FileSend/DiffCopy", &metadata).await?;
     let (text, bytes) = match as_archive {
-        true => ("sending tarball", send_archive(root, &sender, &mut receiver).await?),
-        false => ("copying files", files::send_tree(root, &sender, &mut receiver).await?),
+        true => ("sending tarball", send_archive(roots, &sender, &mut receiver).await?),
+        false => ("copying files", files::send_trees(roots, &sender, &mut receiver).await?),
     };
     sender.close();
     receiver.end().await?;
@@ -149,13 +183,30 @@ async fn send(
     Ok(())
 }
 
+/// Sorted by the name of its directory, which is empty for a lone platform. Blocks.
+fn roots(solved: &Solved) -> Result<Vec<(String, OwnedFd)>, Status> {
+    let is_alone = solved.platforms().count() == 1;
+    let mut roots = Vec::new();
+    for (platform, one) in solved.platforms() {
+        let name = if is_alone { String::new() } else { platform.replace('/', "_") };
+        roots.push((name, one.files().map_err(crate::progress::status_of)?));
+    }
+    roots.sort_by(|a, b| a.0.cmp(&b.0));
+    Ok(roots)
+}
+
 /// Returns the bytes sent.
-async fn send_archive(root: OwnedFd, sender: &Sender, receiver: &mut Receiver) -> Result<u64, Status> {
+async fn send_archive(roots: Vec<(String, OwnedFd)>, sender: &Sender, receiver: &mut Receiver) -> Result<u64, Status> {
     let (mut pipe, mut pieces) = engine_image::pipe::pipe_out();
     // Ends with the archive, or when `pieces` is dropped.
     let packing = tokio::task::spawn_blocking(move || {
         let mut writer = archive::Writer::new(&mut pipe);
-        archive::pack(root.as_fd(), PackMode::Tree, &mut writer)?;
+        for (name, root) in roots {
+            match name.as_str() {
+                "" => archive::pack(root.as_fd(), PackMode::Tree, &mut writer)?,
+                name => archive::pack_entry(root.as_fd(), ".".as_ref(), name.as_ref(), &mut writer)?,
+            }
+        }
         writer.finish()?.flush()
     });
     let mut bytes = 0;

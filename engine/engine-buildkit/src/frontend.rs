@@ -12,10 +12,9 @@ pub(crate) const NO_LLB: &str = "this engine builds Dockerfiles and has no LLB s
     bake file as local files, or build with `docker buildx create --use`";
 
 /// Options that `POST /build` has too, with their names there.
-const SAME_AS_QUERY: [(&str, &str); 13] = [
+const SAME_AS_QUERY: [(&str, &str); 12] = [
     ("filename", "dockerfile"),
     ("target", "target"),
-    ("platform", "platform"),
     ("force-network-mode", "networkmode"),
     ("shm-size", "shmsize"),
     ("cgroup-parent", "cgroupparent"),
@@ -43,6 +42,7 @@ impl Invocation {
         self.check_supported()?;
         let mut request = Request::default();
         request.options = self.build_options()?;
+        request.platforms = self.list("platform").map(str::to_owned).collect();
         request.no_cache_stages = self.list("no-cache").map(str::to_lowercase).collect();
         if let Some(context) = self.get("context") {
             request.context = self.source(context)?;
@@ -54,8 +54,9 @@ impl Invocation {
             request.dockerfile_directory = Some(directory.to_owned());
         }
         for (name, address) in self.with_prefix("context:") {
-            // A name may be followed by the platform that it is meant for, and there is only one.
-            let name = name.split_once("::").map_or(name, |(name, _)| name);
+            // A name may be followed by the platform that it is meant for, which matters only among several.
+            let qualified = name.split_once("::").filter(|_| request.platforms.len() < 2);
+            let name = qualified.map_or(name, |(name, _)| name);
             request.named_contexts.insert(name.to_owned(), self.source(address)?);
         }
         Ok(request)
@@ -89,9 +90,6 @@ impl Invocation {
                 "--call={call} is not supported by this engine: use `docker buildx create --use` for it"
             ));
         }
-        if self.list("platform").count() > 1 {
-            return Err("this engine builds one platform at a time: pass a single --platform".into());
-        }
         if self.get("contextsubdir").is_some() {
             return Err(
                 "the option contextsubdir is not supported: name the subdirectory as the context".into()
@@ -103,6 +101,7 @@ impl Invocation {
     fn build_options(&self) -> Result<BuildOptions, String> {
         let query =
             SAME_AS_QUERY.iter().filter_map(|(option, parameter)| Some((*parameter, self.get(option)?)));
+        let query = query.chain(self.list("platform").take(1).map(|first| ("platform", first)));
         let mut options = BuildOptions::from_query(query).map_err(|error| error.to_string())?;
         options.build_args = self
             .with_prefix("build-arg:")
@@ -203,7 +202,6 @@ mod tests {
     fn what_cannot_be_done_is_refused_by_name() {
         for (option, error) in [
             (("requestid", "frontend.lint"), "--call=check"),
-            (("platform", "linux/amd64,linux/arm64"), "one platform"),
             (("context:x", "oci-layout://store@sha256:0"), "oci-layout"),
             (("context:x", "input:nosuch"), "no input"),
             (("ulimit", "nofile"), "invalid ulimit"),

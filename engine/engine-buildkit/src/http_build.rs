@@ -103,7 +103,6 @@ impl BuildKit {
             return Err(Status::failed("--squash needs the classic builder: set DOCKER_BUILDKIT=0"));
         }
         let exports = Exports::new(exporters(&outputs, &options.tags)?, &[])?;
-        exports.refuse_push()?;
         let mut request = Request::default();
         let remote = std::mem::take(&mut options.remote);
         let brings_context = remote.is_empty() && body.is_some();
@@ -133,7 +132,7 @@ impl BuildKit {
         };
         let client = SessionClient { auths, ..client };
         let solved = self.solve(request, client.clone(), reporter).await?;
-        Ok(exports.run(&solved, &client, reporter).await?.map(|image| image.id))
+        Ok(exports.run(&*self.engine, &solved, &client, reporter).await?.map(|image| image.id))
     }
 
     async fn unpack(&self, archive: Archive) -> Result<Directory, Status> {

@@ -83,7 +83,6 @@ pub(crate) async fn solve(buildkit: &BuildKit, request: SolveRequest) -> Result<
             None => return Ok(SolveResponse::default()),
         }
     } else {
-        exports.as_ref().map_err(String::clone)?.refuse_push()?;
         let invocation = Invocation {
             frontend: request.frontend,
             options: request.frontend_options,
@@ -93,7 +92,7 @@ pub(crate) async fn solve(buildkit: &BuildKit, request: SolveRequest) -> Result<
     };
     let exports = exports?;
     let client = SessionClient::connect(state, &job.session).await?;
-    let stored = exports.run(&solved, &client, &job.reporter).await?;
+    let stored = exports.run(&*buildkit.engine, &solved, &client, &job.reporter).await?;
     Ok(SolveResponse { exporter_response: stored.map(|image| image.response()).unwrap_or_default() })
 }
 

@@ -11,6 +11,7 @@
 //! These begin at the same time and in any order. The crate listens on no socket: engined hands it connections.
 
 mod control;
+mod emulators;
 mod export;
 mod files;
 mod frontend;
@@ -28,7 +29,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use engine_build::BoxFuture;
 use engine_build::solve::{Request, Solved, Solver};
+use engine_image::registry::Auth;
+use engine_image::{Reference, Sink};
 
 use engine_grpc::{self as grpc, Call, Code, Status};
 use rendezvous::Rendezvous;
@@ -45,6 +49,9 @@ pub trait Engine: Send + Sync {
 
     /// What `host-gateway` stands for in `--add-host`.
     fn host_gateways(&self) -> Vec<IpAddr>;
+
+    /// Pushes a tag, as `POST /images/NAME/push` does.
+    fn push(&self, reference: Reference, auth: Auth, sink: Arc<dyn Sink>) -> BoxFuture<'_, Result<(), String>>;
 
     /// A build has ended: for the metrics.
     fn count_build(&self, succeeded: bool);

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use engine_build::StepStream;
 use engine_build::solve::{self, Location, Progress, ProgressSink, SolveError};
-use engine_image::Digest;
+use engine_image::{Digest, Event};
 use prost::Message;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -107,6 +107,22 @@ impl Step<'_> {
             started: now,
             completed: Some(now),
         }));
+    }
+
+    /// Shows the layers of a push.
+    pub(crate) fn uploads(&self) -> impl Fn(&Event) + Send + Sync + use<> {
+        let (reporter, vertex, started) = (self.reporter.clone(), self.vertex.digest, SystemTime::now());
+        move |event: &Event| {
+            let Event::Progress { id: Some(id), current, total, .. } = event else { return };
+            reporter.report(Progress::Status(solve::Status {
+                vertex,
+                id: format!("pushing layer {id}"),
+                current: *current,
+                total: *total,
+                started,
+                completed: (current == total).then(SystemTime::now),
+            }));
+        }
     }
 
     pub(crate) fn warn(&self, message: String) {

@@ -58,18 +58,22 @@ impl Host for BuildHost {
         platform: &'a str,
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move { self.pull_base(reference, platform, sink).await.map(drop) })
+    }
+
+    fn pull_base<'a>(
+        &'a self,
+        reference: &'a Reference,
+        platform: &'a str,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'a, Result<Option<ImageId>, String>> {
         Box::pin(async move {
             let platform = match platform {
                 "" => None,
                 text => Some(Platform::parse(text).map_err(|e| e.report())?),
             };
             let auth = self.auths.of(reference.domain());
-            let pulled = self
-                .daemon
-                .registry()
-                .pull(&self.daemon.store, reference, &auth, platform.as_ref(), &sink)
-                .await;
-            pulled.map(drop).map_err(|e| e.report())
+            self.daemon.pull_base(reference, &auth, platform.as_ref(), sink).await.map(Some)
         })
     }
 
@@ -120,10 +124,7 @@ impl solve::Engine for SolverEngine {
         platform: Option<&'a Platform>,
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<ImageId, String>> {
-        Box::pin(async move {
-            let pulled = self.0.registry().pull(&self.0.store, reference, auth, platform, &sink).await;
-            pulled.map_err(|error| error.report())
-        })
+        Box::pin(self.0.pull_base(reference, auth, platform, sink))
     }
 
     fn download<'a>(

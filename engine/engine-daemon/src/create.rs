@@ -62,7 +62,7 @@ impl Daemon {
         request.check(&LocalSystem)?;
         let image = match request.config.image.as_str() {
             "" => None,
-            name => Some(self.image_for(name, platform.as_ref())?),
+            name => Some(self.image_to_run(name, platform.as_ref())?),
         };
         let of_image = image.as_ref().and_then(|image| image.config.config.as_ref());
         request.complete(of_image.unwrap_or(&RunConfig::default()), &self.config, &LocalSystem)?;

@@ -32,6 +32,12 @@ impl Daemon {
         Ok(image)
     }
 
+    /// As [`Self::image_for`], but of a build for several platforms it takes the one requested.
+    pub(super) fn image_to_run(&self, name: &str, platform: Option<&Platform>) -> Result<Arc<Image>> {
+        let built = platform.and_then(|wanted| self.store.for_platform(self.store.lookup(name).ok()?, wanted));
+        built.map_or_else(|| self.image_for(name, platform), Ok)
+    }
+
     /// The containers that are of an image or mount it, those of pods included.
     pub fn users_of_image(&self, id: &ImageId) -> Vec<Usage> {
         [self.docker_users_of_image(id), self.pod_images.users(id)].concat()

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use engine_core::{Error, Result};
 use engine_image::pipe::{PipeReader, pipe};
-use engine_image::registry::{Auth, Login, Resolved, SearchResult};
+use engine_image::registry::{Auth, Login, Registry, Resolved, SearchResult};
 use engine_image::{ImageId, Platform, Reference, Sink};
 
 use super::{BoxFuture, Daemon};
@@ -34,6 +34,23 @@ impl Daemon {
             }
             Ok(pulled)
         })
+    }
+
+    /// Pulls the base of a build. It gets no name if that would make `docker run NAME` change its architecture.
+    pub(super) async fn pull_base(
+        &self,
+        reference: &Reference,
+        auth: &Auth,
+        platform: Option<&Platform>,
+        sink: Arc<dyn Sink>,
+    ) -> Result<ImageId, String> {
+        let named = self.store.resolve(reference).and_then(|id| self.store.image(&id));
+        let present = named.map_or_else(Platform::here, |image| image.platform());
+        let registry = self.registry();
+        let unnamed = registry.without_naming();
+        let is_other = platform.is_some_and(|wanted| wanted.architecture != present.architecture);
+        let registry: &Registry = if is_other { &unnamed } else { &registry };
+        registry.pull(&self.store, reference, auth, platform, &sink).await.map_err(|error| error.report())
     }
 
     /// Pushes a tag, or all tags of a repository.

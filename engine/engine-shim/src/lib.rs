@@ -14,6 +14,7 @@ mod connection;
 mod devices;
 mod exec;
 pub mod failure;
+mod foreign;
 mod init;
 mod launch;
 mod log;

@@ -197,7 +197,13 @@ impl Program {
     pub(crate) fn exec(&self) -> Failure {
         let error = sys::exec(&self.path, &self.args, &self.env);
         let code = if error.raw_os_error() == Some(libc::ENOENT) { NOT_FOUND } else { NOT_EXECUTABLE };
-        Failure::new(code, format!("exec {}: {}", self.path.to_string_lossy(), sys::errno_text(&error)))
+        let mut message = format!("exec {}: {}", self.path.to_string_lossy(), sys::errno_text(&error));
+        if error.raw_os_error() == Some(libc::ENOEXEC)
+            && let Some(cause) = crate::foreign::explain(self.path.as_bytes())
+        {
+            message = format!("{message}: {cause}");
+        }
+        Failure::new(code, message)
     }
 }
 

@@ -7,7 +7,7 @@ use engine_image::{DiffId, Digest, Image, ImageConfig, Platform, Reference};
 use serde::{Deserialize, Serialize};
 
 use super::report::Running;
-use super::{ProgressSink, Request, Runner, Snapshot, Source};
+use super::{Progress, ProgressSink, Request, Runner, Snapshot, Source};
 use crate::plan::ImageName;
 
 /// What a stage starts from.
@@ -28,6 +28,10 @@ pub(super) async fn resolve(
 ) -> Result<Base, String> {
     let (name, label) = match request.named_contexts.get(&image.name) {
         Some(Source::Solved(solved)) => {
+            let wanted = Platform::parse(&image.platform).unwrap_or_else(|_| Platform::best_here());
+            let solved = solved.for_platform(&wanted).ok_or_else(|| {
+                format!("the target behind {} is not built for {wanted}: add that to its platforms", image.name)
+            })?;
             return Ok(Base {
                 config: solved.image.clone(),
                 snapshot: solved.snapshot.clone(),
@@ -41,6 +45,15 @@ pub(super) async fn resolve(
         .map_or_else(|_| name.clone(), |reference| reference.with_default_tag().canonical());
     let running = Running::start(progress, format!("{label} load metadata for {shown}"));
     let found = find(runner, name, &image.platform, request.options.pull, &running).await;
+    if let (Ok(found), Ok(wanted)) = (&found, Platform::parse(&image.platform))
+        && !wanted.runs(&found.platform())
+    {
+        let message = format!(
+            "InvalidBaseImagePlatform: the base image {name} is for {}, but this stage is built for {wanted}",
+            found.platform()
+        );
+        progress(Progress::Warning { vertex: running.digest(), message, location: None });
+    }
     let image = running
         .finish(found)
         .map_err(|reason| format!("{name}: failed to resolve source metadata for {shown}: {reason}"))?;
@@ -60,7 +73,8 @@ async fn find(
     let platform = platform.map_err(|error| error.report())?;
     let local = runner.store().lookup(name).ok();
     let wanted = platform.clone().unwrap_or_else(Platform::best_here);
-    if let Some(image) = local.clone().filter(|image| !pull && wanted.runs(&image.platform())) {
+    let usable = local.clone().filter(|_| !pull);
+    if let Some(image) = usable.and_then(|image| runner.store().for_platform(image, &wanted)) {
         return Ok(image);
     }
     let pulled = async {

@@ -17,12 +17,14 @@ pub struct Request {
     /// The solver reads `dockerfile`, `build_args`, `labels`, `target`, `platform`, `no_cache`, `pull`,
     /// `cache_from`, and the network and the limits of steps. Tags are the caller's.
     pub options: BuildOptions,
+    /// With two or more, the target is built for each, and `options.platform` is not read.
+    pub platforms: Vec<String>,
     /// Stages that ignore the cache although `options.no_cache` is not set.
     pub no_cache_stages: BTreeSet<String>,
     pub context: Source,
     /// The client's directory that has the Dockerfile; `None` if it is in the context.
     pub dockerfile_directory: Option<String>,
-    /// These replace the stage or image of the same name.
+    /// These replace the stage or image of the same name. With several platforms, `NAME::PLATFORM` does for one.
     pub named_contexts: BTreeMap<String, Source>,
     /// The entitlement `network.host`, which `RUN --network=host` needs.
     pub allow_host_network: bool,
@@ -32,6 +34,7 @@ impl Default for Request {
     fn default() -> Self {
         Self {
             options: BuildOptions::default(),
+            platforms: Vec::new(),
             no_cache_stages: BTreeSet::new(),
             context: Source::Local("context".into()),
             dockerfile_directory: Some("dockerfile".into()),

@@ -9,6 +9,7 @@ mod images;
 mod interface;
 mod job;
 mod mounts;
+mod platforms;
 mod report;
 mod solved;
 mod step;
@@ -96,6 +97,9 @@ impl Solver {
         client: Arc<dyn Client>,
         progress: ProgressSink,
     ) -> Result<Arc<Solved>, SolveError> {
+        if request.platforms.len() > 1 {
+            return platforms::solve(self, &request, &client, &progress).await.map(Arc::new);
+        }
         let runner = Runner::new(self.clone(), client, Arc::new(request.options.clone()));
         job::solve(&runner, &request, progress).await.map(Arc::new)
     }

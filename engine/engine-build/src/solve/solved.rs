@@ -2,7 +2,7 @@
 
 use std::os::fd::OwnedFd;
 
-use engine_image::{ImageConfig, ImageId};
+use engine_image::{ImageConfig, ImageId, Platform};
 use serde::Serialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -22,6 +22,10 @@ pub struct Solved {
     wants_inline: bool,
     /// Keeps the directory of a result without layers.
     view: std::sync::OnceLock<Result<View, String>>,
+    /// As requested; empty for the engine's own.
+    platform: String,
+    /// The results for the further platforms of the build.
+    pub(super) others: Vec<Solved>,
 }
 
 impl Solved {
@@ -59,6 +63,8 @@ impl Solved {
             wants_inline: argument("BUILDKIT_INLINE_CACHE")
                 .is_some_and(|it| matches!(it.as_str(), "1" | "true" | "True")),
             view: std::sync::OnceLock::new(),
+            platform: runner.options.platform.clone(),
+            others: Vec::new(),
             image,
             snapshot,
             inline,
@@ -70,7 +76,18 @@ impl Solved {
         &self.raw
     }
 
-    /// Stores the image under these names. With `inline_cache`, it can serve as `--cache-from`. Blocks.
+    /// The result for each platform, this one first, with the platform as it was requested.
+    pub fn platforms(&self) -> impl Iterator<Item = (&str, &Solved)> {
+        std::iter::once(self).chain(&self.others).map(|one| (one.platform.as_str(), one))
+    }
+
+    /// The result that another build gets for a stage of this platform. A lone one serves all.
+    pub(super) fn for_platform(&self, wanted: &Platform) -> Option<&Solved> {
+        let ranked = self.platforms().filter_map(|(_, one)| Some((wanted.rank(&one.image.platform())?, one)));
+        ranked.min_by_key(|(rank, _)| *rank).map(|(_, one)| one).or(self.others.is_empty().then_some(self))
+    }
+
+    /// Stores the image of each platform under these names. With `inline_cache`, it can serve as `--cache-from`. Blocks.
     pub fn store_image(&self, names: &[String], inline_cache: bool) -> Result<ImageId, SolveError> {
         #[derive(Serialize)]
         struct WithCache<'a> {
@@ -82,13 +99,13 @@ impl Solved {
         let tag =
             |name: &String| crate::tag_of(name).map_err(|error| format!("invalid tag {name:?}: {error}"));
         let tags = names.iter().map(tag).collect::<Result<Vec<_>, _>>()?;
-        let raw = match inline_cache || self.wants_inline {
-            true => serde_json::to_vec(&WithCache { image: &self.image, cache: &self.inline })
+        let configs = self.platforms().map(|(_, one)| match inline_cache || one.wants_inline {
+            true => serde_json::to_vec(&WithCache { image: &one.image, cache: &one.inline })
                 .expect("plain values"),
-            false => self.raw.clone(),
-        };
+            false => one.raw.clone(),
+        });
         let store = self.solver.store();
-        let id = store.add_image(raw, None).map_err(|error| error.report())?.id;
+        let id = store.add_platforms(configs.collect()).map_err(|error| error.report())?.id;
         for tag in &tags {
             store.tag(&id, tag).map_err(|error| error.report())?;
             self.solver.engine.image_event("tag", &id, &tag.to_string());

@@ -14,7 +14,7 @@ mod tree;
 
 pub(crate) use kept::Contexts;
 pub(crate) use receive::read_files;
-pub(crate) use send::send_tree;
+pub(crate) use send::send_trees;
 
 // The kinds of packets.
 const STAT: i32 = 0;

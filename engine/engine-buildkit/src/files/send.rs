@@ -1,10 +1,9 @@
 //! The sending side of a transfer, which `--output type=local` uses.
 
 use std::collections::HashMap;
-use std::ffi::OsStr;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
@@ -22,9 +21,17 @@ const PIECE: usize = 32 * 1024;
 /// Batches between the disk and the connection.
 const QUEUE: usize = 16;
 
-/// Sends everything below `root` until the receiver has finished. Returns the bytes of content sent.
-pub(crate) async fn send_tree(
-    root: OwnedFd,
+/// An entry of the listing, and where it is.
+struct Listed<'a> {
+    stat: Stat,
+    root: BorrowedFd<'a>,
+    path: PathBuf,
+}
+
+/// Sends everything below each root, in a directory of that name unless it is empty, until the receiver has finished.
+/// The names must be sorted. Returns the bytes of content sent.
+pub(crate) async fn send_trees(
+    roots: Vec<(String, OwnedFd)>,
     sender: &Sender,
     receiver: &mut Receiver,
 ) -> Result<u64, Status> {
@@ -33,8 +40,12 @@ pub(crate) async fn send_tree(
     // Unbounded, because a receiver that cannot send its requests stops reading the listing.
     let (requests, requested) = mpsc::channel();
     let worker = tokio::task::spawn_blocking(move || {
-        let entries = list(root.as_fd(), &mut out)?;
-        serve(root.as_fd(), &entries, &requested, &mut out)?;
+        let mut entries = Vec::new();
+        for (name, root) in &roots {
+            entries.extend(list(root.as_fd(), name, &mut out)?);
+        }
+        out.send(&Packet { kind: STAT, ..Packet::default() })?;
+        serve(&entries, &requested, &mut out)?;
         io::Result::Ok(out.bytes)
     });
     let read_requests = async move {
@@ -95,18 +106,18 @@ impl Output {
 }
 
 /// Depth first, each directory in byte order: receivers insist on it.
-fn list(root: BorrowedFd<'_>, out: &mut Output) -> io::Result<Vec<Stat>> {
+fn list<'a>(root: BorrowedFd<'a>, name: &str, out: &mut Output) -> io::Result<Vec<Listed<'a>>> {
     let children = |path: &Path| {
         let names = dirfd::entries(dirfd::open_directory_in(root, path)?.as_fd())?;
         io::Result::Ok(names.iter().rev().map(|name| path.join(name)).collect::<Vec<PathBuf>>())
     };
     let mut entries = Vec::new();
     let mut first_names: HashMap<(u64, u64), Vec<u8>> = HashMap::new();
-    let mut ahead = children(Path::new(""))?;
+    let mut ahead = if name.is_empty() { children(Path::new(""))? } else { vec![PathBuf::from(".")] };
     while let Some(path) = ahead.pop() {
         let stat = rustix::fs::statat(root, &path, AtFlags::SYMLINK_NOFOLLOW)?;
         let mut entry = Stat {
-            path: path.clone().into_os_string().into_vec(),
+            path: Path::new(name).join(&path).components().collect::<PathBuf>().into_os_string().into_vec(),
             mode: listing::go_mode(stat.st_mode),
             modified: stat.st_mtime.saturating_mul(1_000_000_000).saturating_add(stat.st_mtime_nsec as i64),
             major: rustix::fs::major(stat.st_rdev).into(),
@@ -127,16 +138,14 @@ fn list(root: BorrowedFd<'_>, out: &mut Output) -> io::Result<Vec<Stat>> {
             _ => {}
         }
         out.send(&Packet { kind: STAT, stat: Some(entry.clone()), ..Packet::default() })?;
-        entries.push(entry);
+        entries.push(Listed { stat: entry, root, path });
     }
-    out.send(&Packet { kind: STAT, ..Packet::default() })?;
     Ok(entries)
 }
 
 /// Answers requests until their channel is closed.
 fn serve(
-    root: BorrowedFd<'_>,
-    entries: &[Stat],
+    entries: &[Listed<'_>],
     requested: &mpsc::Receiver<u32>,
     out: &mut Output,
 ) -> io::Result<()> {
@@ -150,12 +159,12 @@ fn serve(
                 id
             }
         };
-        let entry = entries.get(id as usize).filter(|entry| entry.kind() == FileType::RegularFile);
-        let entry =
+        let entry = entries.get(id as usize).filter(|entry| entry.stat.kind() == FileType::RegularFile);
+        let Listed { stat: entry, root, path } =
             entry.ok_or_else(|| io::Error::other(format!("the client requested the unknown file {id}")))?;
         if entry.size > 0 {
             let mut file =
-                dirfd::open_file_in(root, Path::new(OsStr::from_bytes(&entry.path))).map_err(at(entry))?;
+                dirfd::open_file_in(*root, path).map_err(at(entry))?;
             while let length @ 1.. = file.read(&mut buffer).map_err(at(entry))? {
                 out.send(&Packet {
                     kind: DATA,

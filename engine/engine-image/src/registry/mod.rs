@@ -78,6 +78,8 @@ impl Default for RegistryConfig {
 #[derive(Clone)]
 pub struct Registry {
     inner: Arc<Inner>,
+    /// Whether a pull points the name at its image.
+    names_images: bool,
 }
 
 struct Inner {
@@ -105,7 +107,13 @@ struct Endpoint {
 
 impl Registry {
     pub fn new(config: RegistryConfig) -> Self {
-        Self { inner: Arc::new(Inner { config, clients: Mutex::default() }) }
+        Self { inner: Arc::new(Inner { config, clients: Mutex::default() }), names_images: true }
+    }
+
+    /// A client whose pulls leave all names as they are.
+    #[must_use]
+    pub fn without_naming(&self) -> Self {
+        Self { names_images: false, ..self.clone() }
     }
 
     /// Who else may have a domain's images, in the order to try.

@@ -137,9 +137,11 @@ impl Registry {
             }
         };
         sink.event(Event::status(format!("Digest: {digest}")));
-        store.tag(&id, &reference.with_digest(digest))?;
-        if reference.digest().is_none() {
-            store.tag(&id, reference)?;
+        if self.names_images {
+            store.tag(&id, &reference.with_digest(digest))?;
+            if reference.digest().is_none() {
+                store.tag(&id, reference)?;
+            }
         }
         Ok(Pulled { id, is_new: before != Some(id) })
     }

@@ -1,4 +1,6 @@
 //! Push: what the registry has is not sent again; what it has elsewhere is mounted.
+//!
+//! The images of a build for several platforms become one index.
 
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -8,9 +10,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use reqwest::{Method, StatusCode, header};
+use serde_json::json;
 use tokio::io::AsyncReadExt;
 
-use super::manifest::{CONFIG, Descriptor, Manifest, OCI_CONFIG, OCI_MANIFEST, SCHEMA2};
+use super::manifest::{CONFIG, Descriptor, LIST, Manifest, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST, SCHEMA2};
 use super::session::{NO_CREDENTIALS, Session, failure};
 use super::{Auth, Registry, registry_error};
 use crate::digest::Digest;
@@ -75,17 +78,38 @@ impl Registry {
     ) -> Result<()> {
         let image = store.resolve(reference).and_then(|id| store.image(&id));
         let image = image.ok_or_else(|| ImageError::NoSuchImage(reference.to_string()))?;
-        let layers = self.layers_of(store, &image)?;
-        for layer in layers.iter().rev() {
-            sink.event(Event::layer(layer.diff_id.short(), "Preparing"));
+        let images = store.platforms_of(image.clone());
+        for image in &images {
+            for layer in self.layers_of(store, image)?.iter().rev() {
+                sink.event(Event::layer(layer.diff_id.short(), "Preparing"));
+            }
         }
         let session = Session::open(self, reference.domain(), reference.path(), auth, "pull,push").await?;
         let push = Push { store: store.clone(), session, sink: sink.clone(), repository: reference.clone() };
+        let (media_type, bytes) = match &images[..] {
+            [image] => self.push_blobs(&push, image).await?,
+            _ => self.push_platforms(&push, &images).await?,
+        };
+        let digest = Digest::of(&bytes);
+        let size = bytes.len();
+        let tag = reference.tag().unwrap_or("latest");
+        push.retrying(async || push.manifest(tag, media_type, bytes.clone()).await).await?;
+        store.tag(&image.id, &reference.with_digest(digest))?;
+        if images.len() == 1 {
+            store.note_pulled(&digest, &Platform::best_here().to_string(), &image.id)?;
+        }
+        sink.event(Event::status(format!("{tag}: digest: {digest} size: {size}")));
+        let value = json!({"Tag": tag, "Digest": digest, "Size": size});
+        sink.event(Event::Aux { push: true, value });
+        Ok(())
+    }
+
+    /// Sends an image's layers and configuration, and returns its manifest with the media type.
+    async fn push_blobs(&self, push: &Push, image: &Image) -> Result<(&'static str, Vec<u8>)> {
+        let layers = self.layers_of(&push.store, image)?;
         let sent = stream::iter(layers.iter().rev().map(|layer| push.layer(layer)));
-        let mut sent: Vec<(Digest, Descriptor)> =
+        let sent: Vec<(Digest, Descriptor)> =
             sent.buffered(self.inner.config.uploads.max(1)).try_collect().await?;
-        sent.reverse();
-        let descriptors: Vec<Descriptor> = sent.into_iter().map(|(_, descriptor)| descriptor).collect();
         let config = Descriptor {
             media_type: CONFIG.into(),
             size: image.raw.len() as u64,
@@ -93,17 +117,24 @@ impl Registry {
             urls: Vec::new(),
         };
         push.bytes(&image.raw, &config).await?;
-        let (media_type, bytes) = manifest_of(config, descriptors)?;
-        let digest = Digest::of(&bytes);
-        let size = bytes.len();
-        let tag = reference.tag().unwrap_or("latest");
-        push.retrying(async || push.manifest(tag, media_type, bytes.clone()).await).await?;
-        store.tag(&image.id, &reference.with_digest(digest))?;
-        store.note_pulled(&digest, &Platform::best_here().to_string(), &image.id)?;
-        sink.event(Event::status(format!("{tag}: digest: {digest} size: {size}")));
-        let value = serde_json::json!({"Tag": tag, "Digest": digest, "Size": size});
-        sink.event(Event::Aux { push: true, value });
-        Ok(())
+        manifest_of(config, sent.into_iter().rev().map(|(_, descriptor)| descriptor).collect())
+    }
+
+    /// Sends each image under its digest, and returns their index with the media type.
+    async fn push_platforms(&self, push: &Push, images: &[Arc<Image>]) -> Result<(&'static str, Vec<u8>)> {
+        let (mut index_type, mut manifests) = (LIST, Vec::new());
+        for image in images {
+            let (media_type, bytes) = self.push_blobs(push, image).await?;
+            let digest = Digest::of(&bytes).to_string();
+            push.retrying(async || push.manifest(&digest, media_type, bytes.clone()).await).await?;
+            if media_type == OCI_MANIFEST {
+                index_type = OCI_INDEX;
+            }
+            let (size, platform) = (bytes.len(), image.platform());
+            manifests.push(json!({"mediaType": media_type, "size": size, "digest": digest, "platform": platform}));
+        }
+        let index = json!({"schemaVersion": 2, "mediaType": index_type, "manifests": manifests});
+        Ok((index_type, index.to_string().into_bytes()))
     }
 
     fn layers_of(&self, store: &Store, image: &Image) -> Result<Vec<Arc<Layer>>> {

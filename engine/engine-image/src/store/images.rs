@@ -185,7 +185,8 @@ impl Store {
             let Some(here) = current else { break };
             line.id = here.id.to_string();
             line.tags = index.tags_of(&here.id);
-            current = here.parent.and_then(|parent| index.images.get(&parent).cloned());
+            let parent = here.parent.filter(|_| here.next_platform().is_none());
+            current = parent.and_then(|parent| index.images.get(&parent).cloned());
         }
         lines
     }

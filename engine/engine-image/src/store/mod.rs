@@ -27,6 +27,7 @@ mod images;
 mod layers;
 mod lookup;
 mod pins;
+mod platforms;
 mod pulled;
 mod recover;
 mod references;

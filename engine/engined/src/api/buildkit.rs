@@ -16,6 +16,9 @@ use http::StatusCode;
 use serde::Serialize;
 use serde_json::json;
 use tokio::io::Join;
+use engine_build::BoxFuture;
+use engine_image::registry::Auth;
+use engine_image::{Reference, Sink};
 
 use super::call::{ApiError, ApiResult, Call};
 use super::prometheus::Metrics;
@@ -42,6 +45,10 @@ impl engine_buildkit::Engine for Backend {
 
     fn host_gateways(&self) -> Vec<IpAddr> {
         self.daemon.host_gateways()
+    }
+
+    fn push(&self, reference: Reference, auth: Auth, sink: Arc<dyn Sink>) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move { self.daemon.push(reference, auth, sink).await.map_err(|error| error.message) })
     }
 
     fn count_build(&self, succeeded: bool) {

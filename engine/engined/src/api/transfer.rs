@@ -142,6 +142,12 @@ pub(super) async fn push(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Ap
     };
     let reference = reference.map_err(ImageError::from)?;
     if let Some(platform) = call.query.platform("platform")? {
+        let image = d.image_store().lookup(&reference.to_string())?;
+        if d.image_store().platforms_of(image).len() > 1 {
+            return Err(ApiError::bad(format!(
+                "{reference} was built for several platforms, which are pushed together: leave out --platform, or build it for {platform} alone"
+            )));
+        }
         d.image_for(&reference.to_string(), Some(&platform))?;
     }
     let auth = call.registry_auth();

@@ -1,0 +1,56 @@
+//! The images of one build for several platforms, which share a name and are pushed as one index.
+//!
+//! A name points at the first. Each one's configuration ends with the ID of the next, which is also its parent: so the
+//! others are hidden, outlive a prune and go with the first, as the intermediate images of a classic build do, and
+//! earlier releases need to know nothing. Parents never come from a registry, so a pulled image cannot claim local ones.
+
+use std::sync::Arc;
+
+use super::{Image, Store};
+use crate::digest::ImageId;
+use crate::error::{ImageError, Result};
+use crate::platform::Platform;
+
+/// What takes the place of a configuration's last brace.
+fn link_to(next: &ImageId) -> String {
+    format!(r#","rmachine.index.next":"{next}"}}"#)
+}
+
+impl Image {
+    /// The image of the same build for the next platform.
+    pub(super) fn next_platform(&self) -> Option<ImageId> {
+        self.parent.filter(|parent| self.raw.ends_with(link_to(parent).as_bytes()))
+    }
+}
+
+impl Store {
+    /// As [`Store::add_image`], with one configuration for each platform. Returns the first, which stands for all.
+    pub fn add_platforms(&self, configs: Vec<Vec<u8>>) -> Result<Arc<Image>> {
+        let mut next: Option<Arc<Image>> = None;
+        for mut raw in configs.into_iter().rev() {
+            let parent = next.map(|image| image.id);
+            if let Some(parent) = &parent {
+                raw.pop();
+                raw.extend(link_to(parent).into_bytes());
+            }
+            let image = self.add_image(raw, parent)?;
+            if let Some(parent) = &parent {
+                // It may have been pulled before.
+                self.set_parent(&image.id, parent)?;
+            }
+            next = self.image(&image.id);
+        }
+        next.ok_or_else(|| ImageError::NotFound("the image has been removed".into()))
+    }
+
+    /// This image, and those that were built with it for other platforms.
+    pub fn platforms_of(&self, image: Arc<Image>) -> Vec<Arc<Image>> {
+        std::iter::successors(Some(image), |image| self.image(&image.next_platform()?)).collect()
+    }
+
+    /// The one of [`Store::platforms_of`] that suits `wanted` best.
+    pub fn for_platform(&self, image: Arc<Image>, wanted: &Platform) -> Option<Arc<Image>> {
+        let fitting = self.platforms_of(image).into_iter().filter(|image| wanted.runs(&image.platform()));
+        fitting.min_by_key(|image| wanted.rank(&image.platform()).unwrap_or(usize::MAX))
+    }
+}
