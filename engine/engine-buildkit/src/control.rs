@@ -79,7 +79,9 @@ pub(crate) fn worker(buildkit: &BuildKit) -> Worker {
         |Platform { os, architecture, variant, .. }| control::Platform { architecture, os, variant };
     Worker {
         id: "engine".into(),
-        labels: labels.map(|(name, value)| (format!("org.mobyproject.buildkit.worker.{name}"), value)).collect(),
+        labels: labels
+            .map(|(name, value)| (format!("org.mobyproject.buildkit.worker.{name}"), value))
+            .collect(),
         platforms: platforms.into_iter().map(platform).collect(),
         version: Some(version()),
     }

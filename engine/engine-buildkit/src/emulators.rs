@@ -30,7 +30,9 @@ fn served_by(handler: &str) -> &'static [&'static str] {
     let magic = field("magic ");
     let found = PLATFORMS.iter().find(|it| magic.starts_with(it.0) && magic.get(36..40) == Some(it.1));
     match found {
-        Some(&(_, _, platforms)) if handler.starts_with("enabled") && field("flags: ").contains('F') => platforms,
+        Some(&(_, _, platforms)) if handler.starts_with("enabled") && field("flags: ").contains('F') => {
+            platforms
+        }
         _ => &[],
     }
 }
@@ -44,7 +46,9 @@ mod tests {
         let handler = "enabled\ninterpreter /usr/bin/qemu-aarch64\nflags: POF\noffset 0\n\
                        magic 7f454c460201010000000000000000000200b700\nmask ffffffffffffff00fffffffffffffffffeffffff\n";
         assert_eq!(served_by(handler), ["linux/arm64"]);
-        for useless in [handler.replace("enabled", "disabled"), handler.replace("POF", "PO"), "enabled\n".into()] {
+        for useless in
+            [handler.replace("enabled", "disabled"), handler.replace("POF", "PO"), "enabled\n".into()]
+        {
             assert!(served_by(&useless).is_empty(), "{useless}");
         }
     }

@@ -9,11 +9,11 @@ use engine_build::solve::{Client, Solved};
 use engine_image::archive::{self, PackMode};
 use engine_image::{Event, ImageId, Reference};
 
-use crate::{Engine, files};
 use crate::messages::control::Typed;
 use crate::messages::session::Data;
 use crate::progress::{Reporter, Step};
 use crate::session::SessionClient;
+use crate::{Engine, files};
 use engine_grpc::{Receiver, Sender, Status};
 
 /// Attributes that are honoured, or that ask for what the engine does anyway.
@@ -90,7 +90,9 @@ impl Exports {
                 _ => self.store(solved, exporter, &step).await.map(|image| stored = Some(image)),
             };
             step.finish(result)?;
-            if let (Some(image), "moby" | "image", true) = (&mut stored, exporter.kind.as_str(), pushes(exporter)) {
+            if let (Some(image), "moby" | "image", true) =
+                (&mut stored, exporter.kind.as_str(), pushes(exporter))
+            {
                 for reference in names(exporter)? {
                     image.pushed = push(engine, reference.with_default_tag(), client, reporter).await?;
                 }
@@ -196,7 +198,11 @@ fn roots(solved: &Solved) -> Result<Vec<(String, OwnedFd)>, Status> {
 }
 
 /// Returns the bytes sent.
-async fn send_archive(roots: Vec<(String, OwnedFd)>, sender: &Sender, receiver: &mut Receiver) -> Result<u64, Status> {
+async fn send_archive(
+    roots: Vec<(String, OwnedFd)>,
+    sender: &Sender,
+    receiver: &mut Receiver,
+) -> Result<u64, Status> {
     let (mut pipe, mut pieces) = engine_image::pipe::pipe_out();
     // Ends with the archive, or when `pieces` is dropped.
     let packing = tokio::task::spawn_blocking(move || {

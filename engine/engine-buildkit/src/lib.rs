@@ -51,7 +51,12 @@ pub trait Engine: Send + Sync {
     fn host_gateways(&self) -> Vec<IpAddr>;
 
     /// Pushes a tag, as `POST /images/NAME/push` does.
-    fn push(&self, reference: Reference, auth: Auth, sink: Arc<dyn Sink>) -> BoxFuture<'_, Result<(), String>>;
+    fn push(
+        &self,
+        reference: Reference,
+        auth: Auth,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'_, Result<(), String>>;
 
     /// A build has ended: for the metrics.
     fn count_build(&self, succeeded: bool);

@@ -34,7 +34,8 @@ impl Daemon {
 
     /// As [`Self::image_for`], but of a build for several platforms it takes the one requested.
     pub(super) fn image_to_run(&self, name: &str, platform: Option<&Platform>) -> Result<Arc<Image>> {
-        let built = platform.and_then(|wanted| self.store.for_platform(self.store.lookup(name).ok()?, wanted));
+        let built =
+            platform.and_then(|wanted| self.store.for_platform(self.store.lookup(name).ok()?, wanted));
         built.map_or_else(|| self.image_for(name, platform), Ok)
     }
 

@@ -43,7 +43,9 @@ fn advice(program: &str, native: &str) -> Option<String> {
         ("amd64", "arm64" | "arm") | ("arm64", "amd64" | "386") => {
             "turn on emulation with `rmachine set --emulate MACHINE`".to_owned()
         }
-        _ => format!("install an emulator with `docker run --privileged --rm tonistiigi/binfmt --install {program}`"),
+        _ => format!(
+            "install an emulator with `docker run --privileged --rm tonistiigi/binfmt --install {program}`"
+        ),
     };
     Some(format!("the program is for linux/{program} and this machine is linux/{native}; {remedy}"))
 }

@@ -3,6 +3,7 @@
 //! Creating the host is a driver's job.
 
 mod cloud_init;
+mod emulation;
 mod host;
 mod hostbox;
 mod install;
@@ -11,6 +12,7 @@ mod member;
 mod settings;
 mod shell;
 
+pub use emulation::{Emulators, remove_emulators};
 pub use hostbox::{find_hostbox, host_arch, hostbox_for, require_hostbox};
 pub use install::{check_engine, provision, provision_host};
 pub use login::{generate_login_key, read_private_key, replace_login_key, wait_for_login};

@@ -16,6 +16,7 @@ mod diagnosis;
 mod directories;
 mod discovery;
 mod drivers;
+mod emulation;
 mod engine;
 mod failure;
 mod firewall;

@@ -30,7 +30,10 @@ pub(super) async fn resolve(
         Some(Source::Solved(solved)) => {
             let wanted = Platform::parse(&image.platform).unwrap_or_else(|_| Platform::best_here());
             let solved = solved.for_platform(&wanted).ok_or_else(|| {
-                format!("the target behind {} is not built for {wanted}: add that to its platforms", image.name)
+                format!(
+                    "the target behind {} is not built for {wanted}: add that to its platforms",
+                    image.name
+                )
             })?;
             return Ok(Base {
                 config: solved.image.clone(),

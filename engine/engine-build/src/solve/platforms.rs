@@ -36,7 +36,8 @@ fn in_order(texts: &[String], here: &Platform) -> Result<Vec<String>, String> {
     }
     let mut platforms: Vec<Platform> = Vec::new();
     for text in texts {
-        let platform = Platform::parse(text).map_err(|error| format!("failed to parse platform {text}: {error}"))?;
+        let platform =
+            Platform::parse(text).map_err(|error| format!("failed to parse platform {text}: {error}"))?;
         if !platforms.iter().any(|known| known.rank(&platform) == Some(0)) {
             platforms.push(platform);
         }

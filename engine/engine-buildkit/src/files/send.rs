@@ -144,11 +144,7 @@ fn list<'a>(root: BorrowedFd<'a>, name: &str, out: &mut Output) -> io::Result<Ve
 }
 
 /// Answers requests until their channel is closed.
-fn serve(
-    entries: &[Listed<'_>],
-    requested: &mpsc::Receiver<u32>,
-    out: &mut Output,
-) -> io::Result<()> {
+fn serve(entries: &[Listed<'_>], requested: &mpsc::Receiver<u32>, out: &mut Output) -> io::Result<()> {
     let mut buffer = vec![0; PIECE];
     loop {
         let id = match requested.try_recv() {
@@ -163,8 +159,7 @@ fn serve(
         let Listed { stat: entry, root, path } =
             entry.ok_or_else(|| io::Error::other(format!("the client requested the unknown file {id}")))?;
         if entry.size > 0 {
-            let mut file =
-                dirfd::open_file_in(*root, path).map_err(at(entry))?;
+            let mut file = dirfd::open_file_in(*root, path).map_err(at(entry))?;
             while let length @ 1.. = file.read(&mut buffer).map_err(at(entry))? {
                 out.send(&Packet {
                     kind: DATA,

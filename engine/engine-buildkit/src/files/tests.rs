@@ -24,9 +24,13 @@ impl Rig {
     /// With a client that serves the directory `source`.
     async fn new() -> Rig {
         Rig::with_client(|source, mut call| async move {
-            send_trees(vec![(String::new(), fs::File::open(source).unwrap().into())], &call.sender, &mut call.receiver)
-                .await
-                .map(drop)
+            send_trees(
+                vec![(String::new(), fs::File::open(source).unwrap().into())],
+                &call.sender,
+                &mut call.receiver,
+            )
+            .await
+            .map(drop)
         })
         .await
     }

@@ -131,7 +131,8 @@ impl Registry {
                 index_type = OCI_INDEX;
             }
             let (size, platform) = (bytes.len(), image.platform());
-            manifests.push(json!({"mediaType": media_type, "size": size, "digest": digest, "platform": platform}));
+            manifests
+                .push(json!({"mediaType": media_type, "size": size, "digest": digest, "platform": platform}));
         }
         let index = json!({"schemaVersion": 2, "mediaType": index_type, "manifests": manifests});
         Ok((index_type, index.to_string().into_bytes()))

@@ -39,7 +39,8 @@ impl Store {
     fn by_full_id(&self, text: &str) -> Option<Arc<Image>> {
         let id = text.parse::<Digest>().or_else(|_| Digest::from_hex(text)).ok()?;
         // After a push, buildx reports the manifest's digest as the image's ID.
-        let named = || self.index().references.iter().find(|(name, _)| name.digest() == Some(&id)).map(|it| *it.1);
+        let named =
+            || self.index().references.iter().find(|(name, _)| name.digest() == Some(&id)).map(|it| *it.1);
         self.image(&id).or_else(|| self.image(&named()?))
     }
 

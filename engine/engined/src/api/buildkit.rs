@@ -5,20 +5,17 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use engine_build::BuildOptions;
 use engine_build::solve::Solver;
+use engine_build::{BoxFuture, BuildOptions};
 use engine_buildkit::{BuildKit, HttpBuild, SessionHead, State};
 use engine_daemon::Daemon;
 use engine_http::{BoxRead, BoxWrite};
-use engine_image::Event;
-use engine_image::registry::AuthConfigs;
+use engine_image::registry::{Auth, AuthConfigs};
+use engine_image::{Event, Reference, Sink};
 use http::StatusCode;
 use serde::Serialize;
 use serde_json::json;
 use tokio::io::Join;
-use engine_build::BoxFuture;
-use engine_image::registry::Auth;
-use engine_image::{Reference, Sink};
 
 use super::call::{ApiError, ApiResult, Call};
 use super::prometheus::Metrics;
@@ -47,7 +44,12 @@ impl engine_buildkit::Engine for Backend {
         self.daemon.host_gateways()
     }
 
-    fn push(&self, reference: Reference, auth: Auth, sink: Arc<dyn Sink>) -> BoxFuture<'_, Result<(), String>> {
+    fn push(
+        &self,
+        reference: Reference,
+        auth: Auth,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move { self.daemon.push(reference, auth, sink).await.map_err(|error| error.message) })
     }
 

@@ -29,6 +29,7 @@ use crate::commands::cluster::join;
 use crate::commands::each;
 use crate::commands::power::bring_up;
 use crate::context::Context;
+use crate::emulation::Change;
 use crate::failure::Failure;
 use crate::keys::{MachineKeys, machine_keys, sync_store_keys};
 use crate::machine::Machine;
@@ -70,6 +71,9 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     let prepare = |name| prepare::prepare(context, kind, args, name);
     let prepared = names.iter().map(prepare).collect::<Result<Vec<_>, _>>()?;
     kubernetes::check(context, args, request.as_ref(), &prepared)?;
+    for it in prepared.iter().filter(|_| args.emulate) {
+        Change::new(context, &it.machine, true)?;
+    }
     let on_switch = prepared.iter().any(|it| it.machine.switch().is_some());
     let plan = if on_switch { cluster::plan(context, args, &names)? } else { None };
     let routed = prepared.iter().find_map(|it| cluster::to_join_after_boot(args, &it.machine));
@@ -182,6 +186,9 @@ fn finish(
     });
     up?;
     synced?;
+    if args.emulate {
+        printer.step(&Change::new(context, machine, true)?.apply(machine)?);
+    }
     if let Some(cluster) = cluster::to_join_after_boot(args, machine) {
         join::join_new(context, &cluster, machine, args.cluster_address, printer)?;
     }

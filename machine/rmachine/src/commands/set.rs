@@ -12,6 +12,7 @@ use crate::autostart;
 use crate::commands::confirm::Force;
 use crate::commands::power::{locked, restart_all};
 use crate::context::Context;
+use crate::emulation::Change;
 use crate::failure::Failure;
 use crate::machine::{Machine, READY_LIMIT, name_or_default};
 use crate::workstation::Sharing;
@@ -35,6 +36,11 @@ pub(crate) struct Set {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_parser = crate::cli::go_bool)]
     ssh_agent: Option<bool>,
+    /// Run and build images of the other architecture too, with QEMU's
+    /// user-mode emulators
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_parser = crate::cli::go_bool)]
+    emulate: Option<bool>,
     /// Restart the machine now, so that it has the new values
     #[arg(long)]
     restart: bool,
@@ -53,6 +59,7 @@ impl Set {
             self.workstation_settings.is_some(),
             self.autostart.is_some(),
             self.ssh_agent.is_some(),
+            self.emulate.is_some(),
             self.restart,
         ];
         !changes.contains(&true)
@@ -89,9 +96,14 @@ fn change(context: &Context, machine: &mut Machine, args: &Set) -> Result<bool, 
         crate::ports::agent::check(machine.kind)?;
     }
     let engine = args.engine.check(machine, args.force.answer())?;
+    let emulation =
+        args.emulate.map(|is_wanted| Change::for_running(context, machine, is_wanted)).transpose()?;
 
-    // First, because it alone may still fail for a reason of its own; it is then rolled back.
+    // First, because it may still fail for a reason of its own; it is then rolled back.
     engine.map_or(Ok(()), |plan| plan.apply(context, machine))?;
+    if let Some(change) = emulation {
+        eprintln!("{} {}", machine.record.name, change.apply(machine)?);
+    }
     args.ssh_agent.map_or(Ok(()), |is_wanted| crate::ports::agent::set(context, machine, is_wanted))?;
     let mut waits_for_restart = args.resources.apply(context, machine)?;
     if let Some(sharing) = args.workstation_settings {

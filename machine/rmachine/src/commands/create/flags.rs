@@ -46,6 +46,10 @@ pub(crate) struct Create {
     /// Let containers use your ssh agent, at /run/host-services/ssh-auth.sock
     #[arg(long)]
     pub(super) ssh_agent: bool,
+    /// Run and build images of the other architecture too, with QEMU's
+    /// user-mode emulators
+    #[arg(long)]
+    pub(super) emulate: bool,
     /// Seconds that the machine may take until it is ready
     #[arg(long, visible_alias = "qemu-ready-timeout", default_value_t = READY_LIMIT.as_secs())]
     #[arg(value_name = "SECONDS")]
