@@ -20,6 +20,7 @@ mod networks;
 mod normal;
 mod own_client;
 mod persistence;
+mod platforms;
 mod registries;
 mod released;
 mod restart;
