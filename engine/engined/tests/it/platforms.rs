@@ -8,7 +8,8 @@ const CROSS: &str = "FROM --platform=$BUILDPLATFORM busybox AS build\nRUN cat /p
     ARG BUILDARCH TARGETARCH\nRUN mkdir -p /out/a && echo $BUILDARCH to $TARGETARCH >/out/a/arch && cp /shared /out\n\
     FROM scratch\nCOPY --from=build /out /\nCMD [\"/none\"]\n";
 /// Defines `arch_in [OPTION…] IMAGE`, which prints the image's `/a/arch` without running it.
-const ARCH_IN: &str = "arch_in() { c=$(docker create \"$@\"); docker cp $c:/a/arch - | tar -xO; docker rm $c >&2; }";
+const ARCH_IN: &str =
+    "arch_in() { c=$(docker create \"$@\"); docker cp $c:/a/arch - | tar -xO; docker rm $c >&2; }";
 
 #[test]
 fn two_platforms_are_pushed_as_one_index() {
@@ -20,7 +21,8 @@ fn two_platforms_are_pushed_as_one_index() {
     user.prints(&build, false, &["[linux/arm64 build 3/3]", "failed to push 127.0.0.1:5000/app:latest"]);
     user.must(&format!("echo secret | docker login -u user --password-stdin 127.0.0.1:5000; {build}"));
     let format = "{{.Manifest.Digest}}{{range .Manifest.Manifests}} {{.Platform.Architecture}}{{end}}";
-    let inspect = |name: &str| user.must(&format!("docker buildx imagetools inspect --format '{format}' {name}"));
+    let inspect =
+        |name: &str| user.must(&format!("docker buildx imagetools inspect --format '{format}' {name}"));
     let index = inspect(app);
     let digest = index.strip_suffix(" amd64 arm64").expect(&index);
     user.must(&format!("grep '\"containerimage.digest\": \"{digest}\"' metadata"));
@@ -89,7 +91,8 @@ fn a_foreign_program_fails_with_the_cause_and_the_setting() {
         "FROM --platform=$BUILDPLATFORM busybox AS image\nCOPY foreign script /\nFROM image\nRUN [\"/foreign\"]\n",
     );
     user.must("docker build --platform linux/arm64 --target image -t foreign .");
-    let explained = ["the program is for linux/arm64 and this machine is linux/amd64", "rmachine set --emulate"];
+    let explained =
+        ["the program is for linux/arm64 and this machine is linux/amd64", "rmachine set --emulate"];
     user.must("docker run -d --name running --network none foreign sleep 999");
     for line in [
         "docker run --platform linux/arm64 foreign /foreign",
@@ -99,5 +102,9 @@ fn a_foreign_program_fails_with_the_cause_and_the_setting() {
     ] {
         user.prints(line, false, &explained);
     }
-    user.prints("docker run foreign true", true, &["The requested image's platform (linux/arm64) does not match"]);
+    user.prints(
+        "docker run foreign true",
+        true,
+        &["The requested image's platform (linux/arm64) does not match"],
+    );
 }
