@@ -1,17 +1,20 @@
 //! The upgrade of a request, and numbered streams on either transport.
 
+use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
 use engine_http::websocket::{self, Piece};
 use engine_http::{BoxRead, Exchange, Head};
 use http::StatusCode;
-use tokio::io::BufReader;
+use tokio::io::{AsyncReadExt, BufReader};
 
 use crate::headers::Headers;
 use crate::sender::{Sender, Transport};
 use crate::spdy;
 
+/// Begins the name of a WebSocket's subprotocol whose messages are the bytes of a SPDY connection.
+const TUNNEL: &str = "SPDY/3.1+";
 /// A WebSocket message on this stream names a stream that has ended (`v5.channel.k8s.io`).
 const END_OF_STREAM: u8 = 255;
 /// How long the answer to a client's goodbye may take to leave.
@@ -50,6 +53,28 @@ enum Reader {
     WebSocket(websocket::Reader, Option<u8>),
 }
 
+/// Where the bytes of SPDY come from.
+pub(crate) enum Source {
+    Plain(BoxRead),
+    /// With what is unread of the last piece.
+    Tunnel(websocket::Reader, VecDeque<u8>),
+}
+
+impl Source {
+    /// Not cancel-safe.
+    pub(crate) async fn read(&mut self, bytes: &mut [u8], sender: &Sender) -> io::Result<()> {
+        match self {
+            Source::Plain(io) => io.read_exact(bytes).await.map(drop),
+            Source::Tunnel(reader, unread) => {
+                while unread.len() < bytes.len() {
+                    unread.extend(next_piece(reader, sender).await?.1);
+                }
+                io::Read::read_exact(unread, bytes)
+            }
+        }
+    }
+}
+
 impl Connection {
     /// `None` if the request was refused.
     pub(crate) async fn upgrade(exchange: &mut Exchange, served: &Protocols) -> io::Result<Option<Self>> {
@@ -70,11 +95,16 @@ impl Connection {
         fields.retain(|(_, value)| !value.is_empty());
         let (read, write, _) = exchange.upgrade(upgrade, &fields).await?.into_parts();
         let read: BoxRead = Box::new(BufReader::new(read));
-        let reader = match transport {
-            Transport::Spdy => Reader::Spdy(spdy::Reader::new(read)),
-            Transport::WebSocket => Reader::WebSocket(websocket::Reader::new(read), None),
+        let is_tunneled = protocol.starts_with(TUNNEL);
+        let (transport, reader) = match transport {
+            Transport::Spdy => (transport, Reader::Spdy(spdy::Reader::new(Source::Plain(read)))),
+            Transport::WebSocket if is_tunneled => {
+                let source = Source::Tunnel(websocket::Reader::new(read), VecDeque::new());
+                (Transport::Spdy, Reader::Spdy(spdy::Reader::new(source)))
+            }
+            Transport::WebSocket => (transport, Reader::WebSocket(websocket::Reader::new(read), None)),
         };
-        Ok(Some(Self { protocol, sender: Sender::new(transport, write), reader, has_replied: false }))
+        Ok(Some(Self { protocol, sender: Sender::new(transport, is_tunneled, write), reader, has_replied: false }))
     }
 
     /// An error when the client has left. Not cancel-safe.
@@ -108,22 +138,10 @@ async fn next_message(
     sender: &Sender,
 ) -> io::Result<Frame> {
     loop {
-        let mut bytes = match reader.next().await? {
-            Piece::Start(bytes) => {
-                *stream = None;
-                bytes
-            }
-            Piece::More(bytes) => bytes,
-            Piece::Ping(payload) => {
-                sender.control(websocket::frame(websocket::PONG, &payload)).await?;
-                continue;
-            }
-            Piece::Close(payload) => {
-                sender.control(websocket::frame(websocket::CLOSE, &payload)).await?;
-                let _ = tokio::time::timeout(GOODBYE, sender.flush()).await;
-                return Err(io::ErrorKind::ConnectionAborted.into());
-            }
-        };
+        let (is_start, mut bytes) = next_piece(reader, sender).await?;
+        if is_start {
+            *stream = None;
+        }
         if stream.is_none() && !bytes.is_empty() {
             *stream = Some(bytes.remove(0));
         }
@@ -131,6 +149,22 @@ async fn next_message(
             (Some(END_OF_STREAM), Some(id)) => return Ok(Frame::End(id.into())),
             (Some(id), Some(_)) => return Ok(Frame::Data(id.into(), bytes)),
             _ => {}
+        }
+    }
+}
+
+/// The next bytes of a message, and whether they are its first. Answers control frames meanwhile.
+async fn next_piece(reader: &mut websocket::Reader, sender: &Sender) -> io::Result<(bool, Vec<u8>)> {
+    loop {
+        match reader.next().await? {
+            Piece::Start(bytes) => return Ok((true, bytes)),
+            Piece::More(bytes) => return Ok((false, bytes)),
+            Piece::Ping(payload) => sender.websocket_control(websocket::PONG, &payload).await?,
+            Piece::Close(payload) => {
+                sender.websocket_control(websocket::CLOSE, &payload).await?;
+                let _ = tokio::time::timeout(GOODBYE, sender.flush()).await;
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
         }
     }
 }

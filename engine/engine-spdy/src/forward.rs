@@ -1,7 +1,8 @@
 //! The protocol of port forwarding: a `data` and an `error` stream for each TCP connection.
 //!
-//! With SPDY the client opens such a pair whenever it likes, joined by the header `requestid`. A WebSocket carries one
-//! connection for each port that was named beforehand, and each of its streams starts with the port's number.
+//! With SPDY the client opens such a pair whenever it likes, joined by the header `requestid`; crictl may tunnel that
+//! through a WebSocket. A plain WebSocket carries one connection for each port that was named beforehand, and each of its
+//! streams starts with the port's number.
 //!
 //! Only a failure to connect is reported as an error, because kubectl then gives up all its connections.
 
@@ -21,7 +22,7 @@ use crate::headers::Headers;
 use crate::sender::{PIECE, Sender, Transport};
 
 const PROTOCOLS: Protocols =
-    Protocols { spdy: &["portforward.k8s.io"], websocket: &["v4.channel.k8s.io", ""] };
+    Protocols { spdy: &["portforward.k8s.io"], websocket: &["SPDY/3.1+portforward.k8s.io", "v4.channel.k8s.io", ""] };
 
 /// Connections at once for one client, including those of which it has opened only one stream.
 const MOST_CONNECTIONS: usize = 1024;

@@ -33,6 +33,8 @@ pub(crate) enum Transport {
 #[derive(Clone)]
 pub(crate) struct Sender {
     pub transport: Transport,
+    /// Each frame of SPDY travels as a message of a WebSocket.
+    is_tunneled: bool,
     queue: mpsc::UnboundedSender<(Vec<u8>, OwnedSemaphorePermit)>,
     data_room: Arc<Semaphore>,
     control_room: Arc<Semaphore>,
@@ -40,11 +42,11 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    pub(crate) fn new(transport: Transport, mut io: BoxWrite) -> Self {
+    pub(crate) fn new(transport: Transport, is_tunneled: bool, mut io: BoxWrite) -> Self {
         let (queue, mut frames) = mpsc::unbounded_channel::<(Vec<u8>, OwnedSemaphorePermit)>();
         let ping = match transport {
-            Transport::Spdy => spdy::ping(),
-            Transport::WebSocket => websocket::frame(websocket::PING, &[]),
+            Transport::Spdy if !is_tunneled => spdy::ping(),
+            _ => websocket::frame(websocket::PING, &[]),
         };
         let mut writer = JoinSet::new();
         writer.spawn(async move {
@@ -58,7 +60,7 @@ impl Sender {
         });
         let room = |frames| Arc::new(Semaphore::new(frames));
         let (data_room, control_room) = (room(DATA_FRAMES), room(CONTROL_FRAMES));
-        Self { transport, queue, data_room, control_room, _writer: Arc::new(writer) }
+        Self { transport, is_tunneled, queue, data_room, control_room, _writer: Arc::new(writer) }
     }
 
     pub(crate) async fn data(&self, id: u32, bytes: &[u8]) -> io::Result<()> {
@@ -69,7 +71,7 @@ impl Sender {
                     websocket::frame(websocket::BINARY, &[&[id as u8][..], piece].concat())
                 }
             };
-            self.push(&self.data_room, frame).await?;
+            self.push(&self.data_room, self.wrapped(frame)).await?;
         }
         Ok(())
     }
@@ -83,13 +85,18 @@ impl Sender {
     }
 
     pub(crate) async fn control(&self, frame: Vec<u8>) -> io::Result<()> {
-        self.push(&self.control_room, frame).await
+        self.push(&self.control_room, self.wrapped(frame)).await
+    }
+
+    /// A control frame of the WebSocket itself, whatever it carries.
+    pub(crate) async fn websocket_control(&self, opcode: u8, payload: &[u8]) -> io::Result<()> {
+        self.push(&self.control_room, websocket::frame(opcode, payload)).await
     }
 
     /// Sends what is left and gives the client time to close, which the reader sees.
     pub(crate) async fn finish(&self) -> io::Result<()> {
         if self.transport == Transport::WebSocket {
-            self.control(websocket::frame(websocket::CLOSE, &websocket::NORMAL)).await?;
+            self.websocket_control(websocket::CLOSE, &websocket::NORMAL).await?;
         }
         self.flush().await;
         tokio::time::sleep(LINGER).await;
@@ -107,6 +114,10 @@ impl Sender {
     /// Resolves when a write has failed.
     pub(crate) async fn broken(&self) {
         self.queue.closed().await;
+    }
+
+    fn wrapped(&self, frame: Vec<u8>) -> Vec<u8> {
+        if self.is_tunneled { websocket::frame(websocket::BINARY, &frame) } else { frame }
     }
 
     async fn push(&self, room: &Arc<Semaphore>, frame: Vec<u8>) -> io::Result<()> {

@@ -5,10 +5,7 @@
 
 use std::io;
 
-use engine_http::BoxRead;
-use tokio::io::AsyncReadExt;
-
-use crate::connection::Frame;
+use crate::connection::{Frame, Source};
 use crate::headers::{self, Decoder};
 use crate::invalid;
 use crate::sender::Sender;
@@ -48,7 +45,7 @@ pub(crate) fn refusal(id: u32) -> Vec<u8> {
 }
 
 pub(crate) struct Reader {
-    io: BoxRead,
+    source: Source,
     headers: Decoder,
     /// The stream of the current frame, what is unread of its data, and whether the stream ends with it.
     id: u32,
@@ -57,22 +54,24 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    pub(crate) fn new(io: BoxRead) -> Self {
-        Self { io, headers: Decoder::default(), id: 0, left: 0, ends: false }
+    pub(crate) fn new(source: Source) -> Self {
+        Self { source, headers: Decoder::default(), id: 0, left: 0, ends: false }
     }
 
     /// Answers pings meanwhile. Not cancel-safe.
     pub(crate) async fn next(&mut self, sender: &Sender) -> io::Result<Frame> {
         loop {
             if self.left > 0 {
-                let bytes = self.read(self.left.min(PIECE)).await?;
+                let bytes = self.read(self.left.min(PIECE), sender).await?;
                 self.left -= bytes.len();
                 return Ok(Frame::Data(self.id, bytes));
             }
             if std::mem::take(&mut self.ends) {
                 return Ok(Frame::End(self.id));
             }
-            let head = self.io.read_u64().await?;
+            let mut head = [0; 8];
+            self.source.read(&mut head, sender).await?;
+            let head = u64::from_be_bytes(head);
             let (kind, flags, length) = ((head >> 32) as u32, (head >> 24) as u8, head as usize & 0xff_ffff);
             if kind <= ID_MASK {
                 (self.id, self.left, self.ends) = (kind, length, flags & FIN != 0);
@@ -81,7 +80,7 @@ impl Reader {
             if kind >> 16 != CONTROL >> 16 || length > PIECE {
                 return Err(invalid("a control frame is too long, or not of SPDY/3"));
             }
-            let payload = self.read(length).await?;
+            let payload = self.read(length, sender).await?;
             let truncated = || invalid("a control frame is truncated");
             let (id, rest) = payload.split_first_chunk::<4>().ok_or_else(truncated)?;
             self.id = u32::from_be_bytes(*id) & ID_MASK;
@@ -102,9 +101,9 @@ impl Reader {
         }
     }
 
-    async fn read(&mut self, length: usize) -> io::Result<Vec<u8>> {
+    async fn read(&mut self, length: usize, sender: &Sender) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; length];
-        self.io.read_exact(&mut bytes).await?;
+        self.source.read(&mut bytes, sender).await?;
         Ok(bytes)
     }
 }

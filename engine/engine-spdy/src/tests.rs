@@ -236,6 +236,32 @@ async fn connections_are_forwarded_until_either_side_ends() {
 }
 
 #[tokio::test]
+async fn spdy_is_tunneled_through_a_websocket_however_its_messages_are_cut() {
+    let (listener, port) = listen().await;
+    let fields = WEBSOCKET.replace("v4.channel.k8s.io", "SPDY/3.1+portforward.k8s.io");
+    let mut client = Client::connect("1", &fields).await;
+    assert!(client.head.contains("Protocol: SPDY/3.1+portforward.k8s.io\r\n"), "{}", client.head);
+    let (port, mut bytes) = (port.to_string(), Vec::new());
+    for (id, kind) in [(1_u32, "error"), (3, "data")] {
+        let headers = block(&mut client.deflater, &["streamtype", kind, "port", &port, "requestid", "0"]);
+        bytes.extend(frame(SYN_STREAM, 0, &[&id.to_be_bytes()[..], &[0; 6], &headers].concat()));
+    }
+    bytes.extend(frame(3, 0, b"?"));
+    for piece in bytes.chunks(5) {
+        client.send_message(piece).await;
+    }
+    assert_eq!([client.message().await, client.message().await], [spdy::reply(1, true), spdy::reply(3, false)]);
+    let (mut socket, _) = listener.accept().await.unwrap();
+    assert_eq!(socket.read_u8().await.unwrap(), b'?');
+    socket.write_all(b"!").await.unwrap();
+    assert_eq!(client.message().await, frame(3, 0, b"!"));
+    // A ping of the WebSocket gets a pong, not a message.
+    client.io.write_all(&[0x89, 0x80, 0, 0, 0, 0]).await.unwrap();
+    assert_eq!(client.io.read_u16().await.unwrap(), 0x8a00);
+    client.leave().await;
+}
+
+#[tokio::test]
 async fn a_client_that_does_not_read_holds_the_port_up_and_can_still_send() {
     let (listener, port) = listen().await;
     let mut client = Client::connect("1", SPDY).await;
