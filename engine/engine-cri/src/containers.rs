@@ -1,6 +1,7 @@
 //! The life of a pod's container: created, running, exited, removed. It never goes back.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use engine_grpc::{Code, Status};
@@ -71,7 +72,7 @@ pub(crate) fn watch(cri: &Arc<Cri>, container: &Arc<Container>, program: Program
     tokio::spawn(async move {
         let exit = program.wait().await;
         let _lock = container.lifecycle.lock().await;
-        if container.program().is_some() {
+        if container.program().is_some() && !cri.is_going_down.load(Ordering::Relaxed) {
             finish(&cri, &container, translate::ending(&exit)).await;
         }
     });

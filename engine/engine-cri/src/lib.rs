@@ -18,6 +18,7 @@ mod network;
 mod records;
 mod recover;
 mod sandboxes;
+mod shutdown;
 mod state;
 mod stats;
 mod status;
@@ -29,6 +30,7 @@ pub mod proto {
     include!(concat!(env!("OUT_DIR"), "/cri.rs"));
 }
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use engine_daemon::{BoxFuture, Daemon};
@@ -51,6 +53,8 @@ pub struct Cri {
     layers: stats::Layers,
     /// Held while an image is removed.
     image_removal: Mutex<()>,
+    /// Containers end because the machine does.
+    is_going_down: AtomicBool,
 }
 
 impl Cri {
@@ -65,6 +69,7 @@ impl Cri {
                 streaming: streaming::Server::default(),
                 layers: stats::Layers::default(),
                 image_removal: Mutex::default(),
+                is_going_down: AtomicBool::new(false),
             });
             recover::recover(&cri).await;
             cri

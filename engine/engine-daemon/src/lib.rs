@@ -80,7 +80,7 @@ pub use events::Event;
 pub use exec::{ExecSession, ExecState};
 pub use networks::{NetRecord, Role};
 pub use reload::Live;
-pub use shutdown::Ending;
+pub use shutdown::{Ending, cannot_react};
 pub use swarm::SWARM_EVENT_TYPES;
 pub use update::Commit;
 

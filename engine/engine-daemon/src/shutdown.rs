@@ -130,10 +130,15 @@ impl Daemon {
 
 /// A container without a stop timeout of its own, whose first process will never see the signal, as `sleep` does not.
 fn would_wait_in_vain(record: &Record) -> bool {
-    let read = |name| std::fs::read_to_string(format!("/proc/{}/{name}", record.state.pid())).ok();
     let number = signal::parse(&record.config.stop_signal).unwrap_or(signal::TERM);
-    record.config.stop_timeout.is_none()
-        && read("status").zip(read("syscall")).is_some_and(|(status, call)| is_deaf(&status, &call, number))
+    record.config.stop_timeout.is_none() && cannot_react(record.state.pid(), number)
+}
+
+/// Whether a container's first process has no way to react to a signal, so that waiting for it gains nothing.
+#[must_use]
+pub fn cannot_react(pid: i32, signal: i32) -> bool {
+    let read = |name| std::fs::read_to_string(format!("/proc/{pid}/{name}")).ok();
+    read("status").zip(read("syscall")).is_some_and(|(status, call)| is_deaf(&status, &call, signal))
 }
 
 /// The kernel drops a signal that the first process of a namespace neither handles, blocks nor waits for.

@@ -110,9 +110,11 @@ fn serve(config: Config, builder: &options::BuilderConfig, args: Vec<OsString>) 
             reloading.abort();
             swarm.abort();
             supervisor::notify(sd_notify::NotifyState::Stopping);
-            daemon.wind_down(Box::pin(supervisor::is_shutting_down()), supervisor::extend_timeout).await
+            let pods = cri.wind_down(Box::pin(supervisor::is_shutting_down()), supervisor::extend_timeout);
+            let containers = daemon.wind_down(Box::pin(supervisor::is_shutting_down()), supervisor::extend_timeout);
+            tokio::join!(pods, containers).1
         };
-        let ending = listen::serve(listeners, api, metrics, cri, until).await;
+        let ending = listen::serve(listeners, api, metrics, cri.clone(), until).await;
         recording.abort();
         daemon.stop_containers(ending).await;
         anyhow::Ok(())

@@ -26,7 +26,8 @@ use crate::supervisor::{Socket, Sockets};
 /// Connections served at once on unix sockets, and as many on TCP: remote clients cannot lock out local ones.
 pub(crate) const CONNECTIONS: usize = 4096;
 const METRICS_CONNECTIONS: usize = 256;
-const CRI_CONNECTIONS: usize = 256;
+/// critest opens two for each of its cases, and closes none.
+const CRI_CONNECTIONS: usize = 4096;
 const HANDSHAKE: Duration = Duration::from_secs(15);
 /// Bytes the kernel keeps for a client that has not read them yet.
 const SEND_ROOM: usize = 512 * 1024;

@@ -1,6 +1,7 @@
 //! CRI on the engine's socket, called as kubelet and critest call it.
 
 mod containers;
+mod critest;
 mod images;
 mod node;
 mod pods;

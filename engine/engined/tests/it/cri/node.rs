@@ -43,16 +43,21 @@ pub(crate) fn bind(source: &Path, target: &str) -> Mount {
 impl Node {
     /// `None` if the test cannot run here, which is reported.
     pub(crate) fn start(programs: &[&str]) -> Option<Node> {
+        let node = Node::start_without_range(programs)?;
+        let runtime_config = Some(RuntimeConfig { network_config: Some(text("10.244.3.0/24")) });
+        node.must::<()>("UpdateRuntimeConfig", &UpdateRuntimeConfigRequest { runtime_config });
+        Some(node)
+    }
+
+    /// An engine that no kubelet has configured.
+    pub(crate) fn start_without_range(programs: &[&str]) -> Option<Node> {
         if let Err(reason) = engine::needs(&[programs, &["busybox"]].concat()) {
             must_run::skip(&reason);
             return None;
         }
         let engine = Engine::start(Path::new(env!("CARGO_BIN_EXE_engined"))).expect("the engine starts");
         engine.import_busybox().expect("busybox is imported");
-        let node = Node { engine, names: AtomicU32::new(0) };
-        let runtime_config = Some(RuntimeConfig { network_config: Some(text("10.244.3.0/24")) });
-        node.must::<()>("UpdateRuntimeConfig", &UpdateRuntimeConfigRequest { runtime_config });
-        Some(node)
+        Some(Node { engine, names: AtomicU32::new(0) })
     }
 
     pub(crate) fn call<R: Message + Default>(

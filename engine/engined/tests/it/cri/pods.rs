@@ -12,13 +12,13 @@ use test_kit::eventually;
 
 use super::node::{Node, PATIENCE, SERVER, bind, pod_security, security, text};
 
-const WEB_SERVER: &str = "echo hello >/tmp/index.html; httpd -p 80 -h /tmp; echo up; sleep 300";
+pub(super) const WEB_SERVER: &str = "echo hello >/tmp/index.html; httpd -p 80 -h /tmp; echo up; sleep 300";
 
-fn address(node: &Node, pod: &str) -> String {
+pub(super) fn address(node: &Node, pod: &str) -> String {
     node.pod_status(pod).network.expect("a network").ip
 }
 
-fn fetch(node: &Node, address: &str) -> String {
+pub(super) fn fetch(node: &Node, address: &str) -> String {
     let mut client = node.engine.inside("busybox");
     let output = client
         .args(["wget", "-Y", "off", "-qO-", &format!("http://{address}/")])
@@ -27,7 +27,7 @@ fn fetch(node: &Node, address: &str) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-fn publish(config: &mut PodSandboxConfig) {
+pub(super) fn publish(config: &mut PodSandboxConfig) {
     config.port_mappings = vec![PortMapping { container_port: 80, host_port: 8080, ..Default::default() }];
 }
 
@@ -206,4 +206,35 @@ fn pods_outlive_the_engine_and_dockers_cleaning_but_not_a_reboot() {
         node.must::<()>("RemovePodSandbox", &Text { text: id });
     }
     assert_clean(&node);
+}
+
+#[test]
+fn pods_end_in_order_when_the_machine_goes_down_and_do_not_count_as_completed() {
+    let Some(mut node) = Node::start(&[]) else { return };
+    let pod = node.pod(|_| {});
+    let annotated = |config: &mut ContainerConfig| {
+        let hook = r#"{"exec":{"command":["sh","-c","echo hook >/note"]}}"#;
+        config.annotations.insert("io.kubernetes.container.preStopHandler".into(), hook.into());
+        config.annotations.insert("io.kubernetes.pod.terminationGracePeriod".into(), "300".into());
+    };
+    let script = "trap 'sleep 1; cat /note; exit 0' TERM; echo up; while :; do sleep 300 & wait; done";
+    let database = node.launch(&pod, script, annotated);
+    let deaf = node.launch(&pod, "echo up; exec sleep 300", annotated);
+    node.wait_for_log(&database, "up");
+    node.wait_for_log(&deaf, "up");
+    let log = node.status(&database).log_path;
+
+    node.engine.mounted(
+        "mount -t tmpfs programs /usr/sbin && printf '#!/bin/sh\necho stopping' >/usr/sbin/systemctl \
+         && chmod +x /usr/sbin/systemctl",
+    );
+    kill(Pid::from_raw(node.engine.pid() as i32), Signal::SIGTERM).unwrap();
+    eventually("the engine ends", PATIENCE, || !node.path("pid").exists());
+    assert!(fs::read_to_string(log).unwrap().ends_with(" hook\n"));
+
+    node.engine.kill();
+    let exec_root = node.path("exec");
+    node.engine.mounted(&format!("umount /usr/sbin && rm -r {}/shim/{database}", exec_root.display()));
+    node.engine.start_again().unwrap();
+    assert_eq!(node.exit(&database), (255, "Unknown".into()));
 }

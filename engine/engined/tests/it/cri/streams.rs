@@ -8,7 +8,7 @@ use engine_grpc::{Code, Status};
 use nix::sched::{CloneFlags, setns};
 use test_kit::eventually;
 
-use super::node::{Node, PATIENCE, SERVER, text};
+use super::node::{Node, PATIENCE, SERVER, pod_security, text};
 
 fn shell(script: &str) -> Vec<String> {
     ["sh", "-c", script].map(str::to_owned).into()
@@ -151,11 +151,16 @@ fn the_end_of_an_attached_stdin_reaches_the_program_only_with_stdin_once() {
 #[test]
 fn a_port_on_the_pods_loopback_is_forwarded() {
     let Some(node) = Node::start(&[]) else { return };
-    let pod = node.pod(|_| {});
-    let id =
-        node.launch(&pod, "echo page > /tmp/a; httpd -h /tmp -p 127.0.0.1:80; echo up; sleep 300", |_| {});
-    node.wait_for_log(&id, "up");
-    let url = node.must("PortForward", &PortForwardRequest { pod_sandbox_id: pod, port: vec![80, 81] });
+    let on_node = NamespaceOption { network: NamespaceMode::Node.into(), ..Default::default() };
+    let pods = [node.pod(|_| {}), node.pod(|config| pod_security(config).namespace_options = Some(on_node))];
+    let [url, of_node] = pods.map(|pod| {
+        let script = "echo page > /tmp/a; httpd -h /tmp -p 127.0.0.1:80; echo up; sleep 300";
+        node.wait_for_log(&node.launch(&pod, script, |_| {}), "up");
+        node.must::<Text>("PortForward", &PortForwardRequest { pod_sandbox_id: pod, port: vec![80, 81] })
+    });
+    let mut client = Client::connect(&node, &of_node, 4).unwrap();
+    client.send(0, b"GET /a HTTP/1.0\r\n\r\n");
+    assert!(client.rest()[0].ends_with("page\n"));
     let mut client = Client::connect(&node, &url, 4).unwrap();
     client.send(0, b"GET /a HTTP/1.0\r\n\r\n");
     let [page, _, _, error] = client.rest();

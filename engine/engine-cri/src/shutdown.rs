@@ -1,0 +1,87 @@
+//! The end of pods when their machine goes down. They stay on their node, and kubelet starts them again after the boot.
+//!
+//! kubelet has ended by then, so the engine runs each container's `preStop` command, sends its stop signal, and waits for
+//! its grace period. The exits are not recorded: a Job that answers the signal with 0 must not count as completed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use engine_daemon::{BoxFuture, cannot_react};
+use serde_json::Value;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::proto::ExecSyncRequest;
+use crate::state::Container;
+use crate::{Cri, streaming};
+
+/// kubelet's annotations of a container.
+const GRACE_PERIOD: &str = "io.kubernetes.pod.terminationGracePeriod";
+const PRE_STOP: &str = "io.kubernetes.container.preStopHandler";
+const DEFAULT_GRACE: u64 = 30;
+/// No pod keeps a machine from going down for longer.
+const LONGEST_GRACE: u64 = 300;
+/// What a container has after a `preStop` command that used up its grace period, as with kubelet.
+const SHORTEST_GRACE: Duration = Duration::from_secs(2);
+/// For the engine's own end.
+const MARGIN: Duration = Duration::from_secs(20);
+
+impl Cri {
+    /// Lets all containers end in order if the machine is going down; what is left then ends with it.
+    ///
+    /// `is_machine_stopping` is awaited only if containers run. `extend_timeout` gets the longest time this may take.
+    pub fn wind_down(
+        self: &Arc<Self>,
+        is_machine_stopping: BoxFuture<'static, bool>,
+        extend_timeout: fn(Duration),
+    ) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut running = self.containers();
+            running.retain(|container| container.program().is_some());
+            let Some(longest) = running.iter().map(|it| grace(&it.config.annotations)).max() else { return };
+            if !is_machine_stopping.await {
+                return;
+            }
+            tracing::info!("the machine is going down; stopping all pods");
+            extend_timeout(longest + MARGIN);
+            self.is_going_down.store(true, Ordering::Relaxed);
+            let mut stops = JoinSet::new();
+            for container in running {
+                stops.spawn(stop(self.clone(), container));
+            }
+            while stops.join_next().await.is_some() {}
+        })
+    }
+}
+
+async fn stop(cri: Arc<Cri>, container: Arc<Container>) {
+    let Some(program) = container.program() else { return };
+    let (began, grace) = (std::time::Instant::now(), grace(&container.config.annotations));
+    if let Some(cmd) = pre_stop(&container.config.annotations) {
+        let request = ExecSyncRequest { container_id: container.id.clone(), cmd, timeout: 0 };
+        // A hook that fails does not keep its container running.
+        let _ = timeout(grace, streaming::exec_sync(&cri, request)).await;
+    }
+    let is_deaf = cannot_react(program.pid(), container.stop_signal);
+    if program.signal(None, container.stop_signal).await.is_ok() && !is_deaf {
+        let left = grace.saturating_sub(began.elapsed()).max(SHORTEST_GRACE);
+        if timeout(left, program.wait()).await.is_err() {
+            tracing::warn!(container = container.id, "a pod's container has not ended within its grace period");
+        }
+    }
+    // Or the host would wait for it once more. It may have ended by now.
+    let _ = program.kill_all();
+}
+
+fn grace(annotations: &BTreeMap<String, String>) -> Duration {
+    let seconds = annotations.get(GRACE_PERIOD).and_then(|text| text.parse::<u64>().ok());
+    Duration::from_secs(seconds.unwrap_or(DEFAULT_GRACE).min(LONGEST_GRACE))
+}
+
+/// Hooks that sleep or make a request serve a pod's clients, which lose the whole machine anyway.
+fn pre_stop(annotations: &BTreeMap<String, String>) -> Option<Vec<String>> {
+    let handler: Value = serde_json::from_str(annotations.get(PRE_STOP)?).ok()?;
+    handler["exec"]["command"].as_array()?.iter().map(|word| word.as_str().map(str::to_owned)).collect()
+}
