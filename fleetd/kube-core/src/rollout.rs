@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use serde::{Deserialize, Serialize};
+
 use crate::Version;
 
 /// No store takes this many writes between two observations; a restore adds twice as many.
@@ -27,7 +29,7 @@ pub fn check_api_servers(desired: Version, api_servers: &BTreeMap<Ipv4Addr, Vers
 }
 
 /// What identifies a moment in the history of kv.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// kv's cluster id.
     pub cluster: u64,

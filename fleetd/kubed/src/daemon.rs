@@ -23,7 +23,7 @@ use crate::peer::{self, Reply, Request};
 use crate::status::Notes;
 use crate::store::{Store, View};
 use crate::units::{self, Unit};
-use crate::{certificates, programs, tasks};
+use crate::{certificates, history, programs, tasks};
 
 /// For what no watch reports: kv's members, this machine's files, the age of certificates.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -32,8 +32,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(180);
 /// An API server's certificate for itself is valid from an hour before its start.
 const CLOCK_STEP: Duration = Duration::from_secs(1800);
-/// Every restore replaces it. The revision does not show the restore of a recent backup without a bump.
-const KV_DATA: &str = "/var/lib/kv/member";
 const CONTROL_PLANE: [Program; 3] = [Program::ApiServer, Program::ControllerManager, Program::Scheduler];
 
 struct Daemon {
@@ -42,8 +40,6 @@ struct Daemon {
     forwarder: Arc<Forwarder>,
     tasks: JoinSet<()>,
     position: Option<Position>,
-    /// When [`KV_DATA`] was created.
-    kv_created: Option<SystemTime>,
     clock: SystemTime,
     /// Whether kv has been told since the start which node this machine is. A restore may have lost that.
     is_bound: bool,
@@ -114,7 +110,6 @@ impl Daemon {
             forwarder: Arc::default(),
             tasks: JoinSet::new(),
             position: None,
-            kv_created: None,
             clock: SystemTime::now(),
             is_bound: false,
             notes,
@@ -136,8 +131,9 @@ impl Daemon {
         let store = self.store.borrow().clone();
         let read = store.view().await;
         let view = read.as_ref().ok();
-        if let Some(reason) = self.lost_history(view) {
+        if let Some(reason) = self.lost_history(view)? {
             units::remove(&Program::ALL).await?;
+            history::forget()?;
             return Ok(Outcome::Restart(reason));
         }
         if let Some(view) = view {
@@ -198,18 +194,14 @@ impl Daemon {
     }
 
     /// Why the programs must forget all that they have cached, if they must.
-    fn lost_history(&mut self, view: Option<&View>) -> Option<&'static str> {
-        let before = std::mem::replace(&mut self.clock, SystemTime::now());
-        if before.duration_since(self.clock).is_ok_and(|step| step > CLOCK_STEP) {
-            return Some("the clock was set back");
+    fn lost_history(&mut self, view: Option<&View>) -> Result<Option<&'static str>> {
+        let now = SystemTime::now();
+        if self.clock.duration_since(now).is_ok_and(|step| step > CLOCK_STEP) {
+            return Ok(Some("the clock was set back"));
         }
-        if let Ok(created) = std::fs::metadata(KV_DATA).and_then(|data| data.created())
-            && self.kv_created.replace(created).is_some_and(|before| before != created)
-        {
-            return Some("kv's data was replaced");
-        }
-        let position = view?.position;
-        position.is_restored_since(self.position.replace(position)?).then_some("kv was restored")
+        let position = view.map(|view| view.position);
+        (self.clock, self.position) = (now, position.or(self.position));
+        history::check(position, self.member.is_manager)
     }
 
     /// The newer of this node's settings and kv's. A manager also gives kv back those that a restore has lost.

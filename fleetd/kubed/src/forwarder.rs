@@ -23,6 +23,8 @@ use crate::certificates;
 const INTERVAL: Duration = Duration::from_secs(3);
 /// How long a server has to answer before the next one is probed too.
 const HEAD_START: Duration = Duration::from_secs(4);
+/// The same for the server in use. A change ends all watches, whose clients then add to the load that made it slow.
+const CURRENT_HEAD_START: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 const CONNECTIONS: usize = 1024;
 
@@ -110,7 +112,8 @@ impl Forwarder {
             if let Some(at) = servers.iter().position(|server| Some(*server) == current) {
                 servers[..=at].rotate_right(1);
             }
-            let found = first_ready(&servers, &|server| self.probe(server)).await;
+            let head_start = if current.is_some() { CURRENT_HEAD_START } else { HEAD_START };
+            let found = first_ready(&servers, head_start, &|server| self.probe(server)).await;
             if let Some(server) = found.filter(|_| found != current) {
                 tracing::info!(%server, "API server chosen");
                 self.route.send_replace(found);
@@ -122,9 +125,10 @@ impl Forwarder {
     }
 }
 
-/// Probes each server once the one before has failed or used up its head start.
+/// Probes each server once the one before has failed or used up its head start. `head_start` is the first one's.
 async fn first_ready(
     servers: &[Ipv4Addr],
+    mut head_start: Duration,
     probe: &(dyn Fn(Ipv4Addr) -> BoxFuture<'static, bool> + Sync),
 ) -> Option<Ipv4Addr> {
     let (mut probes, mut waiting) = (JoinSet::new(), servers.iter().copied());
@@ -133,7 +137,7 @@ async fn first_ready(
             let is_ready = probe(server);
             probes.spawn(async move { is_ready.await.then_some(server) });
         }
-        match timeout(HEAD_START, probes.join_next()).await {
+        match timeout(std::mem::replace(&mut head_start, HEAD_START), probes.join_next()).await {
             Ok(None) => return None,
             Ok(Some(Ok(Some(server)))) => return Some(server),
             Ok(Some(_)) | Err(_) => {}
@@ -155,9 +159,9 @@ mod tests {
                 Box::pin(std::future::ready(server != failing))
             }
         };
-        assert_eq!(first_ready(&[failing, ready, other], &probe).await, Some(ready));
-        assert_eq!(first_ready(&[failing], &probe).await, None);
-        assert_eq!(first_ready(&[], &probe).await, None);
-        assert_eq!(first_ready(&[silent, other, ready], &probe).await, Some(other));
+        assert_eq!(first_ready(&[failing, ready, other], Duration::from_millis(50), &probe).await, Some(ready));
+        assert_eq!(first_ready(&[failing], Duration::from_millis(50), &probe).await, None);
+        assert_eq!(first_ready(&[], Duration::from_millis(50), &probe).await, None);
+        assert_eq!(first_ready(&[silent, other, ready], Duration::from_millis(50), &probe).await, Some(other));
     }
 }

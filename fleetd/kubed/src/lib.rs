@@ -8,6 +8,7 @@ mod certificates;
 mod daemon;
 mod files;
 mod forwarder;
+mod history;
 mod images;
 mod install;
 mod member;

@@ -1,4 +1,4 @@
-//! Removes what a kubelet has left for good: its pods, their mounts and its directory.
+//! Removes what a kubelet has left for good: its pods, their mounts and network, and its directory.
 
 use std::time::Duration;
 
@@ -28,7 +28,14 @@ struct Sandboxes {
     items: Vec<Sandbox>,
 }
 
+/// The network goes even if pods are left: its rules would keep diverting the ports of Services.
 pub(crate) async fn remove() -> Result<()> {
+    let pods = remove_pods().await;
+    let network = kube_network::remove(std::path::Path::new(CRI_SOCKET).parent().expect("it is in the exec root"));
+    pods.and(network.map_err(Into::into))
+}
+
+async fn remove_pods() -> Result<()> {
     // kv's client is the one that opens gRPC channels.
     let channel = kv_client::Client::new(kv_client::Config::new([format!("unix://{CRI_SOCKET}")]))?.channel();
     let mut engine = Grpc::new(channel);
@@ -46,7 +53,7 @@ pub(crate) async fn remove() -> Result<()> {
     for entry in std::fs::read_dir(KUBELET).into_iter().flatten().flatten() {
         files::remove(&entry.path().to_string_lossy())?;
     }
-    Ok(kube_network::remove(std::path::Path::new(CRI_SOCKET).parent().expect("it is in the exec root"))?)
+    Ok(())
 }
 
 /// Those in kubelet's directory, the latest first.
