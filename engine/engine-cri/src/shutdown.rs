@@ -68,7 +68,10 @@ async fn stop(cri: Arc<Cri>, container: Arc<Container>) {
     if program.signal(None, container.stop_signal).await.is_ok() && !is_deaf {
         let left = grace.saturating_sub(began.elapsed()).max(SHORTEST_GRACE);
         if timeout(left, program.wait()).await.is_err() {
-            tracing::warn!(container = container.id, "a pod's container has not ended within its grace period");
+            tracing::warn!(
+                container = container.id,
+                "a pod's container has not ended within its grace period"
+            );
         }
     }
     // Or the host would wait for it once more. It may have ended by now.

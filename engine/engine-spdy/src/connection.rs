@@ -104,7 +104,12 @@ impl Connection {
             }
             Transport::WebSocket => (transport, Reader::WebSocket(websocket::Reader::new(read), None)),
         };
-        Ok(Some(Self { protocol, sender: Sender::new(transport, is_tunneled, write), reader, has_replied: false }))
+        Ok(Some(Self {
+            protocol,
+            sender: Sender::new(transport, is_tunneled, write),
+            reader,
+            has_replied: false,
+        }))
     }
 
     /// An error when the client has left. Not cancel-safe.

@@ -21,8 +21,10 @@ use crate::connection::{Connection, Frame, Protocols};
 use crate::headers::Headers;
 use crate::sender::{PIECE, Sender, Transport};
 
-const PROTOCOLS: Protocols =
-    Protocols { spdy: &["portforward.k8s.io"], websocket: &["SPDY/3.1+portforward.k8s.io", "v4.channel.k8s.io", ""] };
+const PROTOCOLS: Protocols = Protocols {
+    spdy: &["portforward.k8s.io"],
+    websocket: &["SPDY/3.1+portforward.k8s.io", "v4.channel.k8s.io", ""],
+};
 
 /// Connections at once for one client, including those of which it has opened only one stream.
 const MOST_CONNECTIONS: usize = 1024;

@@ -250,7 +250,10 @@ async fn spdy_is_tunneled_through_a_websocket_however_its_messages_are_cut() {
     for piece in bytes.chunks(5) {
         client.send_message(piece).await;
     }
-    assert_eq!([client.message().await, client.message().await], [spdy::reply(1, true), spdy::reply(3, false)]);
+    assert_eq!(
+        [client.message().await, client.message().await],
+        [spdy::reply(1, true), spdy::reply(3, false)]
+    );
     let (mut socket, _) = listener.accept().await.unwrap();
     assert_eq!(socket.read_u8().await.unwrap(), b'?');
     socket.write_all(b"!").await.unwrap();

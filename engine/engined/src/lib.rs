@@ -111,7 +111,8 @@ fn serve(config: Config, builder: &options::BuilderConfig, args: Vec<OsString>) 
             swarm.abort();
             supervisor::notify(sd_notify::NotifyState::Stopping);
             let pods = cri.wind_down(Box::pin(supervisor::is_shutting_down()), supervisor::extend_timeout);
-            let containers = daemon.wind_down(Box::pin(supervisor::is_shutting_down()), supervisor::extend_timeout);
+            let containers =
+                daemon.wind_down(Box::pin(supervisor::is_shutting_down()), supervisor::extend_timeout);
             tokio::join!(pods, containers).1
         };
         let ending = listen::serve(listeners, api, metrics, cri.clone(), until).await;

@@ -146,7 +146,9 @@ pub fn unit(program: Program, command: &[String]) -> String {
             ("kubernetes.service kube-apiserver.service", -900)
         }
         // At a shutdown it ends before the engine stops the pods.
-        Program::Kubelet => ("kubernetes.service kube-apiserver.service docker.service rmachine-engine.service", -998),
+        Program::Kubelet => {
+            ("kubernetes.service kube-apiserver.service docker.service rmachine-engine.service", -998)
+        }
     };
     let words: Vec<String> = command.iter().map(|word| quote(word)).collect();
     format!(

@@ -159,9 +159,15 @@ mod tests {
                 Box::pin(std::future::ready(server != failing))
             }
         };
-        assert_eq!(first_ready(&[failing, ready, other], Duration::from_millis(50), &probe).await, Some(ready));
+        assert_eq!(
+            first_ready(&[failing, ready, other], Duration::from_millis(50), &probe).await,
+            Some(ready)
+        );
         assert_eq!(first_ready(&[failing], Duration::from_millis(50), &probe).await, None);
         assert_eq!(first_ready(&[], Duration::from_millis(50), &probe).await, None);
-        assert_eq!(first_ready(&[silent, other, ready], Duration::from_millis(50), &probe).await, Some(other));
+        assert_eq!(
+            first_ready(&[silent, other, ready], Duration::from_millis(50), &probe).await,
+            Some(other)
+        );
     }
 }

@@ -32,7 +32,8 @@ impl Seen {
 
 /// Why the programs' caches are stale, if they are. The answer stays the same until [`forget`].
 pub(crate) fn check(position: Option<Position>, is_manager: bool) -> Result<Option<&'static str>> {
-    let earlier: Seen = files::read(&path())?.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+    let earlier: Seen =
+        files::read(&path())?.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
     // The file is missing during a restore.
     let data = std::fs::metadata(KV_FORMAT).ok().map(|file| file.ctime()).or(earlier.data);
     let seen = Seen { position: position.or(earlier.position), data: data.filter(|_| is_manager) };

@@ -31,7 +31,8 @@ struct Sandboxes {
 /// The network goes even if pods are left: its rules would keep diverting the ports of Services.
 pub(crate) async fn remove() -> Result<()> {
     let pods = remove_pods().await;
-    let network = kube_network::remove(std::path::Path::new(CRI_SOCKET).parent().expect("it is in the exec root"));
+    let network =
+        kube_network::remove(std::path::Path::new(CRI_SOCKET).parent().expect("it is in the exec root"));
     pods.and(network.map_err(Into::into))
 }
 

@@ -11,3 +11,4 @@ on "$B" 'kubed remove'
 has '"installed":false' on "$B" 'kubed status'
 is '' on "$B" 'find /var/lib/kubelet /var/lib/kubernetes -mindepth 1 -not -path "*/volume*"'
 refuses '' on "$B" "curl -sm 2 $pod_address"
+is '' on "$B" '! (nft list tables; ip link) | grep -E "kube|pods"'

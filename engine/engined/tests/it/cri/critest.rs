@@ -18,7 +18,8 @@ fn bare(config: &mut ContainerConfig) {
 /// The exit code, and both streams.
 fn exec(node: &Node, id: &str, script: &str) -> (i32, String) {
     let cmd = ["/bin/sh", "-c", script].map(str::to_owned).into();
-    let answer: ExecSyncResponse = node.must("ExecSync", &ExecSyncRequest { container_id: id.into(), cmd, timeout: 30 });
+    let answer: ExecSyncResponse =
+        node.must("ExecSync", &ExecSyncRequest { container_id: id.into(), cmd, timeout: 30 });
     (answer.exit_code, String::from_utf8([answer.stdout, answer.stderr].concat()).unwrap())
 }
 
@@ -49,7 +50,10 @@ fn an_engine_without_a_kubelet_runs_pods_for_a_client_with_many_connections() {
         bare(config);
         config.mounts = vec![Mount { selinux_relabel: true, ..bind(&link, "/tmp/new/link") }];
     });
-    assert_eq!(exec(&node, &top, "ls /tmp/new/link; cat /proc/sys/fs/mqueue/msg_max"), (0, "flag\n100\n".into()));
+    assert_eq!(
+        exec(&node, &top, "ls /tmp/new/link; cat /proc/sys/fs/mqueue/msg_max"),
+        (0, "flag\n100\n".into())
+    );
     assert_eq!(exec(&node, &top, "grep ' / ' /proc/mounts | grep -c nosuid"), (1, "0\n".into()));
 
     node.launch(&pod, WEB_SERVER, bare);
@@ -71,7 +75,11 @@ fn commands_in_a_container_are_confined_as_its_program_is() {
     let plain = LinuxContainerSecurityContext::default;
     let capable = |added: &str, dropped: &str| {
         let list = |names: &str| names.split_whitespace().map(str::to_owned).collect();
-        let wanted = Capability { add_capabilities: list(added), drop_capabilities: list(dropped), ..Default::default() };
+        let wanted = Capability {
+            add_capabilities: list(added),
+            drop_capabilities: list(dropped),
+            ..Default::default()
+        };
         LinuxContainerSecurityContext { capabilities: Some(wanted), ..plain() }
     };
     assert_ne!(with(plain(), "brctl addbr own").0, 0);
@@ -83,7 +91,10 @@ fn commands_in_a_container_are_confined_as_its_program_is() {
     let path = node.path("profile.json");
     let rule = r#"{"names": ["sethostname"], "action": "SCMP_ACT_ERRNO"}"#;
     fs::write(&path, format!(r#"{{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{rule}]}}"#)).unwrap();
-    let profile = SecurityProfile { profile_type: ProfileType::Localhost.into(), localhost_ref: path.display().to_string() };
+    let profile = SecurityProfile {
+        profile_type: ProfileType::Localhost.into(),
+        localhost_ref: path.display().to_string(),
+    };
     let filtered = LinuxContainerSecurityContext { seccomp: Some(profile), ..capable("SYS_ADMIN", "") };
     assert!(with(filtered, "hostname other").1.contains("Operation not permitted"));
 
@@ -95,7 +106,8 @@ fn commands_in_a_container_are_confined_as_its_program_is() {
         let id = node.launch(&pod, "echo; id -G >/dev/stdout; exec sleep 300", |config| {
             config.image = image("groups");
             let context = security(config);
-            (context.run_as_user, context.supplemental_groups) = (Some(Int64Value { value: 65534 }), vec![1234]);
+            (context.run_as_user, context.supplemental_groups) =
+                (Some(Int64Value { value: 65534 }), vec![1234]);
             (context.supplemental_groups_policy, context.masked_paths) = (policy, vec!["/bin/ls".into()]);
         });
         node.wait_for_log(&id, "65534");
