@@ -1,11 +1,12 @@
 //! `cargo xtask test` (and `ci`): the gates, then the rings of tests.
 //!
-//! Compiling is most of a full run, and tests of daemons mostly wait, so the image is built behind them. Nothing runs
-//! beside the tests on machines: emulated machines that are short of CPU spend what they get on heartbeats.
+//! Compiling is most of a full run, and tests of daemons and machines often wait. So the image is built behind the contract
+//! tests, and the unit tests behind the system tests, both at idle priority: emulated machines that are short of CPU spend
+//! what they get on heartbeats.
 
-use std::path::Path;
+use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use hostos_api::Arch;
 
 use crate::background::Background;
@@ -18,11 +19,12 @@ const ON_MACHINES: &str = "(package(system-tests) or binary_id(machine-driver-qe
 /// machines or in namespaces.
 const LONG: &[&str] = &[
     "applications::",
+    "changes::",
     "cluster::a_cluster_survives_outages",
     "cluster::members_are_replaced",
+    "cluster::units_leave_lost_machines",
     "console::the_screen",
-    "discovery::a_list_of_nodes",
-    "discovery::the_swarm_flags",
+    "discovery::",
     "drivers::machines_of_three_drivers",
     "install::packages_and_archive",
     "kubernetes::",
@@ -34,7 +36,11 @@ const LONG: &[&str] = &[
     "updates::boot_menu::",
     "updates::in_turn::",
     "updates::installed::",
+    "updates::one_machine::a_good_update",
 ];
+/// The contract tests that CI has no time for.
+const LONG_CONTRACTS: &str = "((package(dashboard-tests) and test(/^scale::/)) \
+                              or (package(kube-tests) and test(/^long::/)))";
 /// The test that runs programs of the previous release.
 const ROLLING_UPGRADE: &str = "(package(upgrade-tests) and test(rolling::))";
 
@@ -95,35 +101,56 @@ fn stages(args: &Args, progress: &mut Progress) -> Result<()> {
     if args.arch.is_some() {
         return arm64_tests(args, progress);
     }
-    let image = (!args.fast).then(|| Background::start("image")).transpose()?;
-    if !args.fast && !args.system && args.filter.is_empty() {
+    if args.fast {
+        return contract_tests(args, progress).and(unit_tests(args, progress));
+    }
+    let image = Background::start("image")?;
+    let is_whole = !args.system && args.filter.is_empty();
+    if is_whole {
         gates(progress)?;
     }
-    let inner_rings = if args.system { Ok(()) } else { inner_rings(args, progress) };
-    let Some(image) = image else { return inner_rings };
+    let contracts = if args.system { Ok(()) } else { contract_tests(args, progress) };
     let wants_rolling = args.includes_long() && args.may_select("rolling");
     let rolling = if wants_rolling { rolling_upgrade(progress) } else { Ok(()) };
     progress.stage("image", || image.finish())?;
-    inner_rings.and(rolling).and(system_tests(args, progress))
+    let mut machines = prepare_system_tests(args, progress)?;
+    let behind = is_whole.then(|| Background::start("lint-rest")).transpose()?;
+    let system = progress.stage("system tests", || run_nextest(&mut machines));
+    if let Some(behind) = behind {
+        progress.stage("lints of unit tests and arm64", || behind.finish())?;
+    }
+    let units = if args.system { Ok(()) } else { unit_tests(args, progress) };
+    contracts.and(rolling).and(system).and(units)
 }
 
 fn gates(progress: &mut Progress) -> Result<()> {
     progress.stage("format", || cargo::run(&mut cargo::cargo(["fmt", "--all", "--check"])))?;
     progress.stage("tidy", tidy::run)?;
-    progress.stage("type check for arm64", arm64::check)?;
-    // Clippy compiles what the contract tests are made of; unit tests are linted when they are compiled.
+    // Clippy compiles what the contract tests are made of.
     progress.stage("lints and docs", || docs::run(&docs::Args { check: true }))
 }
 
-fn inner_rings(args: &Args, progress: &mut Progress) -> Result<()> {
-    let selection = format!("not {ON_MACHINES} and not {ROLLING_UPGRADE} and not {NEED_ARM64}");
-    let contracts =
-        progress.stage("contract tests", || nextest(INTEGRATION, &selection, &args.flags(), None));
-    let units = progress.stage("unit tests", || nextest(UNIT, "not kind(test)", &args.flags(), None));
+/// What the gates leave out: compiles and so lints the unit tests, and type-checks the code for arm64.
+pub(crate) fn lint_rest() -> Result<()> {
+    let mut build = cargo::cargo(["test", "--quiet", "--no-run", "--workspace"]);
+    cargo::run(cargo::checked(build.args(UNIT)))?;
+    arm64::check()
+}
+
+fn contract_tests(args: &Args, progress: &mut Progress) -> Result<()> {
+    let mut selection = format!("not {ON_MACHINES} and not {ROLLING_UPGRADE} and not {NEED_ARM64}");
+    if !args.includes_long() {
+        selection = format!("{selection} and not {LONG_CONTRACTS}");
+    }
+    progress.stage("contract tests", || build_and_run(INTEGRATION, &selection, &args.flags()))
+}
+
+fn unit_tests(args: &Args, progress: &mut Progress) -> Result<()> {
+    let units = progress.stage("unit tests", || build_and_run(UNIT, "not kind(test)", &args.flags()));
     let mut examples = cargo::cargo(["test", "--quiet", "--workspace", "--doc"]);
     let examples = progress
         .stage("doc examples", || cargo::output(cargo::checked(examples.args(&args.filter))).map(drop));
-    contracts.and(units).and(examples)
+    units.and(examples)
 }
 
 fn rolling_upgrade(progress: &mut Progress) -> Result<()> {
@@ -132,10 +159,11 @@ fn rolling_upgrade(progress: &mut Progress) -> Result<()> {
         "the rolling upgrade needs history: run `git fetch --unshallow`"
     );
     progress.stage("previous release", previous_release::build)?;
-    progress.stage("rolling upgrade", || nextest(INTEGRATION, ROLLING_UPGRADE, &[NO_FLAKY], None))
+    progress.stage("rolling upgrade", || build_and_run(INTEGRATION, ROLLING_UPGRADE, &[NO_FLAKY]))
 }
 
-fn system_tests(args: &Args, progress: &mut Progress) -> Result<()> {
+/// Builds all that the system tests need. The command runs them without cargo's lock, which a build behind them may hold.
+fn prepare_system_tests(args: &Args, progress: &mut Progress) -> Result<Command> {
     let packages =
         args.may_select("install").then(|| progress.stage("packages", release::pack_built)).transpose()?;
     if args.includes_long() && args.may_select("metal") {
@@ -145,7 +173,13 @@ fn system_tests(args: &Args, progress: &mut Progress) -> Result<()> {
     if !args.includes_long() {
         selection = format!("{selection} and not test(/^({})/)", LONG.join("|"));
     }
-    progress.stage("system tests", || nextest(INTEGRATION, &selection, &args.flags(), packages.as_deref()))
+    let mut list = cargo::cargo(["nextest", "list", "--workspace", "--list-type=binaries-only"]);
+    let binaries = cargo::output(cargo::checked(list.arg("--message-format=json").args(INTEGRATION)))?;
+    let file = cargo::target_dir().join("test-binaries.json");
+    std::fs::write(&file, binaries).with_context(|| format!("could not write {}", file.display()))?;
+    let mut command = nextest(&selection, &args.flags());
+    command.arg("--binaries-metadata").arg(file).envs(packages.map(|dir| ("RMACHINE_PACKAGES", dir)));
+    Ok(command)
 }
 
 fn arm64_tests(args: &Args, progress: &mut Progress) -> Result<()> {
@@ -162,18 +196,25 @@ fn arm64_tests(args: &Args, progress: &mut Progress) -> Result<()> {
         image::build(&image::Args::vm(arch, None), progress)?;
     }
     progress.stage("programs for Arm containers", arm64::fetch_busybox)?;
-    units.and(progress.stage("system tests", || nextest(INTEGRATION, NEED_ARM64, &args.flags(), None)))
+    units.and(progress.stage("system tests", || build_and_run(INTEGRATION, NEED_ARM64, &args.flags())))
 }
 
-fn nextest(targets: &[&str], selection: &str, flags: &[&str], packages: Option<&Path>) -> Result<()> {
-    let mut command = cargo::cargo(["nextest", "run", "--no-fail-fast"]);
+fn build_and_run(targets: &[&str], selection: &str, flags: &[&str]) -> Result<()> {
     // Always the whole workspace: for fewer packages cargo chooses other features, and compiles again.
-    command.args(["--workspace", "-E", selection]).args(targets).args(flags).arg("--no-tests=pass");
-    command.env("PATH", setup::path_with_references()).env("RMACHINE_BIN", image::rmachine());
+    run_nextest(cargo::checked(nextest(selection, flags).arg("--workspace").args(targets)))
+}
+
+fn nextest(selection: &str, flags: &[&str]) -> Command {
+    let mut command = cargo::cargo(["nextest", "run", "--no-fail-fast", "--no-tests=pass", "-E", selection]);
+    command.args(flags).env("PATH", setup::path_with_references()).env("RMACHINE_BIN", image::rmachine());
     command.env("PREVIOUS_RELEASE", previous_release::programs());
     // Everything was set up: a test that cannot run is a failure.
-    command.env("TESTS_MUST_RUN", "1").envs(packages.map(|dir| ("RMACHINE_PACKAGES", dir)));
-    let outcome = cargo::run(cargo::checked(&mut command));
+    command.env("TESTS_MUST_RUN", "1");
+    command
+}
+
+fn run_nextest(command: &mut Command) -> Result<()> {
+    let outcome = cargo::run(command);
     test_times::print();
     outcome
 }

@@ -59,6 +59,9 @@ enum Task {
     Tidy,
     /// Type-check the crates with architecture-specific code for arm64
     CheckArm64,
+    /// Lint the unit tests and type-check arm64, which `test` does behind the system tests
+    #[command(hide = true)]
+    LintRest,
     /// Build the daemons that the rolling upgrade test starts from
     PreviousRelease,
 }
@@ -76,6 +79,7 @@ fn main() -> std::process::ExitCode {
         Task::Docs(args) => docs::run(&args),
         Task::PreviousRelease => previous_release::build(),
         Task::CheckArm64 => arm64::check(),
+        Task::LintRest => ci::lint_rest(),
         Task::Tidy => tidy::run(),
     };
     match outcome {
