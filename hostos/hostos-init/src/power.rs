@@ -3,13 +3,24 @@
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
 /// `EV_KEY` and `KEY_POWER` of the kernel's <linux/input-event-codes.h>.
 const EVENT_KEY: u16 = 1;
 const KEY_POWER: u16 = 116;
+
+/// The input devices that are a power button, best first. An Arm machine without ACPI has a GPIO key, or under QEMU a
+/// keyboard that rmachine adds for this key alone.
+const BUTTONS: &[&str] = if cfg!(target_arch = "aarch64") {
+    &["Power Button", "QEMU Virtio Keyboard", "gpio-keys", "pwr_button"]
+} else {
+    &["Power Button"]
+};
+
+/// A button that exists appears within this time.
+const BUTTON_EXPECTED: Duration = Duration::from_secs(20);
 
 /// Sends one message for each press. The thread ends with the receiver.
 pub(crate) fn watch() -> mpsc::Receiver<()> {
@@ -22,15 +33,17 @@ pub(crate) fn watch() -> mpsc::Receiver<()> {
 }
 
 fn read_presses(presses: &mpsc::Sender<()>) {
+    let start = Instant::now();
     let mut button = loop {
         // The driver may come up a moment after its module.
-        if let Some(file) = find().and_then(|path| File::open(path).ok()) {
+        if let Some(file) = BUTTONS.iter().find_map(|name| find(name)).and_then(|path| File::open(path).ok())
+        {
             break file;
         }
         if presses.is_closed() {
             return;
         }
-        std::thread::sleep(Duration::from_millis(100));
+        std::thread::sleep(Duration::from_millis(if start.elapsed() < BUTTON_EXPECTED { 100 } else { 5000 }));
     };
     let mut event = [0; 24];
     while button.read_exact(&mut event).is_ok() {
@@ -48,11 +61,11 @@ fn is_press(event: &[u8; 24]) -> bool {
     (kind, code, value) == (EVENT_KEY, KEY_POWER, 1)
 }
 
-fn find() -> Option<PathBuf> {
+fn find(wanted: &str) -> Option<PathBuf> {
     fs::read_dir("/sys/class/input").ok()?.flatten().find_map(|entry| {
         let name = fs::read_to_string(entry.path().join("device/name")).ok()?;
         let event = entry.file_name().to_string_lossy().starts_with("event");
-        (event && name.trim() == "Power Button").then(|| PathBuf::from("/dev/input").join(entry.file_name()))
+        (event && name.trim() == wanted).then(|| PathBuf::from("/dev/input").join(entry.file_name()))
     })
 }
 

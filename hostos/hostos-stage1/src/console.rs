@@ -129,7 +129,7 @@ fn choose(command_line: &str, has_screen: bool) -> Vec<Console> {
     for value in command_line.split_whitespace().filter_map(|word| word.strip_prefix("console=")) {
         // Without options, the speed of the boot loader.
         let (name, options) = value.split_once(',').unwrap_or((value, "115200"));
-        if name.starts_with("ttyS") || name.starts_with("hvc") {
+        if ["ttyS", "ttyAMA", "hvc"].iter().any(|kind| name.starts_with(kind)) {
             consoles.retain(|console| console.name != name);
             consoles.push(Console { name: name.to_owned(), speed: speed(options) });
         }
@@ -161,5 +161,6 @@ mod tests {
             [("ttyS1", Some(BaudRate::B115200)), ("ttyS0", Some(BaudRate::B9600)), ("tty1", None)]
         );
         assert_eq!(choose("console=tty0", false), []);
+        assert_eq!(choose("console=tty0 console=ttyAMA0", false)[0].name(), "ttyAMA0");
     }
 }

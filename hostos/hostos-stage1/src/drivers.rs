@@ -17,6 +17,10 @@ use crate::modules;
 
 const BUSES: [&str; 9] = ["acpi", "pci", "virtio", "vmbus", "xen", "usb", "hid", "mmc", "scsi"];
 
+/// Where the devices of a device tree are.
+const BOARD_BUSES: &[&str] =
+    if cfg!(target_arch = "aarch64") { &["platform", "amba", "mdio_bus"] } else { &[] };
+
 /// The multicast group of the kernel's own events.
 const KERNEL_EVENTS: u32 = 1;
 
@@ -102,8 +106,8 @@ fn announces_device(event: &[u8]) -> bool {
 
 /// The aliases of the devices that have no driver.
 fn without_driver() -> Vec<String> {
-    let devices =
-        BUSES.iter().flat_map(|bus| fs::read_dir(format!("/sys/bus/{bus}/devices"))).flatten().flatten();
+    let buses = BUSES.iter().chain(BOARD_BUSES);
+    let devices = buses.flat_map(|bus| fs::read_dir(format!("/sys/bus/{bus}/devices"))).flatten().flatten();
     let alias = |device: PathBuf| {
         // Of the devices on an MMC bus only the event has one.
         let event = fs::read_to_string(device.join("uevent")).ok()?;

@@ -1,7 +1,8 @@
 //! What this machine runs on, in the words of `ConditionVirtualization=`.
 //!
 //! Some hypervisors use KVM and have a name of their own, which only the firmware's tables show; for the others the
-//! processor's own word counts more than those tables, which are freely configurable.
+//! processor's own word counts more than those tables, which are freely configurable. An Arm processor has no such
+//! word, and an Arm machine without UEFI has a device tree in place of the tables.
 
 use std::fs;
 
@@ -46,9 +47,17 @@ const TABLES: [&str; 4] = ["product_name", "sys_vendor", "board_vendor", "bios_v
 pub(crate) fn is(parameter: &str) -> bool {
     let tables =
         TABLES.map(|name| fs::read_to_string(format!("/sys/class/dmi/id/{name}")).unwrap_or_default());
-    let hypervisor = classify(signature().as_deref(), &tables);
+    let hypervisor = classify(signature().as_deref(), &tables).or_else(of_device_tree);
     let container = std::env::var("container").ok().filter(|name| !name.is_empty());
     holds(parameter, hypervisor, container.as_deref())
+}
+
+/// QEMU's machine type `virt`, with KVM or without.
+fn of_device_tree() -> Option<&'static str> {
+    fs::read("/sys/firmware/devicetree/base/compatible")
+        .ok()?
+        .starts_with(b"linux,dummy-virt")
+        .then_some("qemu")
 }
 
 fn holds(parameter: &str, hypervisor: Option<&str>, container: Option<&str>) -> bool {
@@ -67,8 +76,9 @@ fn classify(signature: Option<&str>, tables: &[String]) -> Option<&'static str> 
         VENDORS.iter().find(|(start, _)| text.trim().starts_with(start)).map(|(_, name)| *name)
     });
     if let Some(own) = vendor.filter(|name| OWN_NAMES.contains(name)) {
-        // Amazon's tables are the same on bare metal.
-        return (own != "amazon" || signature.is_some()).then_some(own);
+        // Amazon's tables differ on bare metal only in the instance type.
+        let is_metal = signature.is_none() && tables.iter().any(|text| text.contains(".metal"));
+        return (own != "amazon" || !is_metal).then_some(own);
     }
     match signature {
         Some(signature) => {
@@ -106,10 +116,11 @@ mod tests {
 
     #[test]
     fn each_platform_has_its_name() {
-        let cases: [(Option<&str>, [&str; 2], Option<&str>); 10] = [
+        let cases: [(Option<&str>, [&str; 2], Option<&str>); 11] = [
             (Some("TCGTCGTCGTCG"), ["Standard PC (Q35 + ICH9, 2009)", "QEMU"], Some("qemu")),
             (Some("KVMKVMKVM\0\0\0"), ["Standard PC (Q35 + ICH9, 2009)", "QEMU"], Some("kvm")),
             (Some("KVMKVMKVM\0\0\0"), ["m5.large", "Amazon EC2"], Some("amazon")),
+            (None, ["t4g.small", "Amazon EC2"], Some("amazon")),
             (None, ["m5.metal", "Amazon EC2"], None),
             (Some("Microsoft Hv"), ["Virtual Machine", "Microsoft Corporation"], Some("microsoft")),
             (Some("VMwareVMware"), ["VMware Virtual Platform", "VMware, Inc."], Some("vmware")),

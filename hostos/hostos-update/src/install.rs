@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use boot_disk::device::Device;
 use boot_disk::{BootDisk, Content, InstallOptions, Installation};
 use clap::Args;
+use hostos_api::Arch;
 use hostos_stage1::drivers::Drivers;
 use update_core::kernel_argument;
 
@@ -169,7 +170,8 @@ fn release_address(args: &Install, line: &str) -> Result<String> {
     let named = args.release.as_deref().or_else(|| kernel_argument(line, "rmachine.install.release"));
     let of_server = || {
         let (server, _) = kernel_argument(line, "ignition.config.url")?.split_once("/ignition?")?;
-        Some(format!("{server}/assets/release"))
+        let suffix = if Arch::NATIVE.is_amd64() { String::new() } else { format!("-{}", Arch::NATIVE) };
+        Some(format!("{server}/assets/release{suffix}"))
     };
     named
         .map(str::to_owned)

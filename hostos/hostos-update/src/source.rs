@@ -10,7 +10,7 @@ use hostos_api::manifest::{MANIFEST_FILE, SIGNATURE_FILE};
 use hostos_api::update::Rejection;
 use machine_release::{PublicKey, ReleaseError};
 use update_core::Settings;
-use update_core::channel::{Channel, Choice, Subscriber};
+use update_core::channel::{Channel, Choice, Subscriber, index_name};
 
 use crate::host::{Host, OWN_KEYS, SETTINGS, now};
 use crate::http;
@@ -108,7 +108,7 @@ pub(crate) fn look_up(
         .source
         .as_ref()
         .with_context(|| format!("there is no release source; set SOURCE in {SETTINGS}"))?;
-    let channel = read_channel(updater, source, &settings.channel)?;
+    let channel = read_channel(updater, source, &index_name(&settings.channel, Arch::NATIVE))?;
     let machine = Subscriber {
         machine_id: &host.machine_id(),
         version: updater.running.version(),
@@ -119,8 +119,9 @@ pub(crate) fn look_up(
     Ok(match channel.choose(&machine) {
         Choice::UpToDate => Lookup::UpToDate,
         Choice::Take(entry) => {
+            let path = entry.path_for(Arch::NATIVE);
             // Object stores read a plus as a space.
-            let path = if is_url(source) { entry.path().replace('+', "%2B") } else { entry.path() };
+            let path = if is_url(source) { path.replace('+', "%2B") } else { path };
             Lookup::Available(Offer::open(host, &join(source, &path), Some(&entry.digest))?.into())
         }
         Choice::NotYet(entry) => {

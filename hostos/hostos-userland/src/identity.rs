@@ -47,7 +47,7 @@ pub(crate) fn hostnamectl(args: Vec<OsString>) -> ExitCode {
             println!("         Boot ID: {}", boot_id());
             println!("Operating System: {}", os_name());
             println!("          Kernel: Linux {}", kernel_release());
-            println!("    Architecture: x86-64");
+            println!("    Architecture: {}", if cfg!(target_arch = "aarch64") { "arm64" } else { "x86-64" });
             ExitCode::SUCCESS
         }
         [] | ["status" | "hostname"] => {

@@ -36,6 +36,17 @@ pub async fn fetch(
     dir: &Path,
     progress: Progress<'_>,
 ) -> Result<Manifest, ReleaseError> {
+    fetch_if(url, key, dir, progress, &|_| true).await
+}
+
+/// As [`fetch`], but writes nothing unless `is_wanted` accepts the authentic manifest, which it returns in any case.
+pub async fn fetch_if(
+    url: &str,
+    key: &PublicKey,
+    dir: &Path,
+    progress: Progress<'_>,
+    is_wanted: &dyn Fn(&Manifest) -> bool,
+) -> Result<Manifest, ReleaseError> {
     let base = url.trim_end_matches('/');
     let client = client()?;
     let bytes = fetch_small(&client, &format!("{base}/{MANIFEST_FILE}")).await?;
@@ -54,6 +65,9 @@ pub async fn fetch(
         serde_json::from_slice(&bytes).map_err(|error| not_a_release(error.to_string()))?;
     if manifest.format != FORMAT {
         return Err(not_a_release(format!("it has format {}, this program reads {FORMAT}", manifest.format)));
+    }
+    if !is_wanted(&manifest) {
+        return Ok(manifest);
     }
     let total = manifest.files.values().map(|file| file.size).sum();
     let mut done = 0;

@@ -9,7 +9,7 @@ mod key;
 pub mod publish;
 mod signing;
 
-pub use download::{Progress, client_builder, fetch, fetch_file, fetch_small};
+pub use download::{Progress, client_builder, fetch, fetch_file, fetch_if, fetch_small};
 pub use key::{KeyError, PublicKey};
 pub use signing::{SigningKey, SigningKeyError};
 

@@ -2,16 +2,18 @@
 //!
 //! The index is written last, so machines never see a release whose files are missing.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use boot_disk::{DiskError, Release};
+use hostos_api::Arch;
 use hostos_api::manifest::{MANIFEST_FILE, SIGNATURE_FILE};
 use hostos_api::update::is_valid_name;
 use update_core::Version;
-use update_core::channel::{Channel, Entry, FORMAT};
+use update_core::channel::{Channel, Entry, FORMAT, index_name};
 
 use crate::SigningKey;
 
@@ -44,11 +46,13 @@ pub enum PublishError {
     Minimum(Version),
 }
 
-/// A channel that is open for changes. Nothing reaches machines before [`Publisher::commit`].
+/// A channel that is open for changes, with the indexes of all its architectures. Nothing reaches machines before
+/// [`Publisher::commit`].
 #[derive(Debug)]
 pub struct Publisher {
     dir: PathBuf,
-    channel: Channel,
+    /// Always has amd64, and another architecture from its first release on.
+    indexes: BTreeMap<Arch, Channel>,
     now: u64,
     _lock: File,
 }
@@ -63,27 +67,26 @@ impl Publisher {
         if matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock)) {
             return Err(PublishError::Busy(dir.to_owned()));
         }
-        let path = dir.join(format!("{name}.json"));
-        let name = name.to_owned();
-        let channel = match fs::read(&path).map(|bytes| serde_json::from_slice::<Channel>(&bytes)) {
-            Ok(Ok(channel)) if channel.format == FORMAT => Channel { name, ..channel },
-            Ok(_) => return Err(PublishError::Index(path)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Channel {
-                format: FORMAT,
-                name,
-                date: 0,
-                expires: None,
-                minimum_version: None,
-                releases: Vec::new(),
-            },
-            Err(error) => return Err(PublishError::File(path, error)),
+        let empty = Channel {
+            format: FORMAT,
+            name: name.to_owned(),
+            date: 0,
+            expires: None,
+            minimum_version: None,
+            releases: Vec::new(),
         };
-        Ok(Self { dir: dir.to_owned(), channel, now, _lock: lock })
+        let mut indexes = BTreeMap::from([(Arch::Amd64, empty)]);
+        for arch in Arch::ALL {
+            indexes.extend(read_index(dir, index_name(name, arch))?.map(|index| (arch, index)));
+        }
+        Ok(Self { dir: dir.to_owned(), indexes, now, _lock: lock })
     }
 
     /// Copies a release in, and returns its entry for adjustments. One that is there keeps its rollout.
     pub fn add(&mut self, release: &Release, key: &SigningKey) -> Result<&mut Entry, PublishError> {
         release.check_bootable()?;
+        // Machines refuse the manifest of an unknown architecture, whichever index lists it.
+        let arch = Arch::from_name(release.manifest().arch_name()).unwrap_or_default();
         let entry = Entry {
             version: release.version().clone(),
             flavor: release.manifest().flavor,
@@ -92,9 +95,12 @@ impl Publisher {
             rollout_seconds: 0,
             barrier: false,
         };
-        copy(release, &self.dir.join(entry.path()), key)?;
-        link_without_kernel(&self.dir, &entry)?;
-        let releases = &mut self.channel.releases;
+        copy(release, &self.dir.join(entry.path_for(arch)), key)?;
+        link_without_kernel(&self.dir, &entry, arch)?;
+        // A new index has the lifetime and the minimum version of its channel.
+        let main = &self.indexes[&Arch::Amd64];
+        let empty = Channel { name: index_name(&main.name, arch), releases: Vec::new(), ..main.clone() };
+        let releases = &mut self.indexes.entry(arch).or_insert(empty).releases;
         releases.retain(|other| other.path() != entry.path() || other.digest == entry.digest);
         let index = releases.iter().position(|other| other.digest == entry.digest).unwrap_or_else(|| {
             releases.push(entry);
@@ -103,43 +109,67 @@ impl Publisher {
         Ok(&mut releases[index])
     }
 
-    /// Stops offering a version. Its files stay, since other channels may list them. A version without a kernel
-    /// that is not listed as such stands for all of its builds.
+    /// What the channel offers, with the architecture of each release.
+    pub fn releases(&self) -> impl Iterator<Item = (Arch, &Entry)> {
+        self.indexes.iter().flat_map(|(arch, index)| index.releases.iter().map(|entry| (*arch, entry)))
+    }
+
+    /// Stops offering a version, for every architecture. Its files stay, since other channels may list them. A version
+    /// without a kernel that is not listed as such stands for all of its builds.
     pub fn withdraw(&mut self, version: &Version) -> Result<(), PublishError> {
-        let is_listed = self.channel.releases.iter().any(|entry| entry.version == *version);
+        let is_listed = self.releases().any(|(_, entry)| entry.version == *version);
         let is_meant = |entry: &mut Entry| {
             entry.version == *version || (!is_listed && without_kernel(entry) == version.to_string())
         };
-        let removed = self.channel.releases.extract_if(.., is_meant).count();
+        let removed: usize =
+            self.indexes.values_mut().map(|index| index.releases.extract_if(.., is_meant).count()).sum();
         if removed == 0 { Err(PublishError::Unknown(version.clone())) } else { Ok(()) }
     }
 
-    /// Forbids older releases.
+    /// Forbids older releases, for every architecture.
     pub fn set_minimum(&mut self, version: &Version) -> Result<(), PublishError> {
-        if self.channel.releases.iter().all(|entry| entry.version < *version) {
+        if self.releases().all(|(_, entry)| entry.version < *version) {
             return Err(PublishError::Minimum(version.clone()));
         }
-        self.channel.minimum_version = Some(version.clone());
+        for index in self.indexes.values_mut() {
+            index.minimum_version = Some(version.clone());
+        }
         Ok(())
     }
 
-    /// Writes the index, signed by each key. It expires after `lifetime` seconds, or after as many as the last did.
-    pub fn commit(self, keys: &[SigningKey], lifetime: Option<u64>) -> Result<Channel, PublishError> {
-        let mut channel = self.channel;
-        let lifetime = lifetime.or(channel.expires.map(|expires| expires.saturating_sub(channel.date)));
-        channel.date = self.now.max(channel.date + 1);
-        channel.expires = lifetime.map(|lifetime| channel.date.saturating_add(lifetime));
-        let text = serde_json::to_string_pretty(&channel).expect("a channel is plain JSON") + "\n";
-        let signatures: String = keys.iter().map(|key| key.sign(text.as_bytes())).collect();
-        let [index, signature_file] =
-            ["json", "json.sig"].map(|end| self.dir.join(format!("{}.{end}", channel.name)));
-        // While the index is replaced, the old one and the new one are both signed.
-        let both = fs::read_to_string(&signature_file).unwrap_or_default() + &signatures;
-        replace(&signature_file, both.as_bytes())?;
-        replace(&index, text.as_bytes())?;
-        replace(&signature_file, signatures.as_bytes())?;
-        Ok(channel)
+    /// Writes the indexes, signed by each key, and returns that of amd64. They expire after `lifetime` seconds, or after
+    /// as many as the last did.
+    pub fn commit(mut self, keys: &[SigningKey], lifetime: Option<u64>) -> Result<Channel, PublishError> {
+        for index in self.indexes.values_mut() {
+            let lifetime = lifetime.or(index.expires.map(|expires| expires.saturating_sub(index.date)));
+            index.date = self.now.max(index.date + 1);
+            index.expires = lifetime.map(|lifetime| index.date.saturating_add(lifetime));
+            write_index(&self.dir, index, keys)?;
+        }
+        Ok(self.indexes[&Arch::Amd64].clone())
     }
+}
+
+fn read_index(dir: &Path, name: String) -> Result<Option<Channel>, PublishError> {
+    let path = dir.join(format!("{name}.json"));
+    match fs::read(&path).map(|bytes| serde_json::from_slice::<Channel>(&bytes)) {
+        Ok(Ok(index)) if index.format == FORMAT => Ok(Some(Channel { name, ..index })),
+        Ok(_) => Err(PublishError::Index(path)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(PublishError::File(path, error)),
+    }
+}
+
+fn write_index(dir: &Path, index: &Channel, keys: &[SigningKey]) -> Result<(), PublishError> {
+    let text = serde_json::to_string_pretty(index).expect("a channel is plain JSON") + "\n";
+    let signatures: String = keys.iter().map(|key| key.sign(text.as_bytes())).collect();
+    let [path, signature_file] = ["json", "json.sig"].map(|end| dir.join(format!("{}.{end}", index.name)));
+    fs::create_dir_all(path.parent().unwrap_or(dir)).map_err(at(&path))?;
+    // While the index is replaced, the old one and the new one are both signed.
+    let both = fs::read_to_string(&signature_file).unwrap_or_default() + &signatures;
+    replace(&signature_file, both.as_bytes())?;
+    replace(&path, text.as_bytes())?;
+    replace(&signature_file, signatures.as_bytes())
 }
 
 fn copy(release: &Release, target: &Path, key: &SigningKey) -> Result<(), PublishError> {
@@ -162,14 +192,14 @@ fn without_kernel(entry: &Entry) -> String {
 
 /// `rmachine` looks for its image and for cloud disks under its own version, which names no kernel. That name leads to
 /// the first build for good, since caches take these files for immutable.
-fn link_without_kernel(source: &Path, entry: &Entry) -> Result<(), PublishError> {
+fn link_without_kernel(source: &Path, entry: &Entry, arch: Arch) -> Result<(), PublishError> {
     let dir = source.join(without_kernel(entry));
-    let link = dir.join(entry.flavor.name());
+    let link = dir.join(arch.release_directory(entry.flavor));
     if link.symlink_metadata().is_ok() {
         return Ok(());
     }
     fs::create_dir_all(&dir)
-        .and_then(|()| std::os::unix::fs::symlink(format!("../{}", entry.path()), &link))
+        .and_then(|()| std::os::unix::fs::symlink(format!("../{}", entry.path_for(arch)), &link))
         .map_err(at(&link))
 }
 
@@ -206,7 +236,38 @@ mod tests {
         assert_eq!(Release::open(&dir.path().join("1.0.0/vm")).unwrap().id().version, "1.0.0+6.1.9");
         for (version, left) in [("1.0.0+6.1.10", 3), ("1.0.0", 1)] {
             publisher.withdraw(&version.parse().unwrap()).unwrap();
-            assert_eq!(publisher.channel.releases.len(), left);
+            assert_eq!(publisher.releases().count(), left);
+        }
+    }
+
+    #[test]
+    fn each_architecture_has_its_own_index_and_changes_reach_both() {
+        let dir = tempfile::tempdir().unwrap();
+        let keys = [SigningKey::parse(&SigningKey::generate_pem().unwrap()).unwrap()];
+        let amd = boot_disk::testing::release(&dir.path().join("build"), "1.0.0+6.1").unwrap();
+        let mut manifest = amd.manifest().clone();
+        manifest.set_arch(Arch::Arm64);
+        let arm = Release::new(amd.dir(), serde_json::to_vec(&manifest).unwrap()).unwrap();
+        for (release, lifetime) in [(&amd, Some(50)), (&arm, None)] {
+            let mut publisher = Publisher::open(dir.path(), "stable", 100).unwrap();
+            publisher.add(release, &keys[0]).unwrap();
+            publisher.commit(&keys, lifetime).unwrap();
+        }
+        let index = |name: &str| -> Channel {
+            serde_json::from_slice(&fs::read(dir.path().join(format!("{name}.json"))).unwrap()).unwrap()
+        };
+        for (name, path, release) in [("stable", "1.0.0/vm", &amd), ("arm64/stable", "1.0.0/vm-arm64", &arm)]
+        {
+            let index = index(name);
+            assert_eq!((index.name.as_str(), index.expires), (name, Some(151)));
+            assert_eq!(index.releases.iter().map(Entry::id).collect::<Vec<_>>(), [release.id()]);
+            assert_eq!(Release::open(&dir.path().join(path)).unwrap().id(), release.id());
+        }
+        let mut publisher = Publisher::open(dir.path(), "stable", 200).unwrap();
+        publisher.withdraw(&Version::new(1, 0, 0)).unwrap();
+        publisher.commit(&keys, None).unwrap();
+        for index in ["stable", "arm64/stable"].map(index) {
+            assert_eq!((index.releases.len(), index.expires), (0, Some(250)));
         }
     }
 

@@ -4,8 +4,13 @@
 //! stable.json          a Channel
 //! stable.json.sig      its ed25519 signatures in base64, one a line
 //! VERSION/FLAVOR/      a release; the channel has the digest of its manifest
+//! arm64/stable.json    the same for arm64, with its own signatures
+//! VERSION/FLAVOR-arm64/
 //! ```
+//!
+//! Each architecture has its own index, because release 0.2.0 would take any entry of the one that it reads.
 
+use hostos_api::Arch;
 use hostos_api::manifest::Flavor;
 use hostos_api::update::{Rejection, ReleaseId};
 use semver::Version;
@@ -15,6 +20,12 @@ use sha2::{Digest, Sha256};
 /// The layout of the index that this release reads and writes.
 pub const FORMAT: u32 = 1;
 const DAY: u64 = 86_400;
+
+/// The name in a channel's index for this architecture, and its path below the source without `.json`.
+#[must_use]
+pub fn index_name(channel: &str, arch: Arch) -> String {
+    if arch.is_amd64() { channel.to_owned() } else { format!("{arch}/{channel}") }
+}
 
 /// What the machines that follow a channel should run. Times are seconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,10 +62,16 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Its directory below the source.
+    /// Its directory below the source, if it is in the index for amd64.
     #[must_use]
     pub fn path(&self) -> String {
-        format!("{}/{}", self.version, self.flavor.name())
+        self.path_for(Arch::Amd64)
+    }
+
+    /// Its directory below the source, if it is in the index for `arch`.
+    #[must_use]
+    pub fn path_for(&self, arch: Arch) -> String {
+        format!("{}/{}", self.version, arch.release_directory(self.flavor))
     }
 
     /// Its name.

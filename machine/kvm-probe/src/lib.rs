@@ -3,9 +3,14 @@
 //! A device that opens, has the right version and makes virtual machines may still emulate every
 //! instruction in software, a thousand times slower than QEMU's own translator. So this runs a
 //! short loop in a real virtual processor and looks at the time that took. It never starts QEMU.
+//!
+//! On arm64 it only creates a virtual machine. If a guest then stays silent, the driver falls back to emulation.
 
 #![allow(unsafe_code, reason = "KVM is ioctls and shared memory")]
 
+#[cfg(not(target_arch = "x86_64"))]
+mod aarch64;
+mod device;
 #[cfg(target_arch = "x86_64")]
 mod x86;
 
@@ -73,8 +78,11 @@ fn run(device: &Path) -> Verdict {
 }
 
 #[cfg(not(target_arch = "x86_64"))]
-fn run(_device: &Path) -> Verdict {
-    Verdict::no("the probe knows x86_64 only")
+fn run(device: &Path) -> Verdict {
+    match aarch64::create_machine(device) {
+        Ok(()) => Verdict { usable: true, reason: format!("{} creates virtual machines", device.display()) },
+        Err(reason) => Verdict::no(reason),
+    }
 }
 
 #[cfg(test)]

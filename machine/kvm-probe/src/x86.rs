@@ -1,8 +1,7 @@
 //! One virtual processor in real mode, one loop, one stopwatch.
 
-use std::fs::OpenOptions;
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 use std::ptr;
 use std::time::Duration;
@@ -10,19 +9,14 @@ use std::time::Duration;
 use libc::{c_int, c_ulong, c_void};
 use nix::time::{ClockId, clock_gettime};
 
+use crate::device::{CREATE_VM, call, fd, open, request};
+
 /// Times through the loop.
 const TURNS: u32 = 300_000;
 const MEMORY: usize = 64 * 1024;
 
-const API_VERSION: c_int = 12;
 const EXIT_IO: u32 = 2;
 
-const fn request(direction: c_ulong, number: c_ulong, size: usize) -> c_ulong {
-    direction << 30 | (size as c_ulong) << 16 | 0xAE << 8 | number
-}
-
-const GET_API_VERSION: c_ulong = request(0, 0x00, 0);
-const CREATE_VM: c_ulong = request(0, 0x01, 0);
 const GET_VCPU_MMAP_SIZE: c_ulong = request(0, 0x04, 0);
 const CREATE_VCPU: c_ulong = request(0, 0x41, 0);
 const SET_USER_MEMORY_REGION: c_ulong = request(1, 0x46, size_of::<MemoryRegion>());
@@ -60,15 +54,7 @@ struct SpecialRegisters {
 
 /// Runs the loop and returns the processor time it took, or why it could not run.
 pub(crate) fn time_loop(device: &Path) -> Result<Duration, String> {
-    let kvm = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .open(device)
-        .map_err(|error| format!("could not open {}: {error}", device.display()))?;
-    let version = call(&kvm, GET_API_VERSION, 0, "KVM_GET_API_VERSION")?;
-    if version != API_VERSION {
-        return Err(format!("KVM has API version {version}, not {API_VERSION}"));
-    }
+    let kvm = open(device)?;
     let vm = fd(call(&kvm, CREATE_VM, 0, "KVM_CREATE_VM")?);
     let memory = Mapping::anonymous(MEMORY)?;
     memory.write(&program());
@@ -115,18 +101,6 @@ fn processor_time() -> Result<Duration, String> {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)
         .map(Duration::from)
         .map_err(|error| format!("no clock for this thread: {error}"))
-}
-
-fn call(file: &impl AsRawFd, request: c_ulong, argument: c_ulong, name: &str) -> Result<c_int, String> {
-    // SAFETY: each request above is given either a number or a pointer to the structure of its
-    // declared size, which lives until the call returns.
-    let result = unsafe { libc::ioctl(file.as_raw_fd(), request, argument) };
-    if result < 0 { Err(format!("{name} failed: {}", io::Error::last_os_error())) } else { Ok(result) }
-}
-
-fn fd(raw: c_int) -> OwnedFd {
-    // SAFETY: KVM_CREATE_VM and KVM_CREATE_VCPU return a new descriptor that has no other owner.
-    unsafe { OwnedFd::from_raw_fd(raw) }
 }
 
 struct Mapping {

@@ -11,6 +11,7 @@ pub mod cluster;
 pub mod contract;
 pub mod directory;
 pub mod driver;
+pub mod emulator;
 pub mod files;
 pub mod ignition;
 pub mod ports;

@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 use std::str::FromStr;
 
+use hostos_api::Arch;
 use machine_core::driver::DriverError;
 use machine_store::write_atomic;
 use serde::{Deserialize, Serialize};
@@ -66,9 +67,15 @@ struct Remembered {
 }
 
 /// Decides, by the remembered verdict if this workstation did not boot since.
-pub(crate) fn choose(wanted: Accel, cache: &Path) -> Result<Verdict, DriverError> {
+pub(crate) fn choose(wanted: Accel, arch: Arch, cache: &Path) -> Result<Verdict, DriverError> {
+    let foreign = || format!("KVM cannot run an {arch} machine on an {} workstation", Arch::NATIVE);
     match wanted {
         Accel::Tcg => Ok(Verdict { kvm: false, reason: "asked for".into() }),
+        Accel::Auto if arch != Arch::NATIVE => Ok(Verdict { kvm: false, reason: foreign() }),
+        Accel::Kvm if arch != Arch::NATIVE => {
+            Err(DriverError::check(foreign())
+                .hint("leave out `--qemu-accel kvm`, and the machine is emulated"))
+        }
         Accel::Kvm if !Path::new(DEVICE).exists() => Err(DriverError::check(format!("there is no {DEVICE}"))
             .hint("leave out `--qemu-accel kvm`: `auto` uses KVM where it works, and TCG elsewhere")),
         Accel::Kvm => Ok(Verdict { kvm: true, reason: "asked for".into() }),
@@ -123,15 +130,25 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let cache = dir.path().join("not/made/yet");
         assert!(recall(&cache).is_none());
-        let first = choose(Accel::Auto, &cache).expect("a verdict");
+        let first = choose(Accel::Auto, Arch::NATIVE, &cache).expect("a verdict");
         assert!(first.kvm || first.reason.starts_with("KVM is not usable"));
         assert!(recall(&cache).is_some());
         remember(&cache, true, "fast");
-        assert!(choose(Accel::Auto, &cache).expect("a verdict").kvm);
+        assert!(choose(Accel::Auto, Arch::NATIVE, &cache).expect("a verdict").kvm);
         distrust(&cache, "a guest hung");
-        let verdict = choose(Accel::Auto, &cache).expect("a verdict");
+        let verdict = choose(Accel::Auto, Arch::NATIVE, &cache).expect("a verdict");
         assert_eq!((verdict.kvm, verdict.as_str()), (false, "tcg"));
         assert!(verdict.reason.contains("a guest hung"));
+    }
+
+    #[test]
+    fn a_machine_of_another_architecture_is_emulated_even_where_kvm_works() {
+        let dir = tempfile::tempdir().expect("a directory");
+        remember(dir.path(), true, "fast");
+        let other = Arch::ALL.into_iter().find(|arch| *arch != Arch::NATIVE).expect("there are two");
+        assert!(!choose(Accel::Auto, other, dir.path()).expect("a verdict").kvm);
+        let error = choose(Accel::Kvm, other, dir.path()).expect_err("no KVM");
+        assert!(error.message.contains(other.name()), "{error}");
     }
 
     #[test]

@@ -3,15 +3,16 @@
 //! With direct kernel boot, `-no-reboot` holds only until the machine is ready: a panic during the boot ends QEMU
 //! at once, and a later one restarts the machine.
 
-use std::path::Path;
 use std::str::FromStr;
 
 use boot_disk::{DiskError, InstallOptions, Installation, MINIMUM_SIZE, MemoryDisk, Release};
+use hostos_api::Arch;
 use machine_core::driver::DriverError;
+use machine_core::emulator;
 use machine_store::Image;
 use serde::{Deserialize, Serialize};
 
-use crate::{ARCH, QemuConfig, QemuOptions};
+use crate::{QemuConfig, QemuOptions};
 
 /// How a machine boots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,10 +41,8 @@ impl Boot {
     }
 
     /// The firmware file, where QEMU's own does not do.
-    pub(crate) fn firmware(self) -> Option<&'static str> {
-        let paths = ARCH.firmware();
-        let installed = || paths.iter().copied().find(|path| Path::new(path).exists()).unwrap_or(paths[0]);
-        (self == Self::Uefi).then(installed)
+    pub(crate) fn firmware(self, arch: Arch) -> Result<Option<&'static str>, DriverError> {
+        (self == Self::Uefi).then(|| emulator::firmware(arch)).transpose()
     }
 
     /// Directories are announced on the kernel command line, which QEMU sets only when it loads the kernel.
@@ -58,6 +57,12 @@ impl Boot {
     }
 }
 
+/// Whether the power key of a virtio keyboard stands in for the power button. Without firmware `virt` has no ACPI, and
+/// its button is a GPIO key, for which Debian's cloud kernel has no driver.
+pub(crate) fn has_power_key(options: &QemuOptions) -> bool {
+    options.arch == Arch::Arm64 && options.boot.is_direct()
+}
+
 /// Whether a machine can boot as configured.
 pub(crate) fn check(config: &QemuConfig, options: &QemuOptions) -> Result<(), DriverError> {
     let minimum = MINIMUM_SIZE.div_ceil(1_000_000);
@@ -65,10 +70,11 @@ pub(crate) fn check(config: &QemuConfig, options: &QemuOptions) -> Result<(), Dr
         return Err(DriverError::check(format!("a boot disk of {} MB is too small", config.disk_size))
             .hint(format!("choose at least `--qemu-disk-size {minimum}`")));
     }
-    if options.boot.firmware().is_some_and(|path| !Path::new(path).exists()) {
-        return Err(DriverError::check("no UEFI firmware for QEMU is installed")
-            .hint("install it: `apt-get install ovmf`"));
+    if options.boot == Boot::Bios && !options.arch.is_amd64() {
+        return Err(DriverError::check(format!("an {} machine has no BIOS", options.arch))
+            .hint("use `--qemu-boot uefi`"));
     }
+    options.boot.firmware(options.arch)?;
     if options.directories.is_empty() { Ok(()) } else { options.boot.check_directories() }
 }
 

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
+use hostos_api::Arch;
 use machine_core::driver::{DriverError, Place};
+use machine_core::emulator;
 
 use crate::config::{Network, QemuConfig};
 
@@ -13,10 +15,10 @@ const ROOM: u64 = 64 << 20;
 const LARGEST_DISK: u64 = 17_000_000;
 
 /// The emulator, as a shell would find it.
-pub(crate) fn find_program(program: &str) -> Result<PathBuf, DriverError> {
+pub(crate) fn find_program(program: &str, arch: Arch) -> Result<PathBuf, DriverError> {
     let missing = || {
         DriverError::check(format!("`{program}` is not installed"))
-            .hint("install it: `apt-get install qemu-system-x86`, or name another with `--qemu-program`")
+            .hint(format!("{}; or name another with `--qemu-program`", emulator::install_hint(arch)))
     };
     if program.contains('/') {
         let path = PathBuf::from(program);

@@ -4,21 +4,15 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use hostos_api::{FW_CFG_CONFIG, FW_CFG_IDENTITY, PORT_NAME, STATE_DISK};
+use hostos_api::{Arch, FW_CFG_CONFIG, FW_CFG_IDENTITY, PORT_NAME, STATE_DISK};
 use machine_core::driver::Place;
+use machine_core::emulator;
 use machine_store::Image;
 
 use crate::accel::Verdict;
 use crate::config::{Network, QemuConfig, QemuOptions, mac};
 use crate::directories::Transport;
-use crate::{ARCH, directories, files, kernel_arguments};
-
-/// All that QEMU can emulate, but not the promise that strings are copied fast by the byte: the guest would
-/// clear and copy every page so, and QEMU takes a turn for each byte.
-const EMULATED_CPU: &str = "max,erms=off";
-
-/// Devices of the machine type q35 that no machine needs.
-const UNUSED_DEVICES: &str = "sata=off,smbus=off,usb=off,vmport=off";
+use crate::{boot, directories, files, kernel_arguments};
 
 /// The arguments for this machine.
 pub(crate) fn arguments(
@@ -34,9 +28,9 @@ pub(crate) fn arguments(
     args.pair("-pidfile", files::PID);
     args.pair("-name", format!("guest={},process=qemu-{}", place.name, place.name));
     args.pair("-uuid", place.id.to_string());
-    args.pair("-machine", format!("{},{UNUSED_DEVICES}", ARCH.qemu_machine()));
+    args.pair("-machine", emulator::machine_type(options.arch));
     args.pair("-accel", if accel.kvm { "kvm" } else { "tcg,thread=multi" });
-    args.pair("-cpu", if accel.kvm { "host" } else { EMULATED_CPU });
+    args.pair("-cpu", emulator::cpu(options.arch, accel.kvm));
     args.pair("-m", config.memory.to_string());
     args.pair("-smp", config.cpu.to_string());
     // A machine with a boot loader may restart before it is ready: that is how it rolls back.
@@ -44,7 +38,8 @@ pub(crate) fn arguments(
         args.add(["-no-reboot"]);
         kernel(&mut args, config, options, place, image, accel, transport);
     }
-    if let Some(firmware) = options.boot.firmware() {
+    // A start has checked that it is installed.
+    if let Ok(Some(firmware)) = options.boot.firmware(options.arch) {
         args.pair("-bios", firmware);
     }
     control(&mut args, accel);
@@ -65,6 +60,9 @@ pub(crate) fn arguments(
     args.pair("-device", "virtio-rng-pci");
     // Pages that the guest frees go back to this workstation.
     args.pair("-device", "virtio-balloon-pci,free-page-reporting=on");
+    if boot::has_power_key(options) {
+        args.pair("-device", "virtio-keyboard-pci");
+    }
     args.0
 }
 
@@ -93,13 +91,13 @@ fn kernel(
 ) {
     args.pair("-kernel", from_machine(place, &image.kernel()));
     args.pair("-initrd", from_machine(place, &image.initramfs()));
-    let line = command_line(&image.manifest.cmdline, &config.cmdline, accel, config.cpu > 1);
+    let line = command_line(&image.manifest.cmdline, &config.cmdline, options.arch, accel, config.cpu > 1);
     let line = directories::announce(kernel_arguments::apply(line, config), transport, &options.directories);
     args.pair("-append", line);
 }
 
 /// The release's words, what any machine of ours needs beside them, then the user's.
-fn command_line(release: &str, user: &str, accel: &Verdict, is_smp: bool) -> String {
+fn command_line(release: &str, user: &str, arch: Arch, accel: &Verdict, is_smp: bool) -> String {
     let mut line = release.trim().to_owned();
     let mut need = |key: &str, word: &str| {
         let given = |words: &str| words.split_whitespace().any(|word| word.starts_with(key));
@@ -108,10 +106,10 @@ fn command_line(release: &str, user: &str, accel: &Verdict, is_smp: bool) -> Str
             line.push_str(word);
         }
     };
-    need("console=", &format!("console={}", ARCH.console()));
+    need("console=", &format!("console={}", arch.console()));
     // With -no-reboot a panicked machine ends at once, instead of standing still.
     need("panic=", "panic=-1");
-    if !accel.kvm {
+    if !accel.kvm && arch.is_amd64() {
         need("no_timer_check", "no_timer_check");
         // Emulated CPUs share one counter, but cannot say so. Linux would read the HPET instead: a system call and
         // QEMU's global lock for each look at the clock.
@@ -257,10 +255,29 @@ mod tests {
         let tcg = Verdict { kvm: false, reason: String::new() };
         let kvm = Verdict { kvm: true, reason: String::new() };
         assert_eq!(
-            command_line("console=ttyS0 quiet", "", &tcg, false),
+            command_line("console=ttyS0 quiet", "", Arch::Amd64, &tcg, false),
             "console=ttyS0 quiet panic=-1 no_timer_check"
         );
-        assert_eq!(command_line("panic=5", "debug console=tty0", &kvm, true), "panic=5 debug console=tty0");
-        assert!(command_line("", "", &tcg, true).ends_with(" tsc=reliable"));
+        assert_eq!(
+            command_line("panic=5", "debug console=tty0", Arch::Amd64, &kvm, true),
+            "panic=5 debug console=tty0"
+        );
+        assert!(command_line("", "", Arch::Amd64, &tcg, true).ends_with(" tsc=reliable"));
+        assert_eq!(command_line("", "", Arch::Arm64, &tcg, true), "console=ttyAMA0 panic=-1");
+    }
+
+    #[test]
+    fn an_arm_machine_without_firmware_has_a_keyboard_for_its_power_key() {
+        let (config, tcg) =
+            (QemuConfig::new("w1", Uuid::nil(), "x"), Verdict { kvm: false, reason: String::new() });
+        let has = |arch, boot, word: &str| {
+            let options = QemuOptions { arch, boot, ..QemuOptions::default() };
+            arguments(&config, &options, &place("/s"), &image("/s"), &tcg, Transport::Serial)
+                .contains(&word.into())
+        };
+        assert!(has(Arch::Arm64, crate::Boot::Kernel, "virt,gic-version=max"));
+        assert!(has(Arch::Arm64, crate::Boot::Kernel, "virtio-keyboard-pci"));
+        assert!(!has(Arch::Arm64, crate::Boot::Uefi, "virtio-keyboard-pci"));
+        assert!(!has(Arch::Amd64, crate::Boot::Kernel, "virtio-keyboard-pci"));
     }
 }

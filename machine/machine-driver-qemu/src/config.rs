@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
+use hostos_api::Arch;
 use hostos_config::KernelArguments;
 pub use machine_core::cluster::mac;
 use machine_core::directory::Directory;
@@ -152,6 +153,9 @@ pub struct QemuConfig {
 #[serde(rename_all = "PascalCase")]
 #[non_exhaustive]
 pub struct QemuOptions {
+    /// Its architecture, which [`QemuConfig::program`] must emulate.
+    #[serde(default, skip_serializing_if = "Arch::is_amd64")]
+    pub arch: Arch,
     /// How it boots. With a boot disk, [`QemuConfig::image`] is the release that rmachine installed last.
     #[serde(default, skip_serializing_if = "Boot::is_direct")]
     pub boot: Boot,
@@ -180,7 +184,7 @@ pub struct Next {
 }
 
 impl QemuConfig {
-    /// A machine with the defaults of the flags.
+    /// An amd64 machine with the defaults of the flags.
     #[must_use]
     pub fn new(name: &str, id: Uuid, image: &str) -> Self {
         let mut config = Self {
@@ -193,7 +197,7 @@ impl QemuConfig {
             memory: 1024,
             cpu: 1,
             disk_size: 20_000,
-            program: crate::ARCH.qemu_program().into(),
+            program: Arch::Amd64.qemu_program().into(),
             network: Network::User,
             network_bridge: String::new(),
             network_interface: String::new(),
@@ -287,9 +291,11 @@ mod tests {
     fn options_are_stored_beside_the_config_and_survive_its_changes() {
         let mut stored = QemuDriver::new(QemuConfig::new("w1", Uuid::nil(), "x")).data();
         (stored["Boot"], stored["NoAutoPorts"]) = ("uefi".into(), true.into());
+        stored["Arch"] = "arm64".into();
         stored["Next"] = serde_json::json!({ "Memory": 2048, "CPU": 2, "DiskSize": 40_000 });
         let driver = QemuDriver::load(stored.clone()).expect("it reads");
         assert_eq!((driver.data(), driver.options().boot), (stored.clone(), Boot::Uefi));
+        assert_eq!(driver.arch(), Arch::Arm64);
         let (name, hypervisor) = ("w2".parse().expect("a name"), DRIVER.hypervisor().expect("it is one"));
         let attached = hypervisor.attach(stored, Attachment::Detached);
         for changed in [driver.renamed(&name), driver.copied(&name, Uuid::max()), attached] {

@@ -95,8 +95,13 @@ fn connect_within(place: &Place, socket: &str, limit: Duration) -> Result<Option
     }
 }
 
-/// Presses the power button until the machine goes down; says whether it did.
-pub(crate) fn power_down(qmp: &mut Qmp, session: &Session<'_>) -> Result<bool, DriverError> {
+/// Presses the power button until the machine goes down; says whether it did. `is_key`: the button is on a keyboard.
+pub(crate) fn power_down(qmp: &mut Qmp, session: &Session<'_>, is_key: bool) -> Result<bool, DriverError> {
+    let (press, arguments) = if is_key {
+        ("send-key", json!({ "keys": [{ "type": "qcode", "data": "power" }] }))
+    } else {
+        ("system_powerdown", json!({}))
+    };
     let failed = |error: QmpError| DriverError::failed("the power button did not work").source(error);
     let start = Instant::now();
     let mut pressed: Option<Instant> = None;
@@ -110,7 +115,7 @@ pub(crate) fn power_down(qmp: &mut Qmp, session: &Session<'_>) -> Result<bool, D
         session.cancel.check()?;
         // Early in its boot a machine does not listen to the button yet: press again.
         if pressed.is_none_or(|at| at.elapsed() > Duration::from_secs(2)) {
-            match qmp.execute("system_powerdown", json!({}), QMP_TIMEOUT) {
+            match qmp.execute(press, arguments.clone(), QMP_TIMEOUT) {
                 Ok(_) => pressed = Some(Instant::now()),
                 Err(QmpError::Closed) => return Ok(true),
                 Err(error) => return Err(failed(error)),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use boot_disk::MemoryDisk;
 use ext4_format::{FormatError, Options};
-use hostos_api::STATE_DISK;
+use hostos_api::{Arch, STATE_DISK};
 use machine_core::boot::{BootWatch, Phase, last_lines};
 use machine_core::directory::Directory;
 use machine_core::driver::{Driver, DriverError, ErrorKind, Event, Forward, Place, Session, SshEndpoint};
@@ -83,7 +83,7 @@ impl QemuDriver {
         &self.options
     }
 
-    fn image(place: &Place, id: &str) -> Result<Image, DriverError> {
+    fn find_image(&self, place: &Place, id: &str) -> Result<Image, DriverError> {
         let store = Store::at(&place.store)
             .map_err(|error| DriverError::failed("the store is not readable").source(error))?;
         let image = Image::find(&store, id).map_err(|error| {
@@ -91,7 +91,7 @@ impl QemuDriver {
                 .source(error)
                 .hint("see `rmachine image ls`, or build one with `cargo xtask image`")
         })?;
-        image.manifest.check_arch(crate::ARCH).map_err(|error| {
+        image.manifest.check_arch(self.options.arch).map_err(|error| {
             DriverError::failed(format!("machine `{}` cannot boot its image", place.name)).source(error)
         })?;
         Ok(image)
@@ -102,17 +102,18 @@ impl QemuDriver {
         if self.options.boot.is_direct() {
             state_disk(self.config.disk_size * 1_000_000).map_err(|error| failed.source(error))
         } else {
-            boot::disk(&self.config, &Self::image(place, &self.config.image)?)
+            boot::disk(&self.config, &self.find_image(place, &self.config.image)?)
                 .map_err(|error| failed.source(error))
         }
     }
 
     fn launch(&mut self, session: &Session<'_>) -> Result<Qmp, DriverError> {
         let place = session.place;
-        let image = Self::image(place, &self.config.image)?;
+        let image = self.find_image(place, &self.config.image)?;
+        self.options.boot.firmware(self.options.arch)?;
         resources::begin(&mut self.config, &mut self.options);
         let growth = disk::growth(place, &self.config);
-        let verdict = accel::choose(self.config.accel, &place.store.join("cache"))?;
+        let verdict = accel::choose(self.config.accel, self.options.arch, &place.store.join("cache"))?;
         verdict.as_str().clone_into(&mut self.config.accel_used);
         self.config.accel_reason.clone_from(&verdict.reason);
         let logs = [files::REPORT, files::SERIAL, files::PORTS_LOG];
@@ -162,7 +163,7 @@ impl QemuDriver {
         arguments: &[OsString],
         transport: Transport,
     ) -> Result<(), DriverError> {
-        let program = find_program(&self.config.program)?;
+        let program = find_program(&self.config.program, self.options.arch)?;
         let log_path = place.dir.join(files::QEMU_LOG);
         let log = File::create(&log_path)
             .map_err(|error| DriverError::failed("could not write QEMU's log").source(error))?;
@@ -251,18 +252,27 @@ impl Driver for QemuDriver {
         serde_json::to_value(self).expect("a configuration is plain JSON")
     }
 
+    fn arch(&self) -> Arch {
+        self.options.arch
+    }
+
     fn check(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
-        let program = find_program(&self.config.program)?;
+        let program = find_program(&self.config.program, self.options.arch)?;
         check_shape(&self.config)?;
         boot::check(&self.config, &self.options)?;
         version::check(&program, &self.config)?;
         check_room(session.place)?;
-        let image = Self::image(session.place, &self.config.image)
+        let image = self
+            .find_image(session.place, &self.config.image)
             .map_err(|error| DriverError { kind: ErrorKind::Check, ..error })?;
         directories::check(&self.options.directories, &image)?;
-        let verdict = accel::choose(self.config.accel, &session.place.store.join("cache"))?;
+        let verdict =
+            accel::choose(self.config.accel, self.options.arch, &session.place.store.join("cache"))?;
         if !verdict.kvm {
             tracing::debug!(reason = verdict.reason, "no KVM");
+            if self.options.arch == Arch::Arm64 {
+                version::check_arm_emulation(&program)?;
+            }
         }
         Ok(())
     }
@@ -327,7 +337,7 @@ impl Driver for QemuDriver {
             tracing::debug!(%error, "file server not restarted");
         }
         let start = Instant::now();
-        match power_down(&mut qmp, session) {
+        match power_down(&mut qmp, session, boot::has_power_key(&self.options)) {
             Ok(true) => {}
             Ok(false) => {
                 session.observer.notice(Event::Warning(format!(
@@ -484,13 +494,14 @@ impl Driver for QemuDriver {
     fn ensure_file_server(&mut self, session: &Session<'_>) -> Result<bool, DriverError> {
         match Self::running(session)? {
             Some(mut qmp) => file_server::ensure(&self.file_server, &mut qmp, session.place),
-            None => Ok(Self::image(session.place, &self.config.image)
+            None => Ok(self
+                .find_image(session.place, &self.config.image)
                 .is_ok_and(|image| self.next_transport(&image) == Transport::Virtiofs)),
         }
     }
 
     fn set_image(&mut self, session: &Session<'_>, image: &str) -> Result<String, DriverError> {
-        let image = Self::image(session.place, image)?;
+        let image = self.find_image(session.place, image)?;
         Ok(std::mem::replace(&mut self.config.image, image.id))
     }
 
@@ -503,7 +514,7 @@ impl Driver for QemuDriver {
     }
 
     fn change_resources(&mut self, session: &Session<'_>, change: &Change) -> Result<Resources, DriverError> {
-        let image = Self::image(session.place, &self.config.image)?;
+        let image = self.find_image(session.place, &self.config.image)?;
         resources::change(&self.config, &mut self.options, change, &image)
     }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use hostos_api::Arch;
 use machine_core::driver::DriverError;
 use machine_core::size;
 
@@ -31,9 +32,9 @@ pub(crate) struct Qemu {
     /// or uefi
     #[arg(long, default_value = "kernel", value_name = "HOW")]
     qemu_boot: crate::Boot,
-    /// Emulator
-    #[arg(long, default_value = crate::ARCH.qemu_program(), value_name = "PROGRAM")]
-    qemu_program: String,
+    /// Emulator [default: qemu-system-x86_64 or qemu-system-aarch64]
+    #[arg(long, value_name = "PROGRAM")]
+    qemu_program: Option<String>,
     /// Network: shared (the default), user (isolated), cluster (the
     /// default with --cluster), bridge or tap (both need privileges)
     #[arg(long, value_name = "NAME")]
@@ -105,13 +106,14 @@ impl Qemu {
     pub(crate) fn apply(
         &self,
         mut config: QemuConfig,
+        arch: Arch,
         switch: Option<&str>,
     ) -> Result<QemuConfig, DriverError> {
         config.memory = self.qemu_memory;
         config.cpu = self.qemu_cpu_count;
         config.disk_size = self.qemu_disk_size;
         config.accel = self.qemu_accel;
-        config.program.clone_from(&self.qemu_program);
+        self.qemu_program.as_deref().unwrap_or(arch.qemu_program()).clone_into(&mut config.program);
         config.cmdline.clone_from(&self.qemu_cmdline);
         config.ssh_user.clone_from(&self.qemu_ssh_user);
         config.local_ports = self.qemu_localports;

@@ -52,14 +52,19 @@ impl DriverKind for Kind {
             return Err(DriverError::failed("several machines cannot share one port of this workstation")
                 .hint("leave out the port, or create one machine at a time"));
         }
-        let image = request.workstation.release(flags.image.as_deref())?;
+        let workstation = request.workstation;
+        let (image, arch) = workstation.release_for(flags.image.as_deref(), workstation.requested_arch())?;
         let defaults = QemuConfig::new(request.machine.name.as_str(), request.machine.id, &image);
-        let mut config = flags.apply(defaults, switch)?;
+        let mut config = flags.apply(defaults, arch, switch)?;
         config.memory = request.size.memory.unwrap_or(config.memory);
         config.cpu = request.size.cpus.unwrap_or(config.cpu);
         config.disk_size = request.size.disk.unwrap_or(config.disk_size);
-        let directories = request.workstation.shared_directories(&config.ssh_user)?;
-        Ok(Box::new(QemuDriver::new(config).with_options(QemuOptions { directories, ..flags.options() })))
+        let directories = workstation.shared_directories(&config.ssh_user)?;
+        Ok(Box::new(QemuDriver::new(config).with_options(QemuOptions {
+            arch,
+            directories,
+            ..flags.options()
+        })))
     }
 
     fn load(&self, _machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {
@@ -146,8 +151,9 @@ impl Hypervisor for Kind {
                 .hint("use a file that `rmachine export` wrote"));
         }
         let driver = QemuDriver::load(exported)?;
-        let (exported, &QemuOptions { boot, next, .. }) = (driver.config().clone(), driver.options());
+        let (exported, &QemuOptions { arch, boot, next, .. }) = (driver.config().clone(), driver.options());
         let mut config = QemuConfig {
+            program: arch.qemu_program().into(),
             ssh_user: exported.ssh_user,
             memory: exported.memory,
             cpu: exported.cpu,
@@ -162,7 +168,9 @@ impl Hypervisor for Kind {
                 config.forwards.push(Forward { host_address: config.ip_address, ..forward });
             }
         }
-        Ok(QemuDriver::new(config).with_options(QemuOptions { boot, next, ..QemuOptions::default() }).data())
+        Ok(QemuDriver::new(config)
+            .with_options(QemuOptions { arch, boot, next, ..QemuOptions::default() })
+            .data())
     }
 }
 

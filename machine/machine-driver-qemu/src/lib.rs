@@ -46,9 +46,6 @@ pub use running::{Ports, RunningQemu};
 /// Name of the driver, as after `-d`.
 pub const NAME: &str = "qemu";
 
-/// The architecture of its machines.
-const ARCH: hostos_api::Arch = hostos_api::Arch::NATIVE;
-
 /// Files in a machine's directory.
 pub mod files {
     pub use machine_core::files::{

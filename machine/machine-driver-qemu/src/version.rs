@@ -1,5 +1,5 @@
 //! Which QEMU is installed. Clusters need 7.2: the first with `-netdev stream`, which connects a machine to the
-//! cluster's switch.
+//! cluster's switch. So does an emulated arm64 machine, for its CPU model.
 
 use std::io::{self, Read as _};
 use std::path::Path;
@@ -14,6 +14,7 @@ use crate::config::{Network, QemuConfig};
 type Version = (u32, u32);
 
 const FOR_CLUSTERS: Version = (7, 2);
+const FOR_ARM_EMULATION: Version = (7, 2);
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// Whether this QEMU can connect machines as they are to be connected.
@@ -21,12 +22,7 @@ pub(crate) fn check(program: &Path, config: &QemuConfig) -> Result<(), DriverErr
     if config.network != Network::Cluster {
         return Ok(());
     }
-    let said = query(program).map_err(|error| {
-        DriverError::check(format!("`{} --version` does not work", program.display()))
-            .source(error)
-            .hint("name a working QEMU with `--qemu-program`")
-    })?;
-    match parse(&said) {
+    match installed(program)? {
         Some((major, minor)) if (major, minor) < FOR_CLUSTERS => Err(DriverError::check(format!(
             "clusters need QEMU {}.{}; {} is {major}.{minor}",
             FOR_CLUSTERS.0,
@@ -34,12 +30,31 @@ pub(crate) fn check(program: &Path, config: &QemuConfig) -> Result<(), DriverErr
             program.display()
         ))
         .hint("install a newer QEMU, or name one with `--qemu-program`; single machines work with this one")),
-        Some(_) => Ok(()),
-        None => {
-            tracing::debug!(said, "QEMU's version is unknown");
-            Ok(())
-        }
+        _ => Ok(()),
     }
+}
+
+/// Whether this QEMU can emulate the CPU of an arm64 machine.
+pub(crate) fn check_arm_emulation(program: &Path) -> Result<(), DriverError> {
+    let Some((major, minor)) = installed(program)?.filter(|found| *found < FOR_ARM_EMULATION) else {
+        return Ok(());
+    };
+    let (needed, program) = (FOR_ARM_EMULATION, program.display());
+    Err(DriverError::check(format!(
+        "emulated arm64 machines need QEMU {}.{}; {program} is {major}.{minor}",
+        needed.0, needed.1
+    ))
+    .hint("install a newer QEMU, or name one with `--qemu-program`"))
+}
+
+fn installed(program: &Path) -> Result<Option<Version>, DriverError> {
+    let said = query(program).map_err(|error| {
+        DriverError::check(format!("`{} --version` does not work", program.display()))
+            .source(error)
+            .hint("name a working QEMU with `--qemu-program`")
+    })?;
+    tracing::debug!(said, "QEMU's version");
+    Ok(parse(&said))
 }
 
 /// `QEMU emulator version 7.2.22 (Debian 1:7.2+dfsg-7+deb12u18)`.
@@ -100,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_qemu_is_refused_for_clusters_only() {
+    fn an_old_qemu_is_refused_for_clusters_and_arm_emulation_only() {
         let dir = tempfile::tempdir().expect("a directory");
         let program = |version: &str| {
             let path = dir.path().join(version);
@@ -119,6 +134,9 @@ mod tests {
         for new in ["7.2.0", "8.0.0", "10.1.0"] {
             check(&program(new), &config).expect("new enough");
         }
+        assert!(
+            check_arm_emulation(&program("7.1.0")).is_err() && check_arm_emulation(&program("7.2.0")).is_ok()
+        );
         assert!(check(&dir.path().join("gone"), &config).is_err());
     }
 }

@@ -1,17 +1,20 @@
 //! What machines receive: DHCP answers, scripts, configs, files. No sockets here.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use hostos_api::Arch;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::dhcp::{BIOS_LOADER, EFI_LOADER, Kind, Question};
+use crate::dhcp::{ARM64_LOADER, Kind, Question};
 use crate::groups::{Groups, Labels};
 use crate::hold::Hold;
 use crate::inventory::{Approval, Inventory, Known, Progress, Refused};
+use crate::releases::{INITRAMFS, KERNEL, Release, Releases, asset, read_loader};
 use crate::script::{self, Boot, Initrd};
 use crate::templates::{self, Request};
 use crate::{Answer, Mac, tftp};
@@ -29,17 +32,6 @@ pub trait Host: Send + Sync {
     /// # Errors
     /// A sentence that says why it has none.
     fn config(&self, known: &Known) -> Result<Value, String>;
-}
-
-/// What machines boot when no profile says otherwise.
-#[derive(Clone, Debug)]
-pub struct Release {
-    /// The kernel.
-    pub kernel: Arc<[u8]>,
-    /// The initramfs.
-    pub initramfs: Arc<[u8]>,
-    /// Its own words for the kernel command line.
-    pub cmdline: String,
 }
 
 /// How a server is set up.
@@ -67,23 +59,36 @@ pub struct Config {
 pub struct BootServer {
     config: Config,
     groups: Groups,
-    release: Release,
+    releases: Releases,
     host: Box<dyn Host>,
     hold: Option<Mutex<Hold>>,
-    release_dir: Option<PathBuf>,
 }
 
 impl BootServer {
-    /// A server of this configuration.
+    /// A server of this configuration, for amd64 machines.
     #[must_use]
     pub fn new(config: Config, groups: Groups, release: Release, host: Box<dyn Host>) -> Self {
-        Self { config, groups, release, host, hold: None, release_dir: None }
+        let releases = Releases { by_arch: [(Arch::Amd64, release)].into(), dirs: BTreeMap::new() };
+        Self { config, groups, releases, host, hold: None }
+    }
+
+    /// A server for the machines of these architectures, each with its release and that release's directory.
+    #[must_use]
+    pub fn of_releases(
+        config: Config,
+        groups: Groups,
+        all: BTreeMap<Arch, (Release, PathBuf)>,
+        host: Box<dyn Host>,
+    ) -> Self {
+        let (by_arch, dirs) =
+            all.into_iter().map(|(arch, (release, dir))| ((arch, release), (arch, dir))).unzip();
+        Self { config, groups, releases: Releases { by_arch, dirs }, host, hold: None }
     }
 
     /// The same, serving the release's directory as `/assets/release` for `hostos install`.
     #[must_use]
     pub fn with_release_dir(mut self, dir: PathBuf) -> Self {
-        self.release_dir = Some(dir);
+        self.releases.dirs.insert(Arch::Amd64, dir);
         self
     }
 
@@ -121,8 +126,8 @@ impl BootServer {
         } else if question.server.is_some_and(|server| server != self.config.server) {
             return None;
         }
-        if let Some(firmware) = question.foreign_firmware() {
-            self.refuse(&question, firmware);
+        if let Some(reason) = self.obstacle(&question) {
+            self.refuse(&question, &reason);
             return None;
         }
         let loader = question.loader(&self.config.base);
@@ -139,13 +144,27 @@ impl BootServer {
         Some(question.lease(self.config.server, address, &loader))
     }
 
+    /// Why we have nothing that this client can start.
+    fn obstacle(&self, question: &Question) -> Option<String> {
+        let firmware = question.foreign_firmware().unwrap_or("64-bit x86");
+        match question.kernel_arch() {
+            None => Some(format!("it has {firmware}, for which there is no kernel")),
+            Some(arch) if !self.releases.by_arch.contains_key(&arch) => {
+                Some(format!("it has {firmware}, and no image for {arch} is served; add one with --image"))
+            }
+            // Few workstations have this file, and the firmware would only show that its download failed.
+            Some(Arch::Arm64) if !question.is_ipxe => read_loader(&self.config.loaders, ARM64_LOADER).err(),
+            Some(_) => None,
+        }
+    }
+
     /// Notes a machine that no approval can help.
-    fn refuse(&self, question: &Question, firmware: &str) {
-        let trouble = format!("cannot boot: it has {firmware}, the kernel is for 64-bit x86");
+    fn refuse(&self, question: &Question, reason: &str) {
+        let trouble = format!("cannot boot: {reason}");
         self.update(|inventory| {
             let before = inventory.machines.get(&question.mac).and_then(|known| known.trouble.clone());
             if before.as_ref() != Some(&trouble) {
-                tracing::warn!(mac = %question.mac, firmware, "a machine cannot boot this kernel");
+                tracing::warn!(mac = %question.mac, reason, "a machine cannot boot");
             }
             inventory.hear(question.mac, question.uuid, now()).trouble = Some(trouble);
         });
@@ -206,17 +225,7 @@ impl BootServer {
     /// # Errors
     /// The message for the client.
     pub fn tftp(&self, read_request: &tftp::ReadRequest) -> Result<Arc<[u8]>, String> {
-        if [BIOS_LOADER, EFI_LOADER].contains(&read_request.file.as_str()) {
-            self.loader(&read_request.file).ok_or_else(|| {
-                format!("{} is not installed; it is in the Debian package `ipxe`", read_request.file)
-            })
-        } else {
-            Err(format!("there is no file {}", read_request.file))
-        }
-    }
-
-    fn loader(&self, file: &str) -> Option<Arc<[u8]>> {
-        self.config.loaders.iter().find_map(|dir| std::fs::read(dir.join(file)).ok()).map(Into::into)
+        read_loader(&self.config.loaders, &read_request.file)
     }
 
     /// The answer to `GET target` from this address.
@@ -226,16 +235,15 @@ impl BootServer {
         let request = Request::parse(query);
         match path {
             "/" => Answer::text(200, "rmachine\n"),
-            "/boot.ipxe" | "/boot.ipxe.0" => Answer::text(
-                200,
-                "#!ipxe\nchain ipxe?uuid=${uuid}&mac=${mac:hexhyp}&domain=${domain:uristring}\
-                 &hostname=${hostname:uristring}&serial=${serial:uristring}\n",
-            ),
+            "/boot.ipxe" | "/boot.ipxe.0" => Answer::text(200, self.releases.first_script()),
             "/ipxe" => self.for_machine(&request, peer, |known, labels| {
                 Ok(Answer::text(200, self.boot(known, labels)?.ipxe()))
             }),
             "/grub" => self.for_machine(&request, peer, |known, labels| {
-                Ok(Answer::text(200, self.boot(known, labels)?.grub()))
+                Ok(Answer::text(
+                    200,
+                    self.boot(known, labels)?.grub(self.releases.arch_of(labels).unwrap_or_default()),
+                ))
             }),
             "/metadata" => self.for_machine(&request, peer, |_, request| {
                 let group = self.groups.choose(&request.labels).map_err(|error| error.to_string())?;
@@ -251,10 +259,12 @@ impl BootServer {
             },
             "/secret" => self.secret(request.labels.get("secret").map(String::as_str).unwrap_or_default()),
             _ => match path.split_once("/assets/").or_else(|| path.split_once("/loader/")) {
-                Some(("", file)) if path.starts_with("/loader/") => match self.loader(file) {
-                    Some(body) if [BIOS_LOADER, EFI_LOADER].contains(&file) => Answer::binary(body),
-                    _ => Answer::text(404, "404 page not found\n"),
-                },
+                Some(("", file)) if path.starts_with("/loader/") => {
+                    match read_loader(&self.config.loaders, file) {
+                        Ok(body) => Answer::binary(body),
+                        Err(_) => Answer::text(404, "404 page not found\n"),
+                    }
+                }
                 Some(("", file)) => self.asset(file),
                 _ => Answer::text(404, "404 page not found\n"),
             },
@@ -262,16 +272,8 @@ impl BootServer {
     }
 
     fn asset(&self, file: &str) -> Answer {
-        match file {
-            KERNEL => return Answer::binary(Arc::clone(&self.release.kernel)),
-            INITRAMFS => return Answer::binary(Arc::clone(&self.release.initramfs)),
-            _ => {}
-        }
-        if let (Some(dir), Some(name)) = (&self.release_dir, file.strip_prefix("release/"))
-            && !name.contains('/')
-            && let Ok(bytes) = std::fs::read(dir.join(name))
-        {
-            return Answer::binary(bytes.into());
+        if let Some(body) = self.releases.file(file) {
+            return Answer::binary(body);
         }
         let path = Path::new(file);
         let inside = path.components().all(|part| matches!(part, std::path::Component::Normal(_)));
@@ -340,12 +342,14 @@ impl BootServer {
         let Some(profile) = profile else {
             let install =
                 selected.map(|(group, _)| crate::install::arguments(group)).transpose()?.unwrap_or_default();
+            let arch = self.releases.arch_of(request)?;
+            let release = self.releases.by_arch.get(&arch).ok_or(format!("no image for {arch} is served"))?;
             // The user's words go last: the last console is the one that init writes to.
-            let args = format!("{} {config}{install} {}", self.release.cmdline.trim(), self.config.cmdline);
+            let args = format!("{} {config}{install} {}", release.cmdline.trim(), self.config.cmdline);
             let absolute = |path: &str| format!("{base}/assets/{path}");
             return Ok(Boot {
-                kernel: absolute(KERNEL),
-                initrds: vec![Initrd::parse(INITRAMFS, absolute)],
+                kernel: absolute(&asset(KERNEL, arch)),
+                initrds: vec![Initrd::parse(&asset(INITRAMFS, arch), absolute)],
                 args: args.trim().to_owned(),
             });
         };
@@ -443,9 +447,6 @@ impl BootServer {
         done.inspect_err(|error| tracing::warn!(%error, "the inventory of machines cannot be used")).ok()
     }
 }
-
-const KERNEL: &str = "vmlinuz";
-const INITRAMFS: &str = "initramfs";
 
 /// Whether a kernel argument says where the machine's config is: `ignition.config.url`, `flatcar.config.url`, or what
 /// installers call it.

@@ -7,6 +7,7 @@
 use std::net::Ipv4Addr;
 
 use dhcp_packet::{MessageType, Packet, option};
+use hostos_api::Arch;
 use uuid::Uuid;
 
 use crate::Mac;
@@ -61,6 +62,8 @@ pub enum Loader {
 pub const BIOS_LOADER: &str = "undionly.kpxe";
 /// iPXE for UEFI on x86-64.
 pub const EFI_LOADER: &str = "ipxe.efi";
+/// iPXE for UEFI on arm64, by Debian's name.
+pub const ARM64_LOADER: &str = "ipxe-arm64.efi";
 
 impl Question {
     /// A question of firmware; nothing if it is anything else, such as an operating system's.
@@ -112,6 +115,14 @@ impl Question {
         }
     }
 
+    /// The architecture of the kernels that this client can start, if we have one for it.
+    pub(crate) fn kernel_arch(&self) -> Option<Arch> {
+        match self.arch {
+            11 | 19 => Some(Arch::Arm64),
+            _ => self.foreign_firmware().is_none().then_some(Arch::Amd64),
+        }
+    }
+
     /// Whether UEFI itself asks, not iPXE. As a client of a proxy it gets no option 43, since some firmware ignores offers
     /// that tell it to skip the discovery. It asks again on port 4011 then.
     fn is_plain_uefi(&self) -> bool {
@@ -123,6 +134,8 @@ impl Question {
     pub fn loader(&self, base: &str) -> Loader {
         match (self.is_ipxe, self.is_http, self.arch) {
             (true, ..) => Loader::Script(format!("{base}/boot.ipxe")),
+            (_, true, 11 | 19) => Loader::Http(format!("{base}/loader/{ARM64_LOADER}")),
+            (_, _, 11 | 19) => Loader::Tftp(ARM64_LOADER),
             (_, true, _) => Loader::Http(format!("{base}/loader/{EFI_LOADER}")),
             (_, _, 7 | 9) => Loader::Tftp(EFI_LOADER),
             _ => Loader::Tftp(BIOS_LOADER),
@@ -217,6 +230,11 @@ pub(crate) mod tests {
         };
         assert_eq!(loader(&[CLASS, (93, &[0, 0])]), Loader::Tftp(BIOS_LOADER));
         assert_eq!(loader(&[CLASS, (93, &[0, 7])]), Loader::Tftp(EFI_LOADER));
+        assert_eq!(loader(&[CLASS, (93, &[0, 11])]), Loader::Tftp(ARM64_LOADER));
+        assert_eq!(
+            loader(&[(60, b"HTTPClient:Arch:00019"), (93, &[0, 19])]),
+            Loader::Http("http://10.0.0.2/loader/ipxe-arm64.efi".into())
+        );
         let script = Loader::Script("http://10.0.0.2/boot.ipxe".into());
         assert_eq!(loader(&[CLASS, (77, b"iPXE")]), script);
         assert_eq!(loader(&[CLASS, (77, b"\x04iPXE"), (93, &[0, 7])]), script);

@@ -25,6 +25,7 @@ mod hold;
 mod install;
 mod inventory;
 mod mac;
+mod releases;
 mod script;
 pub mod sockets;
 pub mod templates;
@@ -32,9 +33,10 @@ pub mod tftp;
 pub mod wire;
 
 pub use answer::Answer;
-pub use boot_server::{BootServer, Config, Host, Release};
+pub use boot_server::{BootServer, Config, Host};
 pub use inventory::{Approval, Inventory, Known, Progress};
 pub use mac::Mac;
+pub use releases::{Release, read_loader};
 
 // Names of earlier releases.
 #[doc(hidden)]

@@ -1,5 +1,7 @@
 //! Scripts for iPXE and GRUB. Only text.
 
+use hostos_api::Arch;
+
 use crate::Mac;
 
 /// What a machine loads.
@@ -51,12 +53,14 @@ impl Boot {
         script
     }
 
-    pub(crate) fn grub(&self) -> String {
+    pub(crate) fn grub(&self, arch: Arch) -> String {
+        // Only GRUB for x86 has these variants of the commands.
+        let efi = if arch.is_amd64() { "efi" } else { "" };
         let path = |url: &str| url.replacen("http://", "(http,", 1).replacen('/', ")/", 1);
         let initrds: Vec<String> =
             self.initrds.iter().map(|initrd| format!("\"{}\"", path(&initrd.url))).collect();
         format!(
-            "default=0\ntimeout=1\nmenuentry \"rmachine\" {{\n  linuxefi \"{}\" {}\n  initrdefi {}\n}}\n",
+            "default=0\ntimeout=1\nmenuentry \"rmachine\" {{\n  linux{efi} \"{}\" {}\n  initrd{efi} {}\n}}\n",
             path(&self.kernel),
             self.args,
             initrds.join(" ")
@@ -104,7 +108,7 @@ mod tests {
 
     #[test]
     fn grub_has_paths_of_its_own() {
-        let text = boot("/assets/i.gz", "quiet").grub();
+        let text = boot("/assets/i.gz", "quiet").grub(Arch::Amd64);
         assert!(text.contains("linuxefi \"(http,10.0.0.2)/assets/k\" quiet"), "{text}");
         assert!(text.contains("initrdefi \"(http,10.0.0.2)/assets/i.gz\""), "{text}");
     }

@@ -1,5 +1,6 @@
 //! Which image a new machine boots, and where images come from.
 
+use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -75,6 +76,36 @@ pub(crate) fn only_copies_for_new_machines(images: &[Image]) -> Vec<String> {
     Arch::ALL.into_iter().filter_map(only_copy).map(|image| image.id.clone()).collect()
 }
 
+/// Whether [`choose`] has a default image for `arch` that is of this program's version and needs no download.
+pub(crate) fn is_at_hand(context: &Context, arch: Arch) -> bool {
+    let images = Image::list(&context.store).unwrap_or_default();
+    match from_environment() {
+        Some(wanted) => {
+            let dir = Path::new(&wanted);
+            peek(dir).is_some_and(|manifest| manifest.check_arch(arch).is_ok())
+                || sibling(dir, arch).is_some()
+                || by_prefix(&images, &wanted, arch).is_some()
+        }
+        None => {
+            came_with(std::env::current_exe().ok().as_deref(), arch).is_some()
+                || newest_usable(&images, Some(VERSION), arch).is_some()
+        }
+    }
+}
+
+/// The images that a repeated `--image` names.
+pub(crate) fn one_of_each(context: &Context, wanted: &[String]) -> Result<BTreeMap<Arch, Image>, Failure> {
+    let mut images = BTreeMap::new();
+    for wanted in wanted {
+        let image = choose(context, Some(wanted), None)?;
+        let arch = arch_of(&image)?;
+        if images.insert(arch, image).is_some() {
+            return Err(Failure::new(format!("`--image` names two images for {arch}")).code(2));
+        }
+    }
+    Ok(images)
+}
+
 fn from_environment() -> Option<String> {
     std::env::var("RMACHINE_IMAGE").ok().filter(|value| !value.is_empty())
 }
@@ -136,7 +167,7 @@ fn find(context: &Context, wanted: Option<&str>, arch: Option<Arch>) -> Result<I
         return Ok(Image::find(&context.store, &same.id)?);
     }
     if let Some(server) = server() {
-        return fetch(context, &of_own_version(&server, arch));
+        return fetch(context, &of_own_version(&server, arch), Some(arch));
     }
     if let Some(newest) = newest_usable(&images, None, arch) {
         return Ok(Image::find(&context.store, &newest.id)?);
@@ -180,8 +211,8 @@ pub(crate) fn of_own_version(server: &str, arch: Arch) -> String {
     format!("{}/{VERSION}/{}", server.trim_end_matches('/'), arch.release_directory(Flavor::Vm))
 }
 
-/// Brings the release at this address into the store, once its signature is right.
-pub(crate) fn fetch(context: &Context, url: &str) -> Result<Image, Failure> {
+/// Brings the release at this address into the store, once its signature and its architecture are right.
+pub(crate) fn fetch(context: &Context, url: &str, arch: Option<Arch>) -> Result<Image, Failure> {
     let key = key()?;
     let _lock = context.store.lock_downloads(FETCH_LIMIT, &|| context.cancel().is_cancelled())?;
     // One directory for all tries, so that the next one goes on where this one ends.
@@ -193,9 +224,10 @@ pub(crate) fn fetch(context: &Context, url: &str) -> Result<Image, Failure> {
         }
     };
     eprintln!("fetching the image from {url}");
+    let fits = |manifest: &Manifest| check_arch(manifest, arch).is_ok();
     let fetched = runtime()?.block_on(async {
         tokio::select! {
-            fetched = machine_release::fetch(url, &key, &dir, &show) => Some(fetched),
+            fetched = machine_release::fetch_if(url, &key, &dir, &show, &fits) => Some(fetched),
             () = cancelled => None,
         }
     });
@@ -207,7 +239,8 @@ pub(crate) fn fetch(context: &Context, url: &str) -> Result<Image, Failure> {
             .hint("run the same command again to resume the download")
             .code(130)),
         Some(Err(error)) => Err(Failure::because("could not fetch the image", &error).hint(advice(&error))),
-        Some(Ok(_)) => {
+        Some(Ok(manifest)) => {
+            check_arch(&manifest, arch)?;
             let image = Image::add(&context.store, &dir)?;
             // A copy is in the store: what is left here would only take up room.
             let _ = std::fs::remove_dir_all(&dir);

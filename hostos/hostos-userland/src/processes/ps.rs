@@ -324,6 +324,7 @@ fn terminal(device: u32) -> String {
         4 => format!("tty{minor}"),
         5 => "console".to_owned(),
         136..=143 => format!("pts/{}", minor + (major - 136) * 256),
+        204 if (64..78).contains(&minor) => format!("ttyAMA{}", minor - 64),
         _ => format!("{major}:{minor}"),
     }
 }

@@ -143,6 +143,49 @@ fn firmware_of_another_architecture_gets_nothing_and_the_book_says_why() {
 }
 
 #[test]
+fn each_machine_gets_the_release_of_its_architecture() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let BootServer { config, groups, host, .. } = server(dir.path(), true);
+    let release = |arch: Arch| {
+        let (bytes, dir) = (arch.name().as_bytes(), dir.path().join(arch.name()));
+        std::fs::create_dir(&dir)
+            .and_then(|()| std::fs::write(dir.join("manifest.json"), bytes))
+            .expect("written");
+        (
+            arch,
+            (Release { kernel: bytes.into(), initramfs: bytes.into(), cmdline: arch.console().into() }, dir),
+        )
+    };
+    let server = BootServer::of_releases(config, groups, Arch::ALL.map(release).into(), host);
+    let discover = ask(MAC, 1, &[(60, b"PXEClient"), (93, &[0, 11])]);
+    assert!(server.dhcp(&discover).is_none());
+    let known = Inventory::read(&dir.path().join("pxe.json")).expect("an inventory").machines[&MAC].clone();
+    assert!(known.trouble.is_some_and(|trouble| trouble.contains("ipxe-arm64.efi is not installed")));
+    std::fs::write(dir.path().join(ARM64_LOADER), "iPXE").expect("written");
+    assert!(server.dhcp(&discover).is_some());
+
+    let get = |target: &str| body(&server.http(target, MINE.into()));
+    assert_eq!(get("/loader/ipxe-arm64.efi"), "iPXE");
+    assert!(get("/boot.ipxe").ends_with("&arch=${buildarch}\n"));
+    for (label, arch, suffix) in
+        [("arm64", Arch::Arm64, "-arm64"), ("i386", Arch::Amd64, ""), ("", Arch::Amd64, "")]
+    {
+        let script = get(&format!("/ipxe?mac={MAC}&arch={label}"));
+        let line = format!("/assets/vmlinuz{suffix} initrd=initramfs{suffix} {} ", arch.console());
+        assert!(script.contains(&line), "{script}");
+        for path in [
+            format!("vmlinuz{suffix}"),
+            format!("initramfs{suffix}"),
+            format!("release{suffix}/manifest.json"),
+        ] {
+            assert_eq!(get(&format!("/assets/{path}")), arch.name());
+        }
+    }
+    assert!(get(&format!("/grub?mac={MAC}&arch=arm64")).contains("  linux \""));
+    assert!(get(&format!("/ipxe?mac={MAC}&arch=riscv64")).contains("not a supported architecture"));
+}
+
+#[test]
 fn a_profile_that_names_its_config_gets_that_and_no_other() {
     let dir = tempfile::tempdir().expect("a directory");
     let write = |path: &str, text: &str| {

@@ -25,8 +25,8 @@ use crate::identity;
 use crate::machine::{Machine, known};
 use crate::progress::Printer;
 
-/// Layout that this version writes and reads.
-pub(crate) const FORMAT: u32 = 1;
+/// The newest layout that this version reads. Format 1 is the same, but for amd64 only: release 0.2.0 reads that.
+pub(crate) const FORMAT: u32 = 2;
 /// The first file of an export.
 pub(crate) const DESCRIPTION: &str = "machine.json";
 /// Where the files of the image are in it.
@@ -48,7 +48,7 @@ pub(crate) struct Export {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Description {
-    /// [`FORMAT`] of the writer.
+    /// The oldest layout that can describe the machine; see [`FORMAT`].
     pub(crate) format: u32,
     /// Name of the machine.
     pub(crate) name: MachineName,
@@ -119,7 +119,7 @@ fn write(context: &Context, machine: &Machine, disk: &Path, out: &mut dyn Write)
         sizes.insert(ignition::EXTRA.to_owned(), extra.len() as u64);
     }
     let description = Description {
-        format: FORMAT,
+        format: if machine.driver.arch().is_amd64() { 1 } else { FORMAT },
         name: machine.record.name.clone(),
         exported: now(),
         driver: machine.record.driver.clone(),

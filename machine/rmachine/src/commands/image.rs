@@ -94,12 +94,13 @@ pub(crate) fn run(context: &Context, args: &ImageArgs) -> Result<ExitCode, Failu
 }
 
 fn pull(context: &Context, url: Option<&str>, arch: Option<Arch>) -> Result<Image, Failure> {
-    let own = || image::server().map(|server| image::of_own_version(&server, arch.unwrap_or(Arch::NATIVE)));
+    let arch = arch.or(url.is_none().then_some(Arch::NATIVE));
+    let own = || image::server().zip(arch).map(|(server, arch)| image::of_own_version(&server, arch));
     let url = url.map(str::to_owned).or_else(own).ok_or_else(|| {
         Failure::new("no address to fetch an image from")
             .hint("name one: `rmachine image pull URL`, or set RMACHINE_RELEASE_URL")
     })?;
-    image::fetch(context, &url)
+    image::fetch(context, &url, arch)
 }
 
 fn ls(context: &Context, format: &str) -> Result<(), Failure> {
@@ -114,7 +115,7 @@ fn ls(context: &Context, format: &str) -> Result<(), Failure> {
                 .iter()
                 .map(|image| {
                     serde_json::json!({
-                        "Id": image.id, "Version": image.manifest.version,
+                        "Id": image.id, "Version": image.manifest.version, "Arch": image.manifest.arch_name(),
                         "Kernel": image.manifest.kernel_version, "Size": image.size(),
                         "UsedBy": used_by(image),
                     })
@@ -123,17 +124,24 @@ fn ls(context: &Context, format: &str) -> Result<(), Failure> {
             say!("{}", serde_json::Value::from(value));
         }
         "table" => {
-            let header = ["ID", "VERSION", "KERNEL", "SIZE", "USED BY"];
+            let header = ["ID", "VERSION", "KERNEL", "ARCH", "SIZE", "USED BY"];
             let mut lines = vec![header.map(str::to_owned).to_vec()];
             lines.extend(images.iter().map(|image| {
                 vec![
                     image.id.clone(),
                     image.manifest.version.clone(),
                     image.manifest.kernel_version.clone(),
+                    image.manifest.arch_name().to_owned(),
                     format!("{:.1} MB", image.size() as f64 / 1e6),
                     used_by(image).join(","),
                 ]
             }));
+            // Scripts that read the columns of a store with amd64 images only keep working.
+            if images.iter().all(|image| image.manifest.check_arch(Arch::Amd64).is_ok()) {
+                for line in &mut lines {
+                    line.remove(3);
+                }
+            }
             put!("{}", align(&lines));
         }
         other => return Err(Failure::new(format!("`{other}` is not a valid format: use table or json"))),

@@ -171,7 +171,10 @@ impl StartedImport {
                 ..HostOptions::default()
             },
         };
-        identity::require(context, &Machine::of(context, record.clone())?)?;
+        let machine = Machine::of(context, record.clone())?;
+        let fits = image.manifest.check_arch(machine.driver.arch());
+        fits.map_err(|error| Failure::because("the exported machine is damaged", &error))?;
+        identity::require(context, &machine)?;
         settle(context, record, draft, extra.as_ref())?;
         printer.step("is imported");
         Ok(())

@@ -96,4 +96,7 @@ fn add_common_fields(driver: &mut Value, machine: &Machine) {
     ] {
         fields.entry(field).or_insert(value);
     }
+    if !machine.driver.has_own_engine() {
+        fields.entry("Arch").or_insert(json!(machine.driver.arch()));
+    }
 }

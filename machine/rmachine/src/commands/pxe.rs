@@ -70,9 +70,14 @@ struct Serve {
     /// Directory with matchbox's groups, profiles, ignition, generic and assets
     #[arg(long, value_name = "DIR")]
     matchbox: Option<PathBuf>,
-    /// Host image to boot: a directory, or an id or version from `image ls`
+    /// Host image to boot: a directory, or an id or version from `image ls`;
+    /// repeat it for machines of both architectures [default: that of each
+    /// architecture that this workstation has]
     #[arg(long, value_name = "IMAGE")]
-    image: Option<String>,
+    image: Vec<String>,
+    /// The architecture that must have a default image, if not the workstation's.
+    #[arg(skip)]
+    arch: Option<hostos_api::Arch>,
     /// Additional kernel arguments
     #[arg(long, default_value = "", value_name = "WORDS", allow_hyphen_values = true)]
     cmdline: String,

@@ -121,12 +121,9 @@ fn images_for(
 ) -> Result<BTreeMap<Arch, (Image, ReleaseId)>, Failure> {
     let mut images = BTreeMap::new();
     if args.image.len() > 1 {
-        for wanted in &args.image {
-            let image = image::choose(context, Some(wanted), None)?;
-            let (arch, release) = (image::arch_of(&image)?, release_of(&image)?.id());
-            if images.insert(arch, (image, release)).is_some() {
-                return Err(Failure::new(format!("`--image` names two images for {arch}")).code(2));
-            }
+        for (arch, image) in image::one_of_each(context, &args.image)? {
+            let release = release_of(&image)?.id();
+            images.insert(arch, (image, release));
         }
     }
     for machine in machines {

@@ -9,6 +9,7 @@ use std::process::Stdio;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use hostos_api::Arch;
 use machine_store::Store;
 use machine_types::{MachineName, State};
 use serde_json::Value;
@@ -19,7 +20,7 @@ use crate::failure::Failure;
 use crate::machine::Machine;
 use crate::{diagnosis, engine, ports};
 
-pub(super) const QEMU: &str = hostos_api::Arch::NATIVE.qemu_program();
+pub(super) const QEMU: &str = Arch::NATIVE.qemu_program();
 const KVM: &str = "/dev/kvm";
 /// For one program or request.
 const STEP_LIMIT: Duration = Duration::from_secs(5);
@@ -28,6 +29,8 @@ const LIMIT: Duration = Duration::from_secs(8);
 
 pub(super) struct Facts {
     pub(super) qemu: Answer,
+    /// The emulators of the other architectures that local machines have.
+    pub(super) foreign_qemus: Vec<(Arch, Answer)>,
     pub(super) kvm: Kvm,
     pub(super) docker: Answer,
     pub(super) buildx: Answer,
@@ -70,6 +73,7 @@ pub(super) struct Stored {
 pub(super) struct MachineFacts {
     pub(super) state: State,
     pub(super) is_local: bool,
+    pub(super) arch: Arch,
     /// The `DOCKER_HOST` values that mean it.
     pub(super) urls: Vec<String>,
     /// With its remedy.
@@ -87,6 +91,9 @@ pub(super) fn gather(store: &Store) -> Facts {
         move || answer().unwrap_or(Answer::TimedOut)
     };
     let (qemu, docker) = (ask(QEMU, &["--version"]), ask("docker", &["--version"]));
+    let foreign = Arch::ALL.into_iter().filter(|arch| *arch != Arch::NATIVE);
+    let mut foreign_qemus: Vec<_> =
+        foreign.map(|arch| (arch, ask(arch.qemu_program(), &["--version"]))).collect();
     let (buildx, compose) = (ask("docker", &["buildx", "version"]), ask("docker", &["compose", "version"]));
     let context = ask("docker", &["context", "inspect", "--format", "{{.Name}} {{.Endpoints.docker.Host}}"]);
     let kvm = spawn(deadline, kvm);
@@ -98,8 +105,14 @@ pub(super) fn gather(store: &Store) -> Facts {
         (name.clone(), spawn(deadline, move || machine(&store, &own).map_err(|failure| failure.message)))
     };
     let machines: Vec<_> = stored.iter().flat_map(|it| &it.names).map(examine).collect();
+    let machines: Vec<_> =
+        machines.into_iter().map(|(name, it)| (name, it().unwrap_or_else(|| Err(timed_out())))).collect();
+    let is_used =
+        |arch: Arch| machines.iter().flat_map(|(_, it)| it).any(|it| it.is_local && it.arch == arch);
+    foreign_qemus.retain(|(arch, _)| is_used(*arch));
     Facts {
         qemu: qemu(),
+        foreign_qemus: foreign_qemus.into_iter().map(|(arch, answer)| (arch, answer())).collect(),
         kvm: kvm().unwrap_or_else(|| Kvm::Unusable(timed_out())),
         docker: docker(),
         buildx: buildx(),
@@ -110,10 +123,7 @@ pub(super) fn gather(store: &Store) -> Facts {
         now: OffsetDateTime::now_utc(),
         store: store.root().to_owned(),
         stored,
-        machines: machines
-            .into_iter()
-            .map(|(name, it)| (name, it().unwrap_or_else(|| Err(timed_out()))))
-            .collect(),
+        machines,
     }
 }
 
@@ -189,6 +199,7 @@ fn machine(store: &Store, name: &MachineName) -> Result<MachineFacts, Failure> {
     Ok(MachineFacts {
         state,
         is_local: machine.kind.hypervisor().is_some(),
+        arch: machine.driver.arch(),
         engine: url.as_ref().filter(|_| runs).map(|url| clock_offset(url, &machine.place.dir)),
         urls: url.into_iter().chain([crate::socket::url(&socket)]).collect(),
         problem: diagnosis::problem(&machine, state),

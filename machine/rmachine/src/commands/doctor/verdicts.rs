@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod tests;
 
+use hostos_api::Arch;
+use machine_core::emulator;
 use machine_types::{MachineName, State};
 use serde::Serialize;
 
@@ -46,6 +48,7 @@ fn verdict(
 
 pub(super) fn judge(facts: &Facts) -> Vec<Verdict> {
     let mut all = vec![qemu(facts), kvm(&facts.kvm), client(&facts.docker)];
+    all.extend(facts.foreign_qemus.iter().filter_map(|(arch, answer)| foreign_qemu(*arch, answer)));
     if matches!(facts.docker, Answer::Printed(_)) {
         all.push(plugin("buildx", &facts.buildx, "`docker build` has no BuildKit features"));
         all.push(plugin("compose", &facts.compose, "`docker compose` does not work"));
@@ -78,7 +81,7 @@ fn qemu(facts: &Facts) -> Verdict {
             if all_remote { Level::Warning } else { Level::Error },
             "qemu",
             format!("`{QEMU}` {}; no machine can run on this workstation", failure(&facts.qemu)),
-            "install it: `sudo apt install qemu-system-x86`, or `sudo dnf install qemu-system-x86-core`",
+            emulator::install_hint(Arch::NATIVE),
         );
     };
     let version = line.split_once("version ").and_then(|(_, rest)| rest.split(' ').next()).unwrap_or(line);
@@ -93,9 +96,19 @@ fn qemu(facts: &Facts) -> Verdict {
     }
 }
 
+fn foreign_qemu(arch: Arch, answer: &Answer) -> Option<Verdict> {
+    let detail = format!("`{}` {}; your {arch} machines cannot start", arch.qemu_program(), failure(answer));
+    (!matches!(answer, Answer::Printed(_)))
+        .then(|| verdict(Level::Error, "qemu", detail, emulator::install_hint(arch)))
+}
+
 fn kvm(kvm: &Kvm) -> Verdict {
     let (cause, remedy) = match kvm {
         Kvm::Works => return ok("kvm", "machines run at the speed of the hardware"),
+        Kvm::Missing if Arch::NATIVE == Arch::Arm64 => (
+            "there is no /dev/kvm",
+            "the firmware must start Linux at EL2; in a virtual machine, enable nested virtualization",
+        ),
         Kvm::Missing => (
             "there is no /dev/kvm",
             "enable VT-x or AMD-V in the firmware; in a virtual machine, enable nested virtualization",

@@ -87,7 +87,7 @@ pub(super) fn run(context: &Context, args: &Publish) -> Result<(), Failure> {
     };
     let mut publisher =
         Publisher::open(&args.dir, &args.channel, UNIX_EPOCH.elapsed().unwrap_or_default().as_secs())?;
-    if let Some(release) = &release {
+    if let Some((release, arch)) = &release {
         let entry = publisher.add(release, &keys[0])?;
         entry.barrier |= args.addition.barrier;
         if let Some(hours) = args.addition.rollout_hours {
@@ -95,7 +95,7 @@ pub(super) fn run(context: &Context, args: &Publish) -> Result<(), Failure> {
         }
         if args.addition.disk {
             let options = ImageOptions { format: Format::Qcow2, gzip: true, ..ImageOptions::default() };
-            disk::write(release, &args.dir.join(entry.path()).join("disk.qcow2.gz"), &options)?;
+            disk::write(release, &args.dir.join(entry.path_for(*arch)).join("disk.qcow2.gz"), &options)?;
         }
     }
     if let Some(version) = &args.withdraw {
@@ -104,8 +104,13 @@ pub(super) fn run(context: &Context, args: &Publish) -> Result<(), Failure> {
     if let Some(version) = &args.minimum_version {
         publisher.set_minimum(version)?;
     }
-    for entry in publisher.commit(&keys, args.valid_days.map(|days| u64::from(days) * 86_400))?.releases {
-        say!("{} {} {}", args.channel, entry.flavor.name(), entry.id());
+    let offered: Vec<_> = publisher
+        .releases()
+        .map(|(arch, entry)| (arch.release_directory(entry.flavor), entry.id()))
+        .collect();
+    publisher.commit(&keys, args.valid_days.map(|days| u64::from(days) * 86_400))?;
+    for (directory, id) in offered {
+        say!("{} {directory} {id}", args.channel);
     }
     Ok(())
 }
@@ -119,14 +124,15 @@ pub(super) fn print_keys(context: &Context) -> Result<(), Failure> {
     Ok(())
 }
 
-fn release(context: &Context, args: &Addition) -> Result<Release, Failure> {
+fn release(context: &Context, args: &Addition) -> Result<(Release, Arch), Failure> {
     let image = image::choose(context, args.image.as_deref(), args.arch)?;
-    let Some(version) = &args.as_version else { return release_of(&image) };
+    let arch = image::arch_of(&image)?;
+    let Some(version) = &args.as_version else { return Ok((release_of(&image)?, arch)) };
     // For /etc/os-release, which is part of the root.
     let cmdline = format!("{} rmachine.version={version}", image.manifest.cmdline);
     let manifest = Manifest { version: version.to_string(), cmdline, ..image.manifest };
     let text = serde_json::to_string_pretty(&manifest).expect("a manifest is plain JSON") + "\n";
-    Ok(Release::new(&image.dir, text.into_bytes()).map_err(PublishError::Release)?)
+    Ok((Release::new(&image.dir, text.into_bytes()).map_err(PublishError::Release)?, arch))
 }
 
 /// The directory of the store's keys, made on first use. A private half that was moved away is not made again.

@@ -1,5 +1,6 @@
 //! `rmachine pxe serve`: answers machines, and prints how far each comes.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
@@ -9,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use hostos_api::Arch;
 use machine_core::cluster::Cluster;
 use machine_pxe::groups::Groups;
 use machine_pxe::{BootServer, Config, Inventory, Progress, Release, sockets, wire};
@@ -36,13 +38,7 @@ pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Resul
     if let (Some(address), false) = (args.listen, args.proxy) {
         reaches_clients(&kept, address)?;
     }
-    let image = image::choose(context, args.image.as_deref(), None)?;
-    let read = |path: PathBuf| Ok::<_, Failure>(machine_store::read(&path)?.into());
-    let release = Release {
-        kernel: read(image.kernel())?,
-        initramfs: read(image.initramfs())?,
-        cmdline: image.manifest.cmdline.clone(),
-    };
+    let releases = releases(context, args)?;
     crate::cluster::routing::require_switch(&kept)?;
     let server = args.listen.unwrap_or(in_network(&kept, HOST));
     let port = if args.listen.is_some() && args.http_port != 80 {
@@ -57,7 +53,7 @@ pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Resul
         any: args.any,
         book: inventory_file(context, &name),
         matchbox: args.matchbox.clone(),
-        loaders: LOADERS.iter().map(PathBuf::from).collect(),
+        loaders: loaders(context),
         cmdline: args.cmdline.clone(),
     };
     let groups = match &args.matchbox {
@@ -70,8 +66,7 @@ pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Resul
         eprintln!("warning: {problem}");
     }
     let host = ClusterHost::new(context.again()?, name.clone());
-    let mut site =
-        BootServer::new(config, groups, release, Box::new(host)).with_release_dir(image.dir.clone());
+    let mut site = BootServer::of_releases(config, groups, releases, Box::new(host));
     if args.listen.is_none() {
         site = site.holding(WAITING.into_iter().flatten().map(|last| in_network(&kept, last)).collect());
     }
@@ -86,6 +81,31 @@ pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Resul
         served
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Where iPXE is looked for. The store's directory is for a build that the distribution does not have.
+pub(super) fn loaders(context: &Context) -> Vec<PathBuf> {
+    [context.store.root().join("ipxe")].into_iter().chain(LOADERS.map(PathBuf::from)).collect()
+}
+
+/// The images that `--image` names; or else the default one, and those of other architectures that need no download.
+fn releases(context: &Context, args: &Serve) -> Result<BTreeMap<Arch, (Release, PathBuf)>, Failure> {
+    let mut images = image::one_of_each(context, &args.image)?;
+    if images.is_empty() {
+        let image = image::choose(context, None, args.arch)?;
+        let first = image::arch_of(&image)?;
+        images.insert(first, image);
+        for arch in Arch::ALL.into_iter().filter(|arch| *arch != first && image::is_at_hand(context, *arch)) {
+            images.insert(arch, image::choose(context, None, Some(arch))?);
+        }
+    }
+    let mut releases = BTreeMap::new();
+    for (arch, image) in images {
+        let kernel = machine_store::read(&image.kernel())?.into();
+        let initramfs = machine_store::read(&image.initramfs())?.into();
+        releases.insert(arch, (Release { kernel, initramfs, cmdline: image.manifest.cmdline }, image.dir));
+    }
+    Ok(releases)
 }
 
 fn in_network(kept: &Cluster, last: u8) -> Ipv4Addr {

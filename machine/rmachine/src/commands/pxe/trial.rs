@@ -12,8 +12,10 @@ use std::time::Duration;
 
 use clap::Args;
 use hostos_api::Arch;
+use machine_core::emulator;
 use machine_core::size::mebibytes;
-use machine_pxe::{Approval, Mac};
+use machine_pxe::dhcp::ARM64_LOADER;
+use machine_pxe::{Approval, Mac, read_loader};
 use machine_types::MachineName;
 
 use super::{Cluster, Serve, approve, forget, inventory_file, known, now, serve, update};
@@ -40,6 +42,9 @@ pub(super) struct Try {
     /// Its memory, as 512M or 2G
     #[arg(long, default_value = "1G", value_name = "SIZE", value_parser = mebibytes)]
     memory: u32,
+    /// Its CPU architecture: amd64 or arm64 [default: this workstation's]
+    #[arg(long, default_value_t = Arch::NATIVE, hide_default_value = true)]
+    arch: Arch,
 }
 
 pub(super) fn run(context: &Context, args: &Try) -> Result<ExitCode, Failure> {
@@ -48,6 +53,15 @@ pub(super) fn run(context: &Context, args: &Try) -> Result<ExitCode, Failure> {
     let mac = args.mac.unwrap_or(Mac([0x52, 0x54, 0x01, a, b, c]));
     if let Some(name) = &args.name {
         approve::is_free(context, &cluster, name, mac)?;
+    }
+    if args.arch == Arch::Arm64 {
+        emulator::firmware(args.arch)?;
+        let dirs = serve::loaders(context);
+        read_loader(&dirs, ARM64_LOADER).map_err(|reason| {
+            Failure::new(reason)
+                .hint(format!("install that package, or copy the file to {}", dirs[0].display()))
+                .code(3)
+        })?;
     }
     let is_known = || known(context, &cluster).iter().any(|machine| machine.mac == mac);
     let was_known = is_known();
@@ -59,7 +73,11 @@ pub(super) fn run(context: &Context, args: &Try) -> Result<ExitCode, Failure> {
                 serve::report_progress(context, &cluster, &stop);
                 return Ok(ExitCode::SUCCESS);
             }
-            let args = Serve { cluster: Cluster { cluster: Some(cluster.clone()) }, ..Serve::default() };
+            let args = Serve {
+                cluster: Cluster { cluster: Some(cluster.clone()) },
+                arch: Some(args.arch),
+                ..Serve::default()
+            };
             serve::serve(context, &args, &stop)
         });
         let marker = context.store.cluster(&cluster).join(crate::cluster::PXE);
@@ -87,8 +105,9 @@ fn boot(
     let inventory = inventory_file(context, cluster);
     let console = context.store.cluster(cluster).join(format!("pxe-{mac}.log").replace(':', ""));
     switch::ensure(context, Some(cluster))?;
-    let mut qemu = Qemu::start(context, cluster, mac, args.memory, &console).map_err(|error| {
-        Failure::because(format!("could not start {}", Arch::NATIVE.qemu_program()), &error)
+    let mut qemu = Qemu::start(context, cluster, mac, args, &console).map_err(|error| {
+        Failure::because(format!("could not start {}", args.arch.qemu_program()), &error)
+            .hint(emulator::install_hint(args.arch))
     })?;
     if args.approve || args.name.is_some() {
         update(&inventory, |inventory| {
@@ -135,19 +154,26 @@ impl Qemu {
         context: &Context,
         cluster: &MachineName,
         mac: Mac,
-        memory: u32,
+        &Try { arch, memory, .. }: &Try,
         console: &Path,
     ) -> io::Result<Self> {
-        let accel = if kvm_probe::probe(Path::new("/dev/kvm")).usable { "kvm" } else { "tcg" };
+        let kvm = arch == Arch::NATIVE && kvm_probe::probe(Path::new("/dev/kvm")).usable;
+        // An Arm machine has no BIOS, and gets iPXE from the server.
+        let firmware = emulator::firmware(arch).ok().filter(|_| !arch.is_amd64());
         let netdev = format!("stream,id=n,server=off,addr.type=unix,addr.path={}", switch::socket(cluster));
         let log = File::create(console)?;
-        let machine = format!("{},graphics=off", Arch::NATIVE.qemu_machine());
-        Command::new(Arch::NATIVE.qemu_program())
-            .args(["-nodefaults", "-machine", &machine, "-accel", accel, "-cpu", "max"])
+        let machine = format!("{},graphics=off", emulator::machine_type(arch));
+        // Distributions ship option ROMs for x86 only.
+        let card =
+            format!("virtio-net-pci,netdev=n,mac={mac},bootindex=0{}", firmware.map_or("", |_| ",romfile="));
+        Command::new(arch.qemu_program())
+            .args(["-nodefaults", "-machine", &machine, "-accel", if kvm { "kvm" } else { "tcg" }])
+            .args(["-cpu", emulator::cpu(arch, kvm)])
+            .args(firmware.into_iter().flat_map(|path| ["-bios", path]))
             .args(["-m", &memory.to_string(), "-display", "none", "-serial", "stdio"])
             // Firmware that finds nothing to boot ends the machine, as a panic does.
             .args(["-no-reboot", "-boot", "reboot-timeout=0", "-device", "virtio-rng-pci"])
-            .args(["-netdev", &netdev, "-device", &format!("virtio-net-pci,netdev=n,mac={mac},bootindex=0")])
+            .args(["-netdev", &netdev, "-device", &card])
             // The socket's path is relative, since it must be short.
             .current_dir(context.store.root())
             .stdin(Stdio::null())

@@ -16,6 +16,7 @@ fn healthy() -> Facts {
     let dev = MachineFacts {
         state: State::Running,
         is_local: true,
+        arch: Arch::NATIVE,
         urls: vec![TCP.into(), SOCKET.into()],
         problem: None,
         engine: Some(Ok(-2)),
@@ -25,6 +26,7 @@ fn healthy() -> Facts {
     let now = OffsetDateTime::UNIX_EPOCH + Duration::days(20_000);
     Facts {
         qemu: printed("QEMU emulator version 10.0.2 (Debian 1:10.0.2+ds-2)"),
+        foreign_qemus: vec![(Arch::Arm64, printed("QEMU emulator version 10.0.2"))],
         kvm: Kvm::Works,
         docker: printed("Docker version 29.5.2, build 1"),
         buildx: printed("github.com/docker/buildx v0.34.1"),
@@ -53,6 +55,7 @@ fn each_fault_is_one_verdict_with_its_remedy() {
     assert!(judge(&healthy()).iter().all(|it| it.status == Level::Ok && it.remedy.is_empty()));
     let cases: &[(fn(&mut Facts), &str, Level, &str)] = &[
         (|it| it.qemu = Answer::NotInstalled, "qemu", Error, "apt install qemu-system-x86"),
+        (|it| it.foreign_qemus[0].1 = Answer::NotInstalled, "qemu", Error, "apt install qemu-system-arm"),
         (|it| (it.qemu, dev(it).is_local) = (Answer::TimedOut, false), "qemu", Warning, "install"),
         (|it| it.qemu = printed("QEMU emulator version 6.2.0 (Debian)"), "qemu", Warning, "7.2 or newer"),
         (|it| it.kvm = Kvm::Denied, "kvm", Warning, "usermod -aG kvm"),

@@ -1,0 +1,48 @@
+//! What QEMU needs for each architecture: its CPU model, its firmware and the packages that have them.
+
+use std::path::Path;
+
+use hostos_api::Arch;
+
+use crate::driver::DriverError;
+
+/// The value of `-machine`, without the devices that no machine needs.
+#[must_use]
+pub fn machine_type(arch: Arch) -> String {
+    // The default interrupt controller of `virt` serves 8 CPUs at most, and KVM does not have it everywhere.
+    let options = if arch.is_amd64() { "sata=off,smbus=off,usb=off,vmport=off" } else { "gic-version=max" };
+    format!("{},{options}", arch.qemu_machine())
+}
+
+/// The value of `-cpu`.
+#[must_use]
+pub fn cpu(arch: Arch, kvm: bool) -> &'static str {
+    match arch {
+        _ if kvm => "host",
+        // Without the promise that strings are copied fast by the byte: the guest would clear and copy every page so,
+        // and QEMU takes a turn for each byte.
+        Arch::Amd64 => "max,erms=off",
+        // The models of real processors lack E0PD, so Linux isolates its page tables on them, which makes an emulated
+        // system call 15 times slower. Pointer authentication and scalable vectors are slow to emulate too.
+        _ => "max,pauth=off,sve=off,sme=off",
+    }
+}
+
+/// The hint for a missing emulator.
+#[must_use]
+pub fn install_hint(arch: Arch) -> &'static str {
+    if arch.is_amd64() {
+        "install it: `sudo apt install qemu-system-x86`, or `sudo dnf install qemu-system-x86-core`"
+    } else {
+        "install it: `sudo apt install qemu-system-arm`, or `sudo dnf install qemu-system-aarch64-core`"
+    }
+}
+
+/// The installed UEFI firmware.
+pub fn firmware(arch: Arch) -> Result<&'static str, DriverError> {
+    arch.firmware().iter().copied().find(|path| Path::new(path).exists()).ok_or_else(|| {
+        let package = if arch.is_amd64() { "ovmf" } else { "qemu-efi-aarch64" };
+        DriverError::check("no UEFI firmware for QEMU is installed")
+            .hint(format!("install it: `apt-get install {package}`"))
+    })
+}

@@ -1,0 +1,87 @@
+//! The releases that machines boot, one for each architecture, and their paths below `/assets`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use hostos_api::Arch;
+
+use crate::dhcp::{ARM64_LOADER, BIOS_LOADER, EFI_LOADER};
+use crate::templates::Request;
+
+/// What machines boot when no profile says otherwise.
+#[derive(Clone, Debug)]
+pub struct Release {
+    /// The kernel.
+    pub kernel: Arc<[u8]>,
+    /// The initramfs.
+    pub initramfs: Arc<[u8]>,
+    /// Its own words for the kernel command line.
+    pub cmdline: String,
+}
+
+pub(crate) const KERNEL: &str = "vmlinuz";
+pub(crate) const INITRAMFS: &str = "initramfs";
+
+/// What a server offers.
+pub(crate) struct Releases {
+    pub(crate) by_arch: BTreeMap<Arch, Release>,
+    /// The whole releases, for `hostos install`.
+    pub(crate) dirs: BTreeMap<Arch, PathBuf>,
+}
+
+impl Releases {
+    /// The first script of iPXE. It reports its architecture if there is a choice to make.
+    pub(crate) fn first_script(&self) -> String {
+        let arch = if self.by_arch.keys().all(Arch::is_amd64) { "" } else { "&arch=${buildarch}" };
+        format!(
+            "#!ipxe\nchain ipxe?uuid=${{uuid}}&mac=${{mac:hexhyp}}&domain=${{domain:uristring}}\
+             &hostname=${{hostname:uristring}}&serial=${{serial:uristring}}{arch}\n"
+        )
+    }
+
+    /// The architecture that a request has as its label `arch`; without the label, the first one that is served.
+    pub(crate) fn arch_of(&self, request: &Request) -> Result<Arch, String> {
+        match request.labels.get("arch").map(String::as_str) {
+            None | Some("") => Ok(self.by_arch.keys().next().copied().unwrap_or_default()),
+            // iPXE for a BIOS is a 32-bit program on any x86 processor.
+            Some("i386") => Ok(Arch::Amd64),
+            Some(name) => name.parse::<Arch>().map_err(|error| error.to_string()),
+        }
+    }
+
+    /// A file of a release, by its path below `/assets`.
+    pub(crate) fn file(&self, path: &str) -> Option<Arc<[u8]>> {
+        for (arch, release) in &self.by_arch {
+            if path == asset(KERNEL, *arch) {
+                return Some(Arc::clone(&release.kernel));
+            } else if path == asset(INITRAMFS, *arch) {
+                return Some(Arc::clone(&release.initramfs));
+            }
+        }
+        let (directory, name) = path.split_once('/').filter(|(_, name)| !name.contains('/'))?;
+        let (_, dir) = self.dirs.iter().find(|(arch, _)| directory == asset("release", **arch))?;
+        std::fs::read(dir.join(name)).ok().map(Into::into)
+    }
+}
+
+/// The name of a file or directory for this architecture.
+pub(crate) fn asset(name: &str, arch: Arch) -> String {
+    if arch.is_amd64() { name.to_owned() } else { format!("{name}-{arch}") }
+}
+
+/// Reads one of iPXE's files from the first of `dirs` that has it.
+///
+/// # Errors
+/// A sentence that says how to install it.
+pub fn read_loader(dirs: &[PathBuf], file: &str) -> Result<Arc<[u8]>, String> {
+    let (names, package) = match file {
+        BIOS_LOADER | EFI_LOADER => (vec![file], "the Debian package `ipxe`"),
+        // The second name is Fedora's.
+        ARM64_LOADER => (vec![file, "arm64-efi/ipxe.efi"], "the package `ipxe` of Debian 13 and later"),
+        _ => return Err(format!("there is no file {file}")),
+    };
+    let mut paths = dirs.iter().flat_map(|dir| names.iter().map(move |name| dir.join(name)));
+    let bytes = paths.find_map(|path| std::fs::read(path).ok());
+    bytes.map(Into::into).ok_or_else(|| format!("{file} is not installed; it is in {package}"))
+}
