@@ -27,6 +27,7 @@ mod error;
 mod program;
 mod runtime;
 pub mod seccomp;
+mod spawner;
 mod storage;
 mod stream;
 

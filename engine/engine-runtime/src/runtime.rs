@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use engine_shim::pod::{POD_FILE, PodOptions};
@@ -11,13 +11,13 @@ use engine_shim::wire::{
     Exit, Reply, Request, SOCKET_FILE, SPEC_FILE, STARTED_FILE, Started, secret_variable,
 };
 use tokio::net::UnixStream;
-use tokio::process::Command;
 
 use crate::cgroup::{CgroupSet, Cgroups};
 use crate::channel::Channel;
 use crate::container::{Container, checked, lost, read_exit, unexpected, watch_end};
 use crate::error::{At, RuntimeError};
 use crate::program::{SealedProgram, ShimProgram};
+use crate::spawner::Spawner;
 use engine_types::limits::Resources;
 
 /// How long a new shim may take to listen, once it was spawned.
@@ -37,6 +37,8 @@ pub struct RuntimeConfig {
 pub struct Runtime {
     config: RuntimeConfig,
     program: SealedProgram,
+    /// Started when it is first needed.
+    spawner: Mutex<Option<Spawner>>,
     cgroups: Cgroups,
 }
 
@@ -55,7 +57,7 @@ impl Runtime {
         set_mode(&config.state_dir, 0o700).at("protect", &config.state_dir)?;
         let program = SealedProgram::open(&config.shim).at("read the program of", "engine-shim")?;
         let cgroups = Cgroups::detect(&config.cgroup_parent)?;
-        Ok(Self { config, program, cgroups })
+        Ok(Self { config, program, spawner: Mutex::default(), cgroups })
     }
 
     /// The hierarchy found here: what limits can be honoured.
@@ -66,9 +68,16 @@ impl Runtime {
 
     /// Does what the first container would otherwise wait for. That it fails is said then.
     pub fn warm_up(&self) {
-        if let Err(error) = self.program.path() {
-            tracing::debug!(%error, "the shim's program is not copied yet");
+        if let Err(error) = self.with_spawner(|_| Ok(())) {
+            tracing::debug!(%error, "could not prepare for spawning shims");
         }
+    }
+
+    fn with_spawner(&self, work: impl FnOnce(&Spawner) -> io::Result<()>) -> io::Result<()> {
+        let mut slot = self.spawner.lock().unwrap_or_else(PoisonError::into_inner);
+        let start = || Spawner::start(&self.program.path()?, &self.config.state_dir);
+        let spawner = slot.take().map_or_else(start, Ok)?;
+        work(slot.insert(spawner))
     }
 
     /// Makes the container's cgroups and sets its limits.
@@ -146,18 +155,8 @@ impl Runtime {
             std::fs::write(state.join(POD_FILE), text).at("write", state.join(POD_FILE))?;
         }
         let (ours, theirs) = std::os::unix::net::UnixStream::pair().map_err(failed)?;
-        let mut child = Command::new(self.program.path().map_err(failed)?)
-            .arg0("engine-shim")
-            .arg(state)
-            .stdin(Stdio::from(std::os::fd::OwnedFd::from(theirs)))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .env_clear()
-            .envs(secret_env.iter().enumerate().map(|(number, pair)| (secret_variable(number), pair)))
-            .spawn()
-            .map_err(failed)?;
-        // Reaps the shim, whenever it ends.
-        tokio::spawn(async move { drop(child.wait().await) });
+        let env = secret_env.iter().enumerate().map(|(number, pair)| (secret_variable(number), pair));
+        self.with_spawner(|spawner| spawner.spawn(state.as_os_str(), env.collect(), theirs.into())).map_err(failed)?;
         ours.set_nonblocking(true).map_err(failed)?;
         let mut control = Channel::new(UnixStream::from_std(ours).map_err(failed)?);
         let reply = tokio::time::timeout(crate::channel::TIMEOUT, control.reply())

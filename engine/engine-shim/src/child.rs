@@ -9,10 +9,11 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::empty_namespace;
 use crate::failure::{During, Failure, SETUP};
 use crate::pod::{self, PodOptions};
 use crate::program::{self, Program};
-use crate::rootfs::{self, Built, Sources};
+use crate::rootfs::{self, Base, Built, Sources};
 use crate::rootpath::SafeRoot;
 use crate::spec::{Namespace, Process, Spec};
 use crate::sys;
@@ -38,6 +39,8 @@ pub(crate) struct Inherited {
     pub joined: Joined,
     /// The state directory, over which the root is mounted in this namespace.
     pub place: std::path::PathBuf,
+    /// With the empty namespace, the clone is still in the host's mount namespace, and must mount nothing there.
+    pub empty: Option<OwnedFd>,
 }
 
 /// Where the standard streams come from, unless there is a terminal.
@@ -107,7 +110,7 @@ fn set_up_and_exec(
     pod: Option<&PodOptions>,
     inherited: Inherited,
 ) -> Result<std::convert::Infallible, Failure> {
-    let Inherited { socket, stdio, joined, place } = inherited;
+    let Inherited { socket, stdio, joined, place, empty } = inherited;
     sys::restore_signals(crate::IGNORED_SIGNALS);
     sys::setsid();
     sys::set_umask(0o022);
@@ -123,13 +126,9 @@ fn set_up_and_exec(
     if pod.is_some_and(|pod| pod.sandbox) {
         return pod::run_sandbox(spec, &socket, &place);
     }
-    let sources = Sources::open(spec)?;
-    sys::set_root_propagation(libc::MS_REC | libc::MS_SLAVE)
-        .during(|| "making the root mount a slave".into())?;
     let umask = sys::set_umask(0);
-    let Built { root, terminal } = rootfs::build(spec, sources, &place)?;
+    let Built { root, terminal } = enter_root(spec, &place, empty)?;
     sys::set_umask(umask);
-    sys::pivot_to_current_directory().during(|| "pivot_root".into())?;
     let (propagation, recursive) = rootfs::propagation_flags(spec.root_propagation);
     if propagation != libc::MS_PRIVATE {
         sys::set_mount_attributes(root.as_fd(), 0, propagation, recursive)
@@ -155,6 +154,28 @@ fn set_up_and_exec(
         crate::init::run(spec, &root, &user, &socket)
     }
     finish(&spec.process, &root, &user)
+}
+
+/// Builds the root in a mount namespace of this process's own, and makes it the root.
+fn enter_root(spec: &Spec, place: &Path, empty: Option<OwnedFd>) -> Result<Built, Failure> {
+    let sources = Sources::open(spec)?;
+    if let Some(empty) = empty {
+        let during = || "creating a mount namespace".to_owned();
+        // An overlay of many layers may need a mount point. Any other failure is reported by the second attempt.
+        if let Ok(base) = Base::open(spec, false) {
+            empty_namespace::enter_copy(empty).during(during)?;
+            let built = rootfs::build(spec, base, sources, Path::new("/"))?;
+            // The root covers that of the namespace, so there is nothing above it to escape to.
+            std::os::unix::fs::chroot(".").during(|| "entering the root".into())?;
+            return Ok(built);
+        }
+        sys::unshare(libc::CLONE_NEWNS).during(during)?;
+    }
+    sys::set_root_propagation(libc::MS_REC | libc::MS_SLAVE)
+        .during(|| "making the root mount a slave".into())?;
+    let built = rootfs::build(spec, Base::open(spec, true)?, sources, place)?;
+    sys::pivot_to_current_directory().during(|| "pivot_root".into())?;
+    Ok(built)
 }
 
 /// From go to exec. Also the end of init's own child, and of exec sessions.

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::Path;
 
 use crate::failure::{During, Failure};
 use crate::rootfs::standard_target;
@@ -36,7 +35,7 @@ pub(crate) fn mount_dev(spec: &Spec, root: &SafeRoot) -> Result<OwnedFd, Failure
     for (to, name) in LINKS {
         sys::symlinkat(to, dev.as_fd(), name).during(|| format!("making /dev/{name}"))?;
     }
-    if Path::new("/proc/kcore").exists() {
+    if root.handle("proc/kcore").is_ok() {
         sys::symlinkat("/proc/kcore", dev.as_fd(), "core").during(|| "making /dev/core".into())?;
     }
     sys::attach_mount(dev.as_fd(), target.as_fd()).during(during)?;

@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 use crate::child::{self, FAILED, FailedPacket, GO, Inherited, Joined, PREPARED, Stdio};
+use crate::empty_namespace;
 use crate::failure::{During, Failure, SETUP};
 use crate::pod::PodOptions;
 use crate::spec::{Namespace, Spec, Stdin, UserNamespace};
@@ -50,6 +51,7 @@ pub(crate) fn clone_container(
     spec: &Spec,
     pod: Option<&PodOptions>,
     state: &Path,
+    empty: Option<OwnedFd>,
 ) -> Result<Prepared, Failure> {
     let (ends, stdio) = if spec.process.tty || pod.is_some_and(|pod| pod.sandbox) {
         (Ends::default(), Stdio { stdin: None, stdout: None, stderr: None })
@@ -59,7 +61,9 @@ pub(crate) fn clone_container(
     let (ours, theirs) = sys::packet_pair().during(|| "making a socket".into())?;
     let joined = Joined::open(spec)?;
     let cgroup = spec.cgroup.v2.as_ref().map(|dir| open_directory(dir)).transpose()?;
-    let request = CloneRequest { namespaces: new_namespaces(spec), cgroup: cgroup.as_ref().map(AsFd::as_fd) };
+    let empty = empty.filter(|_| empty_namespace::suits(spec, pod));
+    let mounts = if empty.is_some() { 0 } else { libc::CLONE_NEWNS };
+    let request = CloneRequest { namespaces: mounts | new_namespaces(spec), cgroup: cgroup.as_ref().map(AsFd::as_fd) };
     let pid = {
         let _entered = EnteredPids::enter(&spec.namespaces.pid)?;
         sys::clone3(&request).during(|| "clone3".into())?
@@ -67,7 +71,7 @@ pub(crate) fn clone_container(
     let Some(pid) = pid else {
         drop(ours);
         let place = child::default_place(state);
-        child::run(spec, pod, Inherited { socket: theirs, stdio, joined, place });
+        child::run(spec, pod, Inherited { socket: theirs, stdio, joined, place, empty });
     };
     if let Some(user) = &spec.namespaces.user {
         write_id_maps(pid, user)?;
@@ -143,7 +147,7 @@ fn new_namespaces(spec: &Spec) -> i32 {
     wanted
         .iter()
         .filter(|(namespace, _)| matches!(namespace, Namespace::New))
-        .fold(libc::CLONE_NEWNS | user, |flags, (_, flag)| flags | flag)
+        .fold(user, |flags, (_, flag)| flags | flag)
 }
 
 /// While held, new children are born into another pid namespace.

@@ -12,6 +12,7 @@
 mod child;
 mod connection;
 mod devices;
+pub mod empty_namespace;
 mod exec;
 pub mod failure;
 mod foreign;
@@ -50,7 +51,7 @@ pub use rootfs::{mount_root, open_source, propagation_flags};
 
 const IGNORED_SIGNALS: [i32; 4] = [libc::SIGPIPE, libc::SIGHUP, libc::SIGINT, libc::SIGTERM];
 
-/// `engine-shim STATE-DIRECTORY`, with a control socket as stdin.
+/// `engine-shim STATE-DIRECTORY`, with a control socket as stdin, and perhaps the [`empty_namespace`] as stdout.
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let [_, state] = args.as_slice() else {
         eprintln!(
@@ -58,14 +59,14 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
         );
         return ExitCode::from(2);
     };
-    let control = match prepare_process(Path::new(state)) {
-        Ok(control) => UnixStream::from(control),
+    let (control, empty) = match prepare_process(Path::new(state)) {
+        Ok((control, empty)) => (UnixStream::from(control), empty),
         Err(error) => {
             eprintln!("error: {}: {}", error.0, error.1);
             return ExitCode::FAILURE;
         }
     };
-    match start(&control) {
+    match start(&control, empty) {
         Ok(mut server) => match server.run() {
             Ok(()) => ExitCode::SUCCESS,
             Err(_) => ExitCode::FAILURE,
@@ -81,12 +82,13 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
 
 /// Makes this a process of its own: no inherited descriptor, no session, no
 /// dump for others to read, adopter of orphans.
-fn prepare_process(state: &Path) -> Result<OwnedFd, (&'static str, std::io::Error)> {
+fn prepare_process(state: &Path) -> Result<(OwnedFd, Option<OwnedFd>), (&'static str, std::io::Error)> {
     sys::close_from(3);
     let control = sys::take_inherited(0).map_err(|e| ("stdin is not a control socket", e))?;
     let null = sys::openat2(sys::CWD, PathBuf::from("/dev/null"), libc::O_RDWR, 0, 0)
         .map_err(|e| ("/dev/null", e))?;
     sys::dup_to(std::os::fd::AsFd::as_fd(&null), 0).map_err(|e| ("stdin", e))?;
+    let empty = empty_namespace::take_inherited(&null).map_err(|e| ("stdout", e))?;
     // It was executed by number, which would be its name otherwise.
     sys::set_process_name(c"engine-shim");
     sys::setsid();
@@ -98,17 +100,17 @@ fn prepare_process(state: &Path) -> Result<OwnedFd, (&'static str, std::io::Erro
     sys::prctl(libc::PR_SET_DUMPABLE, 0).map_err(|e| ("prctl", e))?;
     sys::prctl(libc::PR_SET_CHILD_SUBREAPER, 1).map_err(|e| ("prctl", e))?;
     std::env::set_current_dir(state).map_err(|e| ("state directory", e))?;
-    Ok(control)
+    Ok((control, empty))
 }
 
-fn start(control: &UnixStream) -> Result<Server, Failure> {
+fn start(control: &UnixStream, empty: Option<OwnedFd>) -> Result<Server, Failure> {
     let text = std::fs::read(wire::SPEC_FILE).during(|| "reading the spec".into())?;
     let mut spec: Spec = serde_json::from_slice(&text)
         .map_err(|error| Failure::new(failure::SETUP, format!("reading the spec: {error}")))?;
     spec.process.env.extend((0..).map_while(|number| std::env::var(wire::secret_variable(number)).ok()));
     let pod = PodOptions::read()?;
     let signals = sys::child_signal_fd().during(|| "signalfd".into())?;
-    let mut container = launch::clone_container(&spec, pod.as_ref(), Path::new("."))?;
+    let mut container = launch::clone_container(&spec, pod.as_ref(), Path::new("."), empty)?;
     // While the child sets itself up:
     let listener = UnixListener::bind(wire::SOCKET_FILE).during(|| "binding the shim's socket".into())?;
     let log = match pod.as_ref().and_then(|pod| pod.log.as_deref()) {

@@ -17,17 +17,22 @@ const FIXED_OPTIONS: [(&str, &str); 3] = [("redirect_dir", "off"), ("metacopy", 
 /// Mounts `lower` (topmost first) under `upper`. `volatile` skips every sync; a caller that mounts so again has
 /// had no power cut since, or does not mind.
 pub fn mount(lower: &[PathBuf], upper: &Path, work: &Path, volatile: bool) -> io::Result<OwnedFd> {
+    mount_with(lower, upper, work, volatile, true)
+}
+
+/// Without `may_attach`, it fails rather than use the old call, which changes the caller's mount namespace.
+pub(crate) fn mount_with(lower: &[PathBuf], upper: &Path, work: &Path, volatile: bool, may_attach: bool) -> io::Result<OwnedFd> {
     if volatile {
         // The mark that the last such mount has left, for which the kernel would refuse.
         let _ = std::fs::remove_dir_all(work.join("work/incompat/volatile"));
     }
     // Each attempt that a kernel does not understand leaves a line in its log.
     if !takes_layers_one_by_one(&std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default()) {
-        return mount_by_numbers(lower, upper, work, volatile);
+        return mount_by_numbers(lower, upper, work, volatile, may_attach);
     }
     match mount_one_by_one(lower, upper, work, volatile) {
         Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP)) => {
-            mount_by_numbers(lower, upper, work, volatile)
+            mount_by_numbers(lower, upper, work, volatile, may_attach)
         }
         done => done,
     }
@@ -60,7 +65,7 @@ fn finish(fs: &OwnedFd, volatile: bool) -> io::Result<OwnedFd> {
     sys::fsmount(fs, 0)
 }
 
-fn mount_by_numbers(lower: &[PathBuf], upper: &Path, work: &Path, volatile: bool) -> io::Result<OwnedFd> {
+fn mount_by_numbers(lower: &[PathBuf], upper: &Path, work: &Path, volatile: bool, may_attach: bool) -> io::Result<OwnedFd> {
     let open = |path: &Path| sys::openat2(sys::CWD, path, libc::O_PATH | libc::O_DIRECTORY, 0, 0);
     let name = |fd: &OwnedFd| format!("/proc/self/fd/{}", fd.as_raw_fd());
     let layers = lower.iter().map(|path| open(path)).collect::<io::Result<Vec<_>>>()?;
@@ -75,6 +80,9 @@ fn mount_by_numbers(lower: &[PathBuf], upper: &Path, work: &Path, volatile: bool
         sys::fsconfig_string(&fs, "upperdir", name(&upper))?;
         sys::fsconfig_string(&fs, "workdir", name(&work))?;
         return finish(&fs, volatile);
+    }
+    if !may_attach {
+        return Err(io::ErrorKind::Unsupported.into());
     }
     mount_the_old_way(&lower, &name(&upper), &name(&work), volatile)
 }

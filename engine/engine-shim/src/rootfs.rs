@@ -65,6 +65,22 @@ impl Sources {
     }
 }
 
+/// What every root is made of, mounted nowhere yet.
+pub(crate) struct Base {
+    tree: OwnedFd,
+    /// The container's directory in each hierarchy, those of v1 first.
+    cgroups: Vec<OwnedFd>,
+}
+
+impl Base {
+    /// `may_attach`: this process is in a mount namespace of its own, and may use a mount point for a moment.
+    pub(crate) fn open(spec: &Spec, may_attach: bool) -> Result<Self, Failure> {
+        let shown = spec.cgroup.v1.iter().chain(&spec.cgroup.v2).filter(|_| spec.standard_mounts.cgroup);
+        let cgroups = shown.map(|dir| clone_tree(sys::CWD, dir, false)).collect::<io::Result<_>>();
+        Ok(Self { cgroups: cgroups.during(mounting_cgroups)?, tree: open_root(&spec.rootfs, may_attach)? })
+    }
+}
+
 /// A copy of what a bind mount shows, mounted nowhere yet.
 pub fn open_source(mount: &Mount) -> Result<OwnedFd, Failure> {
     if !mount.subpath.is_empty() {
@@ -93,8 +109,8 @@ fn open_subpath(mount: &Mount) -> Result<OwnedFd, Failure> {
 
 /// Builds the root on top of `place` (a directory of the shim's own) and makes
 /// it the current directory, ready for the pivot.
-pub(crate) fn build(spec: &Spec, sources: Sources, place: &Path) -> Result<Built, Failure> {
-    let tree = mount_root(&spec.rootfs)?;
+pub(crate) fn build(spec: &Spec, base: Base, sources: Sources, place: &Path) -> Result<Built, Failure> {
+    let Base { tree, cgroups } = base;
     let place = sys::openat2(sys::CWD, place, libc::O_PATH | libc::O_DIRECTORY, 0, 0)
         .during(|| format!("opening {}", place.display()))?;
     attach_mount(tree.as_fd(), place.as_fd()).during(|| "attaching the root file system".into())?;
@@ -104,10 +120,9 @@ pub(crate) fn build(spec: &Spec, sources: Sources, place: &Path) -> Result<Built
     // Before anything lies over it.
     set_sysctls(spec, &proc)?;
     drop(proc);
-    let replaced =
-        |target: &str| spec.mounts.iter().any(|mount| mount.target.trim_end_matches('/') == target);
+    let replaced = |target: &str| is_replaced(spec, target);
     let null = if replaced("/dev") { None } else { Some(crate::devices::mount_dev(spec, &root)?) };
-    mount_sys(spec, &root)?;
+    mount_sys(spec, &root, cgroups)?;
     let mut terminal = None;
     if let Some(dev) = &null {
         terminal = mount_dev_children(spec, dev, sources.shm, &replaced)?;
@@ -133,13 +148,22 @@ pub(crate) fn build(spec: &Spec, sources: Sources, place: &Path) -> Result<Built
     Ok(Built { root, terminal })
 }
 
+/// Whether a mount of the user's takes the place of this standard one.
+pub(crate) fn is_replaced(spec: &Spec, target: &str) -> bool {
+    spec.mounts.iter().any(|mount| mount.target.trim_end_matches('/') == target)
+}
+
 /// The root file system, mounted nowhere yet.
 pub fn mount_root(rootfs: &Rootfs) -> Result<OwnedFd, Failure> {
+    open_root(rootfs, true)
+}
+
+fn open_root(rootfs: &Rootfs, may_attach: bool) -> Result<OwnedFd, Failure> {
     let tree = match rootfs {
         Rootfs::Dir { path } => clone_tree(sys::CWD, path, true)
             .during(|| format!("opening the root file system {}", path.display()))?,
         Rootfs::Overlay { lower, upper, work, volatile } => {
-            crate::overlay::mount(lower, upper, work, *volatile).during(|| "mounting the overlay".into())?
+            crate::overlay::mount_with(lower, upper, work, *volatile, may_attach).during(|| "mounting the overlay".into())?
         }
     };
     set_mount_attributes(tree.as_fd(), 0, libc::MS_PRIVATE, true)
@@ -168,7 +192,7 @@ pub(crate) fn standard_target(root: &SafeRoot, name: &str) -> Result<OwnedFd, Fa
     root.real_directory(name).map_err(|_| refused())
 }
 
-fn mount_sys(spec: &Spec, root: &SafeRoot) -> Result<(), Failure> {
+fn mount_sys(spec: &Spec, root: &SafeRoot, cgroups: Vec<OwnedFd>) -> Result<(), Failure> {
     let target = standard_target(root, "sys")?;
     let readonly = if spec.standard_mounts.writable_sys { 0 } else { MOUNT_ATTR_RDONLY };
     let sysfs = match new_mount("sysfs", "", HARDENED | readonly) {
@@ -179,35 +203,38 @@ fn mount_sys(spec: &Spec, root: &SafeRoot) -> Result<(), Failure> {
     }
     .during(|| "mounting sysfs".into())?;
     attach_mount(sysfs.as_fd(), target.as_fd()).during(|| "mounting sysfs to rootfs at \"/sys\"".into())?;
-    if spec.standard_mounts.cgroup { mount_cgroups(spec, &sysfs, readonly) } else { Ok(()) }
+    if spec.standard_mounts.cgroup { mount_cgroups(spec, &sysfs, cgroups, readonly) } else { Ok(()) }
+}
+
+fn mounting_cgroups() -> String {
+    "mounting cgroup to rootfs at \"/sys/fs/cgroup\"".to_owned()
 }
 
 /// Shows the container its own cgroups and no others.
-fn mount_cgroups(spec: &Spec, sysfs: &OwnedFd, readonly: u64) -> Result<(), Failure> {
+fn mount_cgroups(spec: &Spec, sysfs: &OwnedFd, mut trees: Vec<OwnedFd>, readonly: u64) -> Result<(), Failure> {
     let Ok(target) = sys::openat2(sysfs.as_fd(), "fs/cgroup", libc::O_PATH | libc::O_DIRECTORY, 0, 0) else {
         return Ok(());
     };
-    let during = || "mounting cgroup to rootfs at \"/sys/fs/cgroup\"".to_owned();
-    let own = |dir: &Path| {
-        let tree = clone_tree(sys::CWD, dir, false).during(during)?;
+    let during = mounting_cgroups;
+    let own = |tree: OwnedFd| {
         set_mount_attributes(tree.as_fd(), HARDENED | readonly, libc::MS_PRIVATE, false).during(during)?;
         Ok::<_, Failure>(tree)
     };
     if spec.cgroup.v1.is_empty() {
-        let Some(dir) = &spec.cgroup.v2 else { return Ok(()) };
+        let Some(unified) = trees.pop() else { return Ok(()) };
         let tree = match spec.namespaces.cgroup {
             Namespace::New => new_mount("cgroup2", "", HARDENED | readonly).during(during)?,
-            _ => own(dir)?,
+            _ => own(unified)?,
         };
         return attach_mount(tree.as_fd(), target.as_fd()).during(during);
     }
     let tmpfs = new_mount("tmpfs", "mode=755", HARDENED).during(during)?;
     attach_mount(tmpfs.as_fd(), target.as_fd()).during(during)?;
-    for dir in spec.cgroup.v1.iter().chain(&spec.cgroup.v2) {
+    for (dir, tree) in spec.cgroup.v1.iter().chain(&spec.cgroup.v2).zip(trees) {
         let Some(name) = hierarchy_name(dir, &spec.cgroup.path) else { continue };
         sys::mkdirat(tmpfs.as_fd(), &name, 0o755).during(during)?;
         let place = sys::openat2(tmpfs.as_fd(), name.as_str(), libc::O_PATH, 0, 0).during(during)?;
-        attach_mount(own(dir)?.as_fd(), place.as_fd()).during(during)?;
+        attach_mount(own(tree)?.as_fd(), place.as_fd()).during(during)?;
         for part in name.split(',').filter(|part| *part != name) {
             let _ = sys::symlinkat(&name, tmpfs.as_fd(), part);
         }

@@ -113,7 +113,11 @@ impl Netns {
         let bridge = route::index_of_name(&network.bridge)
             .ok_or_else(|| NetError::NoBridge(network.bridge.clone()))?;
         let port = BridgePort { bridge, mtu: network.mtu, hairpin: bridged_packets_are_filtered(false) };
-        self.plug_into(&mut host, port, endpoint, routes)
+        self.add_interface(&mut host, port, endpoint)?;
+        // A port passes IPv6 on without having it. With it, each port has routes of its own, and the kernel walks
+        // all of them whenever one port changes. Not every kernel has IPv6 to turn off.
+        let _ = std::fs::write(format!("/proc/sys/net/ipv6/conf/{}/disable_ipv6", endpoint.host_interface), "1");
+        self.configure_or_delete(&mut host, endpoint, routes)
     }
 
     /// Connects to a bridge in the namespace of the socket `host`.
@@ -124,6 +128,11 @@ impl Netns {
         endpoint: &Endpoint,
         routes: DefaultRoutes,
     ) -> Result<(), NetError> {
+        self.add_interface(host, port, endpoint)?;
+        self.configure_or_delete(host, endpoint, routes)
+    }
+
+    fn add_interface(&self, host: &mut Socket, port: BridgePort, endpoint: &Endpoint) -> Result<(), NetError> {
         let mac = parse_mac(&endpoint.mac).ok_or_else(|| NetError::BadMac(endpoint.mac.clone()))?;
         let veth = route::Veth {
             name: &endpoint.host_interface,
@@ -138,6 +147,10 @@ impl Netns {
             batch.push(route::set_hairpin(&endpoint.host_interface));
         }
         host.batch(&mut batch)?;
+        Ok(())
+    }
+
+    fn configure_or_delete(&self, host: &mut Socket, endpoint: &Endpoint, routes: DefaultRoutes) -> Result<(), NetError> {
         self.configure(endpoint, routes).inspect_err(|_| {
             let _ = host.batch(&mut [route::delete_link(&endpoint.host_interface)]);
         })

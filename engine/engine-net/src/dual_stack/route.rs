@@ -63,6 +63,7 @@ pub(crate) fn add_veth(veth: &Veth<'_>) -> Message {
     if veth.mtu > 0 {
         message.attribute(libc::IFLA_MTU, &veth.mtu.to_ne_bytes());
     }
+    use_one_queue(&mut message);
     message.nest(libc::IFLA_LINKINFO, |info| {
         info.attribute(IFLA_INFO_KIND, b"veth").nest(IFLA_INFO_DATA, |data| {
             data.nest(VETH_INFO_PEER, |peer| {
@@ -71,11 +72,20 @@ pub(crate) fn add_veth(veth: &Veth<'_>) -> Message {
                 if veth.mtu > 0 {
                     peer.attribute(libc::IFLA_MTU, &veth.mtu.to_ne_bytes());
                 }
+                use_one_queue(peer);
                 peer.attribute(libc::IFLA_NET_NS_FD, &veth.peer_namespace.as_raw_fd().to_ne_bytes());
             });
         });
     });
     message
+}
+
+/// A veth uses one queue each way. Unless it is told so, the kernel creates one for each CPU and removes the others
+/// again, which visits the sysfs of every container.
+fn use_one_queue(link: &mut Message) {
+    for kind in [libc::IFLA_NUM_TX_QUEUES, libc::IFLA_NUM_RX_QUEUES] {
+        link.attribute(kind, &1u32.to_ne_bytes());
+    }
 }
 
 /// Lets a frame go back out of the port it came in by. Where the kernel filters

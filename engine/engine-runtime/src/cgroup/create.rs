@@ -41,9 +41,14 @@ pub(super) fn create(spec: &Cgroup, resources: &Resources) -> Result<(), Runtime
             fs::create_dir_all(dir).at("create", dir)?;
         }
     }
-    if let Some(dir) = v1_dir(spec, "cpuset") {
+    if let Some(dir) = v1_dir(spec, "cpuset").filter(|dir| !has_cpus(dir)) {
         inherit(dir, "cpuset.cpus")?;
         inherit(dir, "cpuset.mems")?;
+        // Each such write rebuilds the scheduler's domains from all cpusets. From now on the kernel copies the
+        // values; if it refuses, the next container comes here too. The root of the hierarchy stays as it is.
+        if spec.path.matches('/').count() > 1 {
+            let _ = fs::write(dir.with_file_name("cgroup.clone_children"), "1");
+        }
     }
     let unified = spec.v2.as_ref().filter(|_| v2);
     if let Some(dir) = unified {
@@ -55,6 +60,11 @@ pub(super) fn create(spec: &Cgroup, resources: &Resources) -> Result<(), Runtime
         (None, Some(dir)) => restrict_devices(dir, &resources.devices).at("restrict devices of", dir),
         (None, None) => Ok(()),
     }
+}
+
+fn has_cpus(dir: &Path) -> bool {
+    let is_set = |file| fs::read_to_string(dir.join(file)).is_ok_and(|value| !value.trim().is_empty());
+    is_set("cpuset.cpus") && is_set("cpuset.mems")
 }
 
 /// A new v1 cpuset is empty, and no process can join it. Copies the parent's value, and returns it.

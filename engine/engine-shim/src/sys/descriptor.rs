@@ -15,7 +15,7 @@ pub fn close_on_exec_from(first: u32) -> io::Result<()> {
 
 /// Makes `fd` also known as number `number`, kept across exec.
 pub fn dup_to(fd: BorrowedFd<'_>, number: RawFd) -> io::Result<()> {
-    // SAFETY: callers replace only the standard streams.
+    // SAFETY: callers replace only the standard streams, or a number in a table that they have just unshared.
     check(c_long::from(unsafe { libc::dup2(fd.as_raw_fd(), number) })).map(drop)
 }
 

@@ -1,0 +1,70 @@
+//! A mount namespace with nothing in it, which containers copy instead of the host's.
+//!
+//! The host's has a mount for each container's network. Copying and then dropping those, and `pivot_root`'s walk over
+//! all processes, make a start slower with every container that runs. So the engine creates this namespace once and
+//! passes it to each shim as its stdout. A container's first process opens what it needs of the host as detached mounts,
+//! enters a copy, and mounts its root over the empty one. Nothing of the host is ever in that copy.
+
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
+
+use crate::pod::PodOptions;
+use crate::rootfs::{self, HARDENED};
+use crate::rootpath::SafeRoot;
+use crate::spec::Spec;
+use crate::sys;
+
+const NSFS_MAGIC: i64 = 0x6e73_6673;
+
+/// Creates the namespace; `place` is any directory. Fails where containers could not use it.
+pub fn create(place: &Path) -> io::Result<OwnedFd> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, || move_this_thread(place))?;
+        thread.join().map_err(|_| io::ErrorKind::Other)?
+    })
+}
+
+fn move_this_thread(place: &Path) -> io::Result<OwnedFd> {
+    sys::unshare(libc::CLONE_NEWNS)?;
+    sys::set_root_propagation(libc::MS_REC | libc::MS_PRIVATE)?;
+    let namespace = sys::openat2(sys::CWD, "/proc/thread-self/ns/mnt", libc::O_RDONLY, 0, 0)?;
+    let root = sys::new_mount("tmpfs", "mode=755,size=4k", HARDENED | sys::MOUNT_ATTR_RDONLY)?;
+    sys::attach_mount(root.as_fd(), SafeRoot::open(place)?.as_fd())?;
+    sys::fchdir(root.as_fd())?;
+    sys::pivot_to_current_directory()?;
+    // Below a chroot, the pivot has left the mounts above it, and a process that enters would find those.
+    sys::setns(namespace.as_fd(), libc::CLONE_NEWNS)?;
+    if sys::fstat(SafeRoot::open(Path::new("/"))?.as_fd())?.st_dev != sys::fstat(root.as_fd())?.st_dev {
+        return Err(io::Error::other("the engine runs in a chroot"));
+    }
+    // In a user namespace, the kernel mounts proc and sysfs only beside the host's.
+    sys::new_mount("proc", "", HARDENED)?;
+    Ok(namespace)
+}
+
+/// The namespace that the engine has passed, if any. `null` takes its place.
+pub(crate) fn take_inherited(null: &OwnedFd) -> io::Result<Option<OwnedFd>> {
+    if sys::file_system_magic(sys::standard(1)).ok() != Some(NSFS_MAGIC) {
+        return Ok(None);
+    }
+    let namespace = sys::take_inherited(1)?;
+    sys::dup_to(null.as_fd(), 1)?;
+    Ok(Some(namespace))
+}
+
+/// Whether the root can be built without the host's tree, from [`rootfs::Sources`] and [`rootfs::Base`] alone.
+pub(crate) fn suits(spec: &Spec, pod: Option<&PodOptions>) -> bool {
+    let standard = &spec.standard_mounts;
+    spec.namespaces.user.is_none()
+        && standard.shm_from.is_none()
+        && !standard.host_mqueue
+        && !rootfs::is_replaced(spec, "/dev")
+        && !pod.is_some_and(|pod| pod.sandbox)
+}
+
+/// Moves this process into a copy of its own.
+pub(crate) fn enter_copy(namespace: OwnedFd) -> io::Result<()> {
+    sys::setns(namespace.as_fd(), libc::CLONE_NEWNS)?;
+    sys::unshare(libc::CLONE_NEWNS)
+}
