@@ -31,16 +31,17 @@ const KNOWN_FILTERS: [&str; 15] = [
 /// Whether a container passes the filters; `descends` says whether its image is built on the one named.
 pub fn matches(record: &Record, filters: &Filters, descends: impl Fn(&str) -> bool) -> bool {
     let state = &record.state;
-    let labels = record.config.labels.clone().unwrap_or_default();
+    let no_labels = BTreeMap::new();
+    let labels = record.config.labels.as_ref().unwrap_or(&no_labels);
     let health = state.health.as_ref().map_or("none", |h| h.status.as_str());
     filters.any("id", |v| record.id.starts_with(v))
-        && filters.matches_name("name", &[&record.name, &format!("/{}", record.name)])
+        && (!filters.has("name") || filters.matches_name("name", &[&record.name, &format!("/{}", record.name)]))
         && filters.any("status", |v| state.status() == v)
         && filters.any("health", |v| health == v)
         && filters.any("exited", |v| {
             !state.is_running() && state.started_at != 0 && v.parse() == Ok(state.exit_code())
         })
-        && filters.labels("label", &labels)
+        && filters.labels("label", labels)
         && filters.any("ancestor", descends)
         && filters.any("volume", |v| {
             record.mounts.iter().any(|m| m.name == v || m.target == v || m.source.as_os_str() == v)

@@ -51,7 +51,7 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         annotations: call.at_least(46),
     };
     let lines = super::list::list(d, options)?;
-    call.ok_json(&lines).await
+    Ok(call.ex.reply(StatusCode::OK, "application/json", &lines).await?)
 }
 
 pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {

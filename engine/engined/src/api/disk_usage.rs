@@ -63,6 +63,7 @@ fn disk_usage(d: &Daemon, buildkit: &BuildKit, legacy: bool) -> Result<Value, Er
         images.push(line);
     }
     let containers = list::list(d, list::ListOptions { all: true, size: true, ..Default::default() })?;
+    let containers: Value = serde_json::from_slice(&containers).map_err(|error| Error::from_error(&error))?;
     let volumes: Vec<Value> = d
         .volume_store()
         .list()

@@ -1,11 +1,19 @@
 //! `docker ps`: which containers, and what of each.
+//!
+//! Each line is written straight from its record: a copy, or a tree of JSON values, costs several times as much.
 
+use std::collections::{BTreeMap, HashMap};
+
+use engine_api::network::EndpointSettings;
 use engine_core::filters::Filters;
 use engine_core::record::{Mounted, Record};
-use engine_core::{Result, list};
+use engine_core::{Error, Result, list};
 use engine_daemon::Daemon;
 use engine_host::clock;
-use serde_json::{Value, json};
+use serde::ser::{SerializeMap, Serializer as _};
+
+/// Bytes.
+const USUAL_LINE: usize = 1024;
 
 /// What `GET /containers/json` was requested.
 #[derive(Default)]
@@ -18,43 +26,48 @@ pub(super) struct ListOptions {
     pub(super) annotations: bool,
 }
 
-pub(super) fn list(d: &Daemon, mut options: ListOptions) -> Result<Vec<Value>> {
-    let filters = std::mem::take(&mut options.filters);
-    list::check_filters(&filters)?;
-    let bounds = (created_of(d, &filters, "since")?, created_of(d, &filters, "before")?);
+/// A JSON array, and the end of the line.
+pub(super) fn list(d: &Daemon, options: ListOptions) -> Result<Vec<u8>> {
+    let filters = &options.filters;
+    list::check_filters(filters)?;
+    let bounds = (created_of(d, filters, "since")?, created_of(d, filters, "before")?);
     let widened = options.all || options.limit.is_some() || filters.has("status");
-    let in_range = |record: &&Record| {
+    let is_wanted = |record: &Record| {
         (widened || record.state.is_running())
             && bounds.0.is_none_or(|since| record.created > since)
             && bounds.1.is_none_or(|before| record.created < before)
+            && list::matches(record, filters, |image| descends(d, record, image))
     };
-    let all = d.containers();
-    let mut chosen: Vec<Record> =
-        all.iter().filter_map(|c| Some(&*c.view()).filter(in_range).cloned()).collect();
-    chosen.retain(|record| list::matches(record, &filters, |image| descends(d, record, image)));
-    chosen.sort_by(|a, b| b.created.cmp(&a.created).then(a.id.cmp(&b.id)));
-    chosen.truncate(options.limit.unwrap_or(usize::MAX));
-    let link_names = link_names(d);
-    let shown = |record: &Record| -> Result<Value> {
-        let mut line = line(d, record, options.size, &link_names)?;
-        if let Some(annotations) = record.host.annotations.as_ref().filter(|_| options.annotations) {
-            line["HostConfig"]["Annotations"] = json!(annotations);
-        }
-        Ok(line)
-    };
-    chosen.iter().map(shown).collect()
-}
-
-/// The further names of every container that others are linked to, as (id, name).
-fn link_names(d: &Daemon) -> Vec<(String, String)> {
-    let mut names = Vec::new();
-    for parent in d.containers() {
-        let record = parent.view();
+    let mut lines = Lines { d, options: &options, link_names: HashMap::new(), images: HashMap::new() };
+    let mut chosen = Vec::new();
+    for container in d.containers() {
+        let record = container.view();
         for (other, alias) in d.linked(&record) {
-            names.push((other.id().to_owned(), format!("/{}/{alias}", record.name)));
+            let names = lines.link_names.entry(other.id().to_owned()).or_default();
+            names.push(format!("/{}/{alias}", record.name));
+        }
+        if is_wanted(&record) {
+            chosen.push((std::cmp::Reverse(record.created), container.clone()));
         }
     }
-    names
+    // Those of one moment stay in the order of their IDs.
+    chosen.sort_by_key(|(created, _)| *created);
+    chosen.truncate(options.limit.unwrap_or(usize::MAX));
+    let mut text = Vec::with_capacity(chosen.len() * USUAL_LINE);
+    text.push(b'[');
+    for (_, container) in chosen {
+        // Of a copy, because measuring takes too long to hold the record.
+        let copy = options.size.then(|| Record::clone(&container.view()));
+        let sizes = copy.map(|copy| d.sizes(&copy)).transpose()?;
+        let record = container.view();
+        // It may have changed since it was chosen.
+        if is_wanted(&record) {
+            text.extend((text.len() > 1).then_some(b','));
+            lines.write(&mut text, &record, sizes).map_err(|error| Error::from_error(&error))?;
+        }
+    }
+    text.extend(b"]\n");
+    Ok(text)
 }
 
 fn created_of(d: &Daemon, filters: &Filters, key: &str) -> Result<Option<i64>> {
@@ -72,48 +85,68 @@ fn descends(d: &Daemon, record: &Record, name: &str) -> bool {
     ancestors.any(|image| image.id == wanted.id)
 }
 
-fn line(d: &Daemon, record: &Record, size: bool, link_names: &[(String, String)]) -> Result<Value> {
-    let mut names = vec![format!("/{}", record.name)];
-    names.extend(link_names.iter().filter(|(id, _)| *id == record.id).map(|(_, name)| name.clone()));
-    names.sort_unstable();
-    let mut networks = record.networks.clone();
-    for settings in networks.values_mut() {
-        settings.aliases = None;
-        settings.links = None;
-    }
-    let mut mounts: Vec<_> = record.mounts.iter().filter(|m| !m.hidden).map(Mounted::shown).collect();
-    for mount in mounts.iter_mut().filter(|m| m.kind == "volume") {
-        mount.source.clear();
-    }
-    let mut line = json!({
-        "Id": record.id,
-        "Names": names,
-        "Image": shown_image(d, record),
-        "ImageID": record.image_id,
-        "Command": list::command(record),
-        "Created": record.created / 1_000_000_000,
-        "Ports": list::ports(record),
-        "Labels": record.config.labels.clone().unwrap_or_default(),
-        "State": record.state.status(),
-        "Status": list::status_text(&record.state, clock::now()),
-        "HostConfig": { "NetworkMode": record.host.network_mode },
-        "NetworkSettings": { "Networks": networks },
-        "Mounts": mounts,
-    });
-    if size {
-        let (rw, root) = d.sizes(record)?;
-        if rw > 0 {
-            line["SizeRw"] = rw.into();
-        }
-        line["SizeRootFs"] = root.into();
-    }
-    Ok(line)
+/// What the lines of one listing share.
+struct Lines<'a> {
+    d: &'a Daemon,
+    options: &'a ListOptions,
+    /// The further names of every container that others are linked to, by its ID.
+    link_names: HashMap<String, Vec<String>>,
+    /// The ID that an image's name means now.
+    images: HashMap<String, Option<String>>,
 }
 
-/// The name it was made from, unless that means another image by now.
-fn shown_image(d: &Daemon, record: &Record) -> String {
-    match d.image_store().lookup(&record.config.image) {
-        Ok(image) if image.id.to_string() == record.image_id => record.config.image.clone(),
-        _ => record.image_id.clone(),
+impl Lines<'_> {
+    fn write(&mut self, text: &mut Vec<u8>, record: &Record, sizes: Option<(u64, u64)>) -> serde_json::Result<()> {
+        let mut names = self.link_names.remove(&record.id).unwrap_or_default();
+        names.push(format!("/{}", record.name));
+        names.sort_unstable();
+        let shown = |settings: &EndpointSettings| EndpointSettings { aliases: None, links: None, ..settings.clone() };
+        let networks: BTreeMap<_, _> = record.networks.iter().map(|(name, it)| (name, shown(it))).collect();
+        let mut mounts: Vec<_> = record.mounts.iter().filter(|m| !m.hidden).map(Mounted::shown).collect();
+        for mount in mounts.iter_mut().filter(|m| m.kind == "volume") {
+            mount.source.clear();
+        }
+        let host = HostConfig {
+            annotations: record.host.annotations.as_ref().filter(|_| self.options.annotations),
+            network_mode: &record.host.network_mode,
+        };
+        let mut serializer = serde_json::Serializer::new(text);
+        let mut line = serializer.serialize_map(None)?;
+        line.serialize_entry("Command", &list::command(record))?;
+        line.serialize_entry("Created", &(record.created / 1_000_000_000))?;
+        line.serialize_entry("HostConfig", &host)?;
+        line.serialize_entry("Id", &record.id)?;
+        line.serialize_entry("Image", self.shown_image(record))?;
+        line.serialize_entry("ImageID", &record.image_id)?;
+        line.serialize_entry("Labels", record.config.labels.as_ref().unwrap_or(&BTreeMap::new()))?;
+        line.serialize_entry("Mounts", &mounts)?;
+        line.serialize_entry("Names", &names)?;
+        line.serialize_entry("NetworkSettings", &BTreeMap::from([("Networks", networks)]))?;
+        line.serialize_entry("Ports", &list::ports(record))?;
+        if let Some((own, with_image)) = sizes {
+            line.serialize_entry("SizeRootFs", &with_image)?;
+            if own > 0 {
+                line.serialize_entry("SizeRw", &own)?;
+            }
+        }
+        line.serialize_entry("State", record.state.status())?;
+        line.serialize_entry("Status", &list::status_text(&record.state, clock::now()))?;
+        line.end()
     }
+
+    /// The name it was made from, unless that means another image by now.
+    fn shown_image<'r>(&mut self, record: &'r Record) -> &'r str {
+        let (name, store) = (&record.config.image, self.d.image_store());
+        let look_up = || store.lookup(name).ok().map(|image| image.id.to_string());
+        let meant = self.images.entry(name.clone()).or_insert_with(look_up);
+        if meant.as_ref() == Some(&record.image_id) { name } else { &record.image_id }
+    }
+}
+
+#[derive(serde::Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct HostConfig<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    annotations: Option<&'a BTreeMap<String, String>>,
+    network_mode: &'a str,
 }
