@@ -309,8 +309,8 @@ impl Store {
             return Ok(());
         }
         let root = fs::File::open(&self.inner.root).map_err(ImageError::file("open", &self.inner.root))?;
-        rustix::fs::syncfs(&root)
-            .map_err(|error| ImageError::file("sync", &self.inner.root)(error.into()))?;
+        let synced = rustix::fs::syncfs(&root).map_err(std::io::Error::from);
+        synced.and(self.inner.writeback.finish()).map_err(ImageError::file("sync", &self.inner.root))?;
         for marker in markers {
             files::remove_if_there(&marker).map_err(ImageError::file("remove", marker))?;
         }

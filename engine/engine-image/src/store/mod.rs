@@ -18,8 +18,7 @@
 //! Every change reaches the disk before the index, images last; what an interrupted operation left is not
 //! reachable and goes at the next start. Calls block on the disk: use a blocking thread. One process per root.
 //!
-//! Pull, load, import and commit end after their sync; the steps of a build share one in the background. Starting
-//! the writeback while unpacking gains nothing measurable.
+//! Pull, load, import and commit end after their sync; the steps of a build share one in the background.
 
 mod blobs;
 mod collect;
@@ -35,6 +34,7 @@ mod remove;
 mod shared_size;
 mod unpack;
 mod writable;
+mod writeback;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
@@ -70,6 +70,7 @@ struct Inner {
     /// Writable layers being made just now.
     creating: AtomicU64,
     syncer: layers::Syncer,
+    writeback: writeback::Writeback,
 }
 
 #[derive(Default)]
@@ -106,6 +107,7 @@ impl Store {
             next_temporary: AtomicU64::new(0),
             creating: AtomicU64::new(0),
             syncer: layers::Syncer::default(),
+            writeback: writeback::Writeback::default(),
         };
         let store = Self { inner: Arc::new(inner) };
         store.collect();

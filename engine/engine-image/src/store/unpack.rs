@@ -38,7 +38,7 @@ impl Store {
     fn unpack<W: Watch>(&self, writer: &LayerWriter, tar: impl BufRead, watch: W) -> Result<(W, LayerFacts)> {
         let directory = writer.path();
         let root = overlay::open_directory(directory).map_err(ImageError::file("open", directory))?;
-        let mut reader = Reader::new(HashedBuf::new(tar), watch);
+        let mut reader = Reader::new(HashedBuf::new(tar, self.clone()), watch);
         let options = ExtractOptions { layer: true, most_bytes: self.room(), ..ExtractOptions::default() };
         let failed = ImageError::stream(NO_TAR);
         let unpacked = archive::extract(root.as_fd(), &mut reader, &options)
@@ -235,11 +235,12 @@ struct HashedBuf<R> {
     inner: R,
     hasher: Hasher,
     count: u64,
+    store: Store,
 }
 
 impl<R> HashedBuf<R> {
-    fn new(inner: R) -> Self {
-        Self { inner, hasher: Hasher::new(), count: 0 }
+    fn new(inner: R, store: Store) -> Self {
+        Self { inner, hasher: Hasher::new(), count: 0, store }
     }
 
     fn finish(self) -> (Digest, u64) {
@@ -258,6 +259,7 @@ impl<R: BufRead> BufRead for HashedBuf<R> {
             self.hasher.update(&buffer[..length]);
         }
         self.count += length as u64;
+        self.store.note_unpacked(length as u64);
         self.inner.consume(length);
     }
 }

@@ -1,0 +1,55 @@
+//! Syncs the disk while a large layer is still unpacked, so that little is left for the sync at the end.
+
+use std::fs::File;
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::Store;
+
+/// Bytes between two syncs, at least.
+const STEP: u64 = 32 << 20;
+
+#[derive(Default)]
+pub(super) struct Writeback {
+    pending: AtomicU64,
+    running: AtomicBool,
+    /// The kernel reports a failed write to one sync only, so it is kept for the one that counts. Locked during a sync.
+    failure: Mutex<Option<io::Error>>,
+}
+
+impl Writeback {
+    /// Waits for a sync that is running, and reports an earlier one's failure once.
+    pub(super) fn finish(&self) -> io::Result<()> {
+        self.failure().take().map_or(Ok(()), Err)
+    }
+
+    fn failure(&self) -> MutexGuard<'_, Option<io::Error>> {
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Store {
+    /// Counts bytes that were unpacked, and starts a sync in the background when they are enough.
+    pub(super) fn note_unpacked(&self, bytes: u64) {
+        let state = &self.inner.writeback;
+        if state.pending.fetch_add(bytes, Ordering::Relaxed) < STEP || state.running.swap(true, Ordering::SeqCst) {
+            return;
+        }
+        state.pending.store(0, Ordering::Relaxed);
+        let store = self.clone();
+        let sync = move || {
+            let state = &store.inner.writeback;
+            let mut failure = state.failure();
+            if let Ok(root) = File::open(store.root())
+                && let Err(error) = rustix::fs::syncfs(root)
+            {
+                *failure = Some(error.into());
+            }
+            state.running.store(false, Ordering::SeqCst);
+        };
+        if std::thread::Builder::new().name("image-sync".into()).spawn(sync).is_err() {
+            state.running.store(false, Ordering::SeqCst);
+        }
+    }
+}
