@@ -54,7 +54,7 @@ enum Name {
     Ports,
     /// A thousand simulated machines on a store of three members
     Fleet,
-    /// The container engine beside Debian's Docker
+    /// The container engine beside Debian 13's Docker and Podman
     Engine,
     /// Builds through buildx and compose, beside Debian 13's Docker with BuildKit
     Buildx,
@@ -81,13 +81,20 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         Name::Kv => pass_on(program("kv-bench")?, args),
         Name::Fleet => pass_on(program("fleet-sim")?, args),
         Name::Ports => ports::run(args.json, &args.rest),
-        Name::Engine => pass_on(program("engine-bench")?, args),
+        Name::Engine => pass_on(engine()?, args),
         Name::Buildx => pass_on(buildx()?, args),
     }
 }
 
 fn pass_on(mut bench: Command, args: &Args) -> Result<()> {
     cargo::run(bench.args(args.json.then_some("--json")).args(&args.rest))
+}
+
+fn engine() -> Result<Command> {
+    let mut bench = program("engine-bench")?;
+    bench.arg("--reference").arg(crate::current_docker::dockerd()?);
+    bench.arg("--podman").arg(crate::current_docker::podman()?);
+    Ok(bench)
 }
 
 fn buildx() -> Result<Command> {

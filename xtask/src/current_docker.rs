@@ -1,5 +1,5 @@
 //! Today's Docker for tests and benchmarks, below `target/references`: the client with buildx and compose, and
-//! Debian 13's dockerd, whose BuildKit the builder is measured against.
+//! the programs of Debian 13 that benchmarks compare with.
 //!
 //! The client is in PATH as `docker-current`, a link into a directory that has `cli-plugins` beside it.
 
@@ -103,15 +103,26 @@ fn download(program: &Program, path: &Path) -> Result<()> {
     fetch::download(&program.url.replace("{}", program.version), program.sha256, path)
 }
 
-/// Unpacks Debian 13's dockerd and containerd, unless they are there, and returns the path of dockerd. It uses the
-/// runc of the other references, because that of Debian 13 needs a newer C library.
+/// Debian 13's dockerd. It uses the runc of the other references, because that of Debian 13 needs a newer C library.
 pub(crate) fn dockerd() -> Result<PathBuf> {
-    let dir = setup::references_dir().join("debian13");
-    let (dockerd, apt) = (dir.join("usr/sbin/dockerd"), dir.join("apt"));
-    if dockerd.exists() && !apt.exists() {
-        return Ok(dockerd);
+    debian13("debian13", &["docker.io", "containerd"], "usr/sbin/dockerd")
+}
+
+/// Debian 13's Podman with crun. engine-bench lays their libraries over `/usr`, in a mount namespace of its own.
+pub(crate) fn podman() -> Result<PathBuf> {
+    let packages = "podman crun conmon netavark golang-github-containers-common golang-github-containers-image libc6 \
+        libgpgme11t64 libassuan9 libgpg-error0 libsubid5 libglib2.0-0t64 libatomic1 libyajl2 libseccomp2";
+    debian13("debian13-podman", &packages.split_whitespace().collect::<Vec<_>>(), "usr/bin/podman")
+}
+
+/// Unpacks packages of Debian 13 into a directory of the references, unless they are there. Returns `program` in it.
+pub(crate) fn debian13(directory: &str, packages: &[&str], program: &str) -> Result<PathBuf> {
+    let dir = setup::references_dir().join(directory);
+    let (program, apt) = (dir.join(program), dir.join("apt"));
+    if program.exists() && !apt.exists() {
+        return Ok(program);
     }
-    eprintln!("unpacking Debian 13's dockerd");
+    eprintln!("unpacking Debian 13's {}", program.file_name().unwrap_or_default().display());
     let mut mirrors = Command::new("apt-get");
     let mirrors = cargo::output(mirrors.args(["indextargets", "--format", "$(REPO_URI)", "Label: Debian"]))?;
     let mirror = mirrors.lines().next().context("apt knows no mirror of Debian; run `apt-get update`")?;
@@ -129,7 +140,9 @@ pub(crate) fn dockerd() -> Result<PathBuf> {
         ("Dir::State::lists", "lists"),
         ("Dir::Cache", "cache"),
     ];
-    for words in [&["update"][..], &["download", "docker.io/trixie", "containerd/trixie"]] {
+    let download =
+        ["download".to_owned()].into_iter().chain(packages.iter().map(|name| format!("{name}/trixie")));
+    for words in [vec!["update".to_owned()], download.collect()] {
         let mut command = Command::new("apt-get");
         command.args(places.map(|(option, name)| format!("-o{option}={}", apt.join(name).display())));
         command.args(["-oAPT::Sandbox::User=root", "-q"]).args(words);
@@ -139,5 +152,5 @@ pub(crate) fn dockerd() -> Result<PathBuf> {
         cargo::run(Command::new("dpkg-deb").arg("-x").arg(deb?.path()).arg(&dir))?;
     }
     fs::remove_dir_all(&apt).with_context(|| format!("could not remove {}", apt.display()))?;
-    Ok(dockerd)
+    Ok(program)
 }

@@ -35,7 +35,8 @@ pub fn matches(record: &Record, filters: &Filters, descends: impl Fn(&str) -> bo
     let labels = record.config.labels.as_ref().unwrap_or(&no_labels);
     let health = state.health.as_ref().map_or("none", |h| h.status.as_str());
     filters.any("id", |v| record.id.starts_with(v))
-        && (!filters.has("name") || filters.matches_name("name", &[&record.name, &format!("/{}", record.name)]))
+        && (!filters.has("name")
+            || filters.matches_name("name", &[&record.name, &format!("/{}", record.name)]))
         && filters.any("status", |v| state.status() == v)
         && filters.any("health", |v| health == v)
         && filters.any("exited", |v| {

@@ -156,7 +156,8 @@ impl Runtime {
         }
         let (ours, theirs) = std::os::unix::net::UnixStream::pair().map_err(failed)?;
         let env = secret_env.iter().enumerate().map(|(number, pair)| (secret_variable(number), pair));
-        self.with_spawner(|spawner| spawner.spawn(state.as_os_str(), env.collect(), theirs.into())).map_err(failed)?;
+        self.with_spawner(|spawner| spawner.spawn(state.as_os_str(), env.collect(), theirs.into()))
+            .map_err(failed)?;
         ours.set_nonblocking(true).map_err(failed)?;
         let mut control = Channel::new(UnixStream::from_std(ours).map_err(failed)?);
         let reply = tokio::time::timeout(crate::channel::TIMEOUT, control.reply())

@@ -63,7 +63,8 @@ pub(crate) fn clone_container(
     let cgroup = spec.cgroup.v2.as_ref().map(|dir| open_directory(dir)).transpose()?;
     let empty = empty.filter(|_| empty_namespace::suits(spec, pod));
     let mounts = if empty.is_some() { 0 } else { libc::CLONE_NEWNS };
-    let request = CloneRequest { namespaces: mounts | new_namespaces(spec), cgroup: cgroup.as_ref().map(AsFd::as_fd) };
+    let request =
+        CloneRequest { namespaces: mounts | new_namespaces(spec), cgroup: cgroup.as_ref().map(AsFd::as_fd) };
     let pid = {
         let _entered = EnteredPids::enter(&spec.namespaces.pid)?;
         sys::clone3(&request).during(|| "clone3".into())?

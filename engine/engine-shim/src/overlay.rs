@@ -21,7 +21,13 @@ pub fn mount(lower: &[PathBuf], upper: &Path, work: &Path, volatile: bool) -> io
 }
 
 /// Without `may_attach`, it fails rather than use the old call, which changes the caller's mount namespace.
-pub(crate) fn mount_with(lower: &[PathBuf], upper: &Path, work: &Path, volatile: bool, may_attach: bool) -> io::Result<OwnedFd> {
+pub(crate) fn mount_with(
+    lower: &[PathBuf],
+    upper: &Path,
+    work: &Path,
+    volatile: bool,
+    may_attach: bool,
+) -> io::Result<OwnedFd> {
     if volatile {
         // The mark that the last such mount has left, for which the kernel would refuse.
         let _ = std::fs::remove_dir_all(work.join("work/incompat/volatile"));
@@ -65,7 +71,13 @@ fn finish(fs: &OwnedFd, volatile: bool) -> io::Result<OwnedFd> {
     sys::fsmount(fs, 0)
 }
 
-fn mount_by_numbers(lower: &[PathBuf], upper: &Path, work: &Path, volatile: bool, may_attach: bool) -> io::Result<OwnedFd> {
+fn mount_by_numbers(
+    lower: &[PathBuf],
+    upper: &Path,
+    work: &Path,
+    volatile: bool,
+    may_attach: bool,
+) -> io::Result<OwnedFd> {
     let open = |path: &Path| sys::openat2(sys::CWD, path, libc::O_PATH | libc::O_DIRECTORY, 0, 0);
     let name = |fd: &OwnedFd| format!("/proc/self/fd/{}", fd.as_raw_fd());
     let layers = lower.iter().map(|path| open(path)).collect::<io::Result<Vec<_>>>()?;

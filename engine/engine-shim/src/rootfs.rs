@@ -163,7 +163,8 @@ fn open_root(rootfs: &Rootfs, may_attach: bool) -> Result<OwnedFd, Failure> {
         Rootfs::Dir { path } => clone_tree(sys::CWD, path, true)
             .during(|| format!("opening the root file system {}", path.display()))?,
         Rootfs::Overlay { lower, upper, work, volatile } => {
-            crate::overlay::mount_with(lower, upper, work, *volatile, may_attach).during(|| "mounting the overlay".into())?
+            crate::overlay::mount_with(lower, upper, work, *volatile, may_attach)
+                .during(|| "mounting the overlay".into())?
         }
     };
     set_mount_attributes(tree.as_fd(), 0, libc::MS_PRIVATE, true)
@@ -211,7 +212,12 @@ fn mounting_cgroups() -> String {
 }
 
 /// Shows the container its own cgroups and no others.
-fn mount_cgroups(spec: &Spec, sysfs: &OwnedFd, mut trees: Vec<OwnedFd>, readonly: u64) -> Result<(), Failure> {
+fn mount_cgroups(
+    spec: &Spec,
+    sysfs: &OwnedFd,
+    mut trees: Vec<OwnedFd>,
+    readonly: u64,
+) -> Result<(), Failure> {
     let Ok(target) = sys::openat2(sysfs.as_fd(), "fs/cgroup", libc::O_PATH | libc::O_DIRECTORY, 0, 0) else {
         return Ok(());
     };

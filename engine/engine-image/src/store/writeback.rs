@@ -33,7 +33,9 @@ impl Store {
     /// Counts bytes that were unpacked, and starts a sync in the background when they are enough.
     pub(super) fn note_unpacked(&self, bytes: u64) {
         let state = &self.inner.writeback;
-        if state.pending.fetch_add(bytes, Ordering::Relaxed) < STEP || state.running.swap(true, Ordering::SeqCst) {
+        if state.pending.fetch_add(bytes, Ordering::Relaxed) < STEP
+            || state.running.swap(true, Ordering::SeqCst)
+        {
             return;
         }
         state.pending.store(0, Ordering::Relaxed);

@@ -116,7 +116,8 @@ impl Netns {
         self.add_interface(&mut host, port, endpoint)?;
         // A port passes IPv6 on without having it. With it, each port has routes of its own, and the kernel walks
         // all of them whenever one port changes. Not every kernel has IPv6 to turn off.
-        let _ = std::fs::write(format!("/proc/sys/net/ipv6/conf/{}/disable_ipv6", endpoint.host_interface), "1");
+        let _ =
+            std::fs::write(format!("/proc/sys/net/ipv6/conf/{}/disable_ipv6", endpoint.host_interface), "1");
         self.configure_or_delete(&mut host, endpoint, routes)
     }
 
@@ -132,7 +133,12 @@ impl Netns {
         self.configure_or_delete(host, endpoint, routes)
     }
 
-    fn add_interface(&self, host: &mut Socket, port: BridgePort, endpoint: &Endpoint) -> Result<(), NetError> {
+    fn add_interface(
+        &self,
+        host: &mut Socket,
+        port: BridgePort,
+        endpoint: &Endpoint,
+    ) -> Result<(), NetError> {
         let mac = parse_mac(&endpoint.mac).ok_or_else(|| NetError::BadMac(endpoint.mac.clone()))?;
         let veth = route::Veth {
             name: &endpoint.host_interface,
@@ -150,7 +156,12 @@ impl Netns {
         Ok(())
     }
 
-    fn configure_or_delete(&self, host: &mut Socket, endpoint: &Endpoint, routes: DefaultRoutes) -> Result<(), NetError> {
+    fn configure_or_delete(
+        &self,
+        host: &mut Socket,
+        endpoint: &Endpoint,
+        routes: DefaultRoutes,
+    ) -> Result<(), NetError> {
         self.configure(endpoint, routes).inspect_err(|_| {
             let _ = host.batch(&mut [route::delete_link(&endpoint.host_interface)]);
         })

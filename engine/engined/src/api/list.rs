@@ -96,11 +96,17 @@ struct Lines<'a> {
 }
 
 impl Lines<'_> {
-    fn write(&mut self, text: &mut Vec<u8>, record: &Record, sizes: Option<(u64, u64)>) -> serde_json::Result<()> {
+    fn write(
+        &mut self,
+        text: &mut Vec<u8>,
+        record: &Record,
+        sizes: Option<(u64, u64)>,
+    ) -> serde_json::Result<()> {
         let mut names = self.link_names.remove(&record.id).unwrap_or_default();
         names.push(format!("/{}", record.name));
         names.sort_unstable();
-        let shown = |settings: &EndpointSettings| EndpointSettings { aliases: None, links: None, ..settings.clone() };
+        let shown =
+            |settings: &EndpointSettings| EndpointSettings { aliases: None, links: None, ..settings.clone() };
         let networks: BTreeMap<_, _> = record.networks.iter().map(|(name, it)| (name, shown(it))).collect();
         let mut mounts: Vec<_> = record.mounts.iter().filter(|m| !m.hidden).map(Mounted::shown).collect();
         for mount in mounts.iter_mut().filter(|m| m.kind == "volume") {
