@@ -69,17 +69,38 @@ impl<M: Medium> Installation<M> {
 
     /// As [`Self::begin`], and records the id of the request that it fulfils; see [`BootDisk::request`].
     pub fn begin_request(
+        medium: M,
+        release: &Release,
+        options: &InstallOptions,
+        request: Option<&str>,
+    ) -> Result<Self, DiskError> {
+        Self::write(medium, release, options, request, SHIM_FILE)
+    }
+
+    /// As [`Self::begin`], for firmware without Secure Boot: it starts GRUB itself. Shim would hash GRUB all the same,
+    /// which takes an emulated CPU a second.
+    pub fn begin_without_shim(
+        medium: M,
+        release: &Release,
+        options: &InstallOptions,
+    ) -> Result<Self, DiskError> {
+        Self::write(medium, release, options, None, EFI_LOADER_FILE)
+    }
+
+    /// `first` is the file of the release that UEFI firmware starts.
+    fn write(
         mut medium: M,
         release: &Release,
         options: &InstallOptions,
         request: Option<&str>,
+        first: &str,
     ) -> Result<Self, DiskError> {
         check_size(&medium)?;
         let arch = arch_of(release)?;
         // Only x86 has a BIOS. Elsewhere its partition stays unused, so that all disks have one layout.
         let (boot_code, core) =
             if arch == Arch::Amd64 { bios_loader(release)? } else { (Vec::new(), vec![0; 512]) };
-        let boot_partition = plan_boot_partition(release, arch, options, request)?;
+        let boot_partition = plan_boot_partition(release, arch, options, request, first)?;
         plan_slot(Slot::A, release)?;
         verify_payload(release)?;
 
@@ -162,17 +183,19 @@ fn plan_boot_partition(
     arch: Arch,
     options: &InstallOptions,
     request: Option<&str>,
+    first: &str,
 ) -> Result<Plan, DiskError> {
     let state = BootState { append: options.kernel_arguments.clone(), ..BootState::new(Slot::A) };
     let mut environment = state.to_sector()?;
     environment.resize(1024, b'#');
-    let (shim, grub) = (release.loader(SHIM_FILE)?, release.loader(EFI_LOADER_FILE)?);
+    let (start, grub) = (release.loader(first)?, release.loader(EFI_LOADER_FILE)?);
     let suffix = arch.efi_suffix();
-    let (shim_name, grub_name) = (format!("boot{suffix}.efi"), format!("grub{suffix}.efi"));
-    let programs = [Node::File(&shim_name, &shim), Node::File(&grub_name, &grub)];
+    let (start_name, grub_name) = (format!("boot{suffix}.efi"), format!("grub{suffix}.efi"));
+    let programs = [Node::File(&start_name, &start), Node::File(&grub_name, &grub)];
+    let programs = if first == SHIM_FILE { &programs[..] } else { &programs[..1] };
     // Debian's signed GRUB has this path built in.
     let script = [Node::File("grub.cfg", SCRIPT)];
-    let efi = [Node::Directory("boot", &programs), Node::Directory("debian", &script)];
+    let efi = [Node::Directory("boot", programs), Node::Directory("debian", &script)];
     let mut root = vec![Node::File(ENVIRONMENT, &environment), Node::Directory("efi", &efi)];
     root.extend(options.config.as_deref().map(|config| Node::File(CONFIG, config)));
     root.extend(request.map(|id| Node::File(REQUEST, id.as_bytes())));

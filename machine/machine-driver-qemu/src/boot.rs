@@ -78,12 +78,12 @@ pub(crate) fn check(config: &QemuConfig, options: &QemuOptions) -> Result<(), Dr
     if options.directories.is_empty() { Ok(()) } else { options.boot.check_directories() }
 }
 
-/// A qcow2 disk with `image` installed.
+/// A qcow2 disk with `image` installed. The machine's firmware has no Secure Boot.
 pub(crate) fn disk(config: &QemuConfig, image: &Image) -> Result<Vec<u8>, DiskError> {
     let kernel_arguments = config.cmdline.split_whitespace().map(str::to_owned).collect();
     let options = InstallOptions { kernel_arguments, config: None, format_state: true };
     let blank = MemoryDisk::new(config.disk_size * 1_000_000);
-    Ok(Installation::begin(blank, &Release::open(&image.dir)?, &options)?
+    Ok(Installation::begin_without_shim(blank, &Release::open(&image.dir)?, &options)?
         .finish()?
         .into_medium()
         .into_qcow2()?)

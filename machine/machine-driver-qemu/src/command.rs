@@ -56,7 +56,9 @@ pub(crate) fn arguments(
         args.pair("-fw_cfg", format!("name={name},file={file}"));
     }
     args.pair("-drive", drive(config));
-    args.pair("-device", format!("virtio-blk-pci,drive=state,serial={STATE_DISK}"));
+    // Without a boot order, UEFI firmware first starts its drivers for all other devices.
+    let order = if options.boot == crate::boot::Boot::Uefi { ",bootindex=0" } else { "" };
+    args.pair("-device", format!("virtio-blk-pci,drive=state,serial={STATE_DISK}{order}"));
     args.pair("-device", "virtio-rng-pci");
     // Pages that the guest frees go back to this workstation.
     args.pair("-device", "virtio-balloon-pci,free-page-reporting=on");
