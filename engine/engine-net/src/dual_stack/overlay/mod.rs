@@ -161,10 +161,11 @@ impl Overlay {
             Tunnel::create(&self.namespace, underlay, self.settings, machine.is_ipv6())?;
             self.tunnel = Tunnel::find(&self.namespace, self.bridge)?;
         }
+        // First, because a new MAC address costs the bridge its neighbour entries.
+        self.set_addresses(new)?;
         if let Some(tunnel) = &mut self.tunnel {
             tunnel.set_peers(&self.namespace, &new.peers)?;
         }
-        self.set_addresses(new)?;
         self.namespace.enter(|| set_rules(old.as_ref(), new))?;
         self.applied = Some(new.clone());
         Ok(())

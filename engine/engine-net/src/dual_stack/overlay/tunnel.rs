@@ -28,6 +28,8 @@ const IFLA_BRPORT_LEARNING: u16 = 8;
 #[derive(Debug)]
 pub(super) struct Tunnel {
     index: u32,
+    /// The index of the bridge.
+    bridge: u32,
     /// The addresses that have entries; without a machine where the entries may be incomplete.
     peers: BTreeMap<Ipv4Addr, Option<IpAddr>>,
 }
@@ -81,7 +83,7 @@ impl Tunnel {
                 peers.insert(address, None);
             }
         })?;
-        Ok(Some(Self { index, peers }))
+        Ok(Some(Self { index, bridge, peers }))
     }
 
     pub(super) fn set_peers(
@@ -108,13 +110,16 @@ impl Tunnel {
     }
 
     /// Sets, or without a machine deletes: address to MAC, MAC to machine, and MAC to this port of the bridge.
-    fn entries(&self, address: Ipv4Addr, machine: Option<IpAddr>) -> [Message; 3] {
+    ///
+    /// The bridge gets the first too. The balancer would otherwise learn each backend by ARP, and by default the kernel
+    /// keeps only 1,024 learned entries for all namespaces together.
+    fn entries(&self, address: Ipv4Addr, machine: Option<IpAddr>) -> [Message; 4] {
         let (kind, flags, purpose) = match machine {
             Some(machine) => (libc::RTM_NEWNEIGH, CREATE | REPLACE, format!("tunnel {address} to {machine}")),
             None => (libc::RTM_DELNEIGH, 0, format!("remove {address} from the tunnel")),
         };
-        let entry = |family, state, table, destination: Option<IpAddr>| {
-            let mut message = Message::new(kind, flags, &header(family, self.index, state, table), &purpose);
+        let entry = |index, family, state, table, destination: Option<IpAddr>| {
+            let mut message = Message::new(kind, flags, &header(family, index, state, table), &purpose);
             message.attribute(libc::NDA_LLADDR, &mac_bytes(address));
             if let Some(destination) = destination {
                 message.attribute(libc::NDA_DST, &route::bytes(destination));
@@ -122,9 +127,10 @@ impl Tunnel {
             message
         };
         [
-            entry(libc::AF_INET, libc::NUD_PERMANENT, 0, Some(address.into())),
-            entry(libc::AF_BRIDGE, libc::NUD_PERMANENT, libc::NTF_SELF, machine),
-            entry(libc::AF_BRIDGE, libc::NUD_NOARP, libc::NTF_MASTER, None),
+            entry(self.bridge, libc::AF_INET, libc::NUD_PERMANENT, 0, Some(address.into())),
+            entry(self.index, libc::AF_INET, libc::NUD_PERMANENT, 0, Some(address.into())),
+            entry(self.index, libc::AF_BRIDGE, libc::NUD_PERMANENT, libc::NTF_SELF, machine),
+            entry(self.index, libc::AF_BRIDGE, libc::NUD_NOARP, libc::NTF_MASTER, None),
         ]
     }
 }
