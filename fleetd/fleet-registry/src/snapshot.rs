@@ -3,8 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_unit::UnitName;
+use kv_client::pb::request_op::Request;
+use kv_client::{KeyValue, Txn, op};
 
 use crate::registry::{read, text};
+use crate::schedule::pairs;
 use crate::{
     Assignment, Key, MachineRecord, Registry, RegistryError, StateRecord, StoredUnit, override_metadata,
 };
@@ -53,12 +56,52 @@ impl Registry {
         self.snapshot_of_range(self.keys.machines(), format!("{}machine0", self.keys.all())).await
     }
 
+    /// Reads the machines with their settings, and nothing of units.
+    ///
+    /// # Errors
+    /// The store does not answer.
+    pub async fn snapshot_without_units(&self) -> Result<Snapshot, RegistryError> {
+        let reads = [self.keys.machines(), self.keys.settings()].map(op::get_prefix);
+        let answer = self.client.txn(Txn::new().then(reads)).await?;
+        Ok(self.decode(answer.header.map_or(0, |header| header.revision), pairs(answer)))
+    }
+
+    /// Reads one unit with its assignment and its state there, and the record of one machine. Of the other units it
+    /// reads only the keys of their assignments.
+    ///
+    /// # Errors
+    /// The store does not answer.
+    pub async fn snapshot_of_unit(&self, name: &UnitName, machine: &str) -> Result<Snapshot, RegistryError> {
+        let mut places = op::get_prefix(self.keys.schedule());
+        if let Some(Request::RequestRange(range)) = &mut places.request {
+            range.keys_only = true;
+        }
+        let answer = self.client.txn(Txn::new().then([places])).await?;
+        let (revision, ending) = (answer.header.map_or(0, |header| header.revision), format!("/{name}"));
+        let mut keys = vec![Key::Unit(name.clone()), Key::Machine(machine.to_owned())];
+        for pair in pairs(answer).iter().filter(|pair| pair.key.ends_with(ending.as_bytes())) {
+            if let Some(Key::Schedule(on, _)) = self.keys.parse(&pair.key) {
+                keys.extend([Key::State(on.clone(), name.clone()), Key::Schedule(on, name.clone())]);
+            }
+        }
+        let mut reads: Vec<_> = keys.iter().map(|key| op::get(self.keys.text(key))).collect();
+        for get in &mut reads {
+            if let Some(Request::RequestRange(range)) = &mut get.request {
+                range.revision = revision;
+            }
+        }
+        Ok(self.decode(revision, pairs(self.client.txn(Txn::new().then(reads)).await?)))
+    }
+
     async fn snapshot_of_range(&self, first: String, end: String) -> Result<Snapshot, RegistryError> {
         let answer = self.client.get_range(first, end).await?;
-        let mut snapshot =
-            Snapshot { revision: answer.header.map_or(0, |header| header.revision), ..Snapshot::default() };
+        Ok(self.decode(answer.header.map_or(0, |header| header.revision), answer.kvs))
+    }
+
+    fn decode(&self, revision: i64, found: Vec<KeyValue>) -> Snapshot {
+        let mut snapshot = Snapshot { revision, ..Snapshot::default() };
         let mut overrides = Vec::new();
-        for pair in answer.kvs {
+        for pair in found {
             let Some(key) = self.keys.parse(&pair.key) else { continue };
             match key {
                 Key::Unit(name) => drop(read(&pair).map(|unit| snapshot.units.insert(name, unit))),
@@ -85,6 +128,6 @@ impl Registry {
                 override_metadata(&mut machine.metadata, key, value);
             }
         }
-        Ok(snapshot)
+        snapshot
     }
 }

@@ -1,7 +1,7 @@
 //! `machines`: list, and set metadata at run time; `drain`.
 
 use fleet_api::{Machine, MachinePage, MetadataPatch, PatchValue};
-use fleet_registry::Snapshot;
+use fleet_registry::{RegistryError, Snapshot};
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 
@@ -23,17 +23,26 @@ impl Api {
         }
     }
 
+    async fn machines_alone(&self) -> Result<Snapshot, RegistryError> {
+        self.checked(self.registry.snapshot_without_units().await?)
+    }
+
     async fn list_machines(&self, request: &Request<Incoming>) -> Result<Reply, ApiError> {
         let token = page_token(request, self.token_limit)?;
-        let Snapshot { machines, draining, .. } = self.snapshot().await?;
-        let machine = |(id, record): (String, fleet_registry::MachineRecord)| Machine {
-            draining: draining.contains(&id),
-            id,
-            metadata: record.metadata,
-            primary_ip: record.public_ip,
-            hostname: record.hostname,
+        let all = match self.listings.machines.resume(token, "") {
+            Some(all) => all,
+            None => {
+                let Snapshot { revision, machines, draining, .. } = self.machines_alone().await?;
+                let machine = |(id, record): (String, fleet_registry::MachineRecord)| Machine {
+                    draining: draining.contains(&id),
+                    id,
+                    metadata: record.metadata,
+                    primary_ip: record.public_ip,
+                    hostname: record.hostname,
+                };
+                self.listings.machines.keep("", revision, machines.into_iter().map(machine).collect())
+            }
         };
-        let all: Vec<Machine> = machines.into_iter().map(machine).collect();
         let (machines, next) = token.slice(&all);
         Ok(json(&MachinePage { machines, next_page_token: next.map(|it| it.encode()).unwrap_or_default() }))
     }
@@ -61,7 +70,7 @@ impl Api {
                 return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message));
             }
         };
-        if draining && !self.snapshot().await?.machines.contains_key(machine) {
+        if draining && !self.machines_alone().await?.machines.contains_key(machine) {
             return Err(api_error(StatusCode::NOT_FOUND, "machine does not exist"));
         }
         self.registry.set_draining(machine, draining).await?;

@@ -296,7 +296,7 @@ impl Api {
 
     /// Where the signing members serve, `IP:PORT`.
     pub(crate) async fn signers(&self) -> Result<Vec<String>, ApiError> {
-        let snapshot = self.registry.snapshot().await?;
+        let snapshot = self.registry.snapshot_of_machines().await?;
         let signing = snapshot.machines.into_iter().filter(|(id, it)| it.signs && *id != self.machine);
         Ok(signing.filter_map(|(_, it)| it.api.strip_prefix("https://").map(str::to_owned)).collect())
     }

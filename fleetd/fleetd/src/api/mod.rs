@@ -18,6 +18,7 @@ mod managers;
 mod membership;
 mod ours;
 mod outcome;
+mod pages;
 pub(crate) mod peer;
 pub(crate) mod reply;
 mod states;
@@ -70,6 +71,7 @@ pub(crate) struct Api {
     dashboard: ::dashboard::Member,
     checks: Arc<Checks>,
     token_limit: u16,
+    listings: Arc<pages::Listings>,
     metrics: Arc<Metrics>,
     pub(crate) recorder: metrics_recorder::Recorder,
     autoscale_usage: fleet_autoscale::Usage,
@@ -102,6 +104,7 @@ impl Api {
             machine: config.machine_id.clone(),
             record,
             token_limit: config.token_limit,
+            listings: Arc::default(),
             metrics,
             recorder,
             autoscale_usage: Default::default(),
@@ -149,7 +152,11 @@ impl Api {
 
     /// Everything in the store, unless it is another machine's that has the id of this one.
     async fn snapshot(&self) -> Result<Snapshot, RegistryError> {
-        let snapshot = self.registry.snapshot().await?;
+        self.checked(self.registry.snapshot().await?)
+    }
+
+    /// The same check for a part of the store that has this machine's record.
+    fn checked(&self, snapshot: Snapshot) -> Result<Snapshot, RegistryError> {
         if let Some(registered) = snapshot.machines.get(&self.machine) {
             registered.makes_room_for(&self.record.borrow())?;
         }

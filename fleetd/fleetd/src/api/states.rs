@@ -20,9 +20,15 @@ impl Api {
             of_unit.as_deref().is_none_or(|it| it == name)
                 && on_machine.as_deref().is_none_or(|it| it == machine)
         };
-        let states = self.snapshot().await?.states.into_iter();
-        let all: Vec<UnitState> =
-            states.filter(|((name, machine), _)| wanted(name.as_str(), machine)).map(entity).collect();
+        let filter = format!("{of_unit:?} {on_machine:?}");
+        let all = match self.listings.states.resume(token, &filter) {
+            Some(all) => all,
+            None => {
+                let snapshot = self.snapshot().await?;
+                let all = snapshot.states.into_iter().filter(|((name, on), _)| wanted(name.as_str(), on));
+                self.listings.states.keep(&filter, snapshot.revision, all.map(entity).collect())
+            }
+        };
         let (states, next) = token.slice(&all);
         Ok(json(&UnitStatePage { states, next_page_token: next.map(|it| it.encode()).unwrap_or_default() }))
     }

@@ -20,10 +20,15 @@ impl Api {
             return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message));
         }
         let token = page_token(&request, self.token_limit)?;
-        let snapshot = self.snapshot().await?;
-        let assigned = Assigned::of(&snapshot);
-        let all: Vec<Unit> =
-            snapshot.units.iter().map(|(name, unit)| assigned.unit(&snapshot, name, unit)).collect();
+        let all = match self.listings.units.resume(token, "") {
+            Some(all) => all,
+            None => {
+                let snapshot = self.snapshot().await?;
+                let assigned = Assigned::of(&snapshot);
+                let all = snapshot.units.iter().map(|(name, unit)| assigned.unit(&snapshot, name, unit));
+                self.listings.units.keep("", snapshot.revision, all.collect())
+            }
+        };
         let (units, next) = token.slice(&all);
         Ok(json(&UnitPage { units, next_page_token: next.map(|it| it.encode()).unwrap_or_default() }))
     }
@@ -46,7 +51,7 @@ impl Api {
     }
 
     async fn get_unit(&self, name: &UnitName) -> Result<Reply, ApiError> {
-        let snapshot = self.snapshot().await?;
+        let snapshot = self.checked(self.registry.snapshot_of_unit(name, &self.machine).await?)?;
         let unit = snapshot.units.get(name).ok_or_else(no_unit)?;
         Ok(json(&Assigned::of(&snapshot).unit(&snapshot, name, unit)))
     }
