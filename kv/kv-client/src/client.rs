@@ -306,7 +306,7 @@ impl Client {
 
     /// Runs a transaction.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResponse> {
-        self.call(Kind::Write, |channel| {
+        self.call(if txn.only_reads() { Kind::Read } else { Kind::Write }, |channel| {
             let request = txn.request.clone();
             async move { Self::kv(channel).txn(request).await }
         })

@@ -1,6 +1,6 @@
 //! Building transactions: `Txn::new().when([...]).then([...]).or_else([...])`. Sends nothing.
 
-use kv_api::etcdserverpb::{Compare, RequestOp, TxnRequest};
+use kv_api::etcdserverpb::{Compare, RequestOp, TxnRequest, request_op};
 
 /// A transaction being built.
 #[derive(Debug, Clone, Default)]
@@ -13,6 +13,12 @@ impl Txn {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Whether it can be sent again like any other read.
+    pub(crate) fn only_reads(&self) -> bool {
+        let is_read = |op: &RequestOp| matches!(op.request, Some(request_op::Request::RequestRange(_)));
+        self.request.success.iter().chain(&self.request.failure).all(is_read)
     }
 
     /// All of these must hold.
