@@ -130,6 +130,8 @@ pub(crate) struct Observer {
     /// Where each unit runs.
     running: BTreeMap<UnitName, Vec<String>>,
     pub(crate) machines: usize,
+    /// The last unit that stopped on each machine.
+    pub(crate) stopped: BTreeMap<String, UnitName>,
 }
 
 impl Observer {
@@ -139,7 +141,7 @@ impl Observer {
             bail!("the store holds a fleet already; give this simulation an empty one");
         }
         let watch = registry.watch_all(snapshot.revision).await?;
-        Ok(Self { watch, running: BTreeMap::new(), machines: 0 })
+        Ok(Self { watch, running: BTreeMap::new(), machines: 0, stopped: BTreeMap::new() })
     }
 
     /// Whether the unit runs somewhere.
@@ -182,9 +184,12 @@ impl Observer {
             Change::Machine(_, None) => self.machines -= 1,
             Change::State(machine, name, state) => {
                 let machines = self.running.entry(name.clone()).or_default();
+                let has_run = machines.contains(&machine);
                 machines.retain(|other| *other != machine);
                 if state.is_some_and(|state| state.active == "active") {
                     machines.push(machine);
+                } else if has_run {
+                    self.stopped.insert(machine, name.clone());
                 }
                 if machines.is_empty() {
                     self.running.remove(&name);

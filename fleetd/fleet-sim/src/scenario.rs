@@ -180,20 +180,15 @@ async fn mass_failure(
             .and_then(|number| number.parse::<usize>().ok())
             .is_some_and(|it| it < lost)
     };
-    let safe = observer.on(|machine| !is_lost(machine));
+    observer.stopped.clear();
     let began = Instant::now();
     for number in 0..lost {
         fleet.lose_machine(number).await;
     }
     observer.until("the lost machines are missed", LIMIT, |seen| seen.machines == machines - lost).await?;
-    let mut moved = None;
-    observer
-        .until("all units run again", LIMIT, |seen| {
-            moved = moved.take().or_else(|| safe.iter().find(|name| !seen.runs(name)).cloned());
-            seen.count() == total && seen.on(is_lost).is_empty()
-        })
-        .await?;
-    if let Some(moved) = moved {
+    let all_run = |seen: &Observer| seen.count() == total && seen.on(is_lost).is_empty();
+    observer.until("all units run again", LIMIT, all_run).await?;
+    if let Some((_, moved)) = observer.stopped.iter().find(|(machine, _)| !is_lost(machine)) {
         anyhow::bail!("{moved} was stopped although its machine was not lost");
     }
     Ok(began.elapsed().as_secs_f64())
