@@ -1,7 +1,8 @@
-//! A real manager's start, its memory, and 1,000 tasks in an overlay on 50 simulated machines.
+//! A real manager's start, its memory, and 5,000 tasks in an overlay on 50 simulated machines.
 //!
-//! `SWARM_TESTS_PROGRAMS=target/release cargo run -p swarm-tests --example scale`, as root. Each machine has its own TLS
-//! connection, lease and watch, and reports a task as running when it gets it.
+//! `SWARM_TESTS_PROGRAMS=target/release cargo run -p swarm-tests --example scale [TASKS]`, as root. Each machine has
+//! its own TLS connection, lease and watch, and reports a task as running when it gets it. The manager has a container in
+//! the overlay, so its engine keeps the tunnel, balancer and names of all tasks.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -14,21 +15,23 @@ use swarm_tests::{Lab, Node};
 use tokio::sync::watch;
 
 const MACHINES: usize = 50;
-const TASKS: usize = 1000;
 const LEASE: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn main() {
+    let tasks = std::env::args().nth(1).map_or(5000, |text| text.parse().expect("TASKS is a number"));
     let manager = Lab::new().expect("a swarm can run here").node();
     let start = Instant::now();
     manager.must("docker swarm init --availability drain");
-    println!("init: {:.2?} (target 1 s)", start.elapsed());
+    println!("init: {:.2?}", start.elapsed());
     print_memory(&manager, "idle");
-    manager.must("docker network create -d overlay --subnet 10.8.0.0/16 app");
-    manager.inside(|| tokio::runtime::Runtime::new().expect("a runtime").block_on(run_tasks(&manager)));
+    manager.must("docker network create -d overlay --attachable --subnet 10.8.0.0/16 app");
+    manager.must("docker run -d --name client --network app busybox sleep 600");
+    let runtime = || tokio::runtime::Runtime::new().expect("a runtime");
+    manager.inside(|| runtime().block_on(run_tasks(&manager, tasks)));
 }
 
-async fn run_tasks(manager: &Node) {
+async fn run_tasks(manager: &Node, tasks: usize) {
     let [ca, identity] =
         ["ca", "identity"].map(|name| manager.path(&format!("/run/docker/swarm/tls/{name}.pem")));
     let tls = Tls::reloading(Trust::Ca(&ca), Some((&identity, &identity))).expect("the manager has keys");
@@ -36,7 +39,7 @@ async fn run_tasks(manager: &Node) {
     let (counter, mut received) = watch::channel(0);
     let start_machine = |number| {
         let client = Client::new(config.clone()).expect("the address is valid");
-        tokio::spawn(simulate(format!("m{number}"), client, counter.clone()))
+        tokio::spawn(simulate(number, client, counter.clone()))
     };
     let machines: Vec<_> = (0..MACHINES).map(start_machine).collect();
     manager.wait_for("docker node ls | grep -c 'Ready *Active'", &MACHINES.to_string());
@@ -48,22 +51,36 @@ async fn run_tasks(manager: &Node) {
 
     let start = Instant::now();
     manager
-        .must(&format!("docker service create -d --no-resolve-image --network app --replicas {TASKS} web"));
-    until_received(TASKS).await;
-    println!("placed: {:.2?} (target 1 s)", start.elapsed());
-    manager.wait_for("docker service ls --format '{{.Replicas}}'", &format!("{TASKS}/{TASKS}"));
-    println!("running: {:.2?} (target 5 s)", start.elapsed());
+        .must(&format!("docker service create -d --no-resolve-image --name web --network app --replicas {tasks} web"));
+    until_received(tasks).await;
+    println!("placed: {:.2?}", start.elapsed());
+    manager.wait_for("docker service ls --format '{{.Replicas}}'", &format!("{tasks}/{tasks}"));
+    println!("running: {:.2?}", start.elapsed());
+    let backends = "nsenter --net=/run/docker/overlays/$(docker network inspect -f '{{.Id}}' app) \
+                    nft list ruleset | grep -o ' : 10\\.8\\.' | wc -l";
+    manager.wait_for(backends, &tasks.to_string());
+    println!("in the balancer: {:.2?}", start.elapsed());
+    manager.must("docker exec client nslookup -type=a tasks.web. | grep 10.8.");
+
+    let start = Instant::now();
+    assert_eq!(manager.must("docker service ps -q web | wc -l"), tasks.to_string());
+    println!("service ps: {:.2?}", start.elapsed());
 
     let start = Instant::now();
     machines[0].abort();
-    until_received(TASKS + TASKS / MACHINES).await;
-    println!("tasks of a lost machine replaced: {:.2?} (target 10 s)", start.elapsed());
+    until_received(tasks + tasks / MACHINES).await;
+    println!("tasks of a lost machine replaced: {:.2?}", start.elapsed());
     print_memory(manager, "with the tasks");
+
+    let start = Instant::now();
+    manager.must("docker service rm web");
+    manager.wait_for(backends, "0");
+    println!("removed from the balancer: {:.2?}", start.elapsed());
 }
 
-async fn simulate(id: String, client: Client, received: watch::Sender<usize>) -> kv_client::Result<()> {
-    let (lease, store) = (client.lease(LEASE).await?, MachineStore::new(client, id));
-    let mut presence = Presence::default();
+async fn simulate(number: usize, client: Client, received: watch::Sender<usize>) -> kv_client::Result<()> {
+    let (lease, store) = (client.lease(LEASE).await?, MachineStore::new(client, format!("m{number}")));
+    let mut presence = Presence { addr: format!("192.168.77.{}", 100 + number), ..Presence::default() };
     presence.description.engine.plugins.push(Plugin { kind: "Network".into(), name: "overlay".into() });
     store.announce(&presence, lease.id()).await?;
     let (mut assignments, mut started) = (store.assignments(), BTreeSet::new());
@@ -86,6 +103,6 @@ fn print_memory(manager: &Node, when: &str) {
     let [fleetd, kvd] = ["fleetd", "kvd"].map(|program| manager.pids(program).remove(0));
     for field in ["Pss", "Anonymous"] {
         let (fleetd, kvd) = (mebibytes(&fleetd, field), mebibytes(&kvd, field));
-        println!("{field}, {when}: fleetd {fleetd:.1} + kvd {kvd:.1} = {:.1} MiB (target 40)", fleetd + kvd);
+        println!("{field}, {when}: fleetd {fleetd:.1} + kvd {kvd:.1} = {:.1} MiB", fleetd + kvd);
     }
 }
