@@ -8,6 +8,7 @@ mod create;
 mod footprint;
 mod guest;
 mod kubernetes;
+mod mesh;
 mod parts;
 mod ports;
 mod shares;

@@ -50,8 +50,9 @@ async fn run_tasks(manager: &Node, tasks: usize) {
     };
 
     let start = Instant::now();
-    manager
-        .must(&format!("docker service create -d --no-resolve-image --name web --network app --replicas {tasks} web"));
+    manager.must(&format!(
+        "docker service create -d --no-resolve-image --name web --network app --replicas {tasks} web"
+    ));
     until_received(tasks).await;
     println!("placed: {:.2?}", start.elapsed());
     manager.wait_for("docker service ls --format '{{.Replicas}}'", &format!("{tasks}/{tasks}"));

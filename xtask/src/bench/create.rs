@@ -95,10 +95,37 @@ pub(super) fn for_targets(release: &images::Release) -> Result<serde_json::Value
         bare.push(bare_boot(&release.dir, &release.manifest, &scratch)?);
         create.push(timed_create(&scratch, round)?.wall);
     }
+    let [kernel, uefi] = starts(&scratch.join("store"))?;
     Ok(serde_json::json!({
-        "bare_boot_s": median(&bare), "create_adds_s": median(&create) - median(&bare),
+        "bare_boot_s": median(&bare), "create_s": median(&create),
+        "start_kernel_s": kernel, "start_uefi_s": uefi,
         "ls_50_ms": commands::list(&scratch, 50)?.0, "ls_500_ms": commands::list(&scratch, 500)?.0,
     }))
+}
+
+/// Median seconds of `rmachine start` with a direct kernel boot, and from a UEFI disk.
+fn starts(store: &Path) -> Result<[f64; 2]> {
+    const BOOTS: [&str; 2] = ["kernel", "uefi"];
+    let run = |words: &[&str]| cargo::run(&mut rmachine(store, words));
+    let measure = || -> Result<[f64; 2]> {
+        for boot in BOOTS {
+            run(&["create", "--qemu-accel", "tcg", "--qemu-boot", boot, boot])?;
+            run(&["stop", boot])?;
+        }
+        let mut seconds = [Vec::new(), Vec::new()];
+        for _ in 0..ROUNDS {
+            for (boot, seconds) in BOOTS.into_iter().zip(&mut seconds) {
+                let began = Instant::now();
+                run(&["start", boot])?;
+                seconds.push(began.elapsed().as_secs_f64());
+                run(&["stop", boot])?;
+            }
+        }
+        Ok(seconds.map(|seconds| median(&seconds)))
+    };
+    let measured = measure();
+    let removed = run(&["rm", "-f", BOOTS[0], BOOTS[1]]);
+    measured.and_then(|seconds| removed.map(|()| seconds))
 }
 
 fn scratch() -> Result<PathBuf> {

@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: the targets of `xtask/targets.toml` beside what is measured, and how costs grow.
+//! `cargo xtask bench`: the targets and limits of `xtask/targets.toml` beside what is measured.
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum as _;
@@ -8,17 +8,22 @@ use serde_json::{Value, json};
 use super::parts::Part;
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Table {
-    target: Vec<Target>,
-    growth: Vec<Growth>,
+    /// Ratios of two figures from one run.
+    target: Vec<Row>,
+    /// Absolute figures.
+    limit: Vec<Row>,
 }
 
 #[derive(Deserialize)]
-struct Target {
+#[serde(deny_unknown_fields)]
+struct Row {
     what: String,
     part: Part,
     figure: Vec<String>,
-    before: Option<f64>,
+    /// What `figure` is divided by.
+    of: Option<Vec<String>>,
     bound: Bound,
 }
 
@@ -27,15 +32,6 @@ struct Target {
 enum Bound {
     AtMost(f64),
     AtLeast(f64),
-}
-
-/// One figure with the usual number of objects, and with ten times as many.
-#[derive(Deserialize)]
-struct Growth {
-    what: String,
-    part: Part,
-    usual: Vec<String>,
-    tenfold: Vec<String>,
 }
 
 /// A missed target is a line of the table; only a part that cannot be measured is an error.
@@ -56,34 +52,36 @@ impl Table {
     }
 
     fn text(&self, figures: fn(Part) -> Value) -> String {
-        let mut lines = vec![format!("{:<44}{:>8}{:>9}{:>10}", "", "0.1.0", "today", "target")];
-        for Target { what, part, figure, before, bound } in &self.target {
-            let today = find(&figures(*part), figure);
-            let (bound, is_met) = match *bound {
-                Bound::AtMost(most) => (format!("<= {most}"), today.map(|today| today <= most)),
-                Bound::AtLeast(least) => (format!(">= {least}"), today.map(|today| today >= least)),
-            };
-            let verdict = is_met.map_or("not run", |is_met| if is_met { "met" } else { "MISSED" });
-            lines.push(format!("{what:<44}{:>8}{:>9}{bound:>10}  {verdict}", show(*before), show(today)));
-        }
-        lines.push(format!("\n{:<44}{:>8}{:>19}", "", "usual", "ten times as many"));
-        for Growth { what, part, usual, tenfold } in &self.growth {
-            let [usual, tenfold] = [usual, tenfold].map(|path| show(find(&figures(*part), path)));
-            lines.push(format!("{what:<44}{usual:>8}{tenfold:>19}"));
-        }
-        lines.join("\n")
+        let section = |(head, bound, rows): (&str, &str, &Vec<Row>)| {
+            let lines: Vec<_> = rows.iter().map(|row| row.line(figures)).collect();
+            format!("{head:<56}{:>8}{bound:>10}\n{}", "today", lines.join("\n"))
+        };
+        [("ratios", "target", &self.target), ("absolute figures", "limit", &self.limit)]
+            .map(section)
+            .join("\n\n")
     }
 
     fn json(&self, figures: fn(Part) -> Value) -> Value {
-        let targets = self.target.iter().map(|it| {
-            let today = find(&figures(it.part), &it.figure);
-            (&it.what, json!({ "before": it.before, "today": today, "target": it.bound }))
-        });
-        let growth = self.growth.iter().map(|it| {
-            let [usual, tenfold] = [&it.usual, &it.tenfold].map(|path| find(&figures(it.part), path));
-            (&it.what, json!({ "usual": usual, "tenfold": tenfold }))
-        });
-        targets.chain(growth).collect()
+        let rows = self.target.iter().chain(&self.limit);
+        rows.map(|row| (&row.what, json!({ "today": row.today(figures), "target": row.bound }))).collect()
+    }
+}
+
+impl Row {
+    fn today(&self, figures: fn(Part) -> Value) -> Option<f64> {
+        let figures = figures(self.part);
+        let divisor = self.of.as_ref().map_or(Some(1.0), |path| find(&figures, path))?;
+        Some(find(&figures, &self.figure)? / divisor)
+    }
+
+    fn line(&self, figures: fn(Part) -> Value) -> String {
+        let today = self.today(figures);
+        let (bound, is_met) = match self.bound {
+            Bound::AtMost(most) => (format!("<= {most}"), today.map(|today| today <= most)),
+            Bound::AtLeast(least) => (format!(">= {least}"), today.map(|today| today >= least)),
+        };
+        let verdict = is_met.map_or("not run", |is_met| if is_met { "met" } else { "MISSED" });
+        format!("{:<56}{:>8}{bound:>10}  {verdict}", self.what, show(today))
     }
 }
 
@@ -103,12 +101,14 @@ mod tests {
     #[test]
     fn a_figure_is_met_missed_or_not_run() {
         let text = Table::read().unwrap().text(|part| match part {
-            Part::Fleet => json!({ "placements_per_s": 49_999, "all_running_s": 60, "minutes": 1 }),
+            Part::Machine => json!({ "start_uefi_s": 8, "start_kernel_s": 5, "create_s": 1 }),
+            Part::Mesh => json!({ "failing_s": 2, "minutes": 1 }),
             _ => Value::Null,
         });
         let line = |start| text.lines().find(|line| line.starts_with(start)).unwrap();
-        assert!(line("scheduler alone").ends_with("20000    49999  >= 50000  MISSED"), "{text}");
-        assert!(line("5,000 agents").ends_with("60.0     <= 60  met"), "{text}");
+        assert!(line("ready from a UEFI disk").ends_with("1.60    <= 1.5  MISSED"), "{text}");
+        assert!(line("requests fail").ends_with("2.00      <= 2  met"), "{text}");
+        assert!(line("`rmachine create`").ends_with("not run"), "{text}");
         assert!(line("demo").ends_with("-      <= 9  not run"), "{text}");
     }
 }
