@@ -75,9 +75,10 @@ pub(crate) struct Base {
 impl Base {
     /// `may_attach`: this process is in a mount namespace of its own, and may use a mount point for a moment.
     pub(crate) fn open(spec: &Spec, may_attach: bool) -> Result<Self, Failure> {
+        let tree = open_root(&spec.rootfs, may_attach)?;
         let shown = spec.cgroup.v1.iter().chain(&spec.cgroup.v2).filter(|_| spec.standard_mounts.cgroup);
         let cgroups = shown.map(|dir| clone_tree(sys::CWD, dir, false)).collect::<io::Result<_>>();
-        Ok(Self { cgroups: cgroups.during(mounting_cgroups)?, tree: open_root(&spec.rootfs, may_attach)? })
+        Ok(Self { tree, cgroups: cgroups.during(mounting_cgroups)? })
     }
 }
 

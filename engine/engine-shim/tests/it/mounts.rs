@@ -1,9 +1,11 @@
 //! File systems: the standard ones, volumes, read-only and masked places.
 
+use std::os::fd::AsFd;
 use std::path::Path;
 
 use engine_runtime::mount_root;
 use engine_runtime::spec::{Device, Mount, MountKind, Rootfs};
+use engine_shim::sys;
 
 use crate::rig::rig;
 
@@ -143,4 +145,27 @@ async fn a_running_containers_files_are_reached_through_its_own_eyes() {
     container.signal(None, libc::SIGKILL).await.unwrap();
     container.wait().await;
     rig.runtime.remove(container.id()).await.unwrap();
+}
+
+#[tokio::test]
+async fn nothing_is_beneath_the_root() {
+    let Some(rig) = rig() else { return };
+    let container = rig.prepare(&mut rig.spec(&["true"])).await.unwrap();
+    let namespace = std::fs::File::open(container.namespace("mnt")).unwrap();
+    let names = std::thread::spawn(move || {
+        let enter = || sys::setns(namespace.as_fd(), libc::CLONE_NEWNS).unwrap();
+        let count = || std::fs::read_dir("/").unwrap().count();
+        sys::unshare(libc::CLONE_FS).unwrap();
+        enter();
+        let own = count();
+        assert!(Path::new("/../../bin/busybox").exists() && !Path::new("/usr/bin").exists());
+        sys::detach(c"/").unwrap();
+        enter();
+        (own, count(), sys::file_system_magic(std::fs::File::open("/").unwrap().as_fd()).unwrap())
+    });
+    let names = names.join();
+    container.abandon().await.unwrap();
+    container.wait().await;
+    rig.runtime.remove(container.id()).await.unwrap();
+    assert_eq!(names.unwrap(), (9, 0, libc::TMPFS_MAGIC));
 }
