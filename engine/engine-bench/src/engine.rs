@@ -1,7 +1,8 @@
 //! One engine in a network and a mount namespace of its own, with its own directories.
 //!
-//! Ours and dockerd take the same flags, so there is one way to start either.
+//! Ours and dockerd take the same flags, so there is one way to start either. Podman serves the same API.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -29,21 +30,47 @@ pub(crate) struct Engine {
 impl Engine {
     /// Starts `program` with its directories below `dir`, and waits until it answers.
     pub(crate) fn start(program: &Path, dir: &Path, subnet: &str) -> Result<Self> {
-        fs::create_dir_all(dir.join("exec"))?;
+        fs::create_dir_all(dir)?;
         fs::write(dir.join("daemon.json"), "{}")?;
-        let log = File::create(dir.join("log"))?;
-        // The state of running containers lies in memory, as /run does.
-        let script = "ip link set lo up && mount -t tmpfs exec \"$1/exec\" && cd / && exec \"$2\" \
+        let script = "exec \"$2\" \
             --data-root \"$1/root\" --exec-root \"$1/exec\" -p \"$1/pid\" -H \"unix://$1/sock\" \
             --config-file \"$1/daemon.json\" --bip \"$3\"";
+        Self::spawn(program, dir, script, subnet.as_ref())
+    }
+
+    /// The same for `usr/bin/podman` of an unpacked tree, whose programs, libraries and settings cover the host's.
+    pub(crate) fn start_podman(program: &Path, dir: &Path) -> Result<Self> {
+        let tree = program.ancestors().nth(3).context("Podman is not in the usr/bin of an unpacked tree")?;
+        fs::create_dir_all(dir)?;
+        let insecure =
+            format!("[[registry]]\nlocation = \"{}\"\ninsecure = true\n", crate::registry::ADDRESS);
+        fs::write(dir.join("registries.conf"), insecure)?;
+        // crun refuses a hybrid of cgroup versions.
+        let script = r#"
+            for top in /usr /etc; do mount -t overlay -o "lowerdir=$3$top:$top" overlay $top; done
+            for state in /run /dev/shm /var/lib; do mount -t tmpfs state $state; done
+            if mountpoint -q /sys/fs/cgroup/unified; then umount /sys/fs/cgroup/unified; fi
+            export TMPDIR="$1" CONTAINERS_REGISTRIES_CONF="$1/registries.conf"
+            exec /usr/bin/podman --root "$1/root" --runroot "$1/exec/run" --tmpdir "$1/exec/tmp" \
+                --network-config-dir "$1/networks" --runtime crun --storage-driver overlay \
+                --cgroup-manager cgroupfs --events-backend file system service --time 0 "unix://$1/sock""#;
+        Self::spawn(program, dir, script, tree.as_os_str())
+    }
+
+    /// The script gets `dir`, `program` and `more` as its arguments.
+    fn spawn(program: &Path, dir: &Path, script: &str, more: &OsStr) -> Result<Self> {
+        fs::create_dir_all(dir.join("exec"))?;
+        let log = File::create(dir.join("log"))?;
+        // The state of running containers lies in memory, as /run does.
+        let script = format!("set -e; ip link set lo up; mount -t tmpfs exec \"$1/exec\"; cd /\n{script}");
         // An unpacked dockerd has its own containerd, in the bin beside its sbin.
         let beside = program.parent().filter(|parent| parent.ends_with("sbin"));
         let usual = std::env::var_os("PATH").unwrap_or_default();
         let own = beside.into_iter().flat_map(|sbin| [sbin.with_file_name("bin"), sbin.to_owned()]);
         let child = Command::new("unshare")
             .env("PATH", std::env::join_paths(own.chain(std::env::split_paths(&usual)))?)
-            .args(["-n", "-m", "--propagation", "private", "sh", "-c", script, "sh"])
-            .args([dir.as_os_str(), program.as_os_str(), subnet.as_ref()])
+            .args(["-n", "-m", "--propagation", "private", "sh", "-c", &script, "sh"])
+            .args([dir.as_os_str(), program.as_os_str(), more])
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)

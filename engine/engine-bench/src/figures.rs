@@ -34,6 +34,8 @@ pub(crate) enum Aim {
     None,
     /// At most so much of dockerd's.
     AtMostOfDockerd(f64),
+    /// At most so many times the floor.
+    AtMostOfFloor(f64),
     /// At least so many times dockerd's.
     TimesDockerd(f64),
     /// At most this, whatever dockerd's is.
@@ -79,21 +81,42 @@ impl FromIterator<f64> for Series {
     }
 }
 
+/// The same figure of each that was measured.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Samples {
+    pub(crate) reference: Series,
+    pub(crate) podman: Series,
+    pub(crate) floor: Series,
+    pub(crate) ours: Series,
+}
+
+impl Samples {
+    fn ours_by(&self, other: &Series) -> Option<f64> {
+        Some(self.ours.median()? / other.median().filter(|other| *other > 0.0)?)
+    }
+}
+
 /// One line of the table.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Row {
     pub(crate) name: String,
     pub(crate) unit: Unit,
     pub(crate) aim: Aim,
-    pub(crate) reference: Series,
-    pub(crate) ours: Series,
+    pub(crate) samples: Samples,
 }
 
 impl Row {
     /// Ours by dockerd's.
     fn ratio(&self) -> Option<f64> {
-        let reference = self.reference.median().filter(|reference| *reference > 0.0)?;
-        Some(self.ours.median()? / reference)
+        self.samples.ours_by(&self.samples.reference)
+    }
+
+    fn of_podman(&self) -> Option<f64> {
+        self.samples.ours_by(&self.samples.podman)
+    }
+
+    fn of_floor(&self) -> Option<f64> {
+        self.samples.ours_by(&self.samples.floor)
     }
 
     /// Is the aim reached? `None`: there is none, or nothing to compare with.
@@ -101,9 +124,10 @@ impl Row {
         match self.aim {
             Aim::None => None,
             Aim::AtMostOfDockerd(most) => self.ratio().map(|ratio| ratio <= most),
+            Aim::AtMostOfFloor(most) => self.of_floor().map(|ratio| ratio <= most),
             Aim::TimesDockerd(least) => self.ratio().map(|ratio| ratio >= least),
-            Aim::AtMost(most) => self.ours.median().map(|ours| ours <= most),
-            Aim::AtLeast(least) => self.ours.median().map(|ours| ours >= least),
+            Aim::AtMost(most) => self.samples.ours.median().map(|ours| ours <= most),
+            Aim::AtLeast(least) => self.samples.ours.median().map(|ours| ours >= least),
         }
     }
 
@@ -111,6 +135,7 @@ impl Row {
         match self.aim {
             Aim::None => String::new(),
             Aim::AtMostOfDockerd(most) => format!("<= {most}"),
+            Aim::AtMostOfFloor(most) => format!("<= {most} floor"),
             Aim::TimesDockerd(least) => format!(">= {least} times"),
             Aim::AtMost(most) => format!("<= {most} {}", self.unit.name()).trim_end().to_owned(),
             Aim::AtLeast(least) => format!(">= {least} {}", self.unit.name()).trim_end().to_owned(),
@@ -121,9 +146,13 @@ impl Row {
         json!({
             "name": self.name,
             "unit": self.unit.name(),
-            "elder": self.reference.to_value(),
-            "ours": self.ours.to_value(),
+            "elder": self.samples.reference.to_value(),
+            "podman": self.samples.podman.to_value(),
+            "floor": self.samples.floor.to_value(),
+            "ours": self.samples.ours.to_value(),
             "ratio": self.ratio().map(round),
+            "of_podman": self.of_podman().map(round),
+            "of_floor": self.of_floor().map(round),
             "aim": self.aim_text(),
             "holds": self.holds(),
         })
@@ -137,8 +166,8 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    pub(crate) fn add(&mut self, name: &str, unit: Unit, aim: Aim, reference: Series, ours: Series) {
-        let row = Row { name: name.to_owned(), unit, aim, reference, ours };
+    pub(crate) fn add(&mut self, name: &str, unit: Unit, aim: Aim, samples: Samples) {
+        let row = Row { name: name.to_owned(), unit, aim, samples };
         eprintln!("      {}", line(&row));
         self.rows.push(row);
     }
@@ -149,8 +178,8 @@ impl Report {
 
     pub(crate) fn to_table(&self) -> String {
         let mut table = format!(
-            "{:<38} {:>10} {:>10} {:>10} {:>10} {:<7} {:>7}  {:<12} {}",
-            "", "reference", "p90", "ours", "p90", "", "ratio", "aim", "holds"
+            "{:<38} {:>9} {:>9} {:>9} {:>9} {:>9} {:<7} {:>8} {:>8} {:>8}  {:<12} holds",
+            "", "dockerd", "Podman", "floor", "ours", "p90", "", "/dockerd", "/Podman", "/floor", "aim"
         );
         for row in &self.rows {
             table.push('\n');
@@ -167,15 +196,20 @@ fn line(row: &Row) -> String {
         Some(false) => "NO",
         None => "",
     };
+    let ratio = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.3}"));
+    let Samples { reference, podman, floor, ours } = &row.samples;
     let text = format!(
-        "{:<38} {:>10} {:>10} {:>10} {:>10} {:<7} {:>7}  {:<12} {holds}",
+        "{:<38} {:>9} {:>9} {:>9} {:>9} {:>9} {:<7} {:>8} {:>8} {:>8}  {:<12} {holds}",
         row.name,
-        show(row.reference.median()),
-        show(row.reference.quantile(0.9)),
-        show(row.ours.median()),
-        show(row.ours.quantile(0.9)),
+        show(reference.median()),
+        show(podman.median()),
+        show(floor.median()),
+        show(ours.median()),
+        show(ours.quantile(0.9)),
         row.unit.name(),
-        row.ratio().map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.3}")),
+        ratio(row.ratio()),
+        ratio(row.of_podman()),
+        ratio(row.of_floor()),
         row.aim_text(),
     );
     text.trim_end().to_owned()
@@ -195,8 +229,7 @@ mod tests {
             name: "x".into(),
             unit: Unit::Milliseconds,
             aim,
-            reference: series(reference),
-            ours: series(ours),
+            samples: Samples { reference: series(reference), ours: series(ours), ..Samples::default() },
         }
     }
 
@@ -215,6 +248,19 @@ mod tests {
         assert_eq!(row(Aim::AtMost(25.0), &[], &[25.0]).holds(), Some(true));
         assert_eq!(row(Aim::AtLeast(1.0), &[], &[0.9]).holds(), Some(false));
         assert_eq!(row(Aim::AtMostOfDockerd(0.2), &[], &[1.0]).holds(), None);
+    }
+
+    #[test]
+    fn the_floor_and_podman_have_ratios_of_their_own() {
+        let mut row = row(Aim::AtMostOfFloor(2.0), &[100.0], &[10.0]);
+        assert_eq!(row.holds(), None);
+        row.samples.floor.push(4.0);
+        row.samples.podman.push(50.0);
+        let value = row.to_value();
+        assert_eq!(
+            (&value["of_floor"], &value["of_podman"], row.holds()),
+            (&json!(2.5), &json!(0.2), Some(false))
+        );
     }
 
     #[test]

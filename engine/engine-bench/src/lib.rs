@@ -1,14 +1,15 @@
-//! Ours and Debian's Docker on the same work, in turn, through the same client.
+//! Ours, Docker and Podman on the same work, in turn, through the same client.
 //!
-//! Each engine runs in a network and a mount namespace of its own, with its own directories, and both run during the
-//! whole benchmark: every piece of work is done by one and then by the other, so that a busy machine slows both.
-//! What is printed is medians, ninth deciles, and the ratio of ours to dockerd's beside what we aim for.
+//! Each engine runs in a network and a mount namespace of its own, with its own directories, and all run during the
+//! whole benchmark: every piece of work is done by one and then by the next, so that a busy machine slows all.
+//! What is printed is medians, and the ratios of ours to the others' and to the [`floor`] beside what we aim for.
 //!
 //! [`work`] has one file per kind of work, [`figures`] the arithmetic. Nothing here is asynchronous: what is
 //! measured is the engine, so the client does one thing at a time.
 
 mod engine;
 mod figures;
+mod floor;
 mod http;
 mod images;
 mod memory;
@@ -26,7 +27,7 @@ use clap::Parser;
 use figures::Report;
 use pair::Pair;
 
-/// Compare engined with Debian's Docker and print one table of figures
+/// Compare engined with Docker and Podman, and print one table of figures
 #[derive(Parser)]
 #[command(name = "engine-bench")]
 struct Args {
@@ -45,6 +46,9 @@ struct Args {
     /// The other engine; default: dockerd in PATH
     #[arg(long, alias = "elder", value_name = "PROGRAM", default_value = "dockerd")]
     reference: PathBuf,
+    /// Also Podman, for containers and images: usr/bin/podman of unpacked packages
+    #[arg(long, value_name = "PROGRAM", conflicts_with = "alone")]
+    podman: Option<PathBuf>,
     /// Measure ours alone
     #[arg(long)]
     alone: bool,
@@ -87,7 +91,7 @@ fn compare(args: &Args) -> Result<Report> {
         None => std::env::current_exe().context("where am I?")?.with_file_name("engined"),
     };
     let reference = if args.alone { None } else { Some(args.reference.as_path()) };
-    let mut pair = Pair::start(scratch.path(), &ours, reference)?;
+    let mut pair = Pair::start(scratch.path(), &ours, reference, args.podman.as_deref())?;
     let plan = work::Plan::new(args.quick, scratch.path());
     let mut report = Report::default();
     let is_wanted =

@@ -1,4 +1,4 @@
-//! The two engines, and work that they do in turn.
+//! Ours, its peers, and work that they do in turn.
 
 use std::path::Path;
 use std::time::Instant;
@@ -6,30 +6,33 @@ use std::time::Instant;
 use anyhow::{Context as _, Result};
 
 use crate::engine::Engine;
-use crate::figures::Series;
+use crate::figures::Samples;
 use crate::images;
 
-/// dockerd may be missing: then ours is measured alone.
+/// The peers may be missing: then ours is measured alone.
 pub(crate) struct Pair {
     pub(crate) reference: Option<Engine>,
+    podman: Option<Engine>,
+    /// Whether Podman takes part in the work at hand.
+    pub(crate) with_podman: bool,
     pub(crate) ours: Engine,
 }
 
-/// The same figure of both.
-#[derive(Default)]
-pub(crate) struct Both {
-    pub(crate) reference: Series,
-    pub(crate) ours: Series,
-}
-
 impl Pair {
-    /// Starts both and gives each the small image.
-    pub(crate) fn start(scratch: &Path, ours: &Path, reference: Option<&Path>) -> Result<Self> {
+    /// Starts them and gives each the small image.
+    pub(crate) fn start(
+        scratch: &Path,
+        ours: &Path,
+        reference: Option<&Path>,
+        podman: Option<&Path>,
+    ) -> Result<Self> {
         let reference = reference
             .map(|reference| Engine::start(reference, &scratch.join("reference"), "172.30.0.1/16"))
             .transpose()?;
+        let podman =
+            podman.map(|podman| Engine::start_podman(podman, &scratch.join("podman"))).transpose()?;
         let ours = Engine::start(ours, &scratch.join("ours"), "172.31.0.1/16")?;
-        let pair = Self { reference, ours };
+        let pair = Self { reference, podman, with_podman: true, ours };
         let tree = images::busybox().context("could not make the small image")?;
         for engine in pair.all() {
             images::import(engine, &tree)?;
@@ -37,8 +40,17 @@ impl Pair {
         Ok(pair)
     }
 
+    fn podman(&self) -> Option<&Engine> {
+        self.podman.as_ref().filter(|_| self.with_podman)
+    }
+
     pub(crate) fn all(&self) -> impl Iterator<Item = &Engine> {
-        self.reference.iter().chain([&self.ours])
+        self.reference.iter().chain(self.podman()).chain([&self.ours])
+    }
+
+    /// Ours is the last of each round.
+    pub(crate) fn is_ours(&self, engine: &Engine) -> bool {
+        engine.pid() == self.ours.pid()
     }
 
     /// `work` on each in turn, `rounds` times after `warm` that do not count; one sample from each.
@@ -47,8 +59,8 @@ impl Pair {
         warm: usize,
         rounds: usize,
         mut work: impl FnMut(&Engine) -> Result<f64>,
-    ) -> Result<Both> {
-        self.alternate_many(warm, rounds, |engine| Ok([work(engine)?])).map(|[both]| both)
+    ) -> Result<Samples> {
+        self.alternate_many(warm, rounds, |engine| Ok([work(engine)?])).map(|[samples]| samples)
     }
 
     /// The same for work with several figures.
@@ -57,18 +69,16 @@ impl Pair {
         warm: usize,
         rounds: usize,
         mut work: impl FnMut(&Engine) -> Result<[f64; N]>,
-    ) -> Result<[Both; N]> {
-        let mut figures = std::array::from_fn(|_| Both::default());
+    ) -> Result<[Samples; N]> {
+        let mut figures = std::array::from_fn(|_| Samples::default());
         for round in 0..warm + rounds {
-            if let Some(reference) = &self.reference {
-                let samples = work(reference).context("dockerd")?;
-                if round >= warm {
-                    figures.iter_mut().zip(samples).for_each(|(both, sample)| both.reference.push(sample));
-                }
-            }
-            let samples = work(&self.ours).context("ours")?;
-            if round >= warm {
-                figures.iter_mut().zip(samples).for_each(|(both, sample)| both.ours.push(sample));
+            let reference = self.reference.as_ref().map(&mut work).transpose().context("dockerd")?;
+            let podman = self.podman().map(&mut work).transpose().context("Podman")?;
+            let ours = work(&self.ours).context("ours")?;
+            for (at, samples) in figures.iter_mut().enumerate().filter(|_| round >= warm) {
+                reference.iter().for_each(|all| samples.reference.push(all[at]));
+                podman.iter().for_each(|all| samples.podman.push(all[at]));
+                samples.ours.push(ours[at]);
             }
         }
         Ok(figures)
@@ -76,9 +86,7 @@ impl Pair {
 
     pub(crate) fn stop(&mut self) {
         self.ours.stop();
-        if let Some(reference) = &mut self.reference {
-            reference.stop();
-        }
+        self.reference.iter_mut().chain(&mut self.podman).for_each(Engine::stop);
     }
 }
 

@@ -23,8 +23,8 @@ pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<(
     let uncached = pair.alternate(1, plan.uncached_builds, |engine| build(engine, 1))?;
     let cached = pair.alternate(2, plan.rounds, |engine| build(engine, 0))?;
     let aim = Aim::AtMostOfDockerd;
-    report.add("build, 10 steps, no cache", Unit::Milliseconds, aim(0.2), uncached.reference, uncached.ours);
-    report.add("build, 10 steps, all cached", Unit::Milliseconds, aim(0.4), cached.reference, cached.ours);
+    report.add("build, 10 steps, no cache", Unit::Milliseconds, aim(0.2), uncached);
+    report.add("build, 10 steps, all cached", Unit::Milliseconds, aim(0.4), cached);
     for engine in pair.all() {
         engine.client().call("DELETE", "/images/built:latest?force=1", Body::Nothing)?;
     }

@@ -20,7 +20,7 @@ pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<(
     let client = Client::new(&plan.scratch.join("buildx"))?;
     let mut row = |name: &str, aim: Aim, work: &mut dyn FnMut(&Engine) -> Result<f64>| {
         let both = pair.alternate(1, plan.uncached_builds, work)?;
-        report.add(name, Unit::Milliseconds, aim, both.reference, both.ours);
+        report.add(name, Unit::Milliseconds, aim, both);
         anyhow::Ok(())
     };
     let aim = Aim::AtMostOfDockerd;

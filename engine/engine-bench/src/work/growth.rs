@@ -1,34 +1,41 @@
 //! How the cost of a start and of `docker ps` grows with the containers that run. Ours alone: dockerd takes minutes to
-//! start a thousand.
+//! start a thousand. The floor of a figure beside a thousand is the same figure beside a hundred.
+
+use std::time::Duration;
 
 use anyhow::Result;
 use serde_json::json;
 
 use super::{Plan, life};
-use crate::figures::{Aim, Report, Series, Unit};
+use crate::figures::{Aim, Report, Samples, Series, Unit};
 use crate::http::Body;
 use crate::pair::{Pair, timed};
 
+/// The kernel takes down the network of a removed container in the background, under a lock that a start needs.
+const TEARDOWN: Duration = Duration::from_millis(200);
+
 pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<()> {
     let (engine, mut client, mut running) = (&pair.ours, pair.ours.client(), Vec::new());
+    let rows = [("create+start+wait", 1.2), ("  after a pause", 1.2), ("list", 10.0)];
+    let mut floors: [Option<Series>; 3] = Default::default();
     for count in [plan.containers, 10 * plan.containers] {
         while running.len() < count {
             running.push(engine.run(&mut client, &["/bin/sleep", "3600"], json!({}))?);
         }
-        let (mut starts, mut lists) = (Series::default(), Series::default());
+        let [mut starts, mut paused, mut lists]: [Series; 3] = Default::default();
         for _ in 0..plan.rounds {
-            let [.., whole, _] = life::run_true(engine)?;
-            starts.push(whole);
+            starts.push(life::run_true(engine)?[life::WHOLE]);
             lists.push(timed(|| client.read("GET", "/containers/json", Body::Nothing, &mut |_| ()))?.0);
         }
-        for (what, series) in [("create+start+wait", starts), ("list", lists)] {
-            report.add(
-                &format!("{what}, {count} running"),
-                Unit::Milliseconds,
-                Aim::None,
-                Series::default(),
-                series,
-            );
+        for _ in 0..plan.rounds {
+            std::thread::sleep(TEARDOWN);
+            paused.push(life::run_true(engine)?[life::WHOLE]);
+        }
+        for (((what, most), ours), floor) in rows.into_iter().zip([starts, paused, lists]).zip(&mut floors) {
+            let floor = floor.replace(ours.clone());
+            let aim = if floor.is_some() { Aim::AtMostOfFloor(most) } else { Aim::None };
+            let samples = Samples { ours, floor: floor.unwrap_or_default(), ..Samples::default() };
+            report.add(&format!("{what}, {count} running"), Unit::Milliseconds, aim, samples);
         }
     }
     running.iter().try_for_each(|id| engine.remove(&mut client, id))

@@ -6,7 +6,8 @@ use anyhow::{Context as _, Result};
 
 use super::Plan;
 use crate::engine::Engine;
-use crate::figures::{Aim, Report, Unit};
+use crate::figures::{Aim, Report, Samples, Series, Unit};
+use crate::floor;
 use crate::http::Body;
 use crate::images;
 use crate::pair::{Pair, timed};
@@ -20,37 +21,36 @@ pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<(
     let directory = plan.scratch.join("registry");
     let registries =
         pair.all().map(|engine| Registry::start(engine, &directory)).collect::<Result<Vec<_>>>()?;
-    let load = pair.alternate(0, plan.long_rounds, |engine| {
-        forget(engine, &name);
+    let content = std::fs::read(&archive)?;
+    let measure = |work: &dyn Fn(&Engine) -> Result<f64>| {
+        let mut plain = Series::default();
+        let samples = pair.alternate(0, plan.long_rounds, |engine| {
+            forget(engine, &name);
+            if pair.is_ours(engine) {
+                plain.push(floor::write_and_sync(&plan.scratch.join("plain"), &content)?);
+                nix::unistd::sync();
+            }
+            work(engine)
+        })?;
+        anyhow::Ok(Samples { floor: plain, ..samples })
+    };
+    let load = measure(&|engine| {
         let mut file = File::open(&archive)?;
         let mut client = engine.client();
         let body = Body::Stream(&mut file, bytes);
         timed(|| client.progress("POST", "/images/load?quiet=1", body)).map(|(took, ())| took)
     })?;
-    // One pushes for both, so that both pull the same.
+    // One pushes for all, so that all pull the same.
     let first = pair.all().next().context("no engine")?;
     push(first, &name)?;
-    let pull = pair.alternate(0, plan.long_rounds, |engine| {
-        forget(engine, &name);
+    let pull = measure(&|engine| {
         let mut client = engine.client();
         let path = format!("/images/create?fromImage={name}&tag=latest");
         timed(|| client.progress("POST", &path, Body::Nothing)).map(|(took, ())| took)
     })?;
-    let aim = Aim::AtMostOfDockerd(0.7);
-    report.add(
-        &format!("load, {megabytes} MB, 10 layers"),
-        Unit::Milliseconds,
-        aim,
-        load.reference,
-        load.ours,
-    );
-    report.add(
-        &format!("pull, {megabytes} MB, 10 layers"),
-        Unit::Milliseconds,
-        aim,
-        pull.reference,
-        pull.ours,
-    );
+    let aim = Aim::AtMostOfFloor(1.3);
+    report.add(&format!("load, {megabytes} MB, 10 layers"), Unit::Milliseconds, aim, load);
+    report.add(&format!("pull, {megabytes} MB, 10 layers"), Unit::Milliseconds, aim, pull);
     for engine in pair.all() {
         forget(engine, &name);
     }
@@ -67,5 +67,7 @@ fn push(engine: &Engine, name: &str) -> Result<()> {
 fn forget(engine: &Engine, name: &str) {
     // It is not there in the first round.
     let _ = engine.client().call("DELETE", &format!("/images/{name}:latest?force=1"), Body::Nothing);
+    // Ours deletes the files in the background.
+    std::thread::sleep(std::time::Duration::from_millis(500));
     nix::unistd::sync();
 }

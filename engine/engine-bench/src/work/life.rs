@@ -1,30 +1,48 @@
 //! One container at a time: create, start, wait, exec, kill.
 
+use std::time::Duration;
+
 use anyhow::{Result, bail};
 use serde_json::json;
 
 use super::Plan;
 use crate::engine::Engine;
 use crate::figures::{Aim, Report, Unit};
+use crate::floor::BareHost;
 use crate::http::{Body, Client};
 use crate::pair::{Pair, timed};
 
+/// Where [`run_true`] has the sum of create, start and wait.
+pub(super) const WHOLE: usize = 3;
+const WARM: usize = 3;
+/// So that none pays for the clean-up of the one before it.
+const SETTLE: Duration = Duration::from_millis(50);
+
 pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<()> {
-    let [create, start, wait, all, remove] = pair.alternate_many(3, plan.rounds, run_true)?;
+    let (bare, mut floor) = (BareHost::new(&plan.scratch.join("bare"))?, Vec::new());
+    let [create, start, wait, mut all, remove] = pair.alternate_many(WARM, plan.rounds, |engine| {
+        if pair.is_ours(engine) {
+            std::thread::sleep(SETTLE);
+            floor.push(bare.run_true()?);
+        }
+        std::thread::sleep(SETTLE);
+        run_true(engine)
+    })?;
+    all.floor = floor.into_iter().skip(WARM).collect();
     let rows = [
-        ("create+start+wait of true, bridge", Aim::AtMostOfDockerd(0.15), all),
+        ("create+start+wait of true, bridge", Aim::AtMostOfFloor(2.0), all),
         ("  of which create", Aim::None, create),
         ("  of which start", Aim::None, start),
         ("  of which wait", Aim::None, wait),
         ("remove after its end", Aim::None, remove),
     ];
     for (name, aim, both) in rows {
-        report.add(name, Unit::Milliseconds, aim, both.reference, both.ours);
+        report.add(name, Unit::Milliseconds, aim, both);
     }
     exec(pair, plan, report)?;
     let both = pair.alternate(2, plan.rounds, kill)?;
     let aim = Aim::AtMostOfDockerd(0.1);
-    report.add("kill until wait returns", Unit::Milliseconds, aim, both.reference, both.ours);
+    report.add("kill until wait returns", Unit::Milliseconds, aim, both);
     Ok(())
 }
 
@@ -55,7 +73,7 @@ fn exec(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<()> {
         timed(|| exec_true(engine, &mut client, id)).map(|(took, ())| took)
     })?;
     let aim = Aim::AtMostOfDockerd(0.2);
-    report.add("exec of true, attached", Unit::Milliseconds, aim, both.reference, both.ours);
+    report.add("exec of true, attached", Unit::Milliseconds, aim, both);
     for engine in pair.all() {
         if let Some(id) = id_of(engine) {
             engine.remove(&mut engine.client(), id)?;

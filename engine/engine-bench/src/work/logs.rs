@@ -16,8 +16,8 @@ pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<(
     let megabytes = plan.logs * BYTES_OF_LINES / 1_000_000;
     let unit = Unit::MegabytesPerSecond;
     let name = |what: &str| format!("json-file, {megabytes} MB {what}");
-    report.add(&name("written"), unit, Aim::TimesDockerd(3.0), write.reference, write.ours);
-    report.add(&name("read"), unit, Aim::TimesDockerd(8.0), read.reference, read.ours);
+    report.add(&name("written"), unit, Aim::TimesDockerd(3.0), write);
+    report.add(&name("read"), unit, Aim::TimesDockerd(8.0), read);
     Ok(())
 }
 

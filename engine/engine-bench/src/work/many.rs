@@ -21,9 +21,9 @@ pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<(
     let [start, memory, remove] = pair.alternate_many(0, rounds, |engine| round(engine, plan.containers))?;
     let name = |what: &str| format!("{} containers, {what}", plan.containers);
     let aim = Aim::AtMostOfDockerd(0.2);
-    report.add(&name("create+start"), Unit::Milliseconds, aim, start.reference, start.ours);
-    report.add("Pss per container", Unit::Mebibytes, Aim::AtMost(0.5), memory.reference, memory.ours);
-    report.add(&name("rm -f"), Unit::Milliseconds, Aim::None, remove.reference, remove.ours);
+    report.add(&name("create+start"), Unit::Milliseconds, aim, start);
+    report.add("Pss per container", Unit::Mebibytes, Aim::AtMost(0.5), memory);
+    report.add(&name("rm -f"), Unit::Milliseconds, Aim::None, remove);
     Ok(())
 }
 

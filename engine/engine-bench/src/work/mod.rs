@@ -78,6 +78,7 @@ impl Kind {
     }
 
     pub(crate) fn measure(self, pair: &mut Pair, plan: &Plan, report: &mut Report) -> Result<()> {
+        pair.with_podman = matches!(self, Kind::Life | Kind::Many | Kind::Image);
         match self {
             Kind::Idle => rest::measure(pair, report, "idle, Pss of all processes", Aim::AtMost(25.0)),
             Kind::Life => life::measure(pair, plan, report),

@@ -23,9 +23,9 @@ pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<(
     let [loopback, bridge, share] =
         pair.alternate_many(0, rounds, |engine| round(engine, plan.flow_seconds))?;
     let unit = Unit::GigabitsPerSecond;
-    report.add("published on 127.0.0.1", unit, Aim::None, loopback.reference, loopback.ours);
-    report.add("published on the bridge's address", unit, Aim::None, bridge.reference, bridge.ours);
-    report.add("  the first by the second", Unit::Share, Aim::AtLeast(0.95), share.reference, share.ours);
+    report.add("published on 127.0.0.1", unit, Aim::None, loopback);
+    report.add("published on the bridge's address", unit, Aim::None, bridge);
+    report.add("  the first by the second", Unit::Share, Aim::AtLeast(0.95), share);
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::figures::{Aim, Report, Series, Unit};
+use crate::figures::{Aim, Report, Samples, Series, Unit};
 use crate::memory;
 use crate::pair::Pair;
 
@@ -15,6 +15,6 @@ pub(super) fn measure(pair: &Pair, report: &mut Report, name: &str, aim: Aim) ->
     std::thread::sleep(SETTLE);
     let reference: Series = pair.reference.iter().map(memory::of).collect::<Result<_>>()?;
     let ours: Series = [memory::of(&pair.ours)?].into_iter().collect();
-    report.add(name, Unit::Mebibytes, aim, reference, ours);
+    report.add(name, Unit::Mebibytes, aim, Samples { reference, ours, ..Samples::default() });
     Ok(())
 }

@@ -1,0 +1,174 @@
+//! The least that the kernel needs for the same work, without an engine.
+//!
+//! A bare start creates cgroups, a network namespace with an interface on a bridge, and an overlay; it clones, mounts
+//! the standard file systems, executes `true` and waits. It stores and syncs no record, writes no `/etc/hosts`, masks no
+//! paths and loads no seccomp filter: those count against the engines.
+
+use std::convert::Infallible;
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::net::Ipv4Addr;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use engine_net::dual_stack::model::{DefaultRoutes, Endpoint, Network};
+use engine_net::dual_stack::{Netns, bridge, mac_of};
+use engine_shim::{empty_namespace, overlay, sys};
+use nix::sys::wait::{WaitStatus, waitpid};
+use nix::unistd::Pid;
+
+use crate::images;
+use crate::pair::timed;
+
+const FILE_SYSTEMS: [(&str, &str); 6] = [
+    ("proc", "proc"),
+    ("sysfs", "sys"),
+    ("tmpfs", "dev"),
+    ("devpts", "dev/pts"),
+    ("tmpfs", "dev/shm"),
+    ("mqueue", "dev/mqueue"),
+];
+
+/// The milliseconds that it takes to write these bytes to a new file and sync it.
+pub(crate) fn write_and_sync(path: &Path, bytes: &[u8]) -> Result<f64> {
+    nix::unistd::sync();
+    let (took, ()) = timed(|| {
+        let mut file = File::create_new(path)?;
+        bytes.chunks(1 << 20).try_for_each(|piece| file.write_all(piece))?;
+        Ok(file.sync_all()?)
+    })?;
+    fs::remove_file(path)?;
+    Ok(took)
+}
+
+/// What bare starts share, as the containers of an engine do.
+pub(crate) struct BareHost {
+    dir: PathBuf,
+    network: Network,
+    namespace: File,
+    empty_mounts: OwnedFd,
+    /// A parent in each hierarchy.
+    cgroups: Vec<PathBuf>,
+}
+
+impl BareHost {
+    pub(crate) fn new(dir: &Path) -> Result<Self> {
+        tar::Archive::new(&images::busybox()?[..]).unpack(dir.join("lower"))?;
+        let network = Network { bridge: "bare0".into(), internal: true, ..Network::default() };
+        let namespace = on_a_thread(|| {
+            sys::unshare(libc::CLONE_NEWNET)?;
+            bridge::ensure(&network)?;
+            Ok(File::open("/proc/thread-self/ns/net")?)
+        })?;
+        let empty_mounts = empty_namespace::create(dir)?;
+        let mut host = Self { dir: dir.to_owned(), network, namespace, empty_mounts, cgroups: Vec::new() };
+        for hierarchy in hierarchies()? {
+            let parent = hierarchy.join(format!("engine-bench-{}", std::process::id()));
+            fs::create_dir(&parent).with_context(|| format!("could not create {}", parent.display()))?;
+            host.cgroups.push(parent.clone());
+            if is_v1(&parent) && parent.join("cpuset.cpus").exists() {
+                for file in ["cpuset.cpus", "cpuset.mems"] {
+                    fs::write(parent.join(file), fs::read(hierarchy.join(file))?)?;
+                }
+                fs::write(parent.join("cgroup.clone_children"), "1")?;
+            }
+        }
+        Ok(host)
+    }
+
+    /// The milliseconds from nothing to the end of `true`.
+    pub(crate) fn run_true(&self) -> Result<f64> {
+        let own = self.dir.join("container");
+        let cgroups: Vec<PathBuf> = self.cgroups.iter().map(|parent| parent.join("container")).collect();
+        let took = on_a_thread(|| {
+            sys::setns(self.namespace.as_fd(), libc::CLONE_NEWNET)?;
+            sys::unshare(libc::CLONE_NEWNS)?;
+            sys::set_root_propagation(libc::MS_REC | libc::MS_PRIVATE)?;
+            let done = timed(|| self.start_and_wait(&own, &cgroups));
+            Netns::remove(&own.join("net"))?;
+            let (took, (network, endpoint)) = done?;
+            network.disconnect(&endpoint)?;
+            Ok(took)
+        });
+        let removed = cgroups.iter().map(fs::remove_dir).fold(fs::remove_dir_all(&own), std::io::Result::and);
+        let took = took?;
+        removed.context("could not clean up after a bare start")?;
+        Ok(took)
+    }
+
+    fn start_and_wait(&self, own: &Path, cgroups: &[PathBuf]) -> Result<(Netns, Endpoint)> {
+        for dir in [own.to_owned(), own.join("upper"), own.join("work")].iter().chain(cgroups) {
+            fs::create_dir(dir)?;
+        }
+        let address = Ipv4Addr::new(172, 28, 0, 2);
+        let endpoint = Endpoint {
+            host_interface: "veth0".into(),
+            interface: "eth0".into(),
+            mac: mac_of(address),
+            address: Some(address),
+            prefix: 16,
+            gateway: Some(Ipv4Addr::new(172, 28, 0, 1)),
+            ..Endpoint::default()
+        };
+        let network = Netns::create(&own.join("net"))?;
+        network.connect(&endpoint, &self.network, DefaultRoutes { ipv4: true, ipv6: false })?;
+        let (v1, v2): (Vec<&PathBuf>, Vec<&PathBuf>) = cgroups.iter().partition(|dir| is_v1(dir));
+        let unified = v2.first().map(File::open).transpose()?;
+        let namespaces = libc::CLONE_NEWPID | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS;
+        // The other thread of this process is waiting for this one, so the child finds no lock taken.
+        let request = sys::CloneRequest { namespaces, cgroup: unified.as_ref().map(AsFd::as_fd) };
+        let Some(pid) = sys::clone3(&request)? else {
+            let Err(error) = self.become_true(own, &v1);
+            eprintln!("error: {error:#}");
+            sys::exit_now(1)
+        };
+        let status = waitpid(Pid::from_raw(pid), None)?;
+        ensure!(matches!(status, WaitStatus::Exited(_, 0)), "a bare start ended with {status:?}");
+        Ok((network, endpoint))
+    }
+
+    fn become_true(&self, own: &Path, v1: &[&PathBuf]) -> Result<Infallible> {
+        sys::setns(File::open(own.join("net"))?.as_fd(), libc::CLONE_NEWNET)?;
+        v1.iter().try_for_each(|dir| fs::write(dir.join("tasks"), "0"))?;
+        let root = overlay::mount(&[self.dir.join("lower")], &own.join("upper"), &own.join("work"), false)?;
+        sys::setns(self.empty_mounts.as_fd(), libc::CLONE_NEWNS)?;
+        sys::unshare(libc::CLONE_NEWNS)?;
+        sys::attach_mount(root.as_fd(), File::open("/")?.as_fd())?;
+        sys::fchdir(root.as_fd())?;
+        std::os::unix::fs::chroot(".")?;
+        for (kind, place) in FILE_SYSTEMS {
+            fs::create_dir_all(place)?;
+            sys::attach_mount(sys::new_mount(kind, "", 0)?.as_fd(), File::open(place)?.as_fd())?;
+        }
+        Err(sys::exec(c"/bin/true", &[c"true".into()], &[]).into())
+    }
+}
+
+impl Drop for BareHost {
+    fn drop(&mut self) {
+        for parent in &self.cgroups {
+            // One that is not empty was reported by the start that left it so.
+            let _ = fs::remove_dir(parent);
+        }
+    }
+}
+
+/// The mount points of cgroups: the unified hierarchy alone, or those below it.
+fn hierarchies() -> Result<Vec<PathBuf>> {
+    let top = Path::new("/sys/fs/cgroup");
+    if top.join("cgroup.procs").exists() {
+        return Ok(vec![top.to_owned()]);
+    }
+    let below = fs::read_dir(top)?.flatten().map(|entry| entry.path());
+    Ok(below.filter(|path| !path.is_symlink() && path.join("cgroup.procs").exists()).collect())
+}
+
+fn is_v1(cgroup: &Path) -> bool {
+    cgroup.join("tasks").exists()
+}
+
+/// A namespace belongs to a thread.
+fn on_a_thread<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    std::thread::scope(|scope| scope.spawn(work).join().map_err(|_| anyhow!("a thread panicked"))?)
+}
