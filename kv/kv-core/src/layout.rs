@@ -36,6 +36,9 @@ pub(crate) const USER: u8 = 10;
 pub(crate) const ROLE: u8 = 11;
 pub(crate) const TOKEN: u8 = 12;
 
+/// Follows an escaped key.
+const KEY_END: [u8; 2] = [0, 1];
+
 /// Two APIs share the revisions, but not the keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
@@ -89,17 +92,17 @@ pub(crate) struct Generation {
 }
 
 impl Generation {
+    const SIZE: usize = At::SIZE + 24;
+
     pub(crate) fn is_deletion(&self) -> bool {
         self.version == 0
     }
 
-    pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(At::SIZE + 24);
-        self.at.put(&mut out);
+    fn put(&self, out: &mut BytesMut) {
+        self.at.put(out);
         out.put_i64(self.created);
         out.put_i64(self.version);
         out.put_i64(self.lease);
-        out.freeze()
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> io::Result<Self> {
@@ -130,17 +133,15 @@ pub(crate) struct Record {
 impl Record {
     const HEAD: usize = 1 + At::SIZE + 24 + 4;
 
-    pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(Self::HEAD + self.key.len() + self.value.len());
+    fn put(&self, out: &mut BytesMut) {
         out.put_u8(self.space as u8);
-        self.previous.put(&mut out);
+        self.previous.put(out);
         out.put_i64(self.generation.created);
         out.put_i64(self.generation.version);
         out.put_i64(self.generation.lease);
         out.put_u32(self.key.len() as u32);
         out.put_slice(&self.key);
         out.put_slice(&self.value);
-        out.freeze()
     }
 
     pub(crate) fn decode(at: At, bytes: &Bytes) -> io::Result<Self> {
@@ -179,11 +180,15 @@ pub(crate) struct Obsolete {
 impl Obsolete {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(2 + At::SIZE + self.key.len());
+        self.put(&mut out);
+        out.freeze()
+    }
+
+    fn put(&self, out: &mut BytesMut) {
         out.put_u8(self.space as u8);
         out.put_u8(u8::from(self.deletion));
-        self.previous.put(&mut out);
+        self.previous.put(out);
         out.put_slice(&self.key);
-        out.freeze()
     }
 
     pub(crate) fn decode(bytes: &Bytes) -> io::Result<Self> {
@@ -194,6 +199,51 @@ impl Obsolete {
             Some(Self { space, key: bytes.slice(2 + At::SIZE..), previous, deletion })
         };
         read().ok_or_else(|| damaged("obsolete"))
+    }
+}
+
+/// Encodes the pairs of one write, up to four, into one allocation.
+pub(crate) struct Block(BytesMut);
+
+impl Block {
+    /// With room for a write of this key and value, which `replaces` a version or not.
+    pub(crate) fn new(key: &[u8], value: &[u8], replaces: bool) -> Self {
+        let (stamp, index) = (1 + At::SIZE, 4 + key.len() + At::SIZE + Generation::SIZE);
+        let record = stamp + Record::HEAD + key.len() + value.len();
+        let superseded = if replaces { index + stamp + 2 + At::SIZE + key.len() } else { 0 };
+        Self(BytesMut::with_capacity(index + record + superseded))
+    }
+
+    pub(crate) fn current(&mut self, space: Space, key: &[u8], generation: Generation) -> (Bytes, Bytes) {
+        self.0.put_slice(&[CURRENT, space as u8]);
+        self.0.put_slice(key);
+        self.pair(|out| generation.put(out))
+    }
+
+    pub(crate) fn old(&mut self, space: Space, key: &[u8], generation: Generation) -> (Bytes, Bytes) {
+        put_old_start(&mut self.0, space, key);
+        self.0.put_slice(&KEY_END);
+        generation.at.put(&mut self.0);
+        self.pair(|out| generation.put(out))
+    }
+
+    pub(crate) fn obsolete(&mut self, at: At, obsolete: &Obsolete) -> (Bytes, Bytes) {
+        self.0.put_u8(OBSOLETE);
+        at.put(&mut self.0);
+        self.pair(|out| obsolete.put(out))
+    }
+
+    pub(crate) fn record(&mut self, record: &Record) -> (Bytes, Bytes) {
+        self.0.put_u8(RECORD);
+        record.generation.at.put(&mut self.0);
+        self.pair(|out| record.put(out))
+    }
+
+    /// The key that was just written, and a value.
+    fn pair(&mut self, put_value: impl FnOnce(&mut BytesMut)) -> (Bytes, Bytes) {
+        let key = self.0.split().freeze();
+        put_value(&mut self.0);
+        (key, self.0.split().freeze())
     }
 }
 
@@ -222,21 +272,25 @@ pub(crate) fn old(space: Space, key: &[u8], at: At) -> Bytes {
 /// Everything superseded of one key starts with this.
 pub(crate) fn old_prefix(space: Space, key: &[u8]) -> BytesMut {
     let mut out = old_start(space, key);
-    out.put_slice(&[0, 1]);
+    out.put_slice(&KEY_END);
     out
 }
 
 /// Everything superseded of this key and those after it sorts at or after this.
 pub(crate) fn old_start(space: Space, key: &[u8]) -> BytesMut {
     let mut out = BytesMut::with_capacity(key.len() + 4 + At::SIZE);
+    put_old_start(&mut out, space, key);
+    out
+}
+
+fn put_old_start(out: &mut BytesMut, space: Space, key: &[u8]) {
     out.put_slice(&[OLD, space as u8]);
-    for byte in key {
-        out.put_u8(*byte);
-        if *byte == 0 {
+    for part in key.split_inclusive(|byte| *byte == 0) {
+        out.put_slice(part);
+        if part.ends_with(&[0]) {
             out.put_u8(0xff);
         }
     }
-    out
 }
 
 /// The key and the moment of an entry of the old table.
@@ -322,11 +376,20 @@ mod tests {
             key: "key".into(),
             value: "value".into(),
         };
-        let encoded = record.encode();
+        let mut block = Block::new(&record.key, &record.value, true);
+        let (key, encoded) = block.record(&record);
+        assert_eq!(key, super::record(at));
         assert_eq!(Record::decode(at, &encoded).expect("own encoding"), record);
         for cut in 0..Record::HEAD + 3 {
             assert!(Record::decode(at, &encoded.slice(..cut)).is_err(), "{cut}");
         }
-        assert_eq!(Generation::decode(&generation.encode()).expect("own encoding"), generation);
+        let (key, encoded) = block.current(Space::V2, b"key", generation);
+        assert_eq!(key, current(Space::V2, b"key"));
+        assert_eq!(Generation::decode(&encoded).expect("own encoding"), generation);
+        let (key, again) = block.old(Space::V2, b"\0k\0", generation);
+        assert_eq!(key[..9], *b"\x03\x01\0\xffk\0\xff\0\x01");
+        assert_eq!((key, again), (old(Space::V2, b"\0k\0", at), encoded));
+        let gone = Obsolete { space: Space::V2, key: record.key, previous: record.previous, deletion: true };
+        assert_eq!(block.obsolete(at, &gone), (obsolete(at), gone.encode()));
     }
 }

@@ -18,7 +18,7 @@ use kv_api::{
 
 use crate::{
     Auth, Backend, Caller, Change, OpError, Overlay, View,
-    layout::{self, At, Generation, Obsolete, Record, Space},
+    layout::{self, At, Block, Generation, Obsolete, Record, Space},
     v2,
     view::pair,
 };
@@ -205,6 +205,10 @@ impl State {
         self.put_over(key, Some(value));
     }
 
+    fn set_pair(&mut self, (key, value): (Bytes, Bytes)) {
+        self.set(key, value);
+    }
+
     pub(crate) fn unset(&mut self, key: Bytes) {
         self.put_over(key, None);
     }
@@ -354,8 +358,9 @@ impl State {
         if old_lease != generation.lease {
             self.move_lease(&key, old_lease, generation.lease);
         }
-        self.set(layout::current(space, &key), generation.encode());
-        self.keep(space, key, value, generation, before);
+        let mut block = Block::new(&key, &value, before.is_some());
+        self.set_pair(block.current(space, &key, generation));
+        self.keep(block, space, key, value, generation, before);
     }
 
     /// Writes that a live key is gone.
@@ -370,13 +375,15 @@ impl State {
             self.move_lease(&key, before.lease, 0);
         }
         self.unset(layout::current(space, &key));
-        self.set(layout::old(space, &key, generation.at), generation.encode());
-        self.keep(space, key, saying, generation, Some(before));
+        let mut block = Block::new(&key, &saying, true);
+        self.set_pair(block.old(space, &key, generation));
+        self.keep(block, space, key, saying, generation, Some(before));
     }
 
     /// Records a write in history, and what it made obsolete.
     fn keep(
         &mut self,
+        mut block: Block,
         space: Space,
         key: Bytes,
         value: Bytes,
@@ -386,13 +393,13 @@ impl State {
         let at = generation.at;
         let previous = before.map(|before| before.at).unwrap_or_default();
         if let Some(before) = before {
-            self.set(layout::old(space, &key, before.at), before.encode());
+            self.set_pair(block.old(space, &key, before));
             let obsolete = Obsolete { space, key: key.clone(), previous, deletion: generation.is_deletion() };
-            self.set(layout::obsolete(at), obsolete.encode());
+            self.set_pair(block.obsolete(at, &obsolete));
         }
         let record = Record { space, generation, previous, key, value };
         self.view.live += record.weight();
-        self.set(layout::record(at), record.encode());
+        self.set_pair(block.record(&record));
         self.changes.push(Change::new(record));
         self.next.sub += 1;
     }

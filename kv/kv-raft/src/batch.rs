@@ -2,7 +2,8 @@
 //!
 //! While entries are on their way, operations queue up; the next entry takes all of them. So the busier the cluster,
 //! the larger the entries. A lone client's operation never waits: it goes to the log in the client's own task, and
-//! the task that applied it wakes that task. A member that does not lead hands its entries to the one that does, which mixes
+//! the task that applied it wakes that task. Among many clients none goes alone, since an entry costs every member a
+//! sync: it first takes in the requests that have arrived. A member that does not lead hands its entries to the one that does, which mixes
 //! them with its own.
 
 use std::{
@@ -29,6 +30,8 @@ use crate::{Kind, Node, Proposal, TypeConfig, types::Callback};
 
 /// Entries on their way at a time: one being written while the next gathers.
 const IN_FLIGHT: usize = 2;
+/// How often the worker's other tasks may run before an entry goes, as long as they add operations.
+const MAX_YIELDS: usize = 4;
 const MAX_OPS: usize = 1024;
 const MAX_BYTES: usize = 1 << 20;
 /// Operations waiting at a time; more are refused.
@@ -59,6 +62,8 @@ struct Queue {
     /// Entries that this member may not write, because it does not lead any more: they go to who does.
     refused: Vec<(u64, Batch)>,
     next: u64,
+    /// The last entry had several operations.
+    is_busy: bool,
     closed: bool,
 }
 
@@ -99,6 +104,19 @@ impl Batcher {
     fn refuse(&self, number: u64, batch: Batch) {
         self.lock().refused.push((number, batch));
         self.more.notify_one();
+    }
+
+    /// Lets the requests that have arrived join the next entry. It waits for none.
+    async fn gather(&self) {
+        let mut seen = 0;
+        for _ in 0..MAX_YIELDS {
+            let waiting = self.lock().waiting.len();
+            if waiting == seen {
+                return;
+            }
+            seen = waiting;
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Answers those who waited too long. What they asked may still be done.
@@ -178,6 +196,7 @@ impl Queue {
             return None;
         }
         self.next += 1;
+        self.is_busy = ops.len() > 1;
         self.in_flight.push(InFlight { number: self.next, since: Instant::now(), replies });
         Some((self.next, ops))
     }
@@ -190,7 +209,8 @@ pub(crate) async fn propose(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
         let mut queue = batcher.lock();
         queue.check_room(1)?;
         let reply = queue.add(op);
-        let alone = if queue.waiting.len() == 1 { queue.take() } else { None };
+        let is_alone = queue.waiting.len() == 1 && queue.in_flight.is_empty() && !queue.is_busy;
+        let alone = if is_alone { queue.take() } else { None };
         if alone.is_none() && queue.has_room() {
             batcher.more.notify_one();
         }
@@ -234,6 +254,9 @@ pub(crate) async fn run(node: Node) {
         let refused = std::mem::take(&mut batcher.lock().refused);
         for (number, batch) in refused {
             handed_over.spawn(hand_over(close.0.clone(), number, batch));
+        }
+        if batcher.lock().has_room() {
+            batcher.gather().await;
         }
         loop {
             let Some((number, ops)) = batcher.lock().take() else { break };

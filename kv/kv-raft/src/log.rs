@@ -39,7 +39,7 @@ const VOTE: u8 = 0;
 const COMMITTED: u8 = 1;
 const PURGED: u8 = 2;
 /// Safe entries kept in memory for followers and the state machine.
-const CACHED_BYTES: usize = 4 << 20;
+const CACHED_BYTES: usize = 1 << 20;
 /// Waiting writes put into one frame at most.
 const FRAME_RECORDS: usize = 4096;
 /// How often a full disk is tried again.
