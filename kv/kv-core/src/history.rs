@@ -66,15 +66,26 @@ impl View {
     /// # Errors
     /// When the storage fails.
     pub fn changes(&self, first: i64, enough: usize) -> io::Result<(Vec<Change>, i64)> {
+        self.changes_within(first, enough, usize::MAX)
+    }
+
+    /// As [`View::changes`], but it also ends with the revision that reaches `most_bytes`.
+    ///
+    /// # Errors
+    /// When the storage fails.
+    pub fn changes_within(&self, first: i64, enough: usize, most_bytes: usize) -> io::Result<(Vec<Change>, i64)> {
         let start = layout::record(At { main: first, sub: 0 });
         let end = layout::record(At { main: self.revision + 1, sub: 0 });
         let mut found: Vec<Change> = Vec::new();
+        let mut found_bytes = 0;
         for entry in self.scan(&start, &end)? {
             let (key, bytes) = entry?;
             let at = layout::parse_stamp(&key)?;
-            if found.len() >= enough && found.last().is_some_and(|last| last.revision() < at.main) {
+            let is_enough = found.len() >= enough || found_bytes >= most_bytes;
+            if is_enough && found.last().is_some_and(|last| last.revision() < at.main) {
                 return Ok((found, at.main));
             }
+            found_bytes += bytes.len();
             found.push(Change::new(Record::decode(at, &bytes)?));
         }
         Ok((found, self.revision + 1))

@@ -4,6 +4,9 @@
 //! *behind* when it starts in the past, or its stream did not take a response in time; it is then fed from history,
 //! a piece at a time, until it is synced again. So a slow client costs no memory and delays no other, and nothing is
 //! lost or sent twice: each watch has its own next revision.
+//!
+//! The hub may share one worker with the heartbeats, so each of its turns is short: watches also fall behind when too
+//! many events are due at once, and are then fed over several turns.
 
 mod listed;
 mod response;
@@ -27,18 +30,25 @@ use kv_core::{Change, Space, View};
 use kv_raft::Node;
 use tokio::{
     sync::mpsc::{self, error::TrySendError},
-    time::{Instant, interval},
+    time::{Instant, interval, sleep_until},
 };
 use tonic::Status;
 
 use crate::metrics::{Metrics, Watching};
 use listed::Listed;
-use response::{events, fragments, prefix};
+use response::{events, fragments};
 
 /// Changes read from history at a time, for all or for one watch.
 const PIECE: usize = 1000;
-/// Bytes of history given to one watch at a time, as far as one revision has no more.
+/// Their bytes, as far as one revision has no more.
 const PIECE_BYTES: usize = 8 << 20;
+/// Events that synced watches get of one piece together.
+const MAX_EVENTS: usize = 50_000;
+/// How long watches that are behind are fed in one turn.
+const FEED_TURN: Duration = Duration::from_millis(5);
+/// The pause after a turn in which one of them moved, and after one in which all their streams were full.
+const FEED_PAUSE: Duration = Duration::from_millis(1);
+const BLOCKED_PAUSE: Duration = Duration::from_millis(20);
 
 pub(crate) type Out = mpsc::Sender<Result<WatchResponse, Status>>;
 /// Room for one answer: however far behind a stream is, what it asks is answered.
@@ -142,8 +152,7 @@ pub(crate) async fn run(
     mut requests: mpsc::Receiver<HubRequest>,
 ) {
     let mut applied = node.applied();
-    let mut tick = interval(Duration::from_millis(20));
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut feed_at = Instant::now();
     let next = node.revision() + 1;
     let mut hub =
         Hub { next, cluster_id, member_id: node.id(), progress_every, most_bytes, ..Hub::default() };
@@ -153,7 +162,7 @@ pub(crate) async fn run(
         let next = tokio::select! {
             changed = applied.changed() => changed.map_or(Next::End, |()| Next::Applied),
             message = requests.recv() => message.map_or(Next::End, Next::Request),
-            _ = tick.tick(), if !hub.behind.is_empty() => Next::Tick,
+            () = sleep_until(feed_at), if !hub.behind.is_empty() => Next::Tick,
             _ = progress.tick(), if !hub.watches.is_empty() => Next::Progress,
         };
         hub.raft_term = node.term();
@@ -162,7 +171,10 @@ pub(crate) async fn run(
             Next::Applied if hub.watches.is_empty() => hub.next = hub.next.max(node.revision() + 1),
             Next::Applied => hub.advance(&node.view()),
             Next::Request(message) => hub.take(message, &node.view()),
-            Next::Tick => hub.feed_behind(&node.view()),
+            Next::Tick => {
+                let pause = if hub.feed_behind(&node.view()) { FEED_PAUSE } else { BLOCKED_PAUSE };
+                feed_at = Instant::now() + pause;
+            }
             Next::Progress => {
                 hub.notify_progress();
                 metrics.watching.pending.store(hub.pending(), Ordering::Relaxed);
@@ -171,6 +183,13 @@ pub(crate) async fn run(
         }
         hub.update_metrics(&metrics.watching);
     }
+}
+
+/// The changes from revision `first` up to, but without, `next`.
+struct Piece {
+    first: i64,
+    changes: Vec<Change>,
+    next: i64,
 }
 
 /// What the hub turns to.
@@ -202,16 +221,14 @@ impl Hub {
             if self.next < view.compacted() {
                 // History went faster than the hub: each watch finds out for itself what it missed.
                 for id in self.watches.keys().copied().collect::<Vec<_>>() {
-                    self.unlist(id);
-                    self.behind.insert(id);
-                    if let Some(watch) = self.watches.get_mut(&id) {
-                        watch.next = watch.next.max(self.next);
+                    if !self.behind.contains(&id) {
+                        self.fall_behind(id);
                     }
                 }
                 self.next = view.revision() + 1;
                 return;
             }
-            let Ok((changes, next)) = view.changes(self.next, PIECE) else {
+            let Ok((changes, next)) = view.changes_within(self.next, PIECE, PIECE_BYTES) else {
                 tracing::error!("could not read history for watches");
                 return;
             };
@@ -222,11 +239,20 @@ impl Hub {
 
     fn hand_out(&mut self, changes: &[Change], next: i64, view: &View) {
         let mut reported: BTreeMap<u64, Vec<&Change>> = BTreeMap::new();
+        let (mut due, mut postponed) = (0, Vec::new());
         for change in changes {
             for id in self.listed.concerned(change.key()) {
                 if self.watches.get(id).is_some_and(|watch| watch.wants(change)) {
-                    reported.entry(*id).or_default().push(change);
+                    due += 1;
+                    match due > MAX_EVENTS {
+                        true => postponed.push(*id),
+                        false => reported.entry(*id).or_default().push(change),
+                    }
                 }
+            }
+            for id in postponed.drain(..) {
+                reported.remove(&id);
+                self.fall_behind(id);
             }
         }
         let header = self.header(next - 1);
@@ -240,13 +266,18 @@ impl Hub {
                     (watch.next, watch.notified_at) = (next, Instant::now());
                     self.sent += changes.len() as u64;
                 }
-                Err(TrySendError::Full(())) => {
-                    watch.next = watch.next.max(self.next);
-                    self.unlist(id);
-                    self.behind.insert(id);
-                }
+                Err(TrySendError::Full(())) => self.fall_behind(id),
                 Err(TrySendError::Closed(())) => self.remove(id),
             }
+        }
+    }
+
+    /// A synced watch is fed from history from now on, beginning with what the hub has not handed out.
+    fn fall_behind(&mut self, id: u64) {
+        self.unlist(id);
+        self.behind.insert(id);
+        if let Some(watch) = self.watches.get_mut(&id) {
+            watch.next = watch.next.max(self.next);
         }
     }
 
@@ -328,7 +359,7 @@ impl Hub {
         self.watches.insert(id, watch);
         if next < self.next {
             self.behind.insert(id);
-            self.feed(id, view);
+            self.feed(id, view, &mut None);
         } else {
             self.list(id);
         }
@@ -363,15 +394,28 @@ impl Hub {
         }
     }
 
-    fn feed_behind(&mut self, view: &View) {
+    /// Feeds the watches that are furthest behind first. Returns whether one of them moved.
+    fn feed_behind(&mut self, view: &View) -> bool {
         self.advance(view);
-        for id in self.behind.iter().copied().collect::<Vec<_>>() {
-            self.feed(id, view);
+        let position = |id: &u64| {
+            let watch = self.watches.get(id).filter(|watch| watch.out.capacity() > 0)?;
+            Some((watch.next, *id))
+        };
+        let mut order: Vec<(i64, u64)> = self.behind.iter().filter_map(position).collect();
+        order.sort_unstable();
+        let (end, mut piece, mut has_moved) = (Instant::now() + FEED_TURN, None, false);
+        for (before, id) in order {
+            self.feed(id, view, &mut piece);
+            has_moved |= self.watches.get(&id).is_none_or(|watch| watch.next > before);
+            if has_moved && Instant::now() >= end {
+                break;
+            }
         }
+        has_moved
     }
 
-    /// Gives a watch that is behind its next piece of history.
-    fn feed(&mut self, id: u64, view: &View) {
+    /// Gives a watch that is behind its next piece of history. `last` is the piece of this view that was read last.
+    fn feed(&mut self, id: u64, view: &View, last: &mut Option<Piece>) {
         let Some(watch) = self.watches.get_mut(&id) else { return };
         if watch.out.capacity() == 0 {
             return;
@@ -385,13 +429,13 @@ impl Hub {
             let _ = out.try_send(Ok(gone));
             return self.remove(id);
         }
-        let Ok((changes, mut next)) = view.changes(watch.next, PIECE) else { return };
-        let mut concerned: Vec<&Change> = changes.iter().filter(|change| watch.wants(change)).collect();
-        let enough = prefix(&concerned, PIECE_BYTES);
-        if let Some(rest) = concerned.get(enough) {
-            next = rest.revision();
-            concerned.truncate(enough);
+        if last.as_ref().is_none_or(|piece| piece.first != watch.next) {
+            let read = view.changes_within(watch.next, PIECE, PIECE_BYTES).ok();
+            *last = read.map(|(changes, next)| Piece { first: watch.next, changes, next });
         }
+        let Some(piece) = last.as_ref() else { return };
+        let next = piece.next;
+        let concerned: Vec<&Change> = piece.changes.iter().filter(|change| watch.wants(change)).collect();
         let header = Some(ResponseHeader {
             cluster_id: self.cluster_id,
             member_id: self.member_id,

@@ -27,19 +27,6 @@ pub(super) fn events(changes: &[&Change], prev_kv: bool, view: &View, before: &m
     changes.iter().map(with_previous).collect()
 }
 
-/// How many of the changes, whole revisions, are about as large as `most`; at least one revision.
-pub(super) fn prefix(changes: &[&Change], most: usize) -> usize {
-    let mut bytes = 0;
-    for (at, change) in changes.iter().enumerate() {
-        let begins = at == 0 || changes[at - 1].revision() < change.revision();
-        if begins && bytes >= most {
-            return at;
-        }
-        bytes += change.event.encoded_len();
-    }
-    changes.len()
-}
-
 /// The response in pieces smaller than `most`, as far as single events are; all but the last say that more follows.
 pub(super) fn fragments(response: WatchResponse, most: usize) -> Vec<WatchResponse> {
     if response.encoded_len() < most || response.events.len() < 2 {
