@@ -73,7 +73,12 @@ impl View {
     ///
     /// # Errors
     /// When the storage fails.
-    pub fn changes_within(&self, first: i64, enough: usize, most_bytes: usize) -> io::Result<(Vec<Change>, i64)> {
+    pub fn changes_within(
+        &self,
+        first: i64,
+        enough: usize,
+        most_bytes: usize,
+    ) -> io::Result<(Vec<Change>, i64)> {
         let start = layout::record(At { main: first, sub: 0 });
         let end = layout::record(At { main: self.revision + 1, sub: 0 });
         let mut found: Vec<Change> = Vec::new();

@@ -47,7 +47,7 @@ pub use etcd::TABLES;
 pub use history::Change;
 pub use layout::Space;
 pub use lease::LeaseRecord;
-pub use overlay::{Backend, Memory, Overlay, Pairs};
+pub use overlay::{Backend, Memory, Overlay, Pairs, Visit};
 pub use restriction::{ClosedKeys, NamedRange, Restriction};
 pub use rights::{Caller, Rights};
 pub use state::State;

@@ -11,6 +11,9 @@ pub type Overlay = imbl::OrdMap<Bytes, Option<Bytes>>;
 /// Pairs in key order.
 pub type Pairs<'a> = Box<dyn Iterator<Item = io::Result<(Bytes, Bytes)>> + 'a>;
 
+/// Takes a key and its value.
+pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<()> + 'a;
+
 /// A stored ordered map at one moment. It does not change; a flush makes a new one.
 pub trait Backend: Send + Sync {
     /// The value of one key.
@@ -34,6 +37,14 @@ pub trait Backend: Send + Sync {
             visit(&pair?.0);
         }
         Ok(())
+    }
+
+    /// As [`Backend::scan`], for a caller that needs no copies of the pairs.
+    ///
+    /// # Errors
+    /// When the storage or `visit` fails.
+    fn each(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> io::Result<()> {
+        self.scan(start, end)?.try_for_each(|pair| pair.and_then(|(key, value)| visit(&key, &value)))
     }
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kv_api::{ErrorKind, mvccpb::KeyValue};
 
 use crate::{
-    Auth, Backend, OpError, Overlay,
+    Auth, Backend, OpError, Overlay, Visit,
     layout::{self, At, Generation, Record, Space},
     overlay::Merged,
 };
@@ -69,6 +69,27 @@ impl View {
     /// When the storage fails.
     pub fn pairs(&self) -> io::Result<impl Iterator<Item = io::Result<(Bytes, Bytes)>> + '_> {
         self.scan(&[], &[0xff])
+    }
+
+    /// Visits what [`View::pairs`] has, without copying it.
+    ///
+    /// # Errors
+    /// When the storage or `visit` fails.
+    pub fn each_pair(&self, visit: &mut Visit<'_>) -> io::Result<()> {
+        let mut changes = self.sealed.clone();
+        for (key, value) in &self.active {
+            changes.insert(key.clone(), value.clone());
+        }
+        let mut changes = changes.iter().peekable();
+        self.base.each(&[], &[0xff], &mut |key, value| {
+            let mut is_replaced = false;
+            while let Some((changed, new)) = changes.next_if(|(changed, _)| changed[..] <= *key) {
+                is_replaced = changed[..] == *key;
+                new.as_ref().map_or(Ok(()), |new| visit(changed, new))?;
+            }
+            if is_replaced { Ok(()) } else { visit(key, value) }
+        })?;
+        changes.try_for_each(|(key, value)| value.as_ref().map_or(Ok(()), |value| visit(key, value)))
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
@@ -149,5 +170,33 @@ pub(crate) fn pair(record: Record) -> KeyValue {
         version,
         value: record.value,
         lease,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Memory, State};
+
+    #[test]
+    fn visited_pairs_are_the_scanned_ones() {
+        // Each key has another mix of absent, deleted and present in the three layers.
+        let layer = |place: u8| -> Overlay {
+            let change = |key: u8| match key / place % 3 {
+                0 => None,
+                kind => Some((Bytes::from(vec![20, key]), (kind == 1).then(|| Bytes::from(vec![place])))),
+            };
+            (0..27).filter_map(change).collect()
+        };
+        let state = State::open(Arc::new(Memory::default().with(&layer(1)))).expect("memory");
+        let view = View { sealed: layer(3), active: layer(9), ..state.view().clone() };
+        let mut visited = Vec::new();
+        let mut visit = |key: &[u8], value: &[u8]| {
+            visited.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+            Ok(())
+        };
+        view.each_pair(&mut visit).expect("memory");
+        assert_eq!(visited, view.pairs().expect("memory").flatten().collect::<Vec<_>>());
+        assert_eq!(visited.len(), 13);
     }
 }

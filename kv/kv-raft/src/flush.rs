@@ -20,6 +20,8 @@ const MIN_KEPT: u64 = 100;
 /// The state is stored only while this much is free beside its changes: a store that does not fit takes all that is
 /// left. Until there is room again the log keeps what memory has.
 const ROOM_TO_STORE: u64 = 2 << 20;
+/// Large values are stored at this size, without waiting for the interval or for their number.
+const MAX_UNSTORED_BYTES: u64 = 64 << 20;
 /// So many changes between two stores are a burst; after it, when there are a tenth, memory is given back.
 const BURST: usize = 1_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -68,7 +70,10 @@ pub(crate) async fn run(node: Node) {
             return;
         }
         let due = (rested || stored == 0 && applied > 1) && seen != Some(applied);
-        if !due && unstored < tuning.max_unstored.max(1) {
+        if !due
+            && unstored < tuning.max_unstored.max(1)
+            && node.0.machine.unstored_bytes() < MAX_UNSTORED_BYTES
+        {
             continue;
         }
         stored_at = Instant::now();
@@ -81,8 +86,11 @@ pub(crate) async fn run(node: Node) {
             Err(_) => return,
         };
         seen = Some(applied);
-        let (safe, due) = cut(&node.0.options, stored, node.0.log.tail(node.0.options.kept_bytes), purged);
-        if due {
+        let tail = node.0.log.tail(node.0.options.kept_bytes);
+        let (safe, due) = cut(&node.0.options, stored, tail, purged);
+        // Once the log is larger than the state, another snapshot is the shorter way.
+        let is_worth_keeping = tail.0 <= node.live_bytes().unsigned_abs().max(node.0.options.kept_bytes * 2);
+        if due && !(is_worth_keeping && node.0.transfers.need(safe)) {
             purged = safe;
             if !purge(&node, safe).await {
                 return;

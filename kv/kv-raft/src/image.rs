@@ -20,16 +20,32 @@ pub fn pieces(view: &View) -> io::Result<impl Iterator<Item = io::Result<Bytes>>
             match pairs.next() {
                 None => break,
                 Some(Err(error)) => return Some(Err(error)),
-                Some(Ok((key, value))) => {
-                    piece.put_u32_le(key.len() as u32);
-                    piece.put_u32_le(value.len() as u32);
-                    piece.put_slice(&key);
-                    piece.put_slice(&value);
-                }
+                Some(Ok((key, value))) => put_pair(&mut piece, &key, &value),
             }
         }
         (!piece.is_empty()).then(|| Ok(piece.freeze()))
     }))
+}
+
+/// Passes the same pieces as [`pieces`] to `take`, with fewer copies.
+///
+/// # Errors
+/// When the storage or `take` fails.
+pub fn each_piece(view: &View, take: &mut dyn FnMut(Bytes) -> io::Result<()>) -> io::Result<()> {
+    let empty = || BytesMut::with_capacity(PIECE_BYTES + PIECE_BYTES / 16);
+    let mut piece = empty();
+    view.each_pair(&mut |key, value| {
+        put_pair(&mut piece, key, value);
+        if piece.len() < PIECE_BYTES { Ok(()) } else { take(std::mem::replace(&mut piece, empty()).freeze()) }
+    })?;
+    if piece.is_empty() { Ok(()) } else { take(piece.freeze()) }
+}
+
+fn put_pair(piece: &mut BytesMut, key: &[u8], value: &[u8]) {
+    piece.put_u32_le(key.len() as u32);
+    piece.put_u32_le(value.len() as u32);
+    piece.put_slice(key);
+    piece.put_slice(value);
 }
 
 /// The pairs of a piece.

@@ -34,6 +34,7 @@ mod space;
 mod statistics;
 mod succession;
 pub mod timing;
+mod transfers;
 mod tuning;
 mod types;
 

@@ -234,9 +234,7 @@ impl Machine {
             Image::View(view) => view,
         };
         let mut incoming = self.0.store.begin()?;
-        for piece in image::pieces(&view)? {
-            incoming.add(image::pairs(piece?)?)?;
-        }
+        image::each_piece(&view, &mut |piece| incoming.add(image::pairs(piece)?))?;
         incoming.finish()
     }
 }

@@ -25,6 +25,7 @@ use crate::{
     Image, Kind, Peer, TypeConfig,
     entry::{decode, decode_with_trailer, encode, encode_with_trailer},
     space::Space,
+    transfers::Transfers,
     types::{Snapshot, Vote},
 };
 
@@ -66,6 +67,7 @@ pub(crate) struct Network {
     /// Set once the log's core runs.
     pub(crate) directory: Arc<OnceLock<Directory>>,
     pub(crate) space: Arc<Space>,
+    pub(crate) transfers: Arc<Transfers>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -151,11 +153,14 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let Image::View(view) = snapshot.snapshot else {
             return Err(unreachable(io::ErrorKind::InvalidInput.into()));
         };
+        let transfer = self.network.transfers.begin(snapshot.meta.last_log_id.map_or(0, |id| id.index));
         let head = encode(&(vote, snapshot.meta)).map_err(unreachable)?;
         let peer = self.peer();
         tokio::select! {
             answer = self.network.transport.send_image(self.target, &peer, head, view) => {
-                decode(&answer.map_err(unreachable)?).map_err(unreachable)
+                let answer = answer.map_err(unreachable)?;
+                transfer.arrived();
+                decode(&answer).map_err(unreachable)
             }
             closed = cancel => Err(closed.into()),
         }

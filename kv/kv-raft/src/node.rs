@@ -37,6 +37,7 @@ use crate::{
     read, reconcile,
     space::{self, Space},
     timing::Timing,
+    transfers::Transfers,
     types::{Meta, Snapshot, Vote},
 };
 
@@ -125,6 +126,7 @@ pub(crate) struct Inner {
     pub(crate) succession: tokio::sync::Mutex<()>,
     pub(crate) log_writes: Arc<Writes>,
     pub(crate) space: Arc<Space>,
+    pub(crate) transfers: Arc<Transfers>,
     tasks: Mutex<JoinSet<()>>,
 }
 
@@ -146,8 +148,13 @@ impl Node {
     ) -> Result<Self, StartError> {
         let config = Arc::new(config(&options).map_err(StartError::Timing)?);
         let space = Arc::new(Space::new(id));
-        let network =
-            Network { transport: transport.clone(), directory: Arc::default(), space: space.clone() };
+        let transfers = Arc::<Transfers>::default();
+        let network = Network {
+            transport: transport.clone(),
+            directory: Arc::default(),
+            space: space.clone(),
+            transfers: transfers.clone(),
+        };
         let directory = network.directory.clone();
         let (log_writes, on_disk) = (log.writes(), log.reader());
         let raft = Raft::new(id, config, network, log, machine.clone())
@@ -171,6 +178,7 @@ impl Node {
             succession: tokio::sync::Mutex::default(),
             log_writes,
             space,
+            transfers,
             tasks,
         }));
         {
@@ -486,9 +494,20 @@ impl Node {
     /// A sentence for the caller.
     pub async fn install_image(&self, head: Bytes, collected: Collected) -> Result<Bytes, String> {
         let (vote, meta): (Vote, Meta) = read_in(&head)?;
+        let file = if let Collected::File(path) = &collected { Some(path.clone()) } else { None };
         let snapshot = Snapshot { meta, snapshot: Image::Collected(collected) };
         self.0.space.set_stalled(false);
-        reply(self.0.raft.install_full_snapshot(vote, snapshot).await)
+        let node = self.clone();
+        // In a task of its own, which cleans up even if the caller gives up.
+        let installing = tokio::spawn(async move {
+            let answer = reply(node.0.raft.install_full_snapshot(vote, snapshot).await);
+            // It still has this name if it was not needed, or came from a former leader.
+            if let Some(file) = file {
+                let _ = tokio::task::spawn_blocking(move || std::fs::remove_file(file)).await;
+            }
+            answer
+        });
+        installing.await.map_err(|error| error.to_string())?
     }
 
     /// Returns when the member stopped by itself: its disk failed, or it met a bug. The process must end then.

@@ -13,6 +13,8 @@ use std::{
 use bytes::Bytes;
 use redb::{BackendError, StorageBackend};
 
+use crate::late_close::LateClose;
+
 #[derive(Debug, Clone)]
 enum Step {
     Write(u64, Bytes),
@@ -25,11 +27,18 @@ enum Step {
 pub(crate) struct Deferring {
     file: Arc<dyn StorageBackend>,
     waiting: Arc<RwLock<VecDeque<Step>>>,
+    /// Dropped after `file`.
+    _last_handle: Option<Arc<LateClose>>,
 }
 
 impl Deferring {
     pub(crate) fn new(file: impl StorageBackend) -> Self {
-        Self { file: Arc::new(file), waiting: Arc::default() }
+        Self { file: Arc::new(file), waiting: Arc::default(), _last_handle: None }
+    }
+
+    /// Keeps another handle to the file for as long as it is used.
+    pub(crate) fn closed_by(self, handle: LateClose) -> Self {
+        Self { _last_handle: Some(Arc::new(handle)), ..self }
     }
 
     /// Performs what waits. Only when this succeeds is the last commit durable. One caller at a time.

@@ -6,7 +6,9 @@
 //! a rename. [`Store`] is the same over memory, for simulations.
 
 mod deferring;
+mod gathering;
 mod incoming;
+mod late_close;
 mod merge;
 mod redb_store;
 mod stored;

@@ -15,7 +15,10 @@ use std::{
 use kv_core::{Backend, Overlay};
 use redb::{Database, Durability, TableDefinition, backends::FileBackend};
 
-use crate::{Collected, Incoming, Pair, Store, deferring::Deferring, merge::merge, stored::Stored};
+use crate::{
+    Collected, Incoming, Pair, Store, deferring::Deferring, gathering::Gathering, late_close::LateClose,
+    merge::merge, stored::Stored,
+};
 
 pub(crate) const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("kv");
 
@@ -78,7 +81,8 @@ struct Open {
 impl Open {
     fn new(path: &Path, cache_bytes: usize, verify: bool) -> Result<Self, redb::DatabaseError> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
-        let file = Deferring::new(FileBackend::new(file)?);
+        let last_handle = LateClose::new(file.try_clone()?);
+        let file = Deferring::new(FileBackend::new(file)?).closed_by(last_handle);
         let mut builder = Database::builder();
         builder.set_cache_size(cache_bytes).set_check_integrity_on_open(verify);
         let database = Arc::new(RwLock::new(builder.create_with_backend(file.clone())?));
@@ -178,7 +182,9 @@ impl Store for RedbStore {
     fn begin(&self) -> io::Result<Box<dyn Incoming>> {
         let number = self.incoming.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(format!("{number}.incoming"));
-        let database = Database::builder().set_cache_size(self.cache_bytes.min(16 << 20)).create(&path);
+        let file = Gathering::create(&path)?;
+        let database =
+            Database::builder().set_cache_size(self.cache_bytes.min(16 << 20)).create_with_backend(file);
         let database = database.map_err(failed).inspect_err(|_| drop(fs::remove_file(&path)))?;
         Ok(Box::new(IncomingFile {
             path,

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use kv_core::{Backend, Pairs};
+use kv_core::{Backend, Pairs, Visit};
 use redb::{CompactionError, Database, ReadOnlyTable, ReadableDatabase as _};
 
 use crate::redb_store::{TABLE, failed};
@@ -93,11 +93,19 @@ impl Backend for Stored {
     }
 
     fn keys(&self, start: &[u8], end: &[u8], visit: &mut dyn FnMut(&[u8])) -> io::Result<()> {
+        self.each(start, end, &mut |key, _| {
+            visit(key);
+            Ok(())
+        })
+    }
+
+    fn each(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> io::Result<()> {
         let range =
             if start < end { self.read(|table| table.range(start..end).map_err(failed))? } else { None };
         guarded(|| {
             for pair in range.into_iter().flatten() {
-                visit(pair.map_err(failed)?.0.value());
+                let (key, value) = pair.map_err(failed)?;
+                visit(key.value(), value.value())?;
             }
             Ok(())
         })

@@ -19,6 +19,8 @@ use kv_api::internal::{
 use kv_client::connect::Channel;
 use kv_core::View;
 use kv_raft::{BoxFuture, Node, Peer, Transport, image};
+use kv_store::{Collected, Incoming};
+use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
@@ -33,6 +35,8 @@ const MAX_MESSAGE: usize = 256 << 20;
 const SILENT: Duration = Duration::from_secs(2);
 /// Larger appends carry entries, which are synced before they are answered: they measure a disk, not a network.
 const HEARTBEAT: usize = 256;
+/// Pieces of a state that arrive while the store writes one batch.
+const RECEIVED_PIECES: usize = 16;
 
 /// Calls other members.
 pub(crate) struct Wire {
@@ -218,7 +222,7 @@ impl Transport for Wire {
         Box::pin(async move {
             let (url, mut client) = self.client(to, peer)?;
             let _timed = self.peers.snapshots_sent.begin();
-            let (sender, receiver) = tokio::sync::mpsc::channel(4);
+            let (sender, receiver) = mpsc::channel(4);
             let first = SnapshotChunk { meta: head, cluster_id: self.cluster_id, to, ..Default::default() };
             let traffic = self.peers.with(to);
             let reading = tokio::task::spawn_blocking(move || send_pieces(&sender, first, &view, &traffic));
@@ -238,20 +242,33 @@ impl Transport for Wire {
 }
 
 fn send_pieces(
-    sender: &tokio::sync::mpsc::Sender<SnapshotChunk>,
+    sender: &mpsc::Sender<SnapshotChunk>,
     first: SnapshotChunk,
     view: &View,
     traffic: &Traffic,
 ) -> io::Result<()> {
     let gone = |_| io::Error::from(io::ErrorKind::BrokenPipe);
     sender.blocking_send(first).map_err(gone)?;
-    for piece in image::pieces(view)? {
-        let records = piece?;
+    image::each_piece(view, &mut |records| {
         let crc = crc32fast::hash(&records);
         traffic.sent(records.len());
-        sender.blocking_send(SnapshotChunk { records, crc, ..Default::default() }).map_err(gone)?;
-    }
+        sender.blocking_send(SnapshotChunk { records, crc, ..Default::default() }).map_err(gone)
+    })?;
     sender.blocking_send(SnapshotChunk { last: true, ..Default::default() }).map_err(gone)
+}
+
+/// Stores pieces up to the last one. Nothing is left of a state that breaks off before it.
+fn store_pieces(
+    mut incoming: Box<dyn Incoming>,
+    mut pieces: mpsc::Receiver<SnapshotChunk>,
+) -> io::Result<Collected> {
+    while let Some(chunk) = pieces.blocking_recv() {
+        if chunk.last {
+            return incoming.finish();
+        }
+        incoming.add(image::pairs(chunk.records)?)?;
+    }
+    Err(io::ErrorKind::UnexpectedEof.into())
 }
 
 /// Answers other members.
@@ -337,29 +354,27 @@ impl peer_server::Peer for PeerService {
         let first = self.piece(&mut chunks).await?;
         let (node, _) = self.check(first.cluster_id, first.to)?;
         let failed = |error: io::Error| Status::internal(error.to_string());
-        let mut incoming = node.begin_image().map_err(failed)?;
+        let incoming = node.begin_image().map_err(failed)?;
         let _timed = self.peers.snapshots_received.begin();
+        let ((sender, pieces), node) = (mpsc::channel(RECEIVED_PIECES), node.clone());
+        // A state that has arrived whole is installed even if the leader no longer waits.
+        let installing = tokio::spawn(async move {
+            let collected = tokio::task::spawn_blocking(move || store_pieces(incoming, pieces)).await??;
+            io::Result::Ok(node.install_image(first.meta, collected).await)
+        });
         loop {
             let chunk = self.piece(&mut chunks).await?;
-            if chunk.last {
-                break;
-            }
-            if crc32fast::hash(&chunk.records) != chunk.crc {
+            let is_last = chunk.last;
+            if !is_last && crc32fast::hash(&chunk.records) != chunk.crc {
                 return Err(Status::data_loss("a piece of the state was damaged on the way"));
             }
-            incoming = tokio::task::spawn_blocking(move || {
-                incoming.add(image::pairs(chunk.records)?)?;
-                Ok(incoming)
-            })
-            .await
-            .map_err(|_| Status::internal("storing panicked"))?
-            .map_err(failed)?;
+            // If storing failed, its task has the reason.
+            if sender.send(chunk).await.is_err() || is_last {
+                break;
+            }
         }
-        let collected = tokio::task::spawn_blocking(move || incoming.finish())
-            .await
-            .map_err(|_| Status::internal("storing panicked"))?
-            .map_err(failed)?;
-        Ok(Response::new(match node.install_image(first.meta, collected).await {
+        let installed = installing.await.map_err(|_| Status::internal("storing panicked"))?;
+        Ok(Response::new(match installed.map_err(failed)? {
             Ok(payload) => PeerReply { payload, error: String::new() },
             Err(error) => PeerReply { payload: Bytes::new(), error },
         }))

@@ -18,6 +18,7 @@ use sha2::{Digest as _, Sha256};
 /// What the new state keeps in memory of its file, and how many changes it gathers, while it is made.
 const CACHE_BYTES: usize = 128 << 20;
 const BATCH_SIZE: usize = 100_000;
+const BATCH_BYTES: usize = 64 << 20;
 
 /// Why a snapshot was not taken.
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +58,7 @@ pub(crate) fn restore(file: &Path, data_dir: &Path, dir: &Path, bump: i64) -> Re
     for table in TABLES {
         let take = &mut |key, value| {
             state.take(table, key, value)?;
-            if state.unsealed() >= BATCH_SIZE {
+            if state.unsealed() >= BATCH_SIZE || state.unstored_bytes() >= BATCH_BYTES {
                 let base = store.store(&state.seal())?;
                 state.stored(base);
             }

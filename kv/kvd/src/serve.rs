@@ -55,6 +55,9 @@ const HANDSHAKE_RECORD: u8 = 22;
 /// late, and a client with hundreds of watches cancels them together.
 const CANCELLED_EARLY: usize = 1000;
 
+/// Members send a snapshot in frames of this size: each frame takes a system call on either side.
+const PEER_FRAME: u32 = 512 << 10;
+
 /// Of each connection.
 const WRITE_BUFFER: usize = 4 * 1024;
 
@@ -335,14 +338,16 @@ async fn serve<H: Handler>(mut stream: Box<dyn Wire>, handler: H) {
 }
 
 async fn serve_http<H: Handler>(stream: Box<dyn Wire>, handler: H) {
-    let connections = handler.connections();
-    Box::pin(serve_boxed(stream, connections, Box::new(move |request| handler.handle(request)))).await;
+    let (connections, max_frame) = (handler.connections(), handler.lines().map(|_| PEER_FRAME));
+    Box::pin(serve_boxed(stream, connections, max_frame, Box::new(move |request| handler.handle(request))))
+        .await;
 }
 
 /// Not generic: hyper's server would be compiled for each kind of stream and handler, forty times.
 async fn serve_boxed(
     stream: Box<dyn Wire>,
     Connections { most_streams, ping_every, ping_timeout, min_ping_interval }: Connections,
+    max_frame: Option<u32>,
     handle: Box<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync>,
 ) {
     let stream = match min_ping_interval {
@@ -368,6 +373,7 @@ async fn serve_boxed(
         .max_pending_accept_reset_streams(CANCELLED_EARLY)
         .initial_connection_window_size(4 << 20)
         .initial_stream_window_size(1 << 20)
+        .max_frame_size(max_frame)
         .max_concurrent_streams(most_streams)
         .timer(TokioTimer::new())
         .keep_alive_interval(ping_every)

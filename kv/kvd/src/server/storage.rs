@@ -90,7 +90,7 @@ pub(super) fn defragment(flags: &StorageFlags, store: &dyn Store, view: &View) -
         return Ok(false);
     }
     let copy = store.begin().and_then(|mut copy| {
-        image::pieces(view)?.try_for_each(|piece| copy.add(image::pairs(piece?)?))?;
+        image::each_piece(view, &mut |piece| copy.add(image::pairs(piece)?))?;
         copy.finish()
     });
     // A full disk is no reason not to serve.

@@ -1,0 +1,74 @@
+//! The snapshots that a leader is sending. A follower goes on with the entries after its snapshot, so the log must keep
+//! them: otherwise it needs another one, and with a large state and steady writes it never catches up.
+
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+/// By then the log's core sends entries, and itself keeps those that the follower lacks.
+const AFTER_ARRIVAL: Duration = Duration::from_secs(2);
+
+/// The last index of each snapshot, and when it arrived.
+#[derive(Default)]
+pub(crate) struct Transfers(Mutex<Vec<(u64, Option<Instant>)>>);
+
+/// One on its way. Dropped before it has arrived, it needs no entries any more.
+pub(crate) struct Transfer<'a> {
+    all: &'a Transfers,
+    index: u64,
+}
+
+impl Transfers {
+    pub(crate) fn begin(&self, index: u64) -> Transfer<'_> {
+        self.current().push((index, None));
+        Transfer { all: self, index }
+    }
+
+    /// Whether purging up to this index would remove an entry that follows a snapshot.
+    pub(crate) fn need(&self, upto: u64) -> bool {
+        self.current().iter().any(|(index, _)| *index < upto)
+    }
+
+    fn current(&self) -> MutexGuard<'_, Vec<(u64, Option<Instant>)>> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|(_, arrived)| arrived.is_none_or(|at| at.elapsed() < AFTER_ARRIVAL));
+        all
+    }
+}
+
+impl Transfer<'_> {
+    pub(crate) fn arrived(&self) {
+        self.all.current().push((self.index, Some(Instant::now())));
+    }
+}
+
+impl Drop for Transfer<'_> {
+    fn drop(&mut self) {
+        let mut all = self.all.current();
+        if let Some(at) = all.iter().position(|transfer| *transfer == (self.index, None)) {
+            all.swap_remove(at);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_are_needed_until_shortly_after_a_snapshot_arrived() {
+        let transfers = Transfers::default();
+        let (failing, arriving) = (transfers.begin(10), transfers.begin(20));
+        tokio::time::advance(AFTER_ARRIVAL * 100).await;
+        assert!(transfers.need(11) && !transfers.need(10));
+        drop(failing);
+        arriving.arrived();
+        drop(arriving);
+        assert!(transfers.need(21) && !transfers.need(20));
+        tokio::time::advance(AFTER_ARRIVAL).await;
+        assert!(!transfers.need(21));
+    }
+}

@@ -1,0 +1,144 @@
+//! The file of a state on its way in. redb writes it page by page, in no order; here the pages are collected, and
+//! neighbours are written by one system call. Every other operation first writes what is collected.
+
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{self, IoSlice, Seek as _, SeekFrom, Write as _},
+    ops::Range,
+    os::unix::fs::FileExt as _,
+    path::Path,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use redb::StorageBackend;
+
+const MAX_COLLECTED: usize = 4 << 20;
+/// Of one system call. The kernel caches larger writes in larger units, which make later writes of one page dearer.
+const MAX_RUN: u64 = 256 << 10;
+
+#[derive(Debug)]
+pub(crate) struct Gathering(Mutex<Collector>);
+
+#[derive(Debug)]
+struct Collector {
+    file: File,
+    data: Vec<u8>,
+    /// Parts of `data` by their offset in the file. They do not overlap.
+    writes: BTreeMap<u64, Range<usize>>,
+}
+
+impl Gathering {
+    pub(crate) fn create(path: &Path) -> io::Result<Self> {
+        let file = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
+        Ok(Self(Mutex::new(Collector { file, data: Vec::new(), writes: BTreeMap::new() })))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Collector> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn flushed(&self) -> io::Result<MutexGuard<'_, Collector>> {
+        let mut collector = self.lock();
+        collector.flush()?;
+        Ok(collector)
+    }
+}
+
+impl Collector {
+    fn overlaps(&self, offset: u64, length: usize) -> bool {
+        let last = self.writes.range(..offset + length as u64).next_back();
+        last.is_some_and(|(start, part)| start + part.len() as u64 > offset)
+    }
+
+    /// After an error everything is still collected.
+    fn flush(&mut self) -> io::Result<()> {
+        let mut writes = self.writes.iter().peekable();
+        while let Some(&(&start, _)) = writes.peek() {
+            let (mut run, mut end) = (Vec::new(), start);
+            while let Some((_, part)) = writes.next_if(|(offset, _)| **offset == end && end - start < MAX_RUN)
+            {
+                run.push(IoSlice::new(&self.data[part.clone()]));
+                end += part.len() as u64;
+            }
+            write_run(&self.file, start, &mut run)?;
+        }
+        self.writes.clear();
+        self.data.clear();
+        Ok(())
+    }
+}
+
+fn write_run(mut file: &File, start: u64, mut run: &mut [IoSlice<'_>]) -> io::Result<()> {
+    file.seek(SeekFrom::Start(start))?;
+    while !run.is_empty() {
+        match file.write_vectored(run) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(written) => IoSlice::advance_slices(&mut run, written),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+impl StorageBackend for Gathering {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.flushed()?.file.metadata()?.len())
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.flushed()?.file.read_exact_at(out, offset)
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.flushed()?.file.set_len(length)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.flushed()?.file.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        if data.is_empty() {
+            return Ok(());
+        }
+        let mut collector = self.lock();
+        if collector.data.len() + data.len() > MAX_COLLECTED || collector.overlaps(offset, data.len()) {
+            collector.flush()?;
+        }
+        let start = collector.data.len();
+        collector.data.extend_from_slice(data);
+        collector.writes.insert(offset, start..start + data.len());
+        Ok(())
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.lock().flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_in_any_order_and_over_each_other_end_as_in_a_file() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let (path, mut model) = (dir.path().join("file"), vec![0_u8; 600 << 12]);
+        let file = Gathering::create(&path).expect("created");
+        file.set_len(model.len() as u64).expect("room");
+        let pages = (0..600).map(|number| (number * 131 % 600 * 4096, 4096));
+        let over = [(4096, 8192), (0, 4097), (4096, 1), (100, 0), (8192, 4096), (8192, 4096), (8191, 2)];
+        for (number, (offset, length)) in pages.chain(over).enumerate() {
+            let data = vec![(number % 255) as u8 + 1; length];
+            file.write(offset as u64, &data).expect("room");
+            model[offset..offset + length].copy_from_slice(&data);
+        }
+        let mut read = vec![0; model.len()];
+        file.read(0, &mut read).expect("reads");
+        assert!(read == model);
+        file.write(0, b"last").and_then(|()| file.close()).expect("room");
+        assert!(std::fs::read(&path).expect("reads").starts_with(b"last"));
+    }
+}

@@ -1,0 +1,26 @@
+//! The last handle to the state's file. Closing a file that was replaced frees its blocks and cached pages, which takes
+//! seconds for gigabytes. The last reader may be any request, or hold the state's lock, so a thread does that.
+
+use std::{fs::File, os::unix::fs::MetadataExt as _, thread};
+
+/// A smaller file is closed at once, so that its space is free when a defragmentation returns.
+const LARGE: u64 = 256 << 20;
+
+#[derive(Debug)]
+pub(crate) struct LateClose(Option<File>);
+
+impl LateClose {
+    pub(crate) fn new(file: File) -> Self {
+        Self(Some(file))
+    }
+}
+
+impl Drop for LateClose {
+    fn drop(&mut self) {
+        let Some(file) = self.0.take() else { return };
+        if file.metadata().is_ok_and(|file| file.nlink() == 0 && file.len() >= LARGE) {
+            // Without a thread it is closed here.
+            let _ = thread::Builder::new().spawn(move || drop(file));
+        }
+    }
+}
