@@ -22,7 +22,7 @@ pub use console::Console;
 pub use iso9660::iso;
 pub use plain::{Plain, Running};
 pub use refusal::{Refusal, bad_config, refusal};
-pub use registry::{Registry, busybox};
+pub use registry::{Registry, busybox, busybox_for};
 pub use release::Release;
 use test_kit::{Observation, Wait};
 pub use web::Web;
@@ -87,6 +87,14 @@ impl Workstation {
     /// Kubernetes' programs are not installed.
     pub fn add_kubernetes(&self) -> Result<PathBuf> {
         self.user().add_kubernetes()
+    }
+
+    /// Lets the ordinary user create arm64 machines.
+    ///
+    /// # Errors
+    /// There is no image for arm64.
+    pub fn add_arm64(&self) -> Result<()> {
+        self.user().add_beside_image(Release::arm64()?.dir())
     }
 
     /// The ordinary user's id.

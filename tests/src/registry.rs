@@ -85,14 +85,32 @@ impl Registry {
 /// # Errors
 /// There is no busybox, or no room.
 pub fn busybox(dir: &Path) -> Result<PathBuf> {
+    let program = ran(Command::new("sh").args(["-c", "command -v busybox"]))?.stdout_if_ok("busybox")?;
+    archive(dir, Path::new(program.trim()))
+}
+
+/// The same for `arm64` or `armhf`, in a subdirectory of that name.
+///
+/// # Errors
+/// `cargo xtask test --arch arm64` has not fetched it, or there is no room.
+pub fn busybox_for(dir: &Path, arch: &str) -> Result<PathBuf> {
+    let own = std::env::current_exe()?;
+    let program =
+        own.ancestors().map(|dir| dir.join(format!("references/busybox-{arch}"))).find(|it| it.exists());
+    archive(
+        &dir.join(arch),
+        &program.with_context(|| format!("no busybox for {arch}: `cargo xtask test --arch arm64`"))?,
+    )
+}
+
+fn archive(dir: &Path, program: &Path) -> Result<PathBuf> {
     let root = dir.join("root");
     let bin = root.join("bin");
     for dir in ["bin", "etc", "tmp"] {
         std::fs::create_dir_all(root.join(dir))?;
     }
     let names = ran(Command::new("busybox").arg("--list"))?.stdout_if_ok("busybox --list")?;
-    let program = ran(Command::new("sh").args(["-c", "command -v busybox"]))?.stdout_if_ok("busybox")?;
-    std::fs::copy(program.trim(), bin.join("busybox"))?;
+    std::fs::copy(program, bin.join("busybox"))?;
     for name in names.lines().filter(|name| *name != "busybox") {
         std::os::unix::fs::symlink("busybox", bin.join(name))?;
     }

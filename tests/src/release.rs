@@ -35,6 +35,15 @@ impl Release {
         Self::open(release.dir.with_file_name("metal")).context("run `cargo xtask image --flavor metal`")
     }
 
+    /// The directory `vm-arm64` beside the one under test.
+    ///
+    /// # Errors
+    /// There is none, or its manifest does not read.
+    pub fn arm64() -> Result<Self> {
+        Self::open(Self::find()?.dir.with_file_name("vm-arm64"))
+            .context("run `cargo xtask image --arch arm64`")
+    }
+
     fn open(dir: PathBuf) -> Result<Self> {
         let text = std::fs::read(dir.join("manifest.json")).context("the release has no manifest")?;
         Ok(Self { manifest: serde_json::from_slice(&text).context("the manifest does not parse")?, dir })

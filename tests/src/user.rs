@@ -78,6 +78,11 @@ impl User {
         Ok(programs)
     }
 
+    /// Makes a release that lies beside the image readable, still beside it.
+    pub(crate) fn add_beside_image(&self, release: &Path) -> Result<()> {
+        reachable(release, self.home.parent().context("a directory")?).map(drop)
+    }
+
     pub(crate) fn rmachine(&self) -> PathBuf {
         self.home.join(".local/bin/rmachine")
     }

@@ -1,6 +1,7 @@
 //! All system tests in one binary: each file a chapter.
 
 mod applications;
+mod arm64;
 mod bad_config;
 mod bad_input;
 mod changes;

@@ -1,5 +1,6 @@
 //! Machines that boot from their own disk, update and roll back.
 
+mod arm64;
 mod bare;
 mod boot_menu;
 mod disk_image;
@@ -74,16 +75,23 @@ impl Source {
     }
 
     fn publish(&self, version: &str, argument: &str) -> Result<()> {
-        let image = variant(&self.publisher, version, argument)?;
+        self.publish_image(&variant(&self.publisher, version, argument)?)
+    }
+
+    fn publish_image(&self, image: &str) -> Result<()> {
         let www = self.publisher.store().join("www").display().to_string();
-        let mut command = self.publisher.command(&["image", "publish", &www, "--image", &image]);
+        let mut command = self.publisher.command(&["image", "publish", &www, "--image", image]);
         system_tests::ran(command.env_remove("RMACHINE_SIGNING_KEY"))?.stdout_if_ok("image publish").map(drop)
     }
 }
 
 /// The directory of the release under test as another version, with a further kernel argument.
 fn variant(here: &Workstation, version: &str, argument: &str) -> Result<String> {
-    let (release, dir) = (Release::find()?, here.store().join(version));
+    variant_of(&Release::find()?, here, version, argument)
+}
+
+fn variant_of(release: &Release, here: &Workstation, version: &str, argument: &str) -> Result<String> {
+    let dir = here.store().join(version);
     let mut manifest: serde_json::Value =
         serde_json::from_slice(&fs::read(release.dir().join("manifest.json"))?)?;
     manifest["version"] = version.into();
