@@ -17,7 +17,10 @@ pub(crate) const CHECKED: &[&str] =
     &["engine/engine-runtime", "engine/engine-shim", "hostos/hostos-units", "machine/kvm-probe"];
 
 /// The unit tests that qemu-user cannot run, as crate and start of the name.
-const NEED_A_KERNEL: &[(&str, &str)] = &[];
+const NEED_A_KERNEL: &[(&str, &str)] = &[
+    // qemu-user does not pass `bpf` on.
+    ("engine-runtime", "cgroup::bpf::tests::the_kernel_accepts"),
+];
 
 /// Type-checks [`CHECKED`] and all that it uses.
 pub(crate) fn check() -> Result<()> {
