@@ -113,6 +113,10 @@ fn program(name: &str) -> Result<Command> {
     if name == "fleet-sim" {
         bench.arg("--start").arg(built.hostbox.with_file_name("kvd"));
     }
+    if name == "kv-bench" {
+        let etcd = crate::current_docker::debian13("debian13-etcd", &["etcd-server"], "usr/bin/etcd")?;
+        bench.arg("--etcd").arg(etcd);
+    }
     bench.env("PATH", setup::path_with_references());
     Ok(bench)
 }

@@ -2,7 +2,6 @@
 //! rounds; a ratio is ours to theirs.
 
 use std::{
-    collections::BTreeMap,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -10,9 +9,10 @@ use std::{
 use kv_client::{Client, Config};
 
 use crate::{
-    Load, LoadError, drive,
+    Load, LoadError, drive, floor,
     load::put_each,
     servers::{Servers, ServersError},
+    table::Table,
 };
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -59,39 +59,6 @@ impl Row {
     }
 }
 
-/// Figures by name, one list of rounds for each program.
-#[derive(Default)]
-struct Table {
-    names: Vec<(String, &'static str)>,
-    values: BTreeMap<(String, bool), Vec<f64>>,
-}
-
-impl Table {
-    fn add(&mut self, name: &str, aim: &'static str, is_ours: bool, value: f64) {
-        if !self.names.iter().any(|(known, _)| known == name) {
-            self.names.push((name.to_owned(), aim));
-        }
-        self.values.entry((name.to_owned(), is_ours)).or_default().push(value);
-    }
-
-    fn rows(&self) -> Vec<Row> {
-        let of = |name: &String, is_ours| median(self.values.get(&(name.clone(), is_ours)));
-        let row = |(name, aim): &(String, &'static str)| Row {
-            name: name.clone(),
-            elder: of(name, false),
-            ours: of(name, true),
-            aim,
-        };
-        self.names.iter().map(row).collect()
-    }
-}
-
-fn median(values: Option<&Vec<f64>>) -> f64 {
-    let mut values = values.cloned().unwrap_or_default();
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or(0.0)
-}
-
 /// Runs the whole plan.
 ///
 /// # Errors
@@ -120,14 +87,15 @@ pub async fn compare(plan: &Plan) -> Result<Vec<Row>, CompareError> {
     Ok(table.rows())
 }
 
-/// Only the writes of three members: puts of many clients, memory, catching up.
+/// Only the writes of three members: puts of one client and of many, memory, catching up.
 pub(crate) async fn compare_writes(plan: &Plan) -> Result<Vec<Row>, CompareError> {
     let mut table = Table::default();
     let both = [(&plan.elder, false), (&plan.ours, true)];
     for (program, is_ours) in both.repeat(plan.rounds) {
         let servers = Servers::start(program, 3, &plan.dir)?;
         ready(&servers).await?;
-        many_clients(plan, &servers.endpoints(), is_ours, &mut table).await?;
+        one_client(plan, &servers, &plan.dir, is_ours, &mut table).await?;
+        many_clients(plan, &servers, is_ours, &mut table).await?;
         drop(servers);
         let _ = std::fs::remove_dir_all(&plan.dir);
     }
@@ -138,18 +106,45 @@ pub(crate) async fn compare_writes(plan: &Plan) -> Result<Vec<Row>, CompareError
     Ok(table.rows())
 }
 
+async fn one_client(
+    plan: &Plan,
+    servers: &Servers,
+    dir: &Path,
+    is_ours: bool,
+    table: &mut Table,
+) -> Result<(), CompareError> {
+    let floor = floor::fdatasync(dir).map_err(|source| ServersError::Prepare { path: dir.into(), source })?;
+    table.add("fdatasync, p50 ms", "", is_ours, floor.p50_ms);
+    let (endpoints, before) = (servers.endpoints(), servers.syncs().await);
+    let figures = drive(&endpoints[..1], 1, Load::Put, 1, Duration::from_secs_f64(plan.secs)).await?;
+    let syncs = servers.syncs().await - before;
+    let mut add = |name: &str, aim, value| {
+        table.add(&format!("{}n put, 1 client, {name}", endpoints.len()), aim, is_ours, value);
+    };
+    add("p50 ms", "<= 1.0 x", figures.p50_ms);
+    add("times fdatasync", "", figures.p50_ms / floor.p50_ms);
+    add("syncs per put", "", syncs as f64 / figures.done.max(1) as f64);
+    Ok(())
+}
+
 async fn many_clients(
     plan: &Plan,
-    endpoints: &[String],
+    servers: &Servers,
     is_ours: bool,
     table: &mut Table,
 ) -> Result<(), LoadError> {
+    let (endpoints, secs) = (servers.endpoints(), Duration::from_secs_f64(plan.secs));
     let nodes = endpoints.len();
     for clients in [256, 1000] {
-        let figures = drive(endpoints, 16, Load::Put, clients, Duration::from_secs_f64(plan.secs)).await?;
-        let aim = if nodes == 3 { ">= 2 x" } else { "" };
-        table.add(&format!("{nodes}n put, {clients} clients, /s"), aim, is_ours, figures.per_second);
-        table.add(&format!("{nodes}n put, {clients} clients, p99 ms"), "", is_ours, figures.p99_ms);
+        let (started, before) = (Instant::now(), servers.cpu_time());
+        let figures = drive(&endpoints, 16, Load::Put, clients, secs).await?;
+        let cores = servers.cpu_time().saturating_sub(before).as_secs_f64() / started.elapsed().as_secs_f64();
+        let mut add = |name: &str, aim, value| {
+            table.add(&format!("{nodes}n put, {clients} clients, {name}"), aim, is_ours, value);
+        };
+        add("/s", if nodes == 3 { ">= 2 x" } else { "" }, figures.per_second);
+        add("p99 ms", "", figures.p99_ms);
+        add("CPU µs per put", "", cores * 1e6 / figures.per_second.max(1.0));
     }
     Ok(())
 }
@@ -173,15 +168,8 @@ async fn loads(
     add("idle memory, own share, MiB", "", own);
     let endpoints = servers.endpoints();
     let secs = Duration::from_secs_f64(plan.secs);
-    let before = servers.syncs().await;
-    let figures = drive(&endpoints[..1], 1, Load::Put, 1, secs).await?;
-    add("put, 1 client, p50 ms", "<= 1.0 x", figures.p50_ms);
-    add(
-        "put, 1 client, syncs per put",
-        "",
-        (servers.syncs().await - before) as f64 / figures.done.max(1) as f64,
-    );
-    many_clients(plan, &endpoints, is_ours, table).await?;
+    one_client(plan, &servers, dir, is_ours, table).await?;
+    many_clients(plan, &servers, is_ours, table).await?;
     let mut add = |name: &str, aim, value| table.add(&format!("{nodes}n {name}"), aim, is_ours, value);
     let figures = drive(&endpoints, 16, Load::Get { serializable: false }, 64, secs).await?;
     add("get, 64 clients, /s", if nodes == 3 { ">= 1.5 x" } else { "" }, figures.per_second);
@@ -198,7 +186,7 @@ async fn loads(
     Ok(())
 }
 
-async fn ready(servers: &Servers) -> Result<Duration, CompareError> {
+pub(crate) async fn ready(servers: &Servers) -> Result<Duration, CompareError> {
     let started = Instant::now();
     for endpoint in servers.endpoints() {
         let client = client(&[endpoint], Duration::from_secs(30))?;
@@ -212,7 +200,7 @@ async fn ready(servers: &Servers) -> Result<Duration, CompareError> {
     Ok(started.elapsed())
 }
 
-fn client(endpoints: &[String], limit: Duration) -> Result<Client, CompareError> {
+pub(crate) fn client(endpoints: &[String], limit: Duration) -> Result<Client, CompareError> {
     let mut config = Config::new(endpoints.iter().cloned());
     config.request_timeout = limit;
     Ok(Client::new(config)?)
@@ -344,23 +332,4 @@ async fn catch_up(
         started.elapsed().as_secs_f64() * 1000.0,
     );
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rows_are_medians_in_the_order_of_the_work() {
-        let mut table = Table::default();
-        for value in [3.0, 1.0, 2.0] {
-            table.add("b", "", false, value);
-            table.add("b", "", true, value * 2.0);
-        }
-        table.add("a", "", true, 1.0);
-        let rows = table.rows();
-        assert_eq!((rows[0].name.as_str(), rows[0].elder, rows[0].ours), ("b", 2.0, 4.0));
-        assert_eq!(rows[0].ratio(), 2.0);
-        assert_eq!((rows[1].name.as_str(), rows[1].elder, rows[1].ratio()), ("a", 0.0, 0.0));
-    }
 }

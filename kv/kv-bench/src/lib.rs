@@ -2,13 +2,20 @@
 //!
 //! Each load runs for a while with so many clients at once and ends in [`Figures`]; the program prints them as one
 //! line of JSON. The client shares the machine with the server, so compare only runs that alternate: without the name
-//! of a load, [`compare`] starts both servers in turn, on one node and on three, and prints a table.
+//! of a load, [`compare`] starts both servers in turn, on one node and on three, and prints a table. `soak`, `large`
+//! and `watchers` start members of one program, to find what breaks.
 
 mod compare;
 mod figures;
+mod floor;
+mod kubernetes;
+mod large;
 mod load;
+mod scale;
 mod servers;
 mod soak;
+mod table;
+mod watchers;
 
 use std::{ffi::OsString, process::ExitCode, time::Duration};
 
@@ -23,6 +30,9 @@ pub use soak::{Outcome, Soak, SoakError, soak};
 // Names of earlier releases.
 #[doc(hidden)]
 pub use soak::{Soak as Siege, SoakError as SiegeError, soak as siege};
+
+/// Of the benchmarks that only the program runs.
+type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Load an etcd or kvd and print one line of figures
 #[derive(Parser)]
@@ -40,6 +50,9 @@ struct Args {
     /// Compare only the writes of three members
     #[arg(long)]
     writes: bool,
+    /// Compare only a Kubernetes API server on each, or that too with --writes
+    #[arg(long)]
+    kubernetes: bool,
     /// Rounds of the comparison
     #[arg(long, default_value_t = 3)]
     rounds: usize,
@@ -50,7 +63,7 @@ struct Args {
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
     /// etcd's program
-    #[arg(long, alias = "elder", default_value = "etcd")]
+    #[arg(long, alias = "elder", default_value = "etcd", overrides_with = "etcd")]
     etcd: String,
     /// Our program [default: kvd beside this one]
     #[arg(long)]
@@ -107,6 +120,17 @@ enum Kind {
         #[arg(long, default_value_t = 256)]
         clients: u64,
     },
+    /// Fills a member of ours; then restart, backup, defragmentation and a new member, under writes
+    Large {
+        /// The disk needs three times as much
+        #[arg(long, default_value_t = 8.0)]
+        gigabytes: f64,
+    },
+    /// Three members of ours with watchers of one key; fails when one misses an event
+    Watchers {
+        #[arg(long, default_value_t = 10_000)]
+        clients: usize,
+    },
 }
 
 /// The command line, for help.
@@ -121,37 +145,49 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
         Ok(args) => args,
         Err(error) => error.exit(),
     };
-    let endpoints: Vec<String> = args.endpoints.split(',').map(str::to_owned).collect();
-    let Some(load) = args.load else { return run_compare(args) };
-    if let Kind::Soak { secs, rate, clients } = load {
-        let program = args.ours.unwrap_or_else(beside);
-        return run_soak(&Soak { program, secs, rate, clients, dir: scratch() });
-    }
-    let (load, clients, secs) = match load {
-        Kind::Put { clients, secs } => (Load::Put, clients, secs),
-        Kind::Get { clients, secs, serializable } => (Load::Get { serializable }, clients, secs),
-        Kind::Lease { clients, secs } => (Load::KeepAlive, clients, secs),
-        Kind::Watch { clients, secs } => (Load::Watch, clients, secs),
-        Kind::Fill { keys } => (Load::Fill { keys }, 32, 3600.0),
-        Kind::Soak { .. } => unreachable!("run above"),
-    };
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            eprintln!("error: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
-    match runtime.block_on(drive(&endpoints, args.conns, load, clients, Duration::from_secs_f64(secs))) {
-        Ok(figures) => {
-            println!("{}", figures.to_json());
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    match runtime.map_err(AnyError::from).and_then(|runtime| runtime.block_on(perform(&args))) {
+        Ok(()) => {
+            let _ = std::fs::remove_dir_all(scratch());
             ExitCode::SUCCESS
         }
         Err(error) => {
             eprintln!("error: {error}");
+            // A soak test that failed leaves the members' data to be compared.
+            if !matches!(args.load, Some(Kind::Soak { .. })) {
+                keep_only_logs();
+            }
             ExitCode::FAILURE
         }
     }
+}
+
+async fn perform(args: &Args) -> Result<(), AnyError> {
+    let program = args.ours.clone().unwrap_or_else(beside);
+    let load = async |load: Load, clients: usize, secs: f64| {
+        let endpoints: Vec<String> = args.endpoints.split(',').map(str::to_owned).collect();
+        let figures = drive(&endpoints, args.conns, load, clients, Duration::from_secs_f64(secs)).await;
+        figures.map(|figures| figures.to_json())
+    };
+    let figures = match args.load {
+        None => return run_compare(args, program).await,
+        Some(Kind::Put { clients, secs }) => load(Load::Put, clients, secs).await?,
+        Some(Kind::Get { clients, secs, serializable }) => {
+            load(Load::Get { serializable }, clients, secs).await?
+        }
+        Some(Kind::Lease { clients, secs }) => load(Load::KeepAlive, clients, secs).await?,
+        Some(Kind::Watch { clients, secs }) => load(Load::Watch, clients, secs).await?,
+        Some(Kind::Fill { keys }) => load(Load::Fill { keys }, 32, 3600.0).await?,
+        Some(Kind::Soak { secs, rate, clients }) => {
+            run_soak(&Soak { program, secs, rate, clients, dir: scratch() }).await?
+        }
+        Some(Kind::Large { gigabytes }) => large::run(&program, gigabytes, &scratch()).await?.to_string(),
+        Some(Kind::Watchers { clients }) => {
+            watchers::run(&program, clients.max(1), &scratch()).await?.to_string()
+        }
+    };
+    println!("{figures}");
+    Ok(())
 }
 
 /// kvd beside this program.
@@ -164,81 +200,53 @@ fn scratch() -> std::path::PathBuf {
     std::env::temp_dir().join(format!("kv-bench-{}", std::process::id()))
 }
 
-fn run_soak(plan: &Soak) -> ExitCode {
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            eprintln!("error: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
-    match runtime.block_on(soak(plan)) {
-        Ok(outcome) => {
-            let Outcome { done, errors, per_second, longest_gap_ms, stored_mib } = outcome;
-            let figures = serde_json::json!({
-                "done": done,
-                "errors": errors,
-                "per_second": per_second.round(),
-                "longest_gap_ms": longest_gap_ms,
-                "stored_mib": stored_mib,
-            });
-            println!("{figures}");
-            let _ = std::fs::remove_dir_all(&plan.dir);
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            // The members' logs stay to be read.
-            eprintln!("error: {error}");
-            ExitCode::FAILURE
-        }
+/// The members' data may be gigabytes.
+fn keep_only_logs() {
+    let Ok(entries) = std::fs::read_dir(scratch()) else { return };
+    for dir in entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()) {
+        let _ = std::fs::remove_dir_all(dir);
+    }
+    if std::fs::remove_dir(scratch()).is_err() {
+        eprintln!("hint: the members' logs are in {}", scratch().display());
     }
 }
 
-fn run_compare(args: Args) -> ExitCode {
-    let plan = Plan {
-        elder: args.etcd,
-        ours: args.ours.unwrap_or_else(beside),
-        rounds: args.rounds.max(1),
-        secs: args.secs,
-        keys: args.keys,
-        dir: scratch(),
-    };
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            eprintln!("error: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
-    let compared = runtime.block_on(async {
-        if args.writes { compare::compare_writes(&plan).await } else { compare(&plan).await }
+async fn run_soak(plan: &Soak) -> Result<String, SoakError> {
+    let Outcome { done, errors, per_second, longest_gap_ms, stored_mib } = soak(plan).await?;
+    let figures = serde_json::json!({
+        "done": done,
+        "errors": errors,
+        "per_second": per_second.round(),
+        "longest_gap_ms": longest_gap_ms,
+        "stored_mib": stored_mib,
     });
-    let _ = std::fs::remove_dir_all(&plan.dir);
-    match compared {
-        Ok(rows) if args.json => {
-            let fields: serde_json::Map<String, serde_json::Value> = rows
-                .iter()
-                .map(|row| {
-                    // `elder` is the key of earlier releases.
-                    let figures =
-                        serde_json::json!({"etcd": row.elder, "elder": row.elder, "ours": row.ours, "ratio": row.ratio()});
-                    (row.name.clone(), figures)
-                })
-                .collect();
-            println!("{}", serde_json::Value::Object(fields));
-            ExitCode::SUCCESS
-        }
-        Ok(rows) => {
-            println!("{:<44} {:>12} {:>12} {:>8}  aim", "", "etcd", "ours", "ratio");
-            for row in rows {
-                let ratio = row.ratio();
-                println!("{:<44} {:>12.2} {:>12.2} {ratio:>8.2}  {}", row.name, row.elder, row.ours, row.aim);
-            }
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("error: {error}");
-            ExitCode::FAILURE
-        }
+    Ok(figures.to_string())
+}
+
+async fn run_compare(args: &Args, ours: String) -> Result<(), AnyError> {
+    let (rounds, secs, keys) = (args.rounds.max(1), args.secs, args.keys);
+    let plan = Plan { elder: args.etcd.clone(), ours, rounds, secs, keys, dir: scratch() };
+    let mut rows = match (args.writes, args.kubernetes) {
+        (true, _) => compare::compare_writes(&plan).await?,
+        (false, true) => Vec::new(),
+        (false, false) => compare(&plan).await?,
+    };
+    if args.kubernetes {
+        rows.extend(kubernetes::compare(&plan).await?);
     }
+    if args.json {
+        let field = |row: Row| {
+            // `elder` is the key of earlier releases.
+            let figures = serde_json::json!({"etcd": row.elder, "elder": row.elder, "ours": row.ours, "ratio": row.ratio()});
+            (row.name, figures)
+        };
+        println!("{}", serde_json::Value::Object(rows.into_iter().map(field).collect()));
+        return Ok(());
+    }
+    println!("{:<44} {:>12} {:>12} {:>8}  aim", "", "etcd", "ours", "ratio");
+    for row in rows {
+        let ratio = row.ratio();
+        println!("{:<44} {:>12.2} {:>12.2} {ratio:>8.2}  {}", row.name, row.elder, row.ours, row.aim);
+    }
+    Ok(())
 }

@@ -60,7 +60,7 @@ pub async fn drive(
     connections[0].get("warm").await?;
     match load {
         Load::Watch => watch(&connections, clients, secs).await,
-        Load::Fill { keys } => fill(&connections, clients, keys).await,
+        Load::Fill { keys } => fill(&connections, clients, keys, 64).await,
         load => repeat(&connections, load, clients, secs).await,
     }
 }
@@ -157,7 +157,13 @@ async fn one(client: &Client, load: Load, key: String) -> bool {
     }
 }
 
-async fn fill(connections: &[Client], clients: usize, keys: usize) -> Result<Figures, LoadError> {
+/// Writes distinct keys with values of so many bytes, a hundred in a transaction.
+pub(crate) async fn fill(
+    connections: &[Client],
+    clients: usize,
+    keys: usize,
+    value: usize,
+) -> Result<Figures, LoadError> {
     let next = Arc::new(AtomicUsize::new(0));
     let begin = Instant::now();
     let mut running = JoinSet::new();
@@ -171,7 +177,7 @@ async fn fill(connections: &[Client], clients: usize, keys: usize) -> Result<Fig
                     return Ok(times);
                 }
                 let ops = (first..(first + 100).min(keys))
-                    .map(|n| op::put(format!("fill/{n:010}"), vec![b'v'; 64]));
+                    .map(|n| op::put(format!("fill/{n:010}"), vec![b'v'; value]));
                 let started = Instant::now();
                 client.txn(Txn::new().then(ops)).await?;
                 times.push(started.elapsed());

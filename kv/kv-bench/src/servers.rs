@@ -1,7 +1,6 @@
 //! Clusters to be measured: etcd's or ours, on free loopback ports, with their data on disk. Gone when dropped.
 
 use std::{
-    io::Read as _,
     net::TcpStream,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -29,57 +28,48 @@ pub enum ServersError {
     NotServing { program: String, limit: Duration, log: PathBuf },
 }
 
+/// Linux counts CPU time in hundredths of a second.
+const TICK: Duration = Duration::from_millis(10);
+
 struct Member {
-    program: String,
-    args: Vec<String>,
     log: PathBuf,
     client: String,
+    peer: String,
     child: Option<Child>,
+}
+
+impl Member {
+    /// A file of its process in `/proc`.
+    fn proc(&self, name: &str) -> Option<String> {
+        std::fs::read_to_string(format!("/proc/{}/{name}", self.child.as_ref()?.id())).ok()
+    }
+
+    /// The kind of memory that `smaps_rollup` has under this name, in MiB.
+    fn memory(&self, name: &str) -> Option<f64> {
+        let text = self.proc("smaps_rollup")?;
+        let kib = text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next())?;
+        Some(kib.parse::<f64>().ok()? / 1024.0)
+    }
 }
 
 /// A cluster of one program.
 pub(crate) struct Servers {
+    program: String,
+    dir: PathBuf,
     members: Vec<Member>,
+    /// How many of them bootstrapped the cluster.
+    initial: usize,
 }
 
 impl Servers {
     /// Starts `count` members of `program` with their data below `dir`.
     pub(crate) fn start(program: &str, count: usize, dir: &Path) -> Result<Self, ServersError> {
-        let prepare = |source| ServersError::Prepare { path: dir.into(), source };
-        std::fs::create_dir_all(dir).map_err(prepare)?;
-        let mut urls = Vec::new();
+        std::fs::create_dir_all(dir).map_err(|source| ServersError::Prepare { path: dir.into(), source })?;
+        let mut servers =
+            Self { program: program.to_owned(), dir: dir.into(), members: Vec::new(), initial: count };
         for _ in 0..count {
-            let (client, peer) = (free_port(), free_port());
-            urls.push((format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}")));
+            servers.add();
         }
-        let cluster: Vec<String> =
-            urls.iter().enumerate().map(|(at, (_, peer))| format!("m{at}={peer}")).collect();
-        let cluster = cluster.join(",");
-        let mut members = Vec::new();
-        for (at, (client, peer)) in urls.iter().enumerate() {
-            let data = dir.join(format!("m{at}")).to_string_lossy().into_owned();
-            let name = format!("m{at}");
-            let args = [
-                ("--name", name.as_str()),
-                ("--data-dir", &data),
-                ("--listen-client-urls", client),
-                ("--advertise-client-urls", client),
-                ("--listen-peer-urls", peer),
-                ("--initial-advertise-peer-urls", peer),
-                ("--initial-cluster", &cluster),
-                ("--log-level", "error"),
-                ("--quota-backend-bytes", "8589934592"),
-            ];
-            let args = args.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value.to_owned()]);
-            members.push(Member {
-                program: program.to_owned(),
-                args: args.collect(),
-                log: dir.join(format!("m{at}.log")),
-                client: client.clone(),
-                child: None,
-            });
-        }
-        let mut servers = Self { members };
         for at in 0..count {
             servers.boot(at)?;
         }
@@ -87,26 +77,52 @@ impl Servers {
         Ok(servers)
     }
 
+    /// Chooses the ports of one more member, without starting it. Returns its peer URL.
+    pub(crate) fn add(&mut self) -> String {
+        let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", free_port()));
+        let log = self.dir.join(format!("m{}.log", self.members.len()));
+        self.members.push(Member { log, client, peer: peer.clone(), child: None });
+        peer
+    }
+
+    fn args(&self, at: usize) -> impl Iterator<Item = String> {
+        let Member { log, client, peer, .. } = &self.members[at];
+        let cluster = self.members.iter().enumerate().map(|(at, member)| format!("m{at}={}", member.peer));
+        let flags = [
+            ("name", format!("m{at}")),
+            ("data-dir", log.with_extension("").display().to_string()),
+            ("listen-client-urls", client.clone()),
+            ("advertise-client-urls", client.clone()),
+            ("listen-peer-urls", peer.clone()),
+            ("initial-advertise-peer-urls", peer.clone()),
+            ("initial-cluster", cluster.collect::<Vec<_>>().join(",")),
+            ("initial-cluster-state", if at < self.initial { "new" } else { "existing" }.to_owned()),
+            ("log-level", "error".to_owned()),
+            ("quota-backend-bytes", (16_u64 << 30).to_string()),
+        ];
+        flags.into_iter().map(|(flag, value)| format!("--{flag}={value}"))
+    }
+
     pub(crate) fn endpoints(&self) -> Vec<String> {
         self.members.iter().map(|member| member.client.clone()).collect()
     }
 
-    /// Starts a member again on its data.
+    /// Starts a member, on its data if it has any.
     pub(crate) fn boot(&mut self, at: usize) -> Result<(), ServersError> {
-        let member = &mut self.members[at];
+        let member = &self.members[at];
         let log = std::fs::File::options()
             .create(true)
             .append(true)
             .open(&member.log)
             .map_err(|source| ServersError::Prepare { path: member.log.clone(), source })?;
-        let child = Command::new(&member.program)
-            .args(&member.args)
+        let child = Command::new(&self.program)
+            .args(self.args(at))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
             .spawn()
-            .map_err(|source| ServersError::Start { program: member.program.clone(), source })?;
-        member.child = Some(child);
+            .map_err(|source| ServersError::Start { program: self.program.clone(), source })?;
+        self.members[at].child = Some(child);
         Ok(())
     }
 
@@ -147,7 +163,7 @@ impl Servers {
             let address = member.client.trim_start_matches("http://");
             while TcpStream::connect(address).is_err() {
                 if Instant::now() > deadline {
-                    let (program, log) = (member.program.clone(), member.log.clone());
+                    let (program, log) = (self.program.clone(), member.log.clone());
                     return Err(ServersError::NotServing { program, limit, log });
                 }
                 std::thread::sleep(Duration::from_millis(50));
@@ -158,18 +174,23 @@ impl Servers {
 
     /// Memory of the largest member: resident, and its own share, in MiB.
     pub(crate) fn memory(&self) -> (f64, f64) {
-        let of = |member: &Member| {
-            let pid = member.child.as_ref()?.id();
-            let mut text = String::new();
-            std::fs::File::open(format!("/proc/{pid}/smaps_rollup")).ok()?.read_to_string(&mut text).ok()?;
-            let field = |name: &str| {
-                let line = text.lines().find(|line| line.starts_with(name))?;
-                line.split_whitespace().nth(1)?.parse::<f64>().ok()
-            };
-            Some((field("Rss:")? / 1024.0, field("Pss:")? / 1024.0))
-        };
-        let all = self.members.iter().filter_map(of);
+        let all = self.members.iter().filter_map(|member| member.memory("Rss:").zip(member.memory("Pss:")));
         all.fold((0.0, 0.0), |most, one| if one.0 > most.0 { one } else { most })
+    }
+
+    /// The most that a member has resident beside the pages of files, in MiB.
+    pub(crate) fn anonymous_memory(&self) -> f64 {
+        self.members.iter().filter_map(|member| member.memory("Anonymous:")).fold(0.0, f64::max)
+    }
+
+    /// Of the members that run, together.
+    pub(crate) fn cpu_time(&self) -> Duration {
+        let ticks = |member: &Member| {
+            let stat = member.proc("stat")?;
+            let user_and_system = stat.rsplit(')').next()?.split_whitespace().skip(11).take(2);
+            user_and_system.map(|ticks| ticks.parse::<u32>().ok()).sum::<Option<u32>>()
+        };
+        TICK * self.members.iter().filter_map(ticks).sum::<u32>()
     }
 
     /// Syncs of the log so far, summed over the members, from their metrics.

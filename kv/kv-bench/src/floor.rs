@@ -1,0 +1,33 @@
+//! What no store can be faster than: one small write that is synced.
+
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::fs::FileExt as _,
+    path::Path,
+    time::Instant,
+};
+
+use crate::Figures;
+
+const WRITES: usize = 300;
+/// About what the log takes for one put of the benchmark.
+const RECORD: usize = 352;
+
+/// Appends records to a file in `dir`, each with an `fdatasync`. The blocks are written beforehand, so that no sync
+/// waits for the file system's journal.
+pub(crate) fn fdatasync(dir: &Path) -> io::Result<Figures> {
+    let path = dir.join("floor");
+    let file = File::create(&path)?;
+    file.write_all_at(&vec![0; WRITES * RECORD], 0)?;
+    file.sync_all()?;
+    let (mut times, began) = (Vec::new(), Instant::now());
+    for number in 0..WRITES {
+        let started = Instant::now();
+        file.write_all_at(&[b'v'; RECORD], (number * RECORD) as u64)?;
+        file.sync_data()?;
+        times.push(started.elapsed());
+    }
+    let figures = Figures::new(times, 0, began.elapsed());
+    fs::remove_file(path).map(|()| figures)
+}

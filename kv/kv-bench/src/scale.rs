@@ -1,0 +1,70 @@
+//! What the tests of scale share: a client that keeps writing beside each step, and the figures of the steps.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::{Duration, Instant},
+};
+
+use kv_client::Client;
+use serde_json::{Map, Value, json};
+
+use crate::{AnyError, Figures, servers::Servers};
+
+/// Of each step.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(1800);
+
+/// The figures of each step by its name.
+#[derive(Default)]
+pub(crate) struct Steps(Map<String, Value>);
+
+impl Steps {
+    /// Runs `work` while `writer` puts one key after another. Records how long it took, how the puts fared, and the
+    /// largest member's memory at the end.
+    pub(crate) async fn run(
+        &mut self,
+        name: &str,
+        servers: &Servers,
+        writer: &Client,
+        work: impl Future<Output = Result<(), AnyError>>,
+    ) -> Result<(), AnyError> {
+        let (is_done, began) = (AtomicBool::new(false), Instant::now());
+        let writing = async {
+            let (mut times, mut errors) = (Vec::new(), 0);
+            while !is_done.load(Ordering::Relaxed) {
+                let started = Instant::now();
+                if writer.put("beside", vec![b'v'; 256]).await.is_err() {
+                    errors += 1;
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+                times.push(started.elapsed());
+            }
+            Figures::new(times, errors, began.elapsed())
+        };
+        let working = async {
+            let outcome = tokio::time::timeout(TIMEOUT, work).await;
+            is_done.store(true, Ordering::Relaxed);
+            (outcome, began.elapsed())
+        };
+        let (puts, (outcome, took)) = tokio::join!(writing, working);
+        outcome.unwrap_or_else(|late| Err(late.into())).map_err(|error| format!("{name}: {error}"))?;
+        let figures = json!({
+            "ms": took.as_millis() as u64,
+            "puts": puts.done,
+            "failed_puts": puts.errors,
+            "slowest_put_ms": puts.max_ms.round(),
+            "memory_mib": servers.memory().0.round(),
+        });
+        self.add(name, figures);
+        Ok(())
+    }
+
+    /// Also shows the figures at once, since a later step may fail.
+    pub(crate) fn add(&mut self, name: &str, figures: Value) {
+        eprintln!("{name}: {figures}");
+        self.0.insert(name.to_owned(), figures);
+    }
+
+    pub(crate) fn into_json(self) -> Value {
+        self.0.into()
+    }
+}

@@ -1,0 +1,116 @@
+//! Thousands of watchers of one key on three members: each on a stream of its own, as separate programs are, and all on
+//! one stream, as those of one Go client are. They resume in the past, and then see one put and a burst. Every watcher
+//! must get every version once and in order.
+
+use std::path::Path;
+
+use kv_client::{
+    Client,
+    pb::{WatchCreateRequest, WatchRequest, watch_client::WatchClient, watch_request::RequestUnion},
+};
+use serde_json::{Value, json};
+use tokio::{sync::watch, task::JoinSet};
+use tokio_stream::StreamExt as _;
+
+use crate::{
+    AnyError,
+    compare::{client, ready},
+    load::put_each,
+    scale::{Steps, TIMEOUT},
+    servers::Servers,
+};
+
+const CONNECTIONS: usize = 48;
+/// Versions of the key that a watcher has missed, each followed by so many other changes.
+const MISSED: usize = 10;
+const BETWEEN: usize = 200;
+const BURST: usize = 200;
+
+pub(crate) async fn run(program: &str, count: usize, dir: &Path) -> Result<Value, AnyError> {
+    let servers = Servers::start(program, 3, dir)?;
+    ready(&servers).await?;
+    let endpoints = servers.endpoints();
+    let (writer, mut steps) = (client(&endpoints, TIMEOUT)?, Steps::default());
+    let term = writer.status().await?.raft_term;
+    let connection = |at: usize| client(std::slice::from_ref(&endpoints[at % endpoints.len()]), TIMEOUT);
+    let connections = (0..CONNECTIONS).map(connection).collect::<Result<Vec<_>, _>>()?;
+    for (key, streams) in [("own streams", count), ("one stream", 1)] {
+        let first = writer.put(key, "").await?;
+        for _ in 1..MISSED {
+            put_each(&writer, 0..BETWEEN).await?;
+            writer.put(key, "").await?;
+        }
+        let mut watchers = Watchers { count, streams: JoinSet::new(), events: watch::Sender::new(0) };
+        for connection in connections.iter().cycle().take(streams) {
+            let request = WatchCreateRequest { key: key.into(), start_revision: first, ..Default::default() };
+            watchers.streams.spawn(follow(
+                connection.clone(),
+                request,
+                count / streams,
+                watchers.events.clone(),
+            ));
+        }
+        steps.run(&format!("{key}, resume"), &servers, &writer, watchers.have(MISSED)).await?;
+        let mut versions = MISSED;
+        for (name, puts) in [("one put", 1), ("burst", BURST)] {
+            versions += puts;
+            let delivered = async {
+                put_at_once(&writer, key, puts).await?;
+                watchers.have(versions).await
+            };
+            steps.run(&format!("{key}, {name}"), &servers, &writer, delivered).await?;
+        }
+    }
+    steps.add("cluster", json!({"watchers": count, "elections": writer.status().await?.raft_term - term}));
+    Ok(steps.into_json())
+}
+
+async fn put_at_once(client: &Client, key: &'static str, puts: usize) -> Result<(), kv_client::Error> {
+    let put = |_| {
+        let client = client.clone();
+        async move { client.put(key, vec![b'v'; 256]).await.map(drop) }
+    };
+    (0..puts).map(put).collect::<JoinSet<_>>().join_all().await.into_iter().collect()
+}
+
+struct Watchers {
+    count: usize,
+    streams: JoinSet<Result<(), AnyError>>,
+    /// How many all of them got together.
+    events: watch::Sender<usize>,
+}
+
+impl Watchers {
+    async fn have(&mut self, versions: usize) -> Result<(), AnyError> {
+        let (mut events, all) = (self.events.subscribe(), self.count * versions);
+        tokio::select! {
+            _ = events.wait_for(|events| *events >= all) => Ok(()),
+            Some(ended) = self.streams.join_next() => Err(ended?.err().unwrap_or_else(|| "a stream ended".into())),
+        }
+    }
+}
+
+/// Creates so many watches on one stream, and checks and counts their events.
+async fn follow(
+    client: Client,
+    request: WatchCreateRequest,
+    watches: usize,
+    events: watch::Sender<usize>,
+) -> Result<(), AnyError> {
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) };
+    let requests = tokio_stream::iter(vec![create; watches]).chain(tokio_stream::pending());
+    let mut responses = WatchClient::new(client.channel()).watch(requests).await?.into_inner();
+    let mut versions = vec![0; watches];
+    while let Some(response) = responses.message().await? {
+        let seen = versions.get_mut(response.watch_id as usize).filter(|_| !response.canceled);
+        let seen = seen.ok_or_else(|| format!("a watch was canceled: {}", response.cancel_reason))?;
+        for pair in response.events.iter().filter_map(|event| event.kv.as_ref()) {
+            *seen += 1;
+            if pair.version != *seen {
+                return Err(format!("a watcher got version {} instead of {seen}", pair.version).into());
+            }
+        }
+        events.send_modify(|events| *events += response.events.len());
+    }
+    Ok(())
+}
