@@ -85,7 +85,7 @@ impl ServerDriver {
 
     /// For a create that is resumed, and so not checked again.
     pub(crate) fn with_arch(mut self, arch: Arch) -> Self {
-        self.record.get_mut().arch = arch;
+        self.record.get_mut().set_arch(arch);
         self
     }
 
@@ -102,7 +102,7 @@ impl ServerDriver {
                     .hint(format!("choose a type for {wanted}, or leave out `--arch`: the type decides"))
                     .into());
             }
-            self.record.borrow_mut().arch = arch;
+            self.record.borrow_mut().set_arch(arch);
         }
         self.provider.check(call, machine)
     }
@@ -234,7 +234,7 @@ impl Driver for ServerDriver {
             if self.hostbox.is_some()
                 && let Some(arch) = host_arch(&shell, self.requested_arch)?
             {
-                self.record.borrow_mut().arch = arch;
+                self.record.borrow_mut().set_arch(arch);
             }
             Ok(shell)
         };

@@ -34,14 +34,12 @@ pub(crate) struct ServerRecord {
     ssh_key_path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     engine_port: Option<u16>,
-    #[serde(skip_serializing_if = "Arch::is_amd64")]
-    pub(crate) arch: Arch,
     /// Set once the server has run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) provider_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     provider_settings: Option<Value>,
-    /// The other keys of a record that docker-machine wrote.
+    /// The other keys of a record that docker-machine wrote, and `Arch`, which its plugins may have in any form.
     #[serde(flatten)]
     other: Map<String, Value>,
 }
@@ -59,6 +57,12 @@ impl ServerRecord {
 
     pub(crate) fn is_from_docker_machine(&self) -> bool {
         self.provider_settings.is_none()
+    }
+
+    pub(crate) fn set_arch(&mut self, arch: Arch) {
+        if !arch.is_amd64() {
+            self.other.insert("Arch".into(), arch.name().into());
+        }
     }
 
     pub(crate) fn has_server(&self) -> bool {

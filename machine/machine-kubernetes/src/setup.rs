@@ -70,11 +70,11 @@ pub fn survey(managers: &[Manager], version: Version, cancel: &Cancel) -> Result
 fn check(name: &str, facts: &Facts) -> Result<Arch> {
     let refuse =
         |problem: String, hint: String| Err(DriverError::check(format!("`{name}` {problem}")).hint(hint));
-    let upgrade =
-        format!("`rmachine upgrade {name}`, or on another system than ours `rmachine provision {name}`");
     match facts.arch {
         None => refuse("is neither amd64 nor arm64".into(), String::new()),
-        _ if !facts.has_kubed => refuse("runs a release without Kubernetes".into(), format!("run {upgrade}")),
+        _ if !facts.has_kubed => {
+            refuse("runs a release without Kubernetes".into(), format!("run `rmachine upgrade {name}`"))
+        }
         _ if !facts.has_rules => refuse(
             "has a kv whose rules let workers and readers open Kubernetes' keys".into(),
             format!(

@@ -13,7 +13,7 @@ use crate::shell::quote;
 use crate::{Shell, cloud_init, host, settings};
 
 pub(crate) const BIN: &str = "/opt/rmachine/bin";
-const UNIT: &str = "rmachine-engine.service";
+pub(crate) const UNIT: &str = "rmachine-engine.service";
 const DROP_INS: &str = "/etc/systemd/system/docker.service.d/";
 /// A host that shuts down may admit several logins before it is gone.
 const ATTEMPTS: u32 = 20;
@@ -105,13 +105,10 @@ fn install(
             // Only at the first installation: a swarm's constraints may rely on the name later.
             host::set_name(shell, session);
         }
-        None if shell.root(&format!("test -x {BIN}/hostbox")).is_ok() => {}
+        None if crate::has_daemons(shell) => {}
         None => require_hostbox(None)?,
     }
-    let link = format!(
-        "cd {BIN} && for name in $(./hostbox --list | grep -E '^(engine|kv|kube|fleet)'); do ln -sf hostbox $name; done && test -e engined"
-    );
-    shell.root(&link)?;
+    link_programs(shell)?;
     host::add_clients(shell, session);
     session.cancel.check()?;
     write_engine_files(shell, ignition, session)?;
@@ -119,6 +116,13 @@ fn install(
     shell.root(&format!("systemctl daemon-reload && systemctl enable {UNIT} && systemctl restart {UNIT}"))?;
     session.observer.notice(Event::Step("the engine is installed".into()));
     Ok(())
+}
+
+pub(crate) fn link_programs(shell: &Shell) -> Result<(), DriverError> {
+    let link = format!(
+        "cd {BIN} && for name in $(./hostbox --list | grep -E '^(engine|kv|kube|fleet)'); do ln -sf hostbox $name; done && test -e engined"
+    );
+    shell.root(&link).map(drop)
 }
 
 /// Nothing of a Docker that the host had before is lost.
@@ -144,17 +148,22 @@ fn write_engine_files(shell: &Shell, ignition: &[u8], session: &Session<'_>) -> 
     Ok(())
 }
 
-fn copy_program(shell: &Shell, program: &Path, session: &Session<'_>) -> Result<(), DriverError> {
+/// `false` if the host has it already.
+pub(crate) fn copy_program(
+    shell: &Shell,
+    program: &Path,
+    session: &Session<'_>,
+) -> Result<bool, DriverError> {
     let bytes = std::fs::read(program).map_err(|error| {
         DriverError::failed(format!("could not read {}", program.display())).source(error)
     })?;
     let digest = hex::encode(Sha256::digest(&bytes));
     let there = shell.root(&format!("sha256sum {BIN}/hostbox")).unwrap_or_default();
     if there.starts_with(&digest) {
-        return Ok(());
+        return Ok(false);
     }
     session.observer.notice(Event::Step(format!("copying {:.1} MB of programs", bytes.len() as f64 / 1e6)));
-    shell.write(&format!("{BIN}/hostbox"), 0o755, &bytes)
+    shell.write(&format!("{BIN}/hostbox"), 0o755, &bytes).map(|()| true)
 }
 
 /// Fails with the end of the engine's log unless its unit is active.

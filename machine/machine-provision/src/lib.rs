@@ -11,6 +11,7 @@ mod login;
 mod member;
 mod settings;
 mod shell;
+mod upgrade;
 
 pub use emulation::{Emulators, remove_emulators};
 pub use hostbox::{find_hostbox, host_arch, hostbox_for, require_hostbox};
@@ -18,3 +19,4 @@ pub use install::{check_engine, provision, provision_host};
 pub use login::{generate_login_key, read_private_key, replace_login_key, wait_for_login};
 pub use member::{install_member_units, write_member_files};
 pub use shell::Shell;
+pub use upgrade::{has_daemons, upgrade};

@@ -3,6 +3,7 @@
 //! Machines of one cluster take turns, and the first failure ends the upgrade of that cluster.
 
 mod coordinator;
+mod daemons;
 mod direct;
 mod own_disk;
 pub(crate) mod status;
@@ -67,20 +68,36 @@ struct Job<'a> {
 pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure> {
     let names = all_known(context, &args.names)?;
     let machines = names.iter().map(|name| Machine::load(context, name)).collect::<Result<Vec<_>, _>>()?;
-    machines.iter().try_for_each(check_upgradable)?;
-    let images = images_for(context, args, &machines)?;
+    let (mut programs, mut with_image) = (BTreeMap::new(), Vec::new());
+    for machine in &machines {
+        match daemons::program_for(machine)? {
+            Some(program) => drop(programs.insert(&machine.record.name, program)),
+            None => with_image.push(check_upgradable(machine).map(|()| machine)?),
+        }
+    }
+    if with_image.is_empty() && !args.image.is_empty() {
+        return Err(Failure::new("`--image` has no effect on a host with its own system")
+            .hint("leave it out: such a host gets the daemons that came with this rmachine")
+            .code(2));
+    }
+    let images = images_for(context, args, &with_image)?;
     let clusters = machines.iter().filter_map(|machine| machine.record.host_options.cluster.clone());
     let failed: BTreeMap<MachineName, Mutex<bool>> =
         clusters.map(|cluster| (cluster, Mutex::new(false))).collect();
     let spare = spare_machines(context, failed.keys())?;
 
     let upgrade = |name: &MachineName| {
-        let (machine, _lock) = locked(context, name)?;
+        let (mut machine, _lock) = locked(context, name)?;
         let alone = Mutex::new(false);
         let turn = machine.record.host_options.cluster.as_ref().and_then(|cluster| failed.get(cluster));
         let mut has_failed = turn.unwrap_or(&alone).lock().unwrap_or_else(PoisonError::into_inner);
         if *has_failed {
             return Err(Failure::new(format!("machine `{name}` is left as it is")));
+        }
+        if let Some(program) = programs.get(name) {
+            let result = daemons::upgrade(context, &mut machine, program, Duration::from_secs(args.timeout));
+            *has_failed = result.is_err();
+            return result;
         }
         let replaced = || Failure::new(format!("machine `{name}` was replaced meanwhile"));
         let (image, release) = images.get(&machine.driver.arch()).ok_or_else(replaced)?;
@@ -117,7 +134,7 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
 fn images_for(
     context: &Context,
     args: &Upgrade,
-    machines: &[Machine],
+    machines: &[&Machine],
 ) -> Result<BTreeMap<Arch, (Image, ReleaseId)>, Failure> {
     let mut images = BTreeMap::new();
     if args.image.len() > 1 {

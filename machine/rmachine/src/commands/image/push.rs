@@ -7,7 +7,6 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use hostos_api::Arch;
 use machine_types::MachineName;
 
 use crate::cluster;
@@ -15,7 +14,7 @@ use crate::commands::config::{Reach, reach};
 use crate::commands::each;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::machine::{Machine, all_known, known};
+use crate::machine::{all_known, known};
 use crate::progress::Printer;
 
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -53,7 +52,7 @@ pub(super) fn run(context: &Context, args: &Push) -> Result<std::process::ExitCo
 fn push(context: &Context, name: &MachineName, args: &Push, ids: &str) -> Result<(), Failure> {
     let printer = Printer::new(name);
     let reach = reach(context, name).map_err(|failure| failure.within(name.as_str()))?;
-    let images = &to_send(&reach, Machine::load(context, name)?.driver.arch(), args, ids, &printer);
+    let images = &to_send(&reach, args, ids, &printer);
     let list = images.join(", ");
     let there = self::ids(&mut client(&reach), &args.images);
     if there.is_ok_and(|there| there == ids) {
@@ -83,14 +82,18 @@ fn push(context: &Context, name: &MachineName, args: &Push, ids: &str) -> Result
 }
 
 /// An image of another architecture is sent, since the machine may emulate it, but never replaces one of its own.
-fn to_send(reach: &Reach, arch: Arch, args: &Push, ids: &str, printer: &Printer) -> Vec<String> {
+fn to_send(reach: &Reach, args: &Push, ids: &str, printer: &Printer) -> Vec<String> {
     let architecture = |line: &str| line.split_whitespace().nth(1).map(str::to_owned);
-    let mut images = Vec::new();
+    // The transfer reports an engine that does not answer.
+    let Ok(arch) = output(client(reach).args(["version", "--format", "{{.Server.Arch}}"])) else {
+        return args.images.clone();
+    };
+    let (arch, mut images) = (arch.trim(), Vec::new());
     for (index, image) in args.images.iter().enumerate() {
         let theirs = ids.lines().nth(index).and_then(architecture);
-        if let Some(theirs) = theirs.filter(|theirs| theirs != arch.name()) {
+        if let Some(theirs) = theirs.filter(|theirs| theirs != arch) {
             let there = self::ids(&mut client(reach), std::slice::from_ref(image)).ok();
-            if there.as_deref().and_then(architecture).is_some_and(|own| own == arch.name()) {
+            if there.as_deref().and_then(architecture).is_some_and(|own| own == arch) {
                 printer
                     .step(&format!("warning: keeps its own {image} for {arch}; the new one is for {theirs}"));
                 continue;
@@ -118,11 +121,11 @@ fn client(reach: &Reach) -> Command {
 
 /// The id and the architecture of each image at an engine, one image a line.
 fn ids(docker: &mut Command, images: &[String]) -> Result<String, Failure> {
-    docker
-        .args(["image", "inspect", "--format", "{{.Id}} {{.Architecture}}"])
-        .args(images)
-        .stdin(Stdio::null());
-    let child = docker.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    output(docker.args(["image", "inspect", "--format", "{{.Id}} {{.Architecture}}"]).args(images))
+}
+
+fn output(docker: &mut Command) -> Result<String, Failure> {
+    let child = docker.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let output = child
         .and_then(|mut child| wait(&mut child, INSPECT_TIMEOUT).and(child.wait_with_output()))
         .map_err(|error| no_client(&error))?;

@@ -185,5 +185,9 @@ fn an_existing_host_gets_the_daemons_of_its_architecture() {
     home.ok(&format!("{create} web"));
     assert_eq!(installed().as_deref(), Some(ARM_PROGRAM));
     home.ok("provision web");
+    let newer = [ARM_PROGRAM, b"newer"].concat();
+    std::fs::write(home.path("hostbox-arm64"), &newer).unwrap();
+    home.ok("upgrade web");
+    assert_eq!(installed(), Some(newer));
     assert_eq!(home.read_json("web/config.json")["Driver"]["Arch"], "arm64");
 }

@@ -38,6 +38,7 @@ fn a_cluster_on_ec2_works_and_is_closed_to_strangers() {
     assert!(output.contains("region eu-central-1") && output.contains("went away"), "{output}");
 
     hosts_are_provisioned(&cloud);
+    daemons_that_do_not_start_are_rolled_back(&cloud);
     an_overlay_carries_traffic(&cloud);
     let [a, b] = ["a", "b"].map(|name| cloud.ok(&format!("rmachine ip {name}")) + "/32");
     let sources = |port| cloud.sources("tag-key", "rmachine", port);
@@ -59,6 +60,14 @@ fn a_cluster_on_ec2_works_and_is_closed_to_strangers() {
     cloud.ok("rmachine rm -y a b");
     assert_eq!(cloud.ec2("DescribeInstances", "name"), ["terminated"; 2]);
     assert_eq!(cloud.ec2("DescribeSecurityGroups", "groupName"), ["default", "office"]);
+}
+
+fn daemons_that_do_not_start_are_rolled_back(cloud: &Cloud) {
+    let output = cloud
+        .ok("printf '#!/bin/sh\\nexit 1\\n' > broken; ! RMACHINE_HOSTBOX=broken rmachine upgrade -f a 2>&1");
+    assert!(output.contains("runs its old daemons again"), "{output}");
+    assert_eq!(cloud.ok("rmachine ssh a /opt/rmachine/bin/hostbox --list | grep -cx engined"), "1");
+    cloud.eventually("rmachine status --cluster prod");
 }
 
 fn hosts_are_provisioned(cloud: &Cloud) {

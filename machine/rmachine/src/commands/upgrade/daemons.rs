@@ -1,0 +1,38 @@
+//! Upgrades a host that has its own system: it gets this rmachine's daemons for its architecture, and is not restarted.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use machine_provision::{find_hostbox, has_daemons, host_arch, hostbox_for};
+
+use crate::cluster::daemons::shell;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::machine::Machine;
+use crate::progress::Printer;
+
+/// The program to install, if this is such a host.
+pub(super) fn program_for(machine: &Machine) -> Result<Option<PathBuf>, Failure> {
+    let login = machine.driver.has_own_ssh().then(|| shell(machine)).and_then(Result::ok);
+    let Some(login) = login.filter(has_daemons) else { return Ok(None) };
+    let arch = host_arch(&login, None)?.unwrap_or_else(|| machine.driver.arch());
+    let within = format!("machine `{}` cannot be upgraded", machine.record.name);
+    hostbox_for(find_hostbox().as_deref(), arch)
+        .map(Some)
+        .map_err(|error| Failure::from(error).within(&within))
+}
+
+pub(super) fn upgrade(
+    context: &Context,
+    machine: &mut Machine,
+    program: &Path,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let (login, printer) = (shell(machine)?, Printer::new(&machine.record.name));
+    machine.drive(context, &printer, timeout, |driver, session| {
+        let is_new = machine_provision::upgrade(&login, program, session)?;
+        driver.wait_ready(session)?;
+        printer.step(if is_new { "runs the new daemons" } else { "has these daemons already" });
+        Ok(())
+    })
+}
