@@ -1,6 +1,7 @@
 //! Machines of arm64, alone and beside x86 ones. Only `cargo xtask test --arch arm64` runs these.
 
 mod cluster;
+mod emulation;
 mod machine;
 
 use std::time::Duration;
