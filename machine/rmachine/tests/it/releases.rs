@@ -4,6 +4,7 @@ use std::fs;
 
 use boot_disk::BootDisk;
 use boot_disk::device::Device;
+use hostos_api::Arch;
 use machine_release::PublicKey;
 
 use crate::Workstation;
@@ -33,13 +34,49 @@ fn an_image_for_another_architecture_is_refused() {
     let (here, path) = with_image("host.raw");
     let release = boot_disk::testing::release(&here.store().join("arm"), "2.0.0").unwrap();
     let mut manifest = release.manifest().clone();
-    manifest.set_arch(hostos_api::Arch::Arm64);
+    manifest.set_arch(Arch::Arm64);
     fs::write(release.dir().join("manifest.json"), serde_json::to_vec(&manifest).unwrap()).unwrap();
     let refused =
         here.run(&["image", "disk", &path, "--arch", "amd64", "--image", &release.dir().to_string_lossy()]);
     let message = "image 2.0.0 is built for arm64 and cannot run on an amd64 machine";
     assert!(refused.code == 1 && refused.err.contains(message), "{}", refused.err);
     assert!(!fs::exists(&path).unwrap());
+}
+
+#[test]
+fn one_version_has_an_image_of_each_architecture() {
+    let (here, www) = with_image("www");
+    assert!(!here.ok(&["image", "ls"]).contains("ARCH"));
+    let arm = boot_disk::testing::release_for(Arch::Arm64, &here.store().join("arm"), "1.0.0").unwrap();
+    here.ok(&["image", "add", &arm.dir().to_string_lossy()]);
+    let list = here.ok(&["image", "ls"]);
+    assert!(list.contains(" amd64 ") && list.contains(" arm64 "), "{list}");
+
+    let publish = |arch| here.ok(&["image", "publish", &www, "--image", "1.0.0", "--arch", arch]);
+    assert_eq!(publish("arm64"), format!("stable vm-arm64 {}\n", arm.id()));
+    assert!(publish("amd64").starts_with("stable vm 1.0.0-"));
+    let lists_arm =
+        |index: &str| fs::read_to_string(format!("{www}/{index}")).unwrap().contains(&arm.id().digest);
+    assert!(lists_arm("arm64/stable.json") && !lists_arm("stable.json"));
+}
+
+#[test]
+fn an_arm64_machine_that_cannot_be_is_refused_before_it_is_recorded() {
+    let (here, amd) = with_image("build");
+    let arm = boot_disk::testing::release_for(Arch::Arm64, &here.store().join("arm"), "1.0.0").unwrap();
+    let arm = arm.dir().to_string_lossy();
+    let cases: [(&[&str], &str); 5] = [
+        (&["--arch", "arm64", "--qemu-image", &amd], "built for amd64 and cannot run on an arm64 machine"),
+        (&["--arch", "riscv64"], "use amd64 or arm64"),
+        (&["--arch", "arm64", "-d", "none", "--url", "tcp://127.0.0.1:1"], "`--arch` has no effect"),
+        (&["--qemu-image", &arm, "--qemu-program", "qemu-nope"], "apt install qemu-system-arm"),
+        (&["--qemu-image", &arm, "--qemu-program", "/bin/true", "--qemu-boot", "bios"], "has no BIOS"),
+    ];
+    for (flags, message) in cases {
+        let refused = here.run(&[&["create", "m"], flags].concat());
+        assert!(refused.code != 0 && refused.err.contains(message), "{flags:?}: {}", refused.err);
+        assert!(!here.store().join("machines/m").exists());
+    }
 }
 
 #[test]

@@ -199,6 +199,10 @@ impl Create {
             }
         }
         self.resources.check(kind.info())?;
+        if self.arch.is_some() && kind.info().scope == machine_driver::Scope::Record {
+            return Err(Failure::new(format!("`--arch` has no effect with the driver {}", self.driver))
+                .hint("leave it out: the engine exists already"));
+        }
         if kind.hypervisor().is_none() && !self.mount.is_empty() {
             return Err(Failure::new(format!("the driver `{}` has no `--mount`", self.driver))
                 .hint("copy the files with `rmachine scp -r`"));
