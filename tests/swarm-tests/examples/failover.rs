@@ -26,7 +26,7 @@ fn round() -> Duration {
     let lab = Lab::new().expect("a swarm can run here");
     let [manager, worker]: [Node; 2] = lab.swarm();
     manager.must(
-        "docker service create -d --no-resolve-image --mode global -p 8080:80 \
+        "docker service create -d --no-resolve-image --mode global --hostname '{{.Node.Hostname}}' -p 8080:80 \
          busybox sh -c 'hostname >/tmp/index.html; exec httpd -f -h /tmp'",
     );
     let address = manager.address;

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
@@ -33,11 +34,11 @@ impl Part {
         fs::create_dir_all(cargo::target_dir().join("bench"))?;
         fs::write(self.file(), "null")?;
         let figures = match self {
-            Self::Engine => by_name(&figures_of("engine-bench", "--only=life,many,image,logs,growth")?),
-            Self::Buildx => by_name(&serde_json::from_str(&cargo::output(buildx()?.arg("--json"))?)?),
+            Self::Engine => by_name(&figures_of(super::engine()?, &["--only=life,many,image,logs,growth"])?),
+            Self::Buildx => by_name(&figures_of(buildx()?, &[])?),
             Self::Ports => super::ports::for_targets()?,
-            Self::Kv => figures_of("kv-bench", "--writes")?,
-            Self::Fleet => figures_of("fleet-sim", "--machines=5000")?,
+            Self::Kv => figures_of(program("kv-bench")?, &["--writes", "--kubernetes"])?,
+            Self::Fleet => figures_of(program("fleet-sim")?, &["--machines=5000"])?,
             Self::Mesh => super::mesh::figures()?,
             Self::Kubernetes => super::kubernetes::figures()?,
             Self::Socket => super::socket::figures()?,
@@ -58,9 +59,9 @@ impl Part {
     }
 }
 
-fn figures_of(name: &str, flag: &str) -> Result<Value> {
-    let text = cargo::output(program(name)?.args(["--json", flag]))?;
-    serde_json::from_str(&text).with_context(|| format!("{name} printed no JSON"))
+fn figures_of(mut bench: Command, flags: &[&str]) -> Result<Value> {
+    let text = cargo::output(bench.arg("--json").args(flags))?;
+    serde_json::from_str(&text).with_context(|| format!("{} printed no JSON", bench.get_program().display()))
 }
 
 fn by_name(report: &Value) -> Value {
