@@ -1,0 +1,32 @@
+//! The stories that take minutes: certificates expire, nodes are lost, and API servers restart.
+
+use kube_tests::{Cluster, settings};
+
+#[test]
+fn three_managers_renew_certificates_and_survive_a_loss_and_a_restart() {
+    let mut settings = settings();
+    settings.certificate_seconds = Some(90);
+    let Some(cluster) = Cluster::start(3, 0, settings) else { return };
+    let story = cluster.story();
+    if story.run(&["nodes", "renewal"], 1) && story.run(&["autoscaler", "before-loss"], 2) {
+        cluster.power_off(&cluster.nodes[0]);
+        story.run(&["after-loss"], 1);
+        cluster.nodes[1..].iter().for_each(|node| cluster.power_off(node));
+        for node in &cluster.nodes {
+            node.power_on();
+            cluster.boot(node);
+        }
+        story.run(&["after-restart"], 1);
+    }
+    story.finish();
+}
+
+#[test]
+fn nodes_follow_their_machines_through_a_restore_an_upgrade_and_changes_of_role() {
+    let Some(cluster) = Cluster::start(1, 1, settings()) else { return };
+    let story = cluster.story();
+    if story.run(&["nodes"], 1) {
+        story.run(&["peers", "metrics-server", "machine-drain", "restore", "roles", "removal"], 1);
+    }
+    story.finish();
+}
