@@ -63,6 +63,40 @@ async fn pipelined_requests_all_get_responses() {
     assert!(reported.values().all(|events| *events == 1), "each is notified once");
 }
 
+/// More events are due at once than the hub hands out in a turn, for more watches than a stream's queue holds.
+#[tokio::test]
+async fn many_watches_get_every_event_once_and_in_order() {
+    const WATCHES: usize = 600;
+    const KEYS: usize = 100;
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (_member, client) = alone(dir.path()).await;
+    let create = WatchCreateRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let requests = tokio_stream::iter(vec![create; WATCHES]).chain(futures_util::stream::pending());
+    let mut responses =
+        WatchClient::new(client.channel()).watch(requests).await.expect("a stream").into_inner();
+    let mut next = async || {
+        let response = timeout(TIMEOUT, responses.message()).await.expect("nothing is lost");
+        response.expect("the stream holds").expect("and goes on")
+    };
+    for _ in 0..WATCHES {
+        assert!(next().await.created);
+    }
+    let key = |number: usize| format!("k{number}");
+    let puts = (0..KEYS).map(|number| kv_client::op::put(key(number), "v"));
+    client.txn(kv_client::Txn::new().then(puts)).await.expect("written");
+    client.put(key(KEYS), "v").await.expect("written");
+    let mut seen = vec![0; WATCHES];
+    while seen.iter().any(|events| *events <= KEYS) {
+        let response = next().await;
+        for pair in response.events.into_iter().filter_map(|event| event.kv) {
+            let seen = &mut seen[response.watch_id as usize];
+            assert_eq!(pair.key, key(*seen), "watch {}", response.watch_id);
+            *seen += 1;
+        }
+    }
+}
+
 #[tokio::test]
 async fn the_id_of_a_canceled_watch_does_not_come_back() {
     let dir = tempfile::tempdir().expect("temporary directory");
