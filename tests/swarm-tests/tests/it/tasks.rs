@@ -64,6 +64,20 @@ fn a_task_that_fails_says_why() {
 }
 
 #[test]
+fn a_node_that_cannot_execute_the_image_is_tried_once() {
+    let Some(lab) = Lab::new() else { return };
+    let [node] = lab.swarm();
+    node.must(
+        r"printf '\177ELF\2\2\1' > app && chmod +x app && tar -c app | docker import --platform linux/s390x - foreign",
+    );
+    node.must("docker service create -d --no-resolve-image --restart-delay 0s --name app foreign /app");
+    node.wait_for(
+        &format!("{} | cut -d, -f1", error_of("app")),
+        "no suitable node (unsupported platform on 1 node)\nunsupported platform: the image is for s390x",
+    );
+}
+
+#[test]
 fn logs_come_from_all_machines_and_follow_new_tasks() {
     let Some(lab) = Lab::new() else { return };
     let [manager, worker] = lab.swarm();
