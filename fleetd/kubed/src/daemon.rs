@@ -139,6 +139,14 @@ impl Daemon {
         if let Some(view) = view {
             running.managers.clone_from(&view.managers);
             running.save()?;
+            let own = self.member.node.address;
+            if self.member.is_manager
+                && view.managers.contains(&own)
+                && let Some(time) = history::data_time().filter(|time| view.data.get(&own) != Some(time))
+                && let Err(error) = store.report_data(own, time).await
+            {
+                tracing::warn!(error = %format!("{error:#}"), "could not report the age of kv's data; trying again");
+            }
         }
         self.forwarder.set_servers(&running.managers, self.member.node.address);
         let Some(cluster) = self.agree(&store, view).await? else {
@@ -201,7 +209,12 @@ impl Daemon {
         }
         let position = view.map(|view| view.position);
         (self.clock, self.position) = (now, position.or(self.position));
-        history::check(position, self.member.is_manager)
+        let data = if self.member.is_manager {
+            history::data_time().map(|time| [(self.member.node.address, time)].into())
+        } else {
+            view.map(|view| view.data.clone())
+        };
+        history::check(position, data.unwrap_or_default())
     }
 
     /// The newer of this node's settings and kv's. A manager also gives kv back those that a restore has lost.

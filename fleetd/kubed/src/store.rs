@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | `/_rmachine/cluster/public/kubernetes/settings` | [`Cluster`] | read |
 //! | `/_rmachine/cluster/public/kubernetes/api/ADDRESS` | the version with which that API server was last ready | read |
+//! | `/_rmachine/cluster/public/kubernetes/data/ADDRESS` | when that manager's kv got its data directory | read |
 //! | `/_rmachine/kubernetes/node/NAME` | the id of the machine that is this node | |
 //! | `/_rmachine/kubernetes/drained/ID` | empty: its pods have left, and it takes no new ones yet | |
 //! | `/_rmachine/kubernetes/restart` | empty, with a lease: an API server is about to restart | |
@@ -50,6 +51,8 @@ pub(crate) struct View {
     pub(crate) managers: Vec<Ipv4Addr>,
     /// Those of `managers` whose API server has ever been ready.
     pub(crate) api_servers: BTreeMap<Ipv4Addr, Version>,
+    /// What `managers` have reported with [`Store::report_data`].
+    pub(crate) data: BTreeMap<Ipv4Addr, i64>,
 }
 
 impl Store {
@@ -76,6 +79,9 @@ impl Store {
         let version = |address: &Ipv4Addr| {
             Some((*address, str::from_utf8(&pair(api_key(*address))?.value).ok()?.parse().ok()?))
         };
+        let data = |address: &Ipv4Addr| {
+            Some((*address, str::from_utf8(&pair(data_key(*address))?.value).ok()?.parse().ok()?))
+        };
         let (settings, header) = (pair(settings_key()), range.header.unwrap_or_default());
         let cluster = settings.map(|pair| Cluster::parse(&pair.value)).transpose();
         Ok(View {
@@ -83,6 +89,7 @@ impl Store {
             cluster: cluster.context("cannot use the settings in kv")?,
             written: settings.map_or(0, |pair| pair.mod_revision),
             api_servers: managers.iter().filter_map(version).collect(),
+            data: managers.iter().filter_map(data).collect(),
             managers,
         })
     }
@@ -129,6 +136,12 @@ impl Store {
         Ok(())
     }
 
+    /// Notes when a manager's kv got its data directory, by which workers notice a restore.
+    pub(crate) async fn report_data(&self, address: Ipv4Addr, time: i64) -> Result<()> {
+        self.client().put(data_key(address), time.to_string()).await?;
+        Ok(())
+    }
+
     /// Whether this manager is the one that may restart its API server now.
     pub(crate) async fn take_turn(&self) -> Result<bool> {
         if self.client().get(RESTART).await?.is_some() {
@@ -169,4 +182,8 @@ fn settings_key() -> String {
 
 fn api_key(address: Ipv4Addr) -> String {
     format!("{PUBLIC}api/{address}")
+}
+
+fn data_key(address: Ipv4Addr) -> String {
+    format!("{PUBLIC}data/{address}")
 }
