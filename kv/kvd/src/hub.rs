@@ -140,6 +140,8 @@ struct Hub {
     /// Responses larger than this are cut, for those who asked for that.
     most_bytes: usize,
     sent: u64,
+    /// Time spent on the history of new watches, since no request was waiting.
+    resuming: Duration,
 }
 
 /// Runs as long as the member does.
@@ -180,6 +182,9 @@ pub(crate) async fn run(
                 metrics.watching.pending.store(hub.pending(), Ordering::Relaxed);
             }
             Next::End => return,
+        }
+        if requests.is_empty() {
+            hub.resuming = Duration::ZERO;
         }
         hub.update_metrics(&metrics.watching);
     }
@@ -359,7 +364,12 @@ impl Hub {
         self.watches.insert(id, watch);
         if next < self.next {
             self.behind.insert(id);
-            self.feed(id, view, &mut None);
+            // When many resume at once, they wait for the next turn and share its reads.
+            if self.resuming < FEED_TURN {
+                let started = Instant::now();
+                self.feed(id, view, &mut None);
+                self.resuming += started.elapsed();
+            }
         } else {
             self.list(id);
         }
