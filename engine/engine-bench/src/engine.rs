@@ -4,6 +4,7 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -24,6 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Engine {
     dir: PathBuf,
     child: Child,
+    /// Opened once it answers: the main thread of Podman may later stay behind in a container's network.
+    network: Option<File>,
     ended: bool,
 }
 
@@ -77,8 +80,9 @@ impl Engine {
             .process_group(0)
             .spawn()
             .context("could not run unshare; is util-linux there?")?;
-        let mut engine = Self { dir: dir.to_owned(), child, ended: false };
+        let mut engine = Self { dir: dir.to_owned(), child, network: None, ended: false };
         engine.await_ready(program)?;
+        engine.network = Some(File::open(format!("/proc/{}/ns/net", engine.pid()))?);
         Ok(engine)
     }
 
@@ -116,9 +120,14 @@ impl Engine {
         self.child.id()
     }
 
+    /// A path of its network namespace.
+    pub(crate) fn network(&self) -> String {
+        format!("/proc/{}/fd/{}", std::process::id(), self.network.as_ref().map_or(-1, File::as_raw_fd))
+    }
+
     /// Runs `work` on a thread within the engine's network.
     pub(crate) fn in_network<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-        in_network_of(self.pid(), work)
+        in_network_at(&self.network(), work)
     }
 
     /// Creates a container of `busybox`; `settings` are fields of the request.
@@ -184,8 +193,11 @@ impl Drop for Engine {
 
 /// Runs `work` on a thread of its own within the network of a process.
 pub(crate) fn in_network_of<T: Send>(pid: u32, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-    let path = format!("/proc/{pid}/ns/net");
-    let network = File::open(&path).with_context(|| format!("could not open {path}"))?;
+    in_network_at(&format!("/proc/{pid}/ns/net"), work)
+}
+
+fn in_network_at<T: Send>(path: &str, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    let network = File::open(path).with_context(|| format!("could not open {path}"))?;
     std::thread::scope(|scope| {
         let thread = scope.spawn(move || {
             setns(network, CloneFlags::CLONE_NEWNET).context("could not enter the network")?;

@@ -29,7 +29,7 @@ impl Registry {
         )?;
         let log = File::create(dir.join("log"))?;
         let child = Command::new("nsenter")
-            .arg(format!("--net=/proc/{}/ns/net", engine.pid()))
+            .arg(format!("--net={}", engine.network()))
             .args(["docker-registry", "serve"])
             .arg(&config)
             .stdin(Stdio::null())
