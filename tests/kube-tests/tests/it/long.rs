@@ -4,9 +4,7 @@ use kube_tests::{Cluster, settings};
 
 #[test]
 fn three_managers_renew_certificates_and_survive_a_loss_and_a_restart() {
-    let mut settings = settings();
-    settings.certificate_seconds = Some(90);
-    let Some(cluster) = Cluster::start(3, 0, settings) else { return };
+    let Some(cluster) = Cluster::start(3, 0, settings()) else { return };
     let story = cluster.story();
     if story.run(&["nodes", "renewal"], 1) && story.run(&["autoscaler", "before-loss"], 2) {
         cluster.power_off(&cluster.nodes[0]);
