@@ -94,7 +94,16 @@ impl Workstation {
     /// # Errors
     /// There is no image for arm64.
     pub fn add_arm64(&self) -> Result<()> {
-        self.user().add_beside_image(Release::arm64()?.dir())
+        self.user().add_neighbour(Release::arm64()?.dir())
+    }
+
+    /// Lets the ordinary user run `rmachine fleetctl` and `rmachine kvctl`.
+    ///
+    /// # Errors
+    /// There is no `hostbox` beside `RMACHINE_BIN`.
+    pub fn add_cluster_clients(&self) -> Result<()> {
+        let rmachine = PathBuf::from(std::env::var_os("RMACHINE_BIN").context("set RMACHINE_BIN")?);
+        self.user().add_neighbour(&rmachine.with_file_name("hostbox"))
     }
 
     /// The ordinary user's id.

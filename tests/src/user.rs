@@ -78,9 +78,9 @@ impl User {
         Ok(programs)
     }
 
-    /// Makes a release that lies beside the image readable, still beside it.
-    pub(crate) fn add_beside_image(&self, release: &Path) -> Result<()> {
-        reachable(release, self.home.parent().context("a directory")?).map(drop)
+    /// Makes something that lies beside the image or rmachine readable, still beside it.
+    pub(crate) fn add_neighbour(&self, path: &Path) -> Result<()> {
+        reachable(path, self.home.parent().context("a directory")?).map(drop)
     }
 
     pub(crate) fn rmachine(&self) -> PathBuf {
