@@ -3,10 +3,10 @@
 use anyhow::{Result, ensure};
 use system_tests::{Config, Release, Workstation};
 
-use super::{Source, console, variant_of, wait_for_line};
+use super::{PANICS, Source, console, variant_of, wait_for_line};
 
 #[test]
-fn a_machine_refuses_an_amd64_release_and_updates_itself() -> Result<()> {
+fn a_machine_refuses_an_amd64_release_updates_itself_and_rolls_back() -> Result<()> {
     let (here, source) = (Workstation::unprivileged()?, Source::start()?);
     here.add_arm64()?;
     std::fs::copy(source.config(Config::default(), 1)?, here.home().join("config.ign"))?;
@@ -25,5 +25,7 @@ fn a_machine_refuses_an_amd64_release_and_updates_itself() -> Result<()> {
     wait_for_line(&["release 90.0.0", "in slot B$"], || console(&here, "m"))?;
     let seen = here.as_root("m", "uname -m; cat /proc/cmdline; ls -d /sys/firmware/efi")?;
     ensure!(seen.starts_with("aarch64\n") && seen.contains("story.good"), "{seen}");
-    Ok(())
+
+    source.publish_image(&variant_of(&Release::arm64()?, &source.publisher, "92.0.0", PANICS)?)?;
+    wait_for_line(&["release 90.0.0", "92.0.0", "rolled back on m: it crashed"], || console(&here, "m"))
 }
