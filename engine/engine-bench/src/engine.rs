@@ -169,6 +169,13 @@ impl Engine {
                 let _ = self.remove(&mut client, container["Id"].as_str().unwrap_or_default());
             }
         }
+        // Podman's monitors stay for five minutes after an exec, and would then create its directories again.
+        for helper in crate::memory::processes(self).unwrap_or_default() {
+            let is_monitor = fs::read(format!("/proc/{helper}/comm")).is_ok_and(|name| name == b"conmon\n");
+            if is_monitor && self.network.is_some() {
+                let _ = kill(Pid::from_raw(helper.cast_signed()), Signal::SIGKILL);
+            }
+        }
         let pid = Pid::from_raw(i32::try_from(self.pid()).expect("a process number fits"));
         let _ = kill(pid, Signal::SIGTERM);
         let end = Instant::now() + TIMEOUT;

@@ -11,11 +11,16 @@ use crate::engine::Engine;
 
 /// Mebibytes of all its processes.
 pub(crate) fn of(engine: &Engine) -> Result<f64> {
-    let own = mount_namespace(engine.pid()).context("the engine has no namespace")?;
-    let processes = fs::read_dir("/proc")?.flatten();
-    let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    let kibibytes: u64 = pids.filter(|pid| mount_namespace(*pid) == Some(own.clone())).filter_map(pss).sum();
+    let kibibytes: u64 = processes(engine)?.into_iter().filter_map(pss).sum();
     Ok(kibibytes as f64 / 1024.0)
+}
+
+/// The daemon and its helpers, while it runs.
+pub(crate) fn processes(engine: &Engine) -> Result<Vec<u32>> {
+    let own = mount_namespace(engine.pid()).context("the engine has no namespace")?;
+    let entries = fs::read_dir("/proc")?.flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    Ok(pids.filter(|pid| mount_namespace(*pid).as_ref() == Some(&own)).collect())
 }
 
 fn mount_namespace(pid: u32) -> Option<std::path::PathBuf> {
