@@ -439,7 +439,8 @@ impl Hub {
             let _ = out.try_send(Ok(gone));
             return self.remove(id);
         }
-        if last.as_ref().is_none_or(|piece| piece.first != watch.next) {
+        // A piece serves all watches that begin within it, and they all continue at its end.
+        if last.as_ref().is_none_or(|piece| !(piece.first..piece.next).contains(&watch.next)) {
             let read = view.changes_within(watch.next, PIECE, PIECE_BYTES).ok();
             *last = read.map(|(changes, next)| Piece { first: watch.next, changes, next });
         }
