@@ -199,7 +199,8 @@ impl Builder {
         let Some(here) = here else { return self.pull_image(name, platform) };
         let own = here.platform();
         let Ok(wanted) = Platform::parse(platform) else { return Ok(here.id) };
-        if let Some(image) = self.store.for_platform(here.clone(), &wanted) {
+        let fitting = self.store.for_platform(here.clone(), &wanted);
+        if let Some(image) = fitting.filter(|image| image.config.architecture == wanted.architecture) {
             return Ok(image.id);
         }
         match self.pull_image(name, platform) {

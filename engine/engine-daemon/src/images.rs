@@ -13,6 +13,13 @@ use super::events::attributes;
 use super::image_mounts::uses_image;
 use super::{BoxFuture, Daemon, blocking};
 
+/// Not found: clients pull the right one then.
+fn wrong_platform(name: &str, wanted: &Platform, own: &Platform) -> Error {
+    Error::missing(format!(
+        "image with reference {name} was found but does not match the specified platform: wanted {wanted}, actual: {own}"
+    ))
+}
+
 impl Daemon {
     /// The image store, for reading and for builds.
     pub fn image_store(&self) -> &Store {
@@ -24,19 +31,20 @@ impl Daemon {
         let image = self.store.lookup(name)?;
         let own = image.config.platform();
         if let Some(wanted) = platform.filter(|wanted| !wanted.runs(&own)) {
-            // Not found: clients pull the right one then.
-            return Err(Error::missing(format!(
-                "image with reference {name} was found but does not match the specified platform: wanted {wanted}, actual: {own}"
-            )));
+            return Err(wrong_platform(name, wanted, &own));
         }
         Ok(image)
     }
 
     /// As [`Self::image_for`], but of a build for several platforms it takes the one requested.
     pub(super) fn image_to_run(&self, name: &str, platform: Option<&Platform>) -> Result<Arc<Image>> {
-        let built =
-            platform.and_then(|wanted| self.store.for_platform(self.store.lookup(name).ok()?, wanted));
-        built.map_or_else(|| self.image_for(name, platform), Ok)
+        let Some(wanted) = platform else { return self.image_for(name, None) };
+        let named = self.store.lookup(name)?;
+        // Not every arm64 CPU runs 32-bit programs, and an emulated one is asked for to test that very architecture.
+        let is_meant =
+            |image: &Arc<Image>| wanted.architecture != "arm64" || image.config.architecture != "arm";
+        let found = self.store.for_platform(named.clone(), wanted).filter(is_meant);
+        found.ok_or_else(|| wrong_platform(name, wanted, &named.platform()))
     }
 
     /// The containers that are of an image or mount it, those of pods included.

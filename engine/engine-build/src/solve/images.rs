@@ -77,8 +77,12 @@ async fn find(
     let local = runner.store().lookup(name).ok();
     let wanted = platform.clone().unwrap_or_else(Platform::best_here);
     let usable = local.clone().filter(|_| !pull);
-    if let Some(image) = usable.and_then(|image| runner.store().for_platform(image, &wanted)) {
-        return Ok(image);
+    let usable = usable.and_then(|image| runner.store().for_platform(image, &wanted));
+    // A 32-bit image serves a named 64-bit platform only if the registry has none better.
+    let is_meant =
+        |image: &&Arc<Image>| platform.is_none() || image.config.architecture == wanted.architecture;
+    if let Some(image) = usable.as_ref().filter(is_meant) {
+        return Ok(image.clone());
     }
     let pulled = async {
         let reference = Reference::parse(name).map_err(|error| error.to_string())?.with_default_tag();
@@ -89,7 +93,7 @@ async fn find(
     match (pulled.await, local) {
         // An image that was built here for another platform is all there is by this name.
         (Err(_), Some(image)) if !pull && platform.is_none() => Ok(image),
-        (pulled, _) => pulled,
+        (pulled, _) => pulled.or_else(|error| usable.ok_or(error)),
     }
 }
 

@@ -71,6 +71,9 @@ fn each_platform_has_its_own_files() {
     user.prints("docker build -o type=oci,dest=oci.tar c", false, &["\"oci\" is not supported"]);
     user.prints("docker build --cache-to type=local,dest=cache c", false, &["use type=inline"]);
 
+    user.must("docker build --platform linux/arm/v7 -t narrow c");
+    user.prints("docker create --pull never --platform linux/arm64 narrow", false, &["actual: linux/arm/v7"]);
+
     user.write("classic/Dockerfile", "FROM scratch\nCOPY Dockerfile /\n");
     for arch in ["amd64", "arm64"] {
         let build = format!("DOCKER_BUILDKIT=0 docker build -q --platform {arch} classic");

@@ -21,13 +21,17 @@ const BUILD: &str = r#"
     printf '%s\n' 'services:' '  one: {image: foreign, platform: linux/arm64, network_mode: none}' >app/compose.yaml
     docker compose -f app/compose.yaml run --rm -T one uname -m"#;
 
+const RESTARTED: &str = "
+    for _ in $(seq 60); do docker exec kept uname -m && break; sleep 1; done
+    docker inspect -f '{{.RestartCount}}' kept";
+
 /// What tonistiigi/binfmt does: it mounts binfmt_misc itself, registers an emulator of its own, and unmounts.
 const INSTALLER: &str = r#"
     docker import root.tar native >&2
     docker run --rm --privileged -v /opt/kept:/kept native sh -ec '
-        cp /kept/aarch64-binfmt-P /qemu-aarch64; at=/proc/sys/fs/binfmt_misc
+        cp /kept/aarch64-binfmt-P /; at=/proc/sys/fs/binfmt_misc
         mount -t binfmt_misc binfmt_misc $at
-        printf %s ":qemu-aarch64:M:18:\xb7\x00::/qemu-aarch64:CFP" >$at/register
+        printf %s ":qemu-aarch64:M:18:\xb7\x00::/aarch64-binfmt-P:CFP" >$at/register
         umount $at'"#;
 
 #[test]
@@ -43,7 +47,7 @@ fn one_setting_runs_and_builds_arm_images() -> Result<()> {
     // The emulators are there before the engine starts its containers.
     on(&here, "m", "docker run -d --name kept --init --restart always --network none foreign sleep 999")?;
     here.rmachine(&["restart", "m"])?;
-    let restarted = on(&here, "m", "docker exec kept uname -m; docker inspect -f '{{.RestartCount}}' kept")?;
+    let restarted = on(&here, "m", RESTARTED)?;
     ensure!(restarted.trim() == "aarch64\n0", "{restarted}");
 
     let run = || on(&here, "m", "docker run --rm --network none foreign uname -m");
