@@ -3,11 +3,15 @@
 use std::io;
 
 use bytes::Bytes;
-use kv_api::mvccpb::{Event, KeyValue, event::EventType};
+use kv_api::{
+    KeyRange,
+    mvccpb::{Event, KeyValue, event::EventType},
+};
 
 use crate::{
     View,
-    layout::{self, At, Record, Space},
+    layout::{self, At, Generation, Record, Space},
+    range::{bounds, old_bounds},
     view::pair,
 };
 
@@ -94,6 +98,42 @@ impl View {
             found.push(Change::new(Record::decode(at, &bytes)?));
         }
         Ok((found, self.revision + 1))
+    }
+
+    /// All changes of these v3 keys from revision `first` on, found through the index, so that the changes of other
+    /// keys cost nothing. `None` if the keys have more than `most` kept versions, or the changes more than `most_bytes`.
+    /// `first` must not be below [`View::compacted`].
+    ///
+    /// # Errors
+    /// When the storage fails.
+    pub fn changes_of(
+        &self,
+        keys: &KeyRange,
+        first: i64,
+        most: usize,
+        most_bytes: usize,
+    ) -> io::Result<Option<Vec<Change>>> {
+        let mut versions = Vec::new();
+        for (start, end) in [bounds(Space::V3, keys), old_bounds(Space::V3, keys)] {
+            for entry in self.scan(&start, &end)? {
+                if versions.len() == most {
+                    return Ok(None);
+                }
+                versions.push(Generation::decode(&entry?.1)?.at);
+            }
+        }
+        versions.retain(|at| at.main >= first);
+        versions.sort_unstable();
+        let (mut found, mut found_bytes) = (Vec::new(), 0);
+        for at in versions {
+            let record = self.record(at)?;
+            found_bytes += record.key.len() + record.value.len();
+            if found_bytes > most_bytes {
+                return Ok(None);
+            }
+            found.push(Change::new(record));
+        }
+        Ok(Some(found))
     }
 
     /// The pair as it was before the change, unless it was new or that version is compacted away.

@@ -167,7 +167,7 @@ pub(crate) fn bounds(space: Space, keys: &KeyRange) -> (Bytes, Bytes) {
     }
 }
 
-fn old_bounds(space: Space, keys: &KeyRange) -> (Bytes, Bytes) {
+pub(crate) fn old_bounds(space: Space, keys: &KeyRange) -> (Bytes, Bytes) {
     let start = |key: &[u8]| layout::old_start(space, key).freeze();
     match keys {
         KeyRange::One(key) => {

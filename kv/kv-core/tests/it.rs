@@ -238,6 +238,7 @@ impl Pair {
         }
         self.check_single_keys(view);
         self.check_history(view);
+        self.check_history_of_keys(view);
     }
 
     fn check_single_keys(&self, view: &View) {
@@ -246,6 +247,25 @@ impl Pair {
                 let request = RangeRequest { key: key(n), revision, ..Default::default() };
                 let found = view.range(&request).expect("kept").kvs.pop();
                 assert_eq!(found.as_ref(), self.model.worlds[revision as usize].get(&key(n)));
+            }
+        }
+    }
+
+    /// The index finds what a read of all history finds.
+    fn check_history_of_keys(&self, view: &View) {
+        use kv_api::KeyRange::{From, Half, One};
+        for first in [self.model.compacted.max(1), view.revision()] {
+            let (all, _) = view.changes(first, usize::MAX).expect("memory");
+            for keys in [One(key(1)), Half(key(2), key(5)), From(key(3))] {
+                let expected: Vec<_> =
+                    all.iter().filter(|it| keys.contains(it.key())).map(|it| &it.event).collect();
+                let find =
+                    |most, most_bytes| view.changes_of(&keys, first, most, most_bytes).expect("memory");
+                let found = find(usize::MAX, usize::MAX).expect("no limit");
+                assert_eq!(found.iter().map(|it| &it.event).collect::<Vec<_>>(), expected);
+                if let Some(fewer) = expected.len().checked_sub(1) {
+                    assert!(find(fewer, usize::MAX).is_none() && find(usize::MAX, 0).is_none());
+                }
             }
         }
     }

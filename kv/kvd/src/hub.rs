@@ -42,6 +42,8 @@ use response::{events, fragments};
 const PIECE: usize = 1000;
 /// Their bytes, as far as one revision has no more.
 const PIECE_BYTES: usize = 8 << 20;
+/// A watch that is further behind than a piece gets its events through the index, if its keys have no more versions.
+const FEW_VERSIONS: usize = 256;
 /// Events that synced watches get of one piece together.
 const MAX_EVENTS: usize = 50_000;
 /// How long watches that are behind are fed in one turn.
@@ -439,12 +441,19 @@ impl Hub {
             let _ = out.try_send(Ok(gone));
             return self.remove(id);
         }
-        // A piece serves all watches that begin within it, and they all continue at its end.
-        if last.as_ref().is_none_or(|piece| !(piece.first..piece.next).contains(&watch.next)) {
+        // A client resumes after its last event, which for quiet keys may be long ago.
+        let is_far_behind = self.next - watch.next > PIECE as i64;
+        let own = is_far_behind
+            .then(|| view.changes_of(&watch.keys, watch.next, FEW_VERSIONS, PIECE_BYTES).ok().flatten())
+            .flatten()
+            .map(|changes| Piece { first: watch.next, changes, next: view.revision() + 1 });
+        // Any other piece serves all watches that begin within it, and they all continue at its end.
+        if own.is_none() && last.as_ref().is_none_or(|piece| !(piece.first..piece.next).contains(&watch.next))
+        {
             let read = view.changes_within(watch.next, PIECE, PIECE_BYTES).ok();
             *last = read.map(|(changes, next)| Piece { first: watch.next, changes, next });
         }
-        let Some(piece) = last.as_ref() else { return };
+        let Some(piece) = own.as_ref().or(last.as_ref()) else { return };
         let next = piece.next;
         let concerned: Vec<&Change> = piece.changes.iter().filter(|change| watch.wants(change)).collect();
         let header = Some(ResponseHeader {

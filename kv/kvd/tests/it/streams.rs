@@ -98,6 +98,28 @@ async fn many_watches_get_every_event_once_and_in_order() {
 }
 
 #[tokio::test]
+async fn a_watch_of_quiet_keys_resumes_behind_a_long_history_of_others() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (_member, client) = alone(dir.path()).await;
+    client.put("quiet/a", "old").await.expect("written");
+    let first = client.put("quiet/b", "1").await.expect("written");
+    for _ in 0..11 {
+        let puts = (0..100).map(|_| client.put("busy", "v"));
+        futures_util::future::try_join_all(puts).await.expect("written");
+    }
+    client.delete("quiet/b").await.expect("deleted");
+    let options = kv_client::WatchOptions::prefix("quiet/").from_revision(first);
+    let mut watcher = client.watch(options).await.expect("a watch");
+    client.put("quiet/a", "new").await.expect("written");
+    let mut values = Vec::new();
+    while values.len() < 3 {
+        let watched = timeout(TIMEOUT, watcher.next()).await.expect("nothing is lost").expect("it goes on");
+        values.extend(watched.events.into_iter().filter_map(|event| event.kv).map(|pair| pair.value));
+    }
+    assert_eq!(values, ["1", "", "new"]);
+}
+
+#[tokio::test]
 async fn the_id_of_a_canceled_watch_does_not_come_back() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (_member, client) = alone(dir.path()).await;
