@@ -7,7 +7,7 @@ use hostos_api::Arch;
 use images::programs;
 
 use crate::workspace::{Package, Workspace};
-use crate::{cargo, cross, setup};
+use crate::{cargo, cross, current_docker, setup};
 
 const ARCH: Arch = Arch::Arm64;
 
@@ -20,6 +20,8 @@ pub(crate) const CHECKED: &[&str] =
 const NEED_A_KERNEL: &[(&str, &str)] = &[
     // qemu-user does not pass `bpf` on.
     ("engine-runtime", "cgroup::bpf::tests::the_kernel_accepts"),
+    // It makes up /proc/self/stat, with most fields zero.
+    ("kvd", "metrics::process::tests::a_process_knows_itself"),
 ];
 
 /// Type-checks [`CHECKED`] and all that it uses.
@@ -56,6 +58,9 @@ pub(crate) fn unit_tests(filters: &[String]) -> Result<()> {
         let left_out =
             NEED_A_KERNEL.iter().map(|(name, test)| format!(" - (package({name}) & test(/^{test}/))"));
         tests.arg("-E").arg(format!("all(){}", left_out.collect::<String>()));
+        // Debian 12's lacks `openat2`, through which the engine opens every path of a container.
+        let emulator =
+            current_docker::debian13("debian13-qemu", &["qemu-user"], &format!("usr/bin/{emulator}"))?;
         tests.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER", emulator);
     }
     tests.env("PATH", setup::path_with_references()).env("TESTS_MUST_RUN", "1").env("CARGO_INCREMENTAL", "0");
