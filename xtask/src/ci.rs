@@ -147,7 +147,7 @@ fn contract_tests(args: &Args, progress: &mut Progress) -> Result<()> {
 
 fn unit_tests(args: &Args, progress: &mut Progress) -> Result<()> {
     let units = progress.stage("unit tests", || build_and_run(UNIT, "not kind(test)", &args.flags()));
-    let mut examples = cargo::cargo(["test", "--quiet", "--workspace", "--doc"]);
+    let mut examples = cargo::cargo(["test", "--quiet", "--workspace", "--doc", "--"]);
     let examples = progress
         .stage("doc examples", || cargo::output(cargo::checked(examples.args(&args.filter))).map(drop));
     units.and(examples)
