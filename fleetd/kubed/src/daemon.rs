@@ -171,7 +171,7 @@ impl Daemon {
             }
         }
         let outcome = self.run_programs(&store, view, &cluster.settings, &mut running).await?;
-        self.notes.serial = cluster.settings.serial;
+        (self.notes.serial, self.notes.is_manager) = (cluster.settings.serial, self.member.is_manager);
         let version = cluster.settings.version;
         let missing = programs::missing(version, self.member.is_manager);
         if !missing.is_empty() {

@@ -25,6 +25,9 @@ const LONGEST_REASON: usize = 400;
 pub(crate) struct Notes {
     /// Of the settings that it has acted on.
     pub(crate) serial: u64,
+    /// The role that it has acted on.
+    #[serde(default)]
+    pub(crate) is_manager: bool,
     problem: Option<Problem>,
 }
 
@@ -70,6 +73,9 @@ async fn observe(status: &mut Status) -> Result<()> {
         (settings.as_ref().map(|it| it.version), running.api_server, running.kubelet);
     let mut daemon = match notes {
         Some(Notes { problem: Some(problem), .. }) => Some(problem),
+        Some(notes) if notes.is_manager != member.is_manager => {
+            Some(problem("kubed", "it has not applied the machine's new role yet", false))
+        }
         Some(notes) if settings.is_some_and(|it| it.serial == notes.serial) => None,
         _ => Some(problem("kubed", "it has not applied the settings yet", false)),
     };
