@@ -3,10 +3,16 @@
 use std::time::Duration;
 
 use kv_api::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
-use tokio::{sync::watch, task::JoinHandle, time::Instant};
+use tokio::{
+    sync::{mpsc, watch},
+    task::JoinHandle,
+    time::Instant,
+};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
 
 use crate::{Client, Error, Result, client::Kind};
 
@@ -42,13 +48,29 @@ impl Client {
 
     /// Renews a lease once; answers the remaining seconds, 0 when the lease is gone.
     pub async fn lease_keep_alive_once(&self, id: i64) -> Result<i64> {
-        let renew = |channel| async move {
-            let requests = tokio_stream::once(LeaseKeepAliveRequest { id });
-            let mut replies = Self::leases(channel).lease_keep_alive(requests).await?.into_inner();
-            let reply = replies.message().await?;
-            Ok(tonic::Response::new(reply.unwrap_or_default().ttl))
+        Ok(self.renew(id, None).await?.0)
+    }
+
+    /// Renews a lease on the stream of its last renewal if that still works, which costs a member far less than a call.
+    async fn renew(&self, id: i64, last: Option<Renewals>) -> Result<(i64, Renewals)> {
+        let request = LeaseKeepAliveRequest { id };
+        if let Some(mut stream) = last.filter(|stream| stream.turn == self.current().0)
+            && stream.requests.try_send(request).is_ok()
+            && let Ok(Ok(Some(reply))) =
+                tokio::time::timeout(self.request_timeout(), stream.replies.message()).await
+        {
+            return Ok((reply.ttl, stream));
+        }
+        let open = |channel| async move {
+            let (turn, (requests, queue)) = (self.current().0, mpsc::channel(1));
+            requests.try_send(request).expect("a new channel has room");
+            let mut replies =
+                Self::leases(channel).lease_keep_alive(ReceiverStream::new(queue)).await?.into_inner();
+            let reply =
+                replies.message().await?.ok_or_else(|| Status::unavailable("the stream has ended"))?;
+            Ok(tonic::Response::new((reply.ttl, Renewals { turn, requests, replies })))
         };
-        self.call(Kind::Read, renew).await
+        self.call(Kind::Read, open).await
     }
 
     /// Grants a lease and keeps it alive from now on.
@@ -71,6 +93,14 @@ impl Client {
         });
         LeaseKeeper { id, client: self.clone(), is_lost, task }
     }
+}
+
+/// An open stream of renewals.
+struct Renewals {
+    /// Of its endpoint; see [`Client::current`].
+    turn: usize,
+    requests: mpsc::Sender<LeaseKeepAliveRequest>,
+    replies: Streaming<LeaseKeepAliveResponse>,
 }
 
 /// A lease that lives as long as this value (and then until its TTL runs out).
@@ -114,15 +144,16 @@ impl Drop for LeaseKeeper {
 }
 
 async fn renew_until_lost(client: &Client, id: i64, ttl: Duration) {
-    let mut valid_until = Instant::now() + ttl;
+    let (mut valid_until, mut stream) = (Instant::now() + ttl, None);
     loop {
         let pause = ttl / 4;
         tokio::time::sleep(pause).await;
         loop {
             let sent = Instant::now();
             // An endpoint that says nothing must leave time to try another.
-            match tokio::time::timeout(pause.max(LEAST), client.lease_keep_alive_once(id)).await {
-                Ok(Ok(seconds)) if seconds > 0 => {
+            match tokio::time::timeout(pause.max(LEAST), client.renew(id, stream.take())).await {
+                Ok(Ok((seconds, open))) if seconds > 0 => {
+                    stream = Some(open);
                     valid_until = sent + Duration::from_secs(seconds as u64);
                     break;
                 }
