@@ -13,6 +13,8 @@ const GET: usize = 0;
 const SET: usize = 1;
 const LEASE: usize = 2;
 const WATCH: usize = 3;
+/// Keys in one response. The store counts the rest of the range for each page, so smaller ones cost more.
+const PAGE: i64 = 20_000;
 
 /// Requests to the store: their number, failures and total duration.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -80,9 +82,21 @@ impl Store {
         self.counted(GET, self.client.get_prefix(prefix)).await
     }
 
+    /// Reads in pages of one revision, so that no request of a large fleet outlasts the request timeout.
     pub(crate) async fn get_range(&self, first: String, end: String) -> Result<RangeResponse> {
-        let request = RangeRequest { key: first.into(), range_end: end.into(), ..Default::default() };
-        self.counted(GET, self.client.range(request)).await
+        let mut request =
+            RangeRequest { key: first.into(), range_end: end.into(), limit: PAGE, ..Default::default() };
+        let mut all = self.counted(GET, self.client.range(request.clone())).await?;
+        request.revision = all.header.map_or(0, |header| header.revision);
+        while all.more
+            && let Some(last) = all.kvs.last()
+        {
+            request.key = [&last.key[..], b"\0"].concat().into();
+            let page = self.counted(GET, self.client.range(request.clone())).await?;
+            all.more = page.more;
+            all.kvs.extend(page.kvs);
+        }
+        Ok(all)
     }
 
     pub(crate) async fn put(&self, key: String, value: String) -> Result<i64> {

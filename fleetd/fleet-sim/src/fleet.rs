@@ -18,11 +18,13 @@ use crate::manager::{Account, SimManager};
 /// Machines that share one connection to the store.
 const PER_CONNECTION: usize = 32;
 /// As the daemon's own default.
-const TTL: Duration = Duration::from_secs(5);
+pub(crate) const TTL: Duration = Duration::from_secs(5);
 
 /// The machines that live.
 pub(crate) struct Fleet {
     endpoints: Vec<String>,
+    /// fleet's `agent_ttl`.
+    pub(crate) ttl: Duration,
     connections: Vec<Registry>,
     /// Those of machines and schedulers, whose requests are counted.
     counted: Vec<Registry>,
@@ -38,6 +40,7 @@ impl Fleet {
     pub(crate) fn new(endpoints: &[String]) -> Result<Self> {
         Ok(Self {
             endpoints: endpoints.to_vec(),
+            ttl: TTL,
             connections: Vec::new(),
             counted: Vec::new(),
             machines: Vec::new(),
@@ -89,7 +92,7 @@ impl Fleet {
             neighbours: None,
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn(keep_registered(registry, id, record, TTL, lease_in));
+        tasks.spawn(keep_registered(registry, id, record, self.ttl, lease_in));
         tasks.spawn(agent.run());
         self.machines.push(Some(tasks));
         Ok(())
@@ -119,7 +122,7 @@ impl Fleet {
     pub(crate) fn scheduler_on(&self, name: &str, registry: Registry) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         let interval = Duration::from_secs(2);
-        tasks.spawn(schedule(registry, name.to_owned(), interval, TTL, Arc::new(Metrics::default())));
+        tasks.spawn(schedule(registry, name.to_owned(), interval, self.ttl, Arc::new(Metrics::default())));
         tasks
     }
 }
@@ -171,7 +174,11 @@ impl Observer {
         while !is_so(self) {
             let left = limit.saturating_sub(began.elapsed());
             let Ok(changes) = tokio::time::timeout(left, self.watch.next()).await else {
-                bail!("after {limit:?} it is not so: {what}; {} units run", self.running.len());
+                bail!(
+                    "after {limit:?} it is not so: {what}; {} units run on {} machines",
+                    self.running.len(),
+                    self.machines
+                );
             };
             changes?.changes.into_iter().for_each(|change| self.learn(change));
         }

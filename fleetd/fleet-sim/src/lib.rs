@@ -16,6 +16,7 @@ mod store;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser as _};
 
@@ -56,23 +57,34 @@ pub struct Options {
     pub store: Vec<u32>,
 }
 
+/// Measure a fleet of simulated machines
+#[derive(clap::Parser)]
+#[command(name = "fleet-sim", version)]
+struct CommandLine {
+    #[command(flatten)]
+    options: Options,
+    /// fleet's agent_ttl; each machine renews its lease four times within it
+    #[arg(long, value_name = "SECONDS", default_value_t = fleet::TTL.as_secs(), value_parser = clap::value_parser!(u64).range(2..=120))]
+    agent_ttl: u64,
+}
+
 /// The definition of the command line, for help, man pages and completions.
 #[must_use]
 pub fn command() -> clap::Command {
-    Options::command()
+    CommandLine::command()
 }
 
 /// Simulates and prints.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
-    let options = match Options::try_parse_from(args) {
-        Ok(options) => options,
+    let CommandLine { options, agent_ttl } = match CommandLine::try_parse_from(args) {
+        Ok(line) => line,
         Err(error) => {
             let _ = error.print();
             return ExitCode::from(u8::from(error.use_stderr()) * 2);
         }
     };
-    match start(&options) {
+    match start(&options, Duration::from_secs(agent_ttl)) {
         Ok(figures) if options.json => {
             let mut figures = serde_json::json!(figures);
             figures["placements_per_s_at_a_tenth"] = placements_per_second(500, options.alone / 10).into();
@@ -87,11 +99,13 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn start(options: &Options) -> anyhow::Result<Figures> {
+fn start(options: &Options, ttl: Duration) -> anyhow::Result<Figures> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let Some(program) = &options.start else { return runtime.block_on(simulate(options)) };
+    let Some(program) = &options.start else {
+        return runtime.block_on(scenario::simulate_with(options, ttl));
+    };
     let store = store::Store::start(program, options.data.as_deref())?;
     let (etcd_servers, processes) = (store.endpoints().to_vec(), store.processes());
     let options = Options { etcd_servers, store: processes, ..options.clone() };
-    runtime.block_on(simulate(&options))
+    runtime.block_on(scenario::simulate_with(&options, ttl))
 }

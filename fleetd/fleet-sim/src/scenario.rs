@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use crate::Options;
 use crate::alone::placements_per_second;
 use crate::cpu;
-use crate::fleet::{Fleet, Observer};
+use crate::fleet::{Fleet, Observer, TTL};
 
 /// Longest time for one step.
 const LIMIT: Duration = Duration::from_secs(300);
@@ -74,9 +74,15 @@ impl std::fmt::Display for Figures {
 /// The store does not answer or is not empty, a step takes too long, a unit was started by a machine
 /// that had lost it, or moved without need.
 pub async fn simulate(options: &Options) -> Result<Figures> {
+    simulate_with(options, TTL).await
+}
+
+/// The same with this `agent_ttl`.
+pub(crate) async fn simulate_with(options: &Options, ttl: Duration) -> Result<Figures> {
     let total = options.machines * options.units;
     let placements_per_s = placements_per_second(5000, options.alone);
     let mut fleet = Fleet::new(&options.etcd_servers)?;
+    fleet.ttl = ttl;
     let registry = fleet.connect()?;
     let mut observer = Observer::new(&registry).await.context("could not observe the store")?;
     let mut schedulers = [fleet.scheduler("sim-a")?, fleet.scheduler("sim-b")?];
@@ -147,6 +153,7 @@ async fn fill(registry: &Registry, observer: &mut Observer, total: usize) -> Res
         let count = (total * percent).div_ceil(100);
         observer.until("a part of the units runs", LIMIT, |seen| seen.count() >= count).await?;
         *at = began.elapsed().as_secs_f64();
+        eprintln!("    {percent} % of the units run after {at:.1} s, on {} machines", observer.machines);
     }
     observer.until("all units run", LIMIT, |seen| seen.count() == total).await?;
     let all = began.elapsed().as_secs_f64();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fleet_registry::{
-    Assignment, Change, CreateOutcome, DEFAULT_PREFIX, MachineRecord, Move, Registry, RegistryError,
+    Assignment, Change, CreateOutcome, DEFAULT_PREFIX, Key, MachineRecord, Move, Registry, RegistryError,
     StateRecord, StoredUnit,
 };
 use fleet_unit::{TargetState, UnitName, UnitOptions};
@@ -138,5 +138,20 @@ async fn changes_are_seen_in_their_order() -> Result<(), RegistryError> {
         Change::Unit(a, None),
     ];
     assert_eq!(seen, expected);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_fleet_of_several_pages_is_read_whole() -> Result<(), RegistryError> {
+    let Some((_etcd, registry)) = store().await else { return Ok(()) };
+    let machines: Vec<String> = (0..20_100).map(|number| format!("m{number:05}")).collect();
+    for batch in machines.chunks(100) {
+        let drain = |id: &String| kv_client::op::put(registry.keys().text(&Key::Drain(id.clone())), "1");
+        registry.client().txn(kv_client::Txn::new().then(batch.iter().map(drain))).await?;
+    }
+    let reads = || registry.operations()[0].count;
+    let before = reads();
+    assert!(registry.snapshot().await?.draining.iter().eq(&machines));
+    assert_eq!(reads() - before, 2);
     Ok(())
 }
