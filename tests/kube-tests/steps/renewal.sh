@@ -22,3 +22,5 @@ eventually has ^late- kubectl exec deployment/late -- wget -qO- late/cgi-bin/who
 life null
 for server in $servers; do eventually is '' ends "$server" -gt $tomorrow; done
 for node in $NODES; do eventually has '"ready":true' on "$node" 'kubed status'; done
+# An API server closes its connections to kubelets when it notices its new certificate, which may fail that one request.
+eventually has ^late- kubectl exec deployment/late -- hostname

@@ -3,7 +3,6 @@
 use kube_tests::{Cluster, settings};
 
 #[test]
-#[ignore = "has not passed as a whole yet, and needs two idle cores"]
 fn three_managers_renew_certificates_and_survive_a_loss_and_a_restart() {
     let Some(cluster) = Cluster::start(3, 0, settings()) else { return };
     let story = cluster.story();
@@ -21,7 +20,6 @@ fn three_managers_renew_certificates_and_survive_a_loss_and_a_restart() {
 }
 
 #[test]
-#[ignore = "has not passed as a whole yet, and needs two idle cores"]
 fn nodes_follow_their_machines_through_a_restore_an_upgrade_and_changes_of_role() {
     let Some(cluster) = Cluster::start(1, 1, settings()) else { return };
     let story = cluster.story();
