@@ -16,12 +16,14 @@ const UNVERSIONED: [&str; 5] = ["cfgetispeed", "cfgetospeed", "cfsetispeed", "cf
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
+    println!("cargo:rerun-if-changed=sorted.ld");
     let variable = |name| env::var(name).unwrap_or_default();
     if !variable("CARGO_CFG_TARGET_FEATURE").split(',').any(|feature| feature == "crt-static") {
         return;
     }
     let is_x86 = variable("CARGO_CFG_TARGET_ARCH") == "x86_64";
-    let mut arguments = ["-static", "-no-pie", "-Wl,--icf=all"].map(String::from).to_vec();
+    let mut arguments = ["-static", "-no-pie", "-Wl,--icf=all", "-Wl,-O2"].map(String::from).to_vec();
+    arguments.push(format!("-T{}/sorted.ld", variable("CARGO_MANIFEST_DIR")));
     // GNU ld cannot merge functions. The toolchain's own linker can, but is the default only on and for x86.
     if !is_x86 || variable("HOST") != variable("TARGET") {
         let shown =

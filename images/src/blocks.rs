@@ -7,18 +7,28 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, io, thread};
 
-use backhand::compression::{CompressionAction, Compressor, DefaultCompressor};
+use backhand::compression::{CompressionAction, Compressor};
 use backhand::kind::Kind;
 use backhand::{BackhandError, FilesystemCompressor, SuperBlock};
 use sha2::{Digest, Sha256};
 
-/// Compressed blocks by the hash of their content. Others go to the writer's own compressor.
+/// Compressed blocks by the hash of their content. Others are compressed as they come.
+///
+/// backhand's own support for zstd would add zstd's legacy formats to the programs of the image.
 #[derive(Default)]
-pub(crate) struct Blocks(Mutex<HashMap<[u8; 32], Vec<u8>>>);
+pub(crate) struct Blocks {
+    known: Mutex<HashMap<[u8; 32], Vec<u8>>>,
+    /// For the others.
+    level: i32,
+}
 
 impl Blocks {
     /// Compresses each block at its zstd level. The result depends neither on the number of CPUs nor on the `cache` file.
-    pub(crate) fn compress_all(blocks: &[(&[u8], i32)], cache: Option<&Path>) -> io::Result<Self> {
+    pub(crate) fn compress_all(
+        blocks: &[(&[u8], i32)],
+        level: i32,
+        cache: Option<&Path>,
+    ) -> io::Result<Self> {
         let saved = cache.and_then(|path| fs::read(path).ok()).unwrap_or_default();
         let earlier = parse(&saved);
         let next = AtomicUsize::new(0);
@@ -53,12 +63,15 @@ impl Blocks {
             // Without it the next build only takes longer.
             let _ = fs::write(path, saved);
         }
-        Ok(Self(Mutex::new(done.into_iter().map(|(_, hash, block)| (hash, block)).collect())))
+        Ok(Self {
+            known: Mutex::new(done.into_iter().map(|(_, hash, block)| (hash, block)).collect()),
+            level,
+        })
     }
 
     /// Frees the blocks: the writer insists on a compressor that lives for ever.
     pub(crate) fn clear(&self) {
-        *self.0.lock().expect("no code panics holding it") = HashMap::new();
+        *self.known.lock().expect("no code panics holding it") = HashMap::new();
     }
 }
 
@@ -86,22 +99,24 @@ impl CompressionAction for Blocks {
     type FilesystemCompressor = FilesystemCompressor;
     type SuperBlock = SuperBlock;
 
-    fn compress(&self, bytes: &[u8], how: FilesystemCompressor, size: u32) -> Result<Vec<u8>, BackhandError> {
+    fn compress(&self, bytes: &[u8], _: FilesystemCompressor, _: u32) -> Result<Vec<u8>, BackhandError> {
         let hash: [u8; 32] = Sha256::digest(bytes).into();
-        let known = self.0.lock().expect("no code panics holding it").get(&hash).cloned();
-        known.map_or_else(|| DefaultCompressor.compress(bytes, how, size), Ok)
+        let known = self.known.lock().expect("no code panics holding it").get(&hash).cloned();
+        Ok(known.map_or_else(|| zstd::bulk::compress(bytes, self.level), Ok)?)
     }
 
-    fn decompress(&self, bytes: &[u8], out: &mut Vec<u8>, how: Compressor) -> Result<(), BackhandError> {
-        DefaultCompressor.decompress(bytes, out, how)
+    fn decompress(&self, bytes: &[u8], out: &mut Vec<u8>, _: Compressor) -> Result<(), BackhandError> {
+        zstd::bulk::Decompressor::new()?.decompress_to_buffer(bytes, out)?;
+        Ok(())
     }
 
+    /// The level is of no use to a reader.
     fn compression_options(
         &self,
-        superblock: &mut SuperBlock,
-        kind: &Kind,
-        how: FilesystemCompressor,
+        _: &mut SuperBlock,
+        _: &Kind,
+        _: FilesystemCompressor,
     ) -> Result<Option<Vec<u8>>, BackhandError> {
-        DefaultCompressor.compression_options(superblock, kind, how)
+        Ok(None)
     }
 }

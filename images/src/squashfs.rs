@@ -4,8 +4,9 @@
 
 use std::io::{self, Cursor, Read as _};
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
-use backhand::compression::{CompressionOptions, Compressor, Zstd};
+use backhand::compression::Compressor;
 use backhand::kind::Kind;
 use backhand::{
     BackhandError, FilesystemCompressor, FilesystemReader, FilesystemWriter, InnerNode, NodeHeader,
@@ -29,15 +30,14 @@ pub(crate) struct Packing {
 
 /// The image of `tree`, every file dated `date` (seconds since 1970).
 pub(crate) fn write(tree: &Tree, date: u32, packing: &Packing) -> Result<Vec<u8>, BackhandError> {
-    let level: u8 = if packing.profile == Profile::Quick { 3 } else { 19 };
-    let blocks = Blocks::compress_all(&blocks_of(tree, level.into()), packing.cache.as_deref())?;
+    let level = if packing.profile == Profile::Quick { 3 } else { 19 };
+    let blocks = Blocks::compress_all(&blocks_of(tree, level), level, packing.cache.as_deref())?;
     let blocks: &'static Blocks = Box::leak(Box::new(blocks));
     let mut writer = FilesystemWriter::default();
     writer.set_kind(Kind::new_v4(blocks));
     writer.set_time(date);
     writer.set_block_size(BLOCK_SIZE);
-    let zstd = CompressionOptions::Zstd(Zstd { compression_level: level.into() });
-    writer.set_compressor(FilesystemCompressor::new(Compressor::Zstd, Some(zstd))?);
+    writer.set_compressor(FilesystemCompressor::new(Compressor::Zstd, None)?);
     writer.set_root_mode(0o755);
     for (path, entry) in tree.iter() {
         let permissions = u16::try_from(entry.mode).expect("permission bits fit");
@@ -57,7 +57,9 @@ pub(crate) fn write(tree: &Tree, date: u32, packing: &Packing) -> Result<Vec<u8>
 
 /// The tree and the date of a root that [`write`] made.
 pub(crate) fn read(image: &[u8]) -> Result<(Tree, u32), BackhandError> {
-    let reader = FilesystemReader::from_reader(Cursor::new(image))?;
+    static NONE: LazyLock<Blocks> = LazyLock::new(Blocks::default);
+    let reader =
+        FilesystemReader::from_reader_with_offset_and_kind(Cursor::new(image), 0, Kind::new_v4(&*NONE))?;
     let mut tree = Tree::default();
     for node in reader.files() {
         let path = node.fullpath.to_string_lossy();

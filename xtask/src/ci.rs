@@ -1,13 +1,18 @@
 //! `cargo xtask test` (and `ci`): the gates, then the rings of tests.
 //!
-//! Compiling is most of a full run, and tests of daemons and machines often wait. So the image is built behind the contract
-//! tests, and the unit tests behind the system tests, both at idle priority: emulated machines that are short of CPU spend
-//! what they get on heartbeats.
+//! Compiling is most of a full run, so everything is compiled once: the tests link with the optimised libraries of the image,
+//! and run the programs that ship. `rustc-for-tests` leaves the tests themselves unoptimised, and has clippy compile them.
+//! Every target is compiled as a test too, which lints all code.
+//!
+//! Tests of daemons and machines often wait, so the unit tests are compiled behind them. That has idle priority: emulated
+//! machines that are short of CPU spend what they get on heartbeats.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use hostos_api::Arch;
+use images::programs::{self, Profile};
 
 use crate::background::Background;
 use crate::progress::Progress;
@@ -29,9 +34,11 @@ const LONG: &[&str] = &[
     "install::packages_and_archive",
     "kubernetes::",
     "metal::",
+    "pxe::",
     "released::the_store_of_099d3b7",
     "server_network::a_bond",
     "swarm::encryption::",
+    "swarm::lone_machines",
     "swarm::rmachine_follows",
     "updates::boot_menu::",
     "updates::in_turn::",
@@ -40,7 +47,8 @@ const LONG: &[&str] = &[
 ];
 /// The contract tests that CI has no time for.
 const LONG_CONTRACTS: &str = "((package(dashboard-tests) and test(/^scale::/)) \
-                              or (package(kube-tests) and test(/^long::/)))";
+                              or (package(kube-tests) and test(/^long::/)) \
+                              or (package(rmachine) and test(moto::kubernetes::)))";
 /// The test that runs programs of the previous release.
 const ROLLING_UPGRADE: &str = "(package(upgrade-tests) and test(rolling::))";
 
@@ -48,16 +56,15 @@ const ROLLING_UPGRADE: &str = "(package(upgrade-tests) and test(rolling::))";
 const NEED_ARM64: &str = "(kind(test) and test(/(^|::)arm64::/))";
 
 /// Cargo's flags for the targets of each ring. Contract and system tests lie in `tests/` of their crates.
-/// For unit tests `--lib` would also build the targets that say `test = false`.
-const UNIT: &[&str] = &["--tests"];
-pub(crate) const INTEGRATION: &[&str] = &["--test", "*"];
+const UNIT: &[&str] = &["--all-targets"];
+const INTEGRATION: &[&str] = &["--test", "*"];
 
 const NO_FLAKY: &str = "--flaky-result=fail";
 
 /// Flags of `test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Only unit and contract tests
+    /// Only unit and contract tests, unoptimised: quickest after a small change
     #[arg(long, conflicts_with_all = ["system", "long"])]
     fast: bool,
     /// Only the tests that boot machines
@@ -83,8 +90,72 @@ impl Args {
         self.filter.iter().map(String::as_str).chain(self.long.then_some(NO_FLAKY)).collect()
     }
 
+    fn build(&self) -> Build {
+        if self.fast { Build::Debug } else { Build::Image }
+    }
+
     fn includes_long(&self) -> bool {
         self.long || !self.filter.is_empty()
+    }
+}
+
+/// What the tests are linked with.
+#[derive(Clone, Copy)]
+enum Build {
+    Debug,
+    Image,
+}
+
+impl Build {
+    /// Always for the whole workspace: for fewer packages cargo chooses other features, and compiles again.
+    fn cargo(self, words: &[&str]) -> Result<Command> {
+        let mut command;
+        match self {
+            Self::Debug => {
+                command = cargo::cargo(words);
+                cargo::checked(&mut command);
+            }
+            Self::Image => {
+                command = programs::cargo(Arch::NATIVE, &cargo::root(), &cargo::target_dir())?;
+                command.args(words).args(["--release", "--target", programs::TARGET]);
+                command.env("RUSTC_WRAPPER", cargo::root().join("xtask/rustc-for-tests"));
+            }
+        }
+        command.arg("--workspace");
+        Ok(command)
+    }
+
+    /// Compiles the programs, and the contract and system tests that run them.
+    fn integration_tests(self) -> Result<Binaries> {
+        cargo::run(self.cargo(&["build", "--quiet", "--lib", "--bins"])?.args(INTEGRATION))?;
+        self.tests("integration", INTEGRATION)
+    }
+
+    fn tests(self, name: &str, targets: &[&str]) -> Result<Binaries> {
+        let mut list =
+            self.cargo(&["nextest", "list", "--list-type=binaries-only", "--message-format=json"])?;
+        let binaries = cargo::output(list.arg("--cargo-quiet").args(targets))?;
+        let file = cargo::target_dir().join(format!("{name}-tests.json"));
+        std::fs::write(&file, binaries).with_context(|| format!("could not write {}", file.display()))?;
+        Ok(Binaries(file))
+    }
+}
+
+/// nextest's list of compiled tests. They run without cargo's lock, which a build behind them may hold.
+struct Binaries(PathBuf);
+
+impl Binaries {
+    fn run(&self, selection: &str, flags: &[&str]) -> Result<()> {
+        let mut command =
+            cargo::cargo(["nextest", "run", "--no-fail-fast", "--no-tests=pass", "-E", selection]);
+        command.arg("--binaries-metadata").arg(&self.0).args(flags);
+        command.env("PATH", setup::path_with_references()).env("RMACHINE_BIN", image::rmachine());
+        command.env("PREVIOUS_RELEASE", previous_release::programs());
+        command.env("RMACHINE_PACKAGES", release::default_dir());
+        // Everything was set up: a test that cannot run is a failure.
+        let outcome = cargo::run(command.env("TESTS_MUST_RUN", "1"));
+        test_times::print();
+        outcome
     }
 }
 
@@ -101,85 +172,79 @@ fn stages(args: &Args, progress: &mut Progress) -> Result<()> {
     if args.arch.is_some() {
         return arm64_tests(args, progress);
     }
-    if args.fast {
-        return contract_tests(args, progress).and(unit_tests(args, progress));
-    }
-    let image = Background::start("image")?;
-    let is_whole = !args.system && args.filter.is_empty();
+    let is_whole = !args.fast && !args.system && args.filter.is_empty();
+    let arm64 = is_whole.then(|| Background::start("check-arm64")).transpose()?;
     if is_whole {
-        gates(progress)?;
+        progress.stage("format", || cargo::run(&mut cargo::cargo(["fmt", "--all", "--check"])))?;
+        progress.stage("tidy", tidy::run)?;
     }
-    let contracts = if args.system { Ok(()) } else { contract_tests(args, progress) };
+    let tests = progress.stage("build", || args.build().integration_tests())?;
+    if args.fast {
+        return contract_tests(args, &tests, progress).and(unit_tests(args, progress));
+    }
+    progress.stage("docs", || docs::write(&image::programs_dir(Arch::NATIVE, Profile::Release), is_whole))?;
+    prepare_machines(args, progress)?;
+    let lints = is_whole.then(|| Background::start("lint-rest")).transpose()?;
+    let contracts = if args.system { Ok(()) } else { contract_tests(args, &tests, progress) };
     let wants_rolling = args.includes_long() && args.may_select("rolling");
-    let rolling = if wants_rolling { rolling_upgrade(progress) } else { Ok(()) };
-    progress.stage("image", || image.finish())?;
-    let mut machines = prepare_system_tests(args, progress)?;
-    let behind = is_whole.then(|| Background::start("lint-rest")).transpose()?;
-    let system = progress.stage("system tests", || run_nextest(&mut machines));
-    if let Some(behind) = behind {
-        progress.stage("lints of unit tests and arm64", || behind.finish())?;
+    let rolling = if wants_rolling { rolling_upgrade(&tests, progress) } else { Ok(()) };
+    let system = system_tests(args, &tests, progress);
+    if let Some((lints, arm64)) = lints.zip(arm64) {
+        progress.stage("lints and arm64", || lints.finish().and(arm64.finish()))?;
     }
     let units = if args.system { Ok(()) } else { unit_tests(args, progress) };
     contracts.and(rolling).and(system).and(units)
 }
 
-fn gates(progress: &mut Progress) -> Result<()> {
-    progress.stage("format", || cargo::run(&mut cargo::cargo(["fmt", "--all", "--check"])))?;
-    progress.stage("tidy", tidy::run)?;
-    // Clippy compiles what the contract tests are made of.
-    progress.stage("lints and docs", || docs::run(&docs::Args { check: true }))
-}
-
-/// What the gates leave out: compiles and so lints the unit tests, and type-checks the code for arm64.
+/// Compiles the unit tests, and so lints the code that they are in.
 pub(crate) fn lint_rest() -> Result<()> {
-    let mut build = cargo::cargo(["test", "--quiet", "--no-run", "--workspace"]);
-    cargo::run(cargo::checked(build.args(UNIT)))?;
-    arm64::check()
+    Build::Image.tests("unit", UNIT).map(drop)
 }
 
-fn contract_tests(args: &Args, progress: &mut Progress) -> Result<()> {
+fn contract_tests(args: &Args, tests: &Binaries, progress: &mut Progress) -> Result<()> {
     let mut selection = format!("not {ON_MACHINES} and not {ROLLING_UPGRADE} and not {NEED_ARM64}");
     if !args.includes_long() {
         selection = format!("{selection} and not {LONG_CONTRACTS}");
     }
-    progress.stage("contract tests", || build_and_run(INTEGRATION, &selection, &args.flags()))
+    progress.stage("contract tests", || tests.run(&selection, &args.flags()))
 }
 
 fn unit_tests(args: &Args, progress: &mut Progress) -> Result<()> {
-    let units = progress.stage("unit tests", || build_and_run(UNIT, "not kind(test)", &args.flags()));
-    let mut examples = cargo::cargo(["test", "--quiet", "--workspace", "--doc", "--"]);
-    let examples = progress
-        .stage("doc examples", || cargo::output(cargo::checked(examples.args(&args.filter))).map(drop));
+    let units = progress
+        .stage("unit tests", || args.build().tests("unit", UNIT)?.run("not kind(test)", &args.flags()));
+    let mut examples = args.build().cargo(&["test", "--quiet", "--doc"])?;
+    let examples =
+        progress.stage("doc examples", || cargo::output(examples.arg("--").args(&args.filter)).map(drop));
     units.and(examples)
 }
 
-fn rolling_upgrade(progress: &mut Progress) -> Result<()> {
+fn rolling_upgrade(tests: &Binaries, progress: &mut Progress) -> Result<()> {
     ensure!(
         previous_release::is_in_history(),
         "the rolling upgrade needs history: run `git fetch --unshallow`"
     );
     progress.stage("previous release", previous_release::build)?;
-    progress.stage("rolling upgrade", || build_and_run(INTEGRATION, ROLLING_UPGRADE, &[NO_FLAKY]))
+    progress.stage("rolling upgrade", || tests.run(ROLLING_UPGRADE, &[NO_FLAKY]))
 }
 
-/// Builds all that the system tests need. The command runs them without cargo's lock, which a build behind them may hold.
-fn prepare_system_tests(args: &Args, progress: &mut Progress) -> Result<Command> {
-    let packages =
-        args.may_select("install").then(|| progress.stage("packages", release::pack_built)).transpose()?;
+/// Assembles the images and packages that the system tests need.
+fn prepare_machines(args: &Args, progress: &mut Progress) -> Result<()> {
+    image::build(&image::Args::default(), progress)?;
+    if args.may_select("install") {
+        progress.stage("packages", release::pack_built)?;
+    }
     if args.includes_long() && args.may_select("metal") {
         image::build(&image::Args::metal(), progress)?;
     }
+    Ok(())
+}
+
+fn system_tests(args: &Args, tests: &Binaries, progress: &mut Progress) -> Result<()> {
     let mut selection = format!("{ON_MACHINES} and not {NEED_ARM64}");
     if !args.includes_long() {
         selection = format!("{selection} and not test(/^({})/)", LONG.join("|"));
     }
-    let mut list = cargo::cargo(["nextest", "list", "--workspace", "--list-type=binaries-only"]);
-    let binaries = cargo::output(cargo::checked(list.arg("--message-format=json").args(INTEGRATION)))?;
-    let file = cargo::target_dir().join("test-binaries.json");
-    std::fs::write(&file, binaries).with_context(|| format!("could not write {}", file.display()))?;
-    let mut command = nextest(&selection, &args.flags());
-    command.arg("--binaries-metadata").arg(file).envs(packages.map(|dir| ("RMACHINE_PACKAGES", dir)));
-    Ok(command)
+    progress.stage("system tests", || tests.run(&selection, &args.flags()))
 }
 
 fn arm64_tests(args: &Args, progress: &mut Progress) -> Result<()> {
@@ -196,25 +261,7 @@ fn arm64_tests(args: &Args, progress: &mut Progress) -> Result<()> {
         image::build(&image::Args::vm(arch, None), progress)?;
     }
     progress.stage("programs for Arm containers", arm64::fetch_busybox)?;
-    units.and(progress.stage("system tests", || build_and_run(INTEGRATION, NEED_ARM64, &args.flags())))
-}
-
-fn build_and_run(targets: &[&str], selection: &str, flags: &[&str]) -> Result<()> {
-    // Always the whole workspace: for fewer packages cargo chooses other features, and compiles again.
-    run_nextest(cargo::checked(nextest(selection, flags).arg("--workspace").args(targets)))
-}
-
-fn nextest(selection: &str, flags: &[&str]) -> Command {
-    let mut command = cargo::cargo(["nextest", "run", "--no-fail-fast", "--no-tests=pass", "-E", selection]);
-    command.args(flags).env("PATH", setup::path_with_references()).env("RMACHINE_BIN", image::rmachine());
-    command.env("PREVIOUS_RELEASE", previous_release::programs());
-    // Everything was set up: a test that cannot run is a failure.
-    command.env("TESTS_MUST_RUN", "1");
-    command
-}
-
-fn run_nextest(command: &mut Command) -> Result<()> {
-    let outcome = cargo::run(command);
-    test_times::print();
-    outcome
+    units.and(
+        progress.stage("system tests", || Build::Image.integration_tests()?.run(NEED_ARM64, &args.flags())),
+    )
 }

@@ -25,16 +25,20 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Result<()> {
+    // With the whole workspace and its examples cargo chooses the same features as for `test --fast`.
+    let mut build = cargo::cargo(["build", "--quiet", "--workspace", "--bin", MANUAL_PAGES, "--examples"]);
+    cargo::run(cargo::checked(&mut build))?;
+    write(&cargo::target_dir().join("debug"), args.check)
+}
+
+/// Writes all pages with the generator in the directory `programs`. With `check`, the committed ones are only compared.
+pub(crate) fn write(programs: &Path, check: bool) -> Result<()> {
     let (path, text) = (cargo::root().join(CRATES), crates_page(&Workspace::read()?));
     if std::fs::read_to_string(&path).unwrap_or_default() != text {
-        ensure!(!args.check, "{CRATES} is out of step: run `cargo xtask docs`");
+        ensure!(!check, "{CRATES} is out of step: run `cargo xtask docs`");
         std::fs::write(path, text).with_context(|| format!("could not write {CRATES}"))?;
     }
-    // With the whole workspace and its examples cargo chooses the same features as for the tests.
-    let mut build = cargo::cargo(["build", "--quiet", "--workspace", "--lib", "--bins", "--examples"]);
-    build.args(if args.check { crate::ci::INTEGRATION } else { &[] });
-    cargo::run(cargo::checked(&mut build))?;
-    manual_pages(&cargo::target_dir().join("debug"), Arch::NATIVE, args)
+    manual_pages(programs, Arch::NATIVE, &Args { check })
 }
 
 /// Runs the generator that was built for `arch` into the directory `programs`.

@@ -59,7 +59,7 @@ enum Task {
     Tidy,
     /// Type-check the crates with architecture-specific code for arm64
     CheckArm64,
-    /// Lint the unit tests and type-check arm64, which `test` does behind the system tests
+    /// Compile and lint the unit tests, which `test` does behind the other tests
     #[command(hide = true)]
     LintRest,
     /// Build the daemons that the rolling upgrade test starts from

@@ -58,21 +58,21 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     }
     let programs = image::programs_dir(writer, Profile::Release);
     progress.stage("manual pages", || docs::manual_pages(&programs, writer, &docs::Args { check: false }))?;
-    let output = args.output.clone().unwrap_or_else(|| cargo::target_dir().join("dist")).join(VERSION);
+    let output = args.output.as_ref().map_or_else(default_dir, |dir| dir.join(VERSION));
     progress.stage("packages", || pack(&arches, &output))?;
     progress.print_table();
     println!("{}", output.display());
     Ok(())
 }
 
-/// Packages of the image and programs that are there already, for tests.
-pub(crate) fn pack_built() -> Result<PathBuf> {
-    if !cargo::target_dir().join("docs/man").exists() {
-        docs::run(&docs::Args { check: true })?;
-    }
-    let output = cargo::target_dir().join("dist").join(VERSION);
-    pack(&[Arch::NATIVE], &output)?;
-    Ok(output)
+/// Packs the image, programs and manual pages that are there already, for tests.
+pub(crate) fn pack_built() -> Result<()> {
+    pack(&[Arch::NATIVE], &default_dir())
+}
+
+/// Where the release of this version goes.
+pub(crate) fn default_dir() -> PathBuf {
+    cargo::target_dir().join("dist").join(VERSION)
 }
 
 /// The parts of a release as they were built, and the directory where packages are put together.

@@ -2,6 +2,7 @@
 
 mod crates;
 mod dependencies;
+mod features;
 mod links;
 mod sources;
 
@@ -21,6 +22,7 @@ pub(crate) fn run() -> Result<()> {
     let findings = [
         crates::check(&workspace.ours, &files),
         dependencies::check(&workspace.theirs),
+        features::check()?,
         sources::check(&files),
         links::check(&files, &|path| cargo::root().join(path).exists()),
     ]
