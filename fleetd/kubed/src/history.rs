@@ -43,8 +43,7 @@ pub(crate) fn check(
     position: Option<Position>,
     data: BTreeMap<Ipv4Addr, i64>,
 ) -> Result<Option<&'static str>> {
-    let earlier: Seen =
-        files::read(&path())?.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+    let earlier = load()?;
     let data = if data.is_empty() { earlier.data.clone() } else { data };
     let seen = Seen { position: position.or(earlier.position), data };
     let loss = seen.loss_since(&earlier);
@@ -52,6 +51,15 @@ pub(crate) fn check(
         files::write(&path(), &serde_json::to_string(&seen)?)?;
     }
     Ok(loss)
+}
+
+/// Whether the kv of this manager has new data that the daemon has yet to act on.
+pub(crate) fn is_replaced(own: Ipv4Addr) -> Result<bool> {
+    Ok(load()?.data.get(&own).is_some_and(|then| data_time() != Some(*then)))
+}
+
+fn load() -> Result<Seen> {
+    Ok(files::read(&path())?.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
 }
 
 /// Call it once the programs have stopped.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::files::{self, Cluster, RUN, Running};
 use crate::member::Member;
-use crate::{certificates, units};
+use crate::{certificates, history, units};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// A program that has ended this often and does not answer has failed.
@@ -75,6 +75,9 @@ async fn observe(status: &mut Status) -> Result<()> {
         Some(Notes { problem: Some(problem), .. }) => Some(problem),
         Some(notes) if notes.is_manager != member.is_manager => {
             Some(problem("kubed", "it has not applied the machine's new role yet", false))
+        }
+        _ if member.is_manager && history::is_replaced(member.node.address)? => {
+            Some(problem("kubed", "kv's data was replaced, and the programs have not restarted yet", false))
         }
         Some(notes) if settings.is_some_and(|it| it.serial == notes.serial) => None,
         _ => Some(problem("kubed", "it has not applied the settings yet", false)),

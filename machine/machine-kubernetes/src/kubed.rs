@@ -1,8 +1,9 @@
 //! Calls of kubed on a manager, over ssh, and the upload of the programs.
 //!
-//! Files travel as they are. An emulated machine would take longer to unpack or hash them than to receive them, and ssh
-//! protects them on their way, so the machine checks only their lengths.
+//! Files travel as they are. An emulated machine would take longer to unpack or hash them than to receive them, and they
+//! come over ssh or the workstation's loopback, so the machine checks only their lengths.
 
+use std::path::Path;
 use std::time::Duration;
 
 use hostos_api::Arch;
@@ -13,10 +14,12 @@ use machine_ssh::{Session, Target};
 use tokio::io::AsyncRead;
 use tokio::time::timeout;
 
+use crate::offer::Offer;
 use crate::{Programs, Result, could_not};
 
 /// Hosts with another system than ours have our programs there.
 const PATH: &str = "/usr/bin:/bin:/opt/rmachine/bin";
+const STORE: &str = "store Kubernetes' programs";
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 /// For one file, over a slow uplink.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -31,6 +34,8 @@ pub struct Manager {
     pub name: String,
     /// Its ssh server.
     pub target: Target,
+    /// Whether it runs on the workstation, and so reaches its loopback.
+    pub is_local: bool,
     /// Shows its progress.
     pub observer: Box<dyn Observer>,
 }
@@ -89,27 +94,44 @@ impl Kubed<'_> {
 
     /// The version's directory appears only when it is whole and on the disk.
     pub(crate) async fn upload(&self, programs: &Programs, version: Version) -> Result<()> {
-        let (action, directory) = ("store Kubernetes' programs", layout::programs(version));
+        let directory = layout::programs(version);
         let part = format!("{directory}.upload");
         let total: u64 = programs.files.values().filter_map(|path| Some(path.metadata().ok()?.len())).sum();
         self.manager.step(format!("copying Kubernetes {version} ({} MB)", total / 1_000_000));
-        self.run(action, &format!("rm -rf {part} && umask 022 && mkdir -p {part}/lib")).await?;
+        self.run(STORE, &format!("rm -rf {part} && umask 022 && mkdir -p {part}/lib")).await?;
         for (name, path) in &programs.files {
-            let mut file = tokio::fs::File::open(path).await.map_err(could_not("read", path))?;
-            let size = file.metadata().await.map_err(could_not("read", path))?.len();
-            let command = format!(
-                "cat > {part}/{name} && chmod 755 {part}/{name} && test $(stat -c %s {part}/{name}) = {size}"
-            );
-            if let Err(error) = self.run_with(action, &command, &mut file, UPLOAD_TIMEOUT).await {
+            if let Err(error) = self.copy(path, &format!("{part}/{name}")).await {
                 // The disk may be full. If the connection is lost instead, the next upload removes it.
-                let _ = self.run(action, &format!("rm -rf {part}")).await;
+                let _ = self.run(STORE, &format!("rm -rf {part}")).await;
                 return Err(error);
             }
         }
         // kubed may have fetched them from another manager meanwhile.
         let finish =
             format!("sync && if test -d {directory}; then rm -rf {part}; else mv {part} {directory}; fi");
-        self.run_with(action, &finish, &mut tokio::io::empty(), UPLOAD_TIMEOUT).await.map(drop)
+        self.run_with(STORE, &finish, &mut tokio::io::empty(), UPLOAD_TIMEOUT).await.map(drop)
+    }
+
+    async fn copy(&self, path: &Path, to: &str) -> Result<()> {
+        let mut file = tokio::fs::File::open(path).await.map_err(could_not("read", path))?;
+        let size = file.metadata().await.map_err(could_not("read", path))?.len();
+        let finish = format!("chmod 755 {to} && test $(stat -c %s {to}) = {size}");
+        // The machine's firewall may close that way.
+        if self.manager.is_local && self.fetch(path, to, &finish).await.is_ok() {
+            return Ok(());
+        }
+        let command = format!("rm -f {to} && cat > {to} && {finish}");
+        self.run_with(STORE, &command, &mut file, UPLOAD_TIMEOUT).await.map(drop)
+    }
+
+    /// Lets a local machine download a file, and then run `finish`.
+    async fn fetch(&self, path: &Path, to: &str, finish: &str) -> Result<()> {
+        let failed = could_not("offer", path);
+        let offer = Offer::open().await.map_err(&failed)?;
+        let url = offer.url(hostos_api::workstation::ADDRESS).map_err(&failed)?;
+        let command = format!("curl -fsS --connect-timeout 5 {url} > {to} && {finish}");
+        let served = async { offer.serve(path).await.map_err(&failed) };
+        tokio::try_join!(served, self.run(STORE, &command)).map(drop)
     }
 
     pub(crate) async fn install(&self, installation: &Installation) -> Result<()> {

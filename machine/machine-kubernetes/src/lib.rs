@@ -11,6 +11,7 @@ pub mod forward;
 pub mod health;
 pub mod kubeconfig;
 mod kubed;
+mod offer;
 pub mod ports;
 mod programs;
 pub mod setup;

@@ -3,6 +3,7 @@
 //! Every step can be repeated. All managers are worked on at once; their kubeds order what must not happen together.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use error_causes::with_causes;
@@ -27,6 +28,7 @@ const MIN_DISK: u64 = 4000;
 /// What a kernel takes before it counts the rest.
 const KERNEL_MEMORY: u32 = 200;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const LONGEST_POLL_INTERVAL: Duration = Duration::from_secs(15);
 const API_SILENCE: Duration = Duration::from_secs(20);
 /// A part that has failed is retried, and may only have waited for another.
 const FAILURE_GRACE: Duration = Duration::from_secs(150);
@@ -89,6 +91,15 @@ fn check(name: &str, facts: &Facts) -> Result<Arch> {
     }
 }
 
+/// The IPv4 addresses on a machine's interfaces.
+pub fn addresses(manager: &Manager, cancel: &Cancel) -> Result<Vec<Ipv4Addr>> {
+    // A host may lack `ip`.
+    let list = async {
+        manager.connect().await?.run("list the addresses", "grep -B 1 '/32 host' /proc/net/fib_trie").await
+    };
+    Ok(block_on(cancel, list)?.split_whitespace().filter_map(|word| word.parse().ok()).collect())
+}
+
 /// Copies to each manager that lacks them the programs of its architecture, if they are among these.
 pub fn upload(managers: &[Manager], programs: &[Programs], version: Version, cancel: &Cancel) -> Result<()> {
     let one = async |manager: &Manager| {
@@ -137,6 +148,7 @@ async fn wait_for_node(manager: &Manager, settings: &Settings, limit: Duration) 
         if session.is_none() {
             session = manager.connect().await.ok();
         }
+        let asked = Instant::now();
         let status = match &session {
             Some(kubed) => kubed.status().await.map_err(|error| with_causes(&error)),
             None => Err("its ssh server does not answer".to_owned()),
@@ -166,7 +178,8 @@ async fn wait_for_node(manager: &Manager, settings: &Settings, limit: Duration) 
                 .hint(format!("see `rmachine ssh {name} sudo journalctl -u {unit}`")));
         }
         session = session.filter(|_| status.is_ok());
-        sleep(POLL_INTERVAL).await;
+        // A machine that answers slowly needs its CPU for what is awaited.
+        sleep((asked.elapsed() * 4).clamp(POLL_INTERVAL, LONGEST_POLL_INTERVAL)).await;
     }
 }
 

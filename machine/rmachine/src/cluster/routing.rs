@@ -14,8 +14,9 @@ const USE_A_BRIDGE: &str =
     "create the local machines on a bridge or tap network that the other members reach";
 
 /// The value of `--cluster-address`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum PeerAddress {
+    #[default]
     Public,
     Private,
     Fixed(Ipv4Addr),

@@ -96,8 +96,9 @@ struct Join {
     machines: Vec<MachineName>,
     /// Address at which other members reach a machine that is not on the
     /// cluster's switch: public, private or an IPv4 address
-    #[arg(long, value_name = "ADDRESS", default_value = "public")]
-    cluster_address: cluster::routing::PeerAddress,
+    /// [default: public; for Kubernetes behind NAT, private]
+    #[arg(long, value_name = "ADDRESS")]
+    cluster_address: Option<cluster::routing::PeerAddress>,
 }
 
 #[derive(Debug, Args)]
@@ -136,7 +137,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Action::Show(args) => show(context, &args.name),
         Action::Token(args) => token(context, args),
         Action::Join(args) => {
-            args.cluster_address.check_count(args.machines.len())?;
+            args.cluster_address.unwrap_or_default().check_count(args.machines.len())?;
             for machine in &args.machines {
                 join::join(context, &args.name, machine, args.cluster_address)?;
             }

@@ -190,7 +190,8 @@ fn finish(
         printer.step(&Change::new(context, machine, true)?.apply(machine)?);
     }
     if let Some(cluster) = cluster::to_join_after_boot(args, machine) {
-        join::join_new(context, &cluster, machine, args.cluster_address, printer)?;
+        let is_node = kubernetes::is_wanted(context, args)?;
+        join::join_new(context, &cluster, machine, args.cluster_address, is_node, printer)?;
     }
     save_progress(context, machine, Progress::Done)?;
     if let Some(plan) = plan {

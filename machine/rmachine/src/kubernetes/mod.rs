@@ -123,6 +123,7 @@ fn manager(machine: &Machine) -> Result<Manager, Failure> {
     Ok(Manager {
         name: name.to_string(),
         target: ssh::target(machine)?,
+        is_local: machine.kind.hypervisor().is_some(),
         observer: Box::new(Printer::new(name)),
     })
 }

@@ -15,6 +15,7 @@ use machine_store::Image;
 use machine_types::MachineName;
 
 use super::{control_plane, directory, forwarder, installed, kubectl, manager, status, update};
+use crate::cluster::routing::PeerAddress;
 use crate::commands::power::locked;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -38,14 +39,21 @@ pub(crate) struct Plan {
 pub(crate) fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<Plan, Failure> {
     let current = installed(context, name)?.map(|record| record.settings);
     let mut settings = request.settings(name.as_str(), current.as_ref())?;
+    let routed = cluster::find(context, name)?.filter(|kept| kept.is_routed());
     if current.is_none() {
         // Providers drop packets from addresses that are not a machine's own.
-        settings.always_tunnel = cluster::find(context, name)?.is_some_and(|kept| kept.is_routed());
+        settings.always_tunnel = routed.is_some();
     }
     let mut managers = Vec::new();
     for machine in control_plane(context, name)? {
         match manager(&machine) {
-            Ok(manager) => managers.push(manager),
+            Ok(manager) => {
+                let member = routed.as_ref().and_then(|kept| kept.members.get(&machine.record.name));
+                if let Some(member) = member.filter(|_| current.is_none()) {
+                    node_address(context, &machine, Some(PeerAddress::Fixed(member.address)))?;
+                }
+                managers.push(manager);
+            }
             // It follows the others when it is back.
             Err(_) if current.as_ref() == Some(&settings) => {}
             Err(failure) => {
@@ -56,6 +64,24 @@ pub(crate) fn plan(context: &Context, name: &MachineName, request: &Request) -> 
     }
     let survey = setup::survey(&managers, settings.version, context.cancel())?;
     Ok(Plan { settings, managers, survey })
+}
+
+/// The cluster address of a running machine that is to be a node. kubelet needs it on an interface, which a public
+/// address behind NAT, as on EC2, is not.
+pub(crate) fn node_address(
+    context: &Context,
+    machine: &Machine,
+    chosen: Option<PeerAddress>,
+) -> Result<Ipv4Addr, Failure> {
+    let own = setup::addresses(&manager(machine)?, context.cancel())?;
+    let first = chosen.unwrap_or_default().of(machine)?;
+    let private = PeerAddress::Private.of(machine).ok().filter(|_| chosen.is_none());
+    [first].into_iter().chain(private).find(|address| own.contains(address)).ok_or_else(|| {
+        let name = &machine.record.name;
+        Failure::new(format!("Kubernetes cannot use {first} for `{name}`: no interface of the machine has that address"))
+            .hint("let it join with `--cluster-address private`, or with an address of its own; a member must first `rmachine cluster leave`")
+            .code(3)
+    })
 }
 
 /// Refuses a local machine that is too small, or whose image is too old. Others are inspected once they run.
@@ -181,6 +207,23 @@ pub(crate) fn add_nodes(context: &Context, name: &MachineName, added: &[MachineN
     setup::upload(&managers, &programs, version, context.cancel())?;
     open_ports(context, name)?;
     Ok(setup::wait_for_nodes(&managers, &record.settings, STEP_TIMEOUT, context.cancel())?)
+}
+
+/// Waits until the programs have restarted on kv's new data; until then API servers answer from the old. Only warns.
+pub(crate) fn await_restored(context: &Context, name: &MachineName) {
+    let wait = || {
+        let Some(record) = installed(context, name)? else { return Ok(()) };
+        let machines = control_plane(context, name)?;
+        let nodes = machines.iter().filter(|machine| super::cluster_of(machine).is_some());
+        let managers: Vec<Manager> = nodes.filter_map(|machine| manager(machine).ok()).collect();
+        if managers.is_empty() {
+            return Ok(());
+        }
+        setup::wait_for_nodes(&managers, &record.settings, STEP_TIMEOUT, context.cancel())?;
+        let client = directory(context, name).client(forwarder::ensure(context, name)?)?;
+        Ok(setup::wait_for_service_account(&client, STEP_TIMEOUT, context.cancel())?)
+    };
+    socket::warn(wait());
 }
 
 /// Marks the machines of the control plane, and opens the ways to their API servers.

@@ -31,7 +31,7 @@ pub(super) fn join(
     context: &Context,
     cluster: &MachineName,
     name: &MachineName,
-    address: PeerAddress,
+    address: Option<PeerAddress>,
 ) -> Result<(), Failure> {
     crate::moved::follow_cluster(context, cluster);
     let (mut machine, _lock) = locked(context, name)?;
@@ -42,7 +42,8 @@ pub(super) fn join(
     let record = cluster::load(context, cluster)?;
     let on_switch = routing::joins_on_switch(&record, &machine);
     routing::check(&record, &machine, on_switch)?;
-    if crate::kubernetes::installed(context, cluster)?.is_some() {
+    let is_node = crate::kubernetes::installed(context, cluster)?.is_some();
+    if is_node {
         let hint = format!("change it with `rmachine set {name} --memory 2G --disk 20G --restart`");
         crate::kubernetes::setup::check_machine(context, &machine, &hint)?;
     }
@@ -51,7 +52,7 @@ pub(super) fn join(
         return add(context, cluster, &mut machine, None, &printer);
     }
     bring_up(context, &mut machine, &printer, READY_LIMIT)?;
-    let address = address.of(&machine)?;
+    let address = choose_address(context, &machine, address, is_node)?;
     add(context, cluster, &mut machine, Some(address), &printer)
 }
 
@@ -60,7 +61,8 @@ pub(crate) fn join_new(
     context: &Context,
     cluster: &MachineName,
     machine: &mut Machine,
-    address: PeerAddress,
+    address: Option<PeerAddress>,
+    is_node: bool,
     printer: &Printer,
 ) -> Result<(), Failure> {
     let member = cluster::find(context, cluster)?.and_then(|mut it| it.members.remove(&machine.record.name));
@@ -68,7 +70,22 @@ pub(crate) fn join_new(
         // An interrupted create got this far.
         return Ok(());
     }
-    add(context, cluster, machine, Some(address.of(machine)?), printer)
+    let address = choose_address(context, machine, address, is_node)?;
+    add(context, cluster, machine, Some(address), printer)
+}
+
+/// `is_node` says that the machine is to run Kubernetes.
+fn choose_address(
+    context: &Context,
+    machine: &Machine,
+    flag: Option<PeerAddress>,
+    is_node: bool,
+) -> Result<Ipv4Addr, Failure> {
+    if is_node {
+        crate::kubernetes::setup::node_address(context, machine, flag)
+    } else {
+        flag.unwrap_or_default().of(machine)
+    }
 }
 
 /// Without an `address`, the machine gets one on the switch. After a failure it runs alone, as before.

@@ -85,6 +85,7 @@ pub(super) fn recover(context: &Context, args: &Recover) -> Result<ExitCode, Fai
         let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
         failure.within(&format!("cluster `{name}` is not recovered")).hint(hint)
     })?;
+    crate::kubernetes::setup::await_restored(context, name);
     eprintln!("hint: a copy of the data is kept in {}", context.store.cluster(name).join(COPY).display());
     eprintln!("hint: add machines with `rmachine create --cluster {name} NAME`");
     if !others.is_empty() {

@@ -85,6 +85,8 @@ pub(super) fn restore(context: &Context, args: &Restore) -> Result<ExitCode, Fai
         let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
         failure.within(&format!("cluster `{name}` is not restored")).hint(hint)
     })?;
+    drop(locks);
+    crate::kubernetes::setup::await_restored(context, name);
     kubernetes.map_or(Ok(()), |saved| crate::kubernetes::backup::adopt(context, name, saved))?;
     Ok(ExitCode::SUCCESS)
 }

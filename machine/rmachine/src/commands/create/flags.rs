@@ -67,8 +67,9 @@ pub(crate) struct Create {
     discovery: Option<String>,
     /// Address at which other members reach a machine that is not on the
     /// cluster's switch: public, private or an IPv4 address
-    #[arg(long, value_name = "ADDRESS", default_value = "public", requires = "cluster")]
-    pub(crate) cluster_address: PeerAddress,
+    /// [default: public; for Kubernetes behind NAT, private]
+    #[arg(long, value_name = "ADDRESS", requires = "cluster")]
+    pub(crate) cluster_address: Option<PeerAddress>,
     /// Run Kubernetes on the cluster, and point kubectl and docker to it;
     /// machines then get 2G of memory by default
     #[arg(long, help_heading = "Kubernetes")]
@@ -214,7 +215,7 @@ impl Create {
         if names.len() < self.names.len() {
             return Err(Failure::new("a name is given twice"));
         }
-        self.cluster_address.check_count(self.names.len())?;
+        self.cluster_address.unwrap_or_default().check_count(self.names.len())?;
         let parse = |name: &String| {
             name.parse().map_err(|error: NameError| {
                 let allowed = "Invalid hostname specified. Allowed hostname chars are: 0-9a-zA-Z . -";

@@ -59,7 +59,7 @@ pub(super) fn are_members(context: &Context, args: &Create, names: &[MachineName
     Ok(names.iter().all(|name| machines.iter().any(|it| it.record.name == *name && it.record.is_complete())))
 }
 
-fn is_wanted(context: &Context, args: &Create) -> Result<bool, Failure> {
+pub(super) fn is_wanted(context: &Context, args: &Create) -> Result<bool, Failure> {
     let Some(name) = args.cluster_name() else { return Ok(false) };
     Ok(args.kubernetes || installed(context, &name)?.is_some())
 }

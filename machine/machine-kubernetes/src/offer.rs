@@ -1,0 +1,73 @@
+//! Offers a file to a local machine over plain HTTP on loopback. An emulated CPU takes minutes to decrypt Kubernetes'
+//! programs, and on this way they never leave the workstation.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+
+/// For the machine to send its request.
+const PATIENCE: Duration = Duration::from_secs(60);
+const LONGEST_HEAD: u64 = 4096;
+
+/// A port that serves one request, from the client that knows the URL.
+pub(crate) struct Offer {
+    listener: TcpListener,
+    secret: String,
+}
+
+impl Offer {
+    pub(crate) async fn open() -> io::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        Ok(Self { listener, secret: hex::encode(rand::random::<[u8; 16]>()) })
+    }
+
+    /// For a client that reaches the workstation's loopback at `address`.
+    pub(crate) fn url(&self, address: Ipv4Addr) -> io::Result<String> {
+        Ok(format!("http://{address}:{}/{}", self.listener.local_addr()?.port(), self.secret))
+    }
+
+    /// Success shows that the client has its file from here, and not from another host at that address.
+    pub(crate) async fn serve(self, path: &Path) -> io::Result<()> {
+        let mut client = timeout(PATIENCE, self.client()).await??;
+        let file = tokio::fs::File::open(path).await?;
+        let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", file.metadata().await?.len());
+        client.write_all(head.as_bytes()).await?;
+        tokio::io::copy_buf(&mut BufReader::with_capacity(1 << 20, file), &mut client).await.map(drop)
+    }
+
+    async fn client(&self) -> io::Result<TcpStream> {
+        let (mut client, _) = self.listener.accept().await?;
+        let mut lines = BufReader::new((&mut client).take(LONGEST_HEAD)).lines();
+        let request = lines.next_line().await?;
+        // Closing a socket with unread input would reset it.
+        while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
+        if request != Some(format!("GET /{} HTTP/1.1", self.secret)) {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        Ok(client)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_client_that_knows_the_url_gets_the_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "content").unwrap();
+        for (suffix, expected) in [("", "content"), ("0", "")] {
+            let offer = Offer::open().await.unwrap();
+            let url = offer.url(Ipv4Addr::LOCALHOST).unwrap() + suffix;
+            let curl = tokio::process::Command::new("curl").args(["-s", "--noproxy", "*", &url]).output();
+            let (served, received) = tokio::join!(offer.serve(file.path()), curl);
+            assert_eq!(received.unwrap().stdout, expected.as_bytes());
+            assert_eq!(served.is_ok(), suffix.is_empty());
+        }
+    }
+}
