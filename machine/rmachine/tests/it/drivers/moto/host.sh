@@ -6,7 +6,7 @@ for dir in etc opt usr var; do
     mkdir -p /run/overlay/$dir/upper /run/overlay/$dir/work
     mount -t overlay -o lowerdir=/$dir,upperdir=/run/overlay/$dir/upper,workdir=/run/overlay/$dir/work overlay /$dir
 done
-rm -rf /usr/bin/docker /usr/local/bin/docker /usr/bin/systemctl /etc/docker /etc/systemd/system /etc/sudoers /etc/cloud
+rm -rf /usr/bin/docker /usr/local/bin/docker /usr/bin/systemctl /usr/bin/journalctl /etc/docker /etc/systemd/system /etc/sudoers /etc/cloud
 mkdir -p /var/lib/docker /run/sshd /run/systemd/system /run/units/units /var/ubuntu/.ssh
 # Containers need a file system that is not an overlay.
 mount -t tmpfs docker /var/lib/docker
@@ -24,6 +24,15 @@ printf '%s required pam_permit.so\n' auth account session > /etc/pam.d/sudo
 printf 'Defaults secure_path=/usr/sbin:/usr/bin\nubuntu ALL=(ALL) NOPASSWD:ALL\n' > /etc/sudoers
 cp "$1.pub" /var/ubuntu/.ssh/authorized_keys
 
+enter=
+if [ -d kube-tests ]; then
+    kube-tests/lab/confine "rmtest-${here##*/}-$1"
+    mkdir /var/lib/kubelet
+    mount -t tmpfs kubelet /var/lib/kubelet
+    mount --make-rshared /
+    enter=kube-tests/lab/enter
+fi
+
 gzip -cdf < "$1.data" > /run/user-data
 printf '#!/bin/sh\ntouch /run/waited-for; until test -e /run/finished; do sleep 0.1; done\n' > /usr/bin/cloud-init
 chmod +x /usr/bin/cloud-init
@@ -33,5 +42,7 @@ ssh-keygen -q -t ed25519 -N '' -f /run/host_key
 /usr/sbin/sshd -f /dev/null -h /run/host_key -o PidFile=/run/sshd.pid
 ln -s /run/units/units /etc/systemd/system
 ln -s /run/units/run/units.sock /run/units.sock
-ln -s "$here/bin/hostos-units" /usr/bin/systemctl
-exec "$here/bin/hostos-units" --below /run/units
+rm -rf /var/log/journal
+ln -s /run/units/log/journal /var/log/journal
+for name in systemctl journalctl; do ln -s "$here/bin/hostos-units" /usr/bin/$name; done
+exec $enter "$here/bin/hostos-units" --below /run/units

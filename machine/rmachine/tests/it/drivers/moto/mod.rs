@@ -1,6 +1,7 @@
 //! `amazonec2` against moto, a mock of AWS that others wrote, with hosts that run a real sshd and our real daemons behind
 //! NAT and their security groups. All of it is in private namespaces, where rmachine runs as an unprivileged user.
 
+mod kubernetes;
 mod rig;
 
 use rig::Cloud;
@@ -20,8 +21,7 @@ fn a_cluster_on_ec2_works_and_is_closed_to_strangers() {
     let group = cloud.ec2("CreateSecurityGroup&GroupName=office&GroupDescription=ours", "groupId").remove(0);
     cloud.ec2(&format!("AuthorizeSecurityGroupIngress&GroupId={group}&{OFFICE}"), "return");
     std::fs::write(cloud.path("home/data"), USER_DATA).unwrap();
-    let ami =
-        cloud.ec2("DescribeImages&Filter.1.Name=architecture&Filter.1.Value.1=x86_64", "imageId").remove(0);
+    let ami = cloud.image();
     let create = format!(
         "rmachine create -d amazonec2 --amazonec2-ami {ami} --amazonec2-security-group office --amazonec2-subnet-id= \
          --amazonec2-userdata data.gz --engine-opt cgroup-parent={}",

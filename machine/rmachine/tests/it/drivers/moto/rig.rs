@@ -22,7 +22,11 @@ pub(super) struct Cloud {
 impl Cloud {
     pub(super) fn start() -> Option<Self> {
         let programs = Path::new(env!("CARGO_BIN_EXE_rmachine")).parent().unwrap();
-        let references = programs.with_file_name("references");
+        let references = programs
+            .ancestors()
+            .map(|dir| dir.join("references"))
+            .find(|dir| dir.exists())
+            .unwrap_or_default();
         let needed =
             [references.join("moto/moto"), references.join("usr/sbin/sshd"), programs.join("hostbox")];
         if let Some(missing) = needed.iter().find(|path| !path.exists()) {
@@ -68,11 +72,11 @@ impl Cloud {
         let (mut command, pid) = (Command::new("/usr/bin/nsenter"), self.holder.id());
         command.args([format!("--target={pid}"), format!("--pid=/proc/{pid}/ns/pid_for_children")]);
         command.args(["--net", "--mount"]).stdin(Stdio::null()).env_clear();
-        command.env("PATH", format!("{}:/usr/sbin:/usr/bin", self.path("bin").display()));
+        command.env("PATH", format!("{0}/bin:{0}/tools:/usr/sbin:/usr/bin", self.dir.path().display()));
         command
     }
 
-    /// Changes the workstation's network.
+    /// Runs a script as root on the workstation.
     pub(super) fn configure(&self, script: &str) {
         assert!(self.enter().args(["sh", "-ec", script]).status().unwrap().success(), "{script}");
     }
@@ -116,6 +120,11 @@ impl Cloud {
     /// Calls EC2 without rmachine, and returns the texts of the response's elements of one name.
     pub(super) fn ec2(&self, action: &str, element: &str) -> Vec<String> {
         texts(&self.request(action), element)
+    }
+
+    /// The id of an image for amd64.
+    pub(super) fn image(&self) -> String {
+        self.ec2("DescribeImages&Filter.1.Name=architecture&Filter.1.Value.1=x86_64", "imageId").remove(0)
     }
 
     /// The sorted sources from which the security groups that match a filter admit a port.

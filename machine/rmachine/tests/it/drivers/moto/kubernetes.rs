@@ -1,0 +1,109 @@
+//! Kubernetes on three instances, through rmachine's own commands and with the steps of `kube-tests`. Unlike emulated
+//! machines, these hosts run at full speed. `OLDER_KUBERNETES` names a directory of programs to begin with and upgrade from.
+
+use std::path::PathBuf;
+
+use super::rig::Cloud;
+
+/// What the steps need of their rig, and a root file system for their images.
+const TOOLS: &str = r#"ln -s ../kubernetes/kubectl ../kubernetes/helm tools
+cat > tools/on <<'END'
+#!/bin/bash
+exec rmachine ssh "$1" "sudo bash -c $(printf %q "$2")" < /dev/null
+END
+cat > tools/docker-on <<'END'
+#!/bin/sh
+eval "$(rmachine env --shell sh "$1")" && shift && DOCKER_BUILDKIT=0 exec docker "$@"
+END
+chmod +x tools/on tools/docker-on
+mkdir -p root/bin root/etc root/tmp; cp /bin/busybox root/bin; chroot root /bin/busybox --install -s /bin"#;
+
+#[test]
+fn kubernetes_on_ec2_goes_through_its_life_cycle() {
+    if !["kube-apiserver", "docker-current"].into_iter().all(test_kit::has) {
+        return;
+    }
+    let Some(cloud) = Cloud::start() else { return };
+    add_tools(&cloud);
+    let create = format!("rmachine create -d amazonec2 --amazonec2-ami {}", cloud.image());
+    cloud.ok(&format!("{create} --cluster public x"));
+    let refusal = cloud.ok("! rmachine cluster kubernetes public --kubernetes-dir ../older 2>&1");
+    assert!(refusal.contains("--cluster-address private"), "{refusal}");
+    cloud.ok("rmachine cluster rm -f public");
+
+    cloud.ok(&format!("{create} --cluster k --kubernetes --kubernetes-dir ../older a b c"));
+    cloud.ok("for node in a b c; do tar -C ../root -c . | docker-on $node import -c 'ENV PATH=/bin' - busybox; done");
+    run(&cloud, "nodes");
+    run(&cloud, "services dns streams volumes helm balancer before-loss");
+    an_upgrade_keeps_the_pods(&cloud);
+    a_backup_is_restored(&cloud);
+
+    terminate(&cloud, "a");
+    run(&cloud, "after-loss");
+    cloud.ok(&format!("rmachine rm -f a; {create} --cluster k d"));
+    a_removed_node_is_drained(&cloud);
+    terminate(&cloud, "c");
+    cloud.ok("rmachine cluster recover -y --from b k; kubectl run last --image=tools:1");
+    cloud.ok("kubectl wait --timeout=120s --for=condition=Ready pod/last");
+    assert_eq!(cloud.ok("rmachine cluster rm -f k >&2; kubectl config get-contexts -o name"), "");
+}
+
+/// The checkout may be closed to other users, so all is mounted or copied.
+fn add_tools(cloud: &Cloud) {
+    let find = |name| test_kit::installed(name).unwrap().canonicalize().unwrap();
+    let current = find("kube-apiserver").with_file_name("");
+    let older = std::env::var_os("OLDER_KUBERNETES").map_or(current.clone(), PathBuf::from);
+    let steps = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/kube-tests"));
+    let mount = |(name, source): (&str, PathBuf)| {
+        format!("mkdir {name}; mount --bind '{}' {name}\n", source.display())
+    };
+    let mounts = [("kubernetes", current), ("older", older), ("kube-tests", steps)].map(mount).concat();
+    let (here, docker) = (cloud.path(""), find("docker-current"));
+    cloud.configure(&format!(
+        "cd {}; mkdir tools; cp '{}' tools/docker; {mounts}{TOOLS}",
+        here.display(),
+        docker.display()
+    ));
+}
+
+fn terminate(cloud: &Cloud, name: &str) {
+    let id = cloud.ok(&format!("rmachine inspect -f {{{{.Driver.ProviderId}}}} {name}"));
+    cloud.ec2(&format!("TerminateInstances&InstanceId.1={id}"), "name");
+}
+
+/// Runs steps at the same time.
+fn run(cloud: &Cloud, steps: &str) {
+    cloud.ok(&format!(
+        "echo {steps} | NODES='a b c' PATIENCE=120 CLEAN_UP=yes xargs -n 1 -P 4 ../kube-tests/steps/run >&2"
+    ));
+}
+
+/// The new flag restarts the API servers even if the version stays.
+fn an_upgrade_keeps_the_pods(cloud: &Cloud) {
+    let containers = "kubectl get pods -n before-loss -o jsonpath={..containerID}";
+    let before = cloud.ok(containers);
+    cloud.ok("rmachine cluster kubernetes k --kubernetes-dir ../kubernetes --kubernetes-flag kube-apiserver=--event-ttl=2h");
+    cloud.ok("for node in a b c; do on $node 'pgrep -f event-tt[l]=2h'; done");
+    let version = cloud.ok("../kubernetes/kubelet --version | cut -d ' ' -f 2");
+    cloud.eventually(&format!("test $(kubectl get nodes | grep -cF {version}) = 3"));
+    assert_eq!(cloud.ok(containers), before);
+}
+
+fn a_backup_is_restored(cloud: &Cloud) {
+    cloud.ok("kubectl create secret generic before --from-literal=a=b; rmachine cluster backup k k.db");
+    cloud.ok("kubectl create secret generic after --from-literal=a=b; rmachine cluster restore -y k k.db");
+    // From the API server's cache.
+    let listed = cloud.ok("kubectl get --raw '/api/v1/namespaces/default/secrets?resourceVersion=0'");
+    assert!(listed.contains(r#""before""#) && !listed.contains(r#""after""#), "{listed}");
+    cloud.eventually("kubectl exec -n before-loss client -- wget -qO- web/cgi-bin/who");
+}
+
+/// The pod begins on `d`, which has its image only from another manager.
+fn a_removed_node_is_drained(cloud: &Cloud) {
+    let node = "kubectl rollout status --timeout=120s deployment/mover >&2; kubectl get pods -o jsonpath={..spec.nodeName}";
+    cloud.ok("kubectl cordon b c; kubectl create deployment mover --image=tools:1");
+    assert_eq!(cloud.ok(node), "d");
+    cloud.ok("kubectl uncordon b; rmachine rm -y d");
+    assert_eq!(cloud.ok(node), "b");
+    cloud.eventually("test \"$(kubectl get nodes -o name | xargs)\" = 'node/b node/c'");
+}
