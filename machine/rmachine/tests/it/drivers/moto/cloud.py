@@ -38,7 +38,7 @@ def plug_in(network: str, address: str, route: str) -> None:
     port = network[:15]
     shell(
         f"""ip link add {port} up type veth peer name eth0 netns {network}
-        ip address add {ROUTER} dev {port}; ip route add {route} dev {port}""",
+        ip address add {ROUTER} dev {port}; ip route replace {route} dev {port}""",
         "router",
     )
     shell(
