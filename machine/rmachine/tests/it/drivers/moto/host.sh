@@ -27,7 +27,8 @@ cp "$1.pub" /var/ubuntu/.ssh/authorized_keys
 enter=
 if [ -d kube-tests ]; then
     kube-tests/lab/confine "rmtest-${here##*/}-$1"
-    mkdir /var/lib/kubelet
+    mkdir -p /var/lib/kubelet /run/units/run/units
+    mount --bind /run/units/run/units /run/systemd/system
     mount -t tmpfs kubelet /var/lib/kubelet
     mount --make-rshared /
     enter=kube-tests/lab/enter
