@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::StoreError;
-use crate::file::{sync_dir, temporary_beside};
+use crate::file::{directory_of, sync_dir, temporary_beside};
 
 /// A directory in the making. Unless it is finished, it is removed when it is dropped.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ impl Draft {
     /// caller holds the lock of whatever `target` belongs to.
     pub fn begin(target: &Path) -> Result<Self, StoreError> {
         let path = temporary_beside(target);
-        let parent = target.parent().unwrap_or(Path::new("."));
+        let parent = directory_of(target);
         let failed = |source| StoreError::Write { path: path.clone(), source };
         let make =
             |recursive: bool, dir: &Path| DirBuilder::new().recursive(recursive).mode(0o700).create(dir);
@@ -66,7 +66,7 @@ impl Draft {
         if had_old {
             fs::remove_dir_all(&old).map_err(|source| StoreError::Remove { path: old, source })?;
         }
-        sync_dir(self.target.parent().unwrap_or(Path::new("."))).map_err(failed)
+        sync_dir(directory_of(&self.target)).map_err(failed)
     }
 }
 

@@ -51,7 +51,7 @@ pub fn sync_paths(files: &[PathBuf]) -> Result<(), StoreError> {
         })
     };
     all(files.iter().map(PathBuf::as_path).collect())?;
-    let directories: BTreeSet<&Path> = files.iter().filter_map(|file| file.parent()).collect();
+    let directories: BTreeSet<&Path> = files.iter().map(|file| directory_of(file)).collect();
     all(directories.into_iter().collect())
 }
 
@@ -75,6 +75,11 @@ pub(crate) fn temporary_beside(path: &Path) -> PathBuf {
     path.with_file_name(format!(".{name}.{}.{number}.tmp", std::process::id()))
 }
 
+/// The parent of a bare name is the empty path, which cannot be opened.
+pub(crate) fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
@@ -87,7 +92,7 @@ fn write_and_rename(path: &Path, temporary: &Path, contents: &[u8], mode: u32, s
     }
     drop(file);
     fs::rename(temporary, path)?;
-    if sync { sync_dir(path.parent().unwrap_or(Path::new("."))) } else { Ok(()) }
+    if sync { sync_dir(directory_of(path)) } else { Ok(()) }
 }
 
 #[cfg(test)]
@@ -105,6 +110,15 @@ mod tests {
         assert_eq!(fs::read(&path).expect("read"), b"two");
         assert_eq!(fs::metadata(&path).expect("stat").permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::read_dir(dir.path()).expect("list").count(), 1);
+    }
+
+    #[test]
+    fn a_bare_name_is_written_in_the_working_directory() {
+        let file = tempfile::NamedTempFile::new_in(".").expect("a file");
+        let name = PathBuf::from(file.path().file_name().expect("a name"));
+        write_atomic(&name, b"one", 0o600).expect("written");
+        sync_paths(&[name]).expect("synced");
+        assert_eq!(fs::read(file.path()).expect("read"), b"one");
     }
 
     #[test]
