@@ -3,10 +3,9 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use kube_core::layout::{API_PORT, PEER_PORT};
+use kube_core::layout::API_PORT;
 use machine_core::ports::{FLEET_PORT, KV_PEER_PORT, KV_PORT, OVERLAY_PORT, SWARM_PORT};
 
-const KUBELET_PORT: u16 = 10250;
 const INTERNET: &str = "0.0.0.0/0";
 /// The descriptions of the rules that follow a cluster. Rules with others are the user's.
 const MEMBER: &str = "rmachine: cluster member";
@@ -61,10 +60,9 @@ pub(crate) fn of_cluster(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec
     rules
 }
 
-/// What a member allows besides if it runs Kubernetes. Pods' traffic uses the port of overlay networks.
+/// What a member allows besides if it runs Kubernetes. Load balancers and pods' host ports may take any port of a node.
 pub(crate) fn of_kubernetes(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec<Rule> {
-    let of_member =
-        |it| [API_PORT..=PEER_PORT, KUBELET_PORT..=KUBELET_PORT].map(|ports| rule("tcp", ports, it, MEMBER));
+    let of_member = |it| ["tcp", "udp"].map(|protocol| rule(protocol, 0..=u16::MAX, it, MEMBER));
     let workstation = workstation.filter(|it| it.is_ipv4() && !members.contains(it));
     let of_workstation = workstation.map(|it| rule("tcp", API_PORT..=API_PORT, &it, WORKSTATION));
     members.iter().filter(|member| member.is_ipv4()).flat_map(of_member).chain(of_workstation).collect()
@@ -107,10 +105,11 @@ mod tests {
     fn the_workstation_reaches_only_the_api_server_of_kubernetes() {
         let [member, desk] = [1, 2].map(|host| IpAddr::from([192, 0, 2, host]));
         let rules = of_kubernetes(&[member], Some(desk));
-        let shown: Vec<String> = rules.iter().map(|it| format!("{} {:?}", it.source, it.ports)).collect();
+        let shown: Vec<String> =
+            rules.iter().map(|it| format!("{} {} {:?}", it.source, it.protocol, it.ports)).collect();
         assert_eq!(
             shown,
-            ["192.0.2.1/32 6443..=6445", "192.0.2.1/32 10250..=10250", "192.0.2.2/32 6443..=6443"]
+            ["192.0.2.1/32 tcp 0..=65535", "192.0.2.1/32 udp 0..=65535", "192.0.2.2/32 tcp 6443..=6443"]
         );
         assert_eq!(outdated(&rules, &[], false), rules);
     }

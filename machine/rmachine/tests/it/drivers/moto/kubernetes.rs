@@ -19,7 +19,6 @@ chmod +x tools/on tools/docker-on
 mkdir -p root/bin root/etc root/tmp; cp /bin/busybox root/bin; chroot root /bin/busybox --install -s /bin"#;
 
 #[test]
-#[ignore = "has not passed as a whole yet"]
 fn kubernetes_on_ec2_goes_through_its_life_cycle() {
     if !["kube-apiserver", "docker-current"].into_iter().all(test_kit::has) {
         return;
