@@ -2,13 +2,15 @@
 //!
 //! Two things keep memory from it: the page cache, which grows until memory is full, and fragmentation. Once the cache
 //! has stopped growing, its inactive part (what was read or written only once) is dropped, and memory is compacted.
-//! Files in repeated use stay cached.
+//! Files in repeated use stay cached. The kernel also lists mapped pages as inactive until memory is short, and those that
+//! were dropped and read again, so neither counts: the code of running programs would be dropped over and over.
 
 use std::{fs, io};
 
 use super::read;
 
 const MIB: u64 = 1 << 20;
+const PAGE: u64 = 4096;
 /// Inactive cache that is left alone.
 const KEPT_CACHE: u64 = 32 * MIB;
 /// Less is not worth the work.
@@ -24,7 +26,10 @@ const REPORTING_FEATURE: usize = 5;
 /// Bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sample {
+    /// Less all that is mapped.
     inactive_cache: u64,
+    /// Dropped and read again since the boot.
+    refaulted: u64,
     /// Free, in blocks that are too small to be reported.
     fragments: u64,
 }
@@ -36,22 +41,28 @@ impl Sample {
         let reports = |device: fs::DirEntry| {
             read(device.path().join("features")).as_bytes().get(REPORTING_FEATURE) == Some(&b'1')
         };
-        devices.any(reports).then(|| Self::parse(&read("/proc/meminfo"), &read("/proc/buddyinfo")))?
+        devices.any(reports).then(|| Self::parse(&read("/proc/vmstat"), &read("/proc/buddyinfo")))?
     }
 
-    fn parse(meminfo: &str, buddyinfo: &str) -> Option<Self> {
-        let line = meminfo.lines().find_map(|line| line.strip_prefix("Inactive(file):"))?;
-        let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
+    fn parse(vmstat: &str, buddyinfo: &str) -> Option<Self> {
+        let bytes = |name: &str| {
+            let pages = vmstat.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
+            Some(pages.parse::<u64>().ok()? * PAGE)
+        };
         let zones = buddyinfo.lines().map(|zone| zone.split_whitespace().skip(4).take(REPORTED_ORDER));
         let pages =
             zones.flat_map(Iterator::enumerate).map(|(order, count)| count.parse().unwrap_or(0_u64) << order);
-        Some(Self { inactive_cache: kibibytes << 10, fragments: pages.sum::<u64>() << 12 })
+        Some(Self {
+            inactive_cache: bytes("nr_inactive_file")?.saturating_sub(bytes("nr_mapped")?),
+            refaulted: bytes("workingset_refault_file")?,
+            fragments: pages.sum::<u64>() * PAGE,
+        })
     }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Watcher {
-    /// What the last release could not return, or less if there was less since.
+    /// What the last release could not return and what was read again, or less if there was less since.
     floor: Sample,
     last_cache: u64,
     quiet_checks: u32,
@@ -62,7 +73,9 @@ impl Watcher {
     pub(super) fn observe(&mut self, now: Sample) -> Option<u64> {
         let grew = now.inactive_cache > std::mem::replace(&mut self.last_cache, now.inactive_cache) + GROWTH;
         self.quiet_checks = if grew { 0 } else { self.quiet_checks.saturating_add(1) };
-        self.floor.inactive_cache = self.floor.inactive_cache.min(now.inactive_cache);
+        let needed =
+            now.refaulted.saturating_sub(std::mem::replace(&mut self.floor.refaulted, now.refaulted));
+        self.floor.inactive_cache = (self.floor.inactive_cache + needed).min(now.inactive_cache);
         self.floor.fragments = self.floor.fragments.min(now.fragments);
         let cache = now.inactive_cache.saturating_sub(self.floor.inactive_cache.max(KEPT_CACHE));
         let gain = cache + (now.fragments - self.floor.fragments);
@@ -86,7 +99,7 @@ mod tests {
     use super::*;
 
     fn sample(cache: u64, fragments: u64) -> Sample {
-        Sample { inactive_cache: cache * MIB, fragments: fragments * MIB }
+        Sample { inactive_cache: cache * MIB, refaulted: 0, fragments: fragments * MIB }
     }
 
     #[test]
@@ -104,10 +117,21 @@ mod tests {
     }
 
     #[test]
-    fn only_small_free_blocks_are_fragments() {
+    fn what_is_read_again_is_not_dropped_again() {
+        let mut watcher = Watcher::default();
+        watcher.released(sample(32, 5));
+        let mut settle =
+            |cache| [Sample { refaulted: 200 * MIB, ..sample(cache, 5) }; 3].map(|it| watcher.observe(it));
+        assert_eq!(settle(232), [None; 3]);
+        assert_eq!(settle(332), [None, None, Some(100 * MIB)]);
+    }
+
+    #[test]
+    fn mapped_pages_are_no_cache_and_only_small_free_blocks_are_fragments() {
         let zones =
             "Node 0, zone      DMA  1 0 0 0 0 0 0 0 0 1 3\nNode 0, zone    DMA32  0 1 0 0 0 0 0 0 1 7 200\n";
-        let sample = Sample::parse("Active(file):  1 kB\nInactive(file):   2048 kB\n", zones).unwrap();
+        let sample =
+            Sample::parse("nr_inactive_file 600\nnr_mapped 88\nworkingset_refault_file 0\n", zones).unwrap();
         assert_eq!((sample.inactive_cache, sample.fragments), (2 * MIB, (1 + 2 + 256) * 4096));
     }
 }
