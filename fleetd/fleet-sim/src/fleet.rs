@@ -1,6 +1,6 @@
 //! The simulated machines, and what the store says of their units.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -132,7 +132,9 @@ pub(crate) struct Observer {
     watch: ChangeWatch,
     /// Where each unit runs.
     running: BTreeMap<UnitName, Vec<String>>,
-    pub(crate) machines: usize,
+    pub(crate) machines: BTreeSet<String>,
+    /// How often a machine's key was deleted, or written again: its lease was lost.
+    pub(crate) lost_leases: usize,
     /// The last unit that stopped on each machine.
     pub(crate) stopped: BTreeMap<String, UnitName>,
 }
@@ -144,7 +146,8 @@ impl Observer {
             bail!("the store holds a fleet already; give this simulation an empty one");
         }
         let watch = registry.watch_all(snapshot.revision).await?;
-        Ok(Self { watch, running: BTreeMap::new(), machines: 0, stopped: BTreeMap::new() })
+        let (running, machines, lost_leases, stopped) = Default::default();
+        Ok(Self { watch, running, machines, lost_leases, stopped })
     }
 
     /// Whether the unit runs somewhere.
@@ -177,7 +180,7 @@ impl Observer {
                 bail!(
                     "after {limit:?} it is not so: {what}; {} units run on {} machines",
                     self.running.len(),
-                    self.machines
+                    self.machines.len()
                 );
             };
             changes?.changes.into_iter().for_each(|change| self.learn(change));
@@ -187,8 +190,8 @@ impl Observer {
 
     fn learn(&mut self, change: Change) {
         match change {
-            Change::Machine(_, Some(_)) => self.machines += 1,
-            Change::Machine(_, None) => self.machines -= 1,
+            Change::Machine(id, Some(_)) => self.lost_leases += usize::from(!self.machines.insert(id)),
+            Change::Machine(id, None) => self.lost_leases += usize::from(self.machines.remove(&id)),
             Change::State(machine, name, state) => {
                 let machines = self.running.entry(name.clone()).or_default();
                 let has_run = machines.contains(&machine);

@@ -89,7 +89,9 @@ pub(crate) async fn simulate_with(options: &Options, ttl: Duration) -> Result<Fi
     for _ in 0..options.machines {
         fleet.add_machine()?;
     }
-    observer.until("all machines are registered", LIMIT, |seen| seen.machines == options.machines).await?;
+    observer
+        .until("all machines are registered", LIMIT, |seen| seen.machines.len() == options.machines)
+        .await?;
 
     let cpu = || [options.store.as_slice(), &[std::process::id()]].map(cpu::used_by);
     let (before, cpu_before) = (fleet.requests(), cpu());
@@ -153,7 +155,10 @@ async fn fill(registry: &Registry, observer: &mut Observer, total: usize) -> Res
         let count = (total * percent).div_ceil(100);
         observer.until("a part of the units runs", LIMIT, |seen| seen.count() >= count).await?;
         *at = began.elapsed().as_secs_f64();
-        eprintln!("    {percent} % of the units run after {at:.1} s, on {} machines", observer.machines);
+        let (machines, lost) = (observer.machines.len(), observer.lost_leases);
+        eprintln!(
+            "    {percent} % of the units run after {at:.1} s, on {machines} machines; {lost} leases were lost"
+        );
     }
     observer.until("all units run", LIMIT, |seen| seen.count() == total).await?;
     let all = began.elapsed().as_secs_f64();
@@ -192,7 +197,9 @@ async fn mass_failure(
     for number in 0..lost {
         fleet.lose_machine(number).await;
     }
-    observer.until("the lost machines are missed", LIMIT, |seen| seen.machines == machines - lost).await?;
+    observer
+        .until("the lost machines are missed", LIMIT, |seen| seen.machines.len() == machines - lost)
+        .await?;
     let all_run = |seen: &Observer| seen.count() == total && seen.on(is_lost).is_empty();
     observer.until("all units run again", LIMIT, all_run).await?;
     if let Some((_, moved)) = observer.stopped.iter().find(|(machine, _)| !is_lost(machine)) {

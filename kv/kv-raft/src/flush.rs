@@ -24,6 +24,8 @@ const ROOM_TO_STORE: u64 = 2 << 20;
 const MAX_UNSTORED_BYTES: u64 = 64 << 20;
 /// So many changes between two stores are a burst; after it, when there are a tenth, memory is given back.
 const BURST: usize = 1_000;
+/// Less is not worth the syncs of a store before the quiet interval is over.
+const QUIET_BYTES: u64 = 32 << 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) async fn run(node: Node) {
@@ -34,14 +36,18 @@ pub(crate) async fn run(node: Node) {
     let (mut swept_to, mut swept_at) = (0, Instant::now());
     let mut burst = false;
     let mut sweep_began = None;
-    let mut pace = Pace::new(&node);
+    let (mut pace, mut interval) = (Pace::new(&node), Duration::ZERO);
     loop {
         let tuning = *node.0.machine.tuning();
         let is_sweeping = node.compacted() > swept_to;
         let is_stored = seen == Some(*node.0.machine.0.applied.borrow());
         let pause = if is_sweeping { tuning.sweep_interval } else { POLL_INTERVAL };
-        pace.next_turn(pause.min(POLL_INTERVAL), is_stored && !is_sweeping && !burst && starts_later(&node))
-            .await;
+        let limit = match is_stored {
+            _ if is_sweeping || burst || !starts_later(&node) => Duration::ZERO,
+            true => Duration::MAX,
+            false => interval.saturating_sub(stored_at.elapsed()),
+        };
+        pace.next_turn_within(pause.min(POLL_INTERVAL), limit).await;
         let compacted = node.compacted();
         let swept = compacted > swept_to && swept_at.elapsed() >= tuning.sweep_interval;
         if swept {
@@ -60,8 +66,12 @@ pub(crate) async fn run(node: Node) {
         }
         let applied = *node.0.machine.0.applied.borrow();
         let unstored = node.0.machine.live().state.unsealed();
-        let rested = stored_at.elapsed() >= node.0.options.flush_interval;
         burst |= unstored >= BURST;
+        interval = node.0.options.flush_interval;
+        if !burst && seen.is_some() && node.0.machine.unstored_bytes() < QUIET_BYTES {
+            interval = interval.max(tuning.quiet_interval);
+        }
+        let rested = stored_at.elapsed() >= interval;
         if burst && rested && unstored < BURST / 10 {
             burst = false;
             let _ = tokio::task::spawn_blocking(heap_trim::trim).await;

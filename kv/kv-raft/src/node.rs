@@ -188,6 +188,7 @@ impl Node {
             tasks.spawn(flush::run(node.clone()));
             tasks.spawn(reconcile::run(node.clone()));
             tasks.spawn(space::run(node.clone()));
+            tasks.spawn(crate::pace::rest_while_alone(node.clone()));
         }
         node.lead_if_alone().await.map_err(|fatal| StartError::Stored(fatal.to_string()))?;
         Ok(node)

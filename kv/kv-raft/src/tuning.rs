@@ -13,6 +13,8 @@ use crate::{Machine, Node};
 pub struct Tuning {
     /// So many changed records are stored without waiting for the flush interval.
     pub max_unstored: usize,
+    /// A few small changes wait this long to be stored, if the flush interval is shorter.
+    pub quiet_interval: Duration,
     /// Compacted versions that are removed at a time.
     pub sweep_step: usize,
     /// The least time between two such steps.
@@ -27,6 +29,7 @@ impl Default for Tuning {
     fn default() -> Self {
         Self {
             max_unstored: 60_000,
+            quiet_interval: Duration::ZERO,
             sweep_step: 500,
             sweep_interval: Duration::from_millis(50),
             slow_apply: Duration::from_millis(100),

@@ -28,7 +28,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut marks = Marks(VecDeque::from([(turned, core.node.view().revision())]));
     let mut full_at = turned;
     loop {
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
         if core.node.is_leader() {
             clear_alarm(&core, &mut full_at).await;
         }

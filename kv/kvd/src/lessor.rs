@@ -4,6 +4,8 @@
 //! So this needs no clock that members agree on. A lease whose time is over cannot be renewed any more, also while its
 //! end is still on its way through the log: a client that queries it then learns that it is gone once it is.
 
+mod batch;
+
 use std::{
     collections::HashMap,
     io,
@@ -22,6 +24,8 @@ use kv_api::{
 };
 use kv_core::LeaseRecord;
 use kv_raft::{Kind, Node, Pace};
+
+use batch::Batcher;
 
 /// Leases longer than this have their remaining time written down now and then.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(300);
@@ -49,6 +53,7 @@ struct Deadlines {
 pub(crate) struct Lessor {
     node: Node,
     deadlines: Mutex<Deadlines>,
+    batcher: Batcher,
     /// Renewals and expiries while this member led.
     pub(crate) renewed: AtomicU64,
     pub(crate) expired: AtomicU64,
@@ -56,7 +61,8 @@ pub(crate) struct Lessor {
 
 impl Lessor {
     pub(crate) fn new(node: Node) -> Self {
-        Self { node, deadlines: Mutex::default(), renewed: 0.into(), expired: 0.into() }
+        let (deadlines, batcher, renewed, expired) = Default::default();
+        Self { node, deadlines, batcher, renewed, expired }
     }
 
     fn lock(&self) -> MutexGuard<'_, Deadlines> {
@@ -67,11 +73,7 @@ impl Lessor {
     pub(crate) async fn keep_alive(&self, id: i64) -> Result<i64, ErrorKind> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
-            let answer = if self.node.is_leader() {
-                self.renew(id).await
-            } else {
-                self.call_leader(Kind::KeepAlive, id).await
-            };
+            let answer = if self.node.is_leader() { self.renew(id).await } else { self.forward(id).await };
             match answer {
                 // Nothing goes wrong when a lease is renewed twice.
                 Err(ErrorKind::NoLeader | ErrorKind::NotLeader | ErrorKind::TimeoutDueToLeaderFail)
@@ -81,6 +83,13 @@ impl Lessor {
                 }
                 answer => return answer,
             }
+        }
+    }
+
+    async fn forward(&self, id: i64) -> Result<i64, ErrorKind> {
+        match self.batcher.renew(id).await? {
+            Some(ttl) => Ok(ttl),
+            None => self.call_leader(Kind::KeepAlive, id).await,
         }
     }
 
@@ -120,12 +129,29 @@ impl Lessor {
         all.into_iter().map(|(_, id)| id).collect()
     }
 
-    async fn renew(&self, id: i64) -> Result<i64, ErrorKind> {
+    async fn prepare_to_renew(&self) -> Result<(), ErrorKind> {
         // Cut off, it would promise time that the next leader knows nothing of.
         if !self.node.surely_leads() {
             return Err(ErrorKind::NoLeader);
         }
-        self.catch_up().await?;
+        self.catch_up().await
+    }
+
+    /// Renews the leases that need no entry in the log, so that none of them waits for another.
+    async fn renew_batch(&self, ids: &[i64]) -> Result<Vec<Option<i64>>, ErrorKind> {
+        self.prepare_to_renew().await?;
+        let view = self.node.view();
+        let renew = |id: &i64| {
+            let lease = view.lease(*id).ok()?.filter(|lease| lease.remaining <= 0)?;
+            self.lock().renew(&lease, Instant::now()).then_some(lease.ttl)
+        };
+        let ttls: Vec<Option<i64>> = ids.iter().map(renew).collect();
+        self.renewed.fetch_add(ttls.iter().flatten().count() as u64, Ordering::Relaxed);
+        Ok(ttls)
+    }
+
+    async fn renew(&self, id: i64) -> Result<i64, ErrorKind> {
+        self.prepare_to_renew().await?;
         let Some(lease) = self.lease(id)? else { return Ok(0) };
         if self.lock().is_over(id, Instant::now()) {
             return self.gone(id).await;
@@ -188,10 +214,14 @@ impl Lessor {
     }
 
     pub(crate) async fn answer_keep_alive(&self, payload: &[u8]) -> Result<Bytes, String> {
-        let id = number(payload).ok_or("not a lease")?;
         if !self.node.is_leader() {
             return Err(ErrorKind::NotLeader.name().to_owned());
         }
+        if let Some(ids) = batch::ids(payload) {
+            let ttls = self.renew_batch(&ids).await.map_err(|kind| kind.name().to_owned())?;
+            return Ok(batch::reply(&ttls));
+        }
+        let id = number(payload).ok_or("not a lease")?;
         let ttl = self.renew(id).await.map_err(|kind| kind.name().to_owned())?;
         Ok(Bytes::copy_from_slice(&ttl.to_be_bytes()))
     }
@@ -205,14 +235,19 @@ impl Lessor {
         Ok(Bytes::copy_from_slice(&left.to_be_bytes()))
     }
 
-    /// Ends leases, as long as the member runs.
+    /// Ends leases and forwards renewals, as long as the member runs.
     pub(crate) async fn run(&self) {
-        let (mut pace, mut is_idle) = (Pace::new(&self.node), false);
+        let send = |request| self.node.call_member(None, Kind::KeepAlive, request);
+        tokio::join!(self.expire(), self.batcher.run(send));
+    }
+
+    async fn expire(&self) {
+        let (mut pace, mut idle_for) = (Pace::new(&self.node), Duration::ZERO);
         loop {
-            pace.next_turn(Duration::from_millis(200), is_idle).await;
+            pace.next_turn_within(Duration::from_millis(200), std::mem::take(&mut idle_for)).await;
             let status = self.node.status();
-            is_idle = status.leader != Some(status.id);
-            if is_idle {
+            if status.leader != Some(status.id) {
+                idle_for = Duration::MAX;
                 *self.lock() = Deadlines::default();
                 continue;
             }
@@ -220,7 +255,6 @@ impl Lessor {
                 continue;
             }
             let Ok(leases) = self.node.view().leases() else { continue };
-            is_idle = leases.is_empty();
             let (ended, checkpoints) = self.lock().turn(status.term, &leases, Instant::now());
             for ids in ended.chunks(ENDED_AT_ONCE) {
                 let end = |id: &i64| self.node.propose(Op { op: Some(op::Op::LeaseExpire(*id)) });
@@ -237,6 +271,7 @@ impl Lessor {
             for checkpoint in checkpoints {
                 let _ = self.node.propose(Op { op: Some(op::Op::LeaseCheckpoint(checkpoint)) }).await;
             }
+            idle_for = self.lock().until_first_end(Instant::now());
         }
     }
 }
@@ -247,6 +282,10 @@ impl Deadlines {
         if self.term != Some(term) {
             *self = Self { term: Some(term), running: HashMap::new() };
         }
+    }
+
+    fn until_first_end(&self, now: Instant) -> Duration {
+        self.running.values().map(|it| it.ends.saturating_duration_since(now)).min().unwrap_or(Duration::MAX)
     }
 
     fn is_over(&self, id: i64, now: Instant) -> bool {

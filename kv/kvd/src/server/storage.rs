@@ -12,6 +12,8 @@ use crate::{Config, flags::StorageFlags};
 
 /// What the state keeps in memory of its file at most: enough for the tree's inner pages. The kernel caches the rest.
 const CACHE_BYTES: usize = 24 << 20;
+/// An idle cluster writes about once a second, and storing that costs more than the write.
+const QUIET_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
 /// Entries that are being applied must not be purged.
 const MIN_KEPT_ENTRIES: u64 = 100;
 
@@ -73,6 +75,7 @@ pub(super) fn tuning(config: &Config) -> Tuning {
     let count = |value: Option<i64>| usize::try_from(positive(value)?).ok();
     let mut tuning = Tuning::default();
     tuning.max_unstored = count(flags.backend_batch_limit).unwrap_or(tuning.max_unstored);
+    tuning.quiet_interval = positive(flags.backend_batch_interval).unwrap_or(QUIET_INTERVAL);
     tuning.sweep_step = count(flags.compaction_batch_limit).unwrap_or(tuning.sweep_step);
     tuning.sweep_interval = positive(flags.compaction_sleep_interval).unwrap_or(tuning.sweep_interval);
     tuning.slow_apply = positive(flags.warning_apply_duration).unwrap_or(tuning.slow_apply);
