@@ -207,6 +207,12 @@ impl Container {
         self.inner.cgroup.stats()
     }
 
+    /// Of [`Self::stats`], only the total CPU time and the memory's use, limit and details: a fifth of the files.
+    #[must_use]
+    pub fn usage(&self) -> Stats {
+        self.inner.cgroup.usage()
+    }
+
     /// All processes of the container, in the host's numbers.
     pub fn pids(&self) -> Result<Vec<i32>, RuntimeError> {
         self.inner.cgroup.pids()

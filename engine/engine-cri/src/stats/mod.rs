@@ -123,7 +123,7 @@ impl Usage {
 fn sample(container: &Container) -> Option<Usage> {
     let program = container.program()?;
     let is_limited = container.live().resources.memory_limit_in_bytes > 0;
-    let stats = program.stats().ok()?;
+    let stats = program.usage();
     // The cgroup of a container that has just ended reads as zeros.
     program.is_running().then(|| Usage::of(&stats, is_limited))
 }
@@ -151,7 +151,7 @@ fn describe_sandbox(cri: &Arc<Cri>, sandbox: &Sandbox) -> proto::PodSandboxStats
         annotations: sandbox.config.annotations.clone(),
     });
     let Some(program) = sandbox.program() else { return proto::PodSandboxStats { attributes, linux: None } };
-    let mut total = Usage::of(&program.stats().unwrap_or_default(), false);
+    let mut total = Usage::of(&program.usage(), false);
     let (mut containers, mut processes) = (Vec::new(), 1);
     for container in cri.containers_of(sandbox) {
         let Some(usage) = sample(&container) else { continue };

@@ -145,6 +145,10 @@ impl CgroupSet {
         limits::apply(&self.spec, resources)
     }
 
+    pub(crate) fn usage(&self) -> Stats {
+        if self.is_v1() { stats::usage_v1(&self.spec) } else { stats::usage_v2(&self.spec) }
+    }
+
     pub(crate) fn stats(&self) -> Result<Stats, RuntimeError> {
         if self.is_v1() { stats::read_v1(&self.spec) } else { stats::read_v2(&self.spec) }
     }

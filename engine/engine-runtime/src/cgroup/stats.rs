@@ -3,6 +3,8 @@
 //! Processor time and processes come from cgroups-rs. Memory and I/O are read here: its reader of v2 memory panics
 //! when a container ends meanwhile, and its reader of v1 I/O opens every file of the controller.
 
+use std::fs::File;
+use std::io::Read as _;
 use std::path::Path;
 
 use cgroups_rs::cpu::CpuController;
@@ -13,6 +15,29 @@ use engine_types::limits::Stats;
 
 use super::layout::controller_dir;
 use crate::error::RuntimeError;
+
+pub(super) fn usage_v1(spec: &Cgroup) -> Stats {
+    let memory = controller_dir(spec, "memory");
+    Stats {
+        cpu_total: number(&controller_dir(spec, "cpuacct").join("cpuacct.usage")),
+        memory_usage: number(&memory.join("memory.usage_in_bytes")),
+        memory_limit: number(&memory.join("memory.limit_in_bytes")).min(host_memory()),
+        memory_stats: pairs(&text(&memory.join("memory.stat"))).into_iter().collect(),
+        ..Stats::default()
+    }
+}
+
+pub(super) fn usage_v2(spec: &Cgroup) -> Stats {
+    let dir = spec.v2.clone().unwrap_or_default();
+    Stats {
+        cpu_total: of(&pairs(&text(&dir.join("cpu.stat"))), "usage_usec") * 1000,
+        memory_usage: number(&dir.join("memory.current")),
+        memory_limit: limit(&dir.join("memory.max")).unwrap_or(u64::MAX).min(host_memory()),
+        memory_stats: pairs(&text(&dir.join("memory.stat"))).into_iter().collect(),
+        unified: true,
+        ..Stats::default()
+    }
+}
 
 pub(super) fn read_v1(spec: &Cgroup) -> Result<Stats, RuntimeError> {
     let dir = |controller| controller_dir(spec, controller);
@@ -25,23 +50,19 @@ pub(super) fn read_v1(spec: &Cgroup) -> Result<Stats, RuntimeError> {
         if found.is_empty() { device_lines(&blkio.join(flat)) } else { found }
     };
     Ok(Stats {
-        cpu_total: cpuacct.usage,
         cpu_user: of(&usage, "user") * TICK,
         cpu_system: of(&usage, "system") * TICK,
         per_cpu: cpuacct.usage_percpu.split_whitespace().filter_map(|nanos| nanos.parse().ok()).collect(),
         cpu_periods: of(&throttling, "nr_periods"),
         cpu_throttled_periods: of(&throttling, "nr_throttled"),
         cpu_throttled_time: of(&throttling, "throttled_time"),
-        memory_usage: number(&memory.join("memory.usage_in_bytes")),
         memory_max_usage: number(&memory.join("memory.max_usage_in_bytes")),
-        memory_limit: number(&memory.join("memory.limit_in_bytes")).min(host_memory()),
         memory_failcnt: number(&memory.join("memory.failcnt")),
-        memory_stats: pairs(&text(&memory.join("memory.stat"))).into_iter().collect(),
         pids: pids.get_pid_current().unwrap_or(0),
         pids_limit: pids.get_pid_max().ok().and_then(|limit| limit.to_string().parse().ok()),
         io_bytes: io("blkio.throttle.io_service_bytes_recursive", "blkio.throttle.io_service_bytes"),
         io_operations: io("blkio.throttle.io_serviced_recursive", "blkio.throttle.io_serviced"),
-        unified: false,
+        ..usage_v1(spec)
     })
 }
 
@@ -52,24 +73,19 @@ pub(super) fn read_v2(spec: &Cgroup) -> Result<Stats, RuntimeError> {
     let micros = |key| of(&cpu, key) * 1000;
     let (io_bytes, io_operations) = io_v2(&text(&dir.join("io.stat")));
     Ok(Stats {
-        cpu_total: micros("usage_usec"),
         cpu_user: micros("user_usec"),
         cpu_system: micros("system_usec"),
         per_cpu: Vec::new(),
         cpu_periods: of(&cpu, "nr_periods"),
         cpu_throttled_periods: of(&cpu, "nr_throttled"),
         cpu_throttled_time: micros("throttled_usec"),
-        memory_usage: number(&dir.join("memory.current")),
         memory_max_usage: number(&dir.join("memory.peak")),
-        memory_limit: limit(&dir.join("memory.max"))
-            .map_or_else(host_memory, |bytes| bytes.min(host_memory())),
         memory_failcnt: of(&pairs(&text(&dir.join("memory.events"))), "max"),
-        memory_stats: pairs(&text(&dir.join("memory.stat"))).into_iter().collect(),
         pids: pids.get_pid_current().unwrap_or(0),
         pids_limit: pids.get_pid_max().ok().and_then(|limit| limit.to_string().parse().ok()),
         io_bytes,
         io_operations,
-        unified: true,
+        ..usage_v2(spec)
     })
 }
 
@@ -77,7 +93,10 @@ pub(super) fn read_v2(spec: &Cgroup) -> Result<Stats, RuntimeError> {
 const TICK: u64 = 10_000_000;
 
 fn text(path: &Path) -> String {
-    std::fs::read_to_string(path).unwrap_or_default()
+    // These files have no size, so without a buffer they would be read a few bytes at a time.
+    let mut text = String::with_capacity(4096);
+    let read = File::open(path).and_then(|mut file| file.read_to_string(&mut text));
+    read.map(|_| text).unwrap_or_default()
 }
 
 fn number(path: &Path) -> u64 {
