@@ -1,4 +1,4 @@
-//! Links the static program to a fixed address, and equal functions as one.
+//! Links the static program to a fixed address, equal functions as one, and those of a boot side by side.
 //!
 //! At an address of the kernel's choice each process would first write all its tables of pointers, and
 //! so have 2 MB of its own; as it is, every program of a machine shares them with all others. Functions
@@ -16,14 +16,18 @@ const UNVERSIONED: [&str; 5] = ["cfgetispeed", "cfgetospeed", "cfsetispeed", "cf
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
-    println!("cargo:rerun-if-changed=sorted.ld");
     let variable = |name| env::var(name).unwrap_or_default();
     if !variable("CARGO_CFG_TARGET_FEATURE").split(',').any(|feature| feature == "crt-static") {
         return;
     }
     let is_x86 = variable("CARGO_CFG_TARGET_ARCH") == "x86_64";
     let mut arguments = ["-static", "-no-pie", "-Wl,--icf=all", "-Wl,-O2"].map(String::from).to_vec();
-    arguments.push(format!("-T{}/sorted.ld", variable("CARGO_MANIFEST_DIR")));
+    for script in ["sorted.ld", "startup.ld"] {
+        println!("cargo:rerun-if-changed={script}");
+        arguments.push(format!("-T{}/{script}", variable("CARGO_MANIFEST_DIR")));
+    }
+    // Beside the program, for `cargo xtask startup-order`.
+    arguments.push(format!("-Wl,-Map={}/../../../hostbox.map", variable("OUT_DIR")));
     // GNU ld cannot merge functions. The toolchain's own linker can, but is the default only on and for x86.
     if !is_x86 || variable("HOST") != variable("TARGET") {
         let shown =

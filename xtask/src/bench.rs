@@ -6,7 +6,7 @@
 mod boot;
 mod create;
 mod footprint;
-mod guest;
+pub(crate) mod guest;
 mod kubernetes;
 mod mesh;
 mod parts;

@@ -19,6 +19,7 @@ mod previous_release;
 mod progress;
 mod release;
 mod setup;
+mod startup_order;
 mod test_times;
 mod tidy;
 mod workspace;
@@ -55,6 +56,8 @@ enum Task {
     Fuzz(fuzz::Args),
     /// Write help pages, man pages, shell completions and the list of crates
     Docs(docs::Args),
+    /// Record which functions a boot runs, so that they are linked side by side
+    StartupOrder,
     /// Check what no lint can: layers, purity, duplicate versions, links, licences
     Tidy,
     /// Type-check the crates with architecture-specific code for arm64
@@ -80,6 +83,7 @@ fn main() -> std::process::ExitCode {
         Task::PreviousRelease => previous_release::build(),
         Task::CheckArm64 => arm64::check(),
         Task::LintRest => ci::lint_rest(),
+        Task::StartupOrder => startup_order::run(),
         Task::Tidy => tidy::run(),
     };
     match outcome {

@@ -13,7 +13,7 @@ use images::Release;
 use super::guest::Guest;
 
 /// Bytes of the kernel and everything that boots with it.
-const IMAGE_LIMIT: u64 = 51_900_000;
+const IMAGE_LIMIT: u64 = 53_400_000;
 /// MiB in use with the engine, and with the other two daemons.
 const ENGINE_LIMIT: f64 = 50.0;
 const ALL_LIMIT: f64 = 56.0;

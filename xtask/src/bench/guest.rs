@@ -12,13 +12,13 @@ use crate::{cargo, image};
 pub(super) const NAME: &str = "bench";
 
 /// Dropping it removes the machine.
-pub(super) struct Guest {
+pub(crate) struct Guest {
     dir: PathBuf,
 }
 
 impl Guest {
     /// Makes one whose units are all enabled that `units` names. `flags` go to `rmachine create`.
-    pub(super) fn create(purpose: &str, units: &[&str], flags: &[&str]) -> Result<Self> {
+    pub(crate) fn create(purpose: &str, units: &[&str], flags: &[&str]) -> Result<Self> {
         let dir = cargo::target_dir().join("bench").join(purpose);
         let _ = std::fs::remove_dir_all(&dir);
         std::fs::create_dir_all(&dir).with_context(|| format!("could not make {}", dir.display()))?;
@@ -60,7 +60,7 @@ impl Guest {
     }
 
     /// A file that lies beside the machine's store.
-    pub(super) fn script(purpose: &str, text: &str) -> Result<PathBuf> {
+    pub(crate) fn script(purpose: &str, text: &str) -> Result<PathBuf> {
         use std::os::unix::fs::PermissionsExt;
         let path = cargo::target_dir().join("bench").join(format!("{purpose}.sh"));
         std::fs::create_dir_all(path.parent().expect("it was joined"))?;
