@@ -107,7 +107,6 @@ fn recall(cache: &Path) -> Option<Remembered> {
 fn remember(cache: &Path, usable: bool, reason: &str) -> Remembered {
     let found = Remembered { boot: boot_id(), device: device(), usable, reason: reason.to_owned() };
     let text = serde_json::to_vec_pretty(&found).expect("a verdict is plain JSON");
-    // A store that was never used has no such directory yet.
     // A store that was never used has no such directory yet; whether it was made shows when it is written to.
     let _ = DirBuilder::new().recursive(true).mode(0o700).create(cache);
     if let Err(error) = write_atomic(&cache.join("kvm.json"), &text, 0o600) {

@@ -42,7 +42,7 @@ pub(crate) fn arguments(
     if let Ok(Some(firmware)) = options.boot.firmware(options.arch) {
         args.pair("-bios", firmware);
     }
-    control(&mut args, accel);
+    control(&mut args, accel, transport);
     for (option, value) in directories::arguments(transport, &options.directories, config.memory) {
         args.pair(option, value);
     }
@@ -126,7 +126,7 @@ fn command_line(release: &str, user: &str, arch: Arch, accel: &Verdict, is_smp: 
 
 /// Sockets for control, console and reports. Reports go to a file: it never makes the guest wait,
 /// and a later command reads it from the start.
-fn control(args: &mut Arguments, accel: &Verdict) {
+fn control(args: &mut Arguments, accel: &Verdict, transport: Transport) {
     for (id, socket) in [("control", files::CONTROL), ("query", files::QUERY)] {
         args.pair("-chardev", format!("socket,id={id},path={socket},server=on,wait=off"));
         args.pair("-mon", format!("chardev={id},mode=control"));
@@ -142,7 +142,10 @@ fn control(args: &mut Arguments, accel: &Verdict) {
     args.pair("-serial", "chardev:serial");
     args.pair("-chardev", format!("file,id=report,path={}", files::REPORT));
     // An emulator's main loop would poll the descriptors of all 64 queues at each timer: a third of an idle machine's load.
-    args.pair("-device", if accel.kvm { "virtio-serial-pci" } else { "virtio-serial-pci,ioeventfd=off" });
+    let events = if accel.kvm { "" } else { ",ioeventfd=off" };
+    // Linux allocates the queues of every possible port, and only shares over serial ports need many.
+    let ports = if transport == Transport::Virtiofs { ",max_ports=4" } else { "" };
+    args.pair("-device", format!("virtio-serial-pci{events}{ports}"));
     args.pair("-device", format!("virtserialport,chardev=report,name={PORT_NAME}"));
 }
 
