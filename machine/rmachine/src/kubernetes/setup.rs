@@ -113,16 +113,22 @@ pub(crate) fn install(
     crate::moved::follow_cluster(context, name);
     let (cancel, printer) = (context.cancel(), Printer::new(name));
     let _turn = context.store.lock_joins(name, LOCK_TIMEOUT, &|| cancel.is_cancelled())?;
-    let plan = plan(context, name, request)?;
+    let mut plan = plan(context, name, request)?;
     if plan.managers.is_empty() {
         return Err(Failure::new(format!("no machine of cluster `{name}` runs")).hint(format!(
             "start it with `rmachine cluster start {name}`, or add some with `rmachine create --cluster {name} --kubernetes NAME …`"
         )));
     }
-    cluster::quorum::require_majority(context, &kept)?;
+    let quorum = cluster::quorum::require_majority(context, &kept)?.quorum;
+    // `docker node demote` may have made some of them workers, which take their settings from the others.
+    let voting = || quorum.voters.iter().filter_map(|voter| voter.machine.as_ref());
+    let votes = |manager: &Manager| voting().any(|name| name.as_str() == manager.name);
+    plan.managers.sort_by_key(|manager| !votes(manager));
+    let voters = &plan.managers[..plan.managers.partition_point(votes).max(1)];
+    warn_if_crowded(voters);
     let version = plan.settings.version;
     let programs = fetch(context, request, version, plan.survey.lacking.clone())?;
-    apply(context, name, &plan, &programs, limit).map_err(|failure| {
+    apply(context, name, &plan, voters, &programs, limit).map_err(|failure| {
         let again = format!(
             "the machines are kept; `rmachine cluster kubernetes {name}` with the same flags continues"
         );
@@ -141,6 +147,14 @@ pub(crate) fn install(
     socket::warn(kubectl::select(context, name));
     kubectl::report_missing(programs.iter().find(|it| it.kubectl().is_some()));
     Ok(())
+}
+
+fn warn_if_crowded(managers: &[Manager]) {
+    let local = managers.iter().filter(|manager| manager.is_local).count();
+    if let Some(cpus) = std::thread::available_parallelism().ok().filter(|cpus| cpus.get() < local) {
+        eprintln!("warning: {local} control planes share {cpus} CPUs; without KVM they may never get ready");
+        eprintln!("hint: keep one manager, and make the others workers with `docker node demote`");
+    }
 }
 
 /// The programs of each of these architectures.
@@ -171,6 +185,7 @@ fn apply(
     context: &Context,
     name: &MachineName,
     Plan { settings, managers, .. }: &Plan,
+    voters: &[Manager],
     programs: &[Programs],
     limit: Duration,
 ) -> Result<(), Failure> {
@@ -181,7 +196,7 @@ fn apply(
     }
     open_ports(context, name)?;
     setup::upload(managers, programs, settings.version, cancel)?;
-    setup::install(managers, &directory.installation(settings)?, cancel)?;
+    setup::install(voters, &directory.installation(settings)?, cancel)?;
     update(context, name, &|record| (record.settings, record.installed) = (settings.clone(), true))?;
     setup::wait_for_nodes(managers, settings, limit, cancel)?;
     let client = directory.client(forwarder::ensure_anywhere(context, name)?)?;
