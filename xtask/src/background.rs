@@ -1,18 +1,25 @@
 //! A task of xtask at idle priority. Tests wait a lot: builds use what they leave of the processors.
 
 use std::fs::File;
+use std::io::PipeWriter;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 
 use anyhow::{Context, Result, ensure};
 
 use crate::cargo;
+
+/// Linux first divides the CPU between sessions, and each QEMU has its own. So the task needs a session of low priority.
+/// Ctrl-C does not reach that: it ends, with its compilers, when its standard input does.
+const IN_SESSION: &str = r#"[ ! -e /proc/self/autogroup ] || echo 19 >/proc/self/autogroup
+exec 3<&0 </dev/null; { cat <&3; kill 0; } & exec chrt --idle 0 "$@" 3<&-"#;
 
 /// A running `cargo xtask TASK`. Dropping it ends the task.
 pub(crate) struct Background {
     task: &'static str,
     log: PathBuf,
     child: Child,
+    _input: PipeWriter,
 }
 
 impl Background {
@@ -22,10 +29,11 @@ impl Background {
         let file = File::create(&log).with_context(|| format!("could not create {}", log.display()))?;
         // This program, even if cargo has built another one in its place meanwhile.
         let own = format!("/proc/{}/exe", std::process::id());
-        let mut command = Command::new("chrt");
-        command.args(["--idle", "0", &own, task]);
-        command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
-        Ok(Self { task, log, child: command.spawn().context("could not start `chrt`")? })
+        let (reader, writer) = std::io::pipe()?;
+        let mut command = Command::new("setsid");
+        command.args(["sh", "-c", IN_SESSION, "sh", &own, task]);
+        command.stdin(reader).stdout(file.try_clone()?).stderr(file);
+        Ok(Self { task, log, child: command.spawn().context("could not start `setsid`")?, _input: writer })
     }
 
     /// Waits for its end and prints its output.
