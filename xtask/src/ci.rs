@@ -32,7 +32,7 @@ const LONG: &[&str] = &[
     "discovery::",
     "drivers::machines_of_three_drivers",
     "install::packages_and_archive",
-    "kubernetes::",
+    "kubernetes::three_machines",
     "metal::",
     "pxe::",
     "released::the_store_of_099d3b7",

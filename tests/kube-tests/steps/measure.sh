@@ -26,6 +26,7 @@ sleep 10
 for sample in 0 1 2 3; do
     [ $sample = 0 ] || sleep 10
     on "$A" ~/lab/usage >"usage-$sample"
+    grep -Eq '^(kvd|etcd) [1-9]' "usage-$sample"
     awk '{ kib += $2; ticks += $3 } END { print kib / 1024, ticks }' "usage-$sample"
 done >samples
 echo "memory_mib $(tail -n 3 samples | cut -d' ' -f1 | sort -n | sed -n 2p)"
