@@ -22,7 +22,9 @@ fn main() {
     }
     let is_x86 = variable("CARGO_CFG_TARGET_ARCH") == "x86_64";
     let mut arguments = ["-static", "-no-pie", "-Wl,--icf=all", "-Wl,-O2"].map(String::from).to_vec();
-    for script in ["sorted.ld", "startup.ld"] {
+    // The order costs the linker half a minute, and is that of optimised code.
+    let order = (variable("PROFILE") == "release").then_some("startup.ld");
+    for script in ["sorted.ld"].into_iter().chain(order) {
         println!("cargo:rerun-if-changed={script}");
         arguments.push(format!("-T{}/{script}", variable("CARGO_MANIFEST_DIR")));
     }
