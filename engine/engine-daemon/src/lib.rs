@@ -239,7 +239,8 @@ impl Daemon {
         tokio::spawn(async move {
             self.networks.once_up().await;
             let Ok(monitor) = engine_net::dual_stack::Monitor::new() else { return };
-            while monitor.changed().await.is_ok() {
+            // The rules are older than the monitor, so the first check does not wait for a change.
+            loop {
                 self.networks.overlays.filter.heal();
                 match self.networks.firewall.heal() {
                     Ok(true) => tracing::warn!("the firewall table was changed from outside and is put back"),
@@ -247,6 +248,9 @@ impl Daemon {
                     Err(error) => {
                         tracing::error!(error = %engine_types::error::chain(&error), "could not check the firewall")
                     }
+                }
+                if monitor.changed().await.is_err() {
+                    return;
                 }
             }
         });
