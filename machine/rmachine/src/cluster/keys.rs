@@ -11,6 +11,7 @@ use machine_types::MachineName;
 use time::OffsetDateTime;
 use uuid::Uuid;
 
+use super::roles;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::keys::{read_pair, write_pair};
@@ -72,11 +73,14 @@ pub(crate) fn renewed_member(
 ) -> Result<Vec<(&'static str, String, u32)>, Failure> {
     let Some(cluster) = &machine.record.host_options.cluster else { return Ok(Vec::new()) };
     let name = &machine.record.name;
-    let _lock = super::lock(context, cluster)?;
     // One on a bridge of the user's has no kv that rmachine manages.
     let Some(kept) = super::find(context, cluster)? else { return Ok(Vec::new()) };
     let Some(member) = kept.members.get(name) else { return Ok(Vec::new()) };
-    let role = if member.worker { MemberRole::Worker } else { MemberRole::Manager };
+    // With expired certificates, kv does not answer.
+    let listed = super::quorum::observe(context, &kept).map(|seen| seen.members).unwrap_or_default();
+    let is_manager = roles::is_manager(member, &listed) && !roles::reports_demotion(machine);
+    let role = if is_manager { MemberRole::Manager } else { MemberRole::Worker };
+    let _lock = super::lock(context, cluster)?;
     let (ca, _) = cluster_keys(context, cluster)?;
     let names = member_names(machine, member.address);
     let pair = new_member_pair(&machine.place.dir, &ca, (machine.record.id, role), &names)?;

@@ -12,6 +12,7 @@ pub(crate) mod kv;
 pub(crate) mod liveness;
 pub(crate) mod membership;
 pub(crate) mod quorum;
+pub(crate) mod roles;
 pub(crate) mod routing;
 
 use std::net::Ipv4Addr;

@@ -105,9 +105,38 @@ fn rmachine_follows_a_cluster_that_docker_changes() -> Result<()> {
         std::fs::read_to_string(cluster.here.store().join("clusters/demo/ca.pem"))?.trim() == root.trim()
     );
 
+    a_demoted_machine_stays_a_worker(&cluster, || until_voters(1))?;
+
     on("b", "node promote a")?;
     until_voters(2)?;
     on("b", "swarm leave --force")?;
     cluster.here.rmachine(&["cluster", "leave", "b"])?;
     until_voters(1)
+}
+
+/// `a` was demoted, which rmachine's record does not show, and `b` is the only manager.
+fn a_demoted_machine_stays_a_worker(cluster: &Cluster, until_healthy: impl Fn() -> Result<()>) -> Result<()> {
+    let (here, dir) = (&cluster.here, tempfile::tempdir()?);
+    let path = dir.path().to_string_lossy();
+    here.rmachine(&["monitoring", "-o", &path])?;
+    let targets = std::fs::read_to_string(dir.path().join("demo-targets.json"))?;
+    ensure!(targets.matches("\"etcd\"").count() == 1, "{targets}");
+
+    let backup = format!("{path}/demo.db");
+    here.rmachine(&["cluster", "backup", "demo", &backup])?;
+    here.as_root("b", "systemctl stop fleet.service kv.service")?;
+    here.rmachine(&["regenerate-certs", "-f", "a"])?;
+    here.as_root(
+        "a",
+        "sed -e /END/q /var/lib/fleet/tls/cert.pem | grep -v -e ----- | base64 -d | grep -q swarm-worker",
+    )?;
+    here.as_root("b", "systemctl start fleet.service; systemctl stop kv.service")?;
+    here.rmachine(&["cluster", "restore", "-f", "demo", &backup])?;
+    here.as_root("a", "test ! -e /var/lib/kv")?;
+    until_healthy()?;
+
+    here.rmachine(&["kill", "-f", "b"])?;
+    here.rmachine(&["cluster", "recover", "-f", "demo", "--from", "b"])?;
+    until_healthy()?;
+    here.as_root("a", "systemctl is-active fleet.service").map(drop)
 }

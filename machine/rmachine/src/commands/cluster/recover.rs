@@ -53,7 +53,7 @@ pub(super) struct Recover {
 
 pub(super) fn recover(context: &Context, args: &Recover) -> Result<ExitCode, Failure> {
     let (name, from) = (&args.name, &args.from);
-    let kept = cluster::load(context, name)?;
+    let mut kept = cluster::load(context, name)?;
     check_member(&kept, from)?;
     crate::moved::follow_cluster(context, name);
     let quorum = observe(context, &kept)?.quorum;
@@ -65,6 +65,9 @@ pub(super) fn recover(context: &Context, args: &Recover) -> Result<ExitCode, Fai
             "replace a lost machine with `rmachine rm NAME` and `rmachine create --cluster CLUSTER NAME`",
         ));
     }
+    let demoted = cluster::roles::demoted(context, &kept);
+    kept.members.retain(|name, _| !demoted.contains(name));
+    check_member(&kept, from)?;
     let others: Vec<String> = kept
         .members
         .iter()
@@ -73,14 +76,14 @@ pub(super) fn recover(context: &Context, args: &Recover) -> Result<ExitCode, Fai
         .collect();
     let what = format!(
         "{quorum}. Cluster `{name}` continues with what `{from}` has; {} leave it, and what only they know is lost",
-        if others.is_empty() { "all others".to_owned() } else { others.join(", ") }
+        if others.is_empty() { "all other managers".to_owned() } else { others.join(", ") }
     );
     let hint = format!(
         "{}; to recover in any case: `rmachine cluster recover {name} --from {from} -f`",
         quorum.advice().split(';').next().unwrap_or_default()
     );
     confirm::or_refuse(args.force.answer(), Failure::new(what).hint(hint))?;
-    restart(context, name, from).map_err(|failure| {
+    restart(context, name, from, &demoted).map_err(|failure| {
         let again = format!("`rmachine cluster recover {name} --from {from}` can be repeated");
         let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
         failure.within(&format!("cluster `{name}` is not recovered")).hint(hint)
@@ -111,7 +114,12 @@ fn check_member(kept: &Cluster, from: &MachineName) -> Result<(), Failure> {
         .hint(format!("its members are {}", names.join(", "))))
 }
 
-fn restart(context: &Context, name: &MachineName, from: &MachineName) -> Result<(), Failure> {
+fn restart(
+    context: &Context,
+    name: &MachineName,
+    from: &MachineName,
+    demoted: &[MachineName],
+) -> Result<(), Failure> {
     let (mut machine, _lock) = locked(context, from)?;
     let printer = Printer::new(from);
     if machine.state(READY_LIMIT)? != State::Running {
@@ -128,7 +136,7 @@ fn restart(context: &Context, name: &MachineName, from: &MachineName) -> Result<
     }
     daemons::shell(&machine)?.write(SNAPSHOT, 0o600, &machine_store::read(&copy)?)?;
     printer.step("its data is saved");
-    let (left, ids) = reset_membership(context, name, from)?;
+    let (left, ids) = reset_membership(context, name, from, demoted)?;
     for other in &left {
         if context.store.has(other)? {
             let machine = detach(context, other)?;
@@ -165,16 +173,21 @@ pub(super) fn begin_with_snapshot(bump: u64) -> String {
     )
 }
 
-/// Notes that the cluster consists of one machine; answers who left it, and their identities.
+/// Notes that the cluster has one manager; answers who left it, and their identities.
 fn reset_membership(
     context: &Context,
     name: &MachineName,
     from: &MachineName,
+    demoted: &[MachineName],
 ) -> Result<(Vec<MachineName>, Vec<Uuid>), Failure> {
     let _lock = cluster::lock(context, name)?;
     let mut kept = cluster::load(context, name)?;
     let before = kept.members.clone();
-    let left = kept.restart_from(from, Uuid::new_v4().simple().to_string());
+    let mut left = kept.restart_from(from, Uuid::new_v4().simple().to_string());
+    left.retain(|name| !demoted.contains(name));
+    for (name, member) in before.iter().filter(|(name, _)| demoted.contains(name)) {
+        kept.members.insert(name.clone(), Member { founder: false, ..member.clone() });
+    }
     let ids: Vec<Uuid> = left.iter().filter_map(|name| before.get(name)?.machine).collect();
     cluster::detached::add(context, name, &ids)?;
     cluster::save(context, &kept)?;

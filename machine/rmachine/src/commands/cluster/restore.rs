@@ -16,7 +16,7 @@ use crate::cluster::admissions::Admissions;
 use crate::cluster::daemons::{self, run_as_root};
 use crate::cluster::kv::{Kv, eventually};
 use crate::cluster::quorum::{Observation, machine_of, observe};
-use crate::cluster::{self, backup};
+use crate::cluster::{self, backup, roles};
 use crate::commands::confirm::{self, Force};
 use crate::commands::create::member::wait_for_fleet;
 use crate::commands::power::locked;
@@ -61,7 +61,8 @@ pub(super) fn restore(context: &Context, args: &Restore) -> Result<ExitCode, Fai
     crate::moved::follow_cluster(context, name);
     let observation = observe(context, &kept)?;
     let (mut machines, mut locks) = (Vec::new(), Vec::new());
-    for member in members(&kept, &observation)? {
+    let demoted = if observation.members.is_empty() { roles::demoted(context, &kept) } else { Vec::new() };
+    for member in members(&kept, &observation, &demoted)? {
         let absent = || {
             Failure::new(format!("`{member}` has a member of the store, and does not run"))
                 .hint(format!("`rmachine start {member}`; if it is lost: `rmachine rm -f {member}`"))
@@ -102,7 +103,11 @@ fn read_snapshot(file: &Path) -> Result<Vec<u8>, Failure> {
 }
 
 /// The machines that have a member: as the store lists them, or as the record does if no member answers.
-fn members(kept: &Cluster, observation: &Observation) -> Result<Vec<MachineName>, Failure> {
+fn members(
+    kept: &Cluster,
+    observation: &Observation,
+    demoted: &[MachineName],
+) -> Result<Vec<MachineName>, Failure> {
     let mut names = Vec::new();
     for member in &observation.members {
         if observation.unobserved.contains(&member.id) {
@@ -118,6 +123,7 @@ fn members(kept: &Cluster, observation: &Observation) -> Result<Vec<MachineName>
         names.extend(
             kept.members.iter().filter(|(_, it)| it.complete && !it.worker).map(|(name, _)| name.clone()),
         );
+        names.retain(|name| !demoted.contains(name));
     }
     if names.is_empty() {
         return Err(Failure::new(format!("cluster `{}` has no machines", kept.name))
