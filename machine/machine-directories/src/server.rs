@@ -153,5 +153,8 @@ fn watch(
         if must_ring {
             ring(&server);
         }
+        // Outside the lock.
+        let removed = std::mem::take(&mut server.session().removed);
+        drop(removed);
     }
 }

@@ -13,7 +13,9 @@ mod replay;
 
 use std::collections::HashMap;
 use std::io::{IoSlice, IoSliceMut};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::time::Instant;
 
 pub(crate) use changes::PAUSE;
@@ -73,6 +75,8 @@ pub(crate) struct Session {
     /// Of the current request.
     caller: Caller,
     loans: Loans,
+    /// Removed files that the watching thread is to close.
+    pub(crate) removed: Vec<Arc<OwnedFd>>,
     uid: u32,
 }
 
@@ -89,6 +93,7 @@ impl Session {
             retrying: HashMap::new(),
             caller: Caller::User,
             loans: Loans::default(),
+            removed: Vec::new(),
             uid: rustix::process::geteuid().as_raw(),
         }
     }

@@ -13,6 +13,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use virtio_queue::QueueT as _;
 
 use crate::Reply;
+use crate::burst::Burst;
 use crate::memory::Memory;
 use crate::message::{self, Message, invalid};
 use crate::ring::{Chain, Ring};
@@ -49,6 +50,8 @@ pub(crate) struct Device<H> {
     busy: [bool; RINGS],
     /// When the waiting `FORGET`s are served.
     forgets_due: Option<Instant>,
+    /// None with one CPU, which the guest needs.
+    burst: Option<Burst>,
     deferred: usize,
     finished: (Sender<Finished>, Receiver<Finished>),
     /// Carries one byte for each of `finished`.
@@ -64,6 +67,7 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
             rings: [Ring::new()?, Ring::new()?],
             busy: [false; RINGS],
             forgets_due: None,
+            burst: thread::available_parallelism().is_ok_and(|cpus| cpus.get() > 1).then(Burst::default),
             deferred: 0,
             finished: channel(),
             wake: (Arc::new(writer), reader),
@@ -78,8 +82,12 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
             }
             for index in 0..RINGS {
                 if std::mem::take(&mut self.busy[index]) {
+                    let arrived = Instant::now();
                     let result = self.serve_ring(index);
                     self.stop_if_broken(index, result);
+                    if let Some(burst) = &mut self.burst {
+                        burst.served(arrived, Instant::now());
+                    }
                 }
             }
             if has_message {
@@ -98,6 +106,11 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
         let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         let timeout = match self.forgets_due {
             _ if self.busy.contains(&true) => PollTimeout::ZERO,
+            _ if self.burst.as_ref().is_some_and(|burst| burst.lasts(Instant::now())) => {
+                // QEMU's thread that interrupts the guest may be waiting for this CPU.
+                thread::yield_now();
+                PollTimeout::ZERO
+            }
             Some(due) => {
                 PollTimeout::from(due.saturating_duration_since(Instant::now()).as_millis() as u16 + 1)
             }

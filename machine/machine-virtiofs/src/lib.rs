@@ -7,6 +7,7 @@
 //! One device carries all shares, as entries of a virtual root, because a PCI device for each could not be added on
 //! demand. virtiofsd is not used, because it needs root to show owners.
 
+mod burst;
 mod device;
 mod memory;
 mod message;

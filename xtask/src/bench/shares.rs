@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
@@ -15,9 +15,9 @@ use super::guest::Guest;
 use crate::progress::Progress;
 use crate::{cargo, image, setup};
 
-const ROUNDS: usize = 5;
-/// No round begins that would end later. Under emulation one takes over a minute, and several on a busy computer.
-const BUDGET: Duration = Duration::from_secs(240);
+const ROUNDS: usize = 7;
+/// The first rows of [`WORK`]. 9p takes several times as long for them as virtiofsd, so it runs them only once.
+const SMALL_FILES: usize = 6;
 const SERVERS: [&str; 3] = ["ours", "virtiofsd", "9p"];
 
 /// Each row with its command, in the order in which they run. The caches are empty at each `cold`. The last two
@@ -81,32 +81,37 @@ fn measure(release: &Path) -> Result<Value> {
          mount -t 9p -o trans=virtio,version=9p2000.L,msize=512000,cache=mmap plan9 /mnt/9p && cp /mnt/ours/tree.tar /tmp",
     )?;
     let mut times: BTreeMap<(&str, &str), Vec<f64>> = BTreeMap::new();
-    let (began, mut rounds) = (Instant::now(), 0);
-    while rounds < ROUNDS && is_time_for_another(rounds, began.elapsed()) {
-        for server in SERVERS.iter().cycle().skip(rounds).take(SERVERS.len()) {
-            let output = guest.ssh(&script(server))?;
+    // A shared computer changes its speed within a minute, so the turns are short: one row, and the one that depends on it.
+    for (round, first) in
+        (0..ROUNDS).flat_map(|round| (0..WORK.len()).step_by(2).map(move |row| (round, row)))
+    {
+        for server in SERVERS.iter().cycle().skip(round).take(SERVERS.len()) {
+            if *server == "9p" && round > 0 && first < SMALL_FILES {
+                continue;
+            }
+            let work = &WORK[first..first + 2];
+            let output = guest.ssh(&script(server, work))?;
             let measured: Vec<f64> = output.lines().map(milliseconds).collect::<Result<_>>()?;
-            ensure!(measured.len() == WORK.len(), "unexpected output from {server}: {output}");
-            eprintln!("round {}, {server}: {measured:.0?} ms", rounds + 1);
-            for ((row, _), time) in WORK.iter().zip(measured) {
+            ensure!(measured.len() == work.len(), "unexpected output from {server}: {output}");
+            eprintln!("round {}, {}, {server}: {measured:.0?} ms", round + 1, work[0].0);
+            for ((row, _), time) in work.iter().zip(measured) {
                 times.entry((row, server)).or_default().push(time);
             }
         }
-        rounds += 1;
     }
-    let mut figures = json!({ "rounds": rounds, "mount_ms": one_more_share(&guest, &files)? });
+    let mut figures = json!({ "rounds": ROUNDS, "mount_ms": one_more_share(&guest, &files)? });
     for (row, _) in WORK {
         let [ours, virtiofsd, nine] = SERVERS.map(|server| median(&times[&(row, server)]));
-        figures[row] =
-            json!({ "ours": ours, "virtiofsd": virtiofsd, "9p": nine, "ratio": ours / virtiofsd.min(nine) });
+        let against = |other| {
+            let pairs = times[&(row, "ours")].iter().zip(&times[&(row, other)]);
+            median(&pairs.map(|(ours, theirs)| ours / theirs).collect::<Vec<_>>())
+        };
+        let ratio = against(if virtiofsd < nine { "virtiofsd" } else { "9p" });
+        figures[row] = json!({ "ours": ours, "virtiofsd": virtiofsd, "9p": nine, "ratio": ratio });
     }
     drop(guest);
     fs::remove_dir_all(&files)?;
     Ok(figures)
-}
-
-fn is_time_for_another(rounds: usize, spent: Duration) -> bool {
-    rounds == 0 || spent + spent / rounds as u32 <= BUDGET
 }
 
 /// For each server 40 directories with 2,000 files of 1 kB, or as many as `FILES` says, and a large file.
@@ -141,9 +146,9 @@ exec qemu-system-x86_64 "$@" -chardev socket,id=reference,path=virtiofsd.sock \
 }
 
 /// Prints the start and the end of each row.
-fn script(server: &str) -> String {
+fn script(server: &str, work: &[(&str, &str)]) -> String {
     let rows: String =
-        WORK.iter().flat_map(|(_, command)| [command, "; echo $began $EPOCHREALTIME; "]).collect();
+        work.iter().flat_map(|(_, command)| [command, "; echo $began $EPOCHREALTIME; "]).collect();
     format!(
         "set -e; cold() {{ sync; echo 2 >/proc/sys/vm/drop_caches; sleep 0.3; }}; begin() {{ began=$EPOCHREALTIME; }}; \
          cd /mnt/{server}; {rows}"

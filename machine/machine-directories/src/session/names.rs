@@ -13,7 +13,7 @@ use rustix::io::Errno;
 
 use super::changes::What;
 use super::{Done, LONG, Outcome, SHORT, Session};
-use crate::nodes::{Name, ROOT};
+use crate::nodes::{Name, Node, ROOT};
 use crate::object::{Object, Stat, overriding};
 use crate::owner::{Record, real_mode};
 use crate::tree::CHANGES;
@@ -21,6 +21,9 @@ use crate::wire::{ENTRY_SIZE, REPLY_HEADER, Reply, Request, Validity, directory_
 
 /// Missing names of a directory that the kernel may cache for long.
 const MOST_ABSENT: usize = 1024;
+/// Of removed files that wait to be closed: the bytes of one, and their number.
+const LARGEST_KEPT: u64 = 64 << 10;
+const MOST_KEPT: usize = 64;
 const SET_GID: u32 = 0o2000;
 
 impl Session {
@@ -177,7 +180,23 @@ impl Session {
         let object = dir.child(&name.1)?;
         overriding(&[&dir], || unlinkat(&dir.fd, &name.1, flags))?;
         self.removed(&name, &object);
+        self.close_later(request.node, object);
         Ok(Done::Answered)
+    }
+
+    /// The last close frees a removed file, which takes longer than the removal. A large one is not kept, since the next
+    /// request may need its space, nor one on NFS, where it would keep a name.
+    fn close_later(&mut self, parent: u64, object: Object) {
+        let is_small = object.stat.is_file() && object.stat.size <= LARGEST_KEPT;
+        if is_small
+            && self.removed.len() < MOST_KEPT
+            && self.tree.nodes.get(parent).is_some_and(Node::is_watched)
+        {
+            if self.removed.is_empty() {
+                self.queue.wake();
+            }
+            self.removed.push(object.fd);
+        }
     }
 
     /// The machine has taken a name from a file.
