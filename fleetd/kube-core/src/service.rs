@@ -150,11 +150,12 @@ pub fn unit(program: Program, command: &[String]) -> String {
             ("kubernetes.service kube-apiserver.service docker.service rmachine-engine.service", -998)
         }
     };
+    let name = program.name();
     let words: Vec<String> = command.iter().map(|word| quote(word)).collect();
     format!(
-        "[Unit]\nDescription=Kubernetes: {}\nAfter={after}\nStartLimitIntervalSec=0\n\n\
-         [Service]\nExecStart={}\nRestart=always\nRestartSec=5\nTimeoutStopSec=15\nOOMScoreAdjust={oom_score}\n",
-        program.name(),
+        "[Unit]\nDescription=Kubernetes: {name}\nAfter={after}\nStartLimitIntervalSec=0\n\n\
+         [Service]\nExecStart={}\nRestart=always\nRestartSec=5\nTimeoutStopSec=15\nOOMScoreAdjust={oom_score}\n\
+         SyslogIdentifier={name}\n",
         words.join(" \\\n    "),
     )
 }

@@ -69,17 +69,19 @@ fn succeed(current: Option<&Settings>, mut next: Settings, view: &View) -> Resul
     Ok(next)
 }
 
-pub(crate) async fn join() -> Result<()> {
-    Member::load()?;
-    // As a program of hostbox it is known by the name of its link.
+/// kubed's path. As a program of hostbox it is known by the name of its link.
+pub(crate) fn own_program() -> Result<String> {
     let program = std::env::current_exe().context("could not find kubed's own file")?.with_file_name("kubed");
     let program = [program.as_path(), Path::new("/usr/bin/kubed")]
         .into_iter()
         .find(|it| it.exists())
-        .map(Path::to_owned);
-    let text = service::kubed_unit(
-        &program.context("there is no link `kubed` beside this program")?.to_string_lossy(),
-    );
+        .map(|it| it.to_string_lossy().into_owned());
+    program.context("there is no link `kubed` beside this program")
+}
+
+pub(crate) async fn join() -> Result<()> {
+    Member::load()?;
+    let text = service::kubed_unit(&own_program()?);
     if files::read(&unit_path())?.as_ref() != Some(&text) {
         units::write(&unit_path(), &text).await?;
     }

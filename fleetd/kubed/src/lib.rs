@@ -6,6 +6,7 @@
 
 mod certificates;
 mod daemon;
+mod emulation;
 mod files;
 mod forwarder;
 mod history;
@@ -43,6 +44,8 @@ enum Command {
     Status,
     /// Stop Kubernetes on this machine and delete its pods, keys and programs
     Remove,
+    #[command(hide = true)]
+    WithTimerSlack { program: OsString, arguments: Vec<OsString> },
 }
 
 /// The definition of the command line, for help, man pages and completions.
@@ -80,6 +83,7 @@ fn start(command: Command) -> anyhow::Result<()> {
         Command::Run => Box::pin(daemon::run()),
         Command::Status => Box::pin(status::print()),
         Command::Remove => Box::pin(install::remove()),
+        Command::WithTimerSlack { program, arguments } => return emulation::exec(&program, &arguments),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let outcome = runtime.block_on(work);

@@ -38,7 +38,11 @@ impl Unit {
         settings: &Settings,
         member: &Member,
     ) -> Result<Self> {
-        let command = [programs::command(program, version)?, service::flags(program, settings, &member.node)];
+        let command = [
+            crate::emulation::wrapper()?,
+            programs::command(program, version)?,
+            service::flags(program, settings, &member.node),
+        ];
         let file = match program {
             Program::ApiServer => Some((private("kv-ca.crt"), kv_roots()?)),
             Program::Kubelet => {

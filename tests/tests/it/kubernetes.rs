@@ -65,6 +65,7 @@ fn one_machine_runs_an_image_that_was_just_built() -> Result<()> {
         here.sh(&format!("kubectl exec reader -- sh -c 'cat /etc/app.conf; wget -qO- app:{port}/hostname'"))?;
     ensure!(said.starts_with("configuredapp-"), "{said}");
     succeeds(&here, "rmachine status --cluster k", "Kubernetes")?;
+    succeeds(&here, "rmachine ssh a 'journalctl -n 5 -u kubelet'", " kubelet[")?;
 
     let contexts = here.sh("rmachine cluster rm -f k >&2; kubectl config get-contexts -o name")?;
     ensure!(contexts.is_empty(), "{contexts}");
@@ -75,7 +76,10 @@ fn one_machine_runs_an_image_that_was_just_built() -> Result<()> {
 fn three_machines_run_everyday_workloads_and_survive_a_loss_and_a_restart() -> Result<()> {
     let here = workstation()?;
     // Two cores cannot emulate three control planes. `moto::kubernetes` loses one of three.
-    here.sh("rmachine create --cluster k --memory 2G a b c; rmachine use a; docker node demote c; docker node demote b")?;
+    here.sh(
+        "rmachine create --cluster k --memory 2G --cpus 2 a; rmachine create --cluster k --memory 2G b c",
+    )?;
+    here.sh("rmachine use a; docker node demote c; docker node demote b")?;
     succeeds(&here, "rmachine ssh a sudo etcdctl member list | wc -l", "1\n")?;
     here.sh(&format!("rmachine cluster kubernetes k {}", programs(&here)?))?;
     here.sh(PROGRAMS)?;
