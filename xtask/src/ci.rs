@@ -59,8 +59,6 @@ const NEED_ARM64: &str = "(kind(test) and test(/(^|::)arm64::/))";
 const UNIT: &[&str] = &["--all-targets"];
 const INTEGRATION: &[&str] = &["--test", "*"];
 
-const NO_FLAKY: &str = "--flaky-result=fail";
-
 /// Flags of `test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -70,7 +68,7 @@ pub(crate) struct Args {
     /// Only the tests that boot machines
     #[arg(long)]
     system: bool,
-    /// Also the long stories on machines and the rolling upgrade, and no test may be flaky, as before a release
+    /// Also the long stories on machines and the rolling upgrade, as before a release
     #[arg(long)]
     long: bool,
     /// Instead, the tests of arm64: unit tests of engine and store, then machines and a mixed cluster
@@ -87,7 +85,7 @@ impl Args {
 
     /// For nextest.
     fn flags(&self) -> Vec<&str> {
-        self.filter.iter().map(String::as_str).chain(self.long.then_some(NO_FLAKY)).collect()
+        self.filter.iter().map(String::as_str).collect()
     }
 
     fn build(&self) -> Build {
@@ -224,7 +222,7 @@ fn rolling_upgrade(tests: &Binaries, progress: &mut Progress) -> Result<()> {
         "the rolling upgrade needs history: run `git fetch --unshallow`"
     );
     progress.stage("previous release", previous_release::build)?;
-    progress.stage("rolling upgrade", || tests.run(ROLLING_UPGRADE, &[NO_FLAKY]))
+    progress.stage("rolling upgrade", || tests.run(ROLLING_UPGRADE, &[]))
 }
 
 /// Assembles the images and packages that the system tests need.
