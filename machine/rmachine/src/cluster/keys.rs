@@ -78,7 +78,7 @@ pub(crate) fn renewed_member(
     let Some(member) = kept.members.get(name) else { return Ok(Vec::new()) };
     // With expired certificates, kv does not answer.
     let listed = super::quorum::observe(context, &kept).map(|seen| seen.members).unwrap_or_default();
-    let is_manager = roles::is_manager(member, &listed) && !roles::reports_demotion(machine);
+    let is_manager = roles::is_manager(name, member, &listed) && !roles::reports_demotion(machine);
     let role = if is_manager { MemberRole::Manager } else { MemberRole::Worker };
     let _lock = super::lock(context, cluster)?;
     let (ca, _) = cluster_keys(context, cluster)?;

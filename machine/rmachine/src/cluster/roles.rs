@@ -15,9 +15,10 @@ const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 const IS_WORKER: &str =
     "test ! -e /var/lib/kv && ! systemctl is-enabled kv.service && systemctl is-enabled fleet.service";
 
-/// By kv's list of members, or by the record if no member answered.
-pub(crate) fn is_manager(member: &Member, listed: &[KvMember]) -> bool {
-    !member.worker && (listed.is_empty() || listed.iter().any(|it| it.peer_urls.contains(&member.peer_url())))
+/// By kv's list of members, or by the record if no member answered. A peer URL can be changed, so the name counts too.
+pub(crate) fn is_manager(name: &MachineName, member: &Member, listed: &[KvMember]) -> bool {
+    let is_its = |it: &KvMember| it.name == name.as_str() || it.peer_urls.contains(&member.peer_url());
+    !member.worker && (listed.is_empty() || listed.iter().any(is_its))
 }
 
 /// Asks the machine itself, for when kv cannot tell. False for one that does not answer.
