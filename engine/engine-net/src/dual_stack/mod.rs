@@ -44,6 +44,7 @@ mod nft;
 pub mod overlay;
 pub mod pods;
 mod ports;
+mod readiness;
 mod relay;
 mod route;
 pub mod subnet;

@@ -20,7 +20,7 @@ use crate::dual_stack::mac::parse_mac;
 use crate::dual_stack::model::{DefaultRoutes, Endpoint, Network};
 use crate::dual_stack::netlink::Socket;
 use crate::dual_stack::nft::bridged_packets_are_filtered;
-use crate::dual_stack::route;
+use crate::dual_stack::{readiness, route};
 
 /// An open namespace.
 #[derive(Debug)]
@@ -118,7 +118,7 @@ impl Netns {
         // all of them whenever one port changes. Not every kernel has IPv6 to turn off.
         let _ =
             std::fs::write(format!("/proc/sys/net/ipv6/conf/{}/disable_ipv6", endpoint.host_interface), "1");
-        self.configure_or_delete(&mut host, endpoint, routes)
+        self.configure_or_delete(&mut host, port, endpoint, routes)
     }
 
     /// Connects to a bridge in the namespace of the socket `host`.
@@ -130,7 +130,7 @@ impl Netns {
         routes: DefaultRoutes,
     ) -> Result<(), NetError> {
         self.add_interface(host, port, endpoint)?;
-        self.configure_or_delete(host, endpoint, routes)
+        self.configure_or_delete(host, port, endpoint, routes)
     }
 
     fn add_interface(
@@ -159,12 +159,15 @@ impl Netns {
     fn configure_or_delete(
         &self,
         host: &mut Socket,
+        port: BridgePort,
         endpoint: &Endpoint,
         routes: DefaultRoutes,
     ) -> Result<(), NetError> {
-        self.configure(endpoint, routes).inspect_err(|_| {
-            let _ = host.batch(&mut [route::delete_link(&endpoint.host_interface)]);
-        })
+        self.configure(endpoint, routes)
+            .and_then(|()| Ok(readiness::wait_for_port(host, &endpoint.host_interface, port.bridge)?))
+            .inspect_err(|_| {
+                let _ = host.batch(&mut [route::delete_link(&endpoint.host_interface)]);
+            })
     }
 
     fn configure(&self, endpoint: &Endpoint, routes: DefaultRoutes) -> Result<(), NetError> {
@@ -182,6 +185,9 @@ impl Netns {
         batch.extend(endpoint.gateway.filter(|_| routes.ipv4).map(|by| route::add_default_route(by.into())));
         batch.extend(endpoint.gateway6.filter(|_| routes.ipv6).map(|by| route::add_default_route(by.into())));
         inside.batch(&mut batch)?;
+        if let Some(address) = endpoint.address6 {
+            readiness::wait_for_ipv6(&mut inside, index, address)?;
+        }
         Ok(())
     }
 

@@ -315,6 +315,26 @@ async fn a_second_network_comes_and_goes_while_running() {
     assert!(rig::request(endpoint.address.unwrap(), 80).is_err());
 }
 
+#[test]
+fn the_first_packet_to_a_new_interface_arrives() {
+    let Some(rig) = rig() else { return };
+    for round in 0..40 {
+        let one = rig.container(&format!("c{round}"));
+        one.serve(80);
+        let network = rig.network(
+            &format!("new{round}"),
+            &format!("10.124.{round}.0/24"),
+            &format!("fd00:124:{round}::/64"),
+        );
+        let mut endpoint = rig.endpoint(&network, "second");
+        endpoint.interface = "eth1".into();
+        let addresses: Vec<_> = endpoint.addresses().map(|(address, _)| address).collect();
+        one.namespace.connect(&endpoint, &network, DefaultRoutes::default()).unwrap();
+        let address = addresses[round % 2];
+        rig::request(address, 80).unwrap_or_else(|error| panic!("{address}: {error}"));
+    }
+}
+
 #[tokio::test]
 async fn what_is_made_goes_with_the_namespace() {
     let Some(rig) = rig() else { return };
