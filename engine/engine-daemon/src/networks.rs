@@ -142,6 +142,10 @@ impl Networks {
         let mut all = BTreeMap::new();
         for entry in std::fs::read_dir(&dir)? {
             let path = entry?.path();
+            if path.extension().is_some_and(|e| e == "new") {
+                // A write that was interrupted. If it stays, it does no harm.
+                let _ = std::fs::remove_file(&path);
+            }
             if path.extension().is_none_or(|e| e != "json") {
                 continue;
             }
@@ -215,6 +219,10 @@ impl Networks {
         Ok(durable::write_all(&self.dir, &files)?)
     }
 
+    fn remove_record(&self, record: &NetRecord) -> Result<()> {
+        Ok(std::fs::remove_file(self.dir.join(format!("{}.json", record.id)))?)
+    }
+
     /// Subnets that a new network must not cover.
     fn used(&self) -> Result<Vec<Subnet>> {
         let mut used = bridge::used_subnets()?;
@@ -268,7 +276,7 @@ impl Networks {
     /// Takes a network away. Whether it is in use is the caller's to know.
     pub(crate) fn remove(&self, record: &NetRecord) -> Result<()> {
         record.remove_bridge()?;
-        std::fs::remove_file(self.dir.join(format!("{}.json", record.id)))?;
+        self.remove_record(record)?;
         self.all().remove(&record.id);
         Ok(())
     }

@@ -64,6 +64,10 @@ impl Daemon {
     ) -> Result<(), StartError> {
         self.check_linked_run(&record)?;
         let spec = self.set_up(container, &mut record).await?;
+        if !record.sandbox.is_empty() {
+            // The next engine may find the program running, and must then know its addresses and ports.
+            container.save_state();
+        }
         self.emit_volumes(&record, "mount");
         let program = self.runtime.prepare(&spec).await.map_err(start_error)?;
         for warning in program.warnings() {

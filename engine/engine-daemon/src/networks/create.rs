@@ -107,13 +107,12 @@ impl Networks {
             labels: request.labels.clone(),
             net,
         };
-        if let Err(error) = bridge::ensure(&record.net) {
-            // Half a bridge is of no use, nor is one without its description.
+        // The record first: a restart adds a missing bridge, but a bridge without a record would keep its subnet for ever.
+        let created =
+            self.save(std::slice::from_ref(&record)).and_then(|()| Ok(bridge::ensure(&record.net)?));
+        if let Err(error) = created {
             let _ = record.remove_bridge();
-            return Err(error.into());
-        }
-        if let Err(error) = self.save(std::slice::from_ref(&record)) {
-            let _ = record.remove_bridge();
+            let _ = self.remove_record(&record);
             return Err(error);
         }
         self.all().insert(record.id.clone(), record.clone());

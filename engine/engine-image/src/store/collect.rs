@@ -45,6 +45,7 @@ impl Store {
         let images: HashSet<String> = index.images.keys().map(Digest::hex).collect();
         let writables: HashSet<String> = index.writables.keys().cloned().collect();
         drop(index);
+        self.sweep("", |_| true);
         self.sweep("l", |name| names.contains(name) || inits.contains(name));
         self.sweep("layers", |name| name.split('.').next().is_some_and(|hex| records.contains(hex)));
         self.sweep("images", |name| name.split('.').next().is_some_and(|hex| images.contains(hex)));
@@ -53,6 +54,7 @@ impl Store {
         self.sweep("rw", |name| writables.contains(name));
     }
 
+    /// Temporary files go whatever `keep` says.
     fn sweep(&self, directory: &str, keep: impl Fn(&str) -> bool) {
         let Ok(entries) = fs::read_dir(self.inner.root.join(directory)) else { return };
         for entry in entries.flatten() {

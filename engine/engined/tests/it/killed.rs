@@ -79,8 +79,20 @@ fn a_new_engine_takes_everything_over() {
     engine.must("docker rm -f $(docker ps -aq) && docker network rm net");
 }
 
+#[test]
+fn the_address_of_a_container_is_on_disk_before_it_runs() {
+    let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };
+    let dir = engine.dir.path().display();
+    // A bind mount keeps the version of the record that was there before the program.
+    let create =
+        format!("docker create -v {dir}/record:/record busybox sh -c 'grep -cF $(hostname -i) /record'");
+    let id = engine.must(&format!("touch {dir}/record && {create}"));
+    engine.must(&format!("ln -sf {dir}/root/containers/{id}/container.json {dir}/record"));
+    assert_eq!(engine.must(&format!("docker start -a {id}")), "1");
+}
+
 /// Work that is under way when the engine dies.
-const WORKLOADS: [(&str, &str); 6] = [
+const WORKLOADS: [(&str, &str); 7] = [
     ("create", "while :; do docker create busybox true; done"),
     ("run", "while :; do docker run --rm busybox echo x; docker run -d busybox sleep 0.1; done"),
     (
@@ -89,6 +101,10 @@ const WORKLOADS: [(&str, &str); 6] = [
     ),
     ("load", "while :; do docker load -i saved.tar; docker rmi big; done"),
     ("pull", "while :; do docker pull 127.0.0.1:5000/big; docker rmi 127.0.0.1:5000/big; done"),
+    (
+        "network",
+        "for n in a b c d; do while :; do docker network rm $(docker network create $n); done & done; wait",
+    ),
     (
         "remove",
         "while :; do docker rm -f $(docker run -d -v /v busybox sleep 99) ; docker network rm $(docker network create n); done",
@@ -101,13 +117,17 @@ fn a_kill_in_the_middle_leaves_nothing_half() {
     let registry = Registry::start(&engine, 5000, None);
     prepare_big(&engine);
     let rounds: u64 = std::env::var("KILL_ROUNDS").ok().and_then(|n| n.parse().ok()).unwrap_or(1);
-    let clean = things(&engine);
+    let clean = baseline(&engine);
     for (number, (name, workload)) in (0..rounds).flat_map(|r| WORKLOADS.iter().map(move |s| (r, s))) {
         let mut work = beside(&engine, &format!("cd {} && {workload}", engine.dir.path().display()));
         // Somewhere in the work, elsewhere each time.
         std::thread::sleep(Duration::from_millis(300 + 137 * (number % 9)));
         engine.kill();
         end_group(&mut work);
+        // What a kill between a write and its rename leaves, which chance rarely hits.
+        for file in ["image/references.json.1.new", "network/1.new"] {
+            std::fs::write(engine.dir.path().join("root").join(file), "{").expect("the directory exists");
+        }
         engine.start_again().unwrap_or_else(|e| panic!("after a kill in {name}: {e}"));
         check_whole(&engine, name);
         engine.must(
@@ -136,6 +156,19 @@ fn check_whole(engine: &Engine, name: &str) {
         let out = engine.must(&format!("docker run --rm {image} echo whole"));
         assert_eq!(out, "whole", "after a kill in {name}");
     }
+}
+
+/// What an engine without containers has, once deletions in the background have ended.
+fn baseline(engine: &Engine) -> BTreeSet<String> {
+    let mut all = BTreeSet::new();
+    eventually("nothing is being deleted", || {
+        all = things(engine);
+        equal!(
+            all.iter().find(|it| it.contains("/image/tmp/") || it.starts_with("link veth")),
+            None::<&String>
+        )
+    });
+    all
 }
 
 /// Waits until nothing is left but what was there before.
@@ -204,7 +237,7 @@ fn cycles_leak_nothing() {
     // The first one makes what stays: directories, tables.
     engine.must(cycle);
     eventually("the first is cleaned up", || engine.shell("docker ps -aq").stdout.is_empty());
-    let before = things(&engine);
+    let before = baseline(&engine);
     let open = open_files(&engine);
     for _ in 0..times(15) {
         engine.must(cycle);
@@ -225,7 +258,7 @@ fn a_hand_made_veth_works_and_goes_with_its_container() {
     // The first one makes what stays.
     engine.must("docker run --rm --network none busybox true");
     eventually("the first is cleaned up", || engine.shell("docker ps -aq").stdout.is_empty());
-    let before = things(&engine);
+    let before = baseline(&engine);
     engine.must("docker run -d --name bare --network none busybox sleep 999");
     assert_eq!(engine.must("docker exec bare ls /sys/class/net"), "lo");
     assert!(engine.must("docker exec bare ip -o addr").contains("inet 127.0.0.1/8"), "the loopback is down");
