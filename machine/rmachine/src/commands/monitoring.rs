@@ -78,14 +78,15 @@ fn reject_foreign(configuration: &Path, name: &MachineName) -> Result<(), Failur
 
 /// Stopped machines are targets too: that they are down is what Prometheus is to report.
 fn targets(context: &Context, name: &MachineName) -> Result<Vec<Target>, Failure> {
-    let (members, machines) = (cluster::load(context, name)?.members, cluster::machines(context, name)?);
+    let (kept, machines) = (cluster::load(context, name)?, cluster::machines(context, name)?);
     let gateway =
         machines.iter().find_map(|machine| cluster::endpoint(machine, FLEET_PORT)).ok_or_else(|| {
             Failure::new(format!("cluster `{name}` has no machine that this workstation can reach"))
                 .hint(format!("add one with `rmachine create --cluster {name} NAME`"))
         })?;
+    let listed = cluster::quorum::observe(context, &kept).map(|seen| seen.members).unwrap_or_default();
     let mut targets = Vec::new();
-    for (name, member) in &members {
+    for (name, member) in &kept.members {
         let endpoint =
             |port| cluster::endpoint(machines.iter().find(|machine| machine.record.name == *name)?, port);
         let target = |job, address| Target { job, machine: name.to_string(), address, forward_to: None };
@@ -94,7 +95,9 @@ fn targets(context: &Context, name: &MachineName) -> Result<Vec<Target>, Failure
             // It booted from the cluster's own network, and has no port on this workstation.
             None => Target { forward_to: Some(name.host_name()), ..target("fleet", gateway.clone()) },
         });
-        targets.extend(endpoint(KV_PORT).filter(|_| !member.worker).map(|address| target("etcd", address)));
+        if cluster::roles::is_manager(name, member, &listed) {
+            targets.extend(endpoint(KV_PORT).map(|address| target("etcd", address)));
+        }
     }
     Ok(targets)
 }

@@ -85,13 +85,15 @@ fn certify(node: &Node, authority: &Authority, role: MemberRole) {
     write(node, "tls/identity.pem", &(cert + &key));
 }
 
+/// Its peer URL is not the one in the record, so rmachine knows it by its name alone.
 fn start_store(node: &Node) {
     write(node, "rules.json", include_str!("../../../../machine/machine-core/src/store-rules.json"));
     node.must(&format!(
-        "setsid -f '{}' --data-dir kv --listen-client-urls https://0.0.0.0:2379 --advertise-client-urls {STORE} \
+        "setsid -f '{}' --name {} --data-dir kv --listen-client-urls https://0.0.0.0:2379 --advertise-client-urls {STORE} \
          --cert-file tls/cert.pem --key-file tls/key.pem --trusted-ca-file tls/ca.pem --client-cert-auth \
          --client-cert-rules-file rules.json >>log 2>&1",
         built("kvd").display(),
+        node.name,
     ));
 }
 

@@ -118,6 +118,10 @@ fn rmachine_follows_a_cluster_that_docker_changes() -> Result<()> {
 fn a_demoted_machine_stays_a_worker(cluster: &Cluster, until_healthy: impl Fn() -> Result<()>) -> Result<()> {
     let (here, dir) = (&cluster.here, tempfile::tempdir()?);
     let path = dir.path().to_string_lossy();
+    here.rmachine(&["monitoring", "-o", &path])?;
+    let targets = std::fs::read_to_string(dir.path().join("demo-targets.json"))?;
+    ensure!(targets.matches("\"etcd\"").count() == 1, "{targets}");
+
     let backup = format!("{path}/demo.db");
     here.rmachine(&["cluster", "backup", "demo", &backup])?;
     here.as_root("b", "systemctl stop fleet.service kv.service")?;
