@@ -30,6 +30,13 @@ pub(crate) fn install(shell: &mut Shell) {
         let _ =
             shell.set_env_global(SECONDS, ShellVariable::new(ShellValue::Dynamic { getter, setter: |_| () }));
     }
+    // The crate prints a float. Scripts drop the point to get microseconds, so there must be six decimals.
+    let getter = |_: &dyn ShellState| {
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+        ShellValue::String(format!("{}.{:06}", now.as_secs(), now.subsec_micros()))
+    };
+    let _ = shell
+        .set_env_global("EPOCHREALTIME", ShellVariable::new(ShellValue::Dynamic { getter, setter: |_| () }));
 }
 
 fn is_computed(variable: &ShellVariable) -> bool {
