@@ -21,15 +21,19 @@ fn main() {
         return;
     }
     let is_x86 = variable("CARGO_CFG_TARGET_ARCH") == "x86_64";
-    let mut arguments = ["-static", "-no-pie", "-Wl,--icf=all", "-Wl,-O2"].map(String::from).to_vec();
-    // The order costs the linker half a minute, and is that of optimised code.
-    let order = (variable("PROFILE") == "release").then_some("startup.ld");
-    for script in ["sorted.ld"].into_iter().chain(order) {
+    let mut arguments = ["-static", "-no-pie"].map(String::from).to_vec();
+    let mut scripts = vec!["sorted.ld"];
+    // These cost the linker most of a minute, and the order is that of optimised code.
+    if variable("PROFILE") == "release" {
+        scripts.push("startup.ld");
+        arguments.extend(["-Wl,--icf=all", "-Wl,-O2"].map(String::from));
+        // Beside the program, for `cargo xtask startup-order`.
+        arguments.push(format!("-Wl,-Map={}/../../../hostbox.map", variable("OUT_DIR")));
+    }
+    for script in scripts {
         println!("cargo:rerun-if-changed={script}");
         arguments.push(format!("-T{}/{script}", variable("CARGO_MANIFEST_DIR")));
     }
-    // Beside the program, for `cargo xtask startup-order`.
-    arguments.push(format!("-Wl,-Map={}/../../../hostbox.map", variable("OUT_DIR")));
     // GNU ld cannot merge functions. The toolchain's own linker can, but is the default only on and for x86.
     if !is_x86 || variable("HOST") != variable("TARGET") {
         let shown =
