@@ -259,6 +259,20 @@ impl Registry {
         Err(RegistryError::Contended { what: format!("machine {id}") })
     }
 
+    /// Whether the store has this record of a machine, under this lease.
+    ///
+    /// # Errors
+    /// The store does not answer.
+    pub async fn is_registered(
+        &self,
+        id: &str,
+        record: &MachineRecord,
+        lease: &LeaseKeeper,
+    ) -> Result<bool, RegistryError> {
+        let stored = self.client.get(self.keys.text(&Key::Machine(id.to_owned()))).await?;
+        Ok(stored.is_some_and(|pair| pair.lease == lease.id() && read(&pair).as_ref() == Some(record)))
+    }
+
     /// Takes a machine off the list of those that are there, with all that it reported of its units.
     ///
     /// # Errors

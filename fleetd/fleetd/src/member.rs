@@ -49,6 +49,7 @@ async fn hold(
     lease_out: &watch::Sender<Option<Arc<LeaseKeeper>>>,
 ) -> Duration {
     loop {
+        let resumed = registry.client().resumed();
         let current = record.borrow_and_update().clone();
         if let Err(error) = registry.register_machine(id, &current, lease).await {
             tracing::warn!(machine = %id, error = &error as &dyn std::error::Error, "machine could not register");
@@ -68,17 +69,27 @@ async fn hold(
                 return PAUSE;
             }
             changed = record.changed() => if changed.is_err() { return PAUSE },
-            () = until_reverted(registry, id, &current) => {}
+            () = until_reverted(registry, id, &current, lease, resumed) => {}
         }
     }
 }
 
-/// Returns when a restored store has another record of this machine, or none.
-async fn until_reverted(registry: &Registry, id: &str, record: &MachineRecord) {
-    let mut resumed = registry.client().resumed();
+/// Returns when a restored store lacks the record, or has it under a former lease, with which it would expire.
+async fn until_reverted(
+    registry: &Registry,
+    id: &str,
+    record: &MachineRecord,
+    lease: &LeaseKeeper,
+    mut resumed: watch::Receiver<()>,
+) {
     while resumed.changed().await.is_ok() {
-        if registry.machine(id).await.is_ok_and(|stored| stored.as_ref() != Some(record)) {
-            return;
+        match registry.is_registered(id, record, lease).await {
+            Ok(true) => {}
+            Ok(false) => return,
+            Err(_) => {
+                tokio::time::sleep(PAUSE).await;
+                resumed.mark_changed();
+            }
         }
     }
 }

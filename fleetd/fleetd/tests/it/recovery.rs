@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use fleet_testbed::{Network, call, command_behind, eventually};
+use kv_client::{Client, Config};
 use test_kit::equal;
 
 use crate::world::{Machine, PLAIN, World};
@@ -54,6 +55,26 @@ fn machines_follow_a_restored_store_whose_revision_has_caught_up() {
         world.get("/state")["states"].as_array().is_some_and(|all| all.len() == 3)
     });
     until_problems(&world.machines[1], &[]);
+}
+
+/// A snapshot can fall between the grant of a machine's lease and its registration.
+#[test]
+fn a_machine_registers_again_when_the_restored_record_has_its_former_lease() {
+    let Some(mut world) = World::start_with(1, |_, _| vec!["agent_ttl=120s".into()]) else { return };
+    world.put("a.service", PLAIN, "launched");
+    eventually("it runs", LIMIT, || world.state_is("a.service", "m1", "active"));
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let _context = runtime.enter();
+    let client = Client::new(Config::new([world.etcd.endpoint()])).expect("an endpoint");
+    let stored = || runtime.block_on(client.get("/_coreos.com/fleet/machine/m1")).ok().flatten();
+    let own = stored().expect("it is registered");
+    let former = runtime.block_on(client.lease_grant(Duration::from_secs(120), 0)).expect("a lease");
+    runtime.block_on(client.put_leased(own.key, own.value, former.id)).expect("a write");
+
+    world.etcd.restart_after("true");
+    eventually("the record has the live lease", LIMIT, || {
+        equal!(stored().map(|it| it.lease), Some(own.lease))
+    });
 }
 
 #[test]
