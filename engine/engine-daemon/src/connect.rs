@@ -9,9 +9,15 @@ use engine_data::durable::Survive;
 
 use super::container::Container;
 use super::networks::NetRecord;
-use super::{BoxFuture, Daemon};
+use super::{BoxFuture, Daemon, sandbox_repair};
 
 const HOST_NETWORK: &str = "container cannot be disconnected from host network or connected to host network";
+
+fn save(container: &Container) -> Result<()> {
+    container.save(Survive::PowerCut)?;
+    sandbox_repair::end_change(container);
+    Ok(())
+}
 
 impl Daemon {
     /// The name of a network that may be called by its id.
@@ -117,13 +123,13 @@ impl Daemon {
             let joined = joined.map_err(|e| Error::internal(format!("connecting failed: {e}")))?;
             if let Err(error) = joined {
                 container.record().networks.remove(&network.name);
-                return Err(error);
+                return save(container).and(Err(error));
             }
             let record = container.record().clone();
             self.update_files(container, &record)?;
             self.emit_network(&network, "connect", &container.id);
         }
-        Ok(container.save(Survive::PowerCut)?)
+        save(container)
     }
 
     /// Takes a container off a network, at once if it runs.
@@ -166,7 +172,7 @@ impl Daemon {
                 self.emit_network(&network, "disconnect", &container.id);
                 self.networks.overlays.update_attachments(container);
             }
-            Ok(container.save(Survive::PowerCut)?)
+            save(container)
         })
     }
 

@@ -43,6 +43,7 @@ mod remove;
 mod resolve;
 mod restore;
 mod sandbox;
+mod sandbox_repair;
 mod seccomp;
 mod shutdown;
 mod stale;

@@ -20,7 +20,7 @@ use super::container::Container;
 use super::netfiles::file_mounts;
 use super::networks::NetRecord;
 use super::overlays::GATEWAY_BRIDGE;
-use super::{Daemon, publish};
+use super::{Daemon, publish, sandbox_repair};
 
 /// What must be given back when the program ends.
 pub(crate) struct Sandbox {
@@ -47,7 +47,7 @@ impl Sandbox {
         names.find(|name| !used.contains(&name.as_str())).expect("there are more names than used ones")
     }
 
-    fn unplug(&mut self, record: &mut Record, endpoint: &Endpoint) -> Result<()> {
+    pub(crate) fn unplug(&mut self, record: &mut Record, endpoint: &Endpoint) -> Result<()> {
         self.ns.disconnect(endpoint)?;
         self.endpoints.retain(|(_, e)| e.id != endpoint.id);
         record.endpoints.retain(|e| e.id != endpoint.id);
@@ -233,7 +233,7 @@ impl Daemon {
     }
 
     /// Chooses the way out anew once networks have come or gone, and updates ports and names.
-    fn choose_gateways(&self, sandbox: &mut Sandbox, record: &mut Record) -> Result<()> {
+    pub(crate) fn choose_gateways(&self, sandbox: &mut Sandbox, record: &mut Record) -> Result<()> {
         let mut joined = record.clone();
         joined.networks.retain(|name, _| sandbox.endpoints.iter().any(|(own, _)| own == name));
         let new = self.gateways(&joined);
@@ -306,9 +306,11 @@ impl Daemon {
             *slot = Some(Sandbox::new(Netns::pin(&container.running_program()?.namespace("net"), &path)?));
             record.sandbox = path.display().to_string();
             container.record().set_network(&record);
+            container.save_state();
         }
         let sandbox =
             slot.as_mut().ok_or_else(|| Error::internal("the container has no network of its own"))?;
+        sandbox_repair::begin_change(container, &sandbox.ns)?;
         let interface = self
             .requested_interface(sandbox, &record, name)
             .map_or_else(|| sandbox.ns.free_interface(), Ok)?;
@@ -328,6 +330,7 @@ impl Daemon {
         let Some(sandbox) = slot.as_mut() else { return Ok(()) };
         let found = sandbox.endpoints.iter().find(|(_, e)| e.network == network.id);
         let Some((_, endpoint)) = found.cloned() else { return Ok(()) };
+        sandbox_repair::begin_change(container, &sandbox.ns)?;
         let mut record = container.record().clone();
         let done = self.take_off(sandbox, &mut record, &endpoint);
         container.record().set_network(&record);
@@ -380,7 +383,8 @@ impl Daemon {
         }
         self.open_firewall(&record, &mut sandbox)?;
         *container.network.lock().expect("no code panics holding it") = Some(sandbox);
-        self.publish_names(&record)
+        self.publish_names(&record)?;
+        self.repair_sandbox(container)
     }
 
     /// Gives everything back. The namespace goes with its last process; the kernel takes its interfaces along.
@@ -411,6 +415,7 @@ impl Daemon {
         }
         self.close_links_to(container);
         drop(sandbox);
+        sandbox_repair::end_change(container);
         if !path.is_empty()
             && let Err(error) = Netns::remove(Path::new(&path))
         {

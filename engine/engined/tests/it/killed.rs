@@ -139,6 +139,36 @@ fn a_kill_in_the_middle_leaves_nothing_half() {
     drop(registry);
 }
 
+/// The engine blocks on a FIFO after it has changed the interfaces, and before it saves the record.
+#[test]
+fn a_kill_during_connect_or_disconnect_leaves_record_and_interfaces_alike() {
+    let Some(mut engine) = set_up(&["busybox", "nsenter"]) else { return };
+    engine.must("docker network create --subnet 10.56.0.0/24 added");
+    let id = engine.must("docker run -d --name app --cap-add NET_ADMIN busybox sleep 999");
+    engine.must("docker exec app ip link add own type bridge");
+    let fifo = engine.dir.path().join("root/containers").join(id).join("generated.json");
+    let interfaces = "docker exec app ls /sys/class/net | xargs";
+    let describe = "docker inspect -f '{{json .NetworkSettings.Networks}}' app; docker exec app ip route";
+    let (connect, before) = ("docker network connect --ip 10.56.0.9 added app", engine.must(describe));
+    for (change, changed) in
+        [(connect, "eth0 eth1 lo own"), ("docker network disconnect added app", "eth0 lo own")]
+    {
+        let pid = engine.must("docker inspect -f '{{.State.Pid}}' app");
+        engine.must(&format!("mv {0} {0}.kept && mkfifo {0}", fifo.display()));
+        let mut work = beside(&engine, change);
+        eventually(change, || {
+            equal!(engine.must(&format!("ls /proc/{pid}/root/sys/class/net | xargs")), changed)
+        });
+        engine.kill();
+        end_group(&mut work);
+        std::fs::rename(fifo.with_extension("json.kept"), &fifo).expect("it was kept");
+        engine.start_again().expect("the engine starts");
+        assert_eq!(engine.must(interfaces), "eth0 lo own", "{change}");
+        assert_eq!(engine.must(describe), before, "{change}");
+        engine.must(&format!("{connect} && docker exec app ping -c1 -W5 10.56.0.1"));
+    }
+}
+
 fn end_group(work: &mut Child) {
     // `timeout` passes the signal on to all that it started.
     let pid = nix::unistd::Pid::from_raw(i32::try_from(work.id()).expect("a pid fits"));
