@@ -12,6 +12,7 @@ mod web;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 #[doc(hidden)]
@@ -27,7 +28,11 @@ pub use release::Release;
 use test_kit::{Observation, Wait};
 pub use web::Web;
 
-/// A workstation with an empty store. Dropping it removes every machine in the store.
+/// Whether an [`eventually`] of this test has failed. nextest runs each test in a process of its own.
+static HAS_TIMED_OUT: AtomicBool = AtomicBool::new(false);
+
+/// A workstation with an empty store. Dropping it removes every machine in the store, and prints their journals after a
+/// panic or a timeout.
 pub struct Workstation {
     store: PathBuf,
     user: Option<user::User>,
@@ -240,6 +245,12 @@ impl Workstation {
 impl Drop for Workstation {
     fn drop(&mut self) {
         let Ok(names) = self.rmachine(&["ls", "-q"]) else { return };
+        if HAS_TIMED_OUT.load(Ordering::Relaxed) || std::thread::panicking() {
+            for name in names.lines() {
+                let journal = self.as_root(name, "timeout 20 journalctl -n 300");
+                eprintln!("---- journal of {name}\n{}", journal.unwrap_or_else(|error| format!("{error:#}")));
+            }
+        }
         for name in names.lines() {
             if let Err(error) = self.rmachine(&["rm", "-f", name]) {
                 eprintln!("{name} could not be removed: {error:#}");
@@ -296,7 +307,8 @@ pub fn ran(command: &mut Command) -> Result<Outcome> {
 /// # Errors
 /// It is not so within the limit.
 pub fn eventually<O: Observation>(what: &str, limit: Duration, is_so: impl FnMut() -> O) -> Result<()> {
-    Wait::up_to(limit).backing_off_ms(100, 1000, 4).try_until(what, is_so)?;
+    let outcome = Wait::up_to(limit).backing_off_ms(100, 1000, 4).try_until(what, is_so);
+    outcome.inspect_err(|_| HAS_TIMED_OUT.store(true, Ordering::Relaxed))?;
     Ok(())
 }
 
