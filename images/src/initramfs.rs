@@ -15,19 +15,19 @@ use crate::{cpio, firmware, rootfs};
 
 /// For QEMU and PXE: plain archives of the root and the microcode, then a compressed one of the rest. The root is
 /// compressed already, and a boot disk mounts it straight from this file.
-pub(crate) fn with_root(kernel: &Kernel, stage1: &[u8], root: Vec<u8>) -> io::Result<Vec<u8>> {
+pub(crate) fn with_root(kernel: &Kernel, stage1: &[u8], root: Vec<u8>, level: i32) -> io::Result<Vec<u8>> {
     let mut plain = cpio::write_aligned("root.squashfs", &root, ROOT_OFFSET as usize);
     plain.resize(plain.len().next_multiple_of(firmware::ALIGNMENT), 0);
-    Ok([plain, kernel.microcode.clone(), compress(&base(kernel, stage1))?].concat())
+    Ok([plain, kernel.microcode.clone(), compress(&base(kernel, stage1), level)?].concat())
 }
 
 /// For the boot loader: disk drivers instead of the root.
-pub(crate) fn for_disks(kernel: &Kernel, stage1: &[u8]) -> io::Result<Vec<u8>> {
+pub(crate) fn for_disks(kernel: &Kernel, stage1: &[u8], level: i32) -> io::Result<Vec<u8>> {
     let mut tree = base(kernel, stage1);
     add_modules(&mut tree, "load.trial", rootfs::load_list(&kernel.trial), &kernel.trial);
     let table = device_table(&kernel.disk, &kernel.disk.iter().collect::<Vec<_>>());
     add_modules(&mut tree, "load.devices", table, &kernel.disk);
-    Ok([kernel.microcode.clone(), compress(&tree)?].concat())
+    Ok([kernel.microcode.clone(), compress(&tree, level)?].concat())
 }
 
 /// Stage 1, from the files of a release.
@@ -54,6 +54,6 @@ fn add_modules(tree: &mut Tree, name: &str, list: String, modules: &[Module]) {
     }
 }
 
-fn compress(tree: &Tree) -> io::Result<Vec<u8>> {
-    zstd::bulk::compress(&cpio::write(tree), 19)
+fn compress(tree: &Tree, level: i32) -> io::Result<Vec<u8>> {
+    zstd::bulk::compress(&cpio::write(tree), level)
 }

@@ -16,6 +16,7 @@ use crate::{BuildError, Progress, Series, bios_core};
 /// The loader's files with their names in the release. Only amd64 has one for BIOS.
 pub(crate) fn take(
     arch: Arch,
+    level: i32,
     cache: &Path,
     progress: Progress<'_>,
 ) -> Result<Vec<(String, Vec<u8>)>, BuildError> {
@@ -43,7 +44,8 @@ pub(crate) fn take(
         files.push((BIOS_LOADER_FILE, [read(&modules.join("boot.img"))?, core].concat()));
     }
     progress("compressing the boot loader");
-    let compress = |(name, bytes): (&str, Vec<u8>)| Ok((name.to_owned(), zstd::bulk::compress(&bytes, 19)?));
+    let compress =
+        |(name, bytes): (&str, Vec<u8>)| Ok((name.to_owned(), zstd::bulk::compress(&bytes, level)?));
     files.into_iter().map(compress).collect::<io::Result<_>>().map_err(BuildError::Compress)
 }
 

@@ -33,6 +33,13 @@ impl Profile {
             Self::Quick => "quick",
         }
     }
+
+    pub(crate) fn zstd_level(self) -> i32 {
+        match self {
+            Self::Release => 19,
+            Self::Quick => 3,
+        }
+    }
 }
 
 /// Why the programs are not there.
@@ -96,6 +103,10 @@ pub fn build_as(
     let target = workspace.join(target);
     let mut command = cargo(arch, workspace, &target)?;
     command.args(["build", "--profile", profile.name(), "--target", arch.rust_target()]);
+    if profile == Profile::Quick {
+        // Forced inlining is most of zstd's build.
+        command.env("CFLAGS", std::env::var("CFLAGS").unwrap_or_default() + " -DZSTD_NO_INLINE");
+    }
     run(command, &packages, progress)?;
     let dir = target.join(arch.rust_target()).join(profile.name());
     Ok(Programs {

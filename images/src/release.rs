@@ -170,7 +170,8 @@ pub fn build_with(
     let cache =
         options.cache.join(format!("blocks-{}-{}", arch.release_directory(options.flavor), profile.name()));
     let packing = Packing { profile, cache: Some(cache) };
-    assemble(options, arch, kernel, loader::take(arch, &options.cache, progress)?, &packing, progress)
+    let loader = loader::take(arch, profile.zstd_level(), &options.cache, progress)?;
+    assemble(options, arch, kernel, loader, &packing, progress)
 }
 
 /// Everything of [`build`] that does not come from outside: the same kernel, programs, recipes, date
@@ -245,8 +246,9 @@ pub(crate) fn finish(
     progress("compressing the root");
     let root = squashfs::write(&root, date, packing).map_err(BuildError::Squashfs)?;
     progress("compressing the initramfs");
-    let initramfs = initramfs::with_root(&kernel, &stage1, root).map_err(BuildError::Compress)?;
-    let for_disks = initramfs::for_disks(&kernel, &stage1).map_err(BuildError::Compress)?;
+    let level = packing.profile.zstd_level();
+    let initramfs = initramfs::with_root(&kernel, &stage1, root, level).map_err(BuildError::Compress)?;
+    let for_disks = initramfs::for_disks(&kernel, &stage1, level).map_err(BuildError::Compress)?;
     files.extend([
         (manifest.kernel.clone(), kernel.image),
         (manifest.initramfs.clone(), initramfs),

@@ -30,7 +30,7 @@ pub(crate) struct Packing {
 
 /// The image of `tree`, every file dated `date` (seconds since 1970).
 pub(crate) fn write(tree: &Tree, date: u32, packing: &Packing) -> Result<Vec<u8>, BackhandError> {
-    let level = if packing.profile == Profile::Quick { 3 } else { 19 };
+    let level = packing.profile.zstd_level();
     let blocks = Blocks::compress_all(&blocks_of(tree, level), level, packing.cache.as_deref())?;
     let blocks: &'static Blocks = Box::leak(Box::new(blocks));
     let mut writer = FilesystemWriter::default();
