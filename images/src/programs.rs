@@ -13,6 +13,10 @@ use crate::sign::{SignError, Signer};
 /// The target of everything that runs on a machine of this computer's architecture.
 pub const TARGET: &str = Arch::NATIVE.rust_target();
 
+/// In a static program the crate `getrandom` would poll `/dev/random`, which never ends on an idle machine without
+/// RDRAND or virtio-rng. The system call makes the kernel gather entropy.
+const RANDOM_BY_SYSTEM_CALL: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
+
 /// What matters more: how fast the programs run, or how soon they are there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -121,7 +125,7 @@ pub fn build_as(
 /// They keep this computer's paths out of the programs, which are then the same wherever they are built.
 #[must_use]
 pub fn flags(workspace: &Path, target: &Path) -> String {
-    let mut flags = vec!["-C".to_owned(), "target-feature=+crt-static".to_owned()];
+    let mut flags = ["-C", "target-feature=+crt-static", RANDOM_BY_SYSTEM_CALL].map(String::from).to_vec();
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| {
         let home = std::env::var_os("HOME")?;
         Some(Path::new(&home).join(".cargo"))
