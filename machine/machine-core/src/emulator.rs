@@ -21,7 +21,7 @@ pub fn cpu(arch: Arch, kvm: bool) -> &'static str {
         _ if kvm => "host",
         // Without the promise that strings are copied fast by the byte: the guest would clear and copy every page so,
         // and QEMU takes a turn for each byte.
-        Arch::Amd64 => "max,erms=off",
+        Arch::Amd64 => "max,erms=off,fsrm=off",
         // The models of real processors lack E0PD, so Linux isolates its page tables on them, which makes an emulated
         // system call 15 times slower. Pointer authentication and scalable vectors are slow to emulate too.
         _ => "max,pauth=off,sve=off,sme=off",

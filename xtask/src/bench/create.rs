@@ -164,7 +164,7 @@ fn bare_boot(release: &Path, manifest: &Manifest, scratch: &Path) -> Result<f64>
         "-accel",
         "tcg,thread=multi",
         "-cpu",
-        "max,erms=off",
+        "max,erms=off,fsrm=off",
     ])
     .args(["-m", "1024", "-smp", "1", "-display", "none", "-serial", "null", "-no-reboot"])
     .arg("-chardev")

@@ -22,7 +22,7 @@ impl<'a> Computer<'a> {
     pub(super) fn start(dir: &'a Path, hardware: &str) -> Result<Self> {
         fs::write(dir.join("console"), "")?;
         let arguments = format!(
-            "-nodefaults -display none -machine q35,sata=off -cpu max,erms=off -m 1024 -serial file:console \
+            "-nodefaults -display none -machine q35,sata=off -cpu max,erms=off,fsrm=off -m 1024 -serial file:console \
              -device virtio-rng-pci -drive if=none,id=disk,format=raw,file={DISK} {hardware}"
         );
         let mut qemu = Command::new("qemu-system-x86_64");
