@@ -3,6 +3,7 @@
 
 mod config;
 mod console;
+mod debian;
 mod plain;
 mod refusal;
 mod registry;
@@ -20,6 +21,7 @@ pub use Outcome as Ran;
 use anyhow::{Context, Result, bail};
 pub use config::{Config, data_url};
 pub use console::Console;
+pub use debian::{debian_root, debian_tar};
 pub use iso9660::iso;
 pub use plain::{Plain, Running};
 pub use refusal::{Refusal, bad_config, refusal};
