@@ -40,7 +40,7 @@ const MACHINE_TREES: &[&str] = &[
 const RELOCATED: &str = "/mnt/workstation";
 /// The user's own files among the machine's trees.
 const USER_TREES: &[&str] = &["/run/media", "/run/user"];
-/// These are the machine's as a whole. A path below them is the workstation's if it exists there.
+/// These are the machine's as a whole. A path below them is the workstation's if it exists there, or is the user's.
 const SYSTEM: &[&str] = &["/etc", "/lib", "/usr", "/var", "/var/lib"];
 
 /// What is at a path of the workstation.
@@ -56,7 +56,7 @@ pub enum Entry {
     Special,
 }
 
-/// The workstation's file system. Neither method follows a link.
+/// The workstation's file system. No method follows a link.
 pub trait Files {
     /// What is there.
     ///
@@ -66,6 +66,11 @@ pub trait Files {
 
     /// When it was last created, moved or changed: its ctime, which no program can set.
     fn changed(&self, path: &Path) -> Option<SystemTime>;
+
+    /// Whether it belongs to the user rather than to the system.
+    fn is_own(&self, _path: &Path) -> bool {
+        false
+    }
 }
 
 /// Directories that a machine could ever write to, and since when.
@@ -153,7 +158,9 @@ impl Workstation<'_> {
                  /run/host-services/ssh-auth.sock, and servers of the workstation at host.docker.internal"
                     .to_owned(),
             )),
-            (Entry::Missing, _) if is_system(&path) => Ok(Place::Machine(bind.source.clone().into())),
+            (Entry::Missing, _) if is_system(&path) && !self.is_in_project(&path) => {
+                Ok(Place::Machine(bind.source.clone().into()))
+            }
             (Entry::Missing, IfMissing::Keep) => Ok(Place::Machine(bind.source.clone().into())),
             (Entry::Missing, IfMissing::Create) => Ok(Place::Create(path)),
             (Entry::Missing, IfMissing::Fail) => Err(format!(
@@ -161,6 +168,12 @@ impl Workstation<'_> {
                 bind.source
             )),
         }
+    }
+
+    /// Whether the nearest directory that exists above a missing path is the user's, as `/var/www/shop` may be.
+    fn is_in_project(&self, path: &Path) -> bool {
+        let nearest = path.ancestors().find(|dir| self.files.entry(dir) != Ok(Entry::Missing));
+        nearest.is_some_and(|dir| !is_of_the_machine(dir) && self.files.is_own(dir))
     }
 
     /// The path without links; its end need not exist.

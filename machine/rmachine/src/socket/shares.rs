@@ -251,6 +251,13 @@ impl Files for LocalFiles {
         }
     }
 
+    fn is_own(&self, path: &Path) -> bool {
+        let user = nix::unistd::geteuid();
+        // Root owns the system's directories too.
+        let may_be_project = !user.is_root() || path.starts_with("/var");
+        may_be_project && fs::symlink_metadata(path).is_ok_and(|file| file.uid() == user.as_raw())
+    }
+
     fn changed(&self, path: &Path) -> Option<SystemTime> {
         let file = fs::symlink_metadata(path).ok()?;
         let since_epoch = Duration::new(file.ctime().try_into().ok()?, file.ctime_nsec().try_into().ok()?);

@@ -25,6 +25,7 @@ const TREE: &[(&str, &str, u64)] = &[
     ("/home/me/project", ">p", 150),
     ("/home/me/root", ">/", 1),
     ("/run/user/1000/x", "", 1),
+    ("/var/www/shop", "", 1),
 ];
 
 struct Tree;
@@ -39,6 +40,10 @@ impl Files for Tree {
             None if TREE.iter().any(|(known, ..)| Path::new(known).starts_with(path)) => Entry::Shareable,
             None => Entry::Missing,
         })
+    }
+
+    fn is_own(&self, path: &Path) -> bool {
+        ["/var", "/var/www/shop"].map(Path::new).contains(&path)
     }
 
     fn changed(&self, path: &Path) -> Option<SystemTime> {
@@ -155,4 +160,14 @@ fn what_the_user_shared_by_hand_counts() {
     assert!(with("/home/me/.ssh", home()).is_err());
     let keys = share("/home/me/.ssh", "/home/me/.ssh", false);
     assert_eq!(with("/home/me/.ssh", keys), Ok(Place::Share("/home/me/.ssh".into())));
+}
+
+#[test]
+fn a_project_below_var_gets_its_new_directories() {
+    let new = "/var/www/shop/data/db";
+    assert_eq!(place(new), Ok(Place::Create(new.into())));
+    assert!(place_with(new, IfMissing::Fail, &[]).is_err());
+    for other in ["/var/www/other", "/var/other"] {
+        assert_eq!(place(other), Ok(Place::Machine(other.into())));
+    }
 }
