@@ -4,6 +4,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use engine_net::dual_stack::{DnsServer, Interception, Names, PrivateLink, Reverse, Subnet};
 
@@ -47,6 +48,13 @@ impl Names for Workstation {
     }
 
     fn upstreams(&self) -> Vec<IpAddr> {
-        vec![INTERCEPTION.bypass.into(), SERVER6.into()]
+        // QEMU queries only the workstation's first server of each family.
+        let others = engine_net::dual_stack::workstation::network().name_servers;
+        [vec![INTERCEPTION.bypass.into()], others, vec![SERVER6.into()]].concat()
+    }
+
+    /// Clients see one server, so a third must get its turn before they give up.
+    fn head_start(&self) -> Duration {
+        Duration::from_millis(1500)
     }
 }

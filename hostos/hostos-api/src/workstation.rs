@@ -5,7 +5,7 @@
 //! fw_cfg grows with the square of the size, so senders limit each part.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +14,9 @@ pub const FW_CFG: &str = "opt/org.rmachine/workstation";
 
 /// The machine's copy of the message. Only root can read it.
 pub const PATH: &str = "/run/hostos/workstation.json";
+
+/// The machine's copy of [`Settings::network`], in JSON. The workstation replaces it when its network changes.
+pub const NETWORK_PATH: &str = "/run/hostos/workstation-network.json";
 
 /// The workstation's loopback interface, as a machine on QEMU's user network reaches it.
 pub const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 2);
@@ -33,6 +36,27 @@ pub struct Settings {
     pub names: crate::names::Names,
     /// Whether containers may use its ssh agent.
     pub ssh_agent: bool,
+    /// Its routes and name servers.
+    pub network: Network,
+}
+
+/// What QEMU's user network hides of the workstation's.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct Network {
+    /// Destinations that container networks should not cover, as address and prefix length.
+    pub routes: Vec<(Ipv4Addr, u8)>,
+    /// The name servers after the one that QEMU queries, as the machine reaches them.
+    pub name_servers: Vec<IpAddr>,
+}
+
+impl Network {
+    /// The contents of [`NETWORK_PATH`].
+    #[must_use]
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("addresses are plain JSON")
+    }
 }
 
 /// Proxy settings, with addresses as the machine sees them. Empty means not set.

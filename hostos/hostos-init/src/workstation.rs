@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-use hostos_api::workstation::{FW_CFG, PATH, Settings};
+use hostos_api::workstation::{FW_CFG, NETWORK_PATH, PATH, Settings};
 use hostos_net::Network;
 use hostos_trust::{WORKSTATION_CERTS, WORKSTATION_CERTS_D};
 
@@ -29,6 +29,7 @@ fn receive(network: &Network) -> io::Result<()> {
     };
     let settings = Settings::parse(&message)?;
     write(Path::new(PATH), &message, 0o600)?;
+    write(Path::new(NETWORK_PATH), settings.network.to_json().as_bytes(), 0o644)?;
     network.search_as_workstation(&settings.names.search);
     write(Path::new(hostos_names::workstation::HOSTS), settings.names.hosts_file().as_bytes(), 0o644)?;
     if settings.ssh_agent {

@@ -35,8 +35,30 @@ pub fn default_sources() -> Vec<Source> {
 }
 
 /// The first subnet of the wanted family that overlaps nothing in `used` (networks and
-/// the host's own routes).
+/// the host's own routes). On a workstation's machine it also avoids the workstation's routes.
 pub fn pick_subnet(sources: &[Source], used: &[Subnet], ipv6: bool) -> Result<Subnet, NetError> {
+    let routes = super::workstation::network().routes.into_iter();
+    let routes: Vec<_> = routes.map(|(address, prefix)| Subnet::new(address, prefix)).collect();
+    pick_around(sources, used, routes, ipv6)
+}
+
+/// A VPN may route all private ranges. Then the widest routes give way, since they are the least likely to be full.
+fn pick_around(
+    sources: &[Source],
+    used: &[Subnet],
+    mut routes: Vec<Subnet>,
+    ipv6: bool,
+) -> Result<Subnet, NetError> {
+    loop {
+        let picked = first_unused(sources, &[used, &routes].concat(), ipv6);
+        match routes.iter().map(|route| route.prefix()).min() {
+            Some(widest) if picked.is_err() => routes.retain(|route| route.prefix() > widest),
+            _ => return picked,
+        }
+    }
+}
+
+fn first_unused(sources: &[Source], used: &[Subnet], ipv6: bool) -> Result<Subnet, NetError> {
     let family = sources.iter().filter(|source| source.base.is_ipv6() == ipv6);
     let mut free = family
         .flat_map(|source| source.subnets())
@@ -129,6 +151,19 @@ mod tests {
 
     fn ip(text: &str) -> IpAddr {
         text.parse().unwrap()
+    }
+
+    #[test]
+    fn the_workstations_routes_are_avoided_as_far_as_possible() {
+        let pick = |routes: &str| {
+            let routes = routes.split(' ').map(|route| route.parse().unwrap()).collect();
+            pick_around(&default_sources(), &["172.17.0.0/16".parse().unwrap()], routes, false)
+                .unwrap()
+                .to_string()
+        };
+        assert_eq!(pick("172.18.5.5/32"), "172.19.0.0/16");
+        assert_eq!(pick("172.16.0.0/12 192.168.1.0/24"), "192.168.16.0/20");
+        assert_eq!(pick("172.16.0.0/12 192.168.0.0/16 172.18.1.0/24"), "172.19.0.0/16");
     }
 
     #[test]

@@ -48,6 +48,7 @@ mod readiness;
 mod relay;
 mod route;
 pub mod subnet;
+pub mod workstation;
 
 pub use dns::{DnsServer, Interception, Names, Reverse, zone};
 pub use error::NetError;

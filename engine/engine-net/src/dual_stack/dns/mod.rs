@@ -4,6 +4,7 @@
 //! nothing a container does to its own firewall breaks it. Names of containers
 //! are answered here; everything else is passed on, byte for byte.
 
+mod failover;
 mod message;
 mod server;
 pub mod zone;

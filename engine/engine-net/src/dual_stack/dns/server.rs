@@ -11,6 +11,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use super::failover;
 use super::message::{self, A, AAAA, Code, PTR, Question};
 use super::zone::{self, Answer};
 use crate::dual_stack::model::Protocol;
@@ -35,6 +36,10 @@ pub trait Names: Send + Sync + 'static {
     fn name_of(&self, address: IpAddr) -> Reverse;
     /// Servers to pass other questions on to; none on internal networks.
     fn upstreams(&self) -> Vec<IpAddr>;
+    /// How long a server has before the next one is queried too.
+    fn head_start(&self) -> Duration {
+        UPSTREAM_TIMEOUT
+    }
     /// Servers that the user named. They replace [`Names::upstreams`] and are queried from the container's
     /// namespace, so they may be on its loopback or in an internal network.
     fn named_servers(&self) -> Vec<IpAddr> {
@@ -272,20 +277,20 @@ impl Resolver {
             return none_left();
         }
         let Ok(_slot) = self.slots.acquire().await else { return none_left() };
-        for upstream in upstreams {
+        let exchanges = upstreams.into_iter().map(|upstream| {
             let server = SocketAddr::new(upstream, 53);
-            let exchange = async {
+            let (query, namespace) = (query.to_vec(), namespace.map(Path::to_owned));
+            let exchange = async move {
                 if tcp {
-                    query_tcp(server, query, namespace).await
+                    query_tcp(server, &query, namespace.as_deref()).await
                 } else {
-                    query_udp(server, query, namespace).await
+                    query_udp(server, &query, namespace.as_deref()).await
                 }
             };
-            if let Ok(Ok(answer)) = tokio::time::timeout(UPSTREAM_TIMEOUT, exchange).await {
-                return answer;
-            }
-        }
-        none_left()
+            async move { tokio::time::timeout(UPSTREAM_TIMEOUT, exchange).await.ok()?.ok() }
+        });
+        let exchanges = exchanges.collect();
+        failover::first_answer(exchanges, self.names.head_start()).await.unwrap_or_else(none_left)
     }
 }
 

@@ -1,0 +1,60 @@
+//! Queries upstream servers in order. One that is slow may still answer after the next was queried.
+
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+/// SERVFAIL and REFUSED, after which the C library and dockerd try the next server too.
+const FAILURES: [u8; 2] = [2, 5];
+
+/// Starts each exchange when an earlier one fails, or after `head_start`. Each must have a deadline of its own.
+pub(super) async fn first_answer<F>(exchanges: Vec<F>, head_start: Duration) -> Option<Vec<u8>>
+where
+    F: Future<Output = Option<Vec<u8>>> + Send + 'static,
+{
+    let (mut waiting, mut running) = (exchanges.into_iter(), JoinSet::new());
+    let mut failure = None;
+    loop {
+        if let Some(exchange) = waiting.next() {
+            running.spawn(exchange);
+        }
+        match timeout(head_start, running.join_next()).await {
+            Ok(None) => return failure,
+            Ok(Some(Ok(Some(answer)))) if is_failure(&answer) => failure = Some(answer),
+            Ok(Some(Ok(Some(answer)))) => return Some(answer),
+            Ok(Some(_)) | Err(_) => {}
+        }
+    }
+}
+
+fn is_failure(answer: &[u8]) -> bool {
+    answer.get(3).is_none_or(|flags| FAILURES.contains(&(flags & 0xf)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3_600_000;
+
+    /// Each server has a delay in milliseconds and a response code.
+    async fn code(servers: &[(u64, Option<u8>)], head_start: u64) -> Option<u8> {
+        let exchange = |(delay, code): (u64, Option<u8>)| async move {
+            tokio::time::sleep(Duration::from_millis(delay)).await;
+            Some(vec![0, 0, 0x80, code?])
+        };
+        let answer =
+            first_answer(servers.iter().copied().map(exchange).collect(), Duration::from_millis(head_start));
+        Some(timeout(Duration::from_secs(20), answer).await.unwrap()?[3])
+    }
+
+    #[tokio::test]
+    async fn silence_and_failure_lead_to_the_next_server_but_a_missing_name_does_not() {
+        assert_eq!(code(&[(HOUR, None), (0, Some(0))], 1).await, Some(0));
+        assert_eq!(code(&[(20, Some(0)), (HOUR, None)], 1).await, Some(0));
+        assert_eq!(code(&[(0, None), (0, Some(5)), (0, Some(3)), (0, Some(0))], HOUR).await, Some(3));
+        assert_eq!(code(&[(0, Some(2)), (0, None)], HOUR).await, Some(2));
+        assert_eq!(code(&[(0, None)], HOUR).await, None);
+    }
+}
