@@ -30,6 +30,9 @@ pub use release::Release;
 use test_kit::{Observation, Wait};
 pub use web::Web;
 
+/// Tests run side by side, so none has the workstation to itself.
+const SMALL_MACHINES: [(&str, &str); 2] = [("QEMU_MEMORY", "1024"), ("QEMU_CPU_COUNT", "1")];
+
 /// Whether an [`eventually`] of this test has failed. nextest runs each test in a process of its own.
 static HAS_TIMED_OUT: AtomicBool = AtomicBool::new(false);
 
@@ -156,7 +159,7 @@ impl Workstation {
             Some(user) => user.command(user.rmachine()),
             None => Command::new(std::env::var_os("RMACHINE_BIN").unwrap_or_else(|| "rmachine".into())),
         };
-        command.arg("-s").arg(self.store()).args(words).stdin(Stdio::null());
+        command.envs(SMALL_MACHINES).arg("-s").arg(self.store()).args(words).stdin(Stdio::null());
         command
     }
 

@@ -93,7 +93,7 @@ impl User {
         path.push(":");
         path.push(std::env::var_os("PATH").unwrap_or_default());
         let mut command = Command::new(program);
-        command.env_clear().env("HOME", &self.home).env("PATH", path);
+        command.env_clear().env("HOME", &self.home).env("PATH", path).envs(crate::SMALL_MACHINES);
         command.envs(self.image.iter().map(|image| ("RMACHINE_IMAGE", image)));
         command.current_dir(&self.home).stdin(Stdio::null());
         if self.is_switched {

@@ -184,7 +184,7 @@ pub struct Next {
 }
 
 impl QemuConfig {
-    /// An amd64 machine with the defaults of the flags.
+    /// An amd64 machine with 1 GiB, one CPU and the defaults of the other flags.
     #[must_use]
     pub fn new(name: &str, id: Uuid, image: &str) -> Self {
         let mut config = Self {

@@ -13,12 +13,13 @@ use crate::{Accel, ENGINE_PORT, FLEET_PORT, KV_PORT, Network, PortRange, QemuCon
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Driver qemu")]
 pub(crate) struct Qemu {
-    /// Memory in MiB, or with a unit: 512M, 2G
-    #[arg(long, default_value = "1024", value_name = "MIB", value_parser = size::mebibytes)]
-    qemu_memory: u32,
-    /// Number of virtual CPUs
-    #[arg(long, default_value_t = 1, value_name = "COUNT")]
-    qemu_cpu_count: u32,
+    /// Memory in MiB, or with a unit: 512M, 2G [default: as --memory]
+    #[arg(long, value_name = "MIB", value_parser = size::mebibytes)]
+    #[arg(env = "QEMU_MEMORY", hide_env_values = true)]
+    pub(crate) qemu_memory: Option<u32>,
+    /// Number of virtual CPUs [default: as --cpus]
+    #[arg(long, value_name = "COUNT", env = "QEMU_CPU_COUNT", hide_env_values = true)]
+    pub(crate) qemu_cpu_count: Option<u32>,
     /// Size of the state disk in MB, or with a unit: 20G; allocated as it fills
     #[arg(long, default_value = "20000", value_name = "MB", value_parser = size::megabytes)]
     qemu_disk_size: u64,
@@ -109,8 +110,6 @@ impl Qemu {
         arch: Arch,
         switch: Option<&str>,
     ) -> Result<QemuConfig, DriverError> {
-        config.memory = self.qemu_memory;
-        config.cpu = self.qemu_cpu_count;
         config.disk_size = self.qemu_disk_size;
         config.accel = self.qemu_accel;
         self.qemu_program.as_deref().unwrap_or(arch.qemu_program()).clone_into(&mut config.program);

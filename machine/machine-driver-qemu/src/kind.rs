@@ -16,6 +16,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use uuid::Uuid;
 
+use crate::default_size::DefaultSize;
 use crate::flags::Qemu;
 use crate::{
     DiskHeader, FLEET_PORT, KV_PORT, Network, PortRange, Ports, QemuConfig, QemuDriver, QemuOptions,
@@ -56,8 +57,11 @@ impl DriverKind for Kind {
         let (image, arch) = workstation.release_for(flags.image.as_deref(), workstation.requested_arch())?;
         let defaults = QemuConfig::new(request.machine.name.as_str(), request.machine.id, &image);
         let mut config = flags.apply(defaults, arch, switch)?;
-        config.memory = request.size.memory.unwrap_or(config.memory);
-        config.cpu = request.size.cpus.unwrap_or(config.cpu);
+        // Programs that call docker-machine, such as GitLab's runner, create many machines one by one.
+        let is_single = switch.is_none() && request.count == 1 && !workstation.is_docker_machine();
+        let size = if is_single { DefaultSize::on_this_workstation() } else { DefaultSize::SMALL };
+        config.memory = request.size.memory.or(flags.qemu_memory).unwrap_or(size.memory);
+        config.cpu = request.size.cpus.or(flags.qemu_cpu_count).unwrap_or(size.cpus_for(config.memory));
         config.disk_size = request.size.disk.unwrap_or(config.disk_size);
         let directories = workstation.shared_directories(&config.ssh_user)?;
         Ok(Box::new(QemuDriver::new(config).with_options(QemuOptions {
@@ -124,6 +128,10 @@ impl Hypervisor for Kind {
 
     fn forwards_published_ports(&self, data: &Value) -> bool {
         data["NoAutoPorts"] != true
+    }
+
+    fn waits_for_space(&self, machine: &MachineDir) -> bool {
+        crate::pause::waits_for_space(machine)
     }
 
     fn claim(

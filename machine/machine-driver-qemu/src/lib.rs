@@ -13,6 +13,7 @@ mod check;
 mod command;
 mod config;
 mod control;
+mod default_size;
 mod directories;
 mod disk;
 mod disk_header;

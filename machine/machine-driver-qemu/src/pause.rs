@@ -31,6 +31,12 @@ pub(crate) fn go_on(qmp: &mut Qmp, place: &Place) -> Result<(), DriverError> {
     Ok(())
 }
 
+/// By default QEMU halts a machine for `ENOSPC` only; the guest gets every other error of its disk.
+pub(crate) fn waits_for_space(place: &Place) -> bool {
+    let Ok(Some(mut qmp)) = connect(place, files::QUERY) else { return false };
+    qmp.execute("query-status", json!({}), QMP_TIMEOUT).is_ok_and(|status| status["status"] == "io-error")
+}
+
 fn execute(qmp: &mut Qmp, place: &Place, command: &str) -> Result<(), DriverError> {
     qmp.execute(command, json!({}), QMP_TIMEOUT).map(drop).map_err(|error| failed(place, error))
 }

@@ -31,6 +31,11 @@ pub trait Hypervisor {
     /// Whether ports that containers publish are forwarded from this workstation.
     fn forwards_published_ports(&self, data: &Value) -> bool;
 
+    /// Whether the machine is halted because its disk could not grow. Resuming it repeats the write that failed.
+    fn waits_for_space(&self, _machine: &MachineDir) -> bool {
+        false
+    }
+
     /// Claims the machine's process for its port forwarder. `None` if it does not run or is claimed already.
     fn claim(
         &self,

@@ -228,6 +228,7 @@ fn timed_create(scratch: &Path, round: usize) -> Result<Timing> {
 
 fn rmachine(store: &Path, words: &[&str]) -> Command {
     let mut command = Command::new(image::rmachine());
+    command.envs(super::guest::SIZE);
     command.arg("-s").arg(store).args(words).stdout(Stdio::null()).stderr(Stdio::null());
     command
 }

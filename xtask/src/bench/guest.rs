@@ -16,6 +16,9 @@ pub(crate) struct Guest {
     dir: PathBuf,
 }
 
+/// The same machine on every workstation.
+pub(super) const SIZE: [(&str, &str); 2] = [("QEMU_MEMORY", "1024"), ("QEMU_CPU_COUNT", "1")];
+
 impl Guest {
     /// Makes one whose units are all enabled that `units` names. `flags` go to `rmachine create`.
     pub(crate) fn create(purpose: &str, units: &[&str], flags: &[&str]) -> Result<Self> {
@@ -70,7 +73,9 @@ impl Guest {
     }
 
     pub(super) fn rmachine(&self, words: &[&str]) -> Result<String> {
-        cargo::output(Command::new(image::rmachine()).arg("-s").arg(self.dir.join("store")).args(words))
+        cargo::output(
+            Command::new(image::rmachine()).envs(SIZE).arg("-s").arg(self.dir.join("store")).args(words),
+        )
     }
 }
 

@@ -10,10 +10,12 @@ use crate::failure::Failure;
 /// What a machine of this workstation gets; the driver's own flags say the same.
 #[derive(Debug, Args)]
 pub(crate) struct Resources {
-    /// Memory, such as 512M or 2G [default: 1G]
+    /// Memory, such as 512M or 2G [default: a quarter of this workstation's,
+    /// from 1G to 4G; 1G for several machines or a cluster]
     #[arg(long, value_name = "SIZE", value_parser = size::mebibytes)]
     memory: Option<u32>,
-    /// Number of virtual CPUs [default: 1]
+    /// Number of virtual CPUs [default: this workstation's, up to 4; 1 for
+    /// several machines or a cluster]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     cpus: Option<u32>,
     /// Size of the state disk, such as 40G; allocated as it fills [default: 20G]
