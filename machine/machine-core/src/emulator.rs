@@ -32,17 +32,19 @@ pub fn cpu(arch: Arch, kvm: bool) -> &'static str {
 #[must_use]
 pub fn install_hint(arch: Arch) -> &'static str {
     if arch.is_amd64() {
-        "install it: `sudo apt install qemu-system-x86`, or `sudo dnf install qemu-system-x86-core`"
+        "install it: `sudo apt install qemu-system-x86`, `sudo dnf install qemu-system-x86-core` \
+         or `sudo pacman -S qemu-system-x86`"
     } else {
-        "install it: `sudo apt install qemu-system-arm`, or `sudo dnf install qemu-system-aarch64-core`"
+        "install it: `sudo apt install qemu-system-arm`, `sudo dnf install qemu-system-aarch64-core` \
+         or `sudo pacman -S qemu-system-aarch64`"
     }
 }
 
 /// The installed UEFI firmware.
 pub fn firmware(arch: Arch) -> Result<&'static str, DriverError> {
     arch.firmware().iter().copied().find(|path| Path::new(path).exists()).ok_or_else(|| {
-        let package = if arch.is_amd64() { "ovmf" } else { "qemu-efi-aarch64" };
+        let (debian, others) = if arch.is_amd64() { ("ovmf", "edk2-ovmf") } else { ("qemu-efi-aarch64", "edk2-aarch64") };
         DriverError::check("no UEFI firmware for QEMU is installed")
-            .hint(format!("install it: `apt-get install {package}`"))
+            .hint(format!("install it: `sudo apt install {debian}`, `sudo dnf install {others}` or `sudo pacman -S {others}`"))
     })
 }

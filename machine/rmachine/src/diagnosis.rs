@@ -9,6 +9,7 @@ use machine_core::files;
 use machine_types::State;
 
 use crate::commands::ssh::output_as_root;
+use crate::failure::Failure;
 use crate::machine::Machine;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,8 +25,36 @@ pub(crate) fn problem(machine: &Machine, state: State) -> Option<String> {
         )),
         State::Running => full_disk(machine),
         State::Stopped => lost_disk(machine).or_else(|| orphan(machine)),
+        State::Error if machine.waits_for_space() => {
+            let failure = no_space(machine);
+            Some(format!("{}: {}", failure.message, failure.hint))
+        }
         _ => None,
     }
+}
+
+/// For a machine that [waits for space](Machine::waits_for_space).
+pub(crate) fn no_space(machine: &Machine) -> Failure {
+    Failure::new("the machine is halted because this workstation's disk is full")
+        .hint(format!("free some space for {}, and it continues by itself", machine.place.store.display()))
+}
+
+/// The cause and the remedy, if a local machine has run out of memory since its start.
+pub(crate) fn out_of_memory(machine: &Machine) -> Option<(String, String)> {
+    let console = fs::read(machine.place.dir.join(files::SERIAL)).ok()?;
+    let console = String::from_utf8_lossy(&console);
+    let victim = last_victim(&console)?.escape_debug();
+    let (name, memory) = (&machine.record.name, machine.driver.resources().ok()?.0.memory);
+    Some((
+        format!("`{name}` ran out of its {memory} MiB of memory, and killed `{victim}`"),
+        format!("give it more with `rmachine set {name} --memory {}M --restart`", memory.saturating_mul(2)),
+    ))
+}
+
+/// For a container that exceeds its own limit, the kernel writes "Memory cgroup out of memory" instead.
+fn last_victim(console: &str) -> Option<&str> {
+    let (_, rest) = console.rsplit_once("Out of memory: Killed process ")?;
+    Some(rest.lines().next()?.split_once('(')?.1.split_once(") ")?.0)
 }
 
 /// For a machine that ran on this workstation and whose disk is not there any more.
@@ -65,4 +94,12 @@ fn orphan(machine: &Machine) -> Option<String> {
         LazyLock::new(|| workstation_os::deleted_open_files(files::DISK.as_bytes()));
     let disk = machine.place.dir.canonicalize().ok()?.join(files::DISK);
     DELETED.iter().any(|(_, file)| *file == disk).then(|| format!("it still runs on a disk that was deleted: `rmachine start {}` ends that and boots the stored one", machine.record.name))
+}
+
+#[test]
+fn a_container_that_exceeds_its_own_limit_is_not_the_machines_fault() {
+    let own = "[9.1] Memory cgroup out of memory: Killed process 7 (java) total-vm:9kB\r\n";
+    assert_eq!(last_victim(own), None);
+    let both = format!("[8.0] Out of memory: Killed process 6 (npm ci) total-vm:9kB\r\n{own}");
+    assert_eq!(last_victim(&both), Some("npm ci"));
 }

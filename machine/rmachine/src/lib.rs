@@ -36,6 +36,7 @@ mod socket;
 mod swarm;
 mod switch;
 mod table;
+mod watcher;
 mod workstation;
 
 use std::ffi::OsString;

@@ -12,6 +12,7 @@ use crate::commands::pause::paused;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::progress::Printer;
+use crate::watcher::Shield;
 
 /// The machine that commands mean when no name is given.
 const DEFAULT: &str = "default";
@@ -63,6 +64,11 @@ impl Machine {
         self.kind.hypervisor().is_some_and(|it| it.forwards_published_ports(&self.record.driver))
     }
 
+    /// Whether it is halted because this workstation's disk is full.
+    pub(crate) fn waits_for_space(&self) -> bool {
+        self.kind.hypervisor().is_some_and(|it| it.waits_for_space(&self.place))
+    }
+
     /// Fails if its resources could not be removed.
     pub(crate) fn check_removal(&self) -> Result<(), Failure> {
         let (observer, cancel) = (&Printer::new(&self.record.name), &Cancel::default());
@@ -90,12 +96,18 @@ impl Machine {
     ) -> Result<(), Failure> {
         let session = Session { place: &self.place, observer, cancel: context.cancel(), ready_limit };
         self.driver.set_file_server(crate::directories::server_command(&self.place));
+        let shield = self.kind.hypervisor().map(|_| Shield::raise());
         let result = call(self.driver.as_mut(), &session);
         let data = self.driver.data();
+        let mut saved = Ok(());
         if data != self.record.driver {
             self.record.driver = data;
-            context.store.save(&self.record)?;
+            saved = context.store.save(&self.record);
         }
+        if let Some(shield) = shield {
+            crate::socket::warn(crate::watcher::ensure(self, &shield));
+        }
+        saved?;
         Ok(result?)
     }
 
@@ -118,6 +130,7 @@ impl Machine {
         match self.state(Duration::from_secs(5))? {
             State::Running | State::Starting => {}
             State::Paused => return Err(paused(&self.record.name)),
+            State::Error if self.waits_for_space() => return Err(crate::diagnosis::no_space(self)),
             _ => {
                 let hint = format!("start it with `rmachine start {}`", self.record.name);
                 return Err(Failure::compat("Host is not running").hint(hint));

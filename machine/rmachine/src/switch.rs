@@ -75,6 +75,7 @@ pub(crate) fn ensure(context: &Context, cluster: Option<&MachineName>) -> Result
         if child.is_none() {
             let mut options = File::options();
             let log = options.create(true).append(true).mode(0o600).open(dir.join(LOG)).map_err(failed)?;
+            crate::autostart::session::enter();
             let program = std::env::current_exe().map_err(failed)?;
             let mut command = Command::new(program);
             command

@@ -3,12 +3,14 @@
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
+use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
+use nix::sys::signal::Signal;
 use nix::sys::socket::{getsockopt, sockopt};
 use rustix::io::Errno;
 use rustix::process::{
@@ -30,6 +32,20 @@ pub fn start_time(pid: i32) -> Option<u64> {
 /// The arguments of a process, each followed by a zero byte.
 pub fn command_line(pid: i32) -> Option<Vec<u8>> {
     fs::read(format!("/proc/{pid}/cmdline")).ok()
+}
+
+/// Whether a process was sent one of these signals, and has it blocked.
+pub fn has_pending_signal(pid: i32, signals: &[Signal]) -> bool {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("ShdPnd:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or_default();
+    signals.iter().any(|signal| mask & (1 << (*signal as u32 - 1)) != 0)
+}
+
+/// Whether this process is in the control group of this name.
+pub fn is_in_control_group(name: &str) -> bool {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    groups.lines().any(|line| line.rsplit('/').next() == Some(name))
 }
 
 /// The deleted files that processes still have open, of those whose [`command_line`] contains `marker`, which must
@@ -168,4 +184,15 @@ pub fn total_memory() -> Option<u64> {
 pub fn first_unprivileged_port() -> u16 {
     let setting = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start").unwrap_or_default();
     setting.trim().parse().unwrap_or(1024)
+}
+
+/// The interface, destination and prefix length of each IPv4 route of the main table.
+pub fn routes() -> Vec<(String, Ipv4Addr, u8)> {
+    let route = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let number = |at: usize| u32::from_str_radix(fields.get(at)?, 16).ok();
+        let (destination, mask) = (number(1)?, number(7)?);
+        Some((fields[0].to_owned(), destination.to_ne_bytes().into(), mask.count_ones() as u8))
+    };
+    fs::read_to_string("/proc/net/route").unwrap_or_default().lines().filter_map(route).collect()
 }

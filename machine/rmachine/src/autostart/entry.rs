@@ -15,10 +15,10 @@ const DESCRIPTION: &str = "Start the machines of rmachine";
 
 pub(super) struct Entry {
     /// The user's configuration directory.
-    config: PathBuf,
-    store: PathBuf,
-    program: PathBuf,
-    has_systemd: bool,
+    pub(super) config: PathBuf,
+    pub(super) store: PathBuf,
+    pub(super) program: PathBuf,
+    pub(super) has_systemd: bool,
 }
 
 impl Entry {
@@ -40,18 +40,11 @@ impl Entry {
     /// Writes the entry, and returns its path.
     pub(super) fn install(&self) -> Result<PathBuf, Failure> {
         let (text, [link, unit, desktop]) = (self.text()?, self.paths());
-        let failed = |path: &Path, error: std::io::Error| {
-            Failure::because(format!("could not write {}", path.display()), &error)
-        };
-        let create_parent =
-            |path: &Path| fs::create_dir_all(path.with_file_name("")).map_err(|error| failed(path, error));
         self.remove()?;
         let file = if self.has_systemd { unit } else { desktop };
-        create_parent(&file)?;
-        machine_store::write_atomic(&file, text.as_bytes(), 0o644)?;
+        write(&file, &text)?;
         if self.has_systemd {
-            create_parent(&link)?;
-            std::os::unix::fs::symlink(&file, &link).map_err(|error| failed(&link, error))?;
+            enable(&file, &link)?;
         }
         Ok(file)
     }
@@ -78,18 +71,34 @@ impl Entry {
 
     pub(super) fn text(&self) -> Result<String, Failure> {
         let (program, store) = (printable(&self.program)?, printable(&self.store)?);
-        Ok(if self.has_systemd { unit(program, store) } else { desktop_entry(program, store) })
+        Ok(if self.has_systemd { unit(program, store) } else { desktop_entry(program, store, "autostart") })
     }
 }
 
-fn printable(path: &Path) -> Result<&str, Failure> {
+pub(super) fn write(path: &Path, text: &str) -> Result<(), Failure> {
+    fs::create_dir_all(path.with_file_name("")).map_err(|error| not_written(path, &error))?;
+    Ok(machine_store::write_atomic(path, text.as_bytes(), 0o644)?)
+}
+
+pub(super) fn enable(unit: &Path, link: &Path) -> Result<(), Failure> {
+    fs::create_dir_all(link.with_file_name(""))
+        .and_then(|()| std::os::unix::fs::symlink(unit, link))
+        .map_err(|error| not_written(link, &error))
+}
+
+fn not_written(path: &Path, error: &std::io::Error) -> Failure {
+    Failure::because(format!("could not write {}", path.display()), error)
+}
+
+pub(super) fn printable(path: &Path) -> Result<&str, Failure> {
     path.to_str().filter(|text| !text.contains(char::is_control)).ok_or_else(|| {
         Failure::new(format!("the path {path:?} cannot be written into a login entry"))
             .hint("use a path in UTF-8, without control characters")
     })
 }
 
-fn unit(program: &str, store: &str) -> String {
+/// `PROGRAM -s STORE` for a unit.
+pub(super) fn unit_command(program: &str, store: &str) -> String {
     let quote = |word: &str| {
         format!(
             "\"{}\"",
@@ -99,8 +108,12 @@ fn unit(program: &str, store: &str) -> String {
     // systemd refuses these in the name of a program, but not in its arguments.
     let shell =
         if program.contains(['"', '\'', '\\', '$']) { r#"/bin/sh -c 'exec "$$0" "$$@"' "# } else { "" };
+    format!("{shell}{} -s {}", quote(program), quote(store))
+}
+
+fn unit(program: &str, store: &str) -> String {
+    let command = format!("{} autostart", unit_command(program, store));
     // A prefix goes inside the quotes of the first word.
-    let command = format!("{shell}{} -s {} autostart", quote(program), quote(store));
     let tolerant =
         command.strip_prefix('"').map_or_else(|| format!("-{command}"), |rest| format!("\"-{rest}"));
     format!(
@@ -121,7 +134,7 @@ WantedBy=default.target
     )
 }
 
-fn desktop_entry(program: &str, store: &str) -> String {
+pub(super) fn desktop_entry(program: &str, store: &str, arguments: &str) -> String {
     // The value is unescaped as a string first, and then split into words.
     let quote = |word: &str| {
         let escape = |letter| match letter {
@@ -135,7 +148,7 @@ fn desktop_entry(program: &str, store: &str) -> String {
     // Launchers look for the program before they replace `%%`.
     let launcher = if program.contains('%') { "env " } else { "" };
     format!(
-        "[Desktop Entry]\nType=Application\nName=rmachine\nComment={DESCRIPTION}\nExec={launcher}{} -s {} autostart\nNoDisplay=true\n",
+        "[Desktop Entry]\nType=Application\nName=rmachine\nComment={DESCRIPTION}\nExec={launcher}{} -s {} {arguments}\nNoDisplay=true\n",
         quote(program),
         quote(store)
     )
@@ -160,7 +173,7 @@ mod tests {
             r#"-/bin/sh -c 'exec "$$0" "$$@"' "/home/o'b/rmachine" -s "/s" autostart"#
         );
         assert_eq!(
-            line(desktop_entry("/opt/my tools/rmachine", AWKWARD), "Exec="),
+            line(desktop_entry("/opt/my tools/rmachine", AWKWARD, "autostart"), "Exec="),
             r#""/opt/my tools/rmachine" -s "/home/o'b \\"c\\"/100%% \\$HOME\\\\x" autostart"#
         );
         assert!(printable(Path::new("/s\nExecStart=/bin/other")).is_err());

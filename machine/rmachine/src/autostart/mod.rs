@@ -4,6 +4,8 @@
 //! marked machines has one login `entry`, which runs the hidden command `autostart`.
 
 mod entry;
+pub(crate) mod session;
+pub(crate) mod socket_entry;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -86,12 +88,15 @@ pub(crate) fn set(context: &Context, machine: &Machine, enabled: bool) -> Result
         return Ok(());
     }
     let path = Entry::of(context.store.root())?.install()?;
-    let variables: BTreeMap<_, _> =
-        VARIABLES.into_iter().filter_map(|it| Some((it, std::env::var(it).ok()?))).collect();
-    let text = serde_json::to_vec(&variables).expect("strings are valid JSON");
+    let text = serde_json::to_vec(&variables()).expect("strings are valid JSON");
     marks.into_iter().try_for_each(|mark| machine_store::write_atomic(&mark, &text, 0o600))?;
     eprintln!("{subject} starts at login, by {}", path.display());
     Ok(())
+}
+
+/// The values that the [`VARIABLES`] have now.
+pub(crate) fn variables() -> BTreeMap<String, String> {
+    VARIABLES.into_iter().filter_map(|it| Some((it.to_owned(), std::env::var(it).ok()?))).collect()
 }
 
 /// Removes the login entry if no machine is marked any more.
@@ -152,7 +157,7 @@ fn wanted(context: &Context) -> Vec<Machine> {
 }
 
 /// One that cannot be loaded must not keep the others from starting; `ls` reports it.
-fn local_machines(context: &Context) -> Vec<Machine> {
+pub(crate) fn local_machines(context: &Context) -> Vec<Machine> {
     let names = context.store.names().unwrap_or_default();
     let all = names.iter().filter_map(|name| Machine::load(context, name).ok());
     all.filter(|it| it.kind.hypervisor().is_some() && it.record.is_complete()).collect()

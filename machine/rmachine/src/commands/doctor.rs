@@ -2,6 +2,7 @@
 //!
 //! `facts` looks, with a deadline; `verdicts` judges, without I/O.
 
+mod distribution;
 mod facts;
 mod verdicts;
 

@@ -210,6 +210,9 @@ commands! {
     Use(use_machine::Use) => use_machine::run,
     /// Print the version of rmachine, or of a machine's engine
     Version(show::Optional) => show::version,
+    /// Be the process that shuts a machine down with the workstation
+    #[command(hide = true)]
+    WatchMachine(crate::watcher::Watch) => crate::watcher::run,
 }
 
 /// Does the same to all these machines at once, and joins what failed.

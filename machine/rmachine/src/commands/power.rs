@@ -128,6 +128,7 @@ pub(crate) fn restart_all(
         let printer = Printer::new(name);
         let url = machine.driver.engine_url();
         printer.step("restarting");
+        tie_to_login(&machine);
         switch::ensure_for(context, &machine)?;
         if machine.state(STATE_LIMIT)? != State::Stopped {
             crate::workstation::refresh(context, &machine, &Silent)?;
@@ -183,6 +184,7 @@ pub(crate) fn bring_up(
     observer: &dyn Observer,
     limit: Duration,
 ) -> Result<(), Failure> {
+    tie_to_login(machine);
     switch::ensure_for(context, machine)?;
     crate::workstation::refresh(context, machine, observer)?;
     ports::adopt_hypervisors();
@@ -214,6 +216,12 @@ pub(crate) fn bring_up(
         observer.notice(Event::Warning(failure.message));
     }
     Ok(())
+}
+
+fn tie_to_login(machine: &Machine) {
+    if machine.kind.hypervisor().is_some() {
+        crate::autostart::session::enter();
+    }
 }
 
 /// Waits until the engine answers over TLS. A machine that is ready has it listen at once or soon.

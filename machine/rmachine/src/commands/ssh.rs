@@ -90,6 +90,7 @@ pub(crate) fn target(machine: &Machine) -> Result<Target, Failure> {
             .hint(format!("start it with `rmachine start {name}`")));
         }
         State::Paused => return Err(paused(name)),
+        State::Error if machine.waits_for_space() => return Err(crate::diagnosis::no_space(machine)),
         _ => {}
     }
     let endpoint = endpoint(machine)?;

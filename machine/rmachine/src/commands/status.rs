@@ -56,6 +56,11 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
         if problems.is_empty() && state == State::Running {
             problems = health::of_machine(context, &machine);
         }
+        if state == State::Running {
+            problems.extend(
+                diagnosis::out_of_memory(&machine).map(|(cause, remedy)| format!("{cause}: {remedy}")),
+            );
+        }
         problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
         ports::warnings(&machine).iter().for_each(|warning| eprintln!("warning: {warning}"));
         return Ok(ExitCode::SUCCESS);

@@ -26,6 +26,7 @@ pub(crate) struct Use {
 pub(crate) fn run(context: &Context, args: &Use) -> Result<ExitCode, Failure> {
     if args.unset {
         report(&socket::unselect()?);
+        socket::warn(crate::autostart::socket_entry::remove(context.store.root()));
         socket::warn(kubectl::unselect());
         return Ok(ExitCode::SUCCESS);
     }

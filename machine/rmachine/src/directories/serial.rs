@@ -95,10 +95,12 @@ pub(super) fn ensure(context: &Context, machine: &Machine, directory: &Directory
             .is_none_or(|child: &mut std::process::Child| matches!(child.try_wait(), Ok(Some(_))))
         {
             let log = OpenOptions::new().create(true).append(true).mode(0o600).open(&log).map_err(failed)?;
+            crate::autostart::session::enter();
             let mut command = Command::new(std::env::current_exe().map_err(failed)?);
             command.arg("-s").arg(context.store.root());
             command.args(["serve-directory", machine.record.name.as_str(), &number.to_string()]);
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+            let _shield = crate::watcher::Shield::raise();
             child = Some(command.spawn().map_err(failed)?);
         }
         thread::sleep(POLL_INTERVAL);

@@ -76,6 +76,7 @@ fn start(context: &Context, name: &MachineName, may_move: bool) -> Result<Socket
     if bound.port() != recorded {
         update(context, name, &|record| record.port = bound.port())?;
     }
+    crate::autostart::session::enter();
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
     command
         .arg("-s")

@@ -106,7 +106,7 @@ fn listen(protocol: Protocol, to: SocketAddr) -> impl Fn(SocketAddr) -> io::Resu
 }
 
 /// Binds and releases a port, which yields its number or the reason why it cannot be had.
-pub(super) fn probe(protocol: Protocol, address: SocketAddr) -> io::Result<u16> {
+pub(crate) fn probe(protocol: Protocol, address: SocketAddr) -> io::Result<u16> {
     let bound = match protocol {
         Protocol::Tcp => std::net::TcpListener::bind(address)?.local_addr(),
         Protocol::Udp => std::net::UdpSocket::bind(address)?.local_addr(),

@@ -23,6 +23,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 pub(crate) use companion::{Companion, run};
+pub(crate) use front::probe;
 use machine_core::driver::Forward;
 use machine_core::files;
 use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT, SSH_PORT};
@@ -104,6 +105,7 @@ pub(crate) fn launch(context: &Context, machine: &Machine) -> Result<(), Failure
     };
     let mut options = File::options();
     let log = options.create(true).append(true).mode(0o600).open(machine.place.dir.join(files::PORTS_LOG));
+    crate::autostart::session::enter();
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
     command.arg("-s").arg(context.store.root()).args(["port-companion", name.as_str()]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.map_err(failed)?);

@@ -4,6 +4,8 @@ use std::io::{self, ErrorKind};
 
 use httparse::{Header, Status};
 
+/// For a body that is examined.
+pub(super) const MAX_BODY: usize = 16 << 20;
 const MAX_FIELDS: usize = 128;
 /// For a chunk's size with its extensions, and for a trailer.
 const MAX_LINE: usize = 4096;
@@ -118,7 +120,7 @@ impl Body {
     }
 }
 
-/// A request with this head and another body.
+/// A message with this head and another body.
 pub(super) fn with_body(head: &[u8], body: &[u8]) -> Vec<u8> {
     let is_kept = |line: &&[u8]| {
         let name = line.split(|byte| *byte == b':').next().unwrap_or_default();

@@ -3,10 +3,13 @@
 //! Here is what commands need: selecting a machine, and following its start, rename and removal. The socket's `server`
 //! passes requests on to the engine and first shares what they bind.
 
+mod advice;
 mod contexts;
 pub(crate) mod exposed;
+mod first_start;
 mod message;
 mod pool;
+mod published;
 mod reader;
 mod relay;
 mod server;
@@ -14,7 +17,7 @@ mod shares;
 mod tools;
 mod user_file;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -30,6 +33,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use server::{Serve, run};
 pub(crate) use shares::query;
 
+use crate::autostart::{self, socket_entry};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::machine::Machine;
@@ -48,6 +52,9 @@ const START_LIMIT: Duration = Duration::from_secs(10);
 struct Usage {
     docker_configs: BTreeSet<PathBuf>,
     homes: BTreeSet<PathBuf>,
+    login_configs: BTreeSet<PathBuf>,
+    /// Of the shell that selected it, for a start that no shell runs.
+    variables: BTreeMap<String, String>,
 }
 
 /// The socket of the machine with this directory.
@@ -78,6 +85,11 @@ pub(crate) fn select(context: &Context, machine: &Machine) -> Result<(), Failure
     let mut usage = Usage::read(dir).unwrap_or_default();
     usage.docker_configs.insert(contexts.dir.clone());
     usage.homes.extend(home());
+    usage.variables = autostart::variables();
+    match socket_entry::install(context.store.root(), name, &path(dir)) {
+        Ok(config) => _ = usage.login_configs.insert(config),
+        Err(failure) => warn(Err(failure.within("after a reboot, docker will need `rmachine start`"))),
+    }
     let text = serde_json::to_vec(&usage).map_err(|error| Failure::because("a path is not UTF-8", &error))?;
     machine_store::write_atomic(&dir.join(USAGE), &text, 0o600)?;
     ensure(context, machine)?;
@@ -118,6 +130,7 @@ pub(crate) fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure
     let failed =
         |error: io::Error| Failure::because(format!("could not serve {}", path(dir).display()), &error);
     let log = File::options().create(true).write(true).truncate(true).mode(0o600).open(dir.join(LOG));
+    autostart::session::enter();
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
     command.arg("-s").arg(context.store.root()).args(["serve-socket", name.as_str()]).current_dir("/");
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.map_err(failed)?);
@@ -137,7 +150,9 @@ pub(crate) fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure
 
 /// For a machine that has just started. A server from before may be an older program, and its connections are dead.
 pub(crate) fn restart(context: &Context, machine: &Machine) -> Result<(), Failure> {
-    retire(&machine.place.dir);
+    if variable(first_start::VARIABLE).is_none() {
+        retire(&machine.place.dir);
+    }
     ensure(context, machine)
 }
 
@@ -158,6 +173,14 @@ pub(crate) fn follow_rename(context: &Context, old: &MachineName, machine: &Mach
     }
     for home in usage.homes.iter().filter(|home| tools::points_to(home, &old_socket)) {
         point_tools(home, Some(&path(dir)));
+    }
+    for config in &usage.login_configs {
+        warn((|| {
+            if socket_entry::withdraw(config, &old_socket)? {
+                socket_entry::install(context.store.root(), new, &path(dir))?;
+            }
+            Ok(())
+        })());
     }
     warn(restart(context, machine));
 }
@@ -180,6 +203,9 @@ pub(crate) fn forget(context: &Context, name: &MachineName) {
     }
     for home in usage.homes.iter().filter(|home| tools::points_to(home, &path(&dir))) {
         point_tools(home, None);
+    }
+    for config in &usage.login_configs {
+        warn(socket_entry::withdraw(config, &path(&dir)).map(drop));
     }
     retire(&dir);
 }

@@ -10,10 +10,11 @@ use machine_types::MachineName;
 use net_transport::{Stream, dial};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{ReadHalf, WriteHalf};
+use tokio::io::{AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::message::{MAX_BODY, Response, malformed};
 use super::reader::Reader;
 use crate::context::Context;
 use crate::engine;
@@ -31,6 +32,29 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(20);
 pub(super) struct Connection {
     pub(super) reader: Reader<ReadHalf<Stream>>,
     pub(super) writer: WriteHalf<Stream>,
+}
+
+/// A response that was read to its end.
+pub(super) struct Reply {
+    pub(super) head: Vec<u8>,
+    pub(super) body: Vec<u8>,
+    pub(super) keeps_alive: bool,
+}
+
+impl Connection {
+    /// Sends a whole request whose response is a short document.
+    pub(super) async fn call(&mut self, request: &[u8]) -> io::Result<Reply> {
+        self.writer.write_all(request).await?;
+        self.writer.flush().await?;
+        let response = self.reader.head(|bytes| Response::parse(bytes, "GET")).await?;
+        let head = self.reader.buffer.drain(..response.length).collect();
+        let body = response.body.ok_or_else(|| malformed("the response has no length"))?;
+        Ok(Reply {
+            head,
+            body: self.reader.content(body, MAX_BODY).await?,
+            keeps_alive: response.keeps_alive,
+        })
+    }
 }
 
 pub(super) struct Pool {

@@ -1,4 +1,5 @@
 //! One client's connection: each request goes to the engine as it came, except for the sources of its binds.
+//! The responses to a create and a start may get `advice`.
 //!
 //! Bodies are streamed in both directions at once. A response without a length turns the connection into a raw stream,
 //! which is how attach, exec, `/grpc` and `/session` work; either side may then close its half.
@@ -17,14 +18,14 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::timeout;
 
-use super::message::{self, Body, Request, Response};
+use super::advice::Advice;
+use super::message::{self, Body, MAX_BODY, Request, Response};
 use super::pool::Connection;
+use super::published;
 use super::reader::Reader;
 use super::server::Server;
 use crate::failure::Failure;
 
-/// For a body that is searched for binds.
-const MAX_BODY: usize = 16 << 20;
 /// Between two requests, and for a body that is searched.
 const IDLE_LIMIT: Duration = Duration::from_secs(600);
 /// For a client that is still sending to notice its response, and for one to read the head of a stream.
@@ -89,6 +90,7 @@ async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request)
     let call = Call::of(&request.method, &request.target);
     let is_safe = matches!(request.method.as_str(), "GET" | "HEAD") && request.body.is_done();
     let mut repeat = is_safe.then(|| client.reader.buffer[..request.length].to_vec());
+    server.start_machine_once().await;
     // Before anything is shared: a machine that is off is the first thing to report.
     let mut engine = if let Some(open) = server.pool.take() {
         open
@@ -97,7 +99,22 @@ async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request)
         server.pool.connect().await.map_err(unavailable)?
     };
     if let Some(call) = call.filter(|_| server.shares.are_possible()) {
-        share_binds(server, client, &mut request, call).await?;
+        let body = share_binds(server, client, &mut request, call.clone()).await?;
+        let unanswered = |error: io::Error| {
+            server.pool.reset();
+            unavailable(Failure::because("its engine did not answer", &error))
+        };
+        let advice = match call {
+            Call::CreateContainer => Advice::for_create(server, &body),
+            Call::Start(container) => {
+                let checked = published::check(server, &mut engine, &container).await.map_err(unanswered)?;
+                checked.map_err(|conflict| (StatusCode::INTERNAL_SERVER_ERROR, conflict))?
+            }
+            _ => Advice::default(),
+        };
+        if !advice.is_empty() {
+            return exchange_with(&advice, server, client, engine, &request).await.map_err(unanswered);
+        }
     }
     loop {
         let limit = (repeat.is_some() && request.target.ends_with("/_ping")).then_some(PING_LIMIT);
@@ -124,13 +141,13 @@ async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request)
     }
 }
 
-/// Shares what the request binds, and leaves it in the client's buffer as the engine is to get it.
+/// Shares what the request binds, and leaves it in the client's buffer as the engine is to get it. Returns its body.
 async fn share_binds(
     server: &Arc<Server>,
     client: &mut Client,
     request: &mut Request,
     call: Call,
-) -> Result<(), Rejection> {
+) -> Result<Vec<u8>, Rejection> {
     let head: Vec<u8> = client.reader.buffer.drain(..request.length).collect();
     if request.expects_continue {
         client
@@ -144,10 +161,33 @@ async fn share_binds(
     let server = server.clone();
     let prepared = tokio::task::spawn_blocking(move || server.shares.prepare(&call, body)).await;
     let body = prepared.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
-    let rewritten = message::with_body(&head, &body.map_err(|reason| (StatusCode::BAD_REQUEST, reason))?);
+    let body = body.map_err(|reason| (StatusCode::BAD_REQUEST, reason))?;
+    let rewritten = message::with_body(&head, &body);
     (request.length, request.body) = (rewritten.len(), Body::Bytes(0));
     client.reader.buffer.splice(..0, rewritten);
-    Ok(())
+    Ok(body)
+}
+
+/// Sends a request that is whole in the client's buffer, and adds advice to its response.
+async fn exchange_with(
+    advice: &Advice,
+    server: &Server,
+    client: &mut Client,
+    mut engine: Connection,
+    request: &Request,
+) -> io::Result<bool> {
+    let whole: Vec<u8> = client.reader.buffer.drain(..request.length).collect();
+    let reply = engine.call(&whole).await?;
+    let keeps_alive = reply.keeps_alive && request.keeps_alive;
+    if keeps_alive {
+        server.pool.put(engine);
+    }
+    let response = if reply.body.is_empty() {
+        reply.head
+    } else {
+        message::with_body(&reply.head, &advice.add_to(reply.body))
+    };
+    Ok(client.writer.write_all(&response).await.is_ok() && keeps_alive)
 }
 
 fn bad_request(error: &dyn std::error::Error) -> Rejection {

@@ -3,23 +3,24 @@
 
 use std::fs;
 use std::io;
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
 use connection_limit::Limit;
 use machine_types::MachineName;
 use tokio::net::UnixListener;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::pool::Pool;
-use super::relay;
 use super::shares::Shares;
+use super::{first_start, relay};
 use crate::commands::ssh;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -34,11 +35,19 @@ const COLLECT_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) struct Serve {
     /// Name of the machine
     name: MachineName,
+    /// Start the machine at the first request; standard input may be the socket
+    #[arg(long)]
+    at_login: bool,
 }
 
 /// What all connections share.
 pub(super) struct Server {
-    name: MachineName,
+    pub(super) context: Arc<Context>,
+    pub(super) name: MachineName,
+    /// Whether the next request starts the machine. It is locked during that start.
+    starts_machine: Mutex<bool>,
+    /// Why that start failed. Clients begin with a ping, whose error they do not show.
+    start_failure: OnceLock<String>,
     pub(super) pool: Pool,
     pub(super) shares: Shares,
     is_retired: watch::Sender<bool>,
@@ -47,11 +56,15 @@ pub(super) struct Server {
 pub(crate) fn run(context: &Context, args: &Serve) -> Result<ExitCode, Failure> {
     // The terminal's Ctrl-C is not meant for us. This fails only if a user started us by hand.
     let _ = nix::unistd::setsid();
+    crate::autostart::session::stay();
     connection_limit::raise_descriptor_limit();
     let machine = Machine::load(context, &args.name)?;
     let context = Arc::new(context.again()?);
     let server = Arc::new(Server {
+        context: context.clone(),
         name: args.name.clone(),
+        starts_machine: Mutex::new(args.at_login),
+        start_failure: OnceLock::new(),
         pool: Pool::new(context.clone(), args.name.clone()),
         shares: Shares::new(context.clone(), &machine),
         is_retired: watch::Sender::new(false),
@@ -64,7 +77,18 @@ pub(crate) fn run(context: &Context, args: &Serve) -> Result<ExitCode, Failure> 
 }
 
 async fn serve(context: &Context, server: Arc<Server>, path: &Path) -> io::Result<()> {
-    let (listener, inode) = bind(path)?;
+    let (listener, inode) = match inherited(path) {
+        Some(listener) => {
+            listener.set_nonblocking(true)?;
+            let Some(inode) = inherited_inode(path) else {
+                // systemd would start us again for a connection that is still waiting.
+                while listener.accept().is_ok() {}
+                return Ok(());
+            };
+            (UnixListener::from_std(listener)?, inode)
+        }
+        None => bind(path)?,
+    };
     let limit = Limit::new("docker clients", MAX_CLIENTS);
     let (mut clients, mut chores) = (JoinSet::new(), JoinSet::new());
     chores.spawn(keep_warm(server.clone()));
@@ -92,6 +116,19 @@ async fn serve(context: &Context, server: Arc<Server>, path: &Path) -> io::Resul
     Ok(())
 }
 
+/// The socket that systemd passes as standard input.
+fn inherited(path: &Path) -> Option<std::os::unix::net::UnixListener> {
+    let listener = std::os::unix::net::UnixListener::from(io::stdin().as_fd().try_clone_to_owned().ok()?);
+    (listener.local_addr().ok()?.as_pathname() == Some(path)).then_some(listener)
+}
+
+/// `None` if `rmachine start` has replaced systemd's socket: ours keep the address under which they were bound.
+fn inherited_inode(path: &Path) -> Option<u64> {
+    let inode = fs::symlink_metadata(path).ok()?.ino();
+    let address = std::os::unix::net::UnixStream::connect(path).ok()?.peer_addr().ok()?;
+    (address.as_pathname() == Some(path)).then_some(inode)
+}
+
 /// The socket gets its name only once it is private and accepts connections.
 fn bind(path: &Path) -> io::Result<(UnixListener, u64)> {
     // No longer than the final name, which is known to fit.
@@ -107,6 +144,7 @@ fn bind(path: &Path) -> io::Result<(UnixListener, u64)> {
 async fn keep_warm(server: Arc<Server>) {
     if let Ok(connection) = server.pool.connect().await {
         server.pool.put(connection);
+        *server.starts_machine.lock().await = false;
         let server = server.clone();
         tokio::task::spawn_blocking(move || server.shares.warm_up());
     }
@@ -129,13 +167,28 @@ async fn collect(server: Arc<Server>) {
 }
 
 impl Server {
+    /// Starts the machine if this is the first request after a login. Other requests wait for that.
+    pub(super) async fn start_machine_once(&self) {
+        let mut starts_machine = self.starts_machine.lock().await;
+        if !*starts_machine {
+            return;
+        }
+        *starts_machine = false;
+        let (context, name) = (self.context.clone(), self.name.clone());
+        let started = tokio::task::spawn_blocking(move || first_start::start(&context, &name)).await;
+        if let Ok(Err(failure)) = started {
+            self.start_failure.get_or_init(|| format!("\n{}", failure.message));
+        }
+    }
+
     /// Resolves once new requests are not this server's business.
     pub(super) async fn retired(&self) {
         let _ = self.is_retired.subscribe().wait_for(|is_retired| *is_retired).await;
     }
 
-    /// A failure as one line for a client.
+    /// A failure as a message for a client.
     pub(super) fn explain(&self, failure: &Failure) -> String {
-        format!("machine `{}`: {}", self.name, super::one_line(failure))
+        let cause = self.start_failure.get().map_or("", String::as_str);
+        format!("machine `{}`: {}{cause}", self.name, super::one_line(failure))
     }
 }

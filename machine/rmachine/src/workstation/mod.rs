@@ -5,6 +5,7 @@
 
 mod certificates;
 mod names;
+pub(crate) mod network;
 mod proxy;
 
 use std::path::{Path, PathBuf};
@@ -77,6 +78,7 @@ pub(crate) fn refresh(context: &Context, machine: &Machine, observer: &dyn Obser
 fn collect(context: &Context, machine: &Machine, warnings: &mut Vec<String>) -> Settings {
     let mut settings = Settings::default();
     settings.names = names::collect(&machine.record.name.host_name(), warnings);
+    settings.network = network::collect();
     settings.ssh_agent = crate::ports::agent::renew(&machine.place.dir);
     if Sharing::of(&machine.place.dir) == Sharing::On {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.trim().is_empty());

@@ -10,12 +10,14 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use hostos_api::Arch;
+use ipnet::Ipv4Net;
 use machine_store::Store;
 use machine_types::{MachineName, State};
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use super::distribution::Distribution;
 use crate::failure::Failure;
 use crate::machine::Machine;
 use crate::{diagnosis, engine, ports};
@@ -26,8 +28,13 @@ const KVM: &str = "/dev/kvm";
 const STEP_LIMIT: Duration = Duration::from_secs(5);
 /// For everything, including a file system that hangs.
 const LIMIT: Duration = Duration::from_secs(8);
+/// The error of whatever has missed its deadline.
+pub(super) const TIMED_OUT: &str = "no answer in time";
 
 pub(super) struct Facts {
+    pub(super) distribution: Distribution,
+    pub(super) is_docker_a_snap: bool,
+    pub(super) routes: Vec<Ipv4Net>,
     pub(super) qemu: Answer,
     /// The emulators of the other architectures that local machines have.
     pub(super) foreign_qemus: Vec<(Arch, Answer)>,
@@ -82,6 +89,10 @@ pub(super) struct MachineFacts {
     pub(super) engine: Option<Result<i64, String>>,
     pub(super) serves_socket: bool,
     pub(super) port_warnings: Vec<String>,
+    /// Cause and remedy.
+    pub(super) out_of_memory: Option<(String, String)>,
+    /// The container networks of a local machine.
+    pub(super) subnets: Vec<(String, Ipv4Net)>,
 }
 
 pub(super) fn gather(store: &Store) -> Facts {
@@ -97,7 +108,8 @@ pub(super) fn gather(store: &Store) -> Facts {
     let (buildx, compose) = (ask("docker", &["buildx", "version"]), ask("docker", &["compose", "version"]));
     let context = ask("docker", &["context", "inspect", "--format", "{{.Name}} {{.Endpoints.docker.Host}}"]);
     let kvm = spawn(deadline, kvm);
-    let timed_out = || format!("no answer within {} s", LIMIT.as_secs());
+    let timed_out = || TIMED_OUT.to_owned();
+    let is_docker_a_snap = spawn(deadline, is_docker_a_snap);
     let own = store.clone();
     let stored = spawn(deadline, move || stored(&own))().unwrap_or_else(|| Err(timed_out()));
     let examine = |name: &MachineName| {
@@ -111,6 +123,9 @@ pub(super) fn gather(store: &Store) -> Facts {
         |arch: Arch| machines.iter().flat_map(|(_, it)| it).any(|it| it.is_local && it.arch == arch);
     foreign_qemus.retain(|(arch, _)| is_used(*arch));
     Facts {
+        distribution: Distribution::parse(&fs::read_to_string("/etc/os-release").unwrap_or_default()),
+        is_docker_a_snap: is_docker_a_snap().unwrap_or_default(),
+        routes: crate::workstation::network::routes(),
         qemu: qemu(),
         foreign_qemus: foreign_qemus.into_iter().map(|(arch, answer)| (arch, answer())).collect(),
         kvm: kvm().unwrap_or_else(|| Kvm::Unusable(timed_out())),
@@ -171,6 +186,13 @@ fn kvm() -> Kvm {
     }
 }
 
+/// The commands of a snap are links to `snap` itself.
+fn is_docker_a_snap() -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let docker = std::env::split_paths(&path).find_map(|dir| dir.join("docker").canonicalize().ok());
+    docker.is_some_and(|program| program.ends_with("snap"))
+}
+
 fn first_port() -> u16 {
     if nix::unistd::geteuid().is_root() {
         return 0;
@@ -205,13 +227,34 @@ fn machine(store: &Store, name: &MachineName) -> Result<MachineFacts, Failure> {
         problem: diagnosis::problem(&machine, state),
         serves_socket: runs && UnixStream::connect(&socket).is_ok(),
         port_warnings: if runs { ports::warnings(&machine) } else { Vec::new() },
+        out_of_memory: diagnosis::out_of_memory(&machine).filter(|_| runs),
+        subnets: if runs { subnets(&machine).unwrap_or_default() } else { Vec::new() },
     })
+}
+
+fn subnets(machine: &Machine) -> Option<Vec<(String, Ipv4Net)>> {
+    machine.kind.hypervisor()?;
+    let listed =
+        engine::get(&machine.driver.engine_url()?, &machine.place.dir, "/networks", STEP_LIMIT).ok()?;
+    let mut subnets = Vec::new();
+    for network in
+        serde_json::from_slice::<Vec<Value>>(&listed).ok()?.iter().filter(|it| it["Driver"] == "bridge")
+    {
+        let pools = network["IPAM"]["Config"].as_array().into_iter().flatten();
+        for subnet in pools.filter_map(|pool| pool["Subnet"].as_str()?.parse().ok()) {
+            subnets.push((network["Name"].as_str()?.to_owned(), subnet));
+        }
+    }
+    Some(subnets)
 }
 
 /// The engine read its clock at some time during the request, so only a reading outside that span counts.
 fn clock_offset(url: &str, keys: &Path) -> Result<i64, String> {
     let before = OffsetDateTime::now_utc();
-    let info = engine::get(url, keys, "/info", STEP_LIMIT).map_err(|failure| failure.message)?;
+    let start = Instant::now();
+    let reason =
+        |failure: Failure| if start.elapsed() < STEP_LIMIT { failure.message } else { TIMED_OUT.to_owned() };
+    let info = engine::get(url, keys, "/info", STEP_LIMIT).map_err(reason)?;
     let after = OffsetDateTime::now_utc().max(before);
     let info: Value = serde_json::from_slice(&info).unwrap_or_default();
     let theirs = info["SystemTime"].as_str().and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());

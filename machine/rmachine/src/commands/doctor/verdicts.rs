@@ -8,7 +8,8 @@ use machine_core::emulator;
 use machine_types::{MachineName, State};
 use serde::Serialize;
 
-use super::facts::{Answer, Facts, Kvm, MachineFacts, QEMU};
+use super::facts::{Answer, Facts, Kvm, MachineFacts, QEMU, TIMED_OUT};
+use crate::workstation::network::{USER_NETWORK, overlaps};
 
 const QEMU_FOR_CLUSTERS: (u32, u32) = (7, 2);
 /// Seconds; more than the error of a clock that nothing synchronizes for a day.
@@ -46,17 +47,25 @@ fn verdict(
     Verdict { check, status, detail: detail.into(), remedy: remedy.into() }
 }
 
+/// A missed deadline says nothing about what was asked.
+fn too_busy(check: &'static str, subject: &str) -> Verdict {
+    let remedy = "this workstation may be too busy: run `rmachine doctor` again when it is idle";
+    verdict(Level::Warning, check, format!("{subject} does not answer in time"), remedy)
+}
+
 pub(super) fn judge(facts: &Facts) -> Vec<Verdict> {
-    let mut all = vec![qemu(facts), kvm(&facts.kvm), client(&facts.docker)];
+    let mut all = vec![qemu(facts), kvm(&facts.kvm), client(facts)];
     all.extend(facts.foreign_qemus.iter().filter_map(|(arch, answer)| foreign_qemu(*arch, answer)));
     if matches!(facts.docker, Answer::Printed(_)) {
-        all.push(plugin("buildx", &facts.buildx, "`docker build` has no BuildKit features"));
-        all.push(plugin("compose", &facts.compose, "`docker compose` does not work"));
+        all.push(plugin(facts, "buildx", &facts.buildx, "`docker build` has no BuildKit features"));
+        all.push(plugin(facts, "compose", &facts.compose, "`docker compose` does not work"));
         all.push(context(facts));
     }
     all.extend(facts.machines.iter().map(|(name, found)| machine(name, found)));
     all.extend(ports(facts));
     all.extend(clocks(facts));
+    all.extend(memory(facts));
+    all.extend(networks(facts));
     all.push(disk(facts));
     all
 }
@@ -75,6 +84,9 @@ fn failure(answer: &Answer) -> String {
 }
 
 fn qemu(facts: &Facts) -> Verdict {
+    if matches!(facts.qemu, Answer::TimedOut) {
+        return too_busy("qemu", &format!("`{QEMU}`"));
+    }
     let Answer::Printed(line) = &facts.qemu else {
         let all_remote = !facts.machines.is_empty() && machines(facts).all(|(_, it)| !it.is_local);
         return verdict(
@@ -97,6 +109,9 @@ fn qemu(facts: &Facts) -> Verdict {
 }
 
 fn foreign_qemu(arch: Arch, answer: &Answer) -> Option<Verdict> {
+    if matches!(answer, Answer::TimedOut) {
+        return Some(too_busy("qemu", &format!("`{}`", arch.qemu_program())));
+    }
     let detail = format!("`{}` {}; your {arch} machines cannot start", arch.qemu_program(), failure(answer));
     (!matches!(answer, Answer::Printed(_)))
         .then(|| verdict(Level::Error, "qemu", detail, emulator::install_hint(arch)))
@@ -114,6 +129,7 @@ fn kvm(kvm: &Kvm) -> Verdict {
             "enable VT-x or AMD-V in the firmware; in a virtual machine, enable nested virtualization",
         ),
         Kvm::Denied => ("you may not open /dev/kvm", "run `sudo usermod -aG kvm $USER`, then log in again"),
+        Kvm::Unusable(reason) if reason == TIMED_OUT => return too_busy("kvm", "KVM"),
         Kvm::Unusable(reason) => (
             reason.as_str(),
             "stop other hypervisors, such as VirtualBox; in a virtual machine, enable nested virtualization",
@@ -122,10 +138,16 @@ fn kvm(kvm: &Kvm) -> Verdict {
     verdict(Level::Warning, "kvm", format!("machines are emulated, and slow: {cause}"), remedy)
 }
 
-fn client(answer: &Answer) -> Verdict {
-    let remedy =
-        "install Docker's client: the package `docker-ce-cli` or `docker-cli`; its daemon is not needed";
-    match answer {
+fn client(facts: &Facts) -> Verdict {
+    let remedy = format!("{}; Docker's daemon is not needed", facts.distribution.install_client());
+    match &facts.docker {
+        _ if facts.is_docker_a_snap => verdict(
+            Level::Error,
+            "docker",
+            "`docker` is a snap, which sees neither the context nor the socket of `rmachine use`",
+            remedy,
+        ),
+        Answer::TimedOut => too_busy("docker", "`docker`"),
         Answer::Printed(line) if line.starts_with("podman") => verdict(
             Level::Warning,
             "docker",
@@ -137,20 +159,16 @@ fn client(answer: &Answer) -> Verdict {
     }
 }
 
-fn plugin(name: &'static str, answer: &Answer, effect: &str) -> Verdict {
+fn plugin(facts: &Facts, name: &'static str, answer: &Answer, effect: &str) -> Verdict {
     let detail = match answer {
         Answer::Printed(line) => return ok(name, line),
+        Answer::TimedOut => return too_busy(name, &format!("`docker {name} version`")),
         Answer::Failed(text) if text.contains("not a docker command") || text.contains("unknown command") => {
             format!("the plugin is not installed, so {effect}")
         }
         other => format!("`docker {name} version` {}", failure(other)),
     };
-    verdict(
-        Level::Warning,
-        name,
-        detail,
-        format!("install the package `docker-{name}-plugin` or `docker-{name}`"),
-    )
+    verdict(Level::Warning, name, detail, facts.distribution.install_plugin(name))
 }
 
 fn context(facts: &Facts) -> Verdict {
@@ -169,12 +187,18 @@ fn context(facts: &Facts) -> Verdict {
             let (name, url) = line.split_once(' ').unwrap_or((line, ""));
             (format!("the context `{name}`"), url, select)
         }
+        (None, Answer::TimedOut) => return too_busy("context", "`docker context inspect`"),
         (None, other) => {
             let detail = format!("`docker context inspect` {}", failure(other));
             return verdict(Level::Error, "context", detail, format!("run {select}"));
         }
     };
     let Some((name, machine)) = machines(facts).find(|(_, it)| it.urls.iter().any(|own| own == url)) else {
+        if facts.stored.as_ref().is_err_and(|error| error == TIMED_OUT)
+            || facts.machines.iter().any(|(_, found)| found.as_ref().is_err_and(|error| error == TIMED_OUT))
+        {
+            return ok("context", format!("{source} points to {url}"));
+        }
         let detail = format!("{source} points to {url}, which is not one of your machines");
         return verdict(Level::Warning, "context", detail, format!("run {select}"));
     };
@@ -205,6 +229,7 @@ fn machine(name: &MachineName, found: &Result<MachineFacts, String>) -> Verdict 
     let broken = |detail, remedy: String| verdict(Level::Error, "machine", detail, remedy);
     let found = match found {
         Ok(found) => found,
+        Err(error) if error == TIMED_OUT => return silent(name),
         Err(error) => {
             return broken(
                 format!("`{name}`: {error}"),
@@ -218,6 +243,8 @@ fn machine(name: &MachineName, found: &Result<MachineFacts, String>) -> Verdict 
             let (cause, remedy) = problem.split_once(": ").unwrap_or((problem, ""));
             broken(format!("`{name}`: {cause}"), remedy.to_owned())
         }
+        (_, Some(Err(error)), _) if error == TIMED_OUT => silent(name),
+        (.., State::Timeout) => silent(name),
         (_, Some(Err(error)), _) if error.to_lowercase().contains("certificate") => broken(
             format!("`{name}`: {error}"),
             format!("check this workstation's date; if it is right, run `rmachine regenerate-certs {name}`"),
@@ -226,12 +253,51 @@ fn machine(name: &MachineName, found: &Result<MachineFacts, String>) -> Verdict 
             format!("`{name}`: {error}"),
             format!("check the way to it, or run `rmachine restart {name}`"),
         ),
-        (.., State::Error | State::Timeout) => broken(
+        (.., State::Error) => broken(
             format!("`{name}` is in the state {state}"),
             format!("see `rmachine ls` and `rmachine logs {name}`"),
         ),
         _ => ok("machine", format!("`{name}` is {state}")),
     }
+}
+
+/// An error, since a machine that hangs looks the same.
+fn silent(name: &MachineName) -> Verdict {
+    let busy = too_busy("machine", &format!("`{name}`"));
+    let remedy = format!("{}; if it stays, see `rmachine status {name}`", busy.remedy);
+    Verdict { status: Level::Error, remedy, ..busy }
+}
+
+fn memory(facts: &Facts) -> impl Iterator<Item = Verdict> {
+    let shortages = machines(facts).filter_map(|(_, found)| found.out_of_memory.as_ref());
+    shortages.map(|(cause, remedy)| verdict(Level::Warning, "memory", cause, remedy))
+}
+
+fn networks(facts: &Facts) -> Vec<Verdict> {
+    let mut all = Vec::new();
+    for (name, found) in machines(facts) {
+        for (network, subnet) in &found.subnets {
+            let Some(route) = facts.routes.iter().find(|route| overlaps(route, subnet)) else { continue };
+            let detail = format!(
+                "the network `{network}` of `{name}` ({subnet}) hides this workstation's route to {route}"
+            );
+            let remedy = if network == "bridge" {
+                format!("move it with `rmachine set {name} --engine-opt bip=ADDRESS/24`")
+            } else {
+                "remove the network and create it again, as `docker compose down` and `up` do".to_owned()
+            };
+            all.push(verdict(Level::Warning, "network", detail, remedy));
+        }
+    }
+    // A route to all of 10.0.0.0/8 is common, and does not suggest that these hosts exist.
+    if let Some(route) = facts.routes.iter().find(|it| it.prefix_len() >= 16 && overlaps(it, &USER_NETWORK)) {
+        let detail = format!(
+            "QEMU's network hides 10.0.2.2, 10.0.2.3 and 10.0.2.15 of this workstation's route to {route}"
+        );
+        let remedy = "if containers need those hosts, forward a port of the workstation to them";
+        all.push(verdict(Level::Warning, "network", detail, remedy));
+    }
+    all
 }
 
 fn ports(facts: &Facts) -> Vec<Verdict> {
@@ -289,6 +355,7 @@ fn disk(facts: &Facts) -> Verdict {
     let move_it = "or keep machines elsewhere with `--storage-path`";
     let free = match &facts.stored {
         Ok(stored) if stored.is_writable => stored.free_bytes,
+        Err(error) if error == TIMED_OUT => return too_busy("disk", &format!("the file system of {store}")),
         other => {
             let cause = other.as_ref().err().map_or("you may not write to it", String::as_str);
             return verdict(

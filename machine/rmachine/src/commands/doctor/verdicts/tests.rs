@@ -2,6 +2,7 @@
 
 use time::{Duration, OffsetDateTime};
 
+use super::super::distribution::Distribution;
 use super::super::facts::Stored;
 use super::*;
 
@@ -22,9 +23,14 @@ fn healthy() -> Facts {
         engine: Some(Ok(-2)),
         serves_socket: true,
         port_warnings: Vec::new(),
+        out_of_memory: None,
+        subnets: vec![("bridge".into(), "172.17.0.0/16".parse().unwrap())],
     };
     let now = OffsetDateTime::UNIX_EPOCH + Duration::days(20_000);
     Facts {
+        distribution: Distribution::Other,
+        is_docker_a_snap: false,
+        routes: vec!["10.0.0.0/8".parse().unwrap()],
         qemu: printed("QEMU emulator version 10.0.2 (Debian 1:10.0.2+ds-2)"),
         foreign_qemus: vec![(Arch::Arm64, printed("QEMU emulator version 10.0.2"))],
         kvm: Kvm::Works,
@@ -56,7 +62,7 @@ fn each_fault_is_one_verdict_with_its_remedy() {
     let cases: &[(fn(&mut Facts), &str, Level, &str)] = &[
         (|it| it.qemu = Answer::NotInstalled, "qemu", Error, "apt install qemu-system-x86"),
         (|it| it.foreign_qemus[0].1 = Answer::NotInstalled, "qemu", Error, "apt install qemu-system-arm"),
-        (|it| (it.qemu, dev(it).is_local) = (Answer::TimedOut, false), "qemu", Warning, "install"),
+        (|it| (it.qemu, dev(it).is_local) = (Answer::NotInstalled, false), "qemu", Warning, "install"),
         (|it| it.qemu = printed("QEMU emulator version 6.2.0 (Debian)"), "qemu", Warning, "7.2 or newer"),
         (|it| it.kvm = Kvm::Denied, "kvm", Warning, "usermod -aG kvm"),
         (|it| it.kvm = Kvm::Missing, "kvm", Warning, "firmware"),
@@ -73,7 +79,22 @@ fn each_fault_is_one_verdict_with_its_remedy() {
             Warning,
             "docker-buildx",
         ),
-        (|it| it.compose = Answer::TimedOut, "compose", Warning, "docker-compose"),
+        (|it| it.compose = Answer::TimedOut, "compose", Warning, "too busy"),
+        (|it| it.qemu = Answer::TimedOut, "qemu", Warning, "too busy"),
+        (|it| it.kvm = Kvm::Unusable(TIMED_OUT.into()), "kvm", Warning, "too busy"),
+        (|it| it.docker = Answer::TimedOut, "docker", Warning, "too busy"),
+        (|it| it.context = Answer::TimedOut, "context", Warning, "too busy"),
+        (|it| it.machines[0].1 = Err(TIMED_OUT.into()), "machine", Error, "too busy"),
+        (|it| dev(it).engine = Some(Err(TIMED_OUT.into())), "machine", Error, "too busy"),
+        (|it| it.stored = Err(TIMED_OUT.into()), "disk", Warning, "too busy"),
+        (
+            |it| (it.is_docker_a_snap, it.distribution) = (true, Distribution::Ubuntu),
+            "docker",
+            Error,
+            "docker.io",
+        ),
+        (|it| it.routes.push("172.17.9.0/24".parse().unwrap()), "network", Warning, "bip="),
+        (|it| it.routes.push("10.0.2.0/24".parse().unwrap()), "network", Warning, "forward a port"),
         (
             |it| it.context = printed("default unix:///run/docker.sock"),
             "context",

@@ -1,0 +1,161 @@
+//! The process that looks after a local machine while the workstation changes around it. It ends with the machine.
+//!
+//! At logout and shutdown every process gets SIGTERM, which QEMU takes for a power cut. So QEMU, the file server and
+//! the watcher start with that signal blocked. It stays pending, the watcher sees it and shuts the machine down, and
+//! the init system waits as for any other process. That needs no unit, and works for a plain `kill` too.
+//!
+//! The watcher also resumes a machine once a full disk has room again, and passes on changes of the network.
+
+use std::fs::{File, TryLockError};
+use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::process::{Command, ExitCode, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use machine_core::driver::{Cancel, Driver, DriverError, Session};
+use machine_core::files;
+use machine_types::MachineName;
+use nix::poll::{PollFd, PollFlags, poll};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill};
+use nix::unistd::Pid;
+
+use crate::commands::ssh::output_as_root;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::machine::{Machine, READY_LIMIT};
+use crate::progress::Silent;
+use crate::workstation::network::Follower;
+
+/// systemd sends both to the processes of a session.
+const SIGNALS: [Signal; 2] = [Signal::SIGTERM, Signal::SIGHUP];
+const TICK_MILLISECONDS: u16 = 500;
+const CHORE_INTERVAL: Duration = Duration::from_secs(2);
+const SYNC_LIMIT: Duration = Duration::from_secs(3);
+/// Free bytes with which a halted machine is resumed.
+const ROOM: u64 = 32 << 20;
+
+/// Arguments of the hidden command that is the watcher.
+#[derive(Debug, Args)]
+pub(crate) struct Watch {
+    /// Name of the machine
+    name: MachineName,
+}
+
+/// While it exists, the processes that this thread starts have the [`SIGNALS`] blocked.
+pub(crate) struct Shield(SigSet);
+
+impl Shield {
+    pub(crate) fn raise() -> Self {
+        Self(SigSet::from_iter(SIGNALS).thread_swap_mask(SigmaskHow::SIG_BLOCK).expect("the mask is valid"))
+    }
+}
+
+impl Drop for Shield {
+    fn drop(&mut self) {
+        self.0.thread_set_mask().expect("the mask is valid");
+    }
+}
+
+/// Starts the watcher of a machine that runs and has none.
+pub(crate) fn ensure(machine: &Machine, _shield: &Shield) -> Result<(), Failure> {
+    if hypervisor_pid(machine).is_none() {
+        return Ok(());
+    }
+    let name = &machine.record.name;
+    let failed = |error: io::Error| {
+        Failure::because(format!("`{name}` will not be shut down with this workstation"), &error)
+    };
+    // Each start creates this file again, so its lock stands for one run of the machine.
+    let lock = File::options().write(true).open(machine.place.dir.join(files::SERIAL)).map_err(failed)?;
+    match lock.try_lock() {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => return Ok(()),
+        Err(TryLockError::Error(error)) => return Err(failed(error)),
+    }
+    let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+    command.arg("-s").arg(&machine.place.store).args(["watch-machine", name.as_str()]);
+    // It has no log, since it must work on a full disk.
+    command.current_dir(&machine.place.dir).stdin(lock).stdout(Stdio::null()).stderr(Stdio::null());
+    command.spawn().map(drop).map_err(failed)
+}
+
+pub(crate) fn run(context: &Context, args: &Watch) -> Result<ExitCode, Failure> {
+    // The terminal's Ctrl-C is not meant for us. This fails only if a user started us by hand.
+    let _ = nix::unistd::setsid();
+    let load = || {
+        let mut machine = Machine::load(context, &args.name)?;
+        machine.driver.set_file_server(crate::directories::server_command(&machine.place));
+        // The machine may be renamed, and the store may move.
+        machine.place.dir = ".".into();
+        Ok::<_, Failure>(machine)
+    };
+    let (mut machine, for_chores) = (load()?, load()?);
+    let Some(pid) = hypervisor_pid(&machine) else { return Ok(ExitCode::SUCCESS) };
+    let exit =
+        workstation_os::watch_exit(pid).map_err(|error| Failure::because("could not watch QEMU", &error))?;
+    let Some(exit) = exit else { return Ok(ExitCode::SUCCESS) };
+    // A chore that waits for the machine must not delay its shutdown. The thread ends with the process.
+    thread::spawn(move || do_chores(for_chores));
+    while !ends_within_a_tick(&exit) {
+        if workstation_os::has_pending_signal(pid, &SIGNALS) {
+            shut_down(&mut machine, pid, &exit);
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn shut_down(machine: &mut Machine, pid: i32, exit: &OwnedFd) {
+    // In case the workstation does not wait for slow containers. Otherwise the shutdown syncs too.
+    let _ = output_as_root(machine, "sync", SYNC_LIMIT);
+    let start = Instant::now();
+    loop {
+        // This fails while a command has QEMU's control socket.
+        let stopped = drive(machine, |driver, session| driver.stop(session));
+        if ends_within_a_tick(exit) {
+            return;
+        }
+        if stopped.is_ok() || start.elapsed() > READY_LIMIT {
+            // QEMU hangs, or its directory is gone. If it ends by itself just now, that is as good.
+            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+            return;
+        }
+    }
+}
+
+fn do_chores(mut machine: Machine) {
+    let mut network = Follower::new(&machine);
+    loop {
+        thread::sleep(CHORE_INTERVAL);
+        if !machine.waits_for_space() {
+            network.update(&machine);
+        } else if has_room() {
+            // The next round is another chance.
+            let _ = drive(&mut machine, |driver, session| driver.resume(session));
+        }
+    }
+}
+
+fn has_room() -> bool {
+    let stat = nix::sys::statvfs::statvfs(files::DISK);
+    stat.is_ok_and(|stat| stat.blocks_available().saturating_mul(stat.fragment_size()) >= ROOM)
+}
+
+/// Unlike [`Machine::drive`] it never writes the record, of which the watcher has an old copy.
+fn drive(
+    machine: &mut Machine,
+    call: impl FnOnce(&mut dyn Driver, &Session<'_>) -> Result<(), DriverError>,
+) -> Result<(), DriverError> {
+    let cancel = &Cancel::default();
+    let session = Session { place: &machine.place, observer: &Silent, cancel, ready_limit: READY_LIMIT };
+    call(machine.driver.as_mut(), &session)
+}
+
+fn hypervisor_pid(machine: &Machine) -> Option<i32> {
+    machine.driver.live(&machine.place)["Pid"].as_i64()?.try_into().ok()
+}
+
+fn ends_within_a_tick(exit: &OwnedFd) -> bool {
+    poll(&mut [PollFd::new(exit.as_fd(), PollFlags::POLLIN)], TICK_MILLISECONDS) == Ok(1)
+}
