@@ -17,11 +17,12 @@ pub(crate) const fn request(direction: c_ulong, number: c_ulong, size: usize) ->
 
 /// Opens the device, if it has the API that we know.
 pub(crate) fn open(device: &Path) -> Result<File, String> {
-    let kvm = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .open(device)
-        .map_err(|error| format!("could not open {}: {error}", device.display()))?;
+    let kvm = OpenOptions::new().read(true).write(true).open(device).map_err(|error| match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            format!("you may not open {} (`sudo usermod -aG kvm $USER`, then log in again)", device.display())
+        }
+        _ => format!("could not open {}: {error}", device.display()),
+    })?;
     let version = call(&kvm, GET_API_VERSION, 0, "KVM_GET_API_VERSION")?;
     if version != API_VERSION {
         return Err(format!("KVM has API version {version}, not {API_VERSION}"));

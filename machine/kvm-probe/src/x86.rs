@@ -70,6 +70,8 @@ pub(crate) fn time_loop(device: &Path) -> Result<Duration, String> {
     let size = call(&kvm, GET_VCPU_MMAP_SIZE, 0, "KVM_GET_VCPU_MMAP_SIZE")?;
     let shared = Mapping::of(&processor, usize::try_from(size).unwrap_or(0))?;
     set_registers(&processor)?;
+    // The first entry maps the memory, which is slow under nested virtualization and says nothing about the CPU.
+    call(&processor, RUN, 0, "KVM_RUN")?;
     let start = processor_time()?;
     call(&processor, RUN, 0, "KVM_RUN")?;
     match shared.exit_reason() {
@@ -78,9 +80,9 @@ pub(crate) fn time_loop(device: &Path) -> Result<Duration, String> {
     }
 }
 
-/// Real mode: count ecx down to 0, write to port 0x10, halt.
+/// Real mode: write to port 0x10, count ecx down to 0, write again, halt.
 fn program() -> Vec<u8> {
-    let mut code = vec![0x66, 0xB9];
+    let mut code = vec![0xE6, 0x10, 0x66, 0xB9];
     code.extend(TURNS.to_le_bytes());
     code.extend([0x66, 0x49, 0x75, 0xFC, 0xE6, 0x10, 0xF4]);
     code

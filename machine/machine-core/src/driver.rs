@@ -38,6 +38,11 @@ pub trait Driver: Send {
         Arch::deserialize(&self.data()["Arch"]).unwrap_or_default()
     }
 
+    /// Why the machine's CPU was emulated at its last start, if it was.
+    fn emulation_reason(&self) -> Option<String> {
+        None
+    }
+
     /// Whether a create can work at all. Nothing is made yet.
     fn check(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
 

@@ -20,7 +20,7 @@ pub fn cpu(arch: Arch, kvm: bool) -> &'static str {
     match arch {
         _ if kvm => "host",
         // Without the promise that strings are copied fast by the byte: the guest would clear and copy every page so,
-        // and QEMU takes a turn for each byte.
+        // and QEMU takes a turn for each byte. FSRM must go with it: Linux 6.1 takes it to imply ERMS, and hangs.
         Arch::Amd64 => "max,erms=off,fsrm=off",
         // The models of real processors lack E0PD, so Linux isolates its page tables on them, which makes an emulated
         // system call 15 times slower. Pointer authentication and scalable vectors are slow to emulate too.

@@ -28,11 +28,8 @@ use crate::qmp::{Qmp, QmpError};
 use crate::ready::{self, Outcome};
 use crate::{
     accel, boot, command, directories, disk, file_server, files, forward, kernel_arguments, pause, resources,
-    version,
+    silence, version,
 };
-
-/// Under KVM a kernel prints its first line at once.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// One machine as a QEMU process.
 #[derive(Debug, Serialize, Deserialize)]
@@ -107,15 +104,20 @@ impl QemuDriver {
         }
     }
 
-    fn launch(&mut self, session: &Session<'_>) -> Result<Qmp, DriverError> {
+    fn launch(&mut self, session: &Session<'_>, verdict: accel::Verdict) -> Result<Qmp, DriverError> {
         let place = session.place;
         let image = self.find_image(place, &self.config.image)?;
         self.options.boot.firmware(self.options.arch)?;
         resources::begin(&mut self.config, &mut self.options);
         let growth = disk::growth(place, &self.config);
-        let verdict = accel::choose(self.config.accel, self.options.arch, &place.store.join("cache"))?;
         verdict.as_str().clone_into(&mut self.config.accel_used);
         self.config.accel_reason.clone_from(&verdict.reason);
+        let speed = if verdict.kvm {
+            "using KVM".to_owned()
+        } else {
+            format!("emulated, and slow: {}", verdict.reason)
+        };
+        session.observer.notice(Event::Step(speed));
         let logs = [files::REPORT, files::SERIAL, files::PORTS_LOG];
         for stale in [files::CONTROL, files::QUERY, files::CONSOLE].into_iter().chain(logs) {
             // Missing is what we want.
@@ -229,7 +231,11 @@ impl QemuDriver {
     }
 
     fn power_on(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
-        let mut qmp = self.launch(session)?;
+        self.power_on_with(session, accel::choose(self.config.accel, self.options.arch)?)
+    }
+
+    fn power_on_with(&mut self, session: &Session<'_>, verdict: accel::Verdict) -> Result<(), DriverError> {
+        let mut qmp = self.launch(session, verdict)?;
         let opened = self.open_forwards(session, &mut qmp);
         if opened.is_err() {
             drop(qmp);
@@ -266,13 +272,9 @@ impl Driver for QemuDriver {
             .find_image(session.place, &self.config.image)
             .map_err(|error| DriverError { kind: ErrorKind::Check, ..error })?;
         directories::check(&self.options.directories, &image)?;
-        let verdict =
-            accel::choose(self.config.accel, self.options.arch, &session.place.store.join("cache"))?;
-        if !verdict.kvm {
-            tracing::debug!(reason = verdict.reason, "no KVM");
-            if self.options.arch == Arch::Arm64 {
-                version::check_arm_emulation(&program)?;
-            }
+        accel::check(self.config.accel, self.options.arch)?;
+        if self.options.arch == Arch::Arm64 && !accel::choose(self.config.accel, Arch::Arm64)?.kvm {
+            version::check_arm_emulation(&program)?;
         }
         Ok(())
     }
@@ -298,18 +300,16 @@ impl Driver for QemuDriver {
     }
 
     fn wait_ready(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
-        let silence_limit = (self.config.accel == accel::Accel::Auto && self.config.accel_used == "kvm")
-            .then_some(SILENCE_TIMEOUT);
+        let silence_limit = silence::kvm_limit(&self.config, session.ready_limit);
         let ended = || DriverError::failed(format!("machine `{}` is not running", session.place.name));
         let mut qmp = Self::running(session)?.ok_or_else(ended)?;
         let mut outcome = ready::wait(session, &mut qmp, silence_limit)?;
-        if let Outcome::Silent = outcome {
+        if let (Outcome::Silent, Some(limit)) = (&outcome, silence_limit) {
             drop(qmp);
-            let reason = format!("a machine printed nothing within {} s", SILENCE_TIMEOUT.as_secs());
-            session.observer.notice(Event::Warning(format!("KVM: {reason}; starting again with TCG")));
-            accel::distrust(&session.place.store.join("cache"), &reason);
+            let reason = format!("under KVM it printed nothing within {} s", limit.as_secs());
+            session.observer.notice(Event::Warning(format!("{reason}; starting again with TCG")));
             end(session.place)?;
-            self.power_on(session)?;
+            self.power_on_with(session, accel::Verdict { kvm: false, reason })?;
             qmp = Self::running(session)?.ok_or_else(ended)?;
             outcome = ready::wait(session, &mut qmp, None)?;
         }
@@ -317,11 +317,18 @@ impl Driver for QemuDriver {
             drop(qmp);
             kernel_arguments::accept(&mut self.config, session, wanted)?;
             end(session.place)?;
-            self.power_on(session)?;
+            let same = accel::Verdict {
+                kvm: self.config.accel_used == "kvm",
+                reason: self.config.accel_reason.clone(),
+            };
+            self.power_on_with(session, same)?;
             qmp = Self::running(session)?.ok_or_else(ended)?;
-            if let Outcome::Restart(_) = ready::wait(session, &mut qmp, None)? {
-                return Err(kernel_arguments::asked_twice(session));
-            }
+            outcome = ready::wait(session, &mut qmp, None)?;
+        }
+        match outcome {
+            Outcome::Ready => {}
+            Outcome::Restart(_) => return Err(kernel_arguments::asked_twice(session)),
+            Outcome::Silent => return Err(silence::error(&self.config, self.options.arch, session)),
         }
         // From here on a reboot is the guest's own business.
         qmp.execute("set-action", json!({ "reboot": "reset" }), QMP_TIMEOUT).map_err(|error| {
@@ -394,6 +401,10 @@ impl Driver for QemuDriver {
         }
         let pid = Process::find(&place.dir, place.id).map(Process::pid);
         json!({ "Boot": boot, "Pid": pid })
+    }
+
+    fn emulation_reason(&self) -> Option<String> {
+        (self.config.accel_used == "tcg").then(|| self.config.accel_reason.clone())
     }
 
     fn address(&self) -> Option<String> {

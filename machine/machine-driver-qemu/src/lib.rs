@@ -29,6 +29,7 @@ mod qmp;
 mod ready;
 mod resources;
 mod running;
+mod silence;
 mod version;
 
 pub use accel::{Accel, Verdict};

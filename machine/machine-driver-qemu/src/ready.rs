@@ -30,7 +30,7 @@ const SHOWN_LINES: usize = 12;
 pub(crate) enum Outcome {
     /// It said that it is ready.
     Ready,
-    /// Nothing at all was heard within the limit for that.
+    /// Nothing at all was heard within the limit.
     Silent,
     /// It went down to be started with other kernel arguments.
     Restart(KernelArguments),
@@ -80,14 +80,13 @@ pub(crate) fn wait(
             return Err(crashed(session, &console));
         }
         session.cancel.check()?;
-        if start.elapsed() >= session.ready_limit {
-            return Err(never_ready(session, watch.phase()));
-        }
-        if silence_limit.is_some_and(|limit| start.elapsed() >= limit)
-            && *watch.phase() == Phase::Silent
-            && console.is_empty()
-        {
+        let is_silent = *watch.phase() == Phase::Silent && console.is_empty();
+        let elapsed = start.elapsed();
+        if is_silent && elapsed >= silence_limit.unwrap_or(session.ready_limit) {
             return Ok(Outcome::Silent);
+        }
+        if elapsed >= session.ready_limit {
+            return Err(never_ready(session, watch.phase()));
         }
         ended = match growth.wait(qmp, TICK)? {
             QemuEvent::Nothing => false,

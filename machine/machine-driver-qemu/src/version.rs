@@ -47,7 +47,7 @@ pub(crate) fn check_arm_emulation(program: &Path) -> Result<(), DriverError> {
     .hint("install a newer QEMU, or name one with `--qemu-program`"))
 }
 
-fn installed(program: &Path) -> Result<Option<Version>, DriverError> {
+pub(crate) fn installed(program: &Path) -> Result<Option<Version>, DriverError> {
     let said = query(program).map_err(|error| {
         DriverError::check(format!("`{} --version` does not work", program.display()))
             .source(error)

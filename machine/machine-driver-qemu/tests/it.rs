@@ -132,7 +132,14 @@ fn a_panic_is_told_with_the_kernels_own_words() {
 fn a_machine_that_says_nothing_ends_at_the_limit() {
     let Some(stage) = Stage::new() else { return };
     let limit = Duration::from_millis(1500);
-    let (error, took) = stage.failure(stage.driver(|_| {}), IGNITION, limit);
+    // The kernel waits for a root that never appears.
+    let driver =
+        stage.driver(|config| config.cmdline = "loglevel=0 rdinit=/nope root=/dev/vdz rootwait".into());
+    let (error, took) = stage.failure(driver, IGNITION, limit);
+    assert!(
+        error.evidence.concat().contains("accelerator") && error.hint.contains("ignore_loglevel"),
+        "{error:?}"
+    );
     assert_eq!(error.kind, ErrorKind::TimedOut);
     assert!(error.message.contains("within 1 s"), "{error}");
     assert!(took >= limit && took < limit + Duration::from_secs(3), "it took {took:?}");

@@ -115,9 +115,12 @@ pub(crate) fn run(context: &Context, args: &Ls) -> Result<ExitCode, Failure> {
     }
     if args.format.is_none() && !args.quiet {
         let running = items.iter().filter(|item| item.state == State::Running);
-        let machines = running.filter_map(|item| Machine::load(context, &item.name).ok());
-        let warnings = machines.flat_map(|machine| ports::warnings(&machine));
-        warnings.for_each(|warning| eprintln!("warning: {warning}"));
+        for machine in running.filter_map(|item| Machine::load(context, &item.name).ok()) {
+            ports::warnings(&machine).iter().for_each(|warning| eprintln!("warning: {warning}"));
+            if let Some(reason) = machine.driver.emulation_reason() {
+                eprintln!("note: `{}` is emulated: {reason}", machine.place.name);
+            }
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

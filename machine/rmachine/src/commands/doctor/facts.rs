@@ -81,6 +81,8 @@ pub(super) struct MachineFacts {
     pub(super) state: State,
     pub(super) is_local: bool,
     pub(super) arch: Arch,
+    /// Why it is emulated, if it runs so.
+    pub(super) emulation_reason: Option<String>,
     /// The `DOCKER_HOST` values that mean it.
     pub(super) urls: Vec<String>,
     /// With its remedy.
@@ -222,6 +224,7 @@ fn machine(store: &Store, name: &MachineName) -> Result<MachineFacts, Failure> {
         state,
         is_local: machine.kind.hypervisor().is_some(),
         arch: machine.driver.arch(),
+        emulation_reason: machine.driver.emulation_reason().filter(|_| runs),
         engine: url.as_ref().filter(|_| runs).map(|url| clock_offset(url, &machine.place.dir)),
         urls: url.into_iter().chain([crate::socket::url(&socket)]).collect(),
         problem: diagnosis::problem(&machine, state),

@@ -62,6 +62,7 @@ pub(super) fn judge(facts: &Facts) -> Vec<Verdict> {
         all.push(context(facts));
     }
     all.extend(facts.machines.iter().map(|(name, found)| machine(name, found)));
+    all.extend(emulated_despite_kvm(facts));
     all.extend(ports(facts));
     all.extend(clocks(facts));
     all.extend(memory(facts));
@@ -117,9 +118,21 @@ fn foreign_qemu(arch: Arch, answer: &Answer) -> Option<Verdict> {
         .then(|| verdict(Level::Error, "qemu", detail, emulator::install_hint(arch)))
 }
 
+fn emulated_despite_kvm(facts: &Facts) -> impl Iterator<Item = Verdict> {
+    machines(facts).filter(|_| matches!(facts.kvm, Kvm::Works)).filter_map(|(name, found)| {
+        let detail = format!("`{name}` was started emulated: {}", found.emulation_reason.as_ref()?);
+        if found.arch != Arch::NATIVE {
+            return Some(ok("kvm", detail));
+        }
+        let remedy =
+            format!("`rmachine restart {name}` uses KVM, unless it was created with `--qemu-accel tcg`");
+        Some(verdict(Level::Warning, "kvm", detail, remedy))
+    })
+}
+
 fn kvm(kvm: &Kvm) -> Verdict {
     let (cause, remedy) = match kvm {
-        Kvm::Works => return ok("kvm", "machines run at the speed of the hardware"),
+        Kvm::Works => return ok("kvm", "machines that start now run at the speed of the hardware"),
         Kvm::Missing if Arch::NATIVE == Arch::Arm64 => (
             "there is no /dev/kvm",
             "the firmware must start Linux at EL2; in a virtual machine, enable nested virtualization",

@@ -18,6 +18,7 @@ fn healthy() -> Facts {
         state: State::Running,
         is_local: true,
         arch: Arch::NATIVE,
+        emulation_reason: None,
         urls: vec![TCP.into(), SOCKET.into()],
         problem: None,
         engine: Some(Ok(-2)),
@@ -65,6 +66,7 @@ fn each_fault_is_one_verdict_with_its_remedy() {
         (|it| (it.qemu, dev(it).is_local) = (Answer::NotInstalled, false), "qemu", Warning, "install"),
         (|it| it.qemu = printed("QEMU emulator version 6.2.0 (Debian)"), "qemu", Warning, "7.2 or newer"),
         (|it| it.kvm = Kvm::Denied, "kvm", Warning, "usermod -aG kvm"),
+        (|it| dev(it).emulation_reason = Some("no access".into()), "kvm", Warning, "rmachine restart dev"),
         (|it| it.kvm = Kvm::Missing, "kvm", Warning, "firmware"),
         (
             |it| (it.docker, it.buildx) = (Answer::NotInstalled, Answer::NotInstalled),
