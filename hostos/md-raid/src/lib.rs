@@ -3,6 +3,7 @@
 //! Only the arrays that `/etc/mdadm.conf` lists are started at boot, so that a disk from another computer stays free to
 //! be installed on. Arrays are not repaired or reshaped here: mdadm does that from a container.
 
+mod linear;
 mod superblock;
 
 use std::fs::{self, File};
@@ -161,6 +162,9 @@ fn start(path: &Path, members: &[PathBuf]) -> io::Result<bool> {
     let write = |file: &Path, value: &str| fs::write(file, value).map_err(|error| at(file, &error));
     if members.is_empty() {
         return Err(io::Error::other("none of its members with metadata 1.2 is there"));
+    }
+    if !path.exists() && linear::needs_device_mapper(&members[0])? {
+        linear::start(path, members)?;
     }
     if !path.exists() {
         Command::new("/usr/bin/modprobe").arg("md_mod").status()?;

@@ -93,9 +93,44 @@ impl Superblock {
     }
 }
 
+/// The sectors that one member contributes to a linear array.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Extent {
+    /// Its position among the members.
+    pub(crate) role: u16,
+    pub(crate) offset: u64,
+    pub(crate) length: u64,
+}
+
+impl Extent {
+    pub(crate) fn read(device: &Path) -> Option<Self> {
+        let mut bytes = [0; ROLES + 2 * MAX_MEMBERS];
+        File::open(device).ok()?.read_exact_at(&mut bytes, OFFSET as u64).ok()?;
+        Self::parse(&bytes)
+    }
+
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        let word = |at: usize| Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?));
+        let long = |at: usize| Some(u64::from_le_bytes(*bytes.get(at..)?.first_chunk()?));
+        let role = u16::from_le_bytes(*bytes.get(ROLES + 2 * word(160)? as usize..)?.first_chunk()?);
+        // In a linear array the chunk size is mdadm's `--rounding`.
+        let rounding = u64::from(word(88)?).max(1);
+        Some(Self { role, offset: long(128)?, length: long(136)? / rounding * rounding })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_linear_member_contributes_its_data_rounded_down() {
+        let array = Superblock { uuid: Uuid::new_v4(), name: "data".into(), level: -1, active: 2 };
+        let mut bytes = array.encode(&[4096, 2100], 1, 7);
+        assert_eq!(Extent::parse(&bytes), Some(Extent { role: 1, offset: DATA_OFFSET, length: 2100 }));
+        bytes[88] = 128;
+        assert_eq!(Extent::parse(&bytes).unwrap().length, 2048);
+    }
 
     #[test]
     fn a_superblock_reads_back_and_gives_the_last_members_no_role() {
