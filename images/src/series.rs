@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 /// The first is the default.
 const KNOWN: [Series; 2] =
-    [Series { linux: "6.1", suite: "bookworm" }, Series { linux: "6.12", suite: "trixie" }];
+    [Series { linux: "6.12", suite: "trixie" }, Series { linux: "6.1", suite: "bookworm" }];
 
 /// Where the boot header of an x86 kernel has the offset of its description, and what that counts from.
 const DESCRIPTION_POINTER: usize = 0x20e;
@@ -105,6 +105,6 @@ mod tests {
         let suite = |text: &str| text.parse::<Series>().map(|series| series.suite);
         assert_eq!(["6.1", "6.1.0-59-amd64"].map(suite), [Ok("bookworm"), Ok("bookworm")]);
         assert_eq!(suite("6.12.122+deb13-cloud-amd64"), Ok("trixie"));
-        assert!(suite("6.18").unwrap_err().ends_with("use 6.1 or 6.12"));
+        assert!(suite("6.18").unwrap_err().ends_with("use 6.12 or 6.1"));
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct Args {
     /// CPU architecture: amd64 or arm64 [default: this computer's]
     #[arg(long)]
     arch: Option<Arch>,
-    /// Kernel series: 6.1 of Debian 12, or 6.12 of Debian 13 [default: 6.1]
+    /// Kernel series: 6.1 of Debian 12, or 6.12 of Debian 13 [default: 6.12]
     #[arg(long, value_name = "SERIES")]
     kernel: Option<Series>,
     /// Build unoptimised programs, which is faster; without KVM they are too slow for a cluster

@@ -44,7 +44,7 @@ impl Debian {
             // What the packages' scripts mount stays in a namespace of their own.
             let mut debootstrap = Command::new("unshare");
             debootstrap.args(["--mount", "debootstrap", "--variant=minbase"]);
-            debootstrap.arg(format!("--include={PACKAGES}")).arg("bookworm").arg(&root);
+            debootstrap.arg(format!("--include={PACKAGES}")).arg("trixie").arg(&root);
             cargo::run(debootstrap.stdout(Stdio::null())).context("is debootstrap installed?")?;
             install_kernel(&root, &manifest.kernel_version)?;
             configure(&root)?;
@@ -103,8 +103,8 @@ fn install_kernel(root: &Path, version: &str) -> Result<()> {
     let mirror =
         written.split_whitespace().nth(1).context("sources.list names no mirror")?.trim_end_matches('/');
     let sources = format!(
-        "deb {mirror} bookworm main\ndeb {mirror} bookworm-updates main\n\
-         deb {mirror}-security bookworm-security main\n"
+        "deb {mirror} trixie main\ndeb {mirror} trixie-updates main\n\
+         deb {mirror}-security trixie-security main\n"
     );
     std::fs::write(&list, sources).context("could not write sources.list")?;
     let script = format!(
