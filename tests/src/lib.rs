@@ -99,6 +99,14 @@ impl Workstation {
         self.user().add_kubernetes()
     }
 
+    /// Has the ordinary user's machines run on `qemu-7`, `qemu-10` or `qemu-11`.
+    ///
+    /// # Errors
+    /// It is not among the references.
+    pub fn use_qemu(&self, name: &str) -> Result<()> {
+        self.user().use_qemu(name)
+    }
+
     /// Lets the ordinary user create arm64 machines.
     ///
     /// # Errors

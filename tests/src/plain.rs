@@ -177,7 +177,7 @@ impl Plain {
         let mut qemu = Command::new("qemu-system-x86_64");
         qemu.args(["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none"])
             .args(["-machine", "q35,sata=off,smbus=off,usb=off,vmport=off,graphics=off"])
-            .args(["-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "1"])
+            .args(["-accel", "tcg,thread=multi", "-cpu", "max,erms=off,fsrm=off", "-smp", "1"])
             .args(["-m", &self.memory.to_string(), "-netdev", &network, "-device", &card])
             .args(["-device", "virtio-rng-pci", "-device", "virtio-serial-pci"])
             .args(["-chardev", &console, "-serial", "chardev:console"])

@@ -12,6 +12,7 @@ use test_kit::installed;
 
 /// The user and group that root becomes. Images use neither, so a mix-up shows.
 const ID: u32 = 4321;
+const CURRENT_QEMU: &str = "qemu-10";
 
 /// A user with an empty home directory, and rmachine and the current Docker client in `~/.local/bin`.
 pub(crate) struct User {
@@ -48,7 +49,24 @@ impl User {
         let clients = reachable(docker.canonicalize()?.parent().context("a directory")?, dir)?;
         symlink(clients.join("docker"), user.home.join(".local/bin/docker"))?;
         symlink(clients.join("cli-plugins"), user.home.join(".docker/cli-plugins"))?;
+        // The user may not get to where PATH has it.
+        if installed(CURRENT_QEMU).is_some() {
+            user.use_qemu(CURRENT_QEMU)?;
+        }
         Ok(user)
+    }
+
+    /// Makes one of the references' QEMUs the user's `qemu-system-x86_64`.
+    pub(crate) fn use_qemu(&self, name: &str) -> Result<()> {
+        let program = installed(name).with_context(|| format!("no {name}: `cargo xtask test` unpacks it"))?;
+        let link = self.home.join(".local/bin/qemu-system-x86_64");
+        let program = program.canonicalize()?;
+        let own = program.ancestors().nth(2).context("a directory")?;
+        let own = reachable(own, self.home.parent().context("a directory")?)?;
+        if link.is_symlink() {
+            fs::remove_file(&link)?;
+        }
+        Ok(symlink(own.join("bin/qemu-system-x86_64"), link)?)
     }
 
     /// Replaces the built rmachine and image by those of a release's archive, as docs/start/installing.md describes.

@@ -31,6 +31,10 @@ const LONG: &[&str] = &[
     "console::the_screen",
     "discovery::",
     "drivers::machines_of_three_drivers",
+    "hardware::kernels::",
+    "hardware::kvm::",
+    "hardware::platforms::all_",
+    "hardware::qemus::",
     "install::packages_and_archive",
     "kubernetes::three_machines",
     "metal::",
@@ -228,8 +232,12 @@ fn rolling_upgrade(tests: &Binaries, progress: &mut Progress) -> Result<()> {
 /// Assembles the images and packages that the system tests need.
 fn prepare_machines(args: &Args, progress: &mut Progress) -> Result<()> {
     image::build(&image::Args::default(), progress)?;
-    if args.may_select("install") {
+    if args.may_select("install") || args.may_select("hardware") {
         progress.stage("packages", release::pack_built)?;
+    }
+    if args.includes_long() && args.may_select("hardware") {
+        progress.stage("newest QEMU", || crate::qemus::NEWEST.install())?;
+        progress.stage("image with Linux 6.1", crate::new_kernel::older_series)?;
     }
     if args.includes_long() && args.may_select("metal") {
         image::build(&image::Args::metal(), progress)?;

@@ -6,11 +6,11 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::{cargo, fetch, setup};
+use crate::{cargo, fetch, private_apt, setup};
 
 /// A program, by its package in conda-forge and by its makers' release.
 struct Program {
@@ -123,34 +123,6 @@ pub(crate) fn debian13(directory: &str, packages: &[&str], program: &str) -> Res
         return Ok(program);
     }
     eprintln!("unpacking Debian 13's {}", program.file_name().unwrap_or_default().display());
-    let mut mirrors = Command::new("apt-get");
-    let mirrors = cargo::output(mirrors.args(["indextargets", "--format", "$(REPO_URI)", "Label: Debian"]))?;
-    let mirror = mirrors.lines().next().context("apt knows no mirror of Debian; run `apt-get update`")?;
-    let _ = fs::remove_dir_all(&dir);
-    for needed in ["lists/partial", "cache", "empty", "debs"] {
-        fs::create_dir_all(apt.join(needed))
-            .with_context(|| format!("could not create {}", apt.display()))?;
-    }
-    let keyring = "/usr/share/keyrings/debian-archive-keyring.gpg";
-    fs::write(apt.join("sources.list"), format!("deb [signed-by={keyring}] {mirror} trixie main\n"))?;
-    // A state of its own leaves the lists of this system alone.
-    let places = [
-        ("Dir::Etc::sourcelist", "sources.list"),
-        ("Dir::Etc::sourceparts", "empty"),
-        ("Dir::State::lists", "lists"),
-        ("Dir::Cache", "cache"),
-    ];
-    let download =
-        ["download".to_owned()].into_iter().chain(packages.iter().map(|name| format!("{name}/trixie")));
-    for words in [vec!["update".to_owned()], download.collect()] {
-        let mut command = Command::new("apt-get");
-        command.args(places.map(|(option, name)| format!("-o{option}={}", apt.join(name).display())));
-        command.args(["-oAPT::Sandbox::User=root", "-q"]).args(words);
-        cargo::run(command.current_dir(apt.join("debs")).stdout(Stdio::null()))?;
-    }
-    for deb in fs::read_dir(apt.join("debs"))? {
-        cargo::run(Command::new("dpkg-deb").arg("-x").arg(deb?.path()).arg(&dir))?;
-    }
-    fs::remove_dir_all(&apt).with_context(|| format!("could not remove {}", apt.display()))?;
+    private_apt::unpack(&dir, &["trixie"], &[&["download"], packages].concat())?;
     Ok(program)
 }

@@ -65,3 +65,14 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     publish.args(["image", "publish"]).arg(source).arg("--image").arg(&output).args(&args.publish_flags);
     cargo::run(&mut publish).with_context(|| format!("could not publish the release in {}", output.display()))
 }
+
+/// Writes this checkout's image with the previous kernel series to `image/vm-6.1`, for the tests of an upgrade.
+pub(crate) fn older_series() -> Result<()> {
+    let target = cargo::target_dir();
+    let series = "6.1".parse().map_err(anyhow::Error::msg)?;
+    let report = |what: &str| eprintln!("    {what}");
+    let rebuild =
+        Rebuild::prepare(&image::vm_dir(Arch::NATIVE), Some(series), &target.join("image/cache"), &report)?;
+    rebuild.write(&target.join("image/vm-6.1"), &images::signing_key(&target), &report)?;
+    Ok(())
+}

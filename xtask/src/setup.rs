@@ -47,6 +47,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         crate::current_docker::install_clients()?;
         crate::kubernetes::install()?;
         crate::moto::install()?;
+        crate::qemus::OLDEST.install()?;
+        crate::qemus::CURRENT.install()?;
     }
     Ok(())
 }
@@ -66,11 +68,11 @@ pub(crate) fn references_dir() -> PathBuf {
     cargo::target_dir().join("references")
 }
 
-/// PATH with the reference programs behind everything else.
+/// PATH with the current QEMU in front, and the reference programs behind everything else.
 pub(crate) fn path_with_references() -> std::ffi::OsString {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let references = references_dir();
-    let dirs = std::env::split_paths(&path).chain([
+    let dirs = [crate::qemus::CURRENT.bin_dir()].into_iter().chain(std::env::split_paths(&path)).chain([
         references.join("usr/bin"),
         references.join("usr/sbin"),
         "/usr/sbin".into(),

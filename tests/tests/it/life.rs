@@ -49,7 +49,13 @@ fn build_with_todays_client(here: &Workstation, machine: &str) -> Result<()> {
 #[test]
 fn a_killed_machine_is_stopped_at_once_and_starts_again() -> Result<()> {
     let here = Workstation::new()?;
-    here.rmachine(&["create", "-d", "qemu", "worker1"])?;
+    // On the oldest supported QEMU: all other tests of CI use the current one.
+    let created =
+        here.try_rmachine(&["create", "--qemu-program", "qemu-7", "--qemu-accel", "tcg", "worker1"])?;
+    for said in [created, here.try_rmachine(&["ls"])?] {
+        ensure!(said.code == Some(0), "{said:?}");
+        ensure!(said.stderr.contains("emulated") && said.stderr.contains("--qemu-accel tcg"), "{said:?}");
+    }
     let killed = system_tests::ran(
         std::process::Command::new("kill").args(["-9", &here.qemu_pid("worker1")?.to_string()]),
     )?;

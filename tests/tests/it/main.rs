@@ -15,6 +15,7 @@ mod drivers;
 mod fleet_units;
 mod full_disk;
 mod generic;
+mod hardware;
 mod install;
 mod kernel_arguments;
 mod kubernetes;

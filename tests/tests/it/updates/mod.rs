@@ -1,7 +1,7 @@
 //! Machines that boot from their own disk, update and roll back.
 
 mod arm64;
-mod bare;
+pub(crate) mod bare;
 mod boot_menu;
 mod disk_image;
 mod in_turn;
@@ -26,7 +26,7 @@ const UNHEALTHY: &str = "story.unhealthy";
 const PANICS: &str = "rdinit=/missing";
 
 /// A process that ends with the test.
-struct Process(Child);
+pub(crate) struct Process(pub(crate) Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
