@@ -94,6 +94,19 @@ async fn a_read_only_root_takes_no_write_but_its_volumes_do() {
 #[tokio::test]
 async fn many_layers_mount_and_the_topmost_wins() {
     let Some(rig) = rig() else { return };
+    run_on_many_layers(&rig).await;
+}
+
+#[tokio::test]
+async fn many_layers_mount_with_the_call_of_older_kernels() {
+    let Some(rig) = rig().filter(|_| test_kit::own_mounts()) else { return };
+    std::fs::write(rig.path("release"), "6.1.0\n").unwrap();
+    let release = sys::c_string(rig.path("release")).unwrap();
+    sys::mount(&release, c"/proc/sys/kernel/osrelease", c"", libc::MS_BIND, c"").unwrap();
+    run_on_many_layers(&rig).await;
+}
+
+async fn run_on_many_layers(rig: &crate::rig::Rig) {
     let mut spec = rig.spec(&["cat", "/which"]);
     let Rootfs::Overlay { lower, .. } = &mut spec.rootfs else { panic!("not an overlay") };
     for number in 0..60 {
