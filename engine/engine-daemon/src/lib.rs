@@ -28,7 +28,6 @@ mod firewall;
 mod health;
 mod image_mounts;
 mod images;
-mod legacy_tables;
 mod links;
 pub mod log_forwarder;
 mod netfiles;

@@ -100,7 +100,6 @@ impl Daemon {
             return Err(failure::no_device_driver(request));
         }
 
-        super::legacy_tables::load_for(&record.host).await;
         self.mount_volumes(record).await?;
         self.mount_images(record)?;
         let parent = spec::cgroup_parent(&record.host);

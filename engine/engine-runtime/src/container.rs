@@ -108,6 +108,7 @@ impl Container {
         spec: ExecSpec,
         streams: Streams,
     ) -> Result<(i32, Option<SessionStream>), RuntimeError> {
+        crate::legacy_tables::load_for(&spec.process).await;
         let request = Request::Exec {
             spec: Box::new(spec),
             stdin: streams.stdin,

@@ -24,6 +24,7 @@ mod cgroup;
 mod channel;
 mod container;
 mod error;
+mod legacy_tables;
 mod program;
 mod runtime;
 pub mod seccomp;

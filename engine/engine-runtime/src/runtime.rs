@@ -116,12 +116,14 @@ impl Runtime {
         self.prepare_with(spec, &[], Some(options)).await
     }
 
+    /// Every start comes here: Docker's containers, build steps and pods. So does any step that follows from the spec.
     async fn prepare_with(
         &self,
         spec: &Spec,
         secret_env: &[String],
         pod: Option<&PodOptions>,
     ) -> Result<Container, RuntimeError> {
+        crate::legacy_tables::load_for(&spec.process).await;
         let state = self.state(&spec.id);
         match std::fs::create_dir(&state) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {

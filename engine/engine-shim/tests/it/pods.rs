@@ -107,3 +107,19 @@ async fn an_exec_session_ends_with_its_children_when_it_is_killed_or_its_client_
     }
     assert_eq!(stop(&rig, &container, libc::SIGKILL).await, 137);
 }
+
+#[tokio::test]
+async fn the_first_container_with_net_admin_loads_the_legacy_tables() {
+    let Some(rig) = rig().filter(|_| test_kit::own_mounts()) else { return };
+    engine_shim::sys::mount(c"tmpfs", c"/sbin", c"tmpfs", 0, c"").unwrap();
+    std::fs::write("/sbin/modprobe", "#!/bin/sh\necho \"$*\" >>/sbin/calls\n").unwrap();
+    std::fs::set_permissions("/sbin/modprobe", std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    let once = "-aq ip_tables ip6_tables\n";
+    for (capability, calls) in [("CAP_NET_RAW", ""), ("CAP_NET_ADMIN", once), ("CAP_NET_ADMIN", once)] {
+        let mut spec = rig.spec(&["true"]);
+        spec.process.capabilities = vec![capability.into()];
+        let container = prepare(&rig, spec, &PodOptions::container(None)).await;
+        rig.run_prepared(container).await.unwrap();
+        assert_eq!(std::fs::read_to_string("/sbin/calls").unwrap_or_default(), calls);
+    }
+}

@@ -6,17 +6,17 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use engine_api::host_config::HostConfig;
+use engine_shim::caps;
+use engine_shim::spec::Process;
 use tokio::sync::OnceCell;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 static LOADED: OnceCell<()> = OnceCell::const_new();
 
-pub(super) async fn load_for(host: &HostConfig) {
-    let allows =
-        |name: &String| matches!(name.to_ascii_uppercase().trim_start_matches("CAP_"), "NET_ADMIN" | "ALL");
-    if host.privileged || host.cap_add.iter().flatten().any(allows) {
+pub(crate) async fn load_for(process: &Process) {
+    let net_admin = caps::number("NET_ADMIN");
+    if process.capabilities.iter().any(|name| caps::number(name) == net_admin) {
         LOADED.get_or_init(load).await;
     }
 }
