@@ -62,8 +62,7 @@ fn build(root: &Root, mounts: &[Mount], place: &Path) -> Result<SafeRoot, Runtim
     let root = SafeRoot::from_fd(tree.try_clone().map_err(at)?);
     for mount in mounts.iter().filter(|mount| mount.kind == MountKind::Bind) {
         let source = engine_shim::open_source(mount).map_err(refused)?;
-        let is_dir = sys::fstat(source.as_fd()).map_err(at)?.st_mode & libc::S_IFMT == libc::S_IFDIR;
-        let target = if is_dir { root.make_directory(&mount.target) } else { root.make_file(&mount.target) };
+        let target = root.make_mount_point(&mount.target, source.as_fd());
         let target = target.map_err(|source| failed(mount.target.clone().into(), source))?;
         if mount.readonly {
             sys::set_mount_attributes(source.as_fd(), sys::MOUNT_ATTR_RDONLY, 0, false).map_err(at)?;

@@ -3,6 +3,8 @@
 //! Runs in the clone. It reports to the shim over a packet socket how far it got:
 //! [`PREPARED`] with warnings and the terminal's master, then, after the shim's
 //! go, either nothing (exec closes the socket) or [`FAILED`].
+//!
+//! Exec sessions take the same steps: [`leave_shim`], [`prepare`] and [`Ready::exec`].
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
@@ -12,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::empty_namespace;
 use crate::failure::{During, Failure, SETUP};
 use crate::pod::{self, PodOptions};
-use crate::program::{self, Program};
+use crate::program::{self, Program, Then};
 use crate::rootfs::{self, Base, Built, Sources};
 use crate::rootpath::SafeRoot;
 use crate::spec::{Namespace, Process, Spec};
@@ -111,9 +113,6 @@ fn set_up_and_exec(
     inherited: Inherited,
 ) -> Result<std::convert::Infallible, Failure> {
     let Inherited { socket, stdio, joined, place, empty } = inherited;
-    sys::restore_signals(crate::IGNORED_SIGNALS);
-    sys::setsid();
-    sys::set_umask(0o022);
     if spec.namespaces.user.is_some() {
         become_root_of_user_namespace(&socket)?;
     }
@@ -122,38 +121,89 @@ fn set_up_and_exec(
     }
     drop(joined);
     set_up_loopback(spec)?;
-    enter_cgroups(spec)?;
+    set_names(spec)?;
+    let warnings = leave_shim(spec, &spec.process)?;
+    // After the cgroups were joined, so that its root is the container's own.
+    if spec.namespaces.cgroup == Namespace::New {
+        sys::unshare(libc::CLONE_NEWCGROUP).during(|| "new cgroup namespace".into())?;
+    }
     if pod.is_some_and(|pod| pod.sandbox) {
-        return pod::run_sandbox(spec, &socket, &place);
+        return pod::run_sandbox(spec, &socket, &place, &warnings);
     }
     let umask = sys::set_umask(0);
-    let Built { root, terminal } = enter_root(spec, &place, empty)?;
+    let built = enter_root(spec, &place, empty)?;
     sys::set_umask(umask);
     let (propagation, recursive) = rootfs::propagation_flags(spec.root_propagation);
     if propagation != libc::MS_PRIVATE {
-        sys::set_mount_attributes(root.as_fd(), 0, propagation, recursive)
+        sys::set_mount_attributes(built.root.as_fd(), 0, propagation, recursive)
             .during(|| "root propagation".into())?;
     }
-    set_names(spec)?;
-    let mut warnings = program::set_limits(&spec.process.rlimits)?;
-    warnings.extend(program::set_oom_score(spec.process.oom_score_adj));
-    let user = program::find_user(&root, &spec.process)?;
-    let master = match terminal {
-        Some(terminal) => {
-            wire_terminal(&terminal.slave, spec.process.console_size, user.uid)?;
-            Some(terminal.master)
-        }
-        None => {
-            wire_pipes(&root, stdio, &user)?;
-            None
-        }
-    };
-    report_prepared(&socket, &warnings, master)?;
+    let ready = prepare(&spec.process, built, stdio, &socket, warnings)?;
     await_go(&socket)?;
     if spec.init {
-        crate::init::run(spec, &root, &user, &socket)
+        crate::init::run(&ready, &socket)
     }
-    finish(&spec.process, &root, &user)
+    ready.exec()
+}
+
+/// Replaces what a new process has inherited from the shim, while it sees the host's files. Returns warnings.
+pub(crate) fn leave_shim(spec: &Spec, process: &Process) -> Result<Vec<String>, Failure> {
+    sys::restore_signals(crate::IGNORED_SIGNALS);
+    sys::setsid();
+    sys::set_umask(0o022);
+    crate::cgroup::join_v1(&spec.cgroup)?;
+    let mut warnings = Vec::from_iter(program::set_oom_score(process.oom_score_adj));
+    if let Err(error) = sys::join_session_keyring(&format!("_ses.{}", spec.id))
+        && error.raw_os_error() != Some(libc::ENOSYS)
+    {
+        warnings.push(format!("could not create a session keyring: {}", sys::errno_text(&error)));
+    }
+    Ok(warnings)
+}
+
+/// Sets up user, streams, working directory and limits inside the container's root, and reports to the shim.
+pub(crate) fn prepare<'a>(
+    process: &'a Process,
+    Built { root, terminal }: Built,
+    stdio: Stdio,
+    socket: &OwnedFd,
+    mut warnings: Vec<String>,
+) -> Result<Ready<'a>, Failure> {
+    let user = program::find_user(&root, process)?;
+    match &terminal {
+        Some(terminal) => wire_terminal(&terminal.slave, process.console_size, user.uid)?,
+        None => wire_pipes(&root, stdio, &user)?,
+    }
+    // Root may enter a directory that is closed to the user. On NFS it can be the reverse, so the user tries too.
+    let is_in_cwd = program::enter_directory(root.as_fd(), &process.cwd).is_ok();
+    // Last, because the shim's descriptors count towards a limit on open files.
+    warnings.extend(program::set_limits(&process.rlimits)?);
+    report_prepared(socket, &warnings, terminal.map(|terminal| terminal.master))?;
+    Ok(Ready { process, user, root, is_in_cwd })
+}
+
+/// A process that has only to drop its privileges and execute its program.
+pub(crate) struct Ready<'a> {
+    pub process: &'a Process,
+    pub user: User,
+    root: SafeRoot,
+    is_in_cwd: bool,
+}
+
+impl Ready<'_> {
+    pub(crate) fn exec(&self) -> Result<std::convert::Infallible, Failure> {
+        let program = program::drop_privileges(self.process, &self.user, Then::Exec, || {
+            // Changing the user cleared it; the container must not outlive its shim unseen.
+            sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64)
+                .during(|| "setting the death signal".into())?;
+            if !self.is_in_cwd {
+                program::enter_directory(self.root.as_fd(), &self.process.cwd)?;
+            }
+            sys::close_on_exec_from(3).during(|| "closing descriptors".into())?;
+            Program::find(self.process, &self.user.home)
+        })?;
+        Err(program.exec())
+    }
 }
 
 /// Builds the root in a mount namespace of this process's own, and makes it the root.
@@ -178,42 +228,10 @@ fn enter_root(spec: &Spec, place: &Path, empty: Option<OwnedFd>) -> Result<Built
     Ok(built)
 }
 
-/// From go to exec. Also the end of init's own child, and of exec sessions.
-pub(crate) fn finish(
-    process: &Process,
-    root: &SafeRoot,
-    user: &User,
-) -> Result<std::convert::Infallible, Failure> {
-    let program = program::drop_privileges(process, user, || {
-        // Changing the user cleared it; the container must not outlive its shim unseen.
-        sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64)
-            .during(|| "setting the death signal".into())?;
-        program::enter_directory(root.as_fd(), &process.cwd)?;
-
-        sys::close_on_exec_from(3).during(|| "closing descriptors".into())?;
-        Program::find(process, &user.home)
-    })?;
-    Err(program.exec())
-}
-
 fn become_root_of_user_namespace(socket: &OwnedFd) -> Result<(), Failure> {
     await_go(socket)?;
     sys::set_gid(0).during(|| "becoming group 0 of the user namespace".into())?;
     sys::set_uid(0).during(|| "becoming user 0 of the user namespace".into())
-}
-
-/// On v1 a single-threaded process that moves itself through `tasks` skips the
-/// kernel's global lock, which costs ten milliseconds by `cgroup.procs`. The
-/// namespace comes after, so that its root is the container's own cgroup.
-fn enter_cgroups(spec: &Spec) -> Result<(), Failure> {
-    for dir in &spec.cgroup.v1 {
-        let file = dir.join("tasks");
-        std::fs::write(&file, "0").during(|| format!("joining {}", file.display()))?;
-    }
-    match spec.namespaces.cgroup {
-        Namespace::New => sys::unshare(libc::CLONE_NEWCGROUP).during(|| "new cgroup namespace".into()),
-        _ => Ok(()),
-    }
 }
 
 /// A network of its own has nothing but the loopback, which programs expect to be up.
@@ -226,7 +244,7 @@ fn set_up_loopback(spec: &Spec) -> Result<(), Failure> {
     sys::set_loopback_up().during(|| "setting up the loopback interface".into())
 }
 
-pub(crate) fn set_names(spec: &Spec) -> Result<(), Failure> {
+fn set_names(spec: &Spec) -> Result<(), Failure> {
     if matches!(spec.namespaces.uts, Namespace::New) {
         if !spec.hostname.is_empty() {
             sys::set_hostname(&spec.hostname).during(|| "error during container init: sethostname".into())?;
@@ -239,7 +257,7 @@ pub(crate) fn set_names(spec: &Spec) -> Result<(), Failure> {
 }
 
 /// Makes `slave` the three standard streams and the controlling terminal.
-pub(crate) fn wire_terminal(slave: &OwnedFd, size: Option<(u16, u16)>, owner: u32) -> Result<(), Failure> {
+fn wire_terminal(slave: &OwnedFd, size: Option<(u16, u16)>, owner: u32) -> Result<(), Failure> {
     let during = || "setting up the terminal".to_owned();
     if let Some((rows, columns)) = size {
         sys::set_window_size(slave.as_fd(), rows, columns).during(during)?;
@@ -255,7 +273,7 @@ pub(crate) fn wire_terminal(slave: &OwnedFd, size: Option<(u16, u16)>, owner: u3
 
 /// Makes the pipes the standard streams, owned by the user so that
 /// `/dev/stdout` can be opened again. What is absent is the container's null.
-pub(crate) fn wire_pipes(root: &SafeRoot, stdio: Stdio, user: &User) -> Result<(), Failure> {
+fn wire_pipes(root: &SafeRoot, stdio: Stdio, user: &User) -> Result<(), Failure> {
     let during = || "setting up the standard streams".to_owned();
     for (number, stream) in [stdio.stdin, stdio.stdout, stdio.stderr].into_iter().enumerate() {
         let stream = match stream {

@@ -19,55 +19,66 @@ const LINKS: [(&str, &str); 5] = [
     ("pts/ptmx", "ptmx"),
 ];
 
-/// Mounts and fills `/dev`, and returns a handle to it.
-pub(crate) fn mount_dev(spec: &Spec, root: &SafeRoot) -> Result<OwnedFd, Failure> {
+/// Mounts an empty `/dev`, and returns a handle to it.
+pub(crate) fn mount_dev(root: &SafeRoot) -> Result<OwnedFd, Failure> {
     let during = || "mounting /dev".to_owned();
     let target = standard_target(root, "dev")?;
-    let dev = sys::new_mount("tmpfs", "mode=755,size=65536k", MOUNT_ATTR_NOSUID).during(during)?;
-    for (name, major, minor) in NODES {
-        if spec.namespaces.user.is_some() {
-            bind_node(&dev, name).during(|| format!("making /dev/{name}"))?;
-        } else {
-            sys::mknodat(dev.as_fd(), name, libc::S_IFCHR | 0o666, libc::makedev(major, minor))
-                .during(|| format!("making /dev/{name}"))?;
-        }
-    }
-    for (to, name) in LINKS {
-        sys::symlinkat(to, dev.as_fd(), name).during(|| format!("making /dev/{name}"))?;
-    }
-    if root.handle("proc/kcore").is_ok() {
-        sys::symlinkat("/proc/kcore", dev.as_fd(), "core").during(|| "making /dev/core".into())?;
-    }
+    let dev =
+        sys::new_mount("tmpfs", "source=tmpfs,mode=755,size=65536k", MOUNT_ATTR_NOSUID).during(during)?;
     sys::attach_mount(dev.as_fd(), target.as_fd()).during(during)?;
     Ok(dev)
 }
 
-/// In a user namespace nodes cannot be made, only borrowed.
-fn bind_node(dev: &OwnedFd, name: &str) -> io::Result<()> {
-    sys::mknodat(dev.as_fd(), name, libc::S_IFREG | 0o666, 0)?;
+/// Creates the nodes and links. For each name a mount wins over a `--device`, and that over the standard entry.
+pub(crate) fn populate(spec: &Spec, root: &SafeRoot, dev: &OwnedFd) -> Result<(), Failure> {
+    // Terminals always come from the container's own devpts.
+    for device in spec.devices.iter().filter(|device| device.path != "/dev/ptmx") {
+        unless_present(make_device(root, device))
+            .during(|| format!("error creating device node {}", device.path))?;
+    }
+    for (name, major, minor) in NODES {
+        let made = if spec.namespaces.user.is_some() {
+            // In a user namespace nodes cannot be made, only borrowed.
+            sys::clone_tree(sys::CWD, format!("/dev/{name}"), false).and_then(|node| bind(dev, name, &node))
+        } else {
+            sys::mknodat(dev.as_fd(), name, libc::S_IFCHR | 0o666, libc::makedev(major, minor))
+        };
+        unless_present(made).during(|| format!("making /dev/{name}"))?;
+    }
+    let core = root.handle("proc/kcore").is_ok().then_some(("/proc/kcore", "core"));
+    for (to, name) in LINKS.into_iter().chain(core) {
+        unless_present(sys::symlinkat(to, dev.as_fd(), name)).during(|| format!("making /dev/{name}"))?;
+    }
+    Ok(())
+}
+
+pub(crate) fn bind_console(dev: &OwnedFd, terminal: &OwnedFd) -> io::Result<()> {
+    unless_present(bind(dev, "console", &sys::clone_tree(terminal.as_fd(), "", false)?))
+}
+
+fn bind(dev: &OwnedFd, name: &str, node: &OwnedFd) -> io::Result<()> {
+    sys::mknodat(dev.as_fd(), name, libc::S_IFREG | 0o600, 0)?;
     let place = sys::openat2(dev.as_fd(), name, libc::O_PATH, 0, sys::RESOLVE_NO_SYMLINKS)?;
-    let tree = sys::clone_tree(sys::CWD, format!("/dev/{name}"), false)?;
-    sys::attach_mount(tree.as_fd(), place.as_fd())
+    sys::attach_mount(node.as_fd(), place.as_fd())
+}
+
+fn unless_present(created: io::Result<()>) -> io::Result<()> {
+    match created {
+        Err(error) if error.raw_os_error() == Some(libc::EEXIST) => Ok(()),
+        other => other,
+    }
 }
 
 /// A devpts of its own. Group 5 is `tty` everywhere; a user namespace without
 /// it goes without.
 pub(crate) fn new_devpts() -> io::Result<OwnedFd> {
     let attributes = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC;
-    match sys::new_mount("devpts", "newinstance,ptmxmode=0666,mode=0620,gid=5", attributes) {
+    match sys::new_mount("devpts", "source=devpts,newinstance,ptmxmode=0666,mode=0620,gid=5", attributes) {
         Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
-            sys::new_mount("devpts", "newinstance,ptmxmode=0666,mode=0620", attributes)
+            sys::new_mount("devpts", "source=devpts,newinstance,ptmxmode=0666,mode=0620", attributes)
         }
         done => done,
     }
-}
-
-/// The nodes requested with `--device`.
-pub(crate) fn make_devices(spec: &Spec, root: &SafeRoot) -> Result<(), Failure> {
-    for device in &spec.devices {
-        make_device(root, device).during(|| format!("error creating device node {}", device.path))?;
-    }
-    Ok(())
 }
 
 fn make_device(root: &SafeRoot, device: &Device) -> io::Result<()> {
@@ -80,9 +91,6 @@ fn make_device(root: &SafeRoot, device: &Device) -> io::Result<()> {
         _ => libc::S_IFCHR,
     };
     let mode = if device.mode == 0 { 0o666 } else { device.mode & 0o7777 };
-    match sys::mknodat(parent.as_fd(), name, kind | mode, libc::makedev(device.major, device.minor)) {
-        Err(error) if error.raw_os_error() == Some(libc::EEXIST) => return Ok(()),
-        done => done?,
-    }
+    sys::mknodat(parent.as_fd(), name, kind | mode, libc::makedev(device.major, device.minor))?;
     sys::chownat(parent.as_fd(), name, device.uid, device.gid)
 }

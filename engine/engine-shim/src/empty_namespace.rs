@@ -9,6 +9,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
+use crate::failure::Failure;
 use crate::pod::PodOptions;
 use crate::rootfs::{self, HARDENED};
 use crate::rootpath::SafeRoot;
@@ -61,6 +62,14 @@ pub(crate) fn suits(spec: &Spec, pod: Option<&PodOptions>) -> bool {
         && !standard.host_mqueue
         && !rootfs::is_replaced(spec, "/dev")
         && !pod.is_some_and(|pod| pod.sandbox)
+}
+
+/// Whether a start that failed like this may succeed from a copy of the host's namespace.
+///
+/// A bind of `/` or `/run` can include mount namespaces that are pinned to files, such as snapd's. The kernel refuses to
+/// attach those with `ELOOP`, but leaves them out when it copies a namespace.
+pub(crate) fn may_have_caused(failure: &Failure) -> bool {
+    failure.message.ends_with(&sys::errno_text(&io::Error::from_raw_os_error(libc::ELOOP)))
 }
 
 /// Moves this process into a copy of its own.

@@ -9,18 +9,16 @@ use std::ffi::CStr;
 use std::io::Read as _;
 use std::os::fd::OwnedFd;
 
-use crate::child;
+use crate::child::{self, Ready};
 use crate::failure::Failure;
-use crate::program;
-use crate::rootpath::SafeRoot;
-use crate::spec::Spec;
+use crate::program::{self, Then};
 use crate::sys::{self, CloneRequest};
-use crate::user::User;
 
 const NAME: &CStr = c"docker-init";
 
 /// Starts the program and stays as process 1 until it ends.
-pub(crate) fn run(spec: &Spec, root: &SafeRoot, user: &User, socket: &OwnedFd) -> ! {
+pub(crate) fn run(prepared: &Ready<'_>, socket: &OwnedFd) -> ! {
+    let Ready { process, user, .. } = prepared;
     let signals = match sys::block_all_signals() {
         Ok(signals) => signals,
         Err(error) => fail(socket, &Failure::io("init", &error)),
@@ -38,7 +36,7 @@ pub(crate) fn run(spec: &Spec, root: &SafeRoot, user: &User, socket: &OwnedFd) -
             drop(ready);
             sys::reset_signals();
             sys::setsid_and_terminal();
-            let failure = match child::finish(&spec.process, root, user) {
+            let failure = match prepared.exec() {
                 Ok(never) => match never {},
                 Err(failure) => failure,
             };
@@ -47,10 +45,10 @@ pub(crate) fn run(spec: &Spec, root: &SafeRoot, user: &User, socket: &OwnedFd) -
         Err(error) => fail(socket, &Failure::io("fork", &error)),
     };
     sys::set_process_name(NAME);
-    let command = ["docker-init", "--"].into_iter().chain(spec.process.args.iter().map(String::as_str));
+    let command = ["docker-init", "--"].into_iter().chain(process.args.iter().map(String::as_str));
     // Only what others read of this process depends on it.
-    let _ = sys::set_command_line(command, &program::environment(&spec.process, &user.home));
-    if let Err(failure) = program::drop_privileges(&spec.process, user, || Ok(())) {
+    let _ = sys::set_command_line(command, &program::environment(process, &user.home));
+    if let Err(failure) = program::drop_privileges(process, user, Then::Stay, || Ok(())) {
         fail(socket, &failure);
     }
     let _ = sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64);

@@ -6,11 +6,10 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 use crate::child::{self, FAILED, FailedPacket, GO, Inherited, Joined, PREPARED, Stdio};
-use crate::empty_namespace;
 use crate::failure::{During, Failure, SETUP};
 use crate::pod::PodOptions;
 use crate::spec::{Namespace, Spec, Stdin, UserNamespace};
-use crate::sys::{self, CloneRequest};
+use crate::{cgroup, empty_namespace, sys};
 
 /// Longest packet from a child: an error sentence or warnings.
 const PACKET: usize = 64 * 1024;
@@ -60,14 +59,11 @@ pub(crate) fn clone_container(
     };
     let (ours, theirs) = sys::packet_pair().during(|| "making a socket".into())?;
     let joined = Joined::open(spec)?;
-    let cgroup = spec.cgroup.v2.as_ref().map(|dir| open_directory(dir)).transpose()?;
     let empty = empty.filter(|_| empty_namespace::suits(spec, pod));
     let mounts = if empty.is_some() { 0 } else { libc::CLONE_NEWNS };
-    let request =
-        CloneRequest { namespaces: mounts | new_namespaces(spec), cgroup: cgroup.as_ref().map(AsFd::as_fd) };
     let pid = {
         let _entered = EnteredPids::enter(&spec.namespaces.pid)?;
-        sys::clone3(&request).during(|| "clone3".into())?
+        cgroup::fork_into(spec.cgroup.v2.as_deref(), mounts | new_namespaces(spec))?
     };
     let Some(pid) = pid else {
         drop(ours);
@@ -130,11 +126,6 @@ fn failure_from(packet: &[u8]) -> Failure {
         },
         _ => Failure::new(SETUP, "the container's first process died while it was set up"),
     }
-}
-
-fn open_directory(dir: &Path) -> Result<OwnedFd, Failure> {
-    sys::openat2(sys::CWD, dir, libc::O_RDONLY | libc::O_DIRECTORY, 0, 0)
-        .during(|| format!("opening {}", dir.display()))
 }
 
 fn new_namespaces(spec: &Spec) -> i32 {

@@ -9,6 +9,7 @@
 //! The engine runs it from a sealed memory file, so that a container that gets
 //! hold of `/proc/PID/exe` has nothing to write to.
 
+mod cgroup;
 mod child;
 mod connection;
 mod devices;
@@ -30,6 +31,7 @@ pub mod status;
 pub mod sys;
 pub mod timestamp;
 pub mod user;
+mod user_mounts;
 pub mod wire;
 
 pub use engine_types::{caps, spec};
@@ -119,6 +121,13 @@ fn start(control: &UnixStream, empty: Option<OwnedFd>) -> Result<Server, Failure
     };
     let log = log.during(|| "opening the log file".into())?;
     let control = control.try_clone().during(|| "control socket".into())?;
-    container.await_setup()?;
+    match container.await_setup() {
+        Err(failure) if empty_namespace::may_have_caused(&failure) => {
+            sys::kill_and_reap(container.pid).during(|| "ending the first attempt".into())?;
+            container = launch::clone_container(&spec, pod.as_ref(), Path::new("."), None)?;
+            container.await_setup()?;
+        }
+        outcome => outcome?,
+    }
     Server::new(spec, pod, container, log, listener, signals, control).during(|| "starting to serve".into())
 }

@@ -59,9 +59,12 @@ impl PodOptions {
 }
 
 /// The life of a sandbox's process, once it is in its namespaces and cgroups.
-pub(crate) fn run_sandbox(spec: &Spec, socket: &OwnedFd, place: &Path) -> Result<Infallible, Failure> {
-    // These need the host's /proc.
-    let warnings = Vec::from_iter(program::set_oom_score(spec.process.oom_score_adj));
+pub(crate) fn run_sandbox(
+    spec: &Spec,
+    socket: &OwnedFd,
+    place: &Path,
+    warnings: &[String],
+) -> Result<Infallible, Failure> {
     sys::set_process_name(c"pause");
     // Only what others read of this process depends on it.
     let _ = sys::set_command_line(["/pause"].into_iter(), &[]);
@@ -70,14 +73,13 @@ pub(crate) fn run_sandbox(spec: &Spec, socket: &OwnedFd, place: &Path) -> Result
         rootfs::set_sysctls(spec, &proc)?;
     }
     enter_empty_root(spec, place).during(|| "creating the sandbox's root".into())?;
-    child::set_names(spec)?;
     let signals = sys::block_all_signals().during(|| "blocking signals".into())?;
-    child::report_prepared(socket, &warnings, None)?;
+    child::report_prepared(socket, warnings, None)?;
     child::await_go(socket)?;
 
     let user = User { uid: SANDBOX_USER, gid: SANDBOX_USER, groups: Vec::new(), home: String::new() };
     let unprivileged = Process { no_new_privileges: true, ..Process::default() };
-    program::drop_privileges(&unprivileged, &user, || {
+    program::drop_privileges(&unprivileged, &user, program::Then::Stay, || {
         sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64)
             .and_then(|()| sys::prctl(libc::PR_SET_DUMPABLE, 0))
             .during(|| "protecting the sandbox".into())

@@ -4,6 +4,7 @@
 //! exec sessions alike. Order matters: what needs privilege comes before
 //! dropping it.
 
+use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
@@ -89,6 +90,16 @@ pub(crate) fn set_oom_score(score: Option<i32>) -> Option<String> {
     Some(format!("oom_score_adj {score} not set: {}", sys::errno_text(&error)))
 }
 
+/// What a process does once it has dropped its privileges.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Then {
+    /// It keeps the container's capabilities up to `execve`, which takes them from all users but root. Under
+    /// `no_new_privs` a program gets its file capabilities only that way.
+    Exec,
+    /// It stays in our code.
+    Stay,
+}
+
 /// Gives up everything the program must not have, and becomes the user.
 ///
 /// `prepare` runs with the user's rights but before the system call filter, so that a profile needs to allow only
@@ -96,6 +107,7 @@ pub(crate) fn set_oom_score(score: Option<i32>) -> Option<String> {
 pub(crate) fn drop_privileges<T>(
     process: &Process,
     user: &User,
+    then: Then,
     prepare: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     const SYS_ADMIN: u64 = 1 << 21;
@@ -115,7 +127,7 @@ pub(crate) fn drop_privileges<T>(
     sys::set_gid(user.gid).during(|| "setting the group".into())?;
     sys::set_uid(user.uid).during(|| "setting the user".into())?;
     sys::prctl(libc::PR_SET_KEEPCAPS, 0).during(|| "keeping capabilities".into())?;
-    let kept = if user.uid == 0 { allowed & held()? } else { 0 };
+    let kept = if user.uid == 0 || then == Then::Exec { allowed & held()? } else { 0 };
     let filter = unpack_filter(&process.seccomp);
     // Without no_new_privs, loading a filter takes CAP_SYS_ADMIN. It is effective for that call only.
     let loading = if process.no_new_privileges || filter.is_empty() { kept } else { kept | SYS_ADMIN };
@@ -209,15 +221,13 @@ impl Program {
 
 /// The environment: later entries of a name win, `HOME` is filled in.
 pub(crate) fn environment(process: &Process, home: &str) -> Vec<String> {
-    let key = |entry: &String| entry.split_once('=').map_or(entry.clone(), |(key, _)| key.to_owned());
-    let mut result: Vec<String> = Vec::with_capacity(process.env.len() + 1);
-    for entry in &process.env {
-        let name = key(entry);
-        match result.iter().position(|known| key(known) == name) {
-            Some(at) => result[at].clone_from(entry),
-            None => result.push(entry.clone()),
-        }
+    fn key(entry: &str) -> &str {
+        entry.split_once('=').map_or(entry, |(key, _)| key)
     }
+    // A pod has seven variables for each Service of its namespace, so there may be thousands.
+    let mut latest: BTreeMap<&str, &String> = process.env.iter().map(|entry| (key(entry), entry)).collect();
+    let mut result: Vec<String> =
+        process.env.iter().filter_map(|entry| latest.remove(key(entry))).cloned().collect();
     if !result.iter().any(|entry| entry.starts_with("HOME=") && entry.len() > 5) {
         result.retain(|entry| key(entry) != "HOME");
         result.push(format!("HOME={home}"));

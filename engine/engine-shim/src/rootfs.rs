@@ -6,7 +6,7 @@
 //! `/sys` and `/dev` go onto real directories only.
 
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 use crate::failure::{During, Failure, SETUP};
@@ -16,22 +16,9 @@ use crate::sys::{
     self, MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC, MOUNT_ATTR_NOSUID, MOUNT_ATTR_RDONLY, attach_mount,
     clone_tree, new_mount, set_mount_attributes,
 };
+use crate::{devices, user_mounts};
 
 pub(crate) const HARDENED: u64 = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC;
-/// Targets below `/proc` that a user may mount over.
-const PROC_TARGETS: [&str; 11] = [
-    "/proc/cpuinfo",
-    "/proc/diskstats",
-    "/proc/meminfo",
-    "/proc/stat",
-    "/proc/swaps",
-    "/proc/uptime",
-    "/proc/loadavg",
-    "/proc/slabinfo",
-    "/proc/net/dev",
-    "/proc/sys/kernel/ns_last_pid",
-    "/proc/sys/crypto/fips_enabled",
-];
 
 /// What later steps need of the finished root.
 pub(crate) struct Built {
@@ -68,7 +55,7 @@ impl Sources {
 /// What every root is made of, mounted nowhere yet.
 pub(crate) struct Base {
     tree: OwnedFd,
-    /// The container's directory in each hierarchy, those of v1 first.
+    /// What the container sees of each hierarchy, those of v1 first.
     cgroups: Vec<OwnedFd>,
 }
 
@@ -76,7 +63,7 @@ impl Base {
     /// `may_attach`: this process is in a mount namespace of its own, and may use a mount point for a moment.
     pub(crate) fn open(spec: &Spec, may_attach: bool) -> Result<Self, Failure> {
         let tree = open_root(&spec.rootfs, may_attach)?;
-        let shown = spec.cgroup.v1.iter().chain(&spec.cgroup.v2).filter(|_| spec.standard_mounts.cgroup);
+        let shown = crate::cgroup::shown(spec).into_iter().filter(|_| spec.standard_mounts.cgroup);
         let cgroups = shown.map(|dir| clone_tree(sys::CWD, dir, false)).collect::<io::Result<_>>();
         Ok(Self { tree, cgroups: cgroups.during(mounting_cgroups)? })
     }
@@ -121,27 +108,42 @@ pub(crate) fn build(spec: &Spec, base: Base, sources: Sources, place: &Path) -> 
     // Before anything lies over it.
     set_sysctls(spec, &proc)?;
     drop(proc);
-    let replaced = |target: &str| is_replaced(spec, target);
-    let null = if replaced("/dev") { None } else { Some(crate::devices::mount_dev(spec, &root)?) };
     mount_sys(spec, &root, cgroups)?;
-    let mut terminal = None;
-    if let Some(dev) = &null {
-        terminal = mount_dev_children(spec, dev, sources.shm, &replaced)?;
+    // `None` if `/dev` is a directory of the host, in which nothing may be created.
+    let mut dev = None;
+    if !is_replaced(spec, "/dev") {
+        let own = devices::mount_dev(&root)?;
+        mount_dev_children(spec, &own, sources.shm)?;
+        dev = Some(own);
     }
+    let mut readonly_tmpfs = Vec::new();
     for (mount, source) in spec.mounts.iter().zip(sources.mounts) {
-        user_mount(&root, mount, source)?;
+        let tree = user_mounts::attach(&root, mount, source)?;
+        if mount.kind == MountKind::Tmpfs {
+            if lexical(&mount.target) == "/dev" {
+                dev = Some(standard_target(&root, "dev")?);
+            }
+            readonly_tmpfs.extend(mount.readonly.then_some(tree));
+        }
     }
-    if null.is_none() && spec.process.tty {
-        terminal = Some(open_terminal(&root.handle("dev/pts").during(|| "opening /dev/pts".into())?)?);
+    let terminal = spec.process.tty.then(|| open_terminal(&root)).transpose()?;
+    if let Some(dev) = &dev {
+        devices::populate(spec, &root, dev)?;
+        if let Some(terminal) = &terminal {
+            devices::bind_console(dev, &terminal.slave).during(|| "making /dev/console".into())?;
+        }
     }
-    crate::devices::make_devices(spec, &root)?;
     for path in &spec.readonly_paths {
         make_readonly(&root, path)?;
     }
     for path in &spec.masked_paths {
-        mask(&root, path, null.as_ref())?;
+        mask(&root, path, dev.as_ref())?;
     }
     make_cwd(&root, &spec.process.cwd)?;
+    for tmpfs in readonly_tmpfs {
+        set_mount_attributes(tmpfs.as_fd(), MOUNT_ATTR_RDONLY, 0, false)
+            .during(|| "making a tmpfs read-only".into())?;
+    }
     if spec.readonly_rootfs {
         set_mount_attributes(root.as_fd(), MOUNT_ATTR_RDONLY, 0, false)
             .during(|| "making the root read-only".into())?;
@@ -175,7 +177,7 @@ fn open_root(rootfs: &Rootfs, may_attach: bool) -> Result<OwnedFd, Failure> {
 
 fn mount_proc(root: &SafeRoot) -> Result<OwnedFd, Failure> {
     let target = standard_target(root, "proc")?;
-    let proc = new_mount("proc", "", HARDENED).during(|| "mounting proc".into())?;
+    let proc = new_mount("proc", "source=proc", HARDENED).during(|| "mounting proc".into())?;
     attach_mount(proc.as_fd(), target.as_fd()).during(|| "mounting proc to rootfs at \"/proc\"".into())?;
     Ok(proc)
 }
@@ -197,7 +199,7 @@ pub(crate) fn standard_target(root: &SafeRoot, name: &str) -> Result<OwnedFd, Fa
 fn mount_sys(spec: &Spec, root: &SafeRoot, cgroups: Vec<OwnedFd>) -> Result<(), Failure> {
     let target = standard_target(root, "sys")?;
     let readonly = if spec.standard_mounts.writable_sys { 0 } else { MOUNT_ATTR_RDONLY };
-    let sysfs = match new_mount("sysfs", "", HARDENED | readonly) {
+    let sysfs = match new_mount("sysfs", "source=sysfs", HARDENED | readonly) {
         // With the network namespace of the host, a user namespace may only bind.
         Err(error) if error.raw_os_error() == Some(libc::EPERM) => clone_tree(sys::CWD, "/sys", true)
             .and_then(|tree| set_mount_attributes(tree.as_fd(), HARDENED | readonly, 0, true).map(|()| tree)),
@@ -212,7 +214,6 @@ fn mounting_cgroups() -> String {
     "mounting cgroup to rootfs at \"/sys/fs/cgroup\"".to_owned()
 }
 
-/// Shows the container its own cgroups and no others.
 fn mount_cgroups(
     spec: &Spec,
     sysfs: &OwnedFd,
@@ -230,12 +231,12 @@ fn mount_cgroups(
     if spec.cgroup.v1.is_empty() {
         let Some(unified) = trees.pop() else { return Ok(()) };
         let tree = match spec.namespaces.cgroup {
-            Namespace::New => new_mount("cgroup2", "", HARDENED | readonly).during(during)?,
+            Namespace::New => new_mount("cgroup2", "source=cgroup", HARDENED | readonly).during(during)?,
             _ => own(unified)?,
         };
         return attach_mount(tree.as_fd(), target.as_fd()).during(during);
     }
-    let tmpfs = new_mount("tmpfs", "mode=755", HARDENED).during(during)?;
+    let tmpfs = new_mount("tmpfs", "source=tmpfs,mode=755", HARDENED).during(during)?;
     attach_mount(tmpfs.as_fd(), target.as_fd()).during(during)?;
     for (dir, tree) in spec.cgroup.v1.iter().chain(&spec.cgroup.v2).zip(trees) {
         let Some(name) = hierarchy_name(dir, &spec.cgroup.path) else { continue };
@@ -251,32 +252,20 @@ fn mount_cgroups(
 
 /// `/sys/fs/cgroup/cpu,cpuacct/docker/ID` without `/docker/ID` ends in the name.
 fn hierarchy_name(dir: &Path, path: &str) -> Option<String> {
-    let depth = Path::new(path).components().filter(|c| matches!(c, std::path::Component::Normal(_))).count();
-    dir.ancestors().nth(depth)?.file_name().map(|name| name.to_string_lossy().into_owned())
+    crate::cgroup::hierarchy_root(dir, path)?.file_name().map(|name| name.to_string_lossy().into_owned())
 }
 
-fn mount_dev_children(
-    spec: &Spec,
-    dev: &OwnedFd,
-    shared_shm: Option<OwnedFd>,
-    replaced: &dyn Fn(&str) -> bool,
-) -> Result<Option<Terminal>, Failure> {
+fn mount_dev_children(spec: &Spec, dev: &OwnedFd, shared_shm: Option<OwnedFd>) -> Result<(), Failure> {
+    let replaced = |target: &str| is_replaced(spec, target);
     let child = |name: &str| {
         sys::mkdirat(dev.as_fd(), name, 0o755)
             .and_then(|()| sys::openat2(dev.as_fd(), name, libc::O_PATH | libc::O_DIRECTORY, 0, 0))
             .during(|| format!("making /dev/{name}"))
     };
-    let mut terminal = None;
     let pts = child("pts")?;
     if !replaced("/dev/pts") {
-        let devpts = crate::devices::new_devpts().during(|| "mounting devpts".into())?;
+        let devpts = devices::new_devpts().during(|| "mounting devpts".into())?;
         attach_mount(devpts.as_fd(), pts.as_fd()).during(|| "mounting devpts".into())?;
-        if spec.process.tty {
-            terminal = Some(open_terminal(&devpts)?);
-        }
-    }
-    if let Some(terminal) = &terminal {
-        bind_console(dev, terminal)?;
     }
     if !replaced("/dev/shm") && !spec.standard_mounts.no_shm {
         let shm = child("shm")?;
@@ -298,14 +287,14 @@ fn mount_dev_children(
         let mqueue = if spec.standard_mounts.host_mqueue {
             clone_tree(sys::CWD, "/dev/mqueue", false)
         } else {
-            new_mount("mqueue", "", HARDENED)
+            new_mount("mqueue", "source=mqueue", HARDENED)
         };
         // A kernel without mqueue, or a host that never mounted it: go without.
         if let Ok(mqueue) = mqueue {
             attach_mount(mqueue.as_fd(), place.as_fd()).during(|| "mounting /dev/mqueue".into())?;
         }
     }
-    Ok(terminal)
+    Ok(())
 }
 
 pub(crate) fn new_shm(spec: &Spec) -> io::Result<OwnedFd> {
@@ -313,9 +302,10 @@ pub(crate) fn new_shm(spec: &Spec) -> io::Result<OwnedFd> {
     new_mount("tmpfs", &format!("source=shm,mode=1777,size={size}"), HARDENED)
 }
 
-/// A terminal from this devpts, both ends by descriptor.
-pub(crate) fn open_terminal(devpts: &OwnedFd) -> Result<Terminal, Failure> {
+/// A terminal from the container's `/dev/pts`, both ends by descriptor.
+pub(crate) fn open_terminal(root: &SafeRoot) -> Result<Terminal, Failure> {
     const DEVPTS_MAGIC: i64 = 0x1cd1;
+    let devpts = root.handle("dev/pts").during(|| "opening /dev/pts".into())?;
     let during = || "opening a terminal".to_owned();
     let flags = libc::O_RDWR | libc::O_NOCTTY | libc::O_NOFOLLOW;
     let resolve = sys::RESOLVE_NO_SYMLINKS | sys::RESOLVE_NO_XDEV;
@@ -327,84 +317,6 @@ pub(crate) fn open_terminal(devpts: &OwnedFd) -> Result<Terminal, Failure> {
     }
     let slave = sys::open_terminal_peer(master.as_fd()).during(during)?;
     Ok(Terminal { master, slave })
-}
-
-fn bind_console(dev: &OwnedFd, terminal: &Terminal) -> Result<(), Failure> {
-    let during = || "making /dev/console".to_owned();
-    sys::mknodat(dev.as_fd(), "console", libc::S_IFREG | 0o600, 0).during(during)?;
-    let place =
-        sys::openat2(dev.as_fd(), "console", libc::O_PATH | libc::O_NOFOLLOW, 0, sys::RESOLVE_NO_SYMLINKS)
-            .during(during)?;
-    let tree = clone_tree(terminal.slave.as_fd(), "", false).during(during)?;
-    attach_mount(tree.as_fd(), place.as_fd()).during(during)
-}
-
-fn user_mount(root: &SafeRoot, mount: &Mount, source: Option<OwnedFd>) -> Result<(), Failure> {
-    let describe = || match mount.kind {
-        MountKind::Bind => {
-            format!("error mounting \"{}\" to rootfs at \"{}\"", mount.source.display(), mount.target)
-        }
-        MountKind::Tmpfs => format!("error mounting \"tmpfs\" to rootfs at \"{}\"", mount.target),
-    };
-    refuse_proc(mount)?;
-    let target = |directory: bool| {
-        if directory { root.make_directory(&mount.target) } else { root.make_file(&mount.target) }
-    };
-    let mut attributes = 0;
-    for (wanted, bit) in [
-        (mount.readonly, MOUNT_ATTR_RDONLY),
-        (mount.noexec, MOUNT_ATTR_NOEXEC),
-        (mount.nosuid, MOUNT_ATTR_NOSUID),
-        (mount.nodev, MOUNT_ATTR_NODEV),
-    ] {
-        attributes |= if wanted { bit } else { 0 };
-    }
-    let (tree, target) = match source {
-        Some(tree) => {
-            let stat = sys::fstat(tree.as_fd()).during(describe)?;
-            (tree, target(stat.st_mode & libc::S_IFMT == libc::S_IFDIR).during(describe)?)
-        }
-        None => {
-            let tree = new_mount("tmpfs", &format!("source=tmpfs,{}", mount.data), 0).during(describe)?;
-            (tree, target(true).during(describe)?)
-        }
-    };
-    let (propagation, recursive) = propagation_flags(mount.propagation);
-    set_mount_attributes(tree.as_fd(), 0, propagation, recursive).during(describe)?;
-    if attributes != 0 {
-        set_mount_attributes(tree.as_fd(), attributes, 0, false).during(describe)?;
-    }
-    if mount.readonly && mount.readonly_below {
-        // As much as the kernel lets: what is read-only by now stays so.
-        let _ = set_mount_attributes(tree.as_fd(), MOUNT_ATTR_RDONLY, 0, true);
-    }
-    // The place was opened inside the root; a mount of /proc over it would show here.
-    if mount.target.starts_with("/proc") || !is_below_proc(root, &target) {
-        return attach_mount(tree.as_fd(), target.as_fd()).during(describe);
-    }
-    Err(Failure::new(SETUP, format!("{}: the target leads into /proc", describe())))
-}
-
-/// A volume on `/proc` itself, or on most of what is below, would defeat the
-/// masks.
-fn refuse_proc(mount: &Mount) -> Result<(), Failure> {
-    let target = crate::rootfs::lexical(&mount.target);
-    if target != "/proc" && !target.starts_with("/proc/") {
-        return Ok(());
-    }
-    if PROC_TARGETS.contains(&target.as_str()) {
-        return Ok(());
-    }
-    let source =
-        if mount.kind == MountKind::Tmpfs { "tmpfs".into() } else { mount.source.display().to_string() };
-    let why = if target == "/proc" { "it is not of type proc" } else { "it is inside /proc" };
-    Err(Failure::new(SETUP, format!("\"{source}\" cannot be mounted because {why}")))
-}
-
-fn is_below_proc(root: &SafeRoot, target: &OwnedFd) -> bool {
-    let _ = root;
-    const PROC_MAGIC: i64 = 0x9fa0;
-    sys::file_system_magic(target.as_fd()).is_ok_and(|magic| magic == PROC_MAGIC)
 }
 
 /// The path with `.`, `..` and doubled slashes worked out on paper.
@@ -446,7 +358,7 @@ fn mask(root: &SafeRoot, path: &str, dev: Option<&OwnedFd>) -> Result<(), Failur
     let Some(target) = existing(root, path).during(during)? else { return Ok(()) };
     let stat = sys::fstat(target.as_fd()).during(during)?;
     let cover = if stat.st_mode & libc::S_IFMT == libc::S_IFDIR {
-        new_mount("tmpfs", "nr_blocks=1,nr_inodes=1", MOUNT_ATTR_RDONLY)
+        new_mount("tmpfs", "source=tmpfs,nr_blocks=1,nr_inodes=1", MOUNT_ATTR_RDONLY)
     } else {
         null_mount(dev)
     };
@@ -525,7 +437,6 @@ pub(crate) fn open_null(root: &SafeRoot, flags: i32) -> io::Result<OwnedFd> {
     if stat.st_rdev != libc::makedev(1, 3) || stat.st_mode & libc::S_IFMT != libc::S_IFCHR {
         return Err(io::Error::other("/dev/null of the container is not the null device"));
     }
-    let _ = fd.as_raw_fd();
     Ok(fd)
 }
 
@@ -550,21 +461,5 @@ mod tests {
     fn sysctls_have_files() {
         assert_eq!(sysctl_path("net.ipv4.ip_forward"), "net/ipv4/ip_forward");
         assert_eq!(sysctl_path("net.ipv4.conf.eth0/100.forwarding"), "net/ipv4/conf/eth0.100/forwarding");
-    }
-
-    #[test]
-    fn nothing_goes_over_proc() {
-        let refused = |target: &str| {
-            let mount = Mount { source: "/vol".into(), target: target.into(), ..Mount::default() };
-            refuse_proc(&mount).err().map(|failure| failure.message)
-        };
-        assert_eq!(refused("/proc").unwrap(), "\"/vol\" cannot be mounted because it is not of type proc");
-        assert_eq!(
-            refused("/x/../proc/self").unwrap(),
-            "\"/vol\" cannot be mounted because it is inside /proc"
-        );
-        assert_eq!(refused("/proc/cpuinfo"), None);
-        assert_eq!(refused("/proc/sys/crypto/fips_enabled"), None);
-        assert_eq!(refused("/processor"), None);
     }
 }

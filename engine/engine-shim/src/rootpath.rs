@@ -9,11 +9,14 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::{Component, Path};
+use std::path::Path;
 
 use crate::sys;
 
 const INSIDE: u64 = sys::RESOLVE_IN_ROOT | sys::RESOLVE_NO_MAGICLINKS;
+/// How many missing entries and dangling links one path may lead through.
+const MAX_STEPS: u32 = 512;
+const NETWORK_FILES: [&str; 3] = ["/etc/hostname", "/etc/hosts", "/etc/resolv.conf"];
 
 /// A directory that nothing resolved through it can leave.
 #[derive(Debug)]
@@ -77,38 +80,74 @@ impl SafeRoot {
         Ok(bytes)
     }
 
-    /// Opens the directory `path`, making what is missing (mode 0755).
+    /// Opens the directory `path`, making what is missing (mode 0755), also behind a dangling link.
     pub fn make_directory(&self, path: impl AsRef<Path>) -> io::Result<OwnedFd> {
-        let path = inside(path.as_ref());
-        match self.open_file(path, libc::O_PATH | libc::O_DIRECTORY, 0) {
-            Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {}
-            done => return done,
-        }
-        let (parent, name) = split(path)?;
-        let parent = self.make_directory(parent)?;
-        match sys::mkdirat(parent.as_fd(), name, 0o755) {
-            Err(error) if error.raw_os_error() != Some(libc::EEXIST) => return Err(error),
-            _ => {}
-        }
-        // A dangling link in this place stays an error: we never make what it points at.
-        self.open_file(path, libc::O_PATH | libc::O_DIRECTORY, 0)
+        self.make(path.as_ref(), Entry::Directory, &mut 0)
     }
 
     /// A handle to the file `path`, made empty if missing, with its directories.
     pub fn make_file(&self, path: impl AsRef<Path>) -> io::Result<OwnedFd> {
-        let path = inside(path.as_ref());
-        match self.handle(path) {
+        self.make(path.as_ref(), Entry::File, &mut 0)
+    }
+
+    /// A handle on which `source` can be mounted, created if it is missing.
+    ///
+    /// Links are followed, unless one of the network's files in `/etc` is a link itself. Such a link usually leads into
+    /// `/run`, where a later mount would hide the file, and a build would leave a mount point in its layer.
+    pub fn make_mount_point(&self, path: &str, source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+        if sys::fstat(source)?.st_mode & libc::S_IFMT == libc::S_IFDIR {
+            self.make_directory(path)
+        } else if NETWORK_FILES.contains(&path) {
+            self.handle_nofollow(path).or_else(|_| self.make_file(path))
+        } else {
+            self.make_file(path)
+        }
+    }
+
+    fn make(&self, path: &Path, entry: Entry, steps: &mut u32) -> io::Result<OwnedFd> {
+        let path = inside(path);
+        let open = || match entry {
+            Entry::Directory => self.open_file(path, libc::O_PATH | libc::O_DIRECTORY, 0),
+            Entry::File => self.handle(path),
+        };
+        match open() {
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {}
             done => return done,
         }
-        let (parent, name) = split(path)?;
-        let parent = self.make_directory(parent)?;
-        let flags = libc::O_CREAT | libc::O_EXCL | libc::O_NOFOLLOW | libc::O_WRONLY;
-        match sys::openat2(parent.as_fd(), Path::new(name), flags, 0o644, INSIDE) {
-            Err(error) if error.raw_os_error() != Some(libc::EEXIST) => return Err(error),
-            _ => {}
+        *steps += 1;
+        if *steps > MAX_STEPS {
+            return Err(io::Error::from_raw_os_error(libc::ENAMETOOLONG));
         }
-        self.handle(path)
+        let parent = path.parent().unwrap_or(Path::new(""));
+        let directory = self.make(parent, Entry::Directory, steps)?;
+        // A path that ends in `..` exists by now.
+        let Some(name) = path.file_name() else { return open() };
+        match entry.create(directory.as_fd(), name) {
+            Err(error) if error.raw_os_error() == Some(libc::EEXIST) => {
+                // If it is not a link, another container has just created it.
+                if let Ok(link) = sys::readlinkat(directory.as_fd(), name) {
+                    return self.make(&parent.join(link), entry, steps);
+                }
+            }
+            created => created?,
+        }
+        open()
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Entry {
+    Directory,
+    File,
+}
+
+impl Entry {
+    fn create(self, directory: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
+        let flags = libc::O_CREAT | libc::O_EXCL | libc::O_NOFOLLOW | libc::O_WRONLY;
+        match self {
+            Self::Directory => sys::mkdirat(directory, name, 0o755),
+            Self::File => sys::openat2(directory, name, flags, 0o644, INSIDE).map(drop),
+        }
     }
 }
 
@@ -122,13 +161,6 @@ impl AsFd for SafeRoot {
 fn inside(path: &Path) -> &Path {
     let path = path.strip_prefix("/").unwrap_or(path);
     if path.as_os_str().is_empty() { Path::new(".") } else { path }
-}
-
-fn split(path: &Path) -> io::Result<(&Path, &OsStr)> {
-    match path.components().next_back() {
-        Some(Component::Normal(name)) => Ok((path.parent().unwrap_or(Path::new("")), name)),
-        _ => Err(io::Error::from_raw_os_error(libc::ENOENT)),
-    }
 }
 
 #[cfg(test)]
@@ -153,7 +185,8 @@ mod tests {
         for path in ["absolute", "relative", "../canary", "/../../canary"] {
             assert!(root.read(path, 100).is_err(), "{path}");
         }
-        assert!(root.make_file("relative").is_err());
+        root.make_file("relative").unwrap();
+        assert_eq!(std::fs::read(dir.path().join("root/canary")).unwrap(), b"");
         root.make_directory("../../a/b").unwrap();
         assert!(dir.path().join("root/a/b").is_dir());
         assert!(!dir.path().join("a").exists());
@@ -163,9 +196,20 @@ mod tests {
     fn nothing_is_made_through_a_link_to_the_outside() {
         let (dir, root) = root();
         symlink(dir.path(), dir.path().join("root/out")).unwrap();
-        // The link's target is looked up inside the root, where it does not exist.
-        assert!(root.make_file("out/new").is_err());
+        root.make_file("out/new").unwrap();
+        assert!(dir.path().join("root").join(inside(dir.path())).join("new").is_file());
         assert!(!dir.path().join("new").exists());
+    }
+
+    #[test]
+    fn endless_paths_are_errors() {
+        let (dir, root) = root();
+        symlink("missing/../circle", dir.path().join("root/circle")).unwrap();
+        assert_eq!(root.make_directory("circle").unwrap_err().raw_os_error(), Some(libc::ELOOP));
+        assert_eq!(
+            root.make_directory("d/".repeat(600)).unwrap_err().raw_os_error(),
+            Some(libc::ENAMETOOLONG)
+        );
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::connection::{BACKLOG, Connection, StreamOf};
 use crate::launch::Prepared;
 use crate::log::{LogWriter, Stream};
 use crate::pod::PodOptions;
-use crate::session::{Output, Session};
+use crate::session::{Linger, Output, Session};
 use crate::spec::{ExecSpec, Spec, Stdin};
 use crate::status;
 use crate::sys::{self, PollFd};
@@ -251,7 +251,8 @@ impl Server {
             if self.sessions[index].is_running() || self.sessions[index].exit.is_some() {
                 continue;
             }
-            if self.drain(index) {
+            self.sessions[index].check_group();
+            if !self.sessions[index].is_lingering() && self.drain(index) {
                 self.conclude(index);
             }
         }
@@ -282,6 +283,9 @@ impl Server {
         if index == 0 {
             status::write_exit(&exit);
             self.linger_until = Some(Instant::now() + LINGER);
+            for session in &mut self.sessions {
+                session.linger = Linger::No;
+            }
         }
         let id = self.sessions[index].id.clone();
         for connection in &mut self.connections {
@@ -333,7 +337,11 @@ impl Server {
             return;
         };
         if self.pod.is_some() && !session.id.is_empty() {
-            let _ = session.kill_group();
+            // What a finished command has left in the background keeps running.
+            session.linger = Linger::No;
+            if session.is_running() {
+                let _ = session.kill_group();
+            }
         }
         if stream.stdin && session.stdin_once {
             session.end_stdin();
@@ -398,8 +406,8 @@ impl Server {
             Request::Resize { exec, rows, columns } => {
                 done(self.session(&exec).map(|session| session.resize(rows, columns)))
             }
-            Request::Signal { exec: exec @ Some(_), signal: libc::SIGKILL } if self.pod.is_some() => {
-                done(self.session(&exec).map(Session::kill_group))
+            Request::Signal { exec: Some(id), signal: libc::SIGKILL } if self.pod.is_some() => {
+                done(self.sessions.iter_mut().find(|session| session.id == id).map(Session::kill_group))
             }
             Request::Signal { exec, signal } => {
                 done(self.session(&exec).map(|session| session.signal(signal)))
@@ -458,7 +466,9 @@ impl Server {
         }
         match crate::exec::start(&self.spec, self.container.pid, exec) {
             Ok((pid, ends)) => {
-                self.sessions.push(Session::new(exec.id.clone(), pid, ends, None, true));
+                let mut session = Session::new(exec.id.clone(), pid, ends, None, true);
+                session.linger = if self.pod.is_some() { Linger::UntilClosed } else { Linger::Briefly };
+                self.sessions.push(session);
                 self.reply(index, &Reply::Started { pid });
                 if stdin || stdout || stderr {
                     let session = exec.id.clone();

@@ -19,6 +19,18 @@ const PIPE: usize = 64 * 1024;
 const LARGE_PIPE: i32 = 512 * 1024;
 /// How long a terminal may hold back its last output after the program's end.
 const TERMINAL_GRACE: Duration = Duration::from_millis(250);
+/// How long dockerd waits for the output of an exec session's children.
+const CHILDREN_GRACE: Duration = Duration::from_secs(2);
+
+/// How long a session without a terminal outlasts its process, while other processes hold its output open.
+#[derive(Clone, Copy)]
+pub(crate) enum Linger {
+    No,
+    /// As with dockerd, so that `docker exec sh -c 'server &'` returns.
+    Briefly,
+    /// As with containerd.
+    UntilClosed,
+}
 
 pub(crate) struct Session {
     /// Empty for the container's own program.
@@ -33,6 +45,9 @@ pub(crate) struct Session {
     /// The pipes that were enlarged.
     enlarged: [bool; 2],
     ended: Option<(i32, Instant)>,
+    pub linger: Linger,
+    /// False once its process group was found empty: the number may then be reused.
+    has_group: bool,
     pub exit: Option<Exit>,
 }
 
@@ -57,6 +72,8 @@ impl Session {
             log,
             enlarged: [false; 2],
             ended: None,
+            linger: Linger::No,
+            has_group: true,
             exit: None,
         }
     }
@@ -164,6 +181,22 @@ impl Session {
         self.ended.map(|(status, _)| status)
     }
 
+    /// Whether its process has ended, and it waits for the output of others.
+    pub(crate) fn is_lingering(&self) -> bool {
+        let Some((_, ended_at)) = self.ended else { return false };
+        let has_open_pipe = self.ends.stdout.is_some() || self.ends.stderr.is_some();
+        match self.linger {
+            Linger::No => false,
+            Linger::Briefly => has_open_pipe && ended_at.elapsed() < CHILDREN_GRACE,
+            Linger::UntilClosed => has_open_pipe,
+        }
+    }
+
+    /// To be called often between the end of the process and that of the session.
+    pub(crate) fn check_group(&mut self) {
+        self.has_group = self.has_group && sys::kill(-self.pid, 0).is_ok();
+    }
+
     /// Ended, and may a stream that is empty now be taken as finished?
     pub(crate) fn drained_when_empty(&self) -> bool {
         self.ended.is_some_and(|(_, at)| self.ends.master.is_none() || at.elapsed() > TERMINAL_GRACE)
@@ -175,6 +208,7 @@ impl Session {
         self.close(Stream::Stderr);
         self.ends = Ends::default();
         self.stdin_queue = VecDeque::new();
+        self.has_group = false;
         self.exit = Some(exit);
     }
 
@@ -195,8 +229,9 @@ impl Session {
     }
 
     /// Kills the process with those that it started; it leads their process group.
-    pub(crate) fn kill_group(&self) -> io::Result<()> {
-        if self.is_running() { sys::kill(-self.pid, libc::SIGKILL) } else { Ok(()) }
+    pub(crate) fn kill_group(&mut self) -> io::Result<()> {
+        self.linger = Linger::No;
+        if self.has_group { sys::kill(-self.pid, libc::SIGKILL) } else { Ok(()) }
     }
 
     pub(crate) fn reopen_log(&mut self) -> io::Result<()> {

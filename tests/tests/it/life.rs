@@ -15,6 +15,7 @@ fn a_machine_is_made_used_stopped_started_and_removed() -> Result<()> {
     ensure!(here.try_rmachine(&["ssh", "worker1", "exit 7"])?.code == Some(7));
     ensure!(here.rmachine(&["ssh", "worker1", "echo $USER"])?.trim() == "core");
     build_with_todays_client(&here, "worker1")?;
+    here.as_root("worker1", include_str!("../../nesting/busybox.sh"))?;
 
     here.rmachine(&["stop", "worker1"])?;
     ensure!(here.rmachine(&["status", "worker1"])?.trim() == "Stopped");

@@ -29,7 +29,12 @@ pub(crate) async fn exec_sync(cri: &Arc<Cri>, request: ExecSyncRequest) -> Resul
     }
     // It may end by itself in this moment.
     let _ = program.signal(Some(&id), engine_core::signal::KILL).await;
-    let _ = timeout(KILL_TIMEOUT, collecting).await;
+    // If only a child in the background was left, the command's own result stands.
+    if let Ok(Ok(response)) = timeout(KILL_TIMEOUT, collecting).await
+        && response.exit_code != 128 + engine_core::signal::KILL
+    {
+        return Ok(response);
+    }
     Err(Status::new(
         Code::DeadlineExceeded,
         format!("the command did not end within {seconds} s, and was killed"),

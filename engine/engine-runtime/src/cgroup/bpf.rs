@@ -39,7 +39,8 @@ fn standard() -> Vec<DeviceRule> {
     let node = |major, minor| DeviceRule { kind: 'c', major: Some(major), minor, access: "rwm".into() };
     let mut rules = vec![any('c'), any('b'), node(136, None)];
     rules.extend(
-        [(1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0), (5, 1), (5, 2)].map(|(a, b)| node(a, Some(b))),
+        [(1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0), (5, 1), (5, 2), (10, 200)]
+            .map(|(a, b)| node(a, Some(b))),
     );
     rules
 }

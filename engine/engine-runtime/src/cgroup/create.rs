@@ -15,9 +15,9 @@ use crate::error::{At, RuntimeError};
 
 const CONTROLLERS: [&str; 5] = ["memory", "pids", "cpu", "cpuset", "io"];
 
-/// Allowed in every container: the nodes of its `/dev`, terminals, and making
-/// nodes of any kind (not using them).
-const STANDARD_DEVICES: [&str; 11] = [
+/// Allowed in every container: the nodes of its `/dev`, terminals, `/dev/net/tun` (which VPN images
+/// create themselves), and making nodes of any kind (not using them).
+const STANDARD_DEVICES: [&str; 12] = [
     "c *:* m",
     "b *:* m",
     "c 1:3 rwm",
@@ -28,6 +28,7 @@ const STANDARD_DEVICES: [&str; 11] = [
     "c 5:0 rwm",
     "c 5:1 rwm",
     "c 5:2 rwm",
+    "c 10:200 rwm",
     "c 136:* rwm",
 ];
 

@@ -3,7 +3,8 @@
 use std::ffi::{CStr, OsStr, c_long};
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 
 use super::{c_string, check, owned};
 
@@ -73,6 +74,16 @@ pub fn symlinkat(to: &str, dir: BorrowedFd<'_>, name: &str) -> io::Result<()> {
     let (to, name) = (c_string(to)?, c_string(name)?);
     // SAFETY: both outlive the call.
     check(c_long::from(unsafe { libc::symlinkat(to.as_ptr(), dir.as_raw_fd(), name.as_ptr()) })).map(drop)
+}
+
+pub(crate) fn readlinkat(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<PathBuf> {
+    let name = c_string(name)?;
+    let mut buffer = vec![0u8; libc::PATH_MAX as usize];
+    // SAFETY: name outlives the call; pointer and length belong to `buffer`.
+    let length =
+        unsafe { libc::readlinkat(dir.as_raw_fd(), name.as_ptr(), buffer.as_mut_ptr().cast(), buffer.len()) };
+    buffer.truncate(check(length as c_long)? as usize);
+    Ok(OsStr::from_bytes(&buffer).into())
 }
 
 pub fn chownat(dir: BorrowedFd<'_>, name: &str, uid: u32, gid: u32) -> io::Result<()> {

@@ -79,6 +79,13 @@ pub fn reap() -> Option<(i32, i32)> {
     (pid > 0).then_some((pid, status))
 }
 
+/// Kills a child and reaps it.
+pub(crate) fn kill_and_reap(pid: i32) -> io::Result<()> {
+    kill(pid, libc::SIGKILL)?;
+    // SAFETY: no pointers but null.
+    check(c_long::from(unsafe { libc::waitpid(pid, std::ptr::null_mut(), 0) })).map(drop)
+}
+
 pub fn set_hostname(name: &str) -> io::Result<()> {
     // SAFETY: pointer and length belong to `name`.
     check(c_long::from(unsafe { libc::sethostname(name.as_ptr().cast(), name.len()) })).map(drop)

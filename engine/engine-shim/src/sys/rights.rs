@@ -3,7 +3,7 @@
 use std::ffi::c_long;
 use std::io;
 
-use super::check;
+use super::{c_string, check};
 
 pub fn set_groups(groups: &[u32]) -> io::Result<()> {
     // SAFETY: pointer and length belong to `groups`.
@@ -62,6 +62,18 @@ pub fn load_seccomp(program: &[libc::sock_filter]) -> io::Result<()> {
 pub fn get_capabilities(header: &[u32; 2], data: &mut [u32; 6]) -> io::Result<()> {
     // SAFETY: both arrays have the layout of version 3.
     check(unsafe { libc::syscall(libc::SYS_capget, header.as_ptr(), data.as_mut_ptr()) }).map(drop)
+}
+
+/// Joins the session keyring of this name, which is created if necessary, and lets root find it again.
+pub(crate) fn join_session_keyring(name: &str) -> io::Result<()> {
+    /// Everything for its possessor; view, read, search and link for its owner.
+    const PERMISSIONS: c_long = 0x3f1b_0000;
+    let name = c_string(name)?;
+    // SAFETY: name outlives the call.
+    let keyring =
+        check(unsafe { libc::syscall(libc::SYS_keyctl, libc::KEYCTL_JOIN_SESSION_KEYRING, name.as_ptr()) })?;
+    // SAFETY: no pointers.
+    check(unsafe { libc::syscall(libc::SYS_keyctl, libc::KEYCTL_SETPERM, keyring, PERMISSIONS) }).map(drop)
 }
 
 /// Does this process run as user 0?

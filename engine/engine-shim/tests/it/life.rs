@@ -304,3 +304,29 @@ async fn many_cycles_leave_nothing() {
     }
     assert!(rig.runtime.list().unwrap().is_empty());
 }
+
+#[tokio::test]
+async fn a_container_and_its_exec_sessions_share_a_keyring_of_their_own() {
+    let Some(rig) = rig() else { return };
+    let mut spec = rig.spec(&["sleep", "100"]);
+    // Other tests number their containers alike.
+    spec.id = format!("keys-{}-end", std::process::id());
+    spec.masked_paths.clear();
+    // This user sees only the keys that the process possesses.
+    spec.process.user = "web".into();
+    let container = rig.prepare(&mut spec).await.unwrap();
+    container.start().await.unwrap();
+    let serials = |keys: String| -> Vec<String> {
+        keys.lines().filter(|line| line.contains(&spec.id)).map(|line| line[..8].to_owned()).collect()
+    };
+    let of_container = serials(std::fs::read_to_string("/proc/keys").unwrap());
+    let process = Process { args: vec!["cat".into(), "/proc/keys".into()], ..spec.process.clone() };
+    let exec = ExecSpec { id: "a".into(), process, stdin: false };
+    let (_, stream) = container.exec(exec, Streams::OUTPUT).await.unwrap();
+    let of_exec = serials(collect(&mut stream.unwrap().output).await.out());
+    container.signal(None, libc::SIGKILL).await.unwrap();
+    container.wait().await;
+    rig.runtime.remove(container.id()).await.unwrap();
+    assert_eq!(of_container.len(), 1);
+    assert_eq!(of_exec, of_container);
+}

@@ -44,6 +44,21 @@ fn docker_build_gives_an_image_and_transfers_only_changes() {
 }
 
 #[test]
+fn steps_run_where_mount_points_are_dangling_links() {
+    let Some(user) = Workstation::start(&[]) else { return };
+    user.must(
+        "mkdir -p links/etc; ln -s ../run/resolve/stub links/etc/resolv.conf; ln -s /srv/cache links/cache",
+    );
+    user.write(
+        "Dockerfile",
+        "FROM busybox\nCOPY links /\nRUN --mount=type=cache,target=/cache touch /srv/cache/a && cat /etc/resolv.conf\n",
+    );
+    user.must(
+        "docker build -o out . && test -L out/etc/resolv.conf && test ! -e out/run && test ! -e out/srv",
+    );
+}
+
+#[test]
 fn errors_show_the_line_and_refusals_name_the_feature() {
     let Some(user) = Workstation::start(&[]) else { return };
     user.write("Dockerfile", "FROM busybox\nRUN echo größe; \\\n  exit 7\n");

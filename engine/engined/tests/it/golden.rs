@@ -27,6 +27,8 @@ const SUITES: Transcript = Transcript { script: "suites", expected: "suites.expe
 const LIVES: Transcript = Transcript { script: "lives", expected: "lives.expected", ours: "lives.ours" };
 /// Of Dockerfiles and contexts.
 const BUILDS: Transcript = Transcript { script: "builds", expected: "builds.expected", ours: "builds.ours" };
+/// Of odd images, mounts, devices and users, with which runc starts a container or an exec session.
+const STARTS: Transcript = Transcript { script: "starts", expected: "starts.expected", ours: "starts.ours" };
 /// Of requests without one.
 const WIRE: Transcript = Transcript { script: "wire", expected: "wire.expected", ours: "wire.ours" };
 
@@ -152,6 +154,11 @@ fn events_and_lives_are_as_dockerds() {
 #[test]
 fn dockerfiles_are_built_as_dockerd_does() {
     compare(&BUILDS, &perform_there);
+}
+
+#[test]
+fn containers_start_as_under_runc() {
+    compare(&STARTS, &perform_there);
 }
 
 /// In the engine's directory, because some lines leave files behind.

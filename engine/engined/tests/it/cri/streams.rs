@@ -89,6 +89,12 @@ fn exec_sync_returns_limited_output_and_leaves_no_process_after_its_timeout() {
 
     assert!(exec_sync(&node, &id, "sleep 4321; true", 1).unwrap_err().is(Code::DeadlineExceeded));
     assert!(!runs(&node, &id, "sleep 4321"));
+    let late = exec_sync(&node, &id, "(sleep 2.2; echo late) & exit 3", 0).unwrap();
+    assert_eq!((late.stdout, late.exit_code), (b"late\n".into(), 3));
+    assert_eq!(exec_sync(&node, &id, "sleep 4322 & exit 4", 2).unwrap().exit_code, 4);
+    test_kit::eventually("the probe's child is killed", std::time::Duration::from_secs(30), || {
+        !runs(&node, &id, "sleep 4322")
+    });
     let missing = ExecSyncRequest { container_id: id.clone(), cmd: vec!["nosuch".into()], timeout: 0 };
     assert!(node.call::<()>("ExecSync", &missing).unwrap_err().message.contains("not found in $PATH"));
     node.stop(&id, 0);

@@ -1,0 +1,62 @@
+//! Which cgroups a container's processes join and see. The engine creates and limits them.
+
+use std::os::fd::AsFd;
+use std::path::{Component, Path, PathBuf};
+
+use crate::failure::{During, Failure};
+use crate::spec::{Cgroup, Namespace, Spec};
+use crate::sys::{self, CloneRequest};
+
+/// Forks into a directory of the unified hierarchy, with new namespaces. `Ok(None)` in the child.
+pub(crate) fn fork_into(dir: Option<&Path>, namespaces: i32) -> Result<Option<i32>, Failure> {
+    let open = |dir: &Path| {
+        sys::openat2(sys::CWD, dir, libc::O_RDONLY | libc::O_DIRECTORY, 0, 0)
+            .during(|| format!("opening {}", dir.display()))
+    };
+    let cgroup = dir.map(open).transpose()?;
+    sys::clone3(&CloneRequest { namespaces, cgroup: cgroup.as_ref().map(AsFd::as_fd) })
+        .during(|| "clone3".into())
+}
+
+/// Forks into a running container's cgroup, or else into that of its first process.
+///
+/// A cgroup takes no process once it has enabled controllers for its children, as systemd, dockerd and buildkitd do.
+pub(crate) fn fork_beside(cgroup: &Cgroup, first_process: i32) -> Result<Option<i32>, Failure> {
+    fork_into(cgroup.v2.as_deref(), 0).or_else(|failure| {
+        let listing = std::fs::read_to_string(format!("/proc/{first_process}/cgroup")).unwrap_or_default();
+        fork_into(Some(&listed_directory(cgroup, &listing).ok_or(failure)?), 0)
+    })
+}
+
+/// A single-threaded process that moves itself through `tasks` skips the kernel's global lock, which costs ten
+/// milliseconds by `cgroup.procs`.
+pub(crate) fn join_v1(cgroup: &Cgroup) -> Result<(), Failure> {
+    for dir in &cgroup.v1 {
+        let file = dir.join("tasks");
+        std::fs::write(&file, "0").during(|| format!("joining {}", file.display()))?;
+    }
+    Ok(())
+}
+
+/// The directories for the container's `/sys/fs/cgroup`: its own, those of v1 first.
+///
+/// On v2 without a cgroup namespace it is the whole hierarchy, in which programs look up `/proc/self/cgroup`.
+pub(crate) fn shown(spec: &Spec) -> Vec<&Path> {
+    let Cgroup { v1, v2, path, .. } = &spec.cgroup;
+    if v1.is_empty() && spec.namespaces.cgroup == Namespace::Host {
+        return v2.iter().filter_map(|dir| hierarchy_root(dir, path)).collect();
+    }
+    v1.iter().chain(v2).map(PathBuf::as_path).collect()
+}
+
+/// Where the hierarchy is mounted in which `dir` is the cgroup `path`.
+pub(crate) fn hierarchy_root<'a>(dir: &'a Path, path: &str) -> Option<&'a Path> {
+    let depth = Path::new(path).components().filter(|part| matches!(part, Component::Normal(_))).count();
+    dir.ancestors().nth(depth)
+}
+
+/// The directory in the unified hierarchy that the text of `/proc/PID/cgroup` names.
+fn listed_directory(cgroup: &Cgroup, listing: &str) -> Option<PathBuf> {
+    let path = listing.lines().find_map(|line| line.strip_prefix("0::/"))?;
+    Some(hierarchy_root(cgroup.v2.as_ref()?, &cgroup.path)?.join(path))
+}
