@@ -1,157 +1,132 @@
 //! What the arguments of `sh` and `bash` request.
 
-/// A call that can be obeyed.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+use shell_core::options::{self, Flag, Options, SET, SHOPT};
+use shell_core::{Bytes, Error};
+
+pub(crate) const HELP: &str = "\
+usage: bash [OPTIONS] [SCRIPT [ARGS…]]
+       bash [OPTIONS] -c COMMAND [NAME [ARGS…]]
+       bash [OPTIONS] -s [ARGS…]
+options: -i, -l or --login, --norc, --noprofile, --rcfile FILE, --noediting, --posix, --verbose,
+         -O NAME as for `shopt`, -o NAME or a letter as for `set` (+ instead of - turns it off),
+         --help, --version
+";
+
+/// A valid command line.
+#[derive(Default)]
 pub(crate) struct Call {
     pub(crate) work: Work,
     /// `$0`.
-    pub(crate) name: String,
-    /// It was started under the name `sh`.
-    pub(crate) is_sh: bool,
+    pub(crate) name: Bytes,
     /// `$1` and so on.
-    pub(crate) args: Vec<String>,
-    /// Names as of `set -o`.
-    pub(crate) on: Vec<String>,
-    pub(crate) off: Vec<String>,
-    /// Names as of `shopt`.
-    pub(crate) shopt_on: Vec<String>,
-    pub(crate) shopt_off: Vec<String>,
-    /// It is asked to be interactive, or a login's: both have settings.
-    pub(crate) interactive: bool,
-    pub(crate) login: bool,
-    /// Its settings are not to be read.
-    pub(crate) bare: bool,
-    /// Read instead of the settings of interactive shells.
-    pub(crate) rc_file: Option<String>,
+    pub(crate) arguments: Vec<Bytes>,
+    pub(crate) options: Options,
+    pub(crate) skips_profile: bool,
+    pub(crate) skips_rc: bool,
+    pub(crate) skips_editor: bool,
+    /// Read instead of `~/.bashrc`.
+    pub(crate) rc_file: Option<Bytes>,
 }
 
 /// What is to be run.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) enum Work {
     /// Lines from a terminal or standard input.
     #[default]
     Session,
-    /// The text behind `-c`.
-    Command(String),
+    /// The text after `-c`.
+    Command(Bytes),
     /// A file.
-    Script(String),
-    /// Print the usage.
+    Script(Bytes),
     Help,
-    /// Print the version.
     Version,
 }
 
-/// What is wrong with the arguments, in bash's words.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum UsageError {
-    #[error("{0}: invalid option")]
-    Unknown(String),
-    #[error("{0}: option requires an argument")]
-    Incomplete(String),
-}
-
-/// Letters of `set`, and its names for them.
-const LETTERS: &[(char, &str)] = &[
-    ('a', "allexport"),
-    ('b', "notify"),
-    ('e', "errexit"),
-    ('f', "noglob"),
-    ('h', "hashall"),
-    ('k', "keyword"),
-    ('m', "monitor"),
-    ('n', "noexec"),
-    ('p', "privileged"),
-    ('t', "onecmd"),
-    ('u', "nounset"),
-    ('v', "verbose"),
-    ('x', "xtrace"),
-    ('B', "braceexpand"),
-    ('C', "noclobber"),
-    ('E', "errtrace"),
-    ('H', "histexpand"),
-    ('P', "physical"),
-    ('T', "functrace"),
-];
-
 impl Call {
-    /// Reads the words of a command line, the shell's own name first.
-    pub(crate) fn read(words: &[String]) -> Result<Self, UsageError> {
-        let own = words.first().cloned().unwrap_or_default();
-        let is_sh = own.trim_start_matches('-').rsplit('/').next() == Some("sh");
-        let mut call = Self { login: own.starts_with('-'), is_sh, name: own, ..Self::default() };
-        let (mut command, mut from_input) = (false, false);
-        let mut rest = words.iter().skip(1).peekable();
-        while let Some(word) = rest.next_if(|word| word.len() > 1 && word.starts_with(['-', '+'])) {
-            let mut value = || rest.next().cloned().ok_or_else(|| UsageError::Incomplete(word.clone()));
-            match word.as_str() {
-                "--" => break,
-                "--help" => return Ok(Self { work: Work::Help, ..call }),
-                "--version" => return Ok(Self { work: Work::Version, ..call }),
-                "--noediting" => {}
-                "--norc" | "--noprofile" => call.bare = true,
-                "--posix" => call.on.push("posix".to_owned()),
-                "--verbose" => call.on.push("verbose".to_owned()),
-                "--login" => call.login = true,
-                "--rcfile" | "--init-file" => call.rc_file = Some(value()?),
-                long if long.starts_with("--") => return Err(UsageError::Unknown(long.to_owned())),
-                letters => {
-                    let set = letters.starts_with('-');
-                    for letter in letters.chars().skip(1) {
-                        match letter {
-                            'c' if set => command = true,
-                            'i' if set => call.interactive = true,
-                            'l' if set => call.login = true,
-                            's' if set => from_input = true,
-                            'o' => call.options(set).push(value()?),
-                            'O' if set => call.shopt_on.push(value()?),
-                            'O' => call.shopt_off.push(value()?),
-                            letter => {
-                                let known = LETTERS.iter().find(|(known, _)| *known == letter);
-                                let (_, name) = known.ok_or_else(|| UsageError::Unknown(word.clone()))?;
-                                call.options(set).push((*name).to_owned());
-                            }
-                        }
-                    }
-                }
+    /// Reads the words that follow the shell's own name.
+    pub(crate) fn read(own: &[u8], mut words: &[Bytes]) -> Result<Self, Error> {
+        let mut call = Self { name: own.to_vec(), ..Self::default() };
+        call.options.set(Flag::Login, own.starts_with(b"-"));
+        call.options.set(Flag::Posix, matches!(own, b"sh" | b"-sh") || own.ends_with(b"/sh"));
+        while let [word, rest @ ..] = words
+            && let [sign @ (b'-' | b'+'), letters @ ..] = &word[..]
+        {
+            words = rest;
+            match &word[..] {
+                b"-" | b"--" => break,
+                b"--help" => return Ok(Self { work: Work::Help, ..call }),
+                b"--version" => return Ok(Self { work: Work::Version, ..call }),
+                b"--noediting" => call.skips_editor = true,
+                b"--noprofile" => call.skips_profile = true,
+                b"--norc" => call.skips_rc = true,
+                b"--posix" => call.options.set(Flag::Posix, true),
+                b"--verbose" => call.options.set(Flag::Verbose, true),
+                b"--login" => call.options.set(Flag::Login, true),
+                b"--rcfile" | b"--init-file" => call.rc_file = Some(value(word, &mut words)?),
+                [_, b'-', ..] => return Err(Error::about(word, "invalid option")),
+                _ => letters.iter().try_for_each(|&letter| call.read_letter([*sign, letter], &mut words))?,
             }
         }
-        // A lone dash ends the options too.
-        rest.next_if(|word| *word == "-");
-        if command {
-            let text = rest.next().ok_or_else(|| UsageError::Incomplete("-c".to_owned()))?;
-            call.work = Work::Command(text.clone());
-            call.name = rest.next().cloned().unwrap_or(call.name);
-        } else if let Some(script) = rest.next_if(|_| !from_input) {
+        if call.options.is_on(Flag::CommandText) {
+            call.work = Work::Command(value(b"-c", &mut words)?);
+            call.name = words.split_off_first().cloned().unwrap_or(call.name);
+        } else if !call.options.is_on(Flag::StandardInput)
+            && let Some(script) = words.split_off_first()
+        {
             call.name.clone_from(script);
             call.work = Work::Script(script.clone());
+        } else {
+            call.options.set(Flag::StandardInput, true);
         }
-        call.args = rest.cloned().collect();
+        call.arguments = words.to_vec();
         Ok(call)
     }
 
-    fn options(&mut self, set: bool) -> &mut Vec<String> {
-        if set { &mut self.on } else { &mut self.off }
+    fn read_letter(&mut self, option: [u8; 2], words: &mut &[Bytes]) -> Result<(), Error> {
+        let on = option[0] == b'-';
+        match option[1] {
+            b'c' => self.options.set(Flag::CommandText, true),
+            b'i' => self.options.set(Flag::Interactive, on),
+            b'l' => self.options.set(Flag::Login, true),
+            b's' => self.options.set(Flag::StandardInput, true),
+            b'o' => self.options.set_named(SET, &value(&option, words)?, on)?,
+            b'O' => self.options.set_named(SHOPT, &value(&option, words)?, on)?,
+            letter => {
+                let name =
+                    options::name_of_letter(letter).ok_or_else(|| Error::about(option, "invalid option"))?;
+                self.options.set_named(SET, name.as_bytes(), on)?;
+            }
+        }
+        Ok(())
     }
+}
+
+fn value(option: &[u8], words: &mut &[Bytes]) -> Result<Bytes, Error> {
+    words.split_off_first().cloned().ok_or_else(|| Error::about(option, "option requires an argument"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(line: &str) -> Result<Call, UsageError> {
-        Call::read(&line.split(' ').map(str::to_owned).collect::<Vec<_>>())
+    fn read(line: &str) -> Result<Call, String> {
+        let words: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
+        Call::read(&words[0], &words[1..]).map_err(|error| error.message)
     }
 
     #[test]
     fn commands_and_scripts_have_their_names_and_arguments() {
-        let call = read("sh -euo pipefail -c text zero one").expect("it is plain");
+        let call = read("sh -euo pipefail -c text zero one").expect("it is valid");
         assert_eq!(call.work, Work::Command("text".into()));
-        assert_eq!((call.name.as_str(), call.args), ("zero", vec!["one".to_owned()]));
-        assert_eq!(call.on, ["errexit", "nounset", "pipefail"]);
-        let call = read("bash +x -O extglob -- /opt/run -a").expect("it is plain");
-        assert_eq!(call.work, Work::Script("/opt/run".into()));
-        assert_eq!((call.name.as_str(), call.args), ("/opt/run", vec!["-a".to_owned()]));
-        assert_eq!((call.off, call.shopt_on), (vec!["xtrace".to_owned()], vec!["extglob".to_owned()]));
+        assert_eq!((call.name, call.arguments), ("zero".into(), vec!["one".into()]));
+        assert!(
+            [Flag::ErrExit, Flag::NoUnset, Flag::PipeFail, Flag::Posix]
+                .iter()
+                .all(|&it| call.options.is_on(it))
+        );
+        let call = read("bash +B -O extglob -- /opt/run -a").expect("it is valid");
+        assert_eq!((call.work, call.arguments), (Work::Script("/opt/run".into()), vec!["-a".into()]));
+        assert!(call.options.is_on(Flag::ExtGlob) && !call.options.is_on(Flag::BraceExpand));
     }
 
     #[test]
@@ -159,17 +134,14 @@ mod tests {
         for line in ["bash", "-bash", "bash -l", "bash -i --norc", "bash -s a", "bash --rcfile f", "sh -"] {
             assert_eq!(read(line).map(|call| call.work), Ok(Work::Session), "{line}");
         }
-        assert_eq!(read("bash -s a b").map(|call| call.args), Ok(vec!["a".to_owned(), "b".to_owned()]));
-        assert!(read("-bash").is_ok_and(|call| call.login && !call.interactive));
-        let call = read("bash -lc text").expect("it is plain");
-        assert!(call.login && call.work == Work::Command("text".into()));
+        assert_eq!(read("bash -s - a").map(|call| call.arguments), Ok(vec!["a".into()]));
+        assert!(read("-bash").is_ok_and(|call| call.options.is_on(Flag::Login)));
     }
 
     #[test]
     fn what_is_wrong_is_named() {
-        assert_eq!(read("bash --foo"), Err(UsageError::Unknown("--foo".into())));
-        assert_eq!(read("bash -eZ"), Err(UsageError::Unknown("-eZ".into())));
-        assert_eq!(read("sh -c"), Err(UsageError::Incomplete("-c".into())));
-        assert_eq!(read("sh -o"), Err(UsageError::Incomplete("-o".into())));
+        assert_eq!(read("bash --foo").err().as_deref(), Some("--foo: invalid option"));
+        assert_eq!(read("bash -eZ").err().as_deref(), Some("-Z: invalid option"));
+        assert_eq!(read("sh -c").err().as_deref(), Some("-c: option requires an argument"));
     }
 }

@@ -180,3 +180,8 @@ pub fn brackets_length(text: &[u8]) -> Option<usize> {
         };
     }
 }
+
+/// The test for a class such as `alpha`, for other kinds of patterns that have `[[:alpha:]]`.
+pub fn character_class(name: &[u8]) -> Option<fn(char) -> bool> {
+    set::class(name)
+}

@@ -31,6 +31,7 @@ const PURE: &[&str] = &[
     "machine-core",
     "machine-types",
     "metrics-api",
+    "shell-core",
     "swarm-api",
     "swarm-core",
     "unit-file",

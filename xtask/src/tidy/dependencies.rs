@@ -26,13 +26,10 @@ const LICENSES: &[&str] = &[
 
 /// Crates that are compiled in several versions, by who holds the older one back.
 const DUPLICATES: &[(&str, &str)] = &[
-    ("brush", "darling darling_core darling_macro fancy-regex bit-set itertools uucore uucore_procs"),
+    ("proptest, prost and uu_grep", "bit-set itertools uucore uucore_procs"),
     ("cgroups-rs", "nix thiserror thiserror-impl"),
     ("openraft", "block-buffer cpufeatures crypto-common digest generic-array sha2"),
-    (
-        "tonic and protox",
-        "base64 foldhash hashbrown logos logos-codegen logos-derive prettyplease unicode-width",
-    ),
+    ("tonic and protox", "base64 foldhash hashbrown logos logos-codegen logos-derive unicode-width"),
     ("rcgen and x509-parser", "bit-vec nom num-bigint syn synstructure"),
     ("ring, imbl and turmoil", "getrandom rand rand_chacha rand_core"),
     ("smoltcp, fatfs and postcard", "bitflags defmt embedded-io"),

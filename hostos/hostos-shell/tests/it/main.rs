@@ -1,4 +1,5 @@
 //! The shell as a program, compared with this workstation's bash.
 
+mod differences;
 mod session;
 mod shell;

@@ -186,3 +186,28 @@ fn a_terminal_edits_remembers_and_completes() {
     }
     assert_eq!(terminal.child.wait().expect("it is our child").code(), Some(5));
 }
+
+#[test]
+fn a_job_stops_and_continues() {
+    let mut terminal = Terminal::start();
+    terminal.wait_for_prompt();
+    terminal.press("/bin/sh -c 'echo started; read line; echo got $line; exit 3'\r");
+    terminal.shows("started");
+    terminal.press("\x1a");
+    terminal.until("stopped job", |screen| screen.contains("[1]+  Stopped"));
+    terminal.wait_for_prompt();
+    terminal.press("fg; echo ended $?\r");
+    terminal.shows("/bin/sh -c echo started; read line; echo got $line; exit 3");
+    terminal.press("input\r");
+    terminal.shows("got input");
+    terminal.shows("ended 3");
+    terminal.press("sleep 60 | cat & kill %1; wait $!; echo killed $?\r");
+    terminal.shows("killed 143");
+    // Control-C in a substitution ends the command around it.
+    terminal.press("x=$(/bin/sh -c 'echo inside >&2; exec sleep 60') y=set\r");
+    terminal.shows("inside");
+    terminal.press("\x03");
+    terminal.wait_for_prompt();
+    terminal.press("complete -W 'alpha beta' echo\recho ${y-unset} al\t\r");
+    terminal.shows("unset alpha");
+}

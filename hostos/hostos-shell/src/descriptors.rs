@@ -1,0 +1,85 @@
+//! The descriptors that the shell holds for itself. A script may use any number, so they move out of its way.
+
+use std::io;
+use std::os::fd::RawFd;
+
+use crate::sys::fd;
+
+/// Scripts count on the numbers below this being theirs.
+pub(crate) const FIRST_FREE: RawFd = 10;
+/// Where the shell's own go if the limit allows, so that `{name}>file` gets the same numbers as in bash.
+const FIRST_PRIVATE: RawFd = 30;
+
+#[derive(Default)]
+pub(crate) struct Descriptors {
+    pub(crate) script: Option<RawFd>,
+    /// For job control.
+    pub(crate) terminal: Option<RawFd>,
+    /// Each redirected number, and a copy of what it was, if it was open.
+    saved: Vec<(RawFd, Option<RawFd>)>,
+    /// The pipes of process substitutions, until their command ends.
+    pub(crate) substitutions: Vec<RawFd>,
+    /// Set by `exec`, whose redirections are not undone.
+    pub(crate) keeps_redirects: bool,
+}
+
+pub(crate) fn private_copy(original: RawFd) -> io::Result<RawFd> {
+    fd::private_copy(original, FIRST_PRIVATE).or_else(|_| fd::private_copy(original, FIRST_FREE))
+}
+
+impl Descriptors {
+    fn private(&mut self, number: RawFd) -> Option<&mut RawFd> {
+        let copies = self.saved.iter_mut().map(|(_, copy)| copy);
+        copies.chain([&mut self.script, &mut self.terminal]).flatten().find(|private| **private == number)
+    }
+
+    /// Whether the script has this descriptor open.
+    pub(crate) fn is_open(&mut self, number: RawFd) -> bool {
+        self.private(number).is_none() && fd::is_open(number)
+    }
+
+    fn vacate(&mut self, number: RawFd) -> io::Result<()> {
+        if let Some(private) = self.private(number) {
+            *private = private_copy(number)?;
+            fd::close(number);
+        }
+        Ok(())
+    }
+
+    /// Call this before `number` is redirected.
+    pub(crate) fn save(&mut self, number: RawFd) -> io::Result<()> {
+        self.vacate(number)?;
+        let copy = match private_copy(number) {
+            Err(error) if error.raw_os_error() == Some(libc::EBADF) => None,
+            copy => Some(copy?),
+        };
+        self.saved.push((number, copy));
+        Ok(())
+    }
+
+    /// The point for `restore` or `keep` to go back to.
+    pub(crate) fn mark(&self) -> usize {
+        self.saved.len()
+    }
+
+    pub(crate) fn restore(&mut self, mark: usize) {
+        while self.saved.len() > mark
+            && let Some((number, copy)) = self.saved.pop()
+        {
+            if self.vacate(number).is_ok() && copy.is_none_or(|copy| fd::move_to(copy, number).is_err()) {
+                fd::close(number);
+            }
+        }
+    }
+
+    /// Makes the redirections since `mark` permanent.
+    pub(crate) fn keep(&mut self, mark: usize) {
+        self.saved.drain(mark..).filter_map(|(_, copy)| copy).for_each(fd::close);
+    }
+
+    /// A subshell never restores its parent's descriptors, and a copy of a pipe would keep its reader waiting.
+    pub(crate) fn enter_subshell(&mut self) {
+        self.keep(0);
+        [self.script.take(), self.terminal.take()].into_iter().flatten().for_each(fd::close);
+    }
+}

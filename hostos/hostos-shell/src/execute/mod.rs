@@ -1,0 +1,179 @@
+//! Runs the tree of commands: lists and `set -e` here, and each form of command in its file.
+
+mod background;
+mod compound;
+mod function;
+mod loops;
+mod pipeline;
+mod program;
+mod redirect;
+mod simple;
+mod substitution;
+mod timing;
+
+use std::rc::Rc;
+
+pub(crate) use function::{Frame, Function};
+use nix::sys::resource::{Resource, getrlimit};
+use shell_core::ast::{Chain, Command, Kind, Pipeline};
+use shell_core::options::Flag;
+use shell_core::{Error, Host as _};
+pub(crate) use timing::minutes_and_seconds;
+
+use crate::flow::{Outcome, Unwind};
+use crate::shell::Shell;
+use crate::sys::fd;
+use crate::traps::{DEBUG, ERR};
+
+/// How much its process has to do besides a command. The less, the fewer processes are needed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Turn {
+    /// Other commands may follow.
+    Inner,
+    /// The process exits after it, so a program may replace the process.
+    Last,
+    /// The process was forked for it alone.
+    Only,
+}
+
+impl Turn {
+    fn of_part(self, is_last: bool) -> Self {
+        if is_last { self.min(Self::Last) } else { Self::Inner }
+    }
+}
+
+fn stack_address() -> usize {
+    let marker = 0_u8;
+    (&raw const marker).addr()
+}
+
+/// Leaves a third of the stack for the environment, and for the parser and arithmetic, which have limits of their own.
+pub(crate) fn stack_limit() -> usize {
+    let size = getrlimit(Resource::RLIMIT_STACK).map_or(8 << 20, |(soft, _)| soft.min(256 << 20));
+    stack_address().saturating_sub(size as usize / 3 * 2)
+}
+
+impl Shell {
+    pub(crate) fn run_list(&mut self, list: &[Chain], turn: Turn) -> Outcome {
+        let mut status = 0;
+        for (index, chain) in list.iter().enumerate() {
+            if self.is_on(Flag::NoExec) && !self.is_on(Flag::Interactive) {
+                break;
+            }
+            status = match chain.is_background {
+                true => self.start_background(chain)?,
+                false => self.run_chain(chain, turn.of_part(index + 1 == list.len()))?,
+            };
+            self.state.status = status;
+        }
+        Ok(status)
+    }
+
+    fn run_chain(&mut self, chain: &Chain, turn: Turn) -> Outcome {
+        for (index, pipeline) in chain.pipelines.iter().enumerate() {
+            if pipeline.needs_success == Some(self.state.status != 0) {
+                continue;
+            }
+            self.state.status = match index + 1 == chain.pipelines.len() {
+                true => self.run_pipeline(pipeline, turn)?,
+                false => self.as_condition(|shell| shell.run_pipeline(pipeline, Turn::Inner))?,
+            };
+            self.handle_signals()?;
+        }
+        Ok(self.state.status)
+    }
+
+    fn run_pipeline(&mut self, pipeline: &Pipeline, turn: Turn) -> Outcome {
+        let stopwatch = pipeline.is_timed.then(timing::Stopwatch::start);
+        let outcome = match pipeline.is_negated {
+            true => self
+                .as_condition(|shell| shell.run_stages(&pipeline.commands, Turn::Inner))
+                .map(|it| (it == 0).into()),
+            false => self.run_stages(&pipeline.commands, turn.of_part(!pipeline.is_timed)),
+        };
+        if let Some(stopwatch) = stopwatch {
+            stopwatch.report(self.variable("TIMEFORMAT"), pipeline.has_posix_times);
+        }
+        outcome
+    }
+
+    fn run_command(&mut self, command: &Rc<Command>, turn: Turn) -> Outcome {
+        self.position.line = command.line;
+        if stack_address() < self.position.stack_limit {
+            return Err(Error::new(
+                "commands are nested too deeply; end the recursion, or raise `ulimit -s`",
+            )
+            .into());
+        }
+        // Any other command has the status of one inside it, which has been judged already.
+        let has_own_status = matches!(
+            command.kind,
+            Kind::Simple { .. } | Kind::Subshell(_) | Kind::Arithmetic(_) | Kind::Test(_)
+        );
+        let had_trap = self.traps.has(ERR);
+        let substitutions = self.descriptors.substitutions.len();
+        let outcome = match &command.kind {
+            Kind::Simple { assignments, words } => self.run_simple(command, assignments, words, turn),
+            Kind::Subshell(body) => self.run_subshell(command, body, turn),
+            _ => match self.redirect(&command.redirects, turn) {
+                Ok(Some(mark)) => {
+                    let outer = self.position.has_redirected_input;
+                    self.position.has_redirected_input |=
+                        command.redirects.iter().any(|it| it.descriptor == 0);
+                    let outcome = self.then_restore(mark, |shell| shell.run_compound(command, turn));
+                    self.position.has_redirected_input = outer;
+                    outcome
+                }
+                Ok(None) if has_own_status => Ok(1),
+                Ok(None) => self.judge(1, had_trap),
+                Err(error) => Err(error.into()),
+            },
+        };
+        self.descriptors.substitutions.drain(substitutions..).for_each(fd::close);
+        let status = self.reported(outcome)?;
+        if !has_own_status || turn == Turn::Only {
+            return Ok(status);
+        }
+        self.stage_statuses.clear();
+        self.stage_statuses.push(status);
+        self.judge(status, had_trap)
+    }
+
+    /// Applies `set -e`, and the trap on `ERR` if that was set before the command.
+    fn judge(&mut self, status: i32, had_trap: bool) -> Outcome {
+        if status == 0 || self.position.conditions > 0 {
+            return Ok(status);
+        }
+        self.state.status = status;
+        self.handle_signals()?;
+        if had_trap {
+            self.run_trap(ERR)?;
+        }
+        if self.is_on(Flag::ErrExit) { Err(self.exit(status)) } else { Ok(status) }
+    }
+
+    /// Begins to exit. The trap runs here, where it still sees the local variables of the running functions.
+    pub(crate) fn exit(&mut self, status: i32) -> Unwind {
+        Unwind::Exit(self.run_exit_trap(status))
+    }
+
+    fn as_condition(&mut self, run: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
+        self.position.conditions += 1;
+        let outcome = run(self);
+        self.position.conditions -= 1;
+        outcome
+    }
+
+    fn set_current(&mut self, command: &Rc<Command>) {
+        self.position.line = command.line;
+        if self.traps.running.is_empty() {
+            self.position.command = Some(Rc::clone(command));
+        }
+    }
+
+    /// Sets `BASH_COMMAND` and runs the trap on `DEBUG`. Returns whether the command is to run.
+    fn announce(&mut self, command: &Rc<Command>) -> Outcome<bool> {
+        self.set_current(command);
+        Ok(self.run_trap(DEBUG)? == 0 || !self.is_on(Flag::ExtDebug))
+    }
+}

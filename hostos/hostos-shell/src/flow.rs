@@ -1,0 +1,72 @@
+//! How a command ends: with a status, or by leaving the commands around it.
+
+use shell_core::options::Flag;
+use shell_core::{Error, Host as _};
+
+use crate::shell::Shell;
+use crate::sys::signal;
+
+pub(crate) type Outcome<T = i32> = Result<T, Unwind>;
+
+pub(crate) enum Unwind {
+    /// Out of this many loops.
+    Break(usize),
+    Continue(usize),
+    Return(i32),
+    Exit(i32),
+    /// Not reported yet. [`Shell::reported`] makes it `Abandon` or `Exit`.
+    Error(Error),
+    /// Continue with the next command of the input.
+    Abandon(i32),
+    /// Control-C in an interactive shell: back to the prompt.
+    Interrupt,
+}
+
+impl From<Error> for Unwind {
+    fn from(error: Error) -> Self {
+        Self::Error(error)
+    }
+}
+
+impl Shell {
+    /// Reports an error while the redirections of its command still hold, and decides what it ends.
+    pub(crate) fn reported<T>(&mut self, outcome: Outcome<T>) -> Outcome<T> {
+        let Err(Unwind::Error(error)) = outcome else { return outcome };
+        if signal::is_urgent_pending() {
+            self.handle_signals()?;
+        }
+        self.warn(&error.message);
+        let is_fatal = error.is_fatal || self.is_on(Flag::Posix);
+        let is_command_text = self.is_on(Flag::CommandText) && self.position.subshells == 0;
+        Err(match is_fatal {
+            _ if self.is_interactive() => Unwind::Abandon(error.status),
+            _ if self.is_on(Flag::ErrExit) && self.position.conditions == 0 => Unwind::Exit(error.status),
+            true if error.is_fatal && is_command_text => Unwind::Exit(127),
+            true => Unwind::Exit(error.status),
+            false => Unwind::Abandon(error.status),
+        })
+    }
+
+    /// Reports an error that only fails the command `name`.
+    pub(crate) fn contained(&self, name: &str, outcome: Outcome) -> Outcome {
+        match outcome {
+            Err(Unwind::Error(error)) if !error.is_fatal && !signal::is_urgent_pending() => {
+                self.warn(&format!("{name}: {error}"));
+                Ok(error.status)
+            }
+            other => other,
+        }
+    }
+
+    /// The status of a shell or subshell whose commands ended in this way.
+    pub(crate) fn final_status(&mut self, outcome: Outcome) -> i32 {
+        match self.reported(outcome) {
+            Ok(status) | Err(Unwind::Return(status) | Unwind::Exit(status) | Unwind::Abandon(status)) => {
+                status
+            }
+            Err(Unwind::Break(_) | Unwind::Continue(_)) => 0,
+            Err(Unwind::Error(error)) => error.status,
+            Err(Unwind::Interrupt) => 128 + libc::SIGINT,
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! The loop that reads a command and runs it, and the places that it reads from.
+
+use std::io;
+
+use shell_core::options::Flag;
+use shell_core::parse::{Input, Reader};
+use shell_core::{Bytes, Host as _};
+
+use crate::execute::Turn;
+use crate::flow::{Outcome, Unwind};
+use crate::shell::Shell;
+use crate::sys::{self, fd};
+
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+pub(crate) enum Source<'a> {
+    Text(&'a [u8]),
+    Script(Script),
+    /// Standard input, of which no byte beyond the command is taken, since the rest may be for the command.
+    Standard,
+    /// The same with prompts.
+    User,
+}
+
+/// What has been read of the script file. It is not read whole, since an archive may follow its commands.
+pub(crate) struct Script {
+    buffer: Bytes,
+    is_crlf: bool,
+}
+
+impl Script {
+    pub(crate) fn starting_with(start: &[u8]) -> Self {
+        let first_line = start.split_inclusive(|&byte| byte == b'\n').next().unwrap_or_default();
+        Self {
+            buffer: start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(start).to_vec(),
+            is_crlf: first_line.ends_with(b"\r\n"),
+        }
+    }
+
+    fn line(&mut self, file: i32) -> io::Result<Bytes> {
+        let mut searched = 0;
+        let length = loop {
+            if let Some(at) = self.buffer[searched..].iter().position(|&byte| byte == b'\n') {
+                break searched + at + 1;
+            }
+            searched = self.buffer.len();
+            if fd::read(file, &mut self.buffer, 8192)? == 0 {
+                break searched;
+            }
+        };
+        let line: Bytes = self.buffer.drain(..length).collect();
+        Ok(if self.is_crlf { with_lf(&line) } else { line })
+    }
+}
+
+/// A file's text without a byte order mark, and with LF if its first line ends in CRLF.
+pub(crate) fn normalized(text: &[u8]) -> Bytes {
+    let Script { buffer, is_crlf } = Script::starting_with(text);
+    if is_crlf { buffer.split_inclusive(|&byte| byte == b'\n').flat_map(with_lf).collect() } else { buffer }
+}
+
+fn with_lf(line: &[u8]) -> Bytes {
+    line.strip_suffix(b"\r\n").map_or_else(|| line.to_vec(), |text| [text, b"\n"].concat())
+}
+
+/// A line of standard input, which is empty at the end.
+pub(crate) fn standard_line() -> io::Result<Bytes> {
+    let mut line = Bytes::new();
+    while !line.ends_with(b"\n") && fd::read(0, &mut line, 1)? > 0 {}
+    Ok(line)
+}
+
+struct Feed<'a, 'b> {
+    shell: &'a mut Shell,
+    source: &'a mut Source<'b>,
+    /// Why the input was cut short. What has been parsed must not run then.
+    interruption: Option<Unwind>,
+}
+
+impl Input for Feed<'_, '_> {
+    fn line(&mut self, continues: bool) -> Option<Bytes> {
+        let line = match self.source {
+            Source::Text(text) => Ok(text.line(continues)?),
+            Source::Script(script) => script.line(self.shell.descriptors.script?),
+            Source::Standard => standard_line(),
+            Source::User => {
+                Ok(self.shell.prompt_user(continues).map_err(|it| self.interruption = Some(it)).ok()?)
+            }
+        };
+        let line = line.unwrap_or_else(|error| {
+            let by_signal = self.shell.handle_signals().err();
+            self.warn(&sys::error("error reading input", error).message);
+            self.interruption = by_signal.or(Some(Unwind::Exit(2)));
+            Bytes::new()
+        });
+        if self.shell.is_on(Flag::Verbose) && !line.is_empty() {
+            fd::report([line.strip_suffix(b"\n").unwrap_or(&line), b"\n"].concat());
+        }
+        if self.shell.is_on(Flag::History) && !matches!(self.source, Source::Text(_)) {
+            self.shell.add_history(&line);
+        }
+        Some(line).filter(|line| !line.is_empty())
+    }
+
+    fn alias(&self, name: &[u8]) -> Option<Bytes> {
+        self.shell.aliases.get(name).filter(|_| self.shell.is_on(Flag::ExpandAliases)).cloned()
+    }
+
+    fn has_extglob(&self) -> bool {
+        self.shell.is_on(Flag::ExtGlob)
+    }
+
+    fn warn(&self, message: &str) {
+        self.shell.warn(message);
+    }
+}
+
+impl Shell {
+    /// Runs a text as a part of the current command.
+    pub(crate) fn evaluate(&mut self, text: &[u8], first_line: usize) -> Outcome {
+        let line = self.position.line;
+        self.position.evaluations += 1;
+        let outcome = self.run_source(Source::Text(text), first_line, Turn::Inner);
+        self.position.evaluations -= 1;
+        self.position.line = line;
+        outcome
+    }
+
+    pub(crate) fn run_source(&mut self, mut source: Source<'_>, first_line: usize, turn: Turn) -> Outcome {
+        let is_user = matches!(source, Source::User);
+        let mut reader = Reader::new(first_line);
+        let mut status = 0;
+        loop {
+            let mut feed = Feed { shell: self, source: &mut source, interruption: None };
+            let parsed = reader.read(&mut feed);
+            let outcome = match (feed.interruption, parsed) {
+                (Some(unwind), _) => Err(unwind),
+                (None, Ok(None)) => return Ok(status),
+                (None, Ok(Some(list))) if list.is_empty() => continue,
+                (None, Ok(Some(list))) => {
+                    let is_last = reader.is_drained()
+                        && matches!(source, Source::Text(rest) if rest.trim_ascii().is_empty());
+                    self.run_list(&list, if is_last { turn } else { Turn::Inner })
+                }
+                (None, Err(error)) => {
+                    self.position.line = reader.line();
+                    self.warn(&error.message);
+                    if !is_user {
+                        return Ok(error.status);
+                    }
+                    Ok(error.status)
+                }
+            };
+            status = match self.reported(outcome) {
+                Err(Unwind::Abandon(status)) if self.position.subshells == 0 => status,
+                Err(Unwind::Interrupt) if is_user => {
+                    fd::report("\n");
+                    128 + libc::SIGINT
+                }
+                outcome => outcome?,
+            };
+            self.state.status = status;
+            if self.is_on(Flag::OneCmd) && !matches!(source, Source::Text(_)) {
+                return Ok(status);
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Job control: which process group has the terminal.
+
+use nix::unistd::{self, getpgrp, tcgetpgrp, tcsetpgrp};
+use shell_core::options::Flag;
+
+use crate::descriptors;
+use crate::shell::Shell;
+use crate::sys::process::Pid;
+use crate::sys::{fd, signal};
+
+/// An orphaned group is never stopped, so waiting for the foreground must end.
+const MAX_STOPS: usize = 16;
+
+pub(super) fn set_group(pid: Pid, group: Pid) {
+    // It fails for a child that has done this itself and started its program, and for the leader of a session.
+    let _ = unistd::setpgid(unistd::Pid::from_raw(pid), unistd::Pid::from_raw(group));
+}
+
+impl Shell {
+    /// Takes the controlling terminal for an interactive shell, and returns whether there is one.
+    pub(crate) fn start_job_control(&mut self) -> bool {
+        for _ in 0..MAX_STOPS {
+            let Ok(foreground) = tcgetpgrp(std::io::stderr()) else { break };
+            if self.find_terminal() {
+                self.jobs.former_group = Some(foreground.as_raw());
+                self.jobs.is_in_shell_group = true;
+                self.state.options.set(Flag::Monitor, true);
+                set_group(0, 0);
+                self.reclaim_terminal();
+                return true;
+            }
+            if signal::send(0, libc::SIGTTIN).is_err() {
+                break;
+            }
+        }
+        false
+    }
+
+    /// Keeps a descriptor of the terminal if the shell is in its foreground.
+    pub(crate) fn find_terminal(&mut self) -> bool {
+        if self.descriptors.terminal.is_none() && tcgetpgrp(std::io::stderr()) == Ok(getpgrp()) {
+            self.descriptors.terminal = descriptors::private_copy(2).ok();
+        }
+        self.descriptors.terminal.is_some()
+    }
+
+    pub(crate) fn end_job_control(&mut self) {
+        if let Some(group) = self.jobs.former_group.take() {
+            self.give_terminal(group);
+            set_group(0, group);
+        }
+        self.jobs.is_in_shell_group = false;
+    }
+
+    pub(crate) fn give_terminal(&self, group: Pid) {
+        if let Some(terminal) = self.descriptors.terminal {
+            let _blocked = signal::Blocked::all();
+            // It fails if the group has ended or the terminal is hung up, and then nothing needs it.
+            let _ = fd::lend(terminal, |terminal| tcsetpgrp(terminal, unistd::Pid::from_raw(group)));
+        }
+    }
+
+    pub(super) fn reclaim_terminal(&self) {
+        self.give_terminal(getpgrp().as_raw());
+    }
+}

@@ -1,0 +1,175 @@
+//! File descriptors. A number that is not open gives `EBADF`, which is no hazard to memory.
+
+use std::io;
+use std::os::fd::{BorrowedFd, RawFd};
+use std::time::Duration;
+
+use shell_core::Bytes;
+
+use super::{c_string, check, retry};
+
+pub(crate) fn open(path: &[u8], flags: i32) -> io::Result<RawFd> {
+    let path = c_string(path);
+    // SAFETY: the path is a C string.
+    retry(|| check(unsafe { libc::open(path.as_ptr(), flags, 0o666) }))
+}
+
+pub(crate) fn close(fd: RawFd) {
+    // SAFETY: no Rust value owns a descriptor while a script's commands run.
+    unsafe { libc::close(fd) };
+}
+
+fn control(fd: RawFd, command: i32, argument: i32) -> io::Result<i32> {
+    // SAFETY: the commands of this file take a number, not a pointer.
+    check(unsafe { libc::fcntl(fd, command, argument) })
+}
+
+pub(crate) fn is_open(fd: RawFd) -> bool {
+    control(fd, libc::F_GETFD, 0).is_ok()
+}
+
+/// A copy with the lowest free number from `lowest`, which programs inherit.
+pub(crate) fn copy_above(fd: RawFd, lowest: RawFd) -> io::Result<RawFd> {
+    control(fd, libc::F_DUPFD, lowest)
+}
+
+/// The same, but programs do not inherit it.
+pub(crate) fn private_copy(fd: RawFd, lowest: RawFd) -> io::Result<RawFd> {
+    control(fd, libc::F_DUPFD_CLOEXEC, lowest)
+}
+
+pub(crate) fn copy_to(fd: RawFd, target: RawFd) -> io::Result<()> {
+    // SAFETY: as for `close`.
+    check(unsafe { libc::dup2(fd, target) }).map(drop)
+}
+
+/// Gives a descriptor another number, under which programs inherit it.
+pub(crate) fn move_to(fd: RawFd, target: RawFd) -> io::Result<()> {
+    if fd == target {
+        return control(fd, libc::F_SETFD, 0).map(drop);
+    }
+    let copied = copy_to(fd, target);
+    close(fd);
+    copied
+}
+
+/// The ends for reading and for writing. Neither takes the place of a closed standard descriptor.
+pub(crate) fn pipe() -> io::Result<(RawFd, RawFd)> {
+    let mut ends = [0; 2];
+    // SAFETY: the array has room for both.
+    check(unsafe { libc::pipe2(ends.as_mut_ptr(), libc::O_CLOEXEC) })?;
+    for end in ends.iter_mut().filter(|end| **end < 3) {
+        close(std::mem::replace(end, private_copy(*end, 3)?));
+    }
+    Ok(ends.into())
+}
+
+/// A descriptor from which `text` can be read. It needs no writable directory.
+pub(crate) fn holding(text: &[u8]) -> io::Result<RawFd> {
+    if text.len() <= libc::PIPE_BUF {
+        let (reader, writer) = pipe()?;
+        write_all(writer, text)?;
+        close(writer);
+        return Ok(reader);
+    }
+    // SAFETY: the name is a C string.
+    let fd = check(unsafe { libc::memfd_create(c"here-document".as_ptr(), 0) })?;
+    write_all(fd, text).and_then(|()| seek_back(fd, text.len())).inspect_err(|_| close(fd))?;
+    Ok(fd)
+}
+
+pub(crate) fn seek_back(fd: RawFd, distance: usize) -> io::Result<()> {
+    // SAFETY: it takes numbers only.
+    check(unsafe { libc::lseek(fd, -(distance as i64), libc::SEEK_CUR) }).map(drop)
+}
+
+/// Appends up to `most` bytes. Any signal interrupts it.
+pub(crate) fn read_once(fd: RawFd, out: &mut Bytes, most: usize) -> io::Result<usize> {
+    out.reserve(most);
+    // SAFETY: there is room for `most` bytes, and the kernel initialises as many as it returns.
+    unsafe {
+        let count = check(libc::read(fd, out.spare_capacity_mut().as_mut_ptr().cast(), most))? as usize;
+        out.set_len(out.len() + count);
+        Ok(count)
+    }
+}
+
+/// Waits for input even if another process has made the descriptor non-blocking.
+pub(crate) fn read(fd: RawFd, out: &mut Bytes, most: usize) -> io::Result<usize> {
+    blocking(fd, libc::POLLIN, || read_once(fd, out, most))
+}
+
+pub(crate) fn read_to_end(fd: RawFd) -> io::Result<Bytes> {
+    let mut text = Bytes::new();
+    while read(fd, &mut text, 16 << 10)? > 0 {}
+    Ok(text)
+}
+
+pub(crate) fn read_file(path: &[u8]) -> io::Result<Bytes> {
+    let fd = open(path, libc::O_RDONLY)?;
+    let text = read_to_end(fd);
+    close(fd);
+    text
+}
+
+pub(crate) fn write_all(fd: RawFd, mut text: &[u8]) -> io::Result<()> {
+    while !text.is_empty() {
+        // SAFETY: pointer and length are those of a slice.
+        let write = || check(unsafe { libc::write(fd, text.as_ptr().cast(), text.len()) });
+        text = &text[blocking(fd, libc::POLLOUT, write)? as usize..];
+        if !text.is_empty() && super::signal::is_urgent_pending() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+    }
+    Ok(())
+}
+
+/// Writes to standard error.
+pub(crate) fn report(text: impl AsRef<[u8]>) {
+    // There is no other place to report that this failed.
+    let _ = write_all(2, text.as_ref());
+}
+
+fn blocking<T>(fd: RawFd, events: i16, mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match retry(&mut call) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => _ = retry(|| poll(fd, events, -1))?,
+            result => return result,
+        }
+    }
+}
+
+/// Whether input, or its end, arrives in time. Any signal interrupts it.
+pub(crate) fn is_readable(fd: RawFd, within: Duration) -> io::Result<bool> {
+    poll(fd, libc::POLLIN, within.as_micros().div_ceil(1000).try_into().unwrap_or(-1))
+}
+
+fn poll(fd: RawFd, events: i16, milliseconds: i32) -> io::Result<bool> {
+    // SAFETY: it is one structure.
+    Ok(check(unsafe { libc::poll(&mut libc::pollfd { fd, events, revents: 0 }, 1, milliseconds) })? > 0)
+}
+
+/// Lends a descriptor to a function of nix.
+pub(crate) fn lend<T>(fd: RawFd, call: impl FnOnce(BorrowedFd<'_>) -> nix::Result<T>) -> nix::Result<T> {
+    if fd < 0 {
+        return Err(nix::Error::EBADF);
+    }
+    // SAFETY: it is not -1, and the one thread cannot close it meanwhile.
+    call(unsafe { BorrowedFd::borrow_raw(fd) })
+}
+
+pub(crate) fn is_terminal(fd: RawFd) -> bool {
+    lend(fd, |fd| nix::unistd::isatty(fd)) == Ok(true)
+}
+
+pub(crate) fn is_regular_file(fd: RawFd) -> bool {
+    lend(fd, |fd| nix::sys::stat::fstat(fd)).is_ok_and(|file| file.st_mode & libc::S_IFMT == libc::S_IFREG)
+}
+
+/// Rows and columns, if the terminal knows them.
+pub(crate) fn terminal_size(fd: RawFd) -> Option<(u16, u16)> {
+    let mut size = libc::winsize { ws_row: 0, ws_col: 0, ws_xpixel: 0, ws_ypixel: 0 };
+    // SAFETY: the kernel fills in the structure that it is given.
+    unsafe { libc::ioctl(fd, libc::TIOCGWINSZ, &raw mut size) };
+    (size.ws_col > 0).then_some((size.ws_row, size.ws_col))
+}

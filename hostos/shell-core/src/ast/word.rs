@@ -1,0 +1,121 @@
+//! Words and their parts. Only [`crate::expand`] looks inside.
+
+use super::List;
+use crate::Bytes;
+
+/// A word before expansion.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Word {
+    /// As it is written.
+    pub text: Bytes,
+    pub(crate) parts: Vec<Part>,
+    /// Where `text` has an unquoted `{`, and after that `,` or `}`.
+    pub(crate) braces: Vec<usize>,
+    /// It has the form `NAME=…`.
+    pub(crate) is_assignment: bool,
+}
+
+impl Word {
+    /// Its text, if it has neither quotes nor substitutions.
+    pub fn literal(&self) -> Option<&[u8]> {
+        match &self.parts[..] {
+            [Part::Literal(text)] => Some(text),
+            _ => None,
+        }
+    }
+
+    /// Whether it names a builtin whose arguments are read as assignments.
+    pub(crate) fn is_declaration(&self) -> bool {
+        matches!(
+            self.literal(),
+            Some(b"declare" | b"typeset" | b"local" | b"export" | b"readonly" | b"alias")
+        )
+    }
+}
+
+/// `NAME=VALUE` before a command, or alone.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Assignment {
+    /// Of the variable.
+    pub name: String,
+    pub(crate) element: Element,
+}
+
+/// `[SUBSCRIPT]+=VALUE`, of which all but the value is optional.
+#[derive(Debug, Default)]
+pub(crate) struct Element {
+    pub(crate) subscript: Option<Word>,
+    pub(crate) appends: bool,
+    pub(crate) value: Word,
+}
+
+#[derive(Debug)]
+pub(crate) enum Part {
+    Literal(Bytes),
+    /// In single quotes, or after a backslash.
+    Quoted(Bytes),
+    DoubleQuoted(Vec<Part>),
+    Parameter(Box<Parameter>),
+    Command(List),
+    Backquoted(Bytes),
+    Arithmetic(Word),
+    Process {
+        commands: List,
+        is_written: bool,
+    },
+    /// The parentheses of `a=(…)`.
+    Array(Vec<Element>),
+    /// A `${…}` that is an error only if it is expanded.
+    Invalid(Bytes),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Parameter {
+    pub(crate) name: String,
+    pub(crate) subscript: Option<Word>,
+    pub(crate) is_indirect: bool,
+    pub(crate) operator: Operator,
+}
+
+/// What `${…}` does with a value.
+#[derive(Debug, Default)]
+pub(crate) enum Operator {
+    #[default]
+    None,
+    /// `${#a}`.
+    Length,
+    /// `${!a[@]}`.
+    Keys,
+    /// `${!prefix@}` and `${!prefix*}`.
+    Names { is_joined: bool },
+    /// `${a:-word}` and its relatives.
+    Fallback { kind: Fallback, if_empty: bool, word: Word },
+    /// `${a#pattern}` and `${a%pattern}`.
+    Trim { is_suffix: bool, is_longest: bool, pattern: Word },
+    /// `${a/pattern/replacement}`.
+    Replace { occurrence: Occurrence, pattern: Word, replacement: Word },
+    /// The `sign` is `^`, `,` or `~`.
+    Case { sign: u8, is_all: bool, pattern: Word },
+    /// `${a:offset:length}`.
+    Slice { offset: Word, length: Option<Word> },
+    /// `${a@LETTER}`.
+    Transform(u8),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fallback {
+    Default,
+    Assign,
+    Error,
+    Alternative,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Occurrence {
+    First,
+    All,
+    Prefix,
+    Suffix,
+}

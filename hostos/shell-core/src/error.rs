@@ -1,0 +1,63 @@
+//! An error of a script: a message for its user, and how much of the script it ends.
+
+use std::fmt;
+
+use crate::text::show;
+
+/// The result of evaluating a part of a script.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// Fails a builtin. Outside of one, it abandons the command that the shell read last.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Error {
+    /// Without the script's name and line.
+    pub message: String,
+    /// The value of `$?` afterwards.
+    pub status: i32,
+    /// Whether it ends a shell that is not interactive.
+    pub is_fatal: bool,
+}
+
+impl Error {
+    /// An error with status 1.
+    pub fn new(message: impl Into<String>) -> Self {
+        Self { message: message.into(), status: 1, is_fatal: false }
+    }
+
+    /// An error that reads `SUBJECT: PROBLEM`.
+    pub fn about(subject: impl AsRef<[u8]>, problem: &str) -> Self {
+        Self::new(format!("{}: {problem}", show(subject.as_ref())))
+    }
+
+    /// For a word that cannot name a variable.
+    pub fn identifier(word: &[u8]) -> Self {
+        Self::new(format!("`{}': not a valid identifier", show(word)))
+    }
+
+    /// For a feature of bash that this shell lacks.
+    pub fn unsupported(feature: impl AsRef<[u8]>) -> Self {
+        Self::about(feature, "not supported by this shell").usage()
+    }
+
+    /// The same error with status 2, which stands for wrong syntax or usage.
+    pub fn usage(self) -> Self {
+        Self { status: 2, ..self }
+    }
+
+    pub(crate) fn fatal(self) -> Self {
+        Self { is_fatal: true, ..self }
+    }
+
+    pub(crate) fn unbound(name: &str) -> Self {
+        Self::about(name, "unbound variable").fatal()
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Error {}

@@ -1,0 +1,67 @@
+//! Backslash escapes such as `\n` and `\x41`.
+
+use crate::{Bytes, Encoding};
+
+/// The places that decode escapes. They differ in octal numbers, quotes and `\c`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Dialect {
+    /// `$'…'`.
+    Quotes,
+    /// The format of `printf`.
+    Format,
+    /// An argument for `%b`.
+    Argument,
+    /// `echo -e`.
+    Echo,
+}
+
+/// Appends the decoded text, and returns whether `\c` has ended all output.
+pub fn decode(mut text: &[u8], dialect: Dialect, out: &mut Bytes) -> bool {
+    while let Some(&byte) = text.split_off_first() {
+        match byte {
+            b'\\' if text.starts_with(b"c") && matches!(dialect, Dialect::Argument | Dialect::Echo) => {
+                return true;
+            }
+            b'\\' => decode_one(&mut text, dialect, out),
+            _ => out.push(byte),
+        }
+    }
+    false
+}
+
+/// The letters that stand for control characters.
+pub(crate) const LETTERS: [(u8, u8); 9] =
+    [(b'a', 7), (b'b', 8), (b'E', 27), (b'e', 27), (b'f', 12), (b'n', 10), (b'r', 13), (b't', 9), (b'v', 11)];
+
+/// Decodes what follows a backslash. If that is no escape, only the backslash is appended.
+pub(crate) fn decode_one(text: &mut &[u8], dialect: Dialect, out: &mut Bytes) {
+    let Some((&letter, mut rest)) = text.split_first() else { return out.push(b'\\') };
+    let is_like_c = matches!(dialect, Dialect::Quotes | Dialect::Format);
+    let code = match letter {
+        b'\\' => Some(letter.into()),
+        b'\'' | b'"' | b'?' if is_like_c => Some(letter.into()),
+        b'0' if !is_like_c => digits(&mut rest, 8, 3).or(Some(0)),
+        b'0'..=b'7' if dialect != Dialect::Echo => {
+            rest = text;
+            digits(&mut rest, 8, 3)
+        }
+        b'x' => digits(&mut rest, 16, 2),
+        b'u' => digits(&mut rest, 16, 4),
+        b'U' => digits(&mut rest, 16, 8),
+        b'c' if dialect == Dialect::Quotes => {
+            rest.split_off_first().map(|&key| if key == b'?' { 0x7f } else { u32::from(key & 0x1f) })
+        }
+        _ => LETTERS.iter().find(|(known, _)| *known == letter).map(|(_, code)| u32::from(*code)),
+    };
+    let is_unicode = matches!(letter, b'u' | b'U');
+    let Some(code) = code.filter(|&code| char::from_u32(code).is_some()) else { return out.push(b'\\') };
+    let encoding = if is_unicode { Encoding::Utf8 } else { Encoding::Bytes };
+    encoding.push(code, out);
+    *text = rest;
+}
+
+fn digits(text: &mut &[u8], radix: u32, most: usize) -> Option<u32> {
+    let count = text.iter().take(most).take_while(|&&byte| char::from(byte).is_digit(radix)).count();
+    u32::from_str_radix(str::from_utf8(text.split_off(..count)?).ok()?, radix).ok()
+}

@@ -1,0 +1,113 @@
+//! A word during expansion: its bytes, and where each came from.
+
+use std::ops::Range;
+
+use crate::{Bytes, quote};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mark {
+    /// Unquoted in the script: it may be a wildcard.
+    Literal,
+    /// From an unquoted substitution: it may be a wildcard or a separator.
+    Expanded,
+    Quoted,
+    /// Not a byte, but empty quotes, which keep a field from vanishing.
+    Empty,
+    /// Not a byte, but the boundary between two elements of `"$@"`.
+    Boundary,
+}
+
+/// What the result is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Fields,
+    /// One string with marks.
+    Pattern,
+    /// One string without marks.
+    Text,
+}
+
+pub(super) struct Buffer {
+    pub(super) bytes: Bytes,
+    pub(super) marks: Vec<Mark>,
+    pub(super) purpose: Purpose,
+}
+
+impl Buffer {
+    pub(super) fn new(purpose: Purpose) -> Self {
+        Self { bytes: Bytes::new(), marks: Vec::new(), purpose }
+    }
+
+    pub(super) fn push(&mut self, text: &[u8], mark: Mark) {
+        self.bytes.extend_from_slice(text);
+        if self.purpose != Purpose::Text {
+            self.marks.resize(self.bytes.len(), mark);
+        }
+    }
+
+    /// Appends quoted text, which makes a field even if it is empty.
+    pub(super) fn push_quoted(&mut self, text: &[u8]) {
+        match text.is_empty() && self.purpose == Purpose::Fields {
+            true => self.push(&[0], Mark::Empty),
+            false => self.push(text, Mark::Quoted),
+        }
+    }
+
+    pub(super) fn field(&self, range: Range<usize>) -> Field<'_> {
+        Field { bytes: &self.bytes[range.clone()], marks: &self.marks[range] }
+    }
+
+    pub(super) fn whole(&self) -> Field<'_> {
+        self.field(0..self.bytes.len())
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Field<'a> {
+    bytes: &'a [u8],
+    marks: &'a [Mark],
+}
+
+impl<'a> Field<'a> {
+    /// Each byte, and whether it is quoted.
+    pub(super) fn iter(self) -> impl Iterator<Item = (&'a u8, bool)> {
+        let present = self.bytes.iter().zip(self.marks).filter(|(_, mark)| **mark != Mark::Empty);
+        present.map(|(byte, mark)| (byte, *mark == Mark::Quoted))
+    }
+
+    pub(super) fn text(self) -> Bytes {
+        if self.bytes.contains(&0) {
+            self.iter().map(|(byte, _)| *byte).collect()
+        } else {
+            self.bytes.to_vec()
+        }
+    }
+
+    pub(super) fn pattern(self) -> Bytes {
+        let mut pattern = Bytes::with_capacity(self.bytes.len());
+        for (&byte, is_quoted) in self.iter() {
+            if is_quoted && byte.is_ascii_punctuation() && byte != b'/' {
+                pattern.push(b'\\');
+            }
+            pattern.push(byte);
+        }
+        pattern
+    }
+
+    /// In the brackets of a regular expression a backslash is an ordinary character, so nothing is escaped there.
+    pub(super) fn regex(self) -> Bytes {
+        let mut regex = Bytes::new();
+        let mut at = 0;
+        while let rest @ [first, after @ ..] = &self.bytes[at..] {
+            let is_quoted = self.marks[at] == Mark::Quoted;
+            let length = match first {
+                b'[' if !is_quoted => 1 + posix_regex::brackets_length(after).unwrap_or(0),
+                b'\\' if !is_quoted => rest.len().min(2),
+                _ => 1,
+            };
+            regex.extend(quote::escape(&rest[..length], if is_quoted { b".[\\()*+?{|^$" } else { b"" }));
+            at += length;
+        }
+        regex
+    }
+}

@@ -1,0 +1,47 @@
+//! Aliases, which are replaced in the text before it is parsed.
+
+use super::Parser;
+use super::cursor::is_delimiter;
+use crate::Bytes;
+
+/// An alias that was replaced. It is not replaced again within its own text.
+pub(super) struct Replacement {
+    name: Bytes,
+    end: usize,
+    ends_in_blank: bool,
+}
+
+impl Parser<'_> {
+    /// Replaces the next word for as long as it is an alias, and returns whether it was one.
+    pub(super) fn replace_aliases(&mut self) -> bool {
+        let before = self.reader.aliases.len();
+        loop {
+            let name = self.token();
+            let start = self.reader.at;
+            let is_active = self.reader.aliases.iter().any(|alias| alias.name == name && start < alias.end);
+            let Some(text) = self.input.alias(&name).filter(|_| !is_active) else {
+                return self.reader.aliases.len() > before;
+            };
+            self.take_while(|byte| !is_delimiter(byte));
+            let reader = &mut *self.reader;
+            let old_end = std::mem::replace(&mut reader.at, start);
+            let end = start + text.len();
+            let positions =
+                reader.aliases.iter_mut().map(|alias| &mut alias.end).chain(&mut reader.line_starts);
+            for position in positions.filter(|position| **position > start) {
+                *position = end + position.saturating_sub(old_end);
+            }
+            let ends_in_blank = matches!(text.last(), Some(b' ' | b'\t'));
+            reader.aliases.push(Replacement { name, end, ends_in_blank });
+            reader.text.splice(start..old_end, text);
+        }
+    }
+
+    /// Whether an alias that ends in a blank has ended since `start`. The next word may then be an alias too.
+    pub(super) fn follows_open_alias(&self, start: usize) -> bool {
+        self.reader
+            .aliases
+            .iter()
+            .any(|alias| alias.ends_in_blank && (start..=self.reader.at).contains(&alias.end))
+    }
+}
