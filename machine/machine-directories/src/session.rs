@@ -10,6 +10,7 @@ mod loans;
 mod names;
 mod notices;
 mod replay;
+mod xattrs;
 
 use std::collections::HashMap;
 use std::io::{IoSlice, IoSliceMut};
@@ -125,7 +126,7 @@ impl Session {
             opcode::INIT => self.init(request.body, reply),
             opcode::LOOKUP => self.lookup(request, reply),
             opcode::FORGET | opcode::BATCH_FORGET => Ok(self.forget(request)),
-            opcode::GETATTR => self.getattr(request, reply),
+            opcode::GETATTR | opcode::STATX => self.getattr(request, reply),
             opcode::SETATTR => self.setattr(request, reply),
             opcode::ACCESS => self.access(request),
             opcode::STATFS => self.statfs(request, reply),
@@ -141,6 +142,7 @@ impl Session {
             opcode::READDIR | opcode::READDIRPLUS => self.readdir(request, reply),
             opcode::OPEN => self.open(request, reply),
             opcode::CREATE => self.create(request, reply),
+            opcode::TMPFILE => self.tmpfile(request, reply),
             opcode::READ => self.read(request.body, data.reply),
             opcode::WRITE => self.write(request.body, &data, reply),
             opcode::COPY_FILE_RANGE => self.copy(request.body, reply),
@@ -154,8 +156,12 @@ impl Session {
                 Ok(Done::Silent)
             }
             opcode::INTERRUPT => Ok(Done::Silent),
-            // The kernel does without, and asks for most of them only once. Extended attributes are among them: each
-            // `ls -l` and each write would ask for some.
+            // Over a serial port the kernel checks no permissions, so an ACL would have no effect.
+            opcode::GETXATTR if !self.is_serial() => self.getxattr(request, reply),
+            opcode::LISTXATTR if !self.is_serial() => self.listxattr(request, reply),
+            opcode::SETXATTR if !self.is_serial() => self.setxattr(request),
+            opcode::REMOVEXATTR if !self.is_serial() => self.removexattr(request),
+            // The kernel does without, and asks for most of them only once.
             _ => Err(Errno::NOSYS),
         }
     }
@@ -181,8 +187,8 @@ impl Session {
             | ability::MAX_PAGES
             | ability::CACHE_SYMLINKS
             | ability::HANDLE_KILLPRIV_V2
-            // It drops the cache after the machine's own writes too, which a replay makes unnecessary.
-            | if self.is_serial() { ability::AUTO_INVAL_DATA } else { 0 };
+            // The first drops the cache after the machine's own writes too, which a replay makes unnecessary.
+            | if self.is_serial() { ability::AUTO_INVAL_DATA } else { ability::POSIX_ACL | ability::DONT_MASK };
         for value in [7, 31, readahead, wanted & offered] {
             reply.u32(value);
         }

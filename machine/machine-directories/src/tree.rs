@@ -245,7 +245,17 @@ impl Tree {
             self.nodes.collect(id);
             return Err(Errno::STALE);
         }
-        let shown = self.present(&object);
+        self.count_lookup(id, &object)
+    }
+
+    /// The same for a new file without a name.
+    pub(crate) fn enter_unnamed(&mut self, mut object: Object) -> Result<(u64, Stat)> {
+        let id = self.add_node(&mut object);
+        self.count_lookup(id, &object)
+    }
+
+    fn count_lookup(&mut self, id: u64, object: &Object) -> Result<(u64, Stat)> {
+        let shown = self.present(object);
         let node = self.nodes.get_mut(id).ok_or(Errno::STALE)?;
         (node.shown, node.lookups) = (shown, node.lookups + 1);
         Ok((id, shown))

@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
 use hostos_api::directories::{NOTICE_CHANGED, NOTICE_INVALID_NAME};
+use rustix::fs::StatxFlags;
 use rustix::io::Errno;
 
 use crate::frames::HEADER;
@@ -30,6 +31,10 @@ pub(crate) mod opcode {
     pub(crate) const STATFS: u32 = 17;
     pub(crate) const RELEASE: u32 = 18;
     pub(crate) const FSYNC: u32 = 20;
+    pub(crate) const SETXATTR: u32 = 21;
+    pub(crate) const GETXATTR: u32 = 22;
+    pub(crate) const LISTXATTR: u32 = 23;
+    pub(crate) const REMOVEXATTR: u32 = 24;
     pub(crate) const INIT: u32 = 26;
     pub(crate) const OPENDIR: u32 = 27;
     pub(crate) const READDIR: u32 = 28;
@@ -45,6 +50,9 @@ pub(crate) mod opcode {
     pub(crate) const RENAME2: u32 = 45;
     pub(crate) const LSEEK: u32 = 46;
     pub(crate) const COPY_FILE_RANGE: u32 = 47;
+    // Of later versions. The kernel tries them whatever the version is.
+    pub(crate) const TMPFILE: u32 = 51;
+    pub(crate) const STATX: u32 = 52;
 }
 
 /// Abilities, agreed on in `INIT`.
@@ -52,9 +60,11 @@ pub(crate) mod ability {
     pub(crate) const ASYNC_READ: u32 = 1;
     pub(crate) const ATOMIC_O_TRUNC: u32 = 1 << 3;
     pub(crate) const BIG_WRITES: u32 = 1 << 5;
+    pub(crate) const DONT_MASK: u32 = 1 << 6;
     pub(crate) const AUTO_INVAL_DATA: u32 = 1 << 12;
     pub(crate) const DO_READDIRPLUS: u32 = 1 << 13;
     pub(crate) const PARALLEL_DIROPS: u32 = 1 << 18;
+    pub(crate) const POSIX_ACL: u32 = 1 << 20;
     pub(crate) const MAX_PAGES: u32 = 1 << 22;
     pub(crate) const CACHE_SYMLINKS: u32 = 1 << 23;
     pub(crate) const HANDLE_KILLPRIV_V2: u32 = 1 << 28;
@@ -213,6 +223,26 @@ impl Reply {
         self.u64(seconds);
         self.u64(0);
         self.stat(stat);
+    }
+
+    /// `fuse_statx_out`.
+    pub(crate) fn statx(&mut self, seconds: u64, stat: &Stat) {
+        let mut mask = StatxFlags::BASIC_STATS;
+        mask.set(StatxFlags::BTIME, stat.identity.born != (0, 0));
+        self.u64(seconds);
+        self.bytes(&[0; 24]);
+        // The zeros are `attributes`; the mode has 16 bits and as many of padding.
+        for value in [mask.bits(), 4096, 0, 0, stat.links, stat.uid, stat.gid, stat.mode] {
+            self.u32(value);
+        }
+        for value in [stat.serial, stat.size, stat.blocks, 0] {
+            self.u64(value);
+        }
+        for (seconds, nanoseconds) in [stat.accessed, stat.identity.born, stat.changed, stat.modified] {
+            self.u64(seconds.cast_unsigned());
+            self.u64(nanoseconds.into());
+        }
+        self.bytes(&[0; 128]);
     }
 
     /// `fuse_open_out`.

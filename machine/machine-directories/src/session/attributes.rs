@@ -10,7 +10,7 @@ use super::{Done, LONG, Outcome, Session};
 use crate::nodes::Role;
 use crate::object::{Object, Stat};
 use crate::owner::{Record, real_mode};
-use crate::wire::{REPLY_HEADER, Reply, Request, Validity, set};
+use crate::wire::{REPLY_HEADER, Reply, Request, Validity, opcode, set};
 
 impl Session {
     /// The attributes of a node whose file is `object`, or is gone.
@@ -35,7 +35,11 @@ impl Session {
         let object = self.tree.resolve(request.node).ok().or_else(|| self.tree.successor(request.node));
         let current = self.current(request.node, object.as_ref())?;
         let (stat, validity) = self.for_caller(request.node, true, current);
-        reply.attributes(validity.attributes, &stat);
+        if request.opcode == opcode::STATX {
+            reply.statx(validity.attributes, &stat);
+        } else {
+            reply.attributes(validity.attributes, &stat);
+        }
         Ok(Done::Answered)
     }
 

@@ -14,10 +14,11 @@ use rustix::io::{Errno, ReadWriteFlags, pread, preadv, pwritev2};
 use super::attributes::drop_privileges;
 use super::changes::What;
 use super::loans::Caller;
+use super::xattrs::creation_mode;
 use super::{Data, Done, Outcome, Session};
 use crate::object::{Object, Stat, overriding};
 use crate::owner::real_mode;
-use crate::wire::{Fields, REPLY_HEADER, Reply, Request, opcode, opened};
+use crate::wire::{Fields, REPLY_HEADER, Reply, Request, Validity, opcode, opened};
 
 /// Over a serial port, files up to this size are sent along with their first `OPEN`.
 const SMALL_FILE: usize = 16 << 10;
@@ -89,8 +90,9 @@ impl Session {
 
     pub(super) fn create(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let mut body = request.body;
-        let (given, mode, _umask, _extra) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
+        let (given, mode, umask, _extra) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
         let (dir, name) = self.change_in(request.node, body.name()?)?;
+        let mode = creation_mode(&dir, mode, umask);
         self.retrying.remove(&request.pid);
         let flags = open_flags(given) | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let real = Mode::from_raw_mode(real_mode(FileType::RegularFile, mode));
@@ -108,6 +110,24 @@ impl Session {
         if let Some(node) = self.tree.nodes.get_mut(id) {
             node.cached = Some(node.shown.version());
         }
+        reply.opened(self.tree.add_handle(id, file, dir.export), 0);
+        Ok(Done::Answered)
+    }
+
+    /// `O_TMPFILE`: the file is found by its handle until a link gives it a name.
+    pub(super) fn tmpfile(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
+        let mut body = request.body;
+        let (_flags, mode, umask) = (body.u32()?, body.u32()?, body.u32()?);
+        let dir = self.tree.dir(request.node)?.writable()?;
+        let mode = creation_mode(&dir, mode, umask);
+        let flags = OFlags::RDWR | OFlags::TMPFILE | OFlags::CLOEXEC;
+        let real = Mode::from_raw_mode(real_mode(FileType::RegularFile, mode));
+        let file = overriding(&[&dir], || openat(&dir.fd, ".", flags, real))?;
+        let copy = Arc::new(file.try_clone().map_err(|_| Errno::MFILE)?);
+        let mut object = Object::new(copy, &dir.export, Default::default())?;
+        self.give_to_creator(request, &mut object, mode)?;
+        let (id, stat) = self.tree.enter_unnamed(object)?;
+        reply.entry(id, Validity::default(), &stat);
         reply.opened(self.tree.add_handle(id, file, dir.export), 0);
         Ok(Done::Answered)
     }

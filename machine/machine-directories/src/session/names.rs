@@ -12,6 +12,7 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use super::changes::What;
+use super::xattrs::creation_mode;
 use super::{Done, LONG, Outcome, SHORT, Session};
 use crate::nodes::{Name, Node, ROOT};
 use crate::object::{Object, Stat, overriding};
@@ -125,14 +126,25 @@ impl Session {
         mode: u32,
         reply: &mut Reply,
     ) -> Result<u64, Errno> {
-        let parent = self.tree.nodes.get(name.0).map(|parent| parent.shown);
+        self.give_to_creator(request, &mut object, mode)?;
+        self.entry(name, object, reply)
+    }
+
+    pub(super) fn give_to_creator(
+        &mut self,
+        request: Request<'_>,
+        object: &mut Object,
+        mode: u32,
+    ) -> Result<(), Errno> {
+        // A default ACL may have taken permissions away.
+        let mode = mode & (object.stat.mode | !0o777);
+        let parent = self.tree.nodes.get(request.node).map(|parent| parent.shown);
         let group = parent.filter(|parent| parent.mode & SET_GID != 0).map(|parent| parent.gid);
         let mode = if group.is_some() && object.stat.is_dir() { mode | SET_GID } else { mode };
         let record = Record::new(request.uid, group.unwrap_or(request.gid), object.stat.kind(), mode);
         // The file exists now, and is usable as the user's too.
-        let _ = self.tree.owners.write(&object, record);
-        object.refresh()?;
-        self.entry(name, object, reply)
+        let _ = self.tree.owners.write(object, record);
+        object.refresh()
     }
 
     pub(super) fn symlink(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
@@ -144,8 +156,9 @@ impl Session {
 
     pub(super) fn mknod(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let mut body = request.body;
-        let (mode, _device, _umask, _padding) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
+        let (mode, _device, umask, _padding) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
         let (dir, name) = self.change_in(request.node, body.name()?)?;
+        let mode = creation_mode(&dir, mode, umask);
         let kind = FileType::from_raw_mode(mode);
         if !matches!(kind, FileType::RegularFile | FileType::Fifo | FileType::Socket) {
             return Err(Errno::PERM);
@@ -158,8 +171,9 @@ impl Session {
 
     pub(super) fn mkdir(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let mut body = request.body;
-        let (mode, _umask) = (body.u32()?, body.u32()?);
+        let (mode, umask) = (body.u32()?, body.u32()?);
         let (dir, name) = self.change_in(request.node, body.name()?)?;
+        let mode = creation_mode(&dir, mode, umask);
         let real = Mode::from_raw_mode(real_mode(FileType::Directory, mode));
         overriding(&[&dir], || mkdirat(&dir.fd, &name.1, real))?;
         self.created(request, &name, dir.child(&name.1)?, mode, reply).map(|_| Done::Answered)

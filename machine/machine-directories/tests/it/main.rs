@@ -11,3 +11,4 @@ mod rights;
 mod shares;
 mod speed;
 mod work;
+mod xattrs;
