@@ -37,6 +37,7 @@ const LONG: &[&str] = &[
     "hardware::qemus::",
     "install::packages_and_archive",
     "kubernetes::three_machines",
+    "laptop::",
     "metal::",
     "pxe::",
     "released::the_store_of_099d3b7",

@@ -19,6 +19,7 @@ mod hardware;
 mod install;
 mod kernel_arguments;
 mod kubernetes;
+mod laptop;
 mod life;
 mod manual;
 mod metal;

@@ -80,6 +80,11 @@ fn three_commands_run_a_compose_project_as_an_ordinary_user() -> Result<()> {
     shows("third")?;
 
     only_what_the_user_names_is_shared(&here)?;
+    fails_with(
+        &here,
+        &format!("docker run --rm -p {}:80 shop true", callback.port()),
+        "address already in use",
+    )?;
 
     let host = "docker context inspect --format '{{.Name}} {{.Endpoints.docker.Host}}'";
     let renamed = here.sh(&format!("rmachine rename dev work; {host}; docker version >&2"))?;
@@ -103,7 +108,7 @@ fn only_what_the_user_names_is_shared(here: &Workstation) -> Result<()> {
     Ok(())
 }
 
-fn fails_with(here: &Workstation, command: &str, part: &str) -> Result<()> {
+pub(crate) fn fails_with(here: &Workstation, command: &str, part: &str) -> Result<()> {
     let said = here.sh(&format!("! {command} 2>&1"))?;
     ensure!(said.contains(part), "`{command}`: {said}");
     Ok(())

@@ -19,7 +19,7 @@ fn containers_reach_the_workstation_by_name_and_its_agent_when_allowed() -> Resu
     let file = |name: &str| here.home().join(name).to_string_lossy().into_owned();
     let web = Web::serve(BTreeMap::from([("/page".to_owned(), "hello\n".to_owned())]))?;
     let url = |host: &str| format!("http://{host}:{}/page", web.port());
-    serve_names()?;
+    serve_names(NAME_SERVER)?;
     fs::write(file("hosts"), "127.0.0.1 localhost app.test db\n")?;
     fs::write(file("resolv.conf"), format!("nameserver {NAME_SERVER}\nsearch corp.test\n"))?;
     let create = here.command(&["create", "-d", "qemu", "--qemu-memory", "512", "dev"]);
@@ -36,7 +36,7 @@ fn containers_reach_the_workstation_by_name_and_its_agent_when_allowed() -> Resu
 
     let docker = |words: &[&str]| here.docker("dev", words);
     docker(&["import", &busybox(here.home())?.to_string_lossy(), "app"])?;
-    docker(&["network", "create", "own"])?;
+    docker(&["network", "create", "--subnet", "172.18.0.0/16", "own"])?;
     let urls = ["host.docker.internal", "gateway.docker.internal", "app.test", "up"].map(url).join(" ");
     let script = format!("wget -qO- {urls} {}; timeout 1 ping -c1 db | head -1", url("git"));
     for (network, db) in [("bridge", "10.0.2.2"), ("host", "10.0.2.2"), ("own", "172.18.0.2")] {
@@ -75,7 +75,7 @@ fn containers_reach_the_workstation_by_name_and_its_agent_when_allowed() -> Resu
 }
 
 /// Ended when dropped.
-struct Background(Child);
+pub(crate) struct Background(pub(crate) Child);
 
 fn start_agent(here: &Workstation, socket: &str) -> Result<Background> {
     let agent =
@@ -92,9 +92,9 @@ impl Drop for Background {
 }
 
 /// Knows one name, `git.corp.test`, which is the workstation.
-fn serve_names() -> Result<()> {
+pub(crate) fn serve_names(address: &str) -> Result<()> {
     const NAME: &[u8] = b"\x03git\x04corp\x04test\0";
-    let socket = UdpSocket::bind((NAME_SERVER, 53))?;
+    let socket = UdpSocket::bind((address, 53))?;
     thread::spawn(move || {
         let mut query = [0; 512];
         while let Ok((length @ 17.., client)) = socket.recv_from(&mut query) {
