@@ -32,7 +32,7 @@ pub use event::{Event, Sink};
 pub use platform::Platform;
 pub use reference::{Reference, ReferenceError};
 pub use store::{
-    BlobInfo, Change, ChangeKind, HistoryLine, Image, Layer, LayerHold, Removed, Store, Usage, UsedBy,
+    BlobInfo, Change, ChangeKind, HistoryLine, Image, Layer, LayerHold, Lease, Removed, Store, Usage, UsedBy,
     Writable, chain_ids,
 };
 pub use transfer::{ImportOptions, SaveItem};

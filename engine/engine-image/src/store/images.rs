@@ -70,7 +70,7 @@ pub struct HistoryLine {
 
 impl Store {
     pub fn image(&self, id: &ImageId) -> Option<Arc<Image>> {
-        self.index().images.get(id).cloned()
+        self.find_leased(|store| store.index().images.get(id).cloned().ok_or(())).ok()
     }
 
     /// All images, in no particular order.
@@ -105,7 +105,9 @@ impl Store {
     /// Enters a configuration as it came. Durable when it returns, but for files of layers younger than a moment.
     pub fn add_image(&self, raw: Vec<u8>, parent: Option<ImageId>) -> Result<Arc<Image>> {
         let id = Digest::of(&raw);
-        if let Some(image) = self.image(&id) {
+        let mut editor = self.edit();
+        editor.protect(id);
+        if let Some(image) = editor.image(&id) {
             return Ok(image);
         }
         let config: ImageConfig = serde_json::from_slice(&raw).map_err(|error| {
@@ -127,7 +129,8 @@ impl Store {
 
     /// Notes which image this one was built on, if that one is here and nothing is noted yet.
     pub fn set_parent(&self, id: &ImageId, parent: &ImageId) -> Result<()> {
-        let mut index = self.index();
+        let editor = self.edit();
+        let mut index = editor.index();
         let Some(image) = index.images.get(id).filter(|image| image.parent.is_none()) else { return Ok(()) };
         if !index.images.contains_key(parent) || id == parent {
             return Ok(());

@@ -123,10 +123,11 @@ impl LayerWriter {
 
     /// Gives the layer its name and place. If the same content is here already, that one is used.
     pub(crate) fn finish(mut self, facts: LayerFacts) -> Result<LayerHold> {
-        if let Some(hold) = self.store.hold_layer(&facts.diff_id) {
+        let store = self.store.clone();
+        let _publishing = store.inner.publishing.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        if let Some(hold) = store.hold_layer(&facts.diff_id) {
             return Ok(hold);
         }
-        let store = self.store.clone();
         let marker = store.path("unsynced", &facts.diff_id.hex());
         fs::write(&marker, boot_id()).map_err(ImageError::file("write", marker))?;
         if let Some(split) = &facts.split {
@@ -158,21 +159,13 @@ impl LayerWriter {
 }
 
 impl Store {
-    /// Enters a layer whose files are in place. A twin that was faster wins; ours goes.
+    /// Enters a layer whose files are in place.
     fn publish(&self, layer: Layer) -> LayerHold {
         let mut index = self.index();
         *index.holds.entry(layer.diff_id).or_default() += 1;
-        let ours = Arc::new(layer);
-        let entry = index.layers.entry(ours.diff_id).or_insert_with(|| ours.clone()).clone();
-        drop(index);
-        if entry.name != ours.name {
-            // The record of the twin was overwritten by ours a moment ago: put it back.
-            if let Err(error) = self.write_layer_record(&entry) {
-                tracing::warn!(layer = %entry.diff_id, error = %error.report(), "could not write a layer's record");
-            }
-            self.discard(&self.layer_dir(&ours));
-        }
-        LayerHold { store: self.clone(), layer: entry }
+        let layer = Arc::new(layer);
+        index.layers.insert(layer.diff_id, layer.clone());
+        LayerHold { store: self.clone(), layer }
     }
 
     /// Takes a directory of the store's file system out of sight at once and deletes it in the background.

@@ -10,6 +10,10 @@ use crate::reference::{Reference, ReferenceError};
 impl Store {
     /// Finds the image a user means. Errors are Docker's: `No such image: x:latest`, `invalid reference format`.
     pub fn lookup(&self, text: &str) -> Result<Arc<Image>> {
+        self.find_leased(|store| store.by_text(text))
+    }
+
+    fn by_text(&self, text: &str) -> Result<Arc<Image>> {
         if let Some(image) = self.by_full_id(text) {
             return Ok(image);
         }
@@ -22,7 +26,7 @@ impl Store {
             Err(error) if !is_hex(hexadecimal) => return Err(error.into()),
             Err(error) => return self.by_prefix(hexadecimal)?.ok_or(error.into()),
         };
-        if let Some(image) = self.resolve(&reference).and_then(|id| self.image(&id)) {
+        if let Some(image) = self.by_reference(&reference) {
             return Ok(image);
         }
         if let Some(image) = self.by_digest(&reference) {
@@ -47,8 +51,12 @@ impl Store {
     /// `name@sha256:…`: the digest decides, whatever tag stands before it.
     fn by_digest(&self, reference: &Reference) -> Option<Arc<Image>> {
         let digest = reference.digest()?;
-        let id = self.resolve(&reference.with_digest(*digest))?;
-        self.image(&id)
+        self.by_reference(&reference.with_digest(*digest))
+    }
+
+    fn by_reference(&self, reference: &Reference) -> Option<Arc<Image>> {
+        let index = self.index();
+        index.images.get(index.references.get(reference)?).cloned()
     }
 
     fn by_prefix(&self, prefix: &str) -> Result<Option<Arc<Image>>> {

@@ -21,6 +21,7 @@
 //! Pull, load, import and commit end after their sync; the steps of a build share one in the background.
 
 mod blobs;
+mod catalog;
 mod collect;
 mod images;
 mod layers;
@@ -45,6 +46,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 pub use blobs::BlobInfo;
 pub(crate) use blobs::BlobWriter;
+pub use catalog::Lease;
 pub use images::{HistoryLine, Image};
 pub use layers::{Layer, LayerHold};
 pub(crate) use layers::{LayerFacts, LayerWriter};
@@ -60,10 +62,16 @@ use crate::reference::Reference;
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<Inner>,
+    /// The number of the [`Lease`] that this handle belongs to.
+    lease: Option<u64>,
 }
 
 struct Inner {
     root: PathBuf,
+    /// Taken before the index.
+    catalog: catalog::Catalog,
+    /// Held while a layer's files are put in place: two layers of the same content have the same file names.
+    publishing: Mutex<()>,
     index: Mutex<Index>,
     next_name: AtomicU64,
     next_temporary: AtomicU64,
@@ -102,6 +110,8 @@ impl Store {
         let (index, next_name) = recover::read_index(root)?;
         let inner = Inner {
             root: root.to_owned(),
+            catalog: catalog::Catalog::default(),
+            publishing: Mutex::default(),
             index: Mutex::new(index),
             next_name: AtomicU64::new(next_name),
             next_temporary: AtomicU64::new(0),
@@ -109,7 +119,7 @@ impl Store {
             syncer: layers::Syncer::default(),
             writeback: writeback::Writeback::default(),
         };
-        let store = Self { inner: Arc::new(inner) };
+        let store = Self { inner: Arc::new(inner), lease: None };
         store.collect();
         store.sync_later();
         Ok(store)

@@ -34,8 +34,8 @@ fn retain_known(pulled: &mut Pulled, images: &HashMap<ImageId, Arc<Image>>) {
 impl Store {
     /// The image that the manifest or index with this digest meant for a platform, if it is still here.
     pub(crate) fn pulled(&self, digest: &Digest, platform: &str) -> Option<ImageId> {
-        let index = self.index();
-        index.pulled.get(&key(digest, platform)).copied().filter(|id| index.images.contains_key(id))
+        let id = self.index().pulled.get(&key(digest, platform)).copied()?;
+        Some(self.image(&id)?.id)
     }
 
     pub(crate) fn note_pulled(&self, digest: &Digest, platform: &str, id: &ImageId) -> Result<()> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::catalog::Editor;
 use super::{Image, Index, Store};
 use crate::digest::ImageId;
 use crate::error::{ImageError, Result};
@@ -12,24 +13,15 @@ use std::sync::Arc;
 impl Store {
     /// Points a reference (with tag or digest) at an image. Durable when it returns.
     pub fn tag(&self, id: &ImageId, reference: &Reference) -> Result<()> {
-        if reference.is_name_only() {
-            return Err(ImageError::Invalid(format!("{reference} has neither tag nor digest")));
-        }
-        let mut index = self.index();
-        let Some(image) = index.images.get(id).cloned() else {
-            return Err(ImageError::NoSuchImage(id.to_string()));
-        };
-        if index.references.get(reference) == Some(id) && !image.last_tagged.is_empty() {
-            return Ok(());
-        }
-        let mut references = index.references.clone();
-        references.insert(reference.clone(), *id);
-        let image = Image { last_tagged: crate::config::now_rfc3339(), ..Image::clone(&image) };
-        self.write_meta(&image)?;
-        self.write_references(&references)?;
-        index.references = references;
-        index.images.insert(*id, Arc::new(image));
-        Ok(())
+        self.edit().set_reference(id, reference)
+    }
+
+    /// The same for the image that `text` means at that moment, which is returned.
+    pub fn tag_named(&self, text: &str, reference: &Reference) -> Result<ImageId> {
+        let editor = self.edit();
+        let id = editor.lookup(text)?.id;
+        editor.set_reference(&id, reference)?;
+        Ok(id)
     }
 
     /// What a reference points at, without guessing.
@@ -51,11 +43,32 @@ impl Store {
     pub fn digests_of(&self, id: &ImageId) -> Vec<String> {
         self.index().digests_of(id)
     }
+}
 
-    pub(super) fn write_references(&self, references: &BTreeMap<Reference, ImageId>) -> Result<()> {
-        let path = self.inner.root.join("references.json");
-        let bytes = serde_json::to_vec_pretty(references).expect("references are strings");
-        files::replace(&path, &bytes).map_err(ImageError::file("write", path))
+impl Editor<'_> {
+    fn set_reference(&self, id: &ImageId, reference: &Reference) -> Result<()> {
+        if reference.is_name_only() {
+            return Err(ImageError::Invalid(format!("{reference} has neither tag nor digest")));
+        }
+        let image = self.image(id).ok_or_else(|| ImageError::NoSuchImage(id.to_string()))?;
+        if self.resolve(reference) == Some(*id) && !image.last_tagged.is_empty() {
+            return Ok(());
+        }
+        let mut references = self.index().references.clone();
+        references.insert(reference.clone(), *id);
+        let image = Image { last_tagged: crate::config::now_rfc3339(), ..Image::clone(&image) };
+        self.write_meta(&image)?;
+        self.index().images.insert(*id, Arc::new(image));
+        self.replace_references(references)
+    }
+
+    /// The index, which every start of a container reads, is not locked during the sync.
+    pub(super) fn replace_references(&self, references: BTreeMap<Reference, ImageId>) -> Result<()> {
+        let path = self.root().join("references.json");
+        let bytes = serde_json::to_vec_pretty(&references).expect("references are strings");
+        files::replace(&path, &bytes).map_err(ImageError::file("write", path))?;
+        self.index().references = references;
+        Ok(())
     }
 }
 

@@ -1,11 +1,16 @@
 //! `rmi` and image prune, with Docker's rules of what may go and its words for what may not.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::{Duration, Instant};
 
+use super::catalog::Editor;
 use super::{Image, Index, Store};
 use crate::digest::{Digest, ImageId};
 use crate::error::{ImageError, Result};
 use crate::reference::Reference;
+
+/// How long a removal waits for operations that use the image. Most end within milliseconds; a build may not.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One line of the answer to a removal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +41,83 @@ struct Conflict {
 impl Store {
     /// Removes what `text` names. `prune` also removes parents no other image needs.
     pub fn remove(&self, text: &str, force: bool, prune: bool, used_by: UsedBy<'_>) -> Result<Vec<Removed>> {
+        let deadline = Instant::now() + LEASE_TIMEOUT;
+        let mut editor = self.edit();
+        loop {
+            let id = editor.lookup(text)?.id;
+            let would_delete = is_id_prefix(&id, text) || is_single(&editor.references_to(&id));
+            // Read once: the removal must not succeed because the container that made waiting pointless has gone.
+            let users = used_by(&id);
+            let used_by = |other: &ImageId| if *other == id { users.clone() } else { used_by(other) };
+            let may_succeed = force || users.is_empty();
+            let must_wait = editor.is_leased(&id) && would_delete && may_succeed;
+            match deadline.checked_duration_since(Instant::now()) {
+                Some(left) if must_wait => editor = editor.wait_for_lease(left),
+                None if must_wait && !force => return Err(Conflict::leased().into_error(&id)),
+                _ => return editor.remove_named(text, force, prune, &used_by),
+            }
+        }
+    }
+
+    /// `image prune`: untagged images no container uses, or with `all` every unused one, as far as `wanted` says.
+    /// Returns what went and the bytes it freed.
+    pub fn prune(
+        &self,
+        all: bool,
+        wanted: &dyn Fn(&Image) -> bool,
+        used_by: UsedBy<'_>,
+    ) -> (Vec<Removed>, u64) {
+        let sizes = self.chain_sizes();
+        let mut records = Vec::new();
+        for image in self.images() {
+            let editor = self.edit();
+            let references = editor.references_to(&image.id);
+            let intermediate = references.is_empty() && !self.children(&image.id).is_empty();
+            if intermediate || editor.is_leased(&image.id) || !wanted(&image) {
+                continue;
+            }
+            let tagged = references.iter().any(|reference| reference.tag().is_some());
+            let targets: Vec<String> = match references.is_empty() {
+                true => vec![image.id.hex()],
+                false if all || !tagged => references.iter().map(Reference::canonical).collect(),
+                false => continue,
+            };
+            for target in targets {
+                match editor.remove_named(&target, false, true, used_by) {
+                    Ok(removed) => records.extend(removed),
+                    Err(error) => tracing::debug!(image = target, %error, "prune leaves an image"),
+                }
+            }
+        }
+        let freed = records.iter().filter_map(|record| match record {
+            Removed::Deleted(chain) => sizes.get(chain).copied(),
+            Removed::Untagged(_) => None,
+        });
+        let freed = freed.sum();
+        (records, freed)
+    }
+
+    fn chain_sizes(&self) -> HashMap<Digest, u64> {
+        let index = self.index();
+        let images = index.images.values();
+        let pairs = images.flat_map(|image| {
+            let diff_ids = &image.config.rootfs.diff_ids;
+            chain_ids(diff_ids).into_iter().zip(diff_ids.clone()).collect::<Vec<_>>()
+        });
+        pairs
+            .map(|(chain, diff_id)| (chain, index.layers.get(&diff_id).map_or(0, |layer| layer.size)))
+            .collect()
+    }
+}
+
+impl Editor<'_> {
+    fn remove_named(
+        &self,
+        text: &str,
+        force: bool,
+        prune: bool,
+        used_by: UsedBy<'_>,
+    ) -> Result<Vec<Removed>> {
         let image = self.lookup(text)?;
         let mut records = Vec::new();
         let by_id = is_id_prefix(&image.id, text);
@@ -166,6 +248,10 @@ impl Store {
                 format!("image is being used by running container {}", short(&user.container)),
             );
         }
+        // A stopped container is the better reason, unless the removal is forced.
+        if self.is_leased(id) && (force || users.is_empty()) {
+            return Some(Conflict::leased());
+        }
         if force {
             return None;
         }
@@ -182,64 +268,13 @@ impl Store {
 
     /// Removes one reference, durable when it returns.
     fn untag(&self, reference: &Reference, records: &mut Vec<Removed>) -> Result<()> {
-        let mut index = self.index();
-        let mut references = index.references.clone();
+        let mut references = self.index().references.clone();
         if references.remove(reference).is_none() {
             return Err(ImageError::NoSuchImage(reference.to_string()));
         }
-        self.write_references(&references)?;
-        index.references = references;
+        self.replace_references(references)?;
         records.push(Removed::Untagged(reference.to_string()));
         Ok(())
-    }
-
-    /// `image prune`: untagged images no container uses, or with `all` every unused one, as far as `wanted` says.
-    /// Returns what went and the bytes it freed.
-    pub fn prune(
-        &self,
-        all: bool,
-        wanted: &dyn Fn(&Image) -> bool,
-        used_by: UsedBy<'_>,
-    ) -> (Vec<Removed>, u64) {
-        let sizes = self.chain_sizes();
-        let mut records = Vec::new();
-        for image in self.images() {
-            let references = self.references_to(&image.id);
-            let intermediate = references.is_empty() && !self.children(&image.id).is_empty();
-            if intermediate || !wanted(&image) {
-                continue;
-            }
-            let tagged = references.iter().any(|reference| reference.tag().is_some());
-            let targets: Vec<String> = match references.is_empty() {
-                true => vec![image.id.hex()],
-                false if all || !tagged => references.iter().map(Reference::canonical).collect(),
-                false => continue,
-            };
-            for target in targets {
-                match self.remove(&target, false, true, used_by) {
-                    Ok(removed) => records.extend(removed),
-                    Err(error) => tracing::debug!(image = target, %error, "prune leaves an image"),
-                }
-            }
-        }
-        let freed = records.iter().filter_map(|record| match record {
-            Removed::Deleted(chain) => sizes.get(chain).copied(),
-            Removed::Untagged(_) => None,
-        });
-        let freed = freed.sum();
-        (records, freed)
-    }
-
-    fn chain_sizes(&self) -> HashMap<Digest, u64> {
-        let index = self.index();
-        let images = index.images.values();
-        let pairs = images.flat_map(|image| {
-            let diff_ids = &image.config.rootfs.diff_ids;
-            chain_ids(diff_ids).into_iter().zip(diff_ids.clone()).collect::<Vec<_>>()
-        });
-        pairs
-            .map(|(chain, diff_id)| (chain, index.layers.get(&diff_id).map_or(0, |layer| layer.size)))
-            .collect()
     }
 }
 
@@ -252,6 +287,11 @@ impl Index {
 }
 
 impl Conflict {
+    fn leased() -> Self {
+        let message = "image is being used by a build or transfer; try again when that has ended";
+        Conflict { hard: true, used: true, message: message.into() }
+    }
+
     fn into_error(self, id: &ImageId) -> ImageError {
         let force = if self.hard { "cannot be forced" } else { "must be forced" };
         ImageError::Conflict(format!(

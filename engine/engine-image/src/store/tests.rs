@@ -288,3 +288,34 @@ fn saved_archives_load_again() {
     assert_eq!(*events.lock().expect("not poisoned"), [r#"{"stream":"Loaded image: one:1\n"}"#]);
     assert!(matches!(store.plan_save(&["absent".into()]), Err(ImageError::NoSuchImage(_))));
 }
+
+#[test]
+fn a_leased_image_outlives_a_prune_and_delays_its_removal() {
+    let Some(Fixture { directory: _directory, store }) = fixture() else { return };
+    let lease = store.lease();
+    let id = image_of(&lease, &[tar_of(&[file("a", "1")])]).id;
+    assert_eq!(store.prune(true, &|_| true, &|_| Vec::new()).0, []);
+    let straggler = Store::clone(&lease);
+    std::thread::scope(|scope| {
+        let removal = scope.spawn(|| store.remove(&id.hex(), false, true, &|_| Vec::new()));
+        lease.tag(&id, &Reference::parse("app:1").expect("valid")).expect("the image is still there");
+        drop(lease);
+        // A handle that outlives its lease protects nothing.
+        straggler.image(&id);
+        let removed = removal.join().expect("no panic").expect("removed");
+        assert_eq!(removed[..2], [Removed::Untagged("app:1".into()), Removed::Deleted(id)]);
+    });
+}
+
+#[test]
+fn a_save_that_has_begun_outlives_the_removal_of_its_image() {
+    let Some(Fixture { directory: _directory, store }) = fixture() else { return };
+    let id = image_of(&store, &[tar_of(&[file("a", "1")])]).id;
+    let items = store.plan_save(&[id.hex()]).expect("found");
+    store.remove(&id.hex(), false, true, &|_| Vec::new()).expect("removed");
+    let mut archive = Vec::new();
+    store.save(&items, &mut archive).expect("saved");
+    drop(items);
+    assert!(names(&store.root().join("layers")).is_empty());
+    assert_eq!(store.load(&archive[..], true, &|_: Event| {}).expect("loaded"), [id]);
+}

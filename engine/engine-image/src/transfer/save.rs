@@ -13,12 +13,14 @@ use crate::config::unix_seconds;
 use crate::digest::{DiffId, Digest, ImageId};
 use crate::error::{ImageError, Result};
 use crate::reference::Reference;
-use crate::store::{Image, Store};
+use crate::store::{Image, LayerHold, Store};
 
 /// One image to be written, with the names to write for it.
 pub struct SaveItem {
     image: Arc<Image>,
     references: BTreeSet<Reference>,
+    /// The image may be removed while it is written.
+    _layers: Vec<LayerHold>,
 }
 
 impl Store {
@@ -27,13 +29,18 @@ impl Store {
     pub fn plan_save(&self, names: &[String]) -> Result<Vec<SaveItem>> {
         let mut order: Vec<ImageId> = Vec::new();
         let mut found: HashMap<ImageId, SaveItem> = HashMap::new();
+        let lease = self.lease();
         for name in names {
-            for (image, reference) in self.named(name)? {
+            for (image, reference) in lease.named(name)? {
                 if !found.contains_key(&image.id) {
                     order.push(image.id);
                 }
                 let id = image.id;
-                let item = found.entry(id).or_insert_with(|| SaveItem { image, references: BTreeSet::new() });
+                let item = found.entry(id).or_insert_with(|| {
+                    let layers =
+                        image.config.rootfs.diff_ids.iter().filter_map(|layer| self.hold_layer(layer));
+                    SaveItem { _layers: layers.collect(), image, references: BTreeSet::new() }
+                });
                 item.references.extend(reference);
             }
         }
@@ -70,7 +77,7 @@ impl Store {
         let mut saver = Saver { store: self, out: Writer::new(out), written: BTreeSet::new() };
         let (mut index, mut manifest) = (Vec::new(), Vec::new());
         let mut repositories: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
-        for SaveItem { image, references } in items {
+        for SaveItem { image, references, .. } in items {
             let descriptor = saver.image(image)?;
             let layers = &image.config.rootfs.diff_ids;
             for reference in references {

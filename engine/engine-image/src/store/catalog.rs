@@ -1,0 +1,122 @@
+//! Who may change the list of images and their names, and which images must stay meanwhile.
+//!
+//! All such changes are made through the one [`Editor`], so each sees the result of the last. Readers do not wait for it.
+//!
+//! An operation of several steps works on a [`Lease`]. Finding or adding an image there also protects it, so no removal
+//! comes between a pull and its tag, or between the lookup of an image and the record of its container.
+
+use std::collections::{HashMap, HashSet};
+use std::ops::Deref;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::{Image, Store};
+use crate::digest::ImageId;
+
+#[derive(Default)]
+pub(super) struct Catalog {
+    leases: Mutex<Leases>,
+    lease_ended: Condvar,
+}
+
+#[derive(Default)]
+struct Leases {
+    next: u64,
+    /// By the number of each lease that has not ended.
+    images: HashMap<u64, HashSet<ImageId>>,
+}
+
+/// The store as one operation uses it. Images that are looked up or added through it, or through a clone of its
+/// [`Store`], stay until it is dropped.
+#[must_use]
+pub struct Lease {
+    store: Store,
+    number: u64,
+}
+
+/// The exclusive right to add, name and remove images.
+pub(super) struct Editor<'a> {
+    /// Without a lease, so that its lookups do not wait for this editor.
+    store: Store,
+    lease: Option<u64>,
+    leases: MutexGuard<'a, Leases>,
+    lease_ended: &'a Condvar,
+}
+
+impl Store {
+    /// Begins an operation whose images must not be removed under it.
+    pub fn lease(&self) -> Lease {
+        let leases = &mut self.edit().leases;
+        let number = leases.next;
+        leases.next += 1;
+        leases.images.insert(number, HashSet::new());
+        Lease { store: Store { inner: self.inner.clone(), lease: Some(number) }, number }
+    }
+
+    pub(super) fn edit(&self) -> Editor<'_> {
+        let Catalog { leases, lease_ended } = &self.inner.catalog;
+        Editor {
+            store: Store { inner: self.inner.clone(), lease: None },
+            lease: self.lease,
+            leases: leases.lock().unwrap_or_else(PoisonError::into_inner),
+            lease_ended,
+        }
+    }
+
+    /// Finds an image and adds it to this handle's lease, if there is one, in one step.
+    pub(super) fn find_leased<E>(
+        &self,
+        find: impl FnOnce(&Store) -> Result<Arc<Image>, E>,
+    ) -> Result<Arc<Image>, E> {
+        if self.lease.is_none() {
+            return find(self);
+        }
+        let mut editor = self.edit();
+        let image = find(&editor)?;
+        editor.protect(image.id);
+        Ok(image)
+    }
+}
+
+impl Editor<'_> {
+    /// Adds an image to the caller's lease, if it has one.
+    pub(super) fn protect(&mut self, id: ImageId) {
+        if let Some(images) = self.lease.and_then(|number| self.leases.images.get_mut(&number)) {
+            images.insert(id);
+        }
+    }
+
+    pub(super) fn is_leased(&self, id: &ImageId) -> bool {
+        self.leases.images.values().any(|images| images.contains(id))
+    }
+
+    /// Lets others edit until a lease ends, or for `limit`. What was read before must be read again.
+    pub(super) fn wait_for_lease(self, limit: Duration) -> Self {
+        let waited = self.lease_ended.wait_timeout(self.leases, limit);
+        Editor { leases: waited.unwrap_or_else(PoisonError::into_inner).0, ..self }
+    }
+}
+
+impl Deref for Editor<'_> {
+    type Target = Store;
+
+    fn deref(&self) -> &Store {
+        &self.store
+    }
+}
+
+impl Deref for Lease {
+    type Target = Store;
+
+    fn deref(&self) -> &Store {
+        &self.store
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let mut editor = self.store.edit();
+        editor.leases.images.remove(&self.number);
+        editor.lease_ended.notify_all();
+    }
+}
