@@ -9,6 +9,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::RangeInclusive;
 use std::sync::Mutex;
+use std::time::{Duration, Instant};
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
@@ -16,10 +17,16 @@ use crate::dual_stack::error::NetError;
 use crate::dual_stack::model::Protocol;
 use crate::dual_stack::relay::Relay;
 
+/// How long a released socket may stay open: the relay's task has a copy until its runtime drops it, and so has a new
+/// child process until it executes its program.
+const CLOSING: Duration = Duration::from_secs(2);
+
 /// The ports this engine has published.
 #[derive(Debug, Default)]
 pub struct Ports {
     held: Mutex<HashMap<(Protocol, u16), Vec<Held>>>,
+    /// When ports were released, as far as they may still be closing.
+    released: Mutex<HashMap<(Protocol, u16), Instant>>,
 }
 
 /// A port on one address.
@@ -44,8 +51,31 @@ impl Ports {
     }
 
     /// Takes the first port of `range` that is free on all of `ips`; without a
-    /// range, any from the kernel's ephemeral range.
+    /// range, any from the kernel's ephemeral range. Blocks for a moment if the only candidate has just been released.
     pub fn reserve(
+        &self,
+        protocol: Protocol,
+        ips: &[IpAddr],
+        range: Option<RangeInclusive<u16>>,
+    ) -> Result<u16, NetError> {
+        loop {
+            match self.try_reserve(protocol, ips, range.clone()) {
+                Err(NetError::PortInUse { address, cause, .. })
+                    if cause.kind() == io::ErrorKind::AddrInUse
+                        && self.is_closing(protocol, address.port()) =>
+                {
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn is_closing(&self, protocol: Protocol, port: u16) -> bool {
+        self.released().get(&(protocol, port)).is_some_and(|since| since.elapsed() < CLOSING)
+    }
+
+    fn try_reserve(
         &self,
         protocol: Protocol,
         ips: &[IpAddr],
@@ -90,6 +120,12 @@ impl Ports {
     }
 
     pub fn release(&self, protocol: Protocol, ip: IpAddr, port: u16) {
+        let mut released = self.released();
+        if released.len() == released.capacity() {
+            released.retain(|_, since| since.elapsed() < CLOSING);
+        }
+        released.insert((protocol, port), Instant::now());
+        drop(released);
         let mut all = self.lock();
         if let Some(held) = all.get_mut(&(protocol, port)) {
             held.retain(|held| held.ip != ip);
@@ -102,6 +138,10 @@ impl Ports {
     /// The addresses on which a port is reserved.
     pub(crate) fn addresses(&self, protocol: Protocol, port: u16) -> Vec<IpAddr> {
         self.lock().get(&(protocol, port)).into_iter().flatten().map(|held| held.ip).collect()
+    }
+
+    fn released(&self) -> std::sync::MutexGuard<'_, HashMap<(Protocol, u16), Instant>> {
+        self.released.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<(Protocol, u16), Vec<Held>>> {
