@@ -1,9 +1,12 @@
 //! Volumes of the local driver: directories below the data root that outlive containers, or filesystems that are mounted
 //! there while they are in use.
+//!
+//! The table of volumes also lists the containers that refer to each. So finding a volume and referring to it are one
+//! step, and so are finding it unused and removing it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::{fs, io};
 
 use engine_core::timestamp::{self, Nanos};
@@ -62,22 +65,44 @@ pub enum VolumeError {
 /// All volumes.
 pub struct Volumes {
     root: PathBuf,
-    all: Mutex<BTreeMap<String, Volume>>,
+    all: Mutex<Table>,
     mounts: VolumeMounts,
+}
+
+#[derive(Default)]
+struct Table {
+    entries: BTreeMap<String, Entry>,
+    /// The name of a volume, and the ID of a container that mounts it: running, stopped or being created.
+    references: BTreeSet<(String, String)>,
+}
+
+impl Table {
+    fn containers_of(&self, name: &str) -> Vec<String> {
+        let from = self.references.range((name.to_owned(), String::new())..);
+        from.take_while(|(volume, _)| volume == name).map(|(_, container)| container.clone()).collect()
+    }
+}
+
+#[derive(Default)]
+struct Entry {
+    volume: Volume,
+    /// The container that it was created for, until another request names it.
+    created_for: Option<String>,
+    filling: Arc<Mutex<()>>,
 }
 
 impl Volumes {
     /// Reads all volumes and removes those whose creation was interrupted.
     pub fn open(root: PathBuf) -> io::Result<Volumes> {
         fs::create_dir_all(&root)?;
-        let mut all = BTreeMap::new();
+        let mut all = Table::default();
         for entry in fs::read_dir(&root)? {
             let dir = entry?.path();
             match durable::read::<Volume>(&dir.join("volume.json")) {
                 Ok(Some(volume)) => {
-                    all.insert(volume.name.clone(), volume);
+                    all.entries.insert(volume.name.clone(), Entry { volume, ..Entry::default() });
                 }
-                // Its creation was never answered.
+                // Its creation or removal was never answered.
                 Ok(None) => remove_tree(&dir)?,
                 Err(error) => {
                     tracing::error!(path = %dir.display(), %error, "unreadable volume is left alone")
@@ -94,12 +119,12 @@ impl Volumes {
 
     /// The volume with exactly this name.
     pub fn get(&self, name: &str) -> Option<Volume> {
-        self.all.lock().expect("no code panics holding it").get(name).cloned()
+        self.table().entries.get(name).map(|entry| entry.volume.clone())
     }
 
     /// All volumes, ordered by name.
     pub fn list(&self) -> Vec<Volume> {
-        self.all.lock().expect("no code panics holding it").values().cloned().collect()
+        self.table().entries.values().map(|entry| entry.volume.clone()).collect()
     }
 
     /// The directory that containers mount.
@@ -143,7 +168,17 @@ impl Volumes {
     }
 
     /// Makes a volume, or finds the one of that name. True when it is new.
-    pub fn create(&self, mut wanted: Volume) -> Result<(Volume, bool), VolumeError> {
+    pub fn create(&self, wanted: Volume) -> Result<(Volume, bool), VolumeError> {
+        self.create_for(wanted, None)
+    }
+
+    /// The same, and adds a container's reference to it.
+    pub fn create_for(
+        &self,
+        mut wanted: Volume,
+        container: Option<&str>,
+    ) -> Result<(Volume, bool), VolumeError> {
+        let container = container.map(str::to_owned);
         if wanted.name.is_empty() {
             wanted.name = random::id();
             wanted.anonymous = true;
@@ -151,9 +186,15 @@ impl Volumes {
             mounts::check_volume_name(&wanted.name).map_err(VolumeError::Invalid)?;
         }
         check_options(&wanted)?;
-        let mut all = self.all.lock().expect("no code panics holding it");
-        if let Some(there) = all.get(&wanted.name) {
-            return Ok((there.clone(), false));
+        let mut all = self.table();
+        let reference = container.clone().map(|container| (wanted.name.clone(), container));
+        if let Some(there) = all.entries.get_mut(&wanted.name) {
+            if there.created_for != container {
+                there.created_for = None;
+            }
+            let volume = there.volume.clone();
+            all.references.extend(reference);
+            return Ok((volume, false));
         }
         wanted.created = clock::now();
         let dir = self.root.join(&wanted.name);
@@ -162,14 +203,72 @@ impl Volumes {
             durable::write_new(&dir.join("volume.json"), &wanted, &[], &[&self.root])
         };
         write().map_err(|source| VolumeError::Write { name: wanted.name.clone(), source })?;
-        all.insert(wanted.name.clone(), wanted.clone());
+        all.references.extend(reference);
+        let entry = Entry { volume: wanted.clone(), created_for: container, ..Entry::default() };
+        all.entries.insert(wanted.name.clone(), entry);
         Ok((wanted, true))
+    }
+
+    /// Restores the reference of a container that was read from disk.
+    pub fn add_reference(&self, name: &str, container: &str) {
+        self.table().references.insert((name.to_owned(), container.to_owned()));
+    }
+
+    /// For a container that is removed.
+    pub fn remove_reference(&self, name: &str, container: &str) {
+        self.table().references.remove(&(name.to_owned(), container.to_owned()));
+    }
+
+    /// The IDs of the containers that refer to a volume, in order.
+    pub fn references(&self, name: &str) -> Vec<String> {
+        self.table().containers_of(name)
+    }
+
+    /// Undoes [`Volumes::create_for`] for a container that could not be created. Volumes that only it has requested go.
+    pub fn roll_back(&self, container: &str) {
+        for Volume { name, .. } in self.list() {
+            let mut all = self.table();
+            all.references.remove(&(name.clone(), container.to_owned()));
+            if all.entries.get(&name).is_some_and(|entry| entry.created_for.as_deref() == Some(container))
+                && let Err(error) = self.erase(all, &name)
+            {
+                tracing::warn!(volume = %name, %error, "could not remove the volume");
+            }
+        }
+    }
+
+    /// Runs `fill` while no other call does so for this volume, which therefore never looks half filled to it.
+    pub fn fill_alone<T>(&self, name: &str, fill: impl FnOnce() -> T) -> T {
+        let filling = self.table().entries.get(name).map(|entry| entry.filling.clone()).unwrap_or_default();
+        let _turn = filling.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        fill()
+    }
+
+    /// As [`Volumes::remove`], but a conflict if a container refers to it. One that is not `wanted` counts as missing.
+    pub fn remove_unused(&self, name: &str, wanted: &dyn Fn(&Volume) -> bool) -> Result<(), Error> {
+        let all = self.table();
+        if !all.entries.get(name).is_some_and(|entry| wanted(&entry.volume)) {
+            return Err(VolumeError::Missing(name.to_owned()).into());
+        }
+        let containers = all.containers_of(name).join(", ");
+        if !containers.is_empty() {
+            return Err(Error::conflict(format!("remove {name}: volume is in use - [{containers}]")));
+        }
+        Ok(self.erase(all, name)?)
     }
 
     /// Removes a volume and its data, but nothing on a filesystem of its own. Whether it is in use is the caller's to know.
     pub fn remove(&self, name: &str) -> Result<(), VolumeError> {
-        let mut all = self.all.lock().expect("no code panics holding it");
-        if all.get(name).ok_or_else(|| VolumeError::Missing(name.to_owned()))?.has_filesystem() {
+        self.erase(self.table(), name)
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.all.lock().expect("no code panics holding it")
+    }
+
+    fn erase(&self, mut all: MutexGuard<'_, Table>, name: &str) -> Result<(), VolumeError> {
+        if all.entries.get(name).ok_or_else(|| VolumeError::Missing(name.to_owned()))?.volume.has_filesystem()
+        {
             let target = self.data_dir(name);
             self.mounts.remove_mount_point(&target).map_err(|_| {
                 VolumeError::Invalid(format!(
@@ -178,10 +277,19 @@ impl Volumes {
                 ))
             })?;
         }
-        all.remove(name);
+        all.entries.remove(name);
         let dir = self.root.join(name);
         // Without its description the rest is swept at the next start.
-        let removed = fs::remove_file(dir.join("volume.json")).and_then(|()| remove_tree(&dir));
+        let removed = fs::remove_file(dir.join("volume.json")).and_then(|()| {
+            // No volume can have this name, so containers need not wait for the table while the files are deleted.
+            let aside = self.root.join(format!(".removed-{}", random::id()));
+            if fs::rename(&dir, &aside).is_err() {
+                // A full disk may have no room for the name.
+                return remove_tree(&dir);
+            }
+            drop(all);
+            remove_tree(&aside)
+        });
         match removed {
             // Another process was faster.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -310,6 +418,24 @@ mod tests {
         assert!(volumes.remove("data").is_err() && !dir.path().join("data").exists());
         fs::remove_dir_all(dir.path().join(&anonymous.name)).unwrap();
         volumes.remove(&anonymous.name).unwrap();
+    }
+
+    #[test]
+    fn a_failed_container_takes_along_only_what_no_other_request_has_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::open(dir.path().to_owned()).unwrap();
+        for name in ["own", "own", "requested", "shared"] {
+            volumes.create_for(named(name), Some("failed")).unwrap();
+        }
+        volumes.create(named("requested")).unwrap();
+        volumes.create_for(named("shared"), Some("other")).unwrap();
+        volumes.roll_back("failed");
+        let remove = |name| volumes.remove_unused(name, &|_| true).map_err(|error| error.message);
+        assert_eq!(remove("own").unwrap_err(), "get own: no such volume");
+        assert_eq!(remove("shared").unwrap_err(), "remove shared: volume is in use - [other]");
+        volumes.remove_reference("shared", "other");
+        assert_eq!((remove("requested"), remove("shared")), (Ok(()), Ok(())));
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     #[test]
