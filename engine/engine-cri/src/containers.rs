@@ -24,7 +24,6 @@ pub(crate) async fn create(cri: &Arc<Cri>, request: proto::CreateContainerReques
     let (owner, pod) = (cri.clone(), sandbox.clone());
     let container =
         Arc::new(tokio::task::spawn_blocking(move || launch::create(&owner, &pod, config)).await??);
-    note_images(cri, &container);
     cri.index().containers.insert(container.id.clone(), container.clone());
     Ok(Text { text: container.id.clone() })
 }

@@ -39,7 +39,7 @@ pub(crate) struct AccountCache(Mutex<BTreeMap<ImageId, Arc<Accounts>>>);
 
 /// Makes a container that can be started. Blocking.
 pub(crate) fn create(cri: &Cri, sandbox: &Sandbox, mut config: ContainerConfig) -> Result<Container> {
-    let store = cri.daemon.image_store();
+    let store = &cri.daemon.image_store().lease();
     let requested = config.image.clone().unwrap_or_default();
     let image = store.lookup(&requested.image).map_err(failure)?;
     for mounted in config.mounts.iter_mut().filter_map(|mount| mount.image.as_mut()) {
@@ -72,7 +72,11 @@ pub(crate) fn create(cri: &Cri, sandbox: &Sandbox, mut config: ContainerConfig) 
         fs::write(&path, config.encode_to_vec()).map_err(|error| file_error("write", &path, &error))
     };
     match make() {
-        Ok(()) => Ok(container),
+        Ok(()) => {
+            // While the lease still keeps them.
+            containers::note_images(cri, &container);
+            Ok(container)
+        }
         Err(status) => {
             // A record that stays is removed with its sandbox, after the engine's next start.
             let _ = delete(cri, &id);

@@ -118,6 +118,7 @@ impl Daemon {
         let directory = open_dir(&root, &parent).map_err(wrong)?;
         let own = if name.as_os_str().is_empty() { OsStr::new(".") } else { name.as_os_str() };
         pack_entry(directory.as_fd(), own, OsStr::new(&requested.name), &mut tar)?;
+        self.check_files_exist(container)?;
         tar.finish()?;
         self.emit_container(container, "archive-path");
         Ok(())
@@ -162,9 +163,15 @@ impl Daemon {
         let tree = self.store.view(&writable)?;
         let mut tar = Writer::new(out);
         pack(tree.as_fd(), PackMode::Tree, &mut tar)?;
+        self.check_files_exist(container)?;
         tar.finish()?;
         self.emit_container(container, "export");
         Ok(())
+    }
+
+    /// A removal does not wait for a slow reader, whose archive must then not end as if it were complete.
+    fn check_files_exist(&self, container: &Container) -> Result<()> {
+        self.writable(container).map(drop)
     }
 
     /// How its files differ from its image's. Blocking.

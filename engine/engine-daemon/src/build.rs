@@ -245,6 +245,7 @@ impl Daemon {
         stop: BoxFuture<'static, ()>,
     ) -> Result<i64> {
         let mut limits = host_config(&step.limits)?;
+        self.name_host_network(&mut limits);
         settings::check_host(&limits, &LocalSystem).map_err(Error::bad)?;
         settings::fill_host(&mut limits, &self.config, host::is_pure_cgroup2());
         let container = self.step_container(&step, limits)?;

@@ -1,4 +1,7 @@
 //! Connecting containers to networks and taking them off, also while they run.
+//!
+//! A connect that fails is undone. A disconnect cannot be: once the interface is gone it is completed as far as
+//! possible, and the first error is reported.
 
 use std::sync::Arc;
 
@@ -9,14 +12,18 @@ use engine_data::durable::Survive;
 
 use super::container::Container;
 use super::networks::NetRecord;
-use super::{BoxFuture, Daemon, sandbox_repair};
+use super::sandbox_repair::Journal;
+use super::{BoxFuture, Daemon, blocking};
 
 const HOST_NETWORK: &str = "container cannot be disconnected from host network or connected to host network";
 
-fn save(container: &Container) -> Result<()> {
-    container.save(Survive::PowerCut)?;
-    sandbox_repair::end_change(container);
-    Ok(())
+impl Container {
+    /// Ends a change of its networks.
+    pub(crate) fn save_networks(&self) -> Result<()> {
+        self.save(Survive::PowerCut)?;
+        Journal::end(self);
+        Ok(())
+    }
 }
 
 impl Daemon {
@@ -64,21 +71,26 @@ impl Daemon {
         settings: EndpointSettings,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let _alive = container.lifecycle.lock().await;
-            let record = container.record().clone();
-            let done = match self.obtain_network(name, &record, &settings).await {
-                Ok(network) => self.connect_to(network, container, settings).await,
-                Err(error) => Err(error),
+            let _lock = container.lock_existing().await?;
+            let mut planned = container.record().clone();
+            let work = async {
+                let network = self.obtain_network(name, &planned, &settings).await?;
+                planned.networks.insert(network.name.clone(), settings.clone());
+                self.networks.leaving.make_way_for(&planned).await;
+                let (daemon, own) = (self.clone(), container.clone());
+                blocking(move || daemon.connect_to(&network, &own, settings)).await
             };
+            let done = work.await;
             self.networks.overlays.update_attachments(container);
             done
         })
     }
 
-    async fn connect_to(
-        self: &Arc<Self>,
-        network: NetRecord,
-        container: &Arc<Container>,
+    /// Blocking.
+    fn connect_to(
+        &self,
+        network: &NetRecord,
+        container: &Container,
         mut settings: EndpointSettings,
     ) -> Result<()> {
         let (mode, connected, alive) = {
@@ -116,20 +128,29 @@ impl Daemon {
             )));
         }
         settings.network_id.clone_from(&network.id);
-        container.record().networks.insert(network.name.clone(), settings);
-        if alive {
-            let (daemon, own, net) = (self.clone(), container.clone(), network.name.clone());
-            let joined = tokio::task::spawn_blocking(move || daemon.join_running(&own, &net)).await;
-            let joined = joined.map_err(|e| Error::internal(format!("connecting failed: {e}")))?;
-            if let Err(error) = joined {
-                container.record().networks.remove(&network.name);
-                return save(container).and(Err(error));
+        let (previous, alive) = {
+            // A prune either comes first, or sees that the container lists the network.
+            let editor = self.edit_networks();
+            editor.find(&network.id)?;
+            let mut record = container.record();
+            (record.networks.insert(network.name.clone(), settings), record.state.is_alive())
+        };
+        let joined = match alive {
+            true => self.join_running(container, &network.name).and_then(|()| self.refresh_files(container)),
+            false => Ok(()),
+        };
+        if let Err(error) = joined.and_then(|()| container.save_networks()) {
+            if let Some(previous) = previous {
+                container.record().networks.insert(network.name.clone(), previous);
+            } else if let Err(error) = self.leave(container, network, alive) {
+                tracing::warn!(container = %container.id, %error, "could not undo all of a failed connect");
             }
-            let record = container.record().clone();
-            self.update_files(container, &record)?;
-            self.emit_network(&network, "connect", &container.id);
+            return Err(error);
         }
-        save(container)
+        if alive {
+            self.emit_network(network, "connect", &container.id);
+        }
+        Ok(())
     }
 
     /// Takes a container off a network, at once if it runs.
@@ -139,8 +160,8 @@ impl Daemon {
         container: &'a Arc<Container>,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
+            let _lock = container.lock_existing().await?;
             let found = self.networks.find(name);
-            let _alive = container.lifecycle.lock().await;
             let record = container.record().clone();
             let listed = record.networks.iter().find(|(own, it)| *own == name || it.network_id == name);
             if let (Err(_), Some((own, _)), false) = (&found, listed, record.state.is_alive()) {
@@ -160,20 +181,37 @@ impl Daemon {
                     container.id, network.name
                 )));
             }
-            if record.state.is_alive() {
-                let (daemon, own, net) = (self.clone(), container.clone(), network.clone());
-                let left = tokio::task::spawn_blocking(move || daemon.leave_running(&own, &net)).await;
-                left.map_err(|e| Error::internal(format!("disconnecting failed: {e}")))??;
-            }
-            container.record().networks.remove(&network.name);
-            if record.state.is_alive() {
-                let record = container.record().clone();
-                self.update_files(container, &record)?;
-                self.emit_network(&network, "disconnect", &container.id);
-                self.networks.overlays.update_attachments(container);
-            }
-            save(container)
+            let (daemon, container, alive) = (self.clone(), container.clone(), record.state.is_alive());
+            blocking(move || {
+                let left = daemon.leave(&container, &network, alive);
+                if alive && !container.record().networks.contains_key(&network.name) {
+                    daemon.emit_network(&network, "disconnect", &container.id);
+                    daemon.networks.overlays.update_attachments(&container);
+                }
+                left
+            })
+            .await
         })
+    }
+
+    /// The container stays in the network only if its interface does. Blocking.
+    fn leave(&self, container: &Container, network: &NetRecord, alive: bool) -> Result<()> {
+        let left = if alive { self.leave_running(container, &network.name) } else { Ok(()) };
+        let mut record = container.record();
+        if left.is_ok() || record.endpoints.iter().all(|endpoint| endpoint.network != network.id) {
+            record.networks.remove(&network.name);
+        }
+        drop(record);
+        let written = if alive { self.refresh_files(container) } else { Ok(()) };
+        left.and(written).and(container.save_networks())
+    }
+
+    /// Updates the files of a running container from its present record. The starts of linked containers do so too,
+    /// without its lifecycle lock.
+    pub(crate) fn refresh_files(&self, container: &Container) -> Result<()> {
+        let _turn = container.network.lock().expect("no code panics holding it");
+        let record = container.record().clone();
+        self.update_files(container, &record)
     }
 
     /// Nothing of it stays in networks once a container is gone.

@@ -7,9 +7,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use engine_core::Result;
 use engine_core::lifecycle::State;
 use engine_core::record::Record;
+use engine_core::{Error, Result};
 use engine_data::durable::Survive;
 use engine_data::record_file::RecordFile;
 use engine_runtime::Stats;
@@ -25,7 +25,7 @@ pub struct Container {
     file: RecordFile,
     /// Wakes the tasks that wait for a state.
     changed: watch::Sender<()>,
-    /// Held by what changes the container's life: start, stop's end, remove, rename, update.
+    /// Held by what changes the container's life: start, stop's end, remove, rename, update, connect, commit.
     pub(crate) lifecycle: tokio::sync::Mutex<()>,
     /// The connection to the shim, from the start to the clean-up. Only the record says whether it runs.
     program: Mutex<Option<engine_runtime::Container>>,
@@ -77,6 +77,15 @@ impl Container {
     /// The same, to change it.
     pub(crate) fn record(&self) -> MutexGuard<'_, Record> {
         self.record.lock().expect("no code panics holding it")
+    }
+
+    /// Takes the lifecycle lock for a request, which fails if a removal has had its turn first.
+    pub(crate) async fn lock_existing(&self) -> Result<tokio::sync::MutexGuard<'_, ()>> {
+        let lock = self.lifecycle.lock().await;
+        if self.record().state.is_removed() {
+            return Err(Error::missing(format!("No such container: {}", self.id)));
+        }
+        Ok(lock)
     }
 
     pub fn name(&self) -> String {

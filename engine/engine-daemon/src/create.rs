@@ -19,9 +19,10 @@ use engine_data::volumes::{Backing, Volume};
 use engine_data::{durable, layout};
 use engine_host::host::LocalSystem;
 use engine_host::{clock, random};
-use engine_image::{Image, Platform, RunConfig};
+use engine_image::{Image, Lease, Platform, RunConfig};
 
 use super::container::Container;
+use super::images::image_to_run;
 use super::{BoxFuture, Daemon};
 
 /// How long a creation waits for what the container needs to reach the disk: an image that was made a moment ago, and
@@ -59,20 +60,24 @@ impl Daemon {
         mut request: CreateRequest,
         platform: Option<Platform>,
     ) -> Result<Created> {
+        self.name_host_network(&mut request.host);
         request.check(&LocalSystem)?;
+        // Keeps its images until it is listed among their users.
+        let images = self.store.lease();
         let image = match request.config.image.as_str() {
             "" => None,
-            name => Some(self.image_to_run(name, platform.as_ref())?),
+            name => Some(image_to_run(&images, name, platform.as_ref())?),
         };
         let of_image = image.as_ref().and_then(|image| image.config.config.as_ref());
         request.complete(of_image.unwrap_or(&RunConfig::default()), &self.config, &LocalSystem)?;
         let id = random::id();
         let name = self.reserve_name(&request.name, &id)?;
-        let mut made = self.make(&id, &name, request, image.as_deref());
+        let mut made = self.make(&id, &name, request, image.as_deref(), &images);
         if let (Ok(created), Some(image), None) = (&mut made, &image, platform) {
             created.warnings.extend(foreign_platform(&image.config.platform()));
         }
         if made.is_err() {
+            self.volumes.roll_back(&id);
             self.containers.release(&name);
             self.store.remove_writable(&id);
             // It may never have been made.
@@ -127,6 +132,7 @@ impl Daemon {
         name: &str,
         mut request: CreateRequest,
         image: Option<&Image>,
+        images: &Lease,
     ) -> Result<Created> {
         self.resolve_containers(&mut request.host)?;
         let assigned = Assigned {
@@ -139,7 +145,7 @@ impl Daemon {
         };
         let Plan { mut record, mounts: mut planned, warnings } =
             request.plan(assigned, &self.config, &LocalSystem)?;
-        self.resolve_image_mounts(id, &mut planned)?;
+        self.resolve_image_mounts(images, id, &mut planned)?;
         // Synced below, together with the container's own record.
         self.store.create_writable(id, image.map(|i| &i.id), false)?;
         layout::note(&self.config.data_root, id)?;
@@ -187,23 +193,6 @@ impl Daemon {
 
     /// Makes the volumes that are missing and fills empty ones from the image.
     fn make_volumes(&self, id: &str, planned: Vec<Planned>) -> Result<(Vec<Mounted>, Filled)> {
-        let mut made = Vec::new();
-        let done = self.try_make_volumes(id, planned, &mut made);
-        if done.is_err() {
-            for name in &made {
-                // One that stays is found by `docker volume prune`.
-                let _ = self.volumes.remove(name);
-            }
-        }
-        done
-    }
-
-    fn try_make_volumes(
-        &self,
-        id: &str,
-        planned: Vec<Planned>,
-        made: &mut Vec<String>,
-    ) -> Result<(Vec<Mounted>, Filled)> {
         let (mut mounts, mut filled) = (Vec::new(), Filled::new());
         for Planned { mut mount, labels, options } in planned {
             if mount.kind == "volume" {
@@ -214,9 +203,13 @@ impl Daemon {
                     anonymous: mount.anonymous,
                     ..Volume::default()
                 };
-                let (volume, new) = self.create_volume(wanted)?;
-                if new {
-                    made.push(volume.name.clone());
+                let (volume, new) = self.create_volume_for(wanted, Some(id))?;
+                // Only a mount of `--volumes-from` has its source already. An empty volume is no substitute for that one.
+                if new && mount.source == self.volumes.data_dir(&volume.name) {
+                    return Err(Error::bad(format!(
+                        "volume {} of --volumes-from has been removed",
+                        volume.name
+                    )));
                 }
                 mount.source = self.volumes.data_dir(&volume.name);
                 mount.name.clone_from(&volume.name);
@@ -231,8 +224,9 @@ impl Daemon {
                     can_fill = self.image_has_directory(id, &mount.target)?;
                     _held = can_fill.then(|| self.hold_volumes(std::slice::from_ref(&mount))).transpose()?;
                 }
+                let fill = || self.volumes.fill_alone(&volume.name, || self.copy_up(id, &mount, &directory));
                 // A start reports a directory that is missing.
-                if can_fill && directory.is_dir() && self.copy_up(id, &mount, &directory)? {
+                if can_fill && directory.is_dir() && fill()? {
                     filled.insert(if directory == mount.source {
                         self.volumes.root().into()
                     } else {

@@ -136,7 +136,10 @@ impl Daemon {
             lock = &mut locking => Some(lock),
             () = std::future::ready(()) => None,
         };
-        let effects = self.apply(container, |record| record.exited(exit, self.stopping()));
+        let effects = self.apply(container, |record| {
+            self.networks.leaving.begin(record);
+            record.exited(exit, self.stopping())
+        });
         // The waiters are on this thread's queue, which the clean-up blocks.
         tokio::task::yield_now().await;
         let _lock = match at_once {
@@ -152,6 +155,7 @@ impl Daemon {
         self.end_execs(container);
         self.stop_health(container);
         self.release_sandbox(container).await;
+        self.networks.leaving.end(&container.id);
         self.emit_volumes(&container.record(), "unmount");
         self.clean_runtime(container).await;
         self.unmount_volumes(&container.id).await;

@@ -12,25 +12,6 @@ use super::container::Container;
 use super::sandbox::Sandbox;
 
 impl Daemon {
-    /// Writes the firewall for the networks there are, and what containers have open.
-    pub(crate) fn apply_firewall(&self) -> Result<()> {
-        if !self.config.firewall {
-            return Ok(());
-        }
-        let all = self.networks.all();
-        let mut networks: Vec<_> = all.values().filter(|n| n.is_bridge()).map(|n| n.net.clone()).collect();
-        let sources = all
-            .values()
-            .filter_map(|n| Some((n.net.bridge.clone(), firewall::source_address(&n.options).ok()??)))
-            .collect();
-        drop(all);
-        self.networks.firewall.set_sources(sources);
-        if !self.config.firewall6 {
-            networks.iter_mut().for_each(|network| network.pool6 = None);
-        }
-        Ok(self.networks.firewall.set_networks(networks)?)
-    }
-
     /// Opens the firewall for a container's ports and links as they are now, and closes it for what was.
     pub(crate) fn open_firewall(&self, record: &Record, sandbox: &mut Sandbox) -> Result<()> {
         let bridge = self.networks.find("bridge").map(|network| network.net.bridge).unwrap_or_default();

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use engine_core::mounts::Planned;
 use engine_core::record::{Mounted, Record};
 use engine_core::{Error, Result};
-use engine_image::overlay;
+use engine_image::{Lease, overlay};
 use rustix::mount::{UnmountFlags, unmount};
 
 use super::Daemon;
@@ -23,14 +23,21 @@ pub(crate) fn uses_image(record: &Record, id: &str) -> bool {
 
 impl Daemon {
     /// Decides for good which image each name means.
-    pub(super) fn resolve_image_mounts(&self, container: &str, planned: &mut [Planned]) -> Result<()> {
+    pub(super) fn resolve_image_mounts(
+        &self,
+        images: &Lease,
+        container: &str,
+        planned: &mut [Planned],
+    ) -> Result<()> {
         let mounts = planned.iter_mut().map(|planned| &mut planned.mount).filter(|mount| is_image(mount));
         for (number, mount) in mounts.enumerate() {
             // One of `--volumes-from` has its image already.
             if mount.data.is_empty() {
                 // Not "not found": for that, clients would pull the container's own image.
-                let image = self.store.lookup(&mount.name).map_err(|error| Error::bad(error.report()))?;
+                let image = images.lookup(&mount.name).map_err(|error| Error::bad(error.report()))?;
                 mount.data = image.id.to_string();
+            } else {
+                images.lookup(&mount.data).map_err(|error| Error::bad(error.report()))?;
             }
             mount.source = self.image_mounts_dir(container).join(number.to_string());
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use engine_core::{Error, Result};
 use engine_image::pipe::{PipeReader, PipeWriter};
 use engine_image::{
-    Event, Image, ImageId, ImportOptions, Platform, Reference, Removed, SaveItem, Sink, Store, Usage,
+    Event, Image, ImageId, ImportOptions, Lease, Platform, Reference, Removed, SaveItem, Sink, Store, Usage,
 };
 
 use super::events::attributes;
@@ -18,6 +18,16 @@ fn wrong_platform(name: &str, wanted: &Platform, own: &Platform) -> Error {
     Error::missing(format!(
         "image with reference {name} was found but does not match the specified platform: wanted {wanted}, actual: {own}"
     ))
+}
+
+/// As [`Daemon::image_for`], but of a build for several platforms it takes the one requested.
+pub(super) fn image_to_run(images: &Lease, name: &str, platform: Option<&Platform>) -> Result<Arc<Image>> {
+    let named = images.lookup(name)?;
+    let Some(wanted) = platform else { return Ok(named) };
+    // Not every arm64 CPU runs 32-bit programs, and an emulated one is asked for to test that very architecture.
+    let is_meant = |image: &Arc<Image>| wanted.architecture != "arm64" || image.config.architecture != "arm";
+    let found = images.for_platform(named.clone(), wanted).filter(is_meant);
+    found.ok_or_else(|| wrong_platform(name, wanted, &named.platform()))
 }
 
 impl Daemon {
@@ -36,17 +46,6 @@ impl Daemon {
         Ok(image)
     }
 
-    /// As [`Self::image_for`], but of a build for several platforms it takes the one requested.
-    pub(super) fn image_to_run(&self, name: &str, platform: Option<&Platform>) -> Result<Arc<Image>> {
-        let Some(wanted) = platform else { return self.image_for(name, None) };
-        let named = self.store.lookup(name)?;
-        // Not every arm64 CPU runs 32-bit programs, and an emulated one is asked for to test that very architecture.
-        let is_meant =
-            |image: &Arc<Image>| wanted.architecture != "arm64" || image.config.architecture != "arm";
-        let found = self.store.for_platform(named.clone(), wanted).filter(is_meant);
-        found.ok_or_else(|| wrong_platform(name, wanted, &named.platform()))
-    }
-
     /// The containers that are of an image or mount it, those of pods included.
     pub fn users_of_image(&self, id: &ImageId) -> Vec<Usage> {
         [self.docker_users_of_image(id), self.pod_images.users(id)].concat()
@@ -60,8 +59,7 @@ impl Daemon {
 
     /// Gives the image `name` a further name. Blocking.
     pub fn tag_image(&self, name: &str, reference: &Reference) -> Result<()> {
-        let id = self.store.lookup(name)?.id;
-        self.store.tag(&id, reference)?;
+        let id = self.store.tag_named(name, reference)?;
         self.emit_image("tag", &id, &reference.to_string());
         Ok(())
     }
@@ -123,7 +121,8 @@ impl Daemon {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let (store, reporter) = (self.store.clone(), sink.clone());
+            let lease = self.store.lease();
+            let (store, reporter) = (Store::clone(&lease), sink.clone());
             let work = move || store.load_for(archive, platform, quiet, &*reporter).map_err(Error::from);
             match tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))? {
                 Ok(ids) => {
@@ -146,7 +145,8 @@ impl Daemon {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let (store, reference) = (self.store.clone(), options.reference.clone());
+            let lease = self.store.lease();
+            let (store, reference) = (Store::clone(&lease), options.reference.clone());
             let work = move || store.import(tree, &options, &*sink).map_err(Error::from);
             let id =
                 tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))??;

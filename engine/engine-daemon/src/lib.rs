@@ -10,7 +10,6 @@
 //!
 //! The program must also serve as the [`log_forwarder`]. engined's integration tests cover this crate.
 
-mod addresses;
 mod archive;
 mod attach;
 mod build;
@@ -97,7 +96,7 @@ pub struct Daemon {
     events: events::Events,
     swarm: engine_swarm::Swarm,
     containers: containers::Containers,
-    volumes: Volumes,
+    volumes: Arc<Volumes>,
     store: Store,
     build_cache: Arc<engine_build::solve::Cache>,
     runtime: Runtime,
@@ -154,7 +153,7 @@ impl Daemon {
             events: events::Events::default(),
             swarm: engine_swarm::Swarm::new(&config.data_root, &config.exec_root),
             containers: containers::Containers::default(),
-            volumes,
+            volumes: Arc::new(volumes),
             build_cache: build::open_cache(&store, root, builder),
             store,
             runtime,
@@ -226,7 +225,7 @@ impl Daemon {
     }
 
     fn make_firewall(&self) {
-        if let Err(error) = self.apply_firewall() {
+        if let Err(error) = self.edit_networks().write_firewall() {
             tracing::error!(%error, "could not set up the firewall");
         }
     }

@@ -120,11 +120,10 @@ impl Daemon {
     }
 
     fn refresh_links_of(&self, container: &Container) -> Result<()> {
-        let record = container.record().clone();
-        if !record.state.is_alive() {
+        if !container.record().state.is_alive() {
             return Ok(());
         }
-        self.update_files(container, &record)?;
+        self.refresh_files(container)?;
         self.refresh_link_rules(container)
     }
 

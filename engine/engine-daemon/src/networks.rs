@@ -2,12 +2,16 @@
 //!
 //! Addresses given out are not kept on disk: at start they are taken again from the containers that run.
 
+mod addresses;
 mod create;
 mod default_bridge;
+mod editor;
+mod leaving;
 mod manage;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 
@@ -114,6 +118,9 @@ impl NetRecord {
 pub(crate) struct Networks {
     dir: PathBuf,
     all: Mutex<BTreeMap<String, NetRecord>>,
+    /// Held by the [`editor::Editor`].
+    editing: Mutex<()>,
+    pub(crate) leaving: leaving::Leaving,
     /// Where subnets come from unless the user chooses one.
     sources: Vec<Source>,
     pub(crate) firewall: Firewall,
@@ -165,6 +172,8 @@ impl Networks {
         let networks = Networks {
             dir,
             all: Mutex::new(all),
+            editing: Mutex::default(),
+            leaving: leaving::Leaving::default(),
             sources: sources(config)?,
             firewall: Firewall::new(),
             ports: Ports::new(),
@@ -194,7 +203,12 @@ impl Networks {
         }
     }
 
-    pub(crate) fn all(&self) -> MutexGuard<'_, BTreeMap<String, NetRecord>> {
+    /// By ID. They are locked meanwhile.
+    pub(crate) fn all(&self) -> impl Deref<Target = BTreeMap<String, NetRecord>> + '_ {
+        self.table()
+    }
+
+    fn table(&self) -> MutexGuard<'_, BTreeMap<String, NetRecord>> {
         self.all.lock().expect("no code panics holding it")
     }
 
@@ -271,14 +285,6 @@ impl Networks {
                 tracing::error!(network = %record.name, error = %chain(&error), "could not set up the bridge");
             }
         }
-    }
-
-    /// Takes a network away. Whether it is in use is the caller's to know.
-    pub(crate) fn remove(&self, record: &NetRecord) -> Result<()> {
-        record.remove_bridge()?;
-        self.remove_record(record)?;
-        self.all().remove(&record.id);
-        Ok(())
     }
 }
 

@@ -63,9 +63,8 @@ impl Daemon {
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let container = self.containers.find(name)?;
-            let _lifecycle = container.lifecycle.lock().await;
-            // It may have been removed while this call waited for the lock.
-            let (daemon, id) = (self.clone(), self.containers.find(&container.id)?.id.clone());
+            let _lock = container.lock_existing().await?;
+            let (daemon, id) = (self.clone(), container.id.clone());
             blocking(move || daemon.set_task_files(&id, &files)).await
         })
     }

@@ -110,7 +110,8 @@ impl Daemon {
         Box::pin(async move {
             let before: Vec<ImageId> = self.store.images().iter().map(|image| image.id).collect();
             let sink: Arc<dyn Sink> = Arc::new(|_: Event| {});
-            let id = self.registry().pull(&self.store, &reference, &auth, None, &sink).await?;
+            let store = self.store.lease();
+            let id = self.registry().pull(&store, &reference, &auth, None, &sink).await?;
             if !before.contains(&id) {
                 self.pod_images.set_collectable(&id, true);
             }
@@ -133,7 +134,12 @@ impl Daemon {
                 user.container
             )));
         }
-        let removed = self.store.remove(&id.to_string(), true, false, &|_| Vec::new())?;
+        // For a container that has been created since: only a running one withstands a forced removal.
+        let used = |id: &ImageId| {
+            let users = self.docker_users_of_image(id).into_iter();
+            users.map(|user| Usage { running: true, ..user }).collect()
+        };
+        let removed = self.store.remove(&id.to_string(), true, false, &used)?;
         self.pod_images.set_collectable(id, false);
         self.emit_removed(Some(id), &removed);
         Ok(())

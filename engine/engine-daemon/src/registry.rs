@@ -21,10 +21,11 @@ impl Daemon {
     ) -> BoxFuture<'_, Result<Vec<(Reference, ImageId)>>> {
         Box::pin(async move {
             let platform = platform.as_ref();
+            let store = self.store.lease();
             let pulled = match all_tags {
-                true => self.registry().pull_all(&self.store, &reference, &auth, platform, &sink).await?,
+                true => self.registry().pull_all(&store, &reference, &auth, platform, &sink).await?,
                 false => {
-                    let id = self.registry().pull(&self.store, &reference, &auth, platform, &sink).await?;
+                    let id = self.registry().pull(&store, &reference, &auth, platform, &sink).await?;
                     vec![(reference.with_default_tag(), id)]
                 }
             };
@@ -50,7 +51,8 @@ impl Daemon {
         let unnamed = registry.without_naming();
         let is_other = platform.is_some_and(|wanted| wanted.architecture != present.architecture);
         let registry: &Registry = if is_other { &unnamed } else { &registry };
-        registry.pull(&self.store, reference, auth, platform, &sink).await.map_err(|error| error.report())
+        let store = self.store.lease();
+        registry.pull(&store, reference, auth, platform, &sink).await.map_err(|error| error.report())
     }
 
     /// Pushes a tag, or all tags of a repository.
@@ -65,7 +67,8 @@ impl Daemon {
             // On a thread of its own: the registry client's future does not move between threads.
             let work = move || {
                 let registry = daemon.registry();
-                let push = registry.push(&daemon.store, &target, &auth, &sink);
+                let store = daemon.store.lease();
+                let push = registry.push(&store, &target, &auth, &sink);
                 tokio::runtime::Handle::current().block_on(push)
             };
             tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))??;

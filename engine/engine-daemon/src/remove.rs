@@ -44,9 +44,7 @@ impl Daemon {
             std::fs::remove_file(&description).or_else(ignore_missing)?;
             daemon.store.remove_writable(&gone.id);
             std::fs::remove_dir_all(&dir).or_else(ignore_missing)?;
-            if volumes {
-                daemon.remove_anonymous(&gone);
-            }
+            daemon.release_volumes(&gone, volumes);
             Ok::<(), Error>(())
         });
         erased.await.map_err(|e| Error::internal(format!("removing the container failed: {e}")))??;
@@ -54,19 +52,6 @@ impl Daemon {
         self.forget_execs(container);
         container.drop_attachers();
         Ok(())
-    }
-
-    /// The anonymous volumes that no other container uses.
-    fn remove_anonymous(&self, container: &Container) {
-        let mounts = container.record().mounts.clone();
-        for mount in mounts.iter().filter(|m| m.kind == "volume" && m.anonymous) {
-            if self.users_of_volume(&mount.name).iter().any(|id| *id != container.id) {
-                continue;
-            }
-            if let Err(error) = self.destroy_volume(&mount.name) {
-                tracing::warn!(volume = %mount.name, %error, "could not remove the volume");
-            }
-        }
     }
 
     /// For `--rm`, on a task of its own.
@@ -99,7 +84,7 @@ impl Daemon {
                 )));
             }
             self.finish_removal(name).await;
-            let _alive = container.lifecycle.lock().await;
+            let _lock = container.lock_existing().await?;
             let old = container.name();
             if old == name {
                 return Err(Error::bad("Renaming a container with the same name as its current name"));

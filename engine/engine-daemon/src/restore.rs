@@ -90,7 +90,9 @@ impl Daemon {
                     // Where its volumes are is known from their names: the data root may have moved.
                     for mount in record.mounts.iter_mut().filter(|m| m.kind == "volume") {
                         mount.source = self.volumes.data_dir(&mount.name);
+                        self.volumes.add_reference(&mount.name, &record.id);
                     }
+                    self.name_host_network(&mut record.host);
                     if let Err(error) = layout::note(&self.config.data_root, &record.id) {
                         tracing::warn!(container = %record.id, %error, "monitoring programs will not find its layer");
                     }

@@ -12,7 +12,7 @@ use engine_core::network::{endpoint, ports};
 use engine_core::record::Record;
 use engine_core::{Error, Result, names};
 use engine_net::dual_stack::model::{DefaultRoutes, Endpoint};
-use engine_net::dual_stack::{Netns, Openings, bridge};
+use engine_net::dual_stack::{NetError, Netns, Openings, bridge};
 use engine_runtime::spec::{Mount, Namespace};
 use engine_types::error::chain;
 
@@ -20,7 +20,8 @@ use super::container::Container;
 use super::netfiles::file_mounts;
 use super::networks::NetRecord;
 use super::overlays::GATEWAY_BRIDGE;
-use super::{Daemon, publish, sandbox_repair};
+use super::sandbox_repair::Journal;
+use super::{Daemon, publish};
 
 /// What must be given back when the program ends.
 pub(crate) struct Sandbox {
@@ -31,11 +32,13 @@ pub(crate) struct Sandbox {
     gateways: Option<Gateways>,
     /// What the firewall has open for it.
     pub(crate) openings: Openings,
+    /// `None` during the start, which leaves no namespace to repair if it is interrupted.
+    pub(crate) journal: Option<Journal>,
 }
 
 impl Sandbox {
     fn new(ns: Netns) -> Sandbox {
-        Sandbox { ns, endpoints: Vec::new(), gateways: None, openings: Openings::default() }
+        Sandbox { ns, endpoints: Vec::new(), gateways: None, openings: Openings::default(), journal: None }
     }
 
     /// The first name with this prefix that no endpoint has or requests.
@@ -47,11 +50,21 @@ impl Sandbox {
         names.find(|name| !used.contains(&name.as_str())).expect("there are more names than used ones")
     }
 
-    pub(crate) fn unplug(&mut self, record: &mut Record, endpoint: &Endpoint) -> Result<()> {
+    /// Call it before the endpoint's interface is added or deleted.
+    fn announce(&self, endpoint: &Endpoint) -> Result<()> {
+        Ok(self.journal.iter().try_for_each(|journal| journal.add(endpoint))?)
+    }
+
+    fn unplug(&mut self, record: &mut Record, endpoint: &Endpoint) -> Result<()> {
+        self.announce(endpoint)?;
         self.ns.disconnect(endpoint)?;
+        self.forget(record, endpoint);
+        Ok(())
+    }
+
+    pub(crate) fn forget(&mut self, record: &mut Record, endpoint: &Endpoint) {
         self.endpoints.retain(|(_, e)| e.id != endpoint.id);
         record.endpoints.retain(|e| e.id != endpoint.id);
-        Ok(())
     }
 }
 
@@ -74,6 +87,7 @@ impl Daemon {
             Namespace::New
         } else {
             self.obtain_networks(record).await?;
+            self.networks.leaving.make_way_for(record).await;
             let (daemon, own) = (self.clone(), container.clone());
             let copy = record.clone();
             let connected = tokio::task::spawn_blocking(move || daemon.connect_all(&own, copy)).await;
@@ -154,6 +168,10 @@ impl Daemon {
             self.join_network(sandbox, record, name, &interface, gateways.by(name))?;
         }
         self.use_gateway_bridge(sandbox, record, &gateways, gateways.by(GATEWAY_BRIDGE))?;
+        // Until it had an address there, a network could be replaced by another of its name.
+        if self.gateways(record) != gateways {
+            return self.choose_gateways(sandbox, record);
+        }
         sandbox.gateways = Some(gateways);
         self.publish(sandbox, record)?;
         self.publish_names(record)
@@ -194,9 +212,9 @@ impl Daemon {
         let joined = sandbox.endpoints.iter().find(|(name, _)| name == GATEWAY_BRIDGE).cloned();
         match (joined, gateways.by(GATEWAY_BRIDGE).ipv4) {
             (None, true) => {
-                self.ensure_gateway_bridge()?;
+                self.gateway_bridge()?;
                 let interface = sandbox.ns.free_interface()?;
-                self.join_network(sandbox, record, GATEWAY_BRIDGE, &interface, routes).map(drop)
+                self.join_network(sandbox, record, GATEWAY_BRIDGE, &interface, routes)
             }
             (Some((name, endpoint)), false) if !record.networks.contains_key(&name) => {
                 sandbox.unplug(record, &endpoint)?;
@@ -261,18 +279,20 @@ impl Daemon {
         name: &str,
         interface: &str,
         routes: DefaultRoutes,
-    ) -> Result<Endpoint> {
+    ) -> Result<()> {
         let settings = record.networks.get(name).cloned().unwrap_or_default();
         let (network, mut endpoint) = self.take_addresses(name, record, &settings)?;
         endpoint.interface = interface.to_owned();
-        self.plug_in(&sandbox.ns, &network, &endpoint, routes)
+        sandbox
+            .announce(&endpoint)
+            .and_then(|()| self.plug_in(&sandbox.ns, &network, &endpoint, routes))
             .inspect_err(|_| self.release_addresses(&endpoint))?;
         if let Some(shown) = record.networks.get_mut(name) {
             endpoint::show(shown, &endpoint, network.internal);
         }
         record.endpoints.push(endpoint.clone());
-        sandbox.endpoints.push((name.to_owned(), endpoint.clone()));
-        Ok(endpoint)
+        sandbox.endpoints.push((name.to_owned(), endpoint));
+        Ok(())
     }
 
     fn plug_in(
@@ -293,13 +313,14 @@ impl Daemon {
         })
     }
 
-    /// Connects a container that runs. Blocking.
+    /// Connects a container that runs. After a failure the caller takes it off again. Blocking.
     pub(crate) fn join_running(&self, container: &Container, name: &str) -> Result<()> {
         if name == "none" {
             return Ok(());
         }
         let mut slot = container.network.lock().expect("no code panics holding it");
         let mut record = container.record().clone();
+        let journal = Journal::begin(container)?;
         if slot.is_none() && !record.config.network_disabled {
             // It was started in the network `none`, with a namespace that the shim made.
             let path = self.netns_path(&container.id);
@@ -310,27 +331,23 @@ impl Daemon {
         }
         let sandbox =
             slot.as_mut().ok_or_else(|| Error::internal("the container has no network of its own"))?;
-        sandbox_repair::begin_change(container, &sandbox.ns)?;
+        sandbox.journal = Some(journal);
         let interface = self
             .requested_interface(sandbox, &record, name)
             .map_or_else(|| sandbox.ns.free_interface(), Ok)?;
-        let endpoint = self.join_network(sandbox, &mut record, name, &interface, DefaultRoutes::default())?;
-        let mut done = self.choose_gateways(sandbox, &mut record);
-        if done.is_err() {
-            // A port may be taken on the new route: roll back.
-            done = self.take_off(sandbox, &mut record, &endpoint).and(done);
-        }
+        self.join_network(sandbox, &mut record, name, &interface, DefaultRoutes::default())?;
+        let done = self.choose_gateways(sandbox, &mut record);
         container.record().set_network(&record);
         done
     }
 
     /// Takes a container that runs off a network. Blocking.
-    pub(crate) fn leave_running(&self, container: &Container, network: &NetRecord) -> Result<()> {
+    pub(crate) fn leave_running(&self, container: &Container, name: &str) -> Result<()> {
         let mut slot = container.network.lock().expect("no code panics holding it");
         let Some(sandbox) = slot.as_mut() else { return Ok(()) };
-        let found = sandbox.endpoints.iter().find(|(_, e)| e.network == network.id);
+        let found = sandbox.endpoints.iter().find(|(own, _)| own == name);
         let Some((_, endpoint)) = found.cloned() else { return Ok(()) };
-        sandbox_repair::begin_change(container, &sandbox.ns)?;
+        sandbox.journal = Some(Journal::begin(container)?);
         let mut record = container.record().clone();
         let done = self.take_off(sandbox, &mut record, &endpoint);
         container.record().set_network(&record);
@@ -361,28 +378,31 @@ impl Daemon {
 
     /// Finds the network of a container that ran on without the engine.
     pub(crate) async fn adopt_sandbox(self: &Arc<Self>, container: &Arc<Container>) -> Result<()> {
-        let record = container.record().clone();
+        let mut record = container.record().clone();
         if record.sandbox.is_empty() {
             return Ok(());
         }
         let ns = Netns::open(Path::new(&record.sandbox))?;
         let reclaim = |endpoint: &Endpoint| Some((self.reclaim_addresses(endpoint)?, endpoint.clone()));
         let endpoints = record.endpoints.iter().filter_map(reclaim).collect();
-        for port in &record.published {
-            if let Err(error) = self.networks.ports.reserve(
-                port.protocol,
-                &[port.host_ip],
-                Some(port.host_port..=port.host_port),
-            ) {
-                tracing::warn!(container = %container.id, error = %chain(&error), "could not take the published port again");
-            }
-        }
+        record.published.retain(|port| {
+            let number = port.host_port;
+            let Err(error) = self.networks.ports.reserve(port.protocol, &[port.host_ip], Some(number..=number)) else {
+                return true;
+            };
+            tracing::warn!(container = %container.id, error = %chain(&error), "could not take the published port again");
+            // It went to another container before this record was saved.
+            !matches!(error, NetError::PortAllocated { .. })
+        });
+        container.record().set_network(&record);
         let mut sandbox = Sandbox { endpoints, ..Sandbox::new(ns) };
+        let opened = self.open_firewall(&record, &mut sandbox);
+        // Stored also after a failure, for `release_sandbox`.
+        *container.network.lock().expect("no code panics holding it") = Some(sandbox);
+        opened?;
         if self.config.relay {
             publish::relay(&self.networks.ports, &record.published)?;
         }
-        self.open_firewall(&record, &mut sandbox)?;
-        *container.network.lock().expect("no code panics holding it") = Some(sandbox);
         self.publish_names(&record)?;
         self.repair_sandbox(container)
     }
@@ -407,7 +427,8 @@ impl Daemon {
         }
         self.withdraw_names(&container.id);
         self.networks.moved.add(&published);
-        for port in &published {
+        // Without a sandbox these are ports of a run under an earlier engine, which another container may have by now.
+        for port in published.iter().filter(|_| sandbox.is_some()) {
             self.networks.ports.release(port.protocol, port.host_ip, port.host_port);
         }
         for endpoint in &endpoints {
@@ -415,7 +436,7 @@ impl Daemon {
         }
         self.close_links_to(container);
         drop(sandbox);
-        sandbox_repair::end_change(container);
+        Journal::end(container);
         if !path.is_empty()
             && let Err(error) = Netns::remove(Path::new(&path))
         {

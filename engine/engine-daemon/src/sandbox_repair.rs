@@ -1,61 +1,149 @@
-//! Completes or undoes a `network connect` or `disconnect` that the engine's death interrupted.
+//! Completes or undoes a `network connect` or `disconnect` whose result was never saved.
 //!
-//! The kernel changes before the record is saved. Meanwhile a file lists the interfaces that the container had, which
-//! tells an interface of the engine's from one that the user has added.
+//! The kernel changes before the record is saved. Meanwhile a [`Journal`] lists the interfaces that the engine adds or
+//! deletes, by name and MAC address. A repair touches only those, so a journal that stays because the record cannot be
+//! written is no danger to an interface that the user adds later, even under the same name.
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::PathBuf;
 
 use engine_core::Result;
 use engine_data::durable::{self, Survive};
 use engine_net::dual_stack::Netns;
 use engine_net::dual_stack::model::Endpoint;
+use serde::{Deserialize, Serialize};
 
 use super::Daemon;
 use super::container::Container;
 
 const FILE: &str = "network-change.json";
+/// How the MAC addresses begin that the engine chooses.
+const OWN_MAC: &str = "0242";
 
-pub(crate) fn begin_change(container: &Container, namespace: &Netns) -> io::Result<()> {
-    durable::write(&container.dir.join(FILE), &interfaces(namespace)?, Survive::Crash)
+/// The file that lists a container's unsaved changes.
+pub(crate) struct Journal(PathBuf);
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Stored {
+    Changed(BTreeSet<Interface>),
+    /// Release 0.3.0 wrote the names of all interfaces before the change.
+    Before(BTreeSet<String>),
 }
 
-/// For when the saved record describes the namespace again.
-pub(crate) fn end_change(container: &Container) {
-    let _ = std::fs::remove_file(container.dir.join(FILE));
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Interface {
+    name: String,
+    /// Twelve digits in lower case.
+    mac: String,
 }
 
-fn interfaces(namespace: &Netns) -> io::Result<BTreeSet<String>> {
-    namespace.run(|| {
-        let all = nix::net::if_::if_nameindex()?;
-        Ok(all.iter().map(|it| it.name().to_string_lossy().into_owned()).collect())
-    })
+impl Journal {
+    /// Continues the journal of an earlier change that could not be saved.
+    pub(crate) fn begin(container: &Container) -> io::Result<Journal> {
+        let path = container.dir.join(FILE);
+        if !path.exists() {
+            durable::write(&path, &Stored::Changed(BTreeSet::new()), Survive::Crash)?;
+        }
+        Ok(Journal(path))
+    }
+
+    pub(crate) fn add(&self, endpoint: &Endpoint) -> io::Result<()> {
+        let mut changed = BTreeSet::from([Interface::of(endpoint)]);
+        if let Some(Stored::Changed(earlier)) = durable::read(&self.0)? {
+            changed.extend(earlier);
+        }
+        durable::write(&self.0, &Stored::Changed(changed), Survive::Crash)
+    }
+
+    /// For when the saved record describes the namespace again.
+    pub(crate) fn end(container: &Container) {
+        // If it stays, a repair finds nothing to do.
+        let _ = std::fs::remove_file(container.dir.join(FILE));
+    }
 }
 
 impl Daemon {
     /// Leaves an adopted container in the networks that both its record and its namespace have.
     pub(crate) fn repair_sandbox(&self, container: &Container) -> Result<()> {
-        let before: Option<BTreeSet<String>> = durable::read(&container.dir.join(FILE))?;
+        let stored: Option<Stored> = durable::read(&container.dir.join(FILE))?;
         let mut slot = container.network.lock().expect("no code panics holding it");
-        let (Some(before), Some(sandbox)) = (before, slot.as_mut()) else { return Ok(()) };
-        let (mut record, present) = (container.record().clone(), interfaces(&sandbox.ns)?);
-        for added in present.difference(&before) {
-            if record.endpoints.iter().all(|endpoint| endpoint.interface != *added) {
-                sandbox.ns.disconnect(&Endpoint { interface: added.clone(), ..Endpoint::default() })?;
+        let (Some(stored), Some(sandbox)) = (stored, slot.as_mut()) else { return Ok(()) };
+        sandbox.journal = Some(Journal::begin(container)?);
+        let mut record = container.record().clone();
+        let recorded = record.endpoints.iter().map(Interface::of).collect();
+        for interface in stored.unsaved(&recorded, &interfaces(&sandbox.ns)?) {
+            match record.endpoints.iter().find(|it| Interface::of(it) == interface).cloned() {
+                Some(deleted) => {
+                    sandbox.forget(&mut record, &deleted);
+                    self.release_addresses(&deleted);
+                }
+                None => {
+                    sandbox.ns.disconnect(&Endpoint { interface: interface.name, ..Endpoint::default() })?
+                }
             }
-        }
-        for endpoint in record.endpoints.clone().iter().filter(|it| !present.contains(&it.interface)) {
-            sandbox.unplug(&mut record, endpoint)?;
-            self.release_addresses(endpoint);
         }
         record.networks.retain(|name, _| sandbox.endpoints.iter().any(|(own, _)| own == name));
         let routed = self.choose_gateways(sandbox, &mut record);
         container.record().set_network(&record);
         drop(slot);
-        routed?;
-        self.update_files(container, &record)?;
-        container.save(Survive::PowerCut)?;
-        end_change(container);
-        Ok(())
+        let written = self.refresh_files(container);
+        routed.and(written).and(container.save_networks())
+    }
+}
+
+impl Stored {
+    /// The interfaces that the engine has changed, and on which the record and the namespace disagree.
+    fn unsaved(&self, recorded: &BTreeSet<Interface>, present: &BTreeSet<Interface>) -> Vec<Interface> {
+        let is_changed = |interface: &&Interface| match self {
+            Stored::Changed(changed) => changed.contains(*interface),
+            Stored::Before(_) if recorded.contains(*interface) => {
+                present.iter().all(|it| it.name != interface.name)
+            }
+            Stored::Before(names) => !names.contains(&interface.name) && interface.mac.starts_with(OWN_MAC),
+        };
+        recorded.symmetric_difference(present).filter(is_changed).cloned().collect()
+    }
+}
+
+impl Interface {
+    fn of(endpoint: &Endpoint) -> Interface {
+        let digits: String = endpoint.mac.chars().filter(char::is_ascii_hexdigit).collect();
+        Interface { name: endpoint.interface.clone(), mac: digits.to_ascii_lowercase() }
+    }
+}
+
+fn interfaces(namespace: &Netns) -> io::Result<BTreeSet<Interface>> {
+    namespace.run(|| {
+        let links = nix::ifaddrs::getifaddrs()?.filter_map(|entry| {
+            let mac = entry.address?.as_link_addr()?.addr()?;
+            Some(Interface { name: entry.interface_name, mac: hex::encode(mac) })
+        });
+        Ok(links.collect())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn journals_of_both_formats_name_only_the_engines_interfaces() {
+        let [kept, deleted, added, users] = [
+            ("eth0", "0242ac110002"),
+            ("eth1", "0242ac120002"),
+            ("eth2", "0242ac130002"),
+            ("eth3", "5e0000000001"),
+        ]
+        .map(|(name, mac)| Interface { name: name.into(), mac: mac.into() });
+        let recorded = [kept.clone(), deleted.clone()].into();
+        let present = [kept, added.clone(), users].into();
+        let current = r#"[{"name":"eth1","mac":"0242ac120002"}, {"name":"eth2","mac":"0242ac130002"},
+            {"name":"eth3","mac":"0242ac140002"}]"#;
+        for text in [current, r#"["eth0","eth1","lo"]"#] {
+            let stored: Stored = serde_json::from_str(text).unwrap();
+            assert_eq!(stored.unsaved(&recorded, &present), [deleted.clone(), added.clone()], "{text}");
+        }
     }
 }

@@ -20,7 +20,7 @@ impl Daemon {
         update: Update,
     ) -> BoxFuture<'a, Result<Vec<String>>> {
         Box::pin(async move {
-            let _lock = container.lifecycle.lock().await;
+            let _lock = container.lock_existing().await?;
             let (host, warnings) = update.plan(&container.record(), &LocalSystem)?;
             let failed =
                 |text: String| Error::internal(format!("Cannot update container {}: {text}", container.id));
@@ -57,6 +57,8 @@ impl Daemon {
         commit: Commit,
     ) -> BoxFuture<'a, Result<ImageId>> {
         Box::pin(async move {
+            // No other request may thaw it or delete its files meanwhile.
+            let _lock = container.lock_existing().await?;
             let program =
                 container.program().filter(|_| commit.pause && !container.record().state.is_paused());
             if let Some(program) = &program {
@@ -86,8 +88,9 @@ impl Daemon {
     fn commit_blocking(&self, container: &Container, commit: Commit) -> Result<ImageId> {
         let record = container.record().clone();
         let writable = self.writable(container)?;
-        let parent = writable.image.and_then(|id| self.store.image(&id));
-        let layer = self.store.commit_writable(&writable)?;
+        let store = self.store.lease();
+        let parent = writable.image.and_then(|id| store.image(&id));
+        let layer = store.commit_writable(&writable)?;
         let layer = Some(layer).filter(|layer| !layer.diff_id().is_of_nothing());
         let mut base = parent.as_ref().map(|p| p.config.clone()).unwrap_or_default();
         base.rootfs.diff_ids.extend(layer.iter().map(|layer| *layer.diff_id()));
@@ -118,11 +121,11 @@ impl Daemon {
             variant: base.variant,
             os_version: base.os_version,
         };
-        let image = self.store.create_image(&config, parent.map(|p| p.id))?;
-        self.store.sync_image(&image.id)?;
+        let image = store.create_image(&config, parent.map(|p| p.id))?;
+        store.sync_image(&image.id)?;
         let shown = commit.reference.as_ref().map(ToString::to_string).unwrap_or_default();
         if let Some(reference) = &commit.reference {
-            self.store.tag(&image.id, reference)?;
+            store.tag(&image.id, reference)?;
             self.emit_image("tag", &image.id, &shown);
         }
         let (text, comment) = (image.id.to_string(), commit.comment);

@@ -1,13 +1,12 @@
 //! Creating and removing volumes.
 
-use std::sync::Arc;
-
-use engine_core::{Error, Result};
-use engine_data::volumes::{Volume, VolumeError, Volumes};
+use engine_core::Result;
+use engine_data::volumes::{Volume, Volumes};
+use http::StatusCode;
 
 use super::container::Container;
 use super::events::attributes;
-use super::{BoxFuture, Daemon};
+use super::{BoxFuture, Daemon, blocking};
 
 impl Daemon {
     /// The volumes, for reading.
@@ -17,16 +16,23 @@ impl Daemon {
 
     /// Ids of the containers that mount a volume.
     pub fn users_of_volume(&self, name: &str) -> Vec<String> {
-        let uses =
-            |c: &Arc<Container>| c.record().mounts.iter().any(|m| m.kind == "volume" && m.name == name);
-        self.containers.all().into_iter().filter(uses).map(|c| c.id.clone()).collect()
+        self.volumes.references(name)
     }
 
     /// Returns the volume of that name, and whether it is new.
     pub fn create_volume(&self, wanted: Volume) -> Result<(Volume, bool)> {
-        let (volume, new) = self.volumes.create(wanted)?;
+        self.create_volume_for(wanted, None)
+    }
+
+    /// The same, and keeps it for a container that is being created.
+    pub(crate) fn create_volume_for(
+        &self,
+        wanted: Volume,
+        container: Option<&str>,
+    ) -> Result<(Volume, bool)> {
+        let (volume, new) = self.volumes.create_for(wanted, container)?;
         if new {
-            self.events.emit("volume", "create", &volume.name, attributes([("driver", "local")]));
+            self.emit_volume("create", &volume.name);
         }
         Ok((volume, new))
     }
@@ -36,16 +42,10 @@ impl Daemon {
         Box::pin(async move {
             self.finish_removals(|record| record.mounts.iter().any(|m| m.kind == "volume" && m.name == name))
                 .await;
-            let users = self.users_of_volume(name);
-            if !users.is_empty() {
-                return Err(Error::conflict(format!(
-                    "remove {name}: volume is in use - [{}]",
-                    users.join(", ")
-                )));
-            }
-            match self.destroy_volume(name) {
-                Err(VolumeError::Missing(_)) if force => Ok(()),
-                removed => Ok(removed?),
+            let (volumes, own) = (self.volumes.clone(), name.to_owned());
+            match blocking(move || volumes.remove_unused(&own, &|_| true)).await {
+                Err(error) if force && error.status == StatusCode::NOT_FOUND => Ok(()),
+                removed => removed.inspect(|()| self.emit_volume("destroy", name)),
             }
         })
     }
@@ -54,11 +54,13 @@ impl Daemon {
     pub fn prune_volumes(&self, wanted: &dyn Fn(&Volume) -> bool) -> (Vec<String>, u64) {
         let (mut gone, mut freed) = (Vec::new(), 0);
         for volume in self.volumes.list() {
+            // Saves measuring it; the removal decides.
             if !wanted(&volume) || !self.users_of_volume(&volume.name).is_empty() {
                 continue;
             }
             let size = self.volumes.size(&volume);
-            if self.destroy_volume(&volume.name).is_ok() {
+            if self.volumes.remove_unused(&volume.name, wanted).is_ok() {
+                self.emit_volume("destroy", &volume.name);
                 freed += size;
                 gone.push(volume.name);
             }
@@ -67,9 +69,20 @@ impl Daemon {
         (gone, freed)
     }
 
-    pub(crate) fn destroy_volume(&self, name: &str) -> Result<(), VolumeError> {
-        self.volumes.remove(name)?;
-        self.events.emit("volume", "destroy", name, attributes([("driver", "local")]));
-        Ok(())
+    /// For a container that is removed. With `anonymous`, such volumes go with their last container. Blocking.
+    pub(crate) fn release_volumes(&self, container: &Container, anonymous: bool) {
+        let mounts = container.record().mounts.clone();
+        for mount in mounts.iter().filter(|mount| mount.kind == "volume") {
+            self.volumes.remove_reference(&mount.name, &container.id);
+            match self.volumes.remove_unused(&mount.name, &|_| anonymous && mount.anonymous) {
+                Ok(()) => self.emit_volume("destroy", &mount.name),
+                Err(error) if matches!(error.status, StatusCode::NOT_FOUND | StatusCode::CONFLICT) => {}
+                Err(error) => tracing::warn!(volume = %mount.name, %error, "could not remove the volume"),
+            }
+        }
+    }
+
+    fn emit_volume(&self, action: &str, name: &str) {
+        self.events.emit("volume", action, name, attributes([("driver", "local")]));
     }
 }

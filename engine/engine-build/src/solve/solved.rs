@@ -104,7 +104,7 @@ impl Solved {
                 .expect("plain values"),
             false => one.raw.clone(),
         });
-        let store = self.solver.store();
+        let store = self.solver.store().lease();
         let id = store.add_platforms(configs.collect()).map_err(|error| error.report())?.id;
         for tag in &tags {
             store.tag(&id, tag).map_err(|error| error.report())?;

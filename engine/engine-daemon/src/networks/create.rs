@@ -8,33 +8,28 @@ use engine_core::{Error, Result, names};
 use engine_host::{clock, random};
 use engine_net::dual_stack::model::{Network, Pool};
 use engine_net::dual_stack::{NetError, Subnet, bridge, ipam};
-use engine_options::Config;
 
-use super::{NetRecord, Networks, Role, host_address, shown_pool};
+use super::editor::Editor;
+use super::{NetRecord, Role, host_address, shown_pool};
 
-impl Networks {
-    pub(crate) fn create(&self, request: &NetworkCreate, config: &Config) -> Result<NetRecord> {
+impl Editor<'_> {
+    pub(crate) fn create(&self, request: &NetworkCreate) -> Result<NetRecord> {
         if request.scope == "swarm" && request.driver != "overlay" {
             return Err(Error::forbidden("cannot create a swarm scoped network when swarm is not active"));
         }
-        self.create_as(random::id(), Role::Local, request, config)
+        self.create_as(random::id(), Role::Local, request)
     }
 
     /// Creates a bridge network with a given id.
-    pub(crate) fn create_as(
-        &self,
-        id: String,
-        role: Role,
-        request: &NetworkCreate,
-        config: &Config,
-    ) -> Result<NetRecord> {
+    pub(crate) fn create_as(&self, id: String, role: Role, request: &NetworkCreate) -> Result<NetRecord> {
+        let config = self.config;
         let mut request = request.clone();
         for (key, value) in config.network_opts.get("bridge").into_iter().flatten() {
             request.options.entry(key.clone()).or_insert_with(|| value.clone());
         }
         let request = &request;
         check_create(request)?;
-        if self.all().values().any(|n| n.name == request.name) {
+        if self.has_name(&request.name) {
             return Err(Error::conflict(format!("network with name {} already exists", request.name)));
         }
         let option =
@@ -107,15 +102,7 @@ impl Networks {
             labels: request.labels.clone(),
             net,
         };
-        // The record first: a restart adds a missing bridge, but a bridge without a record would keep its subnet for ever.
-        let created =
-            self.save(std::slice::from_ref(&record)).and_then(|()| Ok(bridge::ensure(&record.net)?));
-        if let Err(error) = created {
-            let _ = record.remove_bridge();
-            let _ = self.remove_record(&record);
-            return Err(error);
-        }
-        self.all().insert(record.id.clone(), record.clone());
+        self.add(&record)?;
         self.forward(config);
         Ok(record)
     }

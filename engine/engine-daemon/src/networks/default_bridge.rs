@@ -29,7 +29,7 @@ impl Networks {
         let old = self.find("bridge").ok();
         if config.bridge.as_deref() == Some("none") {
             if let Some(old) = old {
-                self.all().remove(&old.id);
+                self.table().remove(&old.id);
             }
         } else {
             let record = self.default_bridge(config, old.clone())?;
@@ -50,7 +50,7 @@ impl Networks {
         if let Err(error) = self.save(&records) {
             tracing::warn!(%error, "the records of the predefined networks are not kept");
         }
-        self.all().extend(records.into_iter().map(|record| (record.id.clone(), record)));
+        self.table().extend(records.into_iter().map(|record| (record.id.clone(), record)));
     }
 
     /// The network of containers that name none: its settings come from the daemon's.

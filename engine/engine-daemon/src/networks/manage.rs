@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use engine_api::host_config::HostConfig;
 use engine_api::network::NetworkCreate;
-use engine_core::{Error, Result};
+use engine_core::{Error, Result, names};
 use http::StatusCode;
 
-use super::NetRecord;
+use super::editor::Editor;
+use super::{NetRecord, Role};
 use crate::{BoxFuture, Daemon, blocking};
 
 impl Daemon {
@@ -20,6 +22,17 @@ impl Daemon {
         self.networks.all().values().cloned().collect()
     }
 
+    /// Replaces the ID of the network `host` by that name, which is what selects the host's namespace.
+    pub(crate) fn name_host_network(&self, host: &mut HostConfig) {
+        let mode = &host.network_mode;
+        // Fewer digits may be the name of a network that does not exist yet, such as `db`.
+        let is_host =
+            |network: NetRecord| network.driver == "host" && mode.starts_with(names::short(&network.id));
+        if self.networks.find(mode).is_ok_and(is_host) {
+            host.network_mode = "host".into();
+        }
+    }
+
     /// What the operator should know about the safety of overlay networks.
     pub fn network_warnings(&self) -> Vec<String> {
         let overlays = &self.networks.overlays;
@@ -31,35 +44,59 @@ impl Daemon {
         Box::pin(async move {
             self.networks.are_up().await;
             let daemon = self.clone();
-            let made = blocking(move || {
-                let made = daemon.networks.create(&request, &daemon.config)?;
-                daemon.apply_firewall()?;
-                Ok(made)
+            blocking(move || {
+                let editor = daemon.edit_networks();
+                editor.create(&request).inspect(|made| daemon.emit_network(made, "create", ""))
             })
-            .await?;
-            self.emit_network(&made, "create", "");
-            Ok(made)
+            .await
         })
     }
 
     /// Removes a local network that nothing uses.
     pub fn remove_network<'a>(self: &'a Arc<Self>, name: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let network = self.networks.find(name)?;
-            self.check_removable(&network)?;
+            self.networks.leaving.vacate_network(&self.networks.find(name)?.name).await;
             self.networks.are_up().await;
-            let (daemon, gone) = (self.clone(), network.clone());
+            let (daemon, name) = (self.clone(), name.to_owned());
             blocking(move || {
-                daemon.networks.remove(&gone)?;
-                daemon.apply_firewall()
+                let editor = daemon.edit_networks();
+                daemon.remove_local(&editor, &editor.find(&name)?)
             })
-            .await?;
-            self.emit_network(&network, "destroy", "");
-            Ok(())
+            .await
         })
     }
 
-    fn check_removable(&self, network: &NetRecord) -> Result<()> {
+    /// Removes the wanted networks of users that no container lists, running or not. Returns their names.
+    pub fn prune_networks<'a>(
+        self: &'a Arc<Self>,
+        wanted: &'a (dyn Fn(&NetRecord) -> bool + Sync),
+    ) -> BoxFuture<'a, Vec<String>> {
+        Box::pin(async move {
+            let mut candidates = self.networks();
+            candidates.retain(|it| it.role == Role::Local && !it.is_predefined() && wanted(it));
+            let mut removed = Vec::new();
+            for network in candidates {
+                self.networks.are_up().await;
+                let daemon = self.clone();
+                match blocking(move || daemon.prune_network(network)).await {
+                    Ok(name) => removed.extend(name),
+                    Err(error) => tracing::debug!(%error, "prune leaves a network"),
+                }
+            }
+            removed
+        })
+    }
+
+    fn prune_network(&self, network: NetRecord) -> Result<Option<String>> {
+        let editor = self.edit_networks();
+        if self.containers.all().iter().any(|it| it.record().networks.contains_key(&network.name)) {
+            return Ok(None);
+        }
+        self.remove_local(&editor, &network)?;
+        Ok(Some(network.name))
+    }
+
+    fn remove_local(&self, editor: &Editor<'_>, network: &NetRecord) -> Result<()> {
         let NetRecord { name, id, .. } = network;
         if network.is_predefined() {
             return Err(Error::forbidden(format!("{name} is a pre-defined network and cannot be removed")));
@@ -69,11 +106,12 @@ impl Daemon {
                 format!("This node is not a swarm manager. Remove network {name} on a manager node.");
             return Err(Error::new(StatusCode::SERVICE_UNAVAILABLE, message));
         }
-        if !self.members(id).is_empty() || self.networks.overlays.routes_through(id) {
+        if !editor.remove_unused(id)? {
             return Err(Error::forbidden(format!(
                 "error while removing network: network {name} id {id} has active endpoints"
             )));
         }
+        self.emit_network(network, "destroy", "");
         Ok(())
     }
 }

@@ -44,21 +44,11 @@ impl Overlays {
             })
             .collect()
     }
-
-    /// Whether the routing mesh depends on a network.
-    pub(crate) fn routes_through(&self, network: &str) -> bool {
-        lock(&self.kernel).ingress.uplink.as_ref().is_some_and(|uplink| uplink.network == network)
-    }
 }
 
 impl Daemon {
     /// Creates the gateway bridge unless it exists. Blocking.
-    pub(crate) fn ensure_gateway_bridge(&self) -> Result<()> {
-        let _creating = lock(&self.networks.overlays.kernel);
-        self.gateway_bridge().map(drop)
-    }
-
-    fn gateway_bridge(&self) -> Result<NetRecord> {
+    pub(crate) fn gateway_bridge(&self) -> Result<NetRecord> {
         if let Ok(found) = self.networks.find(GATEWAY_BRIDGE) {
             return Ok(found);
         }
@@ -70,18 +60,15 @@ impl Daemon {
             options: options.into(),
             ..NetworkCreate::default()
         };
-        let created = self.networks.create_as(random::id(), Role::Gateway, &request, &self.config)?;
-        self.apply_firewall()?;
-        Ok(created)
+        let editor = self.edit_networks();
+        editor.find(GATEWAY_BRIDGE).or_else(|_| editor.create_as(random::id(), Role::Gateway, &request))
     }
 
     /// It stays if a user created it or a container uses it.
     pub(super) fn remove_gateway_bridge(&self) -> Result<()> {
-        match self.networks.find(GATEWAY_BRIDGE) {
-            Ok(network) if network.role == Role::Gateway && self.members(&network.id).is_empty() => {
-                self.networks.remove(&network)?;
-                self.apply_firewall()
-            }
+        let editor = self.edit_networks();
+        match editor.find(GATEWAY_BRIDGE) {
+            Ok(network) if network.role == Role::Gateway => editor.remove_unused(&network.id).map(drop),
             _ => Ok(()),
         }
     }

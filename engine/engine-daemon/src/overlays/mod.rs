@@ -217,15 +217,14 @@ impl Daemon {
     fn remove_swarm_network(&self, kernel: &mut Kernel, id: &str) -> Result<()> {
         let record = self.networks.find(id)?;
         if record.is_bridge() {
-            self.networks.remove(&record)?;
-            return self.apply_firewall();
+            return self.edit_networks().remove(id);
         }
         if record.role == Role::Ingress {
             self.close_ingress(&mut kernel.ingress, kernel.open.get(id))?;
         }
         kernel.open.remove(id);
         Overlay::remove(&self.networks.overlays.dir.join(id))?;
-        self.networks.all().remove(id);
+        self.edit_networks().remove(id)?;
         Ok(self.networks.names.set(id, None)?)
     }
 
@@ -262,25 +261,22 @@ impl Daemon {
 
     /// Adds it to the engine's list, unless it is there.
     fn register_swarm_network(&self, id: &str, network: &Network) -> Result<()> {
-        let mut all = self.networks.all();
-        if all.contains_key(id) {
+        if self.networks.all().contains_key(id) {
             return Ok(());
         }
         if id.len() < 12 || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
             return Err(Error::bad(format!("invalid network id {id:?}")));
         }
         let name = &network.spec.name;
-        if all.values().any(|other| other.name == *name) {
+        let editor = self.edit_networks();
+        if editor.has_name(name) {
             return Err(Error::conflict(format!(
                 "a local network with name {name} already exists on this node; remove it"
             )));
         }
         if network.is_overlay() {
-            all.insert(id.to_owned(), translate::record(id, network)?);
-            return Ok(());
+            return editor.add(&translate::record(id, network)?);
         }
-        drop(all);
-        self.networks.create_as(id.to_owned(), Role::Swarm, &network.spec, &self.config)?;
-        self.apply_firewall()
+        editor.create_as(id.to_owned(), Role::Swarm, &network.spec).map(drop)
     }
 }

@@ -55,11 +55,11 @@ pub(super) async fn build(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         false => super::transfer::body_pipe(call).await?,
     };
     let host = d.build_host(AuthConfigs::from_header(&auths));
-    let (store, metrics) = (d.image_store().clone(), call.api.metrics.clone());
+    let (lease, metrics) = (d.image_store().lease(), call.api.metrics.clone());
     // A client that leaves cancels its build.
     progress::stream(call, true, |sink| async move {
         metrics.note_build_started();
-        let built = engine_build::build(store, host, options, context, sink).await;
+        let built = engine_build::build(lease.clone(), host, options, context, sink).await;
         metrics.note_build_ended(built.is_ok());
         match built {
             Ok(_) => Ok(()),

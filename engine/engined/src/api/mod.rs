@@ -58,12 +58,14 @@ pub(crate) struct Api {
     buildkit: engine_buildkit::BuildKit,
     metrics: Arc<prometheus::Metrics>,
     recorder: Recorder,
+    network_names: swarm_networks::PendingNames,
 }
 
 impl Api {
     pub(crate) fn new(daemon: Arc<Daemon>, recorder: Recorder) -> Api {
         let metrics = Arc::new(prometheus::Metrics::default());
-        Api { buildkit: buildkit::open(&daemon, &metrics), daemon, metrics, recorder }
+        let network_names = swarm_networks::PendingNames::default();
+        Api { buildkit: buildkit::open(&daemon, &metrics), daemon, metrics, recorder, network_names }
     }
 
     async fn dispatch(&self, call: &mut Call<'_>) -> ApiResult {

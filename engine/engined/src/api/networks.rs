@@ -134,6 +134,7 @@ pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let body = call.json_bytes().await?;
     let request: NetworkCreate = parse_json(if body.is_empty() { b"null" } else { &body })?;
     let (name, for_swarm) = (&request.name, request.driver == "overlay" || request.scope == "swarm");
+    let _turn = call.api.network_names.take_turn(name).await;
     let is_taken =
         if for_swarm { is_named_local(d, name, "") } else { swarm_networks::has_name(d, name).await };
     if is_taken {
@@ -184,19 +185,12 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
     filters.check(&["label", "label!", "until"])?;
     let until = filters.until(clock::now())?;
-    let mut gone = Vec::new();
-    for network in d.networks() {
-        let in_use = d.containers().iter().any(|c| c.view().networks.contains_key(&network.name));
-        let wanted = !network.is_predefined()
-            && network.role == Role::Local
-            && !in_use
-            && until.is_none_or(|u| network.created < u)
+    let wanted = |network: &NetRecord| {
+        until.is_none_or(|u| network.created < u)
             && filters.labels("label", &network.labels)
-            && filters.not_labels("label!", &network.labels);
-        if wanted && d.remove_network(&network.id).await.is_ok() {
-            gone.push(network.name);
-        }
-    }
+            && filters.not_labels("label!", &network.labels)
+    };
+    let mut gone = d.prune_networks(&wanted).await;
     if let Some(Ok(pruned)) = swarm_networks::forward(d, call, Vec::new()).await {
         let names = pruned["NetworksDeleted"].as_array().into_iter().flatten();
         gone.extend(names.filter_map(Value::as_str).map(str::to_owned));

@@ -2,13 +2,15 @@
 //!
 //! Every function here returns nothing on a worker and outside a swarm, where only the engine's own list counts.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine_daemon::Daemon;
 use http::{Method, Request, StatusCode};
 use serde_json::Value;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::call::{ApiError, Call, encode_path};
 
@@ -16,6 +18,23 @@ use super::call::{ApiError, Call, encode_path};
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Response = Option<Result<Value, ApiError>>;
+
+/// The names of the networks that are being created. The engine's list and the swarm's each keep their own names unique;
+/// this keeps one name from entering both at once.
+#[derive(Default)]
+pub(super) struct PendingNames(Mutex<BTreeMap<String, Weak<Mutex<()>>>>);
+
+impl PendingNames {
+    /// Waits for earlier requests for this name.
+    pub(super) async fn take_turn(&self, name: &str) -> OwnedMutexGuard<()> {
+        let mut all = self.0.lock().await;
+        all.retain(|_, queue| queue.strong_count() > 0);
+        let queue = all.get(name).and_then(Weak::upgrade).unwrap_or_default();
+        all.insert(name.to_owned(), Arc::downgrade(&queue));
+        drop(all);
+        queue.lock_owned().await
+    }
+}
 
 /// Repeats the client's call on the swarm.
 pub(super) async fn forward(d: &Arc<Daemon>, call: &mut Call<'_>, body: Vec<u8>) -> Response {

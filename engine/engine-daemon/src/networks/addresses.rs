@@ -10,12 +10,12 @@ use engine_host::random;
 use engine_net::dual_stack::model::Endpoint;
 use engine_net::dual_stack::{address_by_mac, mac_of};
 
-use super::Daemon;
-use super::networks::NetRecord;
+use super::NetRecord;
+use crate::Daemon;
 
 impl Daemon {
     /// An endpoint without an interface yet.
-    pub(super) fn take_addresses(
+    pub(crate) fn take_addresses(
         &self,
         name: &str,
         record: &Record,
@@ -33,9 +33,14 @@ impl Daemon {
         let id = random::id();
         let found = self.networks.find(name)?.id;
         let want4 = self.networks.overlays.address(&found, record).map(IpAddr::V4).or(want4);
-        let mut all = self.networks.all();
+        let mut all = self.networks.table();
         let network =
             all.get_mut(&found).ok_or_else(|| Error::missing(format!("network {name} not found")))?;
+        if network.driver == "host" {
+            return Err(Error::bad(
+                "the host network cannot be joined like others: use --network host alone",
+            ));
+        }
         if network.is_overlay() && want4.is_none() {
             return Err(Error::internal(format!("the container has no address in network {name}")));
         }
@@ -77,7 +82,7 @@ impl Daemon {
     }
 
     pub(crate) fn release_addresses(&self, endpoint: &Endpoint) {
-        if let Some(network) = self.networks.all().get_mut(&endpoint.network) {
+        if let Some(network) = self.networks.table().get_mut(&endpoint.network) {
             for (address, _) in endpoint.addresses() {
                 if let Some(pool) = network.net.pool_of(address) {
                     pool.release(address, &endpoint.id);
@@ -87,8 +92,8 @@ impl Daemon {
     }
 
     /// Marks the addresses of an endpoint that outlived the previous engine as taken. Returns its network's name.
-    pub(super) fn reclaim_addresses(&self, endpoint: &Endpoint) -> Option<String> {
-        let mut all = self.networks.all();
+    pub(crate) fn reclaim_addresses(&self, endpoint: &Endpoint) -> Option<String> {
+        let mut all = self.networks.table();
         let network = all.get_mut(&endpoint.network)?;
         for (address, _) in endpoint.addresses() {
             // An address that is taken twice would be a broken state file; the container has it anyway.
