@@ -169,6 +169,34 @@ fn a_kill_during_connect_or_disconnect_leaves_record_and_interfaces_alike() {
     }
 }
 
+/// A directory in the place of a file makes its write fail.
+#[test]
+fn a_network_change_that_fails_costs_no_interface_of_the_user() {
+    let Some(mut engine) = set_up(&["busybox", "nsenter"]) else { return };
+    engine.must("docker network create added");
+    let id = engine.must("docker run -d --name app --cap-add NET_ADMIN busybox sleep 999");
+    let directory = engine.data_root().join("containers").join(id);
+    let describe = "docker inspect -f '{{len .NetworkSettings.Networks}}' app; docker exec app ls /sys/class/net | xargs";
+    for (change, file) in
+        [("connect", "container.new"), ("disconnect", "container.new"), ("disconnect", "generated.json")]
+    {
+        if change == "disconnect" {
+            engine.must("docker network connect added app");
+        }
+        let blocked = directory.join(file);
+        engine.must(&format!(
+            "rm -f {0} && mkdir {0} && ! docker network {change} added app && rmdir {0}",
+            blocked.display()
+        ));
+        // One of them has the name that the engine has just used.
+        engine.must("docker exec app sh -c 'ip link add eth1 type bridge && ip link add own type bridge'");
+        engine.kill();
+        engine.start_again().expect("the engine starts");
+        assert_eq!(engine.must(describe), "1\neth0 eth1 lo own", "{change} without {file}");
+        engine.must("docker exec app sh -c 'ip link del eth1 && ip link del own'");
+    }
+}
+
 fn end_group(work: &mut Child) {
     // `timeout` passes the signal on to all that it started.
     let pid = nix::unistd::Pid::from_raw(i32::try_from(work.id()).expect("a pid fits"));

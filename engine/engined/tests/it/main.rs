@@ -7,6 +7,7 @@ mod build_cache;
 mod buildx;
 mod clients;
 mod compatibility;
+mod concurrent;
 mod cri;
 mod current_client;
 mod dial;

@@ -298,3 +298,15 @@ fn a_container_leaves_the_network_none_and_returns_to_it() {
         }
     }
 }
+
+#[test]
+fn the_host_network_may_be_named_by_its_id() {
+    let Some(engine) = start(&[]) else { return };
+    let id = engine.must("docker network inspect -f '{{.Id}}' host");
+    let own = std::fs::read_link(engine.net()).expect("the namespace is held");
+    for called in [&id[..], &id[..12]] {
+        let seen =
+            engine.must(&format!("docker run --rm --network {called} busybox readlink /proc/self/ns/net"));
+        assert_eq!(Path::new(&seen), own);
+    }
+}

@@ -1,0 +1,162 @@
+//! Any requests may come at once.
+//!
+//! A seed chooses rounds of requests for a few names, which are sent at the same moment; in some rounds the engine is
+//! killed among them. After each round [`observe`] checks that nothing was given out twice or removed while in use, and
+//! [`model`] that the answers and the new state fit a serial order. After each seed nothing may be left.
+//!
+//! The engine's timing is not part of a seed, so a failure prints its whole round.
+
+mod client;
+mod model;
+mod observe;
+mod pairs;
+mod requests;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Barrier;
+use std::time::Duration;
+use std::{env, fs, thread};
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use self::client::{Answer, Client};
+use self::model::{Outcome, State, Step};
+use self::requests::{Inputs, REPOSITORY, Request};
+use crate::engine::{self, Engine};
+use crate::killed::eventually;
+use crate::registries::Registry;
+
+const ROUNDS: usize = 12;
+const AT_ONCE: usize = 8;
+
+#[test]
+fn random_requests_and_kills_fit_a_serial_order() {
+    if let Err(reason) = engine::needs(&["busybox", "nsenter", "nft", "docker-registry"]) {
+        return must_run::skip(&reason);
+    }
+    let number = |name, default: u64| env::var(name).map_or(default, |text| text.parse().expect(name));
+    let mut engine = start_engine();
+    let _registry = Registry::start(&engine, 5000, None);
+    let inputs = prepare_images(&engine);
+    let client = Client::of(&engine);
+    client.remove_everything();
+    let clean = observe::stored(&engine);
+    let first = number("RACE_SEED", 0);
+    for seed in first..first + number("RACE_SEEDS", 4) {
+        println!("RACE_SEED={seed}");
+        let mut random = StdRng::seed_from_u64(seed);
+        client.must("POST", &format!("/images/create?fromImage={REPOSITORY}&tag=a"));
+        let mut state = observe::state(&engine).expect("the engine is empty");
+        for _ in 0..ROUNDS {
+            state = round(&mut engine, &inputs, &state, &mut random);
+        }
+        client.remove_everything();
+        eventually("nothing is left", || observe::check_nothing_is_left(&engine, &clean));
+    }
+}
+
+/// Its data root is in memory unless `RACE_ON_DISK` is set: each pull syncs the whole file system.
+fn start_engine() -> Engine {
+    let program: PathBuf = env::var_os("RACE_ENGINE").unwrap_or(env!("CARGO_BIN_EXE_engined").into()).into();
+    let dir = tempfile::tempdir().expect("a directory");
+    let place = if env::var_os("RACE_ON_DISK").is_some() { "root" } else { "exec/root" };
+    let flag = format!("--data-root={}", dir.path().join(place).display());
+    let engine = Engine::start_in(dir, &program, &[&flag], "{}").expect("the engine starts");
+    // Records of networks stay on disk: their syncs are the time in which another request comes between.
+    let dir = engine.dir.path().display();
+    engine.mounted(&format!("cd {dir} && cp -a {place}/network . && mount --bind network {place}/network"));
+    engine.import_busybox().expect("busybox is imported");
+    engine
+}
+
+/// Two images that share a layer above busybox, in the registry and as archives.
+fn prepare_images(engine: &Engine) -> Inputs {
+    let run = |line: &str| engine.must(&format!("cd {} && {line}", engine.dir.path().display()));
+    let read = |name: &str| fs::read(engine.dir.path().join(name)).expect("it was written");
+    run(
+        "printf 'FROM busybox\\nCOPY Dockerfile /data/\\nLABEL step=2\\n' >Dockerfile && tar cf context Dockerfile",
+    );
+    let mut images = BTreeMap::new();
+    for tag in ["a", "b"] {
+        let name = format!("{REPOSITORY}:{tag}");
+        let id = run(&format!("docker build -q --label tag={tag} -t {name} - <context"));
+        run(&format!("docker push -q {name} && docker save -o saved {name}"));
+        images.insert(tag.to_owned(), (id, read("saved")));
+    }
+    Inputs { images, context: read("context") }
+}
+
+fn round(engine: &mut Engine, inputs: &Inputs, before: &State, random: &mut StdRng) -> State {
+    let requests = requests::choose(before, AT_ONCE, random);
+    let kill_after = random.random_ratio(1, 8).then(|| Duration::from_micros(random.random_range(0..25_000)));
+    let answers = send_at_once(engine, inputs, &requests, kill_after, random);
+    let exchanges: Vec<(Request, Option<Answer>)> = requests.into_iter().zip(answers).collect();
+    judge(engine, inputs, before, &exchanges, kill_after.is_some()).unwrap_or_else(|problem| {
+        let lines =
+            Vec::from_iter(exchanges.iter().map(|(request, answer)| format!("{request:?} -> {answer:?}")));
+        let (lines, log) = (lines.join("\n"), engine.log());
+        panic!("{problem}\nbefore: {before:?}\nkilled after: {kill_after:?}\n{lines}\n--- engine\n{log}")
+    })
+}
+
+fn send_at_once(
+    engine: &mut Engine,
+    inputs: &Inputs,
+    requests: &[Request],
+    kill_after: Option<Duration>,
+    random: &mut StdRng,
+) -> Vec<Option<Answer>> {
+    let (client, barrier) = (&Client::of(engine), &Barrier::new(requests.len() + 1));
+    // Some rounds are spread out, so that a short request meets each part of a long one.
+    let spread = [1, 2_000, 10_000][random.random_range(0..3)];
+    let answers = thread::scope(|scope| {
+        let mut senders = Vec::new();
+        for request in requests {
+            let delay = Duration::from_micros(random.random_range(0..spread));
+            senders.push(scope.spawn(move || {
+                barrier.wait();
+                thread::sleep(delay);
+                request.send(client, inputs)
+            }));
+        }
+        barrier.wait();
+        if let Some(delay) = kill_after {
+            thread::sleep(delay);
+            engine.kill();
+        }
+        senders.into_iter().map(|sender| sender.join().expect("no panic")).collect()
+    });
+    if kill_after.is_some() {
+        engine.start_again().expect("the engine starts again");
+    }
+    answers
+}
+
+/// Returns the state after a round, if all is well.
+fn judge(
+    engine: &Engine,
+    inputs: &Inputs,
+    before: &State,
+    exchanges: &[(Request, Option<Answer>)],
+    was_killed: bool,
+) -> Result<State, String> {
+    let mut steps = requests::steps(exchanges, before, inputs)?;
+    for (step, _) in steps.iter().filter(|(_, outcome)| *outcome == Outcome::Unknown) {
+        if !was_killed {
+            return Err(format!("{step:?} got no answer"));
+        }
+        // Its signal may be on its way, and the state must hold still.
+        if let Step::Stop(key) = step {
+            Client::of(engine).send("POST", &format!("/containers/{}/stop?t=0", before.ids[key]), &[]);
+        }
+    }
+    if was_killed {
+        // They may rest on a reservation that ended with the engine.
+        steps.retain(|(_, outcome)| *outcome != Outcome::Refused);
+    }
+    let after = observe::state(engine)?;
+    model::check(before, &steps, &after).map_err(|problem| format!("{problem}\nafter: {after:?}"))?;
+    Ok(after)
+}
