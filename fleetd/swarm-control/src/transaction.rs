@@ -7,11 +7,14 @@
 //! A store that is full takes deletions only. A removal then deletes the serial instead of writing it.
 //!
 //! Users write rarely; the writes of the leader and of machines do not touch the serial.
+//!
+//! Only the removal of a node is more than one transaction. It holds a lock of that node, `lock/M` below the swarm's root.
 
 use std::fmt::Display;
 use std::time::Duration;
 
 use kv_client::pb::Compare;
+use kv_client::pb::compare::CompareResult;
 use kv_client::{ErrorKind, Txn, compare, op};
 use swarm_api::ApiError;
 use swarm_core::{Change, State};
@@ -21,6 +24,8 @@ use crate::codec::{self, Write};
 use crate::{Control, Result};
 
 const DEADLINE: Duration = Duration::from_secs(20);
+/// How long the lock of a node outlives a manager that fails.
+const LOCK_TTL: Duration = Duration::from_secs(10);
 
 /// Why a store refuses writes, and what helps.
 pub const NO_SPACE: &str = "The swarm cannot store changes: a manager's disk is full, or the store is over its quota. \
@@ -56,6 +61,27 @@ impl Control {
             }
         })
         .await
+    }
+
+    /// Does `work` while no manager removes or promotes this machine.
+    pub(crate) async fn with_node_locked(
+        &self,
+        machine: &str,
+        work: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
+        let locking = async {
+            let lease = self.client.lease(LOCK_TTL).await?;
+            self.client.lock(&format!("{}lock/{machine}", keys::ROOT), &lease).await.map(|_| lease)
+        };
+        let lease = match tokio::time::timeout(DEADLINE, locking).await.map_err(unavailable)? {
+            // A full store takes no promotion either.
+            Err(error) if error.kind() == Some(ErrorKind::NoSpace) => return work.await,
+            lease => lease.map_err(store_error)?,
+        };
+        let outcome = work.await;
+        // Otherwise it expires.
+        let _ = tokio::time::timeout(DEADLINE / 10, lease.revoke()).await;
+        outcome
     }
 
     /// Makes a change in a full store, if it consists of deletions. The leader cannot write either, so the tasks of a
@@ -111,6 +137,7 @@ impl Control {
         let txn = Txn::new()
             .when([compare::modified_at(keys::SERIAL, mirror.serial)])
             .when(changes.iter().flat_map(vips_are_free))
+            .when(changes.iter().filter_map(|change| has_no_new_endpoint(change, mirror.revision)))
             .then(changes.iter().flat_map(codec::writes).map(Write::into_op))
             .then([op::put(keys::SERIAL, "")]);
         Ok((!changes.is_empty()).then_some(txn))
@@ -125,6 +152,18 @@ fn vips_are_free(change: &Change) -> Vec<Compare> {
         Some(compare::absent(codec::endpoint_key(&vip.network_id, vip.addr.split_once('/')?.0)))
     })
     .collect()
+}
+
+/// The leader may have admitted a container to a network that looks unused in a copy of this revision.
+fn has_no_new_endpoint(change: &Change, revision: i64) -> Option<Compare> {
+    let Change::Network(id, None) = change else { return None };
+    let prefix = codec::endpoint_key(id, "");
+    let range_end = kv_client::prefix_end(prefix.as_bytes());
+    Some(Compare {
+        result: CompareResult::Less.into(),
+        range_end,
+        ..compare::created_at(prefix, revision + 1)
+    })
 }
 
 async fn with_deadline(work: impl Future<Output = Result<()>>) -> Result<()> {

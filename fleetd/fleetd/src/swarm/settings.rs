@@ -71,7 +71,15 @@ impl Node {
         let rotate: Vec<_> =
             flags.iter().filter(|(name, _)| flag(request, name)).map(|(_, role)| *role).collect();
         self.join_tokens(&record, &rotate).await?;
-        Ok(self.control.configure(record.swarm).await?)
+        // A later update may overtake this one, whose copy must then not be the last that the scheduler gets.
+        loop {
+            self.control.configure(record.swarm.clone()).await?;
+            let latest = self.record().await?;
+            if latest.swarm.spec == record.swarm.spec {
+                return Ok(());
+            }
+            record = latest;
+        }
     }
 
     /// Fails if a hosted node would not follow.

@@ -16,18 +16,18 @@ pub(super) async fn list(control: &Control, call: &Call, kind: FileKind) -> Resu
         filters.identity(&file.id, &file.spec.name, &file.spec.labels)
             && filters.exact("names", &file.spec.name)
     };
-    let mut files: Vec<_> =
+    let files: Vec<_> =
         control.read(|state| Ok(state.files(kind).values().filter(matches).cloned().collect())).await?;
-    for file in &mut files {
-        reveal_config(control, kind, file).await?;
+    let mut shown = Vec::new();
+    for file in files {
+        shown.extend(reveal_config(control, kind, file).await?);
     }
-    ok(&files)
+    ok(&shown)
 }
 
 pub(super) async fn inspect(control: &Control, kind: FileKind, term: &str) -> Result<Response> {
-    let mut file = control.read(|state| find::file(state, kind, term).cloned()).await?;
-    reveal_config(control, kind, &mut file).await?;
-    ok(&file)
+    let file = control.read(|state| find::file(state, kind, term).cloned()).await?;
+    ok(&reveal_config(control, kind, file).await?.ok_or_else(|| ApiError::not_found(kind.name(), term))?)
 }
 
 pub(super) async fn create(control: &Control, call: &Call, kind: FileKind) -> Result<Response> {
@@ -80,9 +80,11 @@ fn spec_and_content(call: &Call) -> Result<(SecretSpec, Vec<u8>)> {
     Ok((spec, content.map_err(|_| ApiError::bad_request("illegal base64 data in the field Data"))?))
 }
 
-async fn reveal_config(control: &Control, kind: FileKind, file: &mut Secret) -> Result<()> {
+/// `None` for a config that has been removed since it was found.
+async fn reveal_config(control: &Control, kind: FileKind, mut file: Secret) -> Result<Option<Secret>> {
     if kind == FileKind::Config {
-        file.spec.data = STANDARD.encode(control.content(&file.id).await?.unwrap_or_default());
+        let Some(content) = control.content(&file.id).await? else { return Ok(None) };
+        file.spec.data = STANDARD.encode(content);
     }
-    Ok(())
+    Ok(Some(file))
 }

@@ -43,14 +43,25 @@ pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result
         check_version(&node.version, version).map(|()| (machine.clone(), node.clone()))
     };
     let (machine, node) = control.read(check).await?;
-    if node.spec.role != spec.role {
-        control.host.before_role_change(&machine, spec.role).await?;
+    let change = async {
+        if node.spec.role != spec.role {
+            control.host.before_role_change(&machine, spec.role).await?;
+        }
+        control
+            .write(&mut |state| {
+                check(state).map(|(machine, node)| vec![with_spec(&machine, &node, spec.clone())])
+            })
+            .await
+    };
+    if (node.spec.role, spec.role) == (NodeRole::Worker, NodeRole::Manager) {
+        let promotion = async {
+            control.read(check).await?;
+            change.await
+        };
+        control.with_node_locked(&machine, promotion).await?;
+    } else {
+        change.await?;
     }
-    control
-        .write(&mut |state| {
-            check(state).map(|(machine, node)| vec![with_spec(&machine, &node, spec.clone())])
-        })
-        .await?;
     Ok(empty(StatusCode::OK))
 }
 
@@ -60,8 +71,14 @@ pub(super) async fn remove(control: &Control, call: &Call, term: &str) -> Result
         nodes::check_removal(state, machine, call.flag("force")).map(|()| machine.clone())
     };
     let machine = control.read(check).await?;
-    control.host.before_removal(&machine).await?;
-    control.forget_node(&machine).await?;
+    let removal = async {
+        if control.read(check).await? != machine {
+            return Err(ApiError::not_found("node", term));
+        }
+        control.host.before_removal(&machine).await?;
+        control.forget_node(&machine).await
+    };
+    control.with_node_locked(&machine, removal).await?;
     Ok(empty(StatusCode::OK))
 }
 

@@ -37,11 +37,16 @@ impl Swarm {
     }
 
     pub(crate) async fn manager(&mut self) -> Control {
-        let control = Control::new(self.client.clone(), Arc::new(Reversing));
+        let control = self.lagging_manager();
         let follower = control.clone();
         self.tasks.spawn(async move { follower.follow().await });
         control.configure(swarm_api::Swarm::default()).await.unwrap();
         control
+    }
+
+    /// A manager whose copy of the state advances only while the caller runs [`Control::follow`].
+    pub(crate) fn lagging_manager(&self) -> Control {
+        Control::new(self.client.clone(), Arc::new(Reversing))
     }
 
     /// Leads, and goes on trying even after the returned lease is revoked.
@@ -78,11 +83,15 @@ impl Swarm {
 }
 
 pub(crate) async fn post(control: Control, path: &str, body: Value) -> (u16, Value) {
-    let response = control.handle(http::Request::post(path).body(body.to_string().into()).unwrap(), 41).await;
-    (
-        response.status().as_u16(),
-        serde_json::from_slice(&response.collect().await.unwrap().to_bytes()).unwrap(),
-    )
+    send(&control, "POST", path, body).await
+}
+
+/// The status, and the body or `null`.
+pub(crate) async fn send(control: &Control, method: &str, path: &str, body: Value) -> (u16, Value) {
+    let request = http::Request::builder().method(method).uri(path).body(body.to_string().into());
+    let response = control.handle(request.unwrap(), 41).await;
+    let status = response.status().as_u16();
+    (status, serde_json::from_slice(&response.collect().await.unwrap().to_bytes()).unwrap_or_default())
 }
 
 pub(crate) fn service(name: &str, replicas: usize) -> Value {
