@@ -19,6 +19,8 @@ use crate::rules::{self, Rule};
 
 /// Of the groups that rmachine creates, shared ones included.
 const DESCRIPTION: &str = "rmachine";
+/// Of a group's id. EC2 refuses names that begin with it.
+const ID_PREFIX: &str = "sg-";
 const AUTHORIZE: &str = "AuthorizeSecurityGroupIngress";
 const REVOKE: &str = "RevokeSecurityGroupIngress";
 
@@ -83,6 +85,12 @@ pub(crate) fn public_rules(settings: &AmazonEc2) -> Result<Vec<Rule>, DriverErro
         }
     }
     Ok(rules)
+}
+
+/// Fails unless the VPC has every group that is given by its id.
+pub(crate) fn check(api: &Api<'_>, vpc: &str) -> ApiResult<()> {
+    let mut ids = api.settings.security_group.iter().filter(|name| name.starts_with(ID_PREFIX));
+    ids.try_for_each(|id| by_id(api, id, vpc).map(drop))
 }
 
 /// Finds or creates the groups of a new instance, opens its ports, and returns the groups' ids.
@@ -175,7 +183,17 @@ fn create(api: &Api<'_>, name: &str, vpc: &str, owner: Option<Owner>) -> ApiResu
     Ok(Group { group_id, group_description: DESCRIPTION.into(), ..Group::default() })
 }
 
+fn by_id(api: &Api<'_>, id: &str, vpc: &str) -> ApiResult<Group> {
+    groups(api, |query| query.filter("group-id", id).filter("vpc-id", vpc))?.pop().ok_or_else(|| {
+        let message = format!("{vpc} in {} has no security group {id}", api.settings.region);
+        DriverError::check(message).hint("check `--amazonec2-region`, `-vpc-id` and `-subnet-id`").into()
+    })
+}
+
 fn shared_group(api: &Api<'_>, name: &str, vpc: &str) -> ApiResult<Group> {
+    if name.starts_with(ID_PREFIX) {
+        return by_id(api, name, vpc);
+    }
     api.call.retry(|| match find(api, name, vpc)?.map_or_else(|| create(api, name, vpc, None), Ok) {
         // Another create was faster.
         Err(ApiError::Exists(message)) => Err(ApiError::Lost(message)),

@@ -8,9 +8,6 @@ use serde_json::Value;
 
 use crate::api::{Api, Query};
 
-/// Canonical's account. Anyone can publish an image of the same name.
-const UBUNTU_OWNER: &str = "099720109477";
-
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Image {
@@ -26,7 +23,7 @@ pub(crate) fn find(api: &Api<'_>) -> ApiResult<Image> {
     let query = match &settings.ami {
         Some(id) => Query::new("DescribeImages").with("ImageId.1", id),
         None => Query::new("DescribeImages")
-            .with("Owner.1", UBUNTU_OWNER)
+            .with("Owner.1", ubuntu_owner(&settings.region))
             .filter("name", &format!("ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-{arch}-server-*")),
     };
     let (usable, other): (Vec<_>, Vec<_>) = api
@@ -43,6 +40,17 @@ pub(crate) fn find(api: &Api<'_>) -> ApiResult<Image> {
         };
         DriverError::check(message).hint(format!("name one for {arch} with `--amazonec2-ami`")).into()
     })
+}
+
+/// Canonical's account in the region's partition. Anyone can publish an image of the same name.
+fn ubuntu_owner(region: &str) -> &'static str {
+    if region.starts_with("us-gov-") {
+        "513442679011"
+    } else if region.starts_with("cn-") {
+        "837727238323"
+    } else {
+        "099720109477"
+    }
 }
 
 /// That of the instance type. Where EC2 does not say, as under a policy for an earlier release, the name decides.
@@ -86,4 +94,10 @@ fn arm_types_are_known_by_their_names() {
     assert!(
         !["t3.micro", "g4dn.xlarge", "gr6.4xlarge", "c7i-flex.large", "u-6tb1.metal"].into_iter().any(is_arm)
     );
+}
+
+#[test]
+fn each_partition_has_its_own_publisher_of_ubuntu() {
+    let owners = ["us-east-1", "us-gov-west-1", "cn-northwest-1"].map(ubuntu_owner);
+    assert_eq!(owners, ["099720109477", "513442679011", "837727238323"]);
 }

@@ -123,7 +123,7 @@ impl Provider for AmazonEc2 {
 
     fn check(&self, call: &Call<'_>, _machine: &MachineDir) -> ApiResult<()> {
         let api = Api::new(self, call)?;
-        network::subnet(&api)?;
+        firewall::check(&api, &network::subnet(&api)?.vpc_id)?;
         image::find(&api).map(drop)
     }
 

@@ -61,7 +61,7 @@ pub struct AmazonEc2 {
     /// Subnet [default: one of the VPC in the zone]
     #[arg(id = "amazonec2-subnet-id", long, env = "AWS_SUBNET_ID", value_name = "ID")]
     pub(crate) subnet_id: Option<String>,
-    /// Shared security group, which `rm` keeps [default: one per machine]
+    /// Shared security group, by name or id; `rm` keeps it [default: one per machine]
     #[arg(id = "amazonec2-security-group", long, env = "AWS_SECURITY_GROUP")]
     #[arg(value_name = "NAME", value_delimiter = ',')]
     pub(crate) security_group: Vec<String>,

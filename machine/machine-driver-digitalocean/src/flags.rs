@@ -23,7 +23,7 @@ pub(crate) struct DigitalOcean {
     #[arg(long, env = "DIGITALOCEAN_ACCESS_TOKEN", hide_env_values = true, value_name = "TOKEN")]
     digitalocean_access_token: Option<String>,
     /// URL or id of rmachine's disk image, or slug of a distribution [default:
-    /// the disk image below RMACHINE_RELEASE_URL]
+    /// the disk image below RMACHINE_RELEASE_URL, else Ubuntu 24.04]
     #[arg(long, env = "DIGITALOCEAN_IMAGE", value_name = "IMAGE")]
     digitalocean_image: Option<String>,
     /// Region
@@ -72,10 +72,8 @@ impl DigitalOcean {
     /// The driver of a new machine.
     pub(crate) fn driver(&self, request: &CreateRequest<'_>) -> Result<DigitalOceanDriver, DriverError> {
         let (machine, workstation) = (request.machine, request.workstation);
-        let default = || {
-            if workstation.is_docker_machine() { Some(UBUNTU.into()) } else { workstation.disk_image_url() }
-        };
-        let image = self.digitalocean_image.clone().or_else(default).unwrap_or_default();
+        let ours = || workstation.disk_image_url().filter(|_| !workstation.is_docker_machine());
+        let image = self.digitalocean_image.clone().or_else(ours).unwrap_or_else(|| UBUNTU.into());
         let tags = self.digitalocean_tags.iter().map(|tag| tag.trim().to_owned());
         let mut config = DropletConfig {
             region: self.digitalocean_region.clone(),

@@ -27,6 +27,8 @@ pub(crate) struct Object {
     labels: BTreeMap<String, String>,
     pub(crate) status: Option<String>,
     pub(crate) architecture: Option<String>,
+    /// Of an ssh key.
+    pub(crate) public_key: Option<String>,
     pub(crate) public_net: Option<PublicNet>,
     #[serde(default)]
     pub(crate) private_net: Vec<Address>,

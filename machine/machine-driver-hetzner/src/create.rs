@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use machine_cloud::cleanup::create_once;
-use machine_cloud::{ApiResult, Launch, optional, user_data};
+use machine_cloud::{ApiError, ApiResult, Launch, optional, user_data};
 use machine_core::driver::DriverError;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -73,7 +73,8 @@ pub(crate) fn create(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> 
     server.labels.extend(launch.owner.labels());
     // Without a key, Hetzner mails a root password.
     if server.ssh_keys.is_empty() {
-        server.ssh_keys.push(create_key(settings, api, launch)?.id);
+        let key = if settings.existing_key_path.is_some() { users_key } else { create_key };
+        server.ssh_keys.push(key(settings, api, launch)?.id);
     }
     // Starting the server, attaching networks and applying firewalls are actions of their own, and each may fail.
     let find = || {
@@ -89,6 +90,31 @@ pub(crate) fn create(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> 
         Ok(actions)
     };
     create_once(api.call, machine, SERVER, find, create)?.iter().try_for_each(|action| api.finish(action))
+}
+
+/// A project can have a key only once, so machines share this one. It has no owner, and `rm` keeps it.
+fn users_key(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<Object> {
+    let material = |line: &str| line.split_whitespace().nth(1).map(str::to_owned);
+    let Some(wanted) = material(launch.public_key) else {
+        let error = DriverError::check(
+            "the key of --hetzner-existing-key-path is encrypted along with its public half",
+        );
+        return Err(error.hint("add it to the project, and name it with `--hetzner-existing-key-id`").into());
+    };
+    let is_wanted = |key: &Object| key.public_key.as_deref().and_then(material).as_ref() == Some(&wanted);
+    let labels = labels(&settings.key_label)?;
+    let new =
+        json!({ "name": launch.owner.unique_name(), "public_key": launch.public_key, "labels": labels });
+    api.call.retry(|| {
+        if let Some(key) = api.list("ssh_keys", ("sort", "id"))?.into_iter().find(is_wanted) {
+            return Ok(key);
+        }
+        match api.send("POST", "/ssh_keys", &new) {
+            // Another create was faster.
+            Err(ApiError::Exists(message)) => Err(ApiError::Lost(message)),
+            response => response?.field("ssh_key"),
+        }
+    })
 }
 
 fn create_key(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<Object> {

@@ -123,10 +123,8 @@ impl Cloud for Hetzner {
         if self.use_private_network && self.networks.is_empty() {
             return Err(invalid("a private address requires --hetzner-networks"));
         }
-        if self.existing_key_id.is_some() != self.existing_key_path.is_some() {
-            return Err(invalid(
-                "--hetzner-existing-key-id and --hetzner-existing-key-path require each other",
-            ));
+        if self.existing_key_id.is_some() && self.existing_key_path.is_none() {
+            return Err(invalid("--hetzner-existing-key-id requires --hetzner-existing-key-path"));
         }
         if self.hostos && (self.image_id.is_none() || self.user_data.is_some()) {
             return Err(invalid("--hetzner-hostos requires --hetzner-image-id and takes no user data"));

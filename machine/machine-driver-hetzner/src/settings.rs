@@ -38,7 +38,7 @@ pub struct Hetzner {
     /// Key of the project to log in with, instead of a new one
     #[arg(id = "hetzner-existing-key-id", long, env = "HETZNER_EXISTING_KEY_ID", value_name = "ID")]
     pub(crate) existing_key_id: Option<u64>,
-    /// Private key file of that key
+    /// Private key to log in with; the project gets it if it lacks it
     #[arg(id = "hetzner-existing-key-path", long, env = "HETZNER_EXISTING_KEY_PATH", value_name = "FILE")]
     pub(crate) existing_key_path: Option<PathBuf>,
     /// User data for cloud-init

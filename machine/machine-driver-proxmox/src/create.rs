@@ -3,15 +3,18 @@
 //! The VM id is derived from the machine's id, because Proxmox does not reserve the ids that it suggests.
 
 use machine_cloud::cleanup::{create_once, forget};
-use machine_cloud::{ApiResult, Launch};
+use machine_cloud::{ApiError, ApiResult, Launch};
 use machine_core::cluster::mac;
-use machine_core::driver::{DriverError, MachineDir};
+use machine_core::driver::{DriverError, ErrorKind, MachineDir};
 use serde::de::IgnoredAny;
 use uuid::Uuid;
 
 use crate::api::Api;
 use crate::config_drive;
 use crate::provider::{UPLOAD, VM, delete_upload, vm_of};
+
+/// As in Proxmox's own dialog: it runs on every node, so the machine can migrate.
+const CPU_TYPE: &str = "x86-64-v2-AES";
 
 /// Proxmox does not reserve the ids that it suggests. With an id that follows from the machine's, parallel creates do
 /// not race and a repeated request cannot create a second machine.
@@ -30,7 +33,7 @@ pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
         ("onboot", u8::from(!settings.no_onboot).to_string()),
         ("memory", settings.memory.to_string()),
         ("cores", settings.cpus.to_string()),
-        ("cpu", "x86-64-v2-AES".into()),
+        ("cpu", settings.cpu_type.as_deref().unwrap_or(CPU_TYPE).into()),
         ("ostype", "l26".into()),
         ("serial0", "socket".into()),
         ("boot", "order=virtio0".into()),
@@ -50,11 +53,24 @@ pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
     // Proxmox checks the right to set tags before it adds a new machine to its pool, where a token may have its rights.
     let (config_path, tags) = (format!("{path}/{}/config", vm_id(machine.id)), launch.owner.tags().join(";"));
     api.call.retry(|| api.send::<IgnoredAny>("PUT", &config_path, &[("tags", tags.clone())]))?;
+    add_rng(api, &config_path)?;
     let size = [("disk", "virtio0".into()), ("size", format!("{}G", settings.disk.div_ceil(1000)))];
     api.call.retry(|| api.run("PUT", &format!("{path}/{}/resize", vm_id(machine.id)), &size))?;
     // It holds the machine's keys, and the virtual machine has its own copy now.
     delete_upload(api, &config)?;
     Ok(forget(machine, UPLOAD)?)
+}
+
+/// A request of its own, because before Proxmox VE 8.4 only root may add the device, and a machine boots without it.
+fn add_rng(api: &Api<'_>, config_path: &str) -> ApiResult<()> {
+    let device = [("rng0", "source=/dev/urandom".to_owned())];
+    match api.call.retry(|| api.send::<IgnoredAny>("PUT", config_path, &device)) {
+        Err(ApiError::Fatal(error)) if error.kind != ErrorKind::Cancelled => {
+            api.call.warn(format!("the machine gets no VirtIO RNG: {error}"));
+            Ok(())
+        }
+        result => result.map(drop),
+    }
 }
 
 fn volume(api: &Api<'_>, file: &str) -> String {

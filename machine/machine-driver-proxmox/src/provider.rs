@@ -27,6 +27,13 @@ pub(crate) struct Vm {
 #[derive(Deserialize)]
 struct Status {
     status: String,
+    ha: Option<HighAvailability>,
+}
+
+#[derive(Deserialize)]
+struct HighAvailability {
+    #[serde(default)]
+    managed: u8,
 }
 
 #[derive(Deserialize)]
@@ -67,12 +74,23 @@ pub(crate) fn vm_of(api: &Api<'_>, machine: &MachineDir) -> ApiResult<Option<Vm>
 }
 
 /// The list of all machines lags some seconds behind this.
+fn status(api: &Api<'_>, id: &str) -> ApiResult<Status> {
+    api.get(&format!("/nodes/{id}/status/current"))
+}
+
 fn is_running(api: &Api<'_>, id: &str) -> ApiResult<bool> {
-    Ok(api.get::<Status>(&format!("/nodes/{id}/status/current"))?.status == "running")
+    Ok(status(api, id)?.status == "running")
 }
 
 fn power_off(api: &Api<'_>, id: &str) -> ApiResult<()> {
-    api.run("POST", &format!("/nodes/{id}/status/stop"), &[("overrule-shutdown", "1".into())])
+    let path = format!("/nodes/{id}/status/stop");
+    if status(api, id)?.ha.is_none_or(|ha| ha.managed == 0) {
+        return api.run("POST", &path, &[("overrule-shutdown", "1".into())]);
+    }
+    // Under HA that parameter is refused, and the task ends as soon as the request is queued.
+    api.run("POST", &path, &[])?;
+    api.call
+        .wait_for("the HA manager to stop the virtual machine", || Ok((!is_running(api, id)?).then_some(())))
 }
 
 pub(crate) fn delete_upload(api: &Api<'_>, volume: &String) -> ApiResult<()> {

@@ -40,6 +40,10 @@ pub struct Proxmox {
     /// Host image: a directory, or an id or version from `image ls`
     #[arg(id = "proxmox-image", long, value_name = "IMAGE")]
     pub(crate) image: Option<String>,
+    /// CPU type; x86-64-v3 and host have AVX [default: x86-64-v2-AES]
+    #[arg(id = "proxmox-cpu-type", long, env = "PROXMOX_CPU_TYPE", value_name = "TYPE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cpu_type: Option<String>,
     /// Resource pool
     #[arg(id = "proxmox-pool", long, env = "PROXMOX_POOL", value_name = "NAME")]
     pub(crate) pool: Option<String>,

@@ -30,6 +30,8 @@ pub struct Fixture {
     pub machine: MachineDir,
     /// An Ignition config with its login key.
     pub ignition: Vec<u8>,
+    /// Whether the program was started under that name, as it is by default.
+    pub is_docker_machine: bool,
     cancel: Cancel,
     _store: TempDir,
 }
@@ -46,7 +48,13 @@ impl Default for Fixture {
         let key = machine_provision::generate_login_key(&machine).expect("a key");
         let ignition =
             serde_json::json!({ "passwd": { "users": [{ "name": "core", "sshAuthorizedKeys": [key] }] } });
-        Self { machine, ignition: ignition.to_string().into(), cancel: Cancel::default(), _store: store }
+        Self {
+            machine,
+            ignition: ignition.to_string().into(),
+            is_docker_machine: true,
+            cancel: Cancel::default(),
+            _store: store,
+        }
     }
 }
 
@@ -119,6 +127,6 @@ impl Workstation for Fixture {
     }
 
     fn is_docker_machine(&self) -> bool {
-        true
+        self.is_docker_machine
     }
 }

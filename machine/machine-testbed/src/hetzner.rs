@@ -69,7 +69,12 @@ impl Service for HetznerMock {
             ("GET", ["servers", _, "actions"]) => {
                 Response::ok(json!({ "actions": [self.describe(id), self.describe(id + APPLY_FIREWALL)] }))
             }
-            ("POST", ["ssh_keys"]) if self.keys.values().any(|key| key["name"] == body["name"]) => {
+            ("POST", ["ssh_keys"])
+                if self
+                    .keys
+                    .values()
+                    .any(|key| key["name"] == body["name"] || key["public_key"] == body["public_key"]) =>
+            {
                 error(409, "uniqueness_error")
             }
             ("POST", ["ssh_keys"]) => {
@@ -118,6 +123,7 @@ impl HetznerMock {
         let selector = request.field("label_selector");
         all.retain(|object| match selector.split_once('=') {
             Some((key, value)) => object["labels"][key] == value,
+            None if selector.is_empty() && request.field("name").is_empty() => true,
             None => object["labels"][selector].is_string() || object["name"] == request.field("name"),
         });
         let page: usize = request.field("page").parse().unwrap_or(1);

@@ -16,6 +16,10 @@ type Outcome = Result<Value, String>;
 pub struct ProxmoxMock {
     /// How often a disk image was uploaded.
     pub image_uploads: u32,
+    /// The HA manager has every virtual machine, and takes its time to stop one.
+    pub has_ha: bool,
+    /// Only root may add an RNG, as before Proxmox VE 8.4.
+    pub refuses_rng: bool,
     files: BTreeMap<String, Vec<u8>>,
     vms: BTreeMap<u32, Vm>,
     /// When each task ends, and its exit status.
@@ -27,6 +31,8 @@ struct Vm {
     config: BTreeMap<String, String>,
     created: u64,
     is_running: bool,
+    /// When a queued stop takes effect.
+    stops_at: Option<u64>,
     _host: Host,
 }
 
@@ -50,6 +56,12 @@ impl Service for ProxmoxMock {
         self.clock += 1;
         if request.path.ends_with("/qemu") && request.fields.contains_key("tags") {
             return Response("403 Permission check failed (VM.Config.Options)".into(), String::new());
+        }
+        if self.has_ha && request.fields.contains_key("overrule-shutdown") {
+            return Response("400 Parameter verification failed.".into(), String::new());
+        }
+        if self.refuses_rng && request.fields.contains_key("rng0") {
+            return Response("500 only root can set 'rng0' config".into(), String::new());
         }
         match self.route(request) {
             Ok(data) => Response::ok(json!({ "data": data })),
@@ -153,7 +165,13 @@ impl ProxmoxMock {
         let host = Host::boot(address.expect("an address"), ignition);
         self.vms.insert(
             id,
-            Vm { config: request.fields.clone(), created: self.clock + 2, is_running: false, _host: host },
+            Vm {
+                config: request.fields.clone(),
+                created: self.clock + 2,
+                is_running: false,
+                stops_at: None,
+                _host: host,
+            },
         );
         Ok(self.task("WARNINGS: 1"))
     }
@@ -163,14 +181,20 @@ impl ProxmoxMock {
             .vms
             .get_mut(&id)
             .ok_or(format!("Configuration file 'nodes/pve/qemu-server/{id}.conf' does not exist"))?;
+        if vm.stops_at.is_some_and(|time| time <= self.clock) {
+            vm.stops_at = None;
+            vm.is_running = false;
+        }
         match (method, path) {
             ("GET", ["status", "current"]) => {
-                return Ok(json!({ "status": if vm.is_running { "running" } else { "stopped" } }));
+                let status = if vm.is_running { "running" } else { "stopped" };
+                return Ok(json!({ "status": status, "ha": { "managed": u8::from(self.has_ha) } }));
             }
             _ if self.clock < vm.created => return Err("VM is locked (create)".into()),
             ("POST", ["status", "start"]) if !vm.config["net0"].contains("bridge=vmbr0") => {
                 return Ok(self.task("bridge does not exist"));
             }
+            ("POST", ["status", "stop"]) if self.has_ha => vm.stops_at = Some(self.clock + 8),
             ("POST", ["status", action @ ("start" | "stop" | "shutdown")]) => {
                 vm.is_running = *action == "start"
             }

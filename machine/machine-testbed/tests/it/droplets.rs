@@ -141,3 +141,12 @@ fn a_droplet_of_the_first_release_is_used_and_removed() {
     driver.remove(&fixture.session()).unwrap();
     assert!(mock.resources().is_empty() && !dir.join(files::CLEANUP).exists());
 }
+
+#[test]
+fn a_token_alone_gives_ubuntu() {
+    let (mock, mut fixture) = (Account::start(), Fixture::default());
+    fixture.is_docker_machine = false;
+    let mut driver = fixture.configure(machine_driver_digitalocean::DRIVER, &mock.flags()).unwrap();
+    driver.check(&fixture.session()).unwrap();
+    assert_eq!(driver.data()["Image"], UBUNTU);
+}

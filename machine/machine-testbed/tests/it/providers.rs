@@ -45,6 +45,7 @@ fn final_errors_are_explained_and_leave_nothing() {
         ("instance-type=future.large", "no `hostbox` for arm64"),
         ("instance-type=t4g.small ami=ami-2026", "is for x86_64, and `t4g.small` instances are arm64"),
         ("ami=ami-arm64-2026", "is for arm64, and `t3.micro` instances are amd64"),
+        ("security-group=new,sg-404", "no security group sg-404"),
         ("tags=odd", "requires pairs"),
         ("open-port=80/icmp", "PORT/udp"),
     ];
@@ -57,6 +58,7 @@ fn final_errors_are_explained_and_leave_nothing() {
         ("server-type=cax11 image-id=5", "is for amd64, and `cax11` servers are arm64"),
         ("image-id=64", "is for arm64, and `cx23` servers are amd64"),
         ("image-id=1000", "no image 1000"),
+        ("existing-key-id=5", "requires --hetzner-existing-key-path"),
         ("networks=other", "no network `other`"),
         ("server-location=full", "another server type or location"),
         ("firewalls=13", "apply_firewall: Action failed"),
@@ -144,6 +146,10 @@ fn ec2_receives_the_flags_and_keeps_a_shared_group() {
     );
     driver.remove(&fixture.session()).unwrap();
     assert_eq!(mock.resources(), ["security-group"]);
+
+    let group = "NetworkInterface.1.SecurityGroupId.1";
+    create::<AmazonEc2>(&Fixture::default(), &mock, &format!("security-group={}", sent[group])).unwrap();
+    assert_eq!(mock.world().service.last_launch[group], sent[group]);
 }
 
 #[test]
@@ -159,4 +165,38 @@ fn proxmox_is_trusted_by_its_fingerprint_and_gets_the_image_once() {
     assert_eq!(mock.world().service.image_uploads, 1);
     assert_eq!(mock.world().service.settings("onboot"), ["1", "1"]);
     assert_eq!(mock.world().service.settings("tags").len(), 2);
+    assert_eq!(mock.world().service.settings("rng0"), ["source=/dev/urandom"; 2]);
+}
+
+#[test]
+fn proxmox_takes_a_cpu_type_and_may_refuse_the_rng() {
+    let mock = Mock::<ProxmoxMock>::start();
+    mock.world().service.refuses_rng = true;
+    create::<Proxmox>(&Fixture::default(), &mock, "cpu-type=x86-64-v3").unwrap();
+    assert_eq!(mock.world().service.settings("cpu"), ["x86-64-v3"]);
+}
+
+#[test]
+fn a_machine_under_proxmoxs_ha_is_killed_and_removed() {
+    let (mock, fixture) = (Mock::<ProxmoxMock>::start(), Fixture::default());
+    let mut driver = create::<Proxmox>(&fixture, &mock, "").unwrap();
+    mock.world().service.has_ha = true;
+    driver.kill(&fixture.session()).unwrap();
+    driver.start(&fixture.session()).unwrap();
+    driver.remove(&fixture.session()).unwrap();
+    assert_eq!(mock.resources(), [""; 0]);
+}
+
+#[test]
+fn hetzner_gets_the_users_key_once_and_keeps_it() {
+    let (mock, user) = (Mock::<HetznerMock>::start(), Fixture::default());
+    let path = user.machine.dir.join("id_ed25519");
+    for _ in 0..2 {
+        let fixture = Fixture::default();
+        machine_provision::replace_login_key(&fixture.machine, &std::fs::read(&path).unwrap()).unwrap();
+        let mut driver =
+            create::<Hetzner>(&fixture, &mock, &format!("existing-key-path={}", path.display())).unwrap();
+        driver.remove(&fixture.session()).unwrap();
+        assert_eq!(mock.resources(), ["key"]);
+    }
 }
