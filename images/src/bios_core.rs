@@ -20,7 +20,7 @@ const SECTOR: usize = 512;
 const CORE_BYTES: usize = 64 << 10;
 
 /// The content of the first partition. `program` is grub-mkimage, `directory` has the modules.
-pub(crate) fn build(program: &Path, directory: &Path) -> io::Result<Vec<u8>> {
+pub(crate) fn build(program: Command, directory: &Path) -> io::Result<Vec<u8>> {
     let dependencies = fs::read_to_string(directory.join("moddep.lst"))?;
     let mut order = BUILT_IN.to_vec();
     MODULES.split(' ').for_each(|name| add_after_dependencies(name, &dependencies, &mut order));
@@ -53,12 +53,11 @@ fn add_after_dependencies<'a>(name: &'a str, dependencies: &'a str, order: &mut 
     order.push(name);
 }
 
-fn core(program: &Path, directory: &Path, commands: &str) -> io::Result<Vec<u8>> {
+fn core(mut command: Command, directory: &Path, commands: &str) -> io::Result<Vec<u8>> {
     // It syncs its output, which fails for a pipe.
     let scratch = tempfile::tempdir()?;
     let [config, core] = ["config", "core"].map(|name| scratch.path().join(name));
     fs::write(&config, commands)?;
-    let mut command = Command::new(program);
     command.args(["--format=i386-pc", "--prefix=(,gpt1)/", "--directory"]).arg(directory);
     let output = command.arg("--config").arg(config).arg("--output").arg(&core).args(BUILT_IN).output()?;
     if !output.status.success() {

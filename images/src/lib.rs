@@ -1,8 +1,8 @@
 //! Assembles releases: kernel, initramfs, read-only root and manifest.
 //!
 //! A release is a directory of files that any machine boots as they are. Building one needs no root rights, installs
-//! nothing and starts nothing but `apt-get`, `dpkg-deb`, `grub-mkimage`, `cargo`, and qemu-user for a foreign
-//! architecture. The same inputs give the same bytes. Nothing is printed: progress goes to the caller.
+//! nothing and starts nothing but `cargo`, Debian's `grub-mkimage`, apt and dpkg or else `curl` and `gpgv`, and qemu-user
+//! for a foreign architecture. The same inputs give the same bytes. Nothing is printed: progress goes to the caller.
 
 mod bios_core;
 mod blocks;
@@ -28,7 +28,7 @@ mod tree;
 mod zones;
 
 pub use facts::Facts;
-pub use package::{PackageError, foreign_package};
+pub use package::{PackageError, check_archive, foreign_package, uses_apt};
 pub use rebuild::{Rebuild, RebuildError};
 pub use release::{BuildError, Options, Release, build, build_with, signing_key};
 pub use series::Series;

@@ -6,12 +6,16 @@
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::process::Command;
 
 use hostos_api::Arch;
 use hostos_api::manifest::{BIOS_LOADER_FILE, EFI_LOADER_FILE, SHIM_FILE};
 
-use crate::package::{Lists, PackageError, candidate, of_suite, unpacked};
-use crate::{BuildError, Progress, Series, bios_core};
+use crate::package::{BASE_SUITE, Lists, PackageError, candidate, of_suite, unpacked};
+use crate::{BuildError, Progress, bios_core};
+
+/// The packages of the libraries that `grub-mkimage` links, besides the C library.
+const LIBRARIES: [&str; 5] = ["libdevmapper1.02.1", "liblzma5", "libpcre2-8-0", "libselinux1", "libudev1"];
 
 /// The loader's files with their names in the release. Only amd64 has one for BIOS.
 pub(crate) fn take(
@@ -21,11 +25,7 @@ pub(crate) fn take(
     progress: Progress<'_>,
 ) -> Result<Vec<(String, Vec<u8>)>, BuildError> {
     let failed = |error: PackageError| BuildError::Kernel(error.into());
-    // The host's own apt knows only the host's architecture.
-    let packages_of = |wanted: Arch| match arch {
-        Arch::NATIVE => Ok(cache.to_owned()),
-        _ => of_suite(Series::default().suite, wanted.name(), Lists::MayBeOld, cache).map_err(failed),
-    };
+    let packages_of = |arch: Arch| of_suite(BASE_SUITE, arch.name(), Lists::MayBeOld, cache).map_err(failed);
     let find = |cache: &Path, package: &str, path: &str| {
         let dir = candidate(package, cache).and_then(|package| unpacked(&package, cache, progress));
         dir.map(|dir| dir.join(path)).map_err(failed)
@@ -38,8 +38,8 @@ pub(crate) fn take(
     let mut files = vec![(SHIM_FILE, read(&shim)?), (EFI_LOADER_FILE, read(&grub)?)];
     if arch == Arch::Amd64 {
         let modules = find(&packages, "grub-pc-bin", "usr/lib/grub/i386-pc")?;
-        let program = find(&packages_of(Arch::NATIVE)?, "grub-common", "usr/bin/grub-mkimage")?;
-        let core = bios_core::build(&program, &modules)
+        let native = if arch == Arch::NATIVE { packages } else { packages_of(Arch::NATIVE)? };
+        let core = bios_core::build(grub_mkimage(&native, progress).map_err(failed)?, &modules)
             .map_err(|source| BuildError::Read { path: modules.clone(), source })?;
         files.push((BIOS_LOADER_FILE, [read(&modules.join("boot.img"))?, core].concat()));
     }
@@ -47,6 +47,26 @@ pub(crate) fn take(
     let compress =
         |(name, bytes): (&str, Vec<u8>)| Ok((name.to_owned(), zstd::bulk::compress(&bytes, level)?));
     files.into_iter().map(compress).collect::<io::Result<_>>().map_err(BuildError::Compress)
+}
+
+/// Debian's program with Debian's dynamic linker and libraries, so that it runs on any Linux.
+fn grub_mkimage(cache: &Path, progress: Progress<'_>) -> Result<Command, PackageError> {
+    let files = |name| unpacked(&candidate(name, cache)?, cache, progress);
+    let directory = format!("lib/{}-linux-gnu", Arch::NATIVE.uname());
+    let libc = files("libc6")?.join(&directory);
+    let linker = if Arch::NATIVE == Arch::Amd64 { "ld-linux-x86-64.so.2" } else { "ld-linux-aarch64.so.1" };
+    let mut search = libc.clone().into_os_string();
+    for name in LIBRARIES {
+        let root = files(name)?;
+        for parent in [root.join("usr"), root] {
+            search.push(":");
+            search.push(parent.join(&directory));
+        }
+    }
+    let mut command = Command::new(libc.join(linker));
+    command.env_remove("LD_PRELOAD").env("LC_ALL", "C").arg("--library-path").arg(search);
+    command.arg(files("grub-common")?.join("usr/bin/grub-mkimage"));
+    Ok(command)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, BuildError> {

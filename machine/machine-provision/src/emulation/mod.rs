@@ -4,6 +4,7 @@
 //! All of it is in `/etc` and `/opt`, so it outlasts updates of the image and works on any host with systemd.
 
 mod download;
+mod package;
 
 use std::path::{Path, PathBuf};
 
@@ -70,7 +71,7 @@ impl Emulators {
             Some(directory) => PathBuf::from(directory),
             None => match Self::in_directory(host, Path::new("/usr/bin")) {
                 Ok(installed) => return Ok(installed),
-                Err(_) => download::cached(host, store, cancel)?,
+                Err(_) => package::cached(host, store, cancel)?,
             },
         };
         Self::in_directory(host, &directory)

@@ -1,0 +1,214 @@
+//! Debian's archive without apt. Debian signs `InRelease`, which has the digests of the package lists, which have those of
+//! the packages. So a mirror need not be trusted.
+//!
+//! `curl` does the transfers: it knows the user's proxies and CAs, and every first build would wait for an HTTP client of
+//! ours to compile.
+
+#[path = "../../../machine/machine-provision/src/emulation/download.rs"]
+mod download;
+#[cfg(test)]
+mod tests;
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::SystemTime;
+
+use sha2::{Digest, Sha256};
+
+use super::{Lists, Package, PackageError, field, last_line, run, signed, version};
+
+const SECURITY_VARIABLE: &str = "RMACHINE_DEBIAN_SECURITY_MIRROR";
+const COMPONENTS: [&str; 2] = ["main", "non-free-firmware"];
+/// In a cache: a line for each package list, with its digest and the URL of its archive.
+const INDEX: &str = "mirror-index";
+/// In a cache: those lists, named by their digests, and reduced to [`FIELDS`].
+const LISTS: &str = "mirror-lists";
+const FIELDS: [&str; 6] = ["Package", "Version", "Depends", "Filename", "Size", "SHA256"];
+/// Debian's has 150 kB.
+const MAX_RELEASE_BYTES: u64 = 10 << 20;
+
+pub(super) struct Mirrors {
+    main: String,
+    security: String,
+    keys: Vec<u8>,
+}
+
+enum FetchError {
+    Unreachable(String),
+    /// What came is not Debian's, or cannot be stored.
+    Unusable(String),
+}
+
+impl From<io::Error> for FetchError {
+    fn from(error: io::Error) -> Self {
+        Self::Unusable(error.to_string())
+    }
+}
+
+impl FetchError {
+    fn about(self, name: String) -> PackageError {
+        let (Self::Unreachable(reason) | Self::Unusable(reason)) = self;
+        PackageError::Download { name, reason }
+    }
+}
+
+impl Mirrors {
+    pub(super) fn from_environment() -> Self {
+        let security = variable(SECURITY_VARIABLE).unwrap_or_else(download::security_archive);
+        Self {
+            main: download::mirror().trim_end_matches('/').to_owned(),
+            security,
+            keys: signed::DEBIAN_KEYS.to_vec(),
+        }
+    }
+
+    /// Replaces all package lists in `cache`, or none.
+    pub(super) fn refresh(
+        &self,
+        suite: &str,
+        arch: &str,
+        lists: Lists,
+        cache: &Path,
+    ) -> Result<(), PackageError> {
+        fs::create_dir_all(cache.join(LISTS))
+            .map_err(|source| PackageError::Cache { path: cache.to_owned(), source })?;
+        match self.replace_index(suite, arch, cache) {
+            Err(FetchError::Unreachable(_)) if lists == Lists::MayBeOld && has_index(cache) => Ok(()),
+            result => result.map_err(|error| error.about(format!("package lists of {suite}"))),
+        }
+    }
+
+    fn replace_index(&self, suite: &str, arch: &str, cache: &Path) -> Result<(), FetchError> {
+        let work = tempfile::Builder::new().prefix(".lists-").tempdir_in(cache)?;
+        let scratch = work.path().join("download");
+        let mut index = String::new();
+        for (archive, suite) in
+            [(&self.main, suite.to_owned()), (&self.security, format!("{suite}-security"))]
+        {
+            let url = format!("{archive}/dists/{suite}/InRelease");
+            let unusable = |reason| FetchError::Unusable(format!("{url}: {reason}"));
+            let file = fetch(&url, MAX_RELEASE_BYTES, &scratch)?;
+            let release =
+                signed::verify(&String::from_utf8_lossy(&file), &self.keys, work.path()).map_err(unusable)?;
+            signed::check_current(&release, &suite, SystemTime::now()).map_err(unusable)?;
+            for component in COMPONENTS {
+                let directory = format!("{component}/binary-{arch}");
+                let (digest, size) = signed::listed(&release, &format!("{directory}/Packages.xz"))
+                    .ok_or_else(|| unusable(format!("it has no {directory}")))?;
+                let list = cache.join(LISTS).join(digest);
+                if !list.exists() {
+                    fetch_list(&format!("{archive}/dists/{suite}/{directory}"), digest, size, &scratch)?;
+                    fs::rename(&scratch, list)?;
+                }
+                index += &format!("{digest} {archive}\n");
+            }
+        }
+        fs::write(&scratch, &index)?;
+        fs::rename(&scratch, cache.join(INDEX))?;
+        for list in fs::read_dir(cache.join(LISTS))?.flatten() {
+            if !index.contains(&*list.file_name().to_string_lossy()) {
+                fs::remove_file(list.path())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the user has chosen a mirror.
+pub(super) fn is_named() -> bool {
+    [download::MIRROR_VARIABLE, SECURITY_VARIABLE].iter().any(|name| variable(name).is_some())
+}
+
+fn variable(name: &str) -> Option<String> {
+    Some(std::env::var(name).ok()?.trim().trim_end_matches('/').to_owned()).filter(|url| !url.is_empty())
+}
+
+/// Whether `cache` was last refreshed from a mirror, and not by apt.
+pub(super) fn has_index(cache: &Path) -> bool {
+    cache.join(INDEX).exists()
+}
+
+pub(super) fn remove_index(cache: &Path) -> Result<(), PackageError> {
+    if !has_index(cache) {
+        return Ok(());
+    }
+    fs::remove_file(cache.join(INDEX))
+        .map_err(|source| PackageError::Cache { path: cache.to_owned(), source })
+}
+
+/// The control fields of the newest version; empty if there is none.
+pub(super) fn show(name: &str, cache: &Path) -> Result<String, PackageError> {
+    let newest = versions(name, cache)?.into_iter().max_by(|left, right| {
+        let [left, right] = [left, right].map(|fields| field(fields, "Version").unwrap_or_default());
+        version::compare(left, right)
+    });
+    Ok(newest.unwrap_or_default())
+}
+
+pub(super) fn download(package: &Package, cache: &Path, into: &Path) -> Result<PathBuf, PackageError> {
+    let all = versions(&package.name, cache)?;
+    let find = || {
+        let fields = all.iter().find(|fields| field(fields, "Version") == Some(package.version.as_str()))?;
+        let url = format!("{}/{}", field(fields, "Archive")?, field(fields, "Filename")?);
+        Some((url, field(fields, "SHA256")?, field(fields, "Size")?.parse().ok()?))
+    };
+    let (url, digest, size) = find().ok_or_else(|| PackageError::Unknown { name: package.name.clone() })?;
+    let path = into.join(format!("{}.deb", package.name));
+    fetch_checked(&url, digest, size, &path).map_err(|error| error.about(package.name.clone()))?;
+    Ok(path)
+}
+
+/// The control fields of each version of a package, with the URL of its `Archive`.
+fn versions(name: &str, cache: &Path) -> Result<Vec<String>, PackageError> {
+    let read =
+        |path: PathBuf| fs::read_to_string(&path).map_err(|source| PackageError::Cache { path, source });
+    let first_line = format!("Package: {name}");
+    let mut found = Vec::new();
+    for (digest, archive) in read(cache.join(INDEX))?.lines().filter_map(|line| line.split_once(' ')) {
+        let list = read(cache.join(LISTS).join(digest))?;
+        let mut lines = list.lines();
+        while lines.any(|line| line == first_line) {
+            let fields: Vec<&str> = lines.by_ref().take_while(|line| !line.is_empty()).collect();
+            found.push(format!("Archive: {archive}\n{}", fields.join("\n")));
+        }
+    }
+    Ok(found)
+}
+
+fn fetch_list(directory: &str, digest: &str, size: u64, path: &Path) -> Result<(), FetchError> {
+    // The name by digest stays right while a mirror is being updated, but not every mirror has it.
+    let packed = fetch_checked(&format!("{directory}/by-hash/SHA256/{digest}"), digest, size, path)
+        .or_else(|_| fetch_checked(&format!("{directory}/Packages.xz"), digest, size, path))?;
+    let list = io::read_to_string(lzma_rust2::XzReader::new(packed.as_slice(), true))?;
+    let is_needed =
+        |line: &&str| line.is_empty() || line.split_once(':').is_some_and(|(name, _)| FIELDS.contains(&name));
+    Ok(fs::write(path, list.lines().filter(is_needed).collect::<Vec<_>>().join("\n"))?)
+}
+
+fn fetch_checked(url: &str, digest: &str, size: u64, path: &Path) -> Result<Vec<u8>, FetchError> {
+    // With room for the body of a redirect.
+    let bytes = fetch(url, size.max(MAX_RELEASE_BYTES), path)?;
+    if hex::encode(Sha256::digest(&bytes)) == digest {
+        return Ok(bytes);
+    }
+    Err(FetchError::Unusable(format!("{url} does not have the digest that Debian signed")))
+}
+
+/// A transfer may take any time, unless it stalls.
+fn fetch(url: &str, max_bytes: u64, path: &Path) -> Result<Vec<u8>, FetchError> {
+    let mut curl = Command::new("curl");
+    curl.args(["--fail", "--silent", "--show-error", "--location", "--globoff", "--retry", "3"]);
+    curl.args(["--connect-timeout", "30", "--speed-time", "60", "--max-filesize", &max_bytes.to_string()]);
+    let output = run(curl.args(["--url", url, "--output"]).arg(path))
+        .map_err(|error| FetchError::Unusable(error.to_string()))?;
+    if output.status.success() {
+        return Ok(fs::read(path)?);
+    }
+    // Advice may follow the reason.
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let reason = errors.lines().rfind(|line| line.starts_with("curl: ("));
+    let reason = reason.map_or_else(|| last_line(&output.stderr), str::to_owned);
+    Err(FetchError::Unreachable(format!("{url}: {reason}")))
+}
