@@ -75,7 +75,7 @@ fn has_unit_tests(package: &Package) -> bool {
 
 /// Debian's static busybox for 64-bit and 32-bit Arm, as `busybox-ARCH` among the reference programs.
 pub(crate) fn fetch_busybox() -> Result<()> {
-    let cache = cargo::target_dir().join("image/cache");
+    let cache = crate::image::package_cache();
     for arch in ["arm64", "armhf"] {
         let place = setup::references_dir().join(format!("busybox-{arch}"));
         if !place.exists() {

@@ -4,8 +4,9 @@
 //! and run the programs that ship. `rustc-for-tests` leaves the tests themselves unoptimised, and has clippy compile them.
 //! Every target is compiled as a test too, which lints all code.
 //!
-//! Tests of daemons and machines often wait, so the unit tests are compiled behind them. That has idle priority: emulated
-//! machines that are short of CPU spend what they get on heartbeats.
+//! The unit tests of the pure crates come first, and end the run if they fail. Tests of daemons and machines often wait, so
+//! the other unit tests are compiled behind them. That has idle priority: emulated machines
+//! that are short of CPU spend what they get on heartbeats.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -16,7 +17,7 @@ use images::programs::{self, Profile};
 
 use crate::background::Background;
 use crate::progress::Progress;
-use crate::{arm64, cargo, docs, image, previous_release, release, setup, test_times, tidy};
+use crate::{arm64, cargo, docs, image, previous_release, quick, release, setup, test_times, tidy};
 
 /// The tests that boot machines from the image.
 const ON_MACHINES: &str = "(package(system-tests) or binary_id(machine-driver-qemu::it))";
@@ -61,13 +62,19 @@ const ROLLING_UPGRADE: &str = "(package(upgrade-tests) and test(rolling::))";
 const NEED_ARM64: &str = "(kind(test) and test(/(^|::)arm64::/))";
 
 /// Cargo's flags for the targets of each ring. Contract and system tests lie in `tests/` of their crates.
-const UNIT: &[&str] = &["--all-targets"];
-const INTEGRATION: &[&str] = &["--test", "*"];
+const UNIT: &[&str] = &["--workspace", "--all-targets"];
+const INTEGRATION: &[&str] = &["--workspace", "--test", "*"];
 
 /// Flags of `test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Only unit and contract tests, unoptimised: quickest after a small change
+    /// Only format, tidy, and the unit tests of pure and of changed crates; needs no root
+    #[arg(long, conflicts_with_all = ["fast", "system", "long", "arch", "filter"])]
+    quick: bool,
+    /// What `--quick` compares with [default: the upstream branch, else origin's default branch, else HEAD]
+    #[arg(long, requires = "quick", value_name = "COMMIT")]
+    since: Option<String>,
+    /// Only unit and contract tests, unoptimised
     #[arg(long, conflicts_with_all = ["system", "long"])]
     fast: bool,
     /// Only the tests that boot machines
@@ -97,6 +104,10 @@ impl Args {
         if self.fast { Build::Debug } else { Build::Image }
     }
 
+    fn is_whole(&self) -> bool {
+        !self.fast && !self.system && self.filter.is_empty()
+    }
+
     fn includes_long(&self) -> bool {
         self.long || !self.filter.is_empty()
     }
@@ -110,7 +121,7 @@ enum Build {
 }
 
 impl Build {
-    /// Always for the whole workspace: for fewer packages cargo chooses other features, and compiles again.
+    /// Name the whole workspace or [`pure_packages`]: for others cargo chooses other features, and compiles again.
     fn cargo(self, words: &[&str]) -> Result<Command> {
         let mut command;
         match self {
@@ -124,7 +135,6 @@ impl Build {
                 command.env("RUSTC_WRAPPER", cargo::root().join("xtask/rustc-for-tests"));
             }
         }
-        command.arg("--workspace");
         Ok(command)
     }
 
@@ -165,7 +175,11 @@ impl Binaries {
 /// Runs what the flags select; a failed build ends it, a failed test does not.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut progress = Progress::new();
-    let outcome = stages(args, &mut progress);
+    let outcome = if args.quick {
+        quick::run(args.since.as_deref(), &mut progress)
+    } else {
+        stages(args, &mut progress)
+    };
     progress.print_table();
     outcome
 }
@@ -175,15 +189,15 @@ fn stages(args: &Args, progress: &mut Progress) -> Result<()> {
     if args.arch.is_some() {
         return arm64_tests(args, progress);
     }
-    let is_whole = !args.fast && !args.system && args.filter.is_empty();
+    let is_whole = args.is_whole();
     let arm64 = is_whole.then(|| Background::start("check-arm64")).transpose()?;
     if is_whole {
-        progress.stage("format", || cargo::run(&mut cargo::cargo(["fmt", "--all", "--check"])))?;
-        progress.stage("tidy", tidy::run)?;
+        quick::format_and_tidy(progress)?;
+        progress.stage("unit tests of the pure crates", pure_tests)?;
     }
     let tests = progress.stage("build", || args.build().integration_tests())?;
     if args.fast {
-        return contract_tests(args, &tests, progress).and(unit_tests(args, progress));
+        return unit_tests(args, progress).and(contract_tests(args, &tests, progress));
     }
     progress.stage("docs", || docs::write(&image::programs_dir(Arch::NATIVE, Profile::Release), is_whole))?;
     prepare_machines(args, progress)?;
@@ -197,6 +211,16 @@ fn stages(args: &Args, progress: &mut Progress) -> Result<()> {
     }
     let units = if args.system { Ok(()) } else { unit_tests(args, progress) };
     contracts.and(rolling).and(system).and(units)
+}
+
+/// Cargo's flags for the pure crates, with the features that they have in the whole workspace; `tidy` checks that. The two
+/// programs turn those on, and have no library, so `--lib` compiles nothing of theirs.
+pub(crate) fn pure_packages() -> Vec<&'static str> {
+    tidy::PURE.iter().chain(&["hostbox", docs::MANUAL_PAGES]).flat_map(|name| ["--package", *name]).collect()
+}
+
+fn pure_tests() -> Result<()> {
+    Build::Image.tests("pure", &[pure_packages(), vec!["--lib"]].concat())?.run("all()", &[])
 }
 
 /// Compiles the unit tests, and so lints the code that they are in.
@@ -213,9 +237,13 @@ fn contract_tests(args: &Args, tests: &Binaries, progress: &mut Progress) -> Res
 }
 
 fn unit_tests(args: &Args, progress: &mut Progress) -> Result<()> {
-    let units = progress
-        .stage("unit tests", || args.build().tests("unit", UNIT)?.run("not kind(test)", &args.flags()));
-    let mut examples = args.build().cargo(&["test", "--quiet", "--doc"])?;
+    let mut selection = "not kind(test)".to_owned();
+    if args.is_whole() {
+        selection += &format!(" and not (kind(lib) and package(/^({})$/))", tidy::PURE.join("|"));
+    }
+    let units =
+        progress.stage("unit tests", || args.build().tests("unit", UNIT)?.run(&selection, &args.flags()));
+    let mut examples = args.build().cargo(&["test", "--quiet", "--workspace", "--doc"])?;
     let examples =
         progress.stage("doc examples", || cargo::output(examples.arg("--").args(&args.filter)).map(drop));
     units.and(examples)

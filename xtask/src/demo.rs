@@ -8,10 +8,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use hostos_api::Report;
+use hostos_api::{Arch, Report};
 
+use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
-use crate::{cargo, image, setup};
+use crate::{cargo, image};
 
 /// Flags of `demo`.
 #[derive(clap::Args)]
@@ -31,9 +32,13 @@ const UNIT: &str = "[Unit]\nDescription=Says hello\n\n[Service]\nExecStart=/bin/
 /// Shows the product; everything is removed whatever happens, unless it is to be kept.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut progress = Progress::new();
-    progress.stage("setup", || setup::run(&setup::Args::default()))?;
+    progress.stage("prerequisites", || prerequisites::check(&[Need::Qemu]))?;
+    let busybox = progress.stage("BusyBox, for the containers", || {
+        let report = |what: &str| eprintln!("    {what}");
+        Ok(images::foreign_package("busybox-static", Arch::NATIVE.name(), &image::package_cache(), &report)?)
+    })?;
     image::build(&image::Args::default(), &mut progress)?;
-    let demo = Demo::new()?;
+    let demo = Demo::new(busybox)?;
     let began = Instant::now();
     let outcome = demo.story(&mut progress);
     progress.note("  all of it once built", began.elapsed());
@@ -49,6 +54,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 
 struct Demo {
     store: PathBuf,
+    /// A directory with a static `bin/busybox`. The demo pulls no image.
+    busybox: PathBuf,
 }
 
 /// A process that ends with the demo.
@@ -63,10 +70,10 @@ impl Drop for KillOnDrop {
 }
 
 impl Demo {
-    fn new() -> Result<Self> {
+    fn new(busybox: PathBuf) -> Result<Self> {
         let store = cargo::target_dir().join("demo");
         std::fs::create_dir_all(&store).with_context(|| format!("could not make {}", store.display()))?;
-        let demo = Self { store };
+        let demo = Self { store, busybox };
         // What an interrupted demo left behind.
         demo.remove()?;
         Ok(demo)
@@ -88,7 +95,7 @@ impl Demo {
             progress.note(&format!("  {} since kernel start: {stage}", MACHINES[0]), uptime);
         }
         progress.stage("cluster health", || self.show(&["status", "--cluster", CLUSTER]))?;
-        progress.stage("a container by the stock docker client", || self.container())?;
+        progress.stage("a container", || self.container())?;
         progress.stage("a key by kvctl", || {
             self.show(&["kvctl", "--", "put", "greeting", "hello from kvctl"])?;
             self.show(&["kvctl", "--", "get", "greeting"])
@@ -124,6 +131,10 @@ impl Demo {
     }
 
     fn bare_machine(&self) -> Result<()> {
+        if Arch::NATIVE != Arch::Amd64 {
+            eprintln!("    left out: its bare machine is an x86 one");
+            return Ok(());
+        }
         let _server = KillOnDrop(self.command(&["pxe", "serve", "--cluster", CLUSTER]).spawn()?);
         self.rmachine(&["pxe", "approve", BARE, "--name", "metal1"])?;
         let device = format!("virtio-net-pci,netdev=n0,mac={BARE},bootindex=0");
@@ -170,17 +181,19 @@ impl Demo {
 
     /// The stock client where there is one, over mutual TLS; else the machine's own.
     fn container(&self) -> Result<()> {
-        let busybox = "/bin/busybox";
-        if !stack::has_client_and_image() {
-            eprintln!("    no docker client or no busybox on this machine: asking the machine's own instead");
-            return self.show(&["ssh", MACHINES[0], "docker version"]);
-        }
-        let script = format!(
-            "docker version\ntar -C / -c {} | docker import - localhost/busybox\n\
-             docker run --rm localhost/busybox {busybox} echo 'hello from a container'",
-            busybox.trim_start_matches('/')
-        );
-        let printed = cargo::output(&mut self.shell(&script)?)?;
+        let script = "docker version\ndocker import - localhost/busybox\n\
+                      docker run --rm localhost/busybox /bin/busybox echo 'hello from a container'";
+        let mut command = if Need::DockerClient.is_met() {
+            self.shell(script)?
+        } else {
+            eprintln!("    there is no docker client here: using the machine's own");
+            self.command(&["ssh", MACHINES[0], script])
+        };
+        let archive = self.store.join("busybox.tar");
+        cargo::run(
+            Command::new("tar").arg("-cf").arg(&archive).arg("bin/busybox").current_dir(&self.busybox),
+        )?;
+        let printed = cargo::output(command.stdin(std::fs::File::open(archive)?))?;
         print!("{printed}");
         if printed.contains("Server:") && printed.contains("hello from a container") {
             Ok(())
@@ -223,9 +236,4 @@ impl Demo {
 
 fn relative(path: &Path) -> String {
     path.strip_prefix(cargo::root()).unwrap_or(path).display().to_string()
-}
-
-fn which(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|dir| dir.join(program)).find(|file| file.is_file())
 }

@@ -14,7 +14,7 @@ use images::programs::{self, Profile};
 use images::{Options, Release, Series};
 
 use crate::progress::Progress;
-use crate::{cargo, cross, setup};
+use crate::{cargo, cross, prerequisites};
 
 /// Flags of `image`.
 #[derive(clap::Args, Default)]
@@ -54,8 +54,8 @@ impl Args {
 
 /// Builds the release; a second run rebuilds only what changed.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    setup::run(&setup::Args::default())?;
     let mut progress = Progress::new();
+    progress.stage("prerequisites", || prerequisites::check(&[]))?;
     build(args, &mut progress)?;
     progress.print_table();
     Ok(())
@@ -108,6 +108,11 @@ pub(crate) fn programs_dir(arch: Arch, profile: Profile) -> PathBuf {
 /// Where [`build`] leaves the release for virtual machines.
 pub(crate) fn vm_dir(arch: Arch) -> PathBuf {
     cargo::target_dir().join("image").join(arch.release_directory(Flavor::Vm))
+}
+
+/// Where Debian's packages are kept between builds.
+pub(crate) fn package_cache() -> PathBuf {
+    cargo::target_dir().join("image/cache")
 }
 
 /// The optimised `rmachine`.

@@ -12,13 +12,16 @@ mod docs;
 mod fetch;
 mod fuzz;
 mod image;
+mod install;
 mod kubernetes;
 mod moto;
 mod new_kernel;
+mod prerequisites;
 mod previous_release;
 mod private_apt;
 mod progress;
 mod qemus;
+mod quick;
 mod release;
 mod setup;
 mod startup_order;
@@ -38,7 +41,9 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Install the Debian packages that the other tasks need
+    /// Build rmachine and its image, and install them for this user
+    Install(install::Args),
+    /// Install the Debian packages that tests and benchmarks need
     Setup(setup::Args),
     /// Build the programs of the image and assemble a release
     Image(image::Args),
@@ -73,6 +78,7 @@ enum Task {
 
 fn main() -> std::process::ExitCode {
     let outcome = match Cli::parse().task {
+        Task::Install(args) => install::run(&args),
         Task::Setup(args) => setup::run(&args),
         Task::Image(args) => image::run(&args),
         Task::NewKernel(args) => new_kernel::run(&args),

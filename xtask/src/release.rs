@@ -16,6 +16,7 @@ use hostos_api::manifest::Flavor;
 use images::Signer;
 use images::programs::Profile;
 
+use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
 use crate::{cargo, docs, image};
 
@@ -49,6 +50,7 @@ pub(crate) struct Args {
 /// Builds everything, and replaces the release of this version.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut progress = Progress::new();
+    progress.stage("prerequisites", || prerequisites::check(&[Need::Dpkg, Need::Git]))?;
     let arches = args.arch.map_or(Arch::ALL.to_vec(), |arch| vec![arch]);
     // The pages are the same for both.
     let writer = args.arch.unwrap_or(Arch::NATIVE);
@@ -252,7 +254,7 @@ fn archive(parts: &Parts, roots: &[&PathBuf], output: &Path) -> Result<()> {
     cargo::run(tar.arg("--create").arg("--file").arg(output.join(format!("{name}.tar.gz"))).arg(&name))
 }
 
-fn place(from: &Path, to: &Path, mode: u32) -> Result<()> {
+pub(crate) fn place(from: &Path, to: &Path, mode: u32) -> Result<()> {
     let dir = to.parent().context("a file lies in a directory")?;
     fs::create_dir_all(dir).with_context(|| format!("could not make {}", dir.display()))?;
     fs::copy(from, to).with_context(|| format!("could not copy {}", from.display()))?;
@@ -260,7 +262,7 @@ fn place(from: &Path, to: &Path, mode: u32) -> Result<()> {
 }
 
 /// Everything in a directory, with links as links; readable for all, as packages are.
-fn copy_all(from: &Path, to: &Path) -> Result<()> {
+pub(crate) fn copy_all(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to).with_context(|| format!("could not make {}", to.display()))?;
     for entry in fs::read_dir(from).with_context(|| format!("could not read {}", from.display()))? {
         let entry = entry?;

@@ -1,6 +1,6 @@
-//! `cargo xtask setup`: the Debian packages that the other subcommands need, by name.
+//! `cargo xtask setup`: the Debian packages that tests and benchmarks need, by name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -82,7 +82,19 @@ pub(crate) fn path_with_references() -> std::ffi::OsString {
 }
 
 fn install(packages: &List) -> Result<()> {
-    let missing: Vec<&str> = packages.keys().map(String::as_str).filter(|name| !is_installed(name)).collect();
+    let mut query = Command::new("dpkg-query");
+    let listing = cargo::output(query.args(["-W", "-f", "${db:Status-Status} ${Package},${Provides}\n"]))
+        .context(
+            "this task needs Debian's packages; `demo`, `install` and `test --quick` work on any Linux",
+        )?;
+    let installed = installed(&listing);
+    let missing: Vec<&str> =
+        packages.keys().map(String::as_str).filter(|name| !installed.contains(name)).collect();
+    apt_install(&missing)
+}
+
+/// Installs packages as root; other users get the command.
+pub(crate) fn apt_install(missing: &[&str]) -> Result<()> {
     if missing.is_empty() {
         return Ok(());
     }
@@ -93,7 +105,7 @@ fn install(packages: &List) -> Result<()> {
     eprintln!("installing {}", missing.join(" "));
     apt(&["update", "-q"])?;
     let mut words = vec!["install", "-y", "-q", "--no-install-recommends"];
-    words.extend(&missing);
+    words.extend(missing);
     if apt(&words).is_ok() {
         return Ok(());
     }
@@ -108,15 +120,14 @@ fn apt(words: &[&str]) -> Result<()> {
     cargo::run(&mut command)
 }
 
-fn is_installed(package: &str) -> bool {
-    Command::new("dpkg-query")
-        .args(["-W", "-f", "${Status}", package])
-        .stderr(Stdio::null())
-        .output()
-        .is_ok_and(|output| output.stdout.ends_with(b"ok installed"))
+/// The names that installed packages have or provide: a later release of Debian may have renamed one.
+fn installed(listing: &str) -> BTreeSet<&str> {
+    let names =
+        listing.lines().filter_map(|line| line.strip_prefix("installed ")).flat_map(|line| line.split(','));
+    names.filter_map(|name| name.split_whitespace().next()).collect()
 }
 
-fn is_root() -> Result<bool> {
+pub(crate) fn is_root() -> Result<bool> {
     Ok(cargo::output(Command::new("id").arg("-u"))?.trim() == "0")
 }
 
@@ -153,4 +164,14 @@ fn unpack(packages: &List) -> Result<()> {
     missing.iter().try_for_each(|package| std::fs::write(marks.join(package), ""))?;
     let _ = std::fs::remove_dir_all(&debs);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_package_counts_under_the_names_that_it_provides() {
+        let listing =
+            "installed libgpgme11t64,libgpgme11 (= 1.24), other\nconfig-files zip,\ninstalled curl,\n";
+        assert_eq!(super::installed(listing), ["curl", "libgpgme11", "libgpgme11t64", "other"].into());
+    }
 }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 
+pub(crate) use self::crates::PURE;
 use crate::cargo;
 use crate::workspace::Workspace;
 

@@ -182,8 +182,8 @@ fn find(context: &Context, wanted: Option<&str>, arch: Option<Arch>) -> Result<I
     }
     Err(Failure::new("there is no image to boot machines from")
         .hint(format!(
-            "fetch one with `rmachine image pull URL`, build one with `cargo xtask image` in the source of rmachine, or \
-             install the package of rmachine {VERSION}"
+            "in the source of rmachine {VERSION}, run `cargo xtask image && rmachine image add target/image/{}`; or fetch \
+             a published one with `rmachine image pull URL`", arch.release_directory(Flavor::Vm)
         ))
         .code(3))
 }

@@ -2,7 +2,6 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
@@ -10,8 +9,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 
-use super::{CLUSTER, Demo, MACHINES, which};
+use super::{CLUSTER, Demo, MACHINES};
 use crate::cargo;
+use crate::prerequisites::Need;
 
 const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,8 +25,8 @@ pub(super) struct Client {
 
 impl Demo {
     pub(super) fn deploy_stack(&self) -> Result<()> {
-        if !has_client_and_image() {
-            eprintln!("    left out: it needs the docker client and busybox on this machine");
+        if !Need::DockerClient.is_met() {
+            eprintln!("    left out: it needs the docker client");
             return Ok(());
         }
         let mut push = self.shell("exec \"$@\"")?;
@@ -47,7 +47,7 @@ impl Demo {
 
     /// Requests the port of the first machine.
     pub(super) fn start_client(&self) -> Result<Option<Client>> {
-        if !has_client_and_image() {
+        if !Need::DockerClient.is_met() {
             return Ok(None);
         }
         self.eventually("the published port answers", || {
@@ -102,10 +102,6 @@ impl Demo {
         command.args(["-ec", &format!("{environment}\n{script}"), "sh"]).current_dir(&self.store);
         Ok(command)
     }
-}
-
-pub(super) fn has_client_and_image() -> bool {
-    which("docker").is_some() && Path::new("/bin/busybox").exists()
 }
 
 fn request(address: SocketAddr) -> bool {

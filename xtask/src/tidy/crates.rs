@@ -14,7 +14,7 @@ const LAYERS: &[&[&str]] =
 const TEST_SUPPORT: &[&str] = &["must-run", "test-kit"];
 
 /// Crates that take time, disk and network as arguments.
-const PURE: &[&str] = &[
+pub(crate) const PURE: &[&str] = &[
     "autoscale-core",
     "cluster-core",
     "engine-core",

@@ -1,5 +1,5 @@
 //! The image's dependencies have the same features as in a build of all tests. Otherwise they, and all crates above them,
-//! are compiled twice.
+//! are compiled twice. The same holds for the unit tests that CI runs first.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,8 @@ pub(super) fn check() -> Result<Vec<String>> {
         )
     };
     let image = tree("--edges=no-dev -p hostbox -p hostos-stage1 -p engine-shim -p rmachine")?;
-    Ok(differences(&image, &tree("--workspace")?))
+    let first = tree(&crate::ci::pure_packages().join(" "))?;
+    Ok(differences(&(image + &first), &tree("--workspace")?))
 }
 
 fn differences(image: &str, tests: &str) -> Vec<String> {

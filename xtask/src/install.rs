@@ -1,0 +1,119 @@
+//! `cargo xtask install`: builds `rmachine`, its image and the daemons for other hosts, and copies them below a prefix, laid
+//! out as in the release's archive. The checkout is not needed afterwards.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use hostos_api::Arch;
+use hostos_api::manifest::Flavor;
+use images::programs::Profile;
+use tempfile::TempDir;
+
+use crate::prerequisites::{self, Need};
+use crate::progress::Progress;
+use crate::{cargo, image, release};
+
+/// Each with its directory below the prefix.
+const PROGRAMS: [(&str, &str); 3] =
+    [("hostbox", "lib/rmachine"), ("engine-shim", "lib/rmachine"), ("rmachine", "bin")];
+const IMAGES: &str = "lib/rmachine/image";
+
+/// Flags of `install`.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Where `bin/rmachine` and `lib/rmachine` go [default: ~/.local]
+    #[arg(long, value_name = "DIR")]
+    prefix: Option<PathBuf>,
+}
+
+pub(crate) fn run(args: &Args) -> Result<()> {
+    let prefix = args.prefix.clone().or_else(|| Some(std::env::home_dir()?.join(".local")));
+    let prefix =
+        std::path::absolute(prefix.context("there is no home directory: name a place with --prefix")?)?;
+    let mut progress = Progress::new();
+    progress.stage("prerequisites", || {
+        for dir in ["bin", IMAGES] {
+            staging_in(&prefix.join(dir))?;
+        }
+        prerequisites::check(&[Need::Qemu])
+    })?;
+    let built = image::build(&image::Args::default(), &mut progress)?;
+    progress.stage("install", || {
+        copy(&image::programs_dir(Arch::NATIVE, Profile::Release), &built.dir, &prefix)
+    })?;
+    progress.print_table();
+
+    let program = prefix.join("bin/rmachine");
+    if !Need::DockerClient.is_met() {
+        eprintln!("note: {}", prerequisites::advice(&[Need::DockerClient]));
+    }
+    println!("Installed {}. Next:", program.display());
+    if cargo::which("rmachine").as_ref() != Some(&program) {
+        println!("  export PATH=\"{}:$PATH\"    # in your shell's profile too", prefix.join("bin").display());
+    }
+    println!("  rmachine create dev");
+    Ok(())
+}
+
+/// Copies everything first and then renames it: a full disk leaves the earlier installation whole, and its programs may be
+/// running.
+fn copy(programs: &Path, image: &Path, prefix: &Path) -> Result<()> {
+    let images = staging_in(&prefix.join(IMAGES))?;
+    release::copy_all(image, &images.path().join("new"))?;
+    let mut staged = Vec::new();
+    for (name, dir) in PROGRAMS {
+        let staging = staging_in(&prefix.join(dir))?;
+        release::place(&programs.join(name), &staging.path().join("new"), 0o755)?;
+        staged.push((staging, prefix.join(dir).join(name)));
+    }
+    let installed = prefix.join(IMAGES).join(Arch::NATIVE.release_directory(Flavor::Vm));
+    if installed.exists() {
+        rename(&installed, &images.path().join("old"))?;
+    }
+    rename(&images.path().join("new"), &installed)?;
+    staged.iter().try_for_each(|(staging, path)| rename(&staging.path().join("new"), path))
+}
+
+fn staging_in(dir: &Path) -> Result<TempDir> {
+    fs::create_dir_all(dir)
+        .and_then(|()| TempDir::with_prefix_in(".rmachine-", dir))
+        .with_context(|| format!("could not write to {} (--prefix names another place)", dir.display()))
+}
+
+fn rename(from: &Path, to: &Path) -> Result<()> {
+    fs::rename(from, to).with_context(|| format!("could not move {} to {}", from.display(), to.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_installation_is_replaced_whole_or_not_at_all() {
+        let prefix = tempfile::tempdir().unwrap();
+        let install = |version: &str, programs: &[(&str, &str)]| {
+            let [built, image] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+            fs::write(image.path().join(version), "").unwrap();
+            for (name, _) in programs {
+                fs::write(built.path().join(name), version).unwrap();
+            }
+            copy(built.path(), image.path(), prefix.path())
+        };
+        install("1", &PROGRAMS).unwrap();
+        let running = fs::File::open(prefix.path().join("bin/rmachine")).unwrap();
+        install("2", &PROGRAMS).unwrap();
+        install("3", &PROGRAMS[..2]).unwrap_err();
+
+        assert_eq!(std::io::read_to_string(running).unwrap(), "1");
+        for (name, dir) in PROGRAMS {
+            assert_eq!(fs::read_to_string(prefix.path().join(dir).join(name)).unwrap(), "2");
+        }
+        let names = |dir: &str| -> Vec<_> {
+            fs::read_dir(prefix.path().join(dir)).unwrap().map(|entry| entry.unwrap().file_name()).collect()
+        };
+        assert_eq!(names("bin"), ["rmachine"]);
+        assert_eq!(names(IMAGES).len(), 1);
+        assert_eq!(names(&format!("{IMAGES}/{}", Arch::NATIVE.release_directory(Flavor::Vm))), ["2"]);
+    }
+}

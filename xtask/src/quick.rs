@@ -1,0 +1,94 @@
+//! `cargo xtask test --quick`: a first verdict, without root and without downloads other than crates.
+//!
+//! It does not test the crates that depend on a changed one; `--fast` does.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+
+use crate::progress::Progress;
+use crate::workspace::{Package, Workspace};
+use crate::{cargo, tidy};
+
+pub(crate) fn run(since: Option<&str>, progress: &mut Progress) -> Result<()> {
+    let files = changed_files(since)?;
+    format_and_tidy(progress)?;
+    let workspace = Workspace::read()?;
+    let directories: Vec<&Path> = workspace.ours.iter().map(Package::directory).collect();
+    let changed = owners(&files, &directories);
+    let (pure, mut others): (Vec<_>, Vec<_>) =
+        workspace.ours.iter().partition(|package| tidy::PURE.contains(&package.name.as_str()));
+    others.retain(|package| changed.contains(package.directory()));
+    // Apart, because cargo chooses features by the set of packages: the pure ones would be compiled again for each.
+    progress.stage("unit tests of the pure crates", || unit_tests(&pure))?;
+    progress.stage("unit tests of other changed crates", || unit_tests(&others))
+}
+
+pub(crate) fn format_and_tidy(progress: &mut Progress) -> Result<()> {
+    progress.stage("format", || cargo::run(&mut cargo::cargo(["fmt", "--all", "--check"])))?;
+    progress.stage("tidy", tidy::run)
+}
+
+/// Committed or not, separated by NUL.
+fn changed_files(since: Option<&str>) -> Result<String> {
+    let fork_point = |name: &str| {
+        let output = cargo::git(["merge-base", "HEAD", name]).output().ok()?;
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    };
+    let base = match since {
+        Some(name) => fork_point(name)
+            .with_context(|| format!("--since: `{name}` is not a commit of this repository"))?,
+        None => ["@{upstream}", "origin/HEAD", "HEAD"]
+            .into_iter()
+            .find_map(fork_point)
+            .context("this needs git and a clone")?,
+    };
+    let tracked = cargo::output(&mut cargo::git(["diff", "--name-only", "--no-renames", "-z", &base, "--"]))?;
+    Ok(tracked + &cargo::output(&mut cargo::git(["ls-files", "--others", "--exclude-standard", "-z"]))?)
+}
+
+/// The innermost of `directories` for each file.
+fn owners<'a>(files: &str, directories: &[&'a Path]) -> BTreeSet<&'a Path> {
+    let owner = |file| directories.iter().copied().filter(|dir| Path::new(file).starts_with(dir)).max();
+    files.split('\0').filter_map(owner).collect()
+}
+
+fn unit_tests(packages: &[&Package]) -> Result<()> {
+    let mut flags = BTreeSet::new();
+    for package in packages {
+        for target in package.targets.iter().filter(|target| target.test) {
+            let flag = match target.kind.first().map(String::as_str) {
+                Some("lib") => "--lib".to_owned(),
+                Some("bin") => format!("--bin={}", target.name),
+                _ => continue,
+            };
+            flags.extend([flag, format!("--package={}", package.name)]);
+        }
+    }
+    if flags.is_empty() {
+        eprintln!("    there are none");
+        return Ok(());
+    }
+    if cargo::which("cargo-nextest").is_some() {
+        return cargo::run(cargo::cargo(["nextest", "run", "--no-fail-fast", "--no-tests=pass"]).args(flags));
+    }
+    // Compiling nextest would take longer than all of this. The tests expect a process to themselves, hence one thread.
+    cargo::run(cargo::cargo(["test", "--no-fail-fast"]).args(flags).args([
+        "--",
+        "--quiet",
+        "--test-threads=1",
+    ]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_belongs_to_the_innermost_crate() {
+        let crates = ["images/hostbox", "images", "kv/kv", "kv/kvd"].map(Path::new);
+        let found = owners("README.md\0images/hostbox/build.rs\0kv/kvd/src/a b.rs\0", &crates);
+        assert_eq!(found, [crates[0], crates[3]].into());
+    }
+}
