@@ -1,6 +1,7 @@
 //! The sockets of the API: unix, and tcp with or without TLS; our own, and those of the service manager.
 
 use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -98,6 +99,9 @@ pub(crate) fn open(config: &Config) -> anyhow::Result<Vec<Listener>> {
             Err(error) => tracing::warn!("{error:#}; name another address with -H"),
         }
     }
+    if config.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some()) {
+        add_ipv6(&mut open);
+    }
     if let Some(address) = config.metrics {
         let socket = std::net::TcpListener::bind(address)
             .with_context(|| format!("could not listen on {address} for metrics"))?;
@@ -105,6 +109,28 @@ pub(crate) fn open(config: &Config) -> anyhow::Result<Vec<Listener>> {
         open.push(Listener::Metrics(TcpListener::from_std(socket)?));
     }
     Ok(open)
+}
+
+/// To dockerd, 0.0.0.0 includes IPv6, which is all that some servers have. A firewall may not expect that, so this is only
+/// for sockets that verify their clients.
+fn add_ipv6(open: &mut Vec<Listener>) {
+    let twin = |listener: &Listener| {
+        let Listener::Tcp(socket, Some(acceptor)) = listener else { return None };
+        let port = socket.local_addr().ok().filter(|address| address.ip() == Ipv4Addr::UNSPECIFIED)?.port();
+        let socket =
+            open_ipv6(port).inspect_err(|error| tracing::info!(port, %error, "not listening on IPv6"));
+        Some(Listener::Tcp(socket.ok()?, Some(acceptor.clone())))
+    };
+    let twins: Vec<Listener> = open.iter().filter_map(twin).collect();
+    open.extend(twins);
+}
+
+fn open_ipv6(port: u16) -> io::Result<TcpListener> {
+    let socket = tokio::net::TcpSocket::new_v6()?;
+    rustix::net::sockopt::set_ipv6_v6only(&socket, true)?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
+    socket.listen(CONNECTIONS as u32)
 }
 
 /// A socket of the service manager's.

@@ -18,6 +18,9 @@ use crate::{keep, own_disk};
 /// A cloud's metadata service may come up after the machine.
 const CLOUD_LIMIT: Duration = Duration::from_secs(60);
 
+/// Its name sorts last, so a file of the config for the same link takes precedence.
+const CLOUD_NETWORK: &str = "/etc/systemd/network/zz-cloud.network";
+
 /// Where the kernel shows what QEMU passes on.
 pub(crate) const FIRMWARE: &str = "/sys/firmware/qemu_fw_cfg/by_name";
 
@@ -79,8 +82,17 @@ fn from_cloud(command_line: &str) -> Result<Option<Source>, MetadataError> {
     let Some(platform) = Platform::detect(command_line, &Firmware::read(Path::new("/sys"))) else {
         return Ok(None);
     };
-    let data = Service::new(platform, CLOUD_LIMIT).user_data()?;
+    let service = Service::new(platform, CLOUD_LIMIT);
+    let data = service.user_data()?;
+    if let Err(error) = store_cloud_network(&service) {
+        tracing::warn!(%error, "only DHCP configures the network");
+    }
     Ok(data.map(|bytes| Source { bytes, name: format!("user data of {}", platform.name()) }))
+}
+
+fn store_cloud_network(service: &Service) -> io::Result<()> {
+    let file = service.network_file().map_err(io::Error::other)?;
+    file.map_or(Ok(()), |text| keep::replace(Path::new(CLOUD_NETWORK), &text))
 }
 
 /// What is known of the config before there is a network.

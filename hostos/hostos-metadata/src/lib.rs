@@ -8,6 +8,7 @@
 //! firmware says it was made by. Nothing is asked on a machine that is in no cloud.
 
 mod attributes;
+mod network;
 mod platform;
 mod service;
 

@@ -259,7 +259,7 @@ impl Service {
         Ok(Response { status: response.status, body: response.into_bytes(MAX_RESPONSE)? })
     }
 
-    fn wrong(&self, path: &str, what: String) -> MetadataError {
+    pub(crate) fn wrong(&self, path: &str, what: String) -> MetadataError {
         MetadataError::Answer { platform: self.platform.name(), path: path.to_owned(), what }
     }
 }

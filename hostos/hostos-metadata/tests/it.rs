@@ -175,3 +175,21 @@ fn attributes_have_the_names_that_afterburn_gives_them() {
         assert_eq!(found.join(" "), expected);
     }
 }
+
+#[test]
+fn a_hetzner_server_learns_its_ipv6_address() {
+    let file = |subnets: &str| {
+        let config =
+            format!("version: 1\nconfig:\n- mac_address: 96:00:00:11:22:33\n  subnets: [{subnets}]\n");
+        let answers = [("GET /hetzner/v1/metadata/network-config", config.as_str())];
+        service(Platform::Hetzner, fake(&answers, 0, None).0).network_file()
+    };
+    let ipv6 = "{type: static, address: 2001:db8::1/64, gateway: fe80::1, dns_nameservers: [2001:db8::53]}";
+    let expected = "[Match]\nMACAddress=96:00:00:11:22:33\n\n[Network]\nDHCP=ipv4\nAddress=2001:db8::1/64\n\
+                    Gateway=fe80::1\nDNS=2001:db8::53\n";
+    for subnets in [ipv6, &format!("{{type: dhcp}}, {ipv6}")] {
+        assert_eq!(file(subnets).expect("answers").as_deref(), Some(expected));
+    }
+    assert_eq!(file("{type: dhcp}").expect("answers"), None);
+    assert!(file(&ipv6.replace("fe80::1", "router")).is_err());
+}

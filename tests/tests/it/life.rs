@@ -14,6 +14,8 @@ fn a_machine_is_made_used_stopped_started_and_removed() -> Result<()> {
     ensure!(version.contains("Server:"), "{version}");
     ensure!(here.try_rmachine(&["ssh", "worker1", "exit 7"])?.code == Some(7));
     ensure!(here.rmachine(&["ssh", "worker1", "echo $USER"])?.trim() == "core");
+    let ipv6 = here.rmachine(&["ssh", "worker1", "cat /proc/net/tcp6"])?;
+    ensure!(ipv6.contains(&format!(":{:04X} ", 2376)), "the engine does not listen on IPv6: {ipv6}");
     build_with_todays_client(&here, "worker1")?;
     here.as_root("worker1", include_str!("../../nesting/busybox.sh"))?;
 

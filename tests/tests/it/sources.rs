@@ -5,13 +5,13 @@ use std::fs;
 use anyhow::{Result, ensure};
 use system_tests::{Plain, Web, iso};
 
-/// The machine is up, with the config from `source`. Returns its name and addresses.
+/// The machine is up, with the config from `source`. Returns its name, addresses and IPv6 routes.
 fn took_its_config_from(machine: &Plain, source: &str) -> Result<String> {
     let mut running = machine.start()?;
     running.reached("ready")?;
     let report = running.report("ignition").unwrap_or_default();
     ensure!(report["detail"].as_str().is_some_and(|detail| detail.starts_with(source)), "{report}");
-    let seen = running.ssh("cat /etc/from; hostname; ip -o address")?;
+    let seen = running.ssh("cat /etc/from; hostname; ip -o address; ip -6 route")?;
     ensure!(seen.starts_with("here\n"), "{seen}");
     Ok(seen)
 }
@@ -61,4 +61,19 @@ fn a_cloud_hands_its_user_data_to_the_machine() -> Result<()> {
     let web = Web::serve(instance.into())?;
     let machine = machine.in_cloud("Amazon EC2", &web)?;
     took_its_config_from(&machine, "user data of aws").map(drop)
+}
+
+#[test]
+fn a_hetzner_server_takes_its_ipv6_address_from_the_metadata() -> Result<()> {
+    let machine = Plain::new()?;
+    let network = "version: 1\nconfig:\n- type: physical\n  mac_address: 52:54:00:12:34:56\n  subnets:\n  \
+                   - {type: static, ipv6: true, address: 2001:db8::1/64, gateway: fe80::1}\n";
+    let server = [
+        ("/hetzner/v1/userdata".to_owned(), config(&machine)?),
+        ("/hetzner/v1/metadata/network-config".to_owned(), network.to_owned()),
+    ];
+    let web = Web::serve(server.into())?;
+    let seen = took_its_config_from(&machine.in_cloud("Hetzner", &web)?, "user data of hetzner")?;
+    ensure!(seen.contains("2001:db8::1/64") && seen.contains("via fe80::1"), "{seen}");
+    Ok(())
 }
