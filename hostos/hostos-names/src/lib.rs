@@ -1,8 +1,10 @@
 //! The name resolver of every program here, since getaddrinfo does not work in a static executable: literals,
-//! `/etc/hosts`, the [`workstation`]'s names, then DNS as `/etc/resolv.conf` configures it. Nothing is cached.
+//! `/etc/hosts`, the host's [`own`] name, the [`workstation`]'s names, then DNS as `/etc/resolv.conf` configures it.
+//! Nothing is cached.
 //!
 //! Errors read like Go's (`lookup NAME on SERVER: no such host`), because the engine passes them to Docker clients.
 
+pub mod own;
 mod query;
 mod resolv_conf;
 mod search;
@@ -69,9 +71,9 @@ async fn on_thread<T: Send + 'static>(
 fn without_dns(host: &str) -> Option<Vec<IpAddr>> {
     match host.trim_matches(['[', ']']).parse() {
         Ok(literal) => Some(vec![literal]),
-        Err(_) => {
-            local_addresses(&resolv_conf::read("/etc/hosts"), host).or_else(|| workstation::addresses(host))
-        }
+        Err(_) => local_addresses(&resolv_conf::read("/etc/hosts"), host)
+            .or_else(|| own::resolve(host))
+            .or_else(|| workstation::addresses(host)),
     }
 }
 
