@@ -37,3 +37,37 @@ pub(crate) fn name_user(command: &mut Command, user: &User) {
         .env("USER", &user.name)
         .env("LOGNAME", &user.name);
 }
+
+/// The names of all users and groups, for many lookups.
+#[derive(Default)]
+pub(crate) struct Names {
+    pub(crate) users: Ids,
+    pub(crate) groups: Ids,
+}
+
+impl Names {
+    pub(crate) fn read() -> Self {
+        Self { users: Ids::read(PASSWD), groups: Ids::read(GROUP) }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Ids(Vec<(String, u32)>);
+
+impl Ids {
+    fn read(file: &str) -> Self {
+        let entry = |line: &str| {
+            let mut fields = line.split(':');
+            Some((fields.next()?.to_owned(), fields.nth(1)?.parse().ok()?))
+        };
+        Self(fs::read_to_string(file).unwrap_or_default().lines().filter_map(entry).collect())
+    }
+
+    pub(crate) fn id(&self, wanted: &str) -> Option<u32> {
+        self.0.iter().find(|(name, _)| name == wanted).map(|(_, id)| *id)
+    }
+
+    pub(crate) fn name(&self, wanted: u32) -> Option<&str> {
+        self.0.iter().find(|(_, id)| *id == wanted).map(|(name, _)| name.as_str())
+    }
+}

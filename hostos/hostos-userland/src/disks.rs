@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use block_devices::{Found, probe};
 use clap::Parser;
+use serde_json::Value;
 
 /// Show disks and partitions
 #[derive(Debug, Parser)]
@@ -28,8 +29,29 @@ struct List {
     #[arg(short = 'p', long)]
     paths: bool,
     /// Names without a tree
-    #[arg(short = 'l', long, visible_short_alias = 'r')]
+    #[arg(short = 'l', long)]
     list: bool,
+    /// The same, with one blank between columns
+    #[arg(short = 'r', long)]
+    raw: bool,
+    /// As NAME="value"
+    #[arg(short = 'P', long)]
+    pairs: bool,
+    /// As JSON
+    #[arg(short = 'J', long)]
+    json: bool,
+    /// Empty devices too
+    #[arg(short = 'a', long)]
+    all: bool,
+    /// Leave out the disks with these major numbers
+    #[arg(short = 'e', long, value_name = "NUMBERS", value_delimiter = ',')]
+    exclude: Vec<u32>,
+    /// Only the disks with these major numbers
+    #[arg(short = 'I', long, value_name = "NUMBERS", value_delimiter = ',')]
+    include: Vec<u32>,
+    /// A list that is sorted by this column
+    #[arg(short = 'x', long, value_name = "COLUMN")]
+    sort: Option<String>,
     /// These columns
     #[arg(short = 'o', long, value_name = "COLUMNS", value_delimiter = ',')]
     output: Vec<String>,
@@ -41,6 +63,7 @@ const USUAL: &[&str] = &["NAME", "MAJ:MIN", "RM", "SIZE", "RO", "TYPE", "MOUNTPO
 const FILESYSTEMS: &[&str] = &["NAME", "FSTYPE", "LABEL", "UUID", "MOUNTPOINTS"];
 
 /// What the kernel says of one disk or partition.
+#[derive(Default)]
 struct Device {
     name: String,
     partitions: Vec<Device>,
@@ -51,6 +74,10 @@ impl Device {
     fn sys(&self, file: &str) -> String {
         let path = Path::new("/sys/class/block").join(&self.name).join(file);
         fs::read_to_string(path).unwrap_or_default().trim().to_owned()
+    }
+
+    fn of_disk(&self, file: &str) -> String {
+        if self.is_partition { self.sys(&format!("../{file}")) } else { self.sys(file) }
     }
 
     fn path(&self) -> PathBuf {
@@ -89,7 +116,14 @@ impl Device {
             "NAME" | "KNAME" => self.name.clone(),
             "PATH" => self.path().display().to_string(),
             "MAJ:MIN" => self.sys("dev"),
-            "RM" => self.sys("removable"),
+            "RM" => self.of_disk("removable"),
+            "ROTA" => self.of_disk("queue/rotational"),
+            "PKNAME" if self.is_partition => {
+                let text = self.of_disk("uevent");
+                let name = text.lines().find_map(|line| line.strip_prefix("DEVNAME=")).unwrap_or_default();
+                format!("{}{name}", if call.paths { "/dev/" } else { "" })
+            }
+            "PKNAME" => String::new(),
             "RO" => self.sys("ro"),
             "SIZE" if call.bytes => self.bytes().to_string(),
             "SIZE" => readable(self.bytes()),
@@ -105,6 +139,22 @@ impl Device {
             "MODEL" => self.sys("device/model"),
             _ => return None,
         })
+    }
+
+    fn json(&self, columns: &[String], call: &List) -> Value {
+        let value = |column: &str| match (column, self.column(column, call).unwrap_or_default()) {
+            ("MOUNTPOINTS", text) if text.is_empty() => vec![Value::Null].into(),
+            ("MOUNTPOINTS", _) => self.mount_points().into(),
+            ("RM" | "RO" | "ROTA", text) => (text == "1").into(),
+            ("SIZE", _) if call.bytes => self.bytes().into(),
+            (_, text) if text.is_empty() => Value::Null,
+            (_, text) => text.into(),
+        };
+        let mut object: Value = columns.iter().map(|column| (column.to_lowercase(), value(column))).collect();
+        if !self.partitions.is_empty() {
+            object["children"] = self.partitions.iter().map(|it| it.json(columns, call)).collect();
+        }
+        object
     }
 
     fn mount_points(&self) -> Vec<String> {
@@ -124,62 +174,88 @@ pub(crate) fn lsblk(args: Vec<OsString>) -> ExitCode {
         Err(usage) => return crate::misused(&usage),
     };
     let usual = if call.fs { FILESYSTEMS } else { USUAL };
-    let columns: Vec<String> = match call.output.as_slice() {
-        [] => usual.iter().map(ToString::to_string).collect(),
-        given => given.iter().map(|name| name.to_uppercase()).collect(),
-    };
-    let wanted: Vec<String> = call.devices.iter().filter_map(|path| device_name(path)).collect();
+    let has_usual = call.output.first().is_none_or(|first| first.starts_with('+'));
+    let given = call.output.iter().map(|name| name.trim_start_matches('+'));
+    let columns: Vec<_> =
+        usual.iter().copied().filter(|_| has_usual).chain(given).map(str::to_uppercase).collect();
+    let sort = call.sort.as_deref().map(str::to_uppercase);
+    if let Some(unknown) =
+        columns.iter().chain(&sort).find(|it| Device::default().column(it, &call).is_none())
+    {
+        return crate::failed("lsblk", &format!("unknown column: {unknown}"));
+    }
     if let Some(missing) = call.devices.iter().find(|path| device_name(path).is_none()) {
         return crate::failed("lsblk", &format!("{}: not a block device", missing.display()));
     }
-    let mut rows = Vec::new();
-    if !call.noheadings {
-        rows.push(columns.clone());
+    let is_flat =
+        call.list || call.raw || call.pairs || sort.is_some() || !columns.iter().any(|it| it == "NAME");
+    let mut devices = selected(&call, is_flat);
+    match sort.as_deref() {
+        Some("SIZE") => devices.sort_by_cached_key(Device::bytes),
+        Some(column) => devices.sort_by_cached_key(|device| device.column(column, &call)),
+        None => {}
     }
-    for disk in disks() {
-        let named = wanted.is_empty() || wanted.contains(&disk.name);
-        // An empty slot or loop device is not a disk.
-        if named && (disk.bytes() > 0 || !wanted.is_empty()) {
-            rows.push(row(&disk, "", &columns, &call));
-        }
-        let last = disk.partitions.len().saturating_sub(1);
-        for (at, partition) in disk.partitions.iter().enumerate().filter(|_| !call.nodeps) {
-            let branch = if call.list || !named {
-                ""
-            } else if at == last {
-                "└─"
-            } else {
-                "├─"
-            };
-            if named || wanted.contains(&partition.name) {
-                rows.push(row(partition, branch, &columns, &call));
-            }
-        }
+    if call.json {
+        let all: Value = devices.iter().map(|device| device.json(&columns, &call)).collect();
+        println!("{:#}", serde_json::json!({ "blockdevices": all }));
+    } else {
+        print_rows(&devices, &columns, &call);
     }
-    if let Some(unknown) = rows.iter().flatten().find_map(|cell| cell.as_str().strip_prefix('\0')) {
-        return crate::failed("lsblk", &format!("unknown column: {unknown}"));
-    }
-    print_table(&rows);
     ExitCode::SUCCESS
 }
 
-/// An unknown column is marked by a NUL, which no text of the kernel's has.
-fn row(device: &Device, branch: &str, columns: &[String], call: &List) -> Vec<String> {
-    let cells = columns.iter().map(|column| match device.column(column, call) {
-        Some(text) if column == "NAME" => format!("{branch}{text}"),
-        Some(text) => text,
-        None => format!("\0{column}"),
-    });
-    cells.collect()
+/// The roots of the tree. In a flat one, partitions are roots too.
+fn selected(call: &List, is_flat: bool) -> Vec<Device> {
+    let wanted: Vec<String> = call.devices.iter().filter_map(|path| device_name(path)).collect();
+    let mut roots = Vec::new();
+    for mut disk in disks() {
+        let major = disk.property("MAJOR").parse().unwrap_or(0);
+        let is_included =
+            !call.exclude.contains(&major) && (call.include.is_empty() || call.include.contains(&major));
+        // An empty slot or loop device is not a disk.
+        let is_listed = wanted.is_empty() && is_included && (call.all || disk.bytes() > 0);
+        if !is_listed && !wanted.contains(&disk.name) {
+            roots.extend(disk.partitions.into_iter().filter(|partition| wanted.contains(&partition.name)));
+            continue;
+        }
+        if call.nodeps {
+            disk.partitions.clear();
+        }
+        let partitions = if is_flat { std::mem::take(&mut disk.partitions) } else { Vec::new() };
+        roots.push(disk);
+        roots.extend(partitions);
+    }
+    roots
 }
 
-fn print_table(rows: &[Vec<String>]) {
-    let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..rows.first().map_or(0, Vec::len)).map(width).collect();
-    for row in rows {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
-        println!("{}", cells.collect::<Vec<_>>().join(" ").trim_end());
+fn print_rows(devices: &[Device], columns: &[String], call: &List) {
+    let row = |device: &Device, branch: &str| -> Vec<String> {
+        let cells = columns.iter().map(|column| match device.column(column, call).unwrap_or_default() {
+            text if call.pairs => format!("{column}=\"{}\"", escaped(&text, "\"\\$`")),
+            text if call.raw => escaped(&text, " \\"),
+            text if column == "NAME" => format!("{branch}{text}"),
+            text => text,
+        });
+        cells.collect()
+    };
+    let mut rows = if call.noheadings || call.pairs { Vec::new() } else { vec![columns.to_vec()] };
+    for device in devices {
+        rows.push(row(device, ""));
+        if let Some((last, others)) = device.partitions.split_last() {
+            rows.extend(others.iter().map(|partition| row(partition, "├─")));
+            rows.push(row(last, "└─"));
+        }
     }
+    if call.raw || call.pairs {
+        rows.iter().for_each(|row| println!("{}", row.join(" ")));
+    } else {
+        crate::lines::print_table(&rows, " ");
+    }
+}
+
+fn escaped(text: &str, special: &str) -> String {
+    let is_special = |c: char| c.is_ascii_control() || special.contains(c);
+    text.chars().map(|c| if is_special(c) { format!("\\x{:02x}", u32::from(c)) } else { c.into() }).collect()
 }
 
 fn device_name(path: &Path) -> Option<String> {

@@ -42,18 +42,14 @@ pub(crate) const PROGRAMS: &[Program] = &[
     gnu!("dirname", "dirname", uu_dirname::uumain),
     gnu!("du", "du", uu_du::uumain),
     gnu!("echo", "echo", uu_echo::uumain),
-    Program { name: "egrep", run: |args| grep(args, Some("-E")) },
     gnu!("env", "env", uu_env::uumain),
     gnu!("expand", "expand", uu_expand::uumain),
     gnu!("expr", "expr", uu_expr::uumain),
     gnu!("false", "false", uu_false::uumain),
-    Program { name: "fgrep", run: |args| grep(args, Some("-F")) },
     Program { name: "find", run: find },
     gnu!("fold", "fold", uu_fold::uumain),
-    Program { name: "grep", run: |args| grep(args, None) },
     gnu!("groups", "groups", uu_groups::uumain),
     gnu!("head", "head", uu_head::uumain),
-    gnu!("hostname", "hostname", uu_hostname::uumain),
     gnu!("id", "id", uu_id::uumain),
     gnu!("install", "install", uu_install::uumain),
     gnu!("join", "join", uu_join::uumain),
@@ -125,16 +121,6 @@ fn finish(code: i32) -> ExitCode {
         return ExitCode::FAILURE;
     }
     ExitCode::from(u8::try_from(code).unwrap_or(1))
-}
-
-/// The crate does not look at its name, and takes its messages from an earlier release of `uucore`.
-fn grep(mut args: Vec<OsString>, syntax: Option<&str>) -> ExitCode {
-    prepare("grep");
-    let _ = uucore_of_grep::locale::setup_localization("grep");
-    if let Some(option) = syntax {
-        args.insert(args.len().min(1), option.into());
-    }
-    finish(uu_grep::uumain(args.into_iter()))
 }
 
 /// The crate lacks `-m`.

@@ -7,6 +7,8 @@ use std::process::ExitCode;
 use clap::Parser;
 
 const HOSTNAME: &str = "/etc/hostname";
+const MACHINE_INFO: &str = "/etc/machine-info";
+const PRETTY: &str = "PRETTY_HOSTNAME";
 const USAGE: &str = "hostnamectl [OPTIONS] [status | hostname [NAME] | set-hostname NAME]";
 
 /// Show or set the machine's name
@@ -19,6 +21,9 @@ struct Call {
     /// Only the kernel's name, which lasts until the next boot
     #[arg(long)]
     transient: bool,
+    /// The name for people, which may be any text
+    #[arg(long)]
+    pretty: bool,
     /// Nothing is ever asked
     #[arg(long = "no-ask-password")]
     _no_ask_password: bool,
@@ -34,6 +39,17 @@ pub(crate) fn hostnamectl(args: Vec<OsString>) -> ExitCode {
     let words: Vec<&str> = call.words.iter().map(String::as_str).collect();
     let now = nix::unistd::gethostname().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     match words.as_slice() {
+        [] | ["status" | "hostname"] if call.pretty => {
+            let settings =
+                unit_file::parse_environment_file(&text_input::read(MACHINE_INFO).unwrap_or_default());
+            println!("{}", settings.into_iter().rfind(|(key, _)| key == PRETTY).unwrap_or_default().1);
+            ExitCode::SUCCESS
+        }
+        ["hostname" | "set-hostname", name] if call.pretty => match set_pretty(name) {
+            Ok(()) if call.is_static || call.transient => set(name, call.is_static),
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => crate::failed("hostnamectl", &format!("cannot change {MACHINE_INFO}: {error}")),
+        },
         [] | ["status" | "hostname"] if call.is_static => {
             println!("{}", fs::read_to_string(HOSTNAME).unwrap_or_default().trim());
             ExitCode::SUCCESS
@@ -78,6 +94,15 @@ fn set(name: &str, lasts: bool) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => crate::failed("hostnamectl", &format!("cannot set the hostname: {error}")),
     }
+}
+
+fn set_pretty(name: &str) -> std::io::Result<()> {
+    let text = if fs::exists(MACHINE_INFO)? { text_input::read(MACHINE_INFO)? } else { String::new() };
+    let others: String =
+        text.lines().filter(|line| !line.starts_with(PRETTY)).flat_map(|line| [line, "\n"]).collect();
+    let escape = |text: String, special: &str| text.replace(special, &format!("\\{special}"));
+    let quoted = ["\\", "\"", "$", "`"].into_iter().fold(name.replace(char::is_control, " "), escape);
+    fs::write(MACHINE_INFO, format!("{others}{PRETTY}=\"{quoted}\"\n"))
 }
 
 fn boot_id() -> String {

@@ -1,9 +1,10 @@
 //! The small programs that units and people expect on a machine.
 //!
-//! coreutils, findutils, diffutils and grep come from uutils, sed and awk from crates of their own; here they only get
+//! coreutils, findutils and most of diffutils come from uutils, sed and awk from crates of their own; here they only get
 //! their names. There is no editor, no pager and no package manager.
 
 mod accounts;
+mod bc;
 mod compare;
 mod compress;
 mod disks;
@@ -12,8 +13,14 @@ mod findmnt;
 mod flock;
 mod foreign;
 mod fstrim;
+mod getconf;
 mod getent;
+mod getopt;
+mod grep;
+mod hexdump;
+mod hostname;
 mod identity;
+mod lines;
 mod modules;
 mod mounts;
 mod network;
@@ -22,19 +29,28 @@ mod notices;
 mod nsenter;
 mod openssl;
 mod processes;
+mod setsid;
 mod shutdown;
 mod su;
 mod sudo;
 mod system;
+mod systemd_escape;
 mod systemd_run;
 mod tar;
 mod timedatectl;
 mod tmpfiles;
+mod tput;
+mod unshare;
 mod unzip;
+mod uuidgen;
 mod which;
+mod words;
+mod zipinfo;
 pub mod zone;
 
 use std::ffi::OsString;
+use std::io::{self, BufRead, Read as _};
+use std::path::Path;
 use std::process::ExitCode;
 
 pub use network::dial;
@@ -67,21 +83,31 @@ macro_rules! own {
 /// Programs of our own, sorted by name.
 pub const OWN: &[Program] = &[
     own!("awk", awk),
+    own!("bc", bc::run),
     own!("blkid", disks::blkid),
     own!("bunzip2", compress::run),
     own!("bzcat", compress::run),
     own!("bzip2", compress::run),
+    own!("clear", tput::clear),
     own!("cmp", compare::cmp),
+    own!("column", lines::column),
     own!("diff", compare::diff),
     own!("dmesg", processes::dmesg),
+    own!("egrep", grep::run),
     own!("fallocate", fallocate::run),
+    own!("fgrep", grep::run),
     own!("findmnt", findmnt::run),
     own!("flock", flock::run),
     own!("free", processes::free),
     own!("fstrim", fstrim::run),
+    own!("getconf", getconf::run),
     own!("getent", getent::run),
+    own!("getopt", getopt::run),
+    own!("grep", grep::run),
     own!("gunzip", compress::run),
     own!("gzip", compress::run),
+    own!("hexdump", hexdump::run),
+    own!("hostname", hostname::run),
     own!("hostnamectl", identity::hostnamectl),
     own!("killall", processes::killall),
     own!("logger", notices::logger),
@@ -99,27 +125,36 @@ pub const OWN: &[Program] = &[
     own!("ping", network::ping),
     own!("pkill", processes::pkill),
     own!("ps", processes::ps),
+    own!("rev", lines::rev),
     own!("runuser", su::run),
     own!("sed", hostos_sed::run),
+    own!("setsid", setsid::run),
     own!("shutdown", shutdown::run),
     own!("ss", network::ss),
     own!("su", su::run),
     own!("sudo", sudo::run),
     own!("systemd-cat", notices::cat),
+    own!("systemd-escape", systemd_escape::run),
     own!("systemd-notify", notices::notify),
     own!("systemd-run", systemd_run::run),
     own!("systemd-tmpfiles", tmpfiles::run),
     own!("tar", tar::run),
     own!("timedatectl", timedatectl::run),
     own!("top", processes::top),
+    own!("tput", tput::run),
     own!("umount", mounts::unmount),
+    own!("unshare", unshare::run),
     own!("unxz", compress::run),
     own!("unzip", unzip::run),
     own!("unzstd", compress::run),
+    own!("uuidgen", uuidgen::run),
     own!("which", which::run),
+    own!("who", processes::who),
+    own!("xxd", hexdump::xxd),
     own!("xz", compress::run),
     own!("xzcat", compress::run),
     own!("zcat", compress::run),
+    own!("zipinfo", zipinfo::run),
     own!("zstd", compress::run),
     own!("zstdcat", compress::run),
 ];
@@ -127,6 +162,50 @@ pub const OWN: &[Program] = &[
 fn awk(args: Vec<OsString>) -> ExitCode {
     system::complete_time_zone();
     hostos_awk::run(args)
+}
+
+/// Parses a command line and runs the program. An error exits with 1.
+fn with_options<T: clap::Parser, C: Into<ExitCode>>(
+    args: Vec<OsString>,
+    run: impl FnOnce(T) -> io::Result<C>,
+) -> ExitCode {
+    match T::try_parse_from(args) {
+        Ok(call) => finish(T::command().get_name(), 1, run(call)),
+        Err(usage) => misused(&usage),
+    }
+}
+
+/// The program's exit code, or `failure` after its error. A closed pipe ends it silently, with the code of SIGPIPE.
+fn finish(program: &str, failure: u8, outcome: io::Result<impl Into<ExitCode>>) -> ExitCode {
+    match outcome {
+        Ok(code) => code.into(),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(141),
+        Err(error) => {
+            eprintln!("{program}: {error}");
+            ExitCode::from(failure)
+        }
+    }
+}
+
+/// A file, or standard input for `-`.
+fn open_input(path: &Path) -> io::Result<Box<dyn BufRead>> {
+    if path == Path::new("-") {
+        return Ok(Box::new(io::stdin().lock()));
+    }
+    Ok(Box::new(io::BufReader::new(std::fs::File::open(path).map_err(|error| named(path, &error))?)))
+}
+
+/// The lines of such an input that are not empty.
+fn read_lines(path: &Path) -> io::Result<Vec<String>> {
+    let mut bytes = Vec::new();
+    open_input(path)?.read_to_end(&mut bytes).map_err(|error| named(path, &error))?;
+    let text = text_input::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
+    Ok(text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect())
+}
+
+/// `rwxr-xr-x`.
+fn permissions(mode: u32) -> String {
+    uucore::fs::display_permissions_unix(mode, false)
 }
 
 /// Says what went wrong, as `program: problem`.

@@ -1,8 +1,11 @@
-//! Calls without a safe wrapper: a lock on a descriptor that is only known by number, and a change of this process'
-//! environment.
+//! Calls without a safe wrapper: a lock on a descriptor that is only known by number, a change of this process'
+//! environment, and work between fork and exec.
 #![allow(unsafe_code, reason = "the caller vouches for a descriptor's number, and for being the only thread")]
 
+use std::io;
 use std::os::fd::RawFd;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
 
 use nix::errno::Errno;
 
@@ -23,4 +26,15 @@ pub(crate) fn complete_time_zone() {
         // SAFETY: the program has not begun, so no other thread reads the environment.
         unsafe { std::env::set_var("TZ", whole) };
     }
+}
+
+/// Runs `prepare` in the process of the command, before its program starts.
+///
+/// Only for a program that has one thread.
+pub(crate) fn before_exec(
+    command: &mut Command,
+    prepare: impl FnMut() -> io::Result<()> + Send + Sync + 'static,
+) {
+    // SAFETY: without a second thread, no lock can be held at the fork.
+    unsafe { command.pre_exec(prepare) };
 }

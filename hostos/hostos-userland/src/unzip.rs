@@ -174,7 +174,7 @@ impl Call {
     }
 }
 
-fn modified(member: &ZipFile<'_, impl Read>) -> Option<jiff::civil::DateTime> {
+pub(crate) fn modified(member: &ZipFile<'_, impl Read>) -> Option<jiff::civil::DateTime> {
     let time = member.last_modified()?;
     let [month, day, hour, minute, second] =
         [time.month(), time.day(), time.hour(), time.minute(), time.second()].map(u8::cast_signed);

@@ -5,6 +5,7 @@ mod ps;
 mod signal;
 mod table;
 mod top;
+mod who;
 
 use std::ffi::OsString;
 use std::fs;
@@ -16,6 +17,7 @@ use clap::Parser;
 pub(crate) use ps::run as ps;
 pub(crate) use signal::{killall, pgrep, pidof, pkill};
 pub(crate) use top::run as top;
+pub(crate) use who::run as who;
 
 /// Show how much memory is used, in KiB
 #[derive(Debug, Parser)]

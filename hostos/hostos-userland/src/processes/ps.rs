@@ -46,6 +46,9 @@ struct Call {
     /// No line of headings
     #[arg(long, visible_alias = "no-heading")]
     no_headers: bool,
+    /// The same as -p
+    #[arg(value_name = "PID", value_delimiter = ',')]
+    operands: Vec<u32>,
 }
 
 /// What `ps`, `ps -f` and `ps aux` show.
@@ -56,10 +59,11 @@ const AUX: &[&str] =
 
 pub(crate) fn run(mut args: Vec<OsString>) -> ExitCode {
     let bsd = bsd_letters(&mut args);
-    let call = match Call::try_parse_from(args) {
+    let mut call = match Call::try_parse_from(args) {
         Ok(call) => call,
         Err(usage) => return crate::misused(&usage),
     };
+    call.pids.extend(call.operands.iter().map(u32::to_string));
     let columns = match columns(&call, bsd.as_deref()) {
         Ok(columns) => columns,
         Err(unknown) => {
@@ -282,7 +286,7 @@ fn stat(process: &Process) -> String {
 }
 
 /// The kernel counts in hundredths of a second for everyone outside it.
-fn ticks_a_second() -> u64 {
+pub(super) fn ticks_a_second() -> u64 {
     100
 }
 
@@ -316,7 +320,7 @@ fn clock(seconds: u64) -> String {
 }
 
 /// Device numbers of the kernel's: 4 are consoles and serial lines, 136 and more are pseudo-terminals.
-fn terminal(device: u32) -> String {
+pub(super) fn terminal(device: u32) -> String {
     let (major, minor) = ((device >> 8) & 0xFFF, (device & 0xFF) | ((device >> 12) & 0xF_FF00));
     match major {
         0 => "?".to_owned(),

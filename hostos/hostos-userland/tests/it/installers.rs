@@ -12,12 +12,47 @@ fn commands_give_the_results_of_the_originals() {
 }
 
 #[test]
+fn tar_gives_the_results_of_gnu_tar() {
+    OURS.replay("tests/it/tar.txt");
+}
+
+#[test]
+fn grep_gives_the_results_of_gnu_grep() {
+    OURS.replay("tests/it/grep.txt");
+}
+
+#[test]
+fn small_programs_give_the_results_of_the_originals() {
+    OURS.replay("tests/it/small.txt");
+}
+
+#[test]
+fn tar_writes_nothing_outside_its_directory() {
+    let tar = "x tar -xf t -C in || { [ -e f ] && echo written; false; }";
+    OURS.refuses(&[
+        (
+            &format!("mkdir in; touch f; ln -s .. up; tar -cf t --xform s,^f,up/f, up f; rm f; {tar}"),
+            "leads out",
+        ),
+        (
+            &format!("mkdir in; touch g; tar -cf t g; {}", tar.replace("-xf", "--xform s,g,../f, -xf")),
+            "leads out",
+        ),
+        (&format!("mkdir in; touch a; ln a b; tar -Pcf t --xform s,a,../a,R a b; {tar}"), "leads out"),
+    ]);
+}
+
+#[test]
 fn what_is_not_supported_is_refused_by_name() {
     OURS.refuses(&[
         ("echo >a; x xz a || { ls a.xz; false; }", "xz can only be decompressed"),
         ("x tar -cJf a . || { ls; false; }", "xz can only be decompressed"),
         ("x openssl req -new", "`req` is not supported"),
         ("x openssl enc -aes256", "unknown option -aes256"),
+        ("echo 'define f(x) { return f(x) }; f(1)' | x bc", "too deep"),
+        ("echo '9^9^9' | x bc", "million digits"),
+        ("echo 1/0 | x bc", "Divide by zero"),
+        ("truncate -s 1M s; tar -S --posix -cf t s; x tar -xf t", "not supported"),
         ("x shutdown tomorrow", "not a valid time"),
     ]);
 }

@@ -44,3 +44,20 @@ fn mount_takes_the_command_lines_of_a_kubelet() {
         run(Command::new("unshare").args(["--map-root-user", "--mount", "sh", "-ec", script, PROGRAM]));
     assert_eq!(output.stdout, b"text\nread-only\n", "{output:?}");
 }
+
+#[test]
+fn the_hosts_own_name_needs_no_dns() {
+    let script = r#""$0" hostname own-name; "$0" hostname -i
+        ip link add br0 type bridge; ip address add 10.1.2.3/24 dev br0; ip link set br0 up; ip link set lo up
+        "$0" hostname -I; "$0" getent hosts Own-Name"#;
+    let output = run(Command::new("unshare").args([
+        "--map-root-user",
+        "--uts",
+        "--net",
+        "sh",
+        "-ec",
+        script,
+        PROGRAM,
+    ]));
+    assert_eq!(output.stdout, b"127.0.0.2 ::1\n10.1.2.3 \n10.1.2.3        Own-Name\n", "{output:?}");
+}

@@ -1,4 +1,7 @@
-//! `diff` and `cmp`, from a crate of uutils. Added here are joined letters such as `-ru`, and directories.
+//! `diff` and `cmp`, from a crate of uutils. Added here are joined letters such as `-ru`, directories, and the options
+//! that ignore differences.
+
+mod lines;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -8,6 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use diffutilslib::params::{Format, Params, parse_params};
+use posix_regex::{Encoding, Options, Regex, Syntax};
+
+use lines::{Difference, Ignored};
 
 /// Something went wrong, as opposed to 1 for a difference.
 const TROUBLE: u8 = 2;
@@ -22,18 +28,27 @@ pub(crate) fn cmp(_args: Vec<OsString>) -> ExitCode {
 }
 
 /// What the crate does not know.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct More {
     recursive: bool,
     /// A file that is missing counts as empty.
     new_file: bool,
+    text: bool,
+    ignored: Ignored,
+    /// Patterns of names in directories.
+    excluded: Vec<String>,
+    labels: Vec<String>,
 }
 
 pub(crate) fn diff(args: Vec<OsString>) -> ExitCode {
-    let (args, more) = plain(&args);
+    if args.get(1).is_some_and(|first| first == "--version" || first == "-v") {
+        println!("diff (rmachine) {}", env!("CARGO_PKG_VERSION"));
+        return ExitCode::SUCCESS;
+    }
     let shown: Vec<String> = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
-    let params = match parse_params(args.into_iter().peekable()) {
-        Ok(params) => params,
+    let parsed = plain(&args).and_then(|(args, more)| Ok((parse_params(args.into_iter().peekable())?, more)));
+    let (params, more) = match parsed {
+        Ok(parsed) => parsed,
         Err(problem) => {
             eprintln!("diff: {problem}");
             return ExitCode::from(TROUBLE);
@@ -41,7 +56,7 @@ pub(crate) fn diff(args: Vec<OsString>) -> ExitCode {
     };
     let (from, to) = (PathBuf::from(&params.from), PathBuf::from(&params.to));
     let options: Vec<String> =
-        shown.into_iter().filter(|word| word.starts_with('-') && word != "-").collect();
+        shown.into_iter().filter(|word| Path::new(word) != from && Path::new(word) != to).collect();
     let head = format!("diff {}", options.iter().map(|word| format!("{word} ")).collect::<String>());
     let compared = Comparison { params, more, head }.any(&from, &to, false);
     match compared {
@@ -56,42 +71,82 @@ pub(crate) fn diff(args: Vec<OsString>) -> ExitCode {
 }
 
 /// The arguments as the crate takes them: one letter each, and only those that it knows.
-fn plain(args: &[OsString]) -> (Vec<OsString>, More) {
+fn plain(args: &[OsString]) -> Result<(Vec<OsString>, More), String> {
     let mut more = More::default();
     let mut plain = Vec::new();
-    let mut options = true;
-    for (at, arg) in args.iter().enumerate() {
+    let mut args = args.iter();
+    while let Some(arg) = args.next() {
         let text = arg.to_string_lossy();
-        options &= text != "--";
-        if at == 0 || !options || !text.starts_with('-') || text == "-" {
-            plain.push(arg.clone());
-            continue;
-        }
-        match text.as_ref() {
-            "--recursive" => more.recursive = true,
-            "--new-file" => more.new_file = true,
-            "--text" | "--no-dereference" => {}
-            long if long.starts_with("--color") => {}
-            long if long.starts_with("--") => plain.push(arg.clone()),
-            letters => {
-                // A number belongs to the letter beside it: `-U5`, `-5u`.
-                let has_value = letters.contains(|c: char| c.is_ascii_digit());
-                if has_value {
-                    plain.push(arg.clone());
-                    continue;
-                }
-                for letter in letters[1..].chars() {
-                    match letter {
-                        'r' => more.recursive = true,
-                        'N' => more.new_file = true,
-                        'a' => {}
-                        letter => plain.push(format!("-{letter}").into()),
-                    }
-                }
+        let mut value = |name: &str, attached: &str| match attached {
+            "" => {
+                args.next().map(|it| it.to_string_lossy().into_owned()).ok_or(format!("{name} needs a value"))
             }
+            _ => Ok(attached.to_owned()),
+        };
+        if text == "--" {
+            plain.extend([arg].into_iter().chain(args).cloned());
+            break;
+        } else if text.starts_with("--") {
+            let (name, attached) = text.split_once('=').unwrap_or((&text, ""));
+            if WITH_VALUE.contains(&name) {
+                more.set(name, value(name, attached)?)?;
+            } else if !more.turn_on(name) {
+                plain.push(arg.clone());
+            }
+        } else if text.starts_with('-') && text != "-" {
+            for (at, letter) in text.char_indices().skip(1) {
+                let name = format!("-{letter}");
+                if WITH_VALUE.contains(&name.as_str()) {
+                    more.set(&name, value(&name, &text[at + 1..])?)?;
+                    break;
+                } else if more.turn_on(&name) {
+                    continue;
+                } else if text[at..].chars().take(2).any(|c| c.is_ascii_digit()) {
+                    // A number belongs to the letter beside it: `-U5`, `-5u`.
+                    plain.push(format!("-{}", &text[at..]).into());
+                    break;
+                }
+                plain.push(name.into());
+            }
+        } else {
+            plain.push(arg.clone());
         }
     }
-    (plain, more)
+    Ok((plain, more))
+}
+
+const WITH_VALUE: [&str; 6] = ["-x", "--exclude", "-L", "--label", "-I", "--ignore-matching-lines"];
+
+impl More {
+    /// Returns whether the option is one of these.
+    fn turn_on(&mut self, option: &str) -> bool {
+        match option {
+            "-r" | "--recursive" => self.recursive = true,
+            "-N" | "--new-file" => self.new_file = true,
+            "-a" | "--text" => self.text = true,
+            "-i" | "--ignore-case" => self.ignored.case = true,
+            "-w" | "--ignore-all-space" => self.ignored.all_space = true,
+            "-b" | "--ignore-space-change" => self.ignored.space_change = true,
+            "-Z" | "--ignore-trailing-space" => self.ignored.trailing_space = true,
+            "-B" | "--ignore-blank-lines" => self.ignored.blank_lines = true,
+            "--strip-trailing-cr" => self.ignored.carriage_return = true,
+            "--no-dereference" | "--color" => {}
+            _ => return false,
+        }
+        true
+    }
+
+    fn set(&mut self, option: &str, value: String) -> Result<(), String> {
+        match option {
+            "-x" | "--exclude" => self.excluded.push(value),
+            "-L" | "--label" => self.labels.push(value),
+            _ => {
+                let regex = Regex::new(value.as_bytes(), Options::new(Syntax::Basic, Encoding::from_env()));
+                self.ignored.patterns.push(regex.map_err(|error| format!("{value}: {error}"))?);
+            }
+        }
+        Ok(())
+    }
 }
 
 struct Comparison {
@@ -120,7 +175,10 @@ impl Comparison {
         };
         let (left, right) = (names(from)?, names(to)?);
         let mut same = true;
-        for name in left.union(&right) {
+        let is_excluded = |name: &OsString| {
+            self.more.excluded.iter().any(|it| unit_file::glob::matches(it, &name.to_string_lossy()))
+        };
+        for name in left.union(&right).filter(|name| !is_excluded(name)) {
             let only = match (left.contains(name), right.contains(name)) {
                 (true, false) => Some(from),
                 (false, true) => Some(to),
@@ -151,7 +209,10 @@ impl Comparison {
         };
         let (left, right) = (read(from)?, read(to)?);
         let (a, b) = (from.display(), to.display());
-        if left == right {
+        let is_binary = !self.more.text && (left.contains(&0) || right.contains(&0));
+        let needs_lines = left != right && !is_binary && (!self.params.brief || self.more.ignored.is_any());
+        let difference = needs_lines.then(|| Difference::of(&left, &right, &self.more.ignored)).flatten();
+        if left == right || needs_lines && difference.is_none() {
             if self.params.report_identical_files {
                 println!("Files {a} and {b} are identical");
             }
@@ -161,15 +222,25 @@ impl Comparison {
             println!("Files {a} and {b} differ");
             return Ok(false);
         }
-        if left.contains(&0) || right.contains(&0) {
+        let Some(difference) = difference else {
             println!("Binary files {a} and {b} differ");
             return Ok(false);
-        }
+        };
         if inside {
             println!("{}{a} {b}", self.head);
         }
         let params = Params { from: from.into(), to: to.into(), ..self.params.clone() };
         let text = match params.format {
+            Format::Normal if !params.expand_tabs => difference.normal(),
+            Format::Unified if !params.expand_tabs => {
+                println!("--- {}\n+++ {}", self.label(0, from), self.label(1, to));
+                difference.unified(params.context_count)
+            }
+            _ if self.more.ignored.is_any() || !self.more.labels.is_empty() => {
+                return Err(io::Error::other(
+                    "-c, -e, -y and -t cannot be combined with --label or options that ignore differences",
+                ));
+            }
             Format::Normal => diffutilslib::normal_diff(&left, &right, &params),
             Format::Unified => diffutilslib::unified_diff(&left, &right, &params),
             Format::Context => diffutilslib::context_diff(&left, &right, &params),
@@ -182,6 +253,14 @@ impl Comparison {
         io::stdout().write_all(&text)?;
         Ok(false)
     }
+
+    fn label(&self, index: usize, path: &Path) -> String {
+        self.more.labels.get(index).cloned().unwrap_or_else(|| {
+            let modified = path.metadata().and_then(|file| file.modified()).unwrap_or(std::time::UNIX_EPOCH);
+            let time = jiff::Zoned::try_from(modified).unwrap_or_default();
+            format!("{}\t{}", path.display(), time.strftime("%F %T%.9f %z"))
+        })
+    }
 }
 
 #[cfg(test)]
@@ -191,7 +270,7 @@ mod tests {
     #[test]
     fn letters_may_be_joined() {
         let words = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
-        let (args, more) = plain(&words("diff -Naur -U5 a -r --color=auto -- -x"));
+        let (args, more) = plain(&words("diff -Naur -U5 a -r --color=auto -- -x")).unwrap();
         assert_eq!(args, words("diff -u -U5 a -- -x"));
         assert!(more.recursive && more.new_file);
     }

@@ -1,0 +1,252 @@
+//! Finds grep's patterns in a line. All those that are plain text are searched for at once.
+
+use std::io;
+use std::ops::Range;
+
+use aho_corasick::{AhoCorasick, Input, MatchKind};
+use onig::{EncodedBytes, MatchParam, RegexOptions, Region, SearchOptions, SyntaxOperator};
+use posix_regex::{Encoding, Options, Regex, Syntax};
+
+use super::Grep;
+
+type Found = io::Result<Option<Range<usize>>>;
+
+pub(super) struct Matcher {
+    patterns: Vec<Pattern>,
+    extent: Extent,
+    pub(super) encoding: Encoding,
+}
+
+/// What a match must cover.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    Any,
+    Word,
+    Line,
+}
+
+enum Pattern {
+    Texts(AhoCorasick),
+    Posix(Box<Regex>),
+    /// Oniguruma must not be given invalid UTF-8, so such lines are searched as bytes.
+    Perl {
+        text: onig::Regex,
+        bytes: Option<onig::Regex>,
+    },
+}
+
+impl Matcher {
+    pub(super) fn new(call: &Grep, sources: &[Vec<u8>]) -> io::Result<Self> {
+        let encoding = Encoding::from_env();
+        let extent = match (call.line_regexp, call.word_regexp) {
+            (true, _) => Extent::Line,
+            (false, true) => Extent::Word,
+            (false, false) => Extent::Any,
+        };
+        if call.perl_regexp {
+            let patterns = sources.iter().map(|source| perl(source, extent, call.ignore_case));
+            return Ok(Self {
+                patterns: patterns.collect::<io::Result<_>>()?,
+                extent: Extent::Any,
+                encoding,
+            });
+        }
+        let operators: &[u8] = if call.extended_regexp { br"\.[*^$+?{(|" } else { br"\.[*^$" };
+        let is_text = |source: &&Vec<u8>| {
+            let is_plain = call.fixed_strings || !source.iter().any(|byte| operators.contains(byte));
+            is_plain && !source.is_empty() && (source.is_ascii() || !call.ignore_case)
+        };
+        let (texts, expressions): (Vec<_>, Vec<_>) = sources.iter().partition(is_text);
+        let mut patterns = Vec::new();
+        if !texts.is_empty() {
+            let mut builder = AhoCorasick::builder();
+            builder.match_kind(MatchKind::LeftmostLongest).ascii_case_insensitive(call.ignore_case);
+            patterns.push(Pattern::Texts(builder.build(texts).map_err(io::Error::other)?));
+        }
+        let mut options =
+            Options::new(if call.extended_regexp { Syntax::Extended } else { Syntax::Basic }, encoding);
+        options.ignore_case = call.ignore_case;
+        for source in expressions {
+            let source = match (call.fixed_strings, call.extended_regexp) {
+                (true, _) => escaped(source, operators),
+                (false, true) => without_stray_operators(source),
+                (false, false) => source.clone(),
+            };
+            patterns.push(Pattern::Posix(Box::new(Regex::new(&source, options).map_err(io::Error::other)?)));
+        }
+        Ok(Self { patterns, extent, encoding })
+    }
+
+    /// How many bytes at the start of several lines are certain to hold no match.
+    pub(super) fn skippable(&self, lines: &[u8]) -> usize {
+        match &self.patterns[..] {
+            [Pattern::Texts(texts)] => texts.find(lines).map_or(lines.len(), |found| found.start()),
+            _ => 0,
+        }
+    }
+
+    pub(super) fn is_match(&self, line: &[u8]) -> io::Result<bool> {
+        for pattern in &self.patterns {
+            let is_match = match pattern {
+                Pattern::Posix(regex) if self.extent == Extent::Any => {
+                    regex.is_match(line).map_err(io::Error::other)?
+                }
+                _ => self.find(pattern, line, 0)?.is_some(),
+            };
+            if is_match {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The matches that are not empty: each time the leftmost, and of those the longest.
+    pub(super) fn matches(&self, line: &[u8]) -> io::Result<Vec<Range<usize>>> {
+        let mut all = Vec::new();
+        let mut from = 0;
+        let mut next =
+            self.patterns.iter().map(|it| self.find(it, line, 0)).collect::<io::Result<Vec<_>>>()?;
+        while from < line.len() {
+            for (pattern, found) in self.patterns.iter().zip(&mut next) {
+                if found.as_ref().is_some_and(|found| found.start < from) {
+                    *found = self.find(pattern, line, from)?;
+                }
+            }
+            let Some(best) = next.iter().flatten().min_by_key(|it| (it.start, std::cmp::Reverse(it.end)))
+            else {
+                break;
+            };
+            if best.is_empty() {
+                from = self.behind_character(line, best.start);
+            } else {
+                from = best.end;
+                all.push(best.clone());
+            }
+        }
+        Ok(all)
+    }
+
+    fn find(&self, pattern: &Pattern, line: &[u8], from: usize) -> Found {
+        match self.extent {
+            Extent::Any => pattern.find(line, from),
+            Extent::Line => Ok(pattern.find(line, from)?.filter(|found| found.len() == line.len())),
+            Extent::Word => self.find_word(pattern, line, from),
+        }
+    }
+
+    /// Where a match ends inside a word, shorter ones are tried before later ones.
+    fn find_word(&self, pattern: &Pattern, line: &[u8], mut from: usize) -> Found {
+        let is_word = |character: Option<&[u8]>| {
+            let text = character.and_then(|bytes| str::from_utf8(bytes).ok());
+            text.is_some_and(|text| text.starts_with(|c: char| c.is_alphanumeric() || c == '_'))
+        };
+        while from <= line.len()
+            && let Some(longest) = pattern.find(line, from)?
+        {
+            let start = longest.start;
+            let is_in_word = is_word(self.encoding.chars(&line[start.saturating_sub(4)..start]).last());
+            let mut candidate = (!is_in_word).then_some(longest);
+            while let Some(found) = candidate.take() {
+                if !is_word(self.encoding.chars(&line[found.end..]).next()) {
+                    return Ok(Some(found));
+                }
+                if found.len() > 1 {
+                    candidate = pattern.find(&line[..found.end - 1], start)?.filter(|it| it.start == start);
+                }
+            }
+            from = self.behind_character(line, start);
+        }
+        Ok(None)
+    }
+
+    fn behind_character(&self, line: &[u8], at: usize) -> usize {
+        at + self.encoding.first(&line[at..]).map_or(1, |(_, length)| length)
+    }
+}
+
+impl Pattern {
+    fn find(&self, line: &[u8], from: usize) -> Found {
+        match self {
+            Self::Texts(texts) => Ok(texts.find(Input::new(line).range(from..)).map(|found| found.range())),
+            Self::Posix(regex) => regex.find_at(line, from).map_err(io::Error::other),
+            Self::Perl { text, bytes } => match (str::from_utf8(line), bytes) {
+                (Ok(line), _) => find_perl(text, line, line.ceil_char_boundary(from)),
+                (Err(_), Some(bytes)) => find_perl(bytes, EncodedBytes::ascii(line), from),
+                (Err(_), None) => Ok(None),
+            },
+        }
+    }
+}
+
+fn find_perl(regex: &onig::Regex, line: impl onig::EncodedChars, from: usize) -> Found {
+    let mut region = Region::new();
+    let end = line.len();
+    let options = SearchOptions::SEARCH_OPTION_NONE;
+    let found = regex.search_with_param(line, from, end, options, Some(&mut region), MatchParam::default());
+    let found = found.map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(found.and(region.pos(0)).map(|(start, end)| start.max(from)..end))
+}
+
+fn perl(source: &[u8], extent: Extent, ignore_case: bool) -> io::Result<Pattern> {
+    let source = str::from_utf8(source).map_err(io::Error::other)?;
+    let source = match extent {
+        Extent::Any => source.to_owned(),
+        Extent::Word => format!(r"(?<!\w)(?:{source})(?!\w)"),
+        Extent::Line => format!("^(?:{source})$"),
+    };
+    let mut syntax = *onig::Syntax::perl_ng();
+    // `(?P<name>…)`. The crate's constant for it is in the wrong half of the number.
+    syntax.enable_operators(SyntaxOperator::from_bits_retain(1 << 63));
+    let options =
+        if ignore_case { RegexOptions::REGEX_OPTION_IGNORECASE } else { RegexOptions::REGEX_OPTION_NONE };
+    let text = onig::Regex::with_options(&source, options, &syntax)
+        .map_err(|error| io::Error::other(error.to_string()))?;
+    let bytes =
+        onig::Regex::with_options_and_encoding(EncodedBytes::ascii(source.as_bytes()), options, &syntax).ok();
+    Ok(Pattern::Perl { text, bytes })
+}
+
+fn escaped(text: &[u8], operators: &[u8]) -> Vec<u8> {
+    text.iter()
+        .flat_map(|byte| operators.contains(byte).then_some(b'\\').into_iter().chain([*byte]))
+        .collect()
+}
+
+/// Unlike `sed -E`, grep takes a `{` without a count and a `)` without a group for text, and ignores a repetition of
+/// nothing.
+fn without_stray_operators(mut rest: &[u8]) -> Vec<u8> {
+    let mut pattern = Vec::new();
+    let mut depth = 0_usize;
+    let mut previous = b'(';
+    while let [first, following @ ..] = rest {
+        let digits = following.iter().take_while(|byte| byte.is_ascii_digit() || **byte == b',').count();
+        let is_count = *first == b'{' && digits > 0 && following.get(digits) == Some(&b'}');
+        let length = match first {
+            b'\\' => rest.len().min(2),
+            b'[' => 1 + posix_regex::brackets_length(following).unwrap_or(following.len()),
+            _ if is_count => digits + 2,
+            _ => 1,
+        };
+        let token = &rest[..length];
+        rest = &rest[length..];
+        let is_repetition = is_count || b"*+?".contains(first);
+        match first {
+            _ if is_repetition && b"(|".contains(&previous) => continue,
+            _ if is_repetition && b"^$".contains(&previous) => {
+                // An anchor that may be missing says nothing.
+                if b"*?".contains(first) {
+                    pattern.pop();
+                    previous = b'(';
+                }
+                continue;
+            }
+            b'(' => depth += 1,
+            b')' if depth > 0 => depth -= 1,
+            b')' | b'{' if !is_count => pattern.push(b'\\'),
+            _ => {}
+        }
+        pattern.extend(token);
+        previous = *first;
+    }
+    pattern
+}

@@ -1,0 +1,87 @@
+//! `tar -t`, and what `-v` prints in the other modes.
+
+use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use tar::{EntryType, Header};
+
+use super::{Tar, member};
+
+pub(super) fn run(call: &Tar) -> io::Result<u8> {
+    member::each(call, |_, _| Ok(0))
+}
+
+pub(super) struct Listing {
+    out: Box<dyn Write>,
+    /// Nothing, names, or details.
+    level: u8,
+    numeric_owner: bool,
+    /// Of owner and size together. It only grows.
+    width: usize,
+}
+
+impl Listing {
+    pub(super) fn new(call: &Tar, is_stdout_taken: bool) -> Self {
+        Self {
+            out: if is_stdout_taken { Box::new(io::stderr()) } else { Box::new(io::stdout()) },
+            level: call.verbose.saturating_add(call.list.into()),
+            numeric_owner: call.numeric_owner,
+            width: 19,
+        }
+    }
+
+    pub(super) fn print(&mut self, header: &Header, size: u64, name: &Path, link: &Path) -> io::Result<()> {
+        match self.level {
+            0 => return Ok(()),
+            1 => return writeln!(self.out, "{}", quoted(name)),
+            _ => {}
+        }
+        let (kind, relation) = match header.entry_type() {
+            EntryType::Directory => ('d', ""),
+            EntryType::Symlink => ('l', " -> "),
+            EntryType::Link => ('h', " link to "),
+            EntryType::Fifo => ('p', ""),
+            EntryType::Char => ('c', ""),
+            EntryType::Block => ('b', ""),
+            _ => ('-', ""),
+        };
+        let account = |name: Option<&[u8]>, id: io::Result<u64>| match name {
+            Some(name) if !name.is_empty() && !self.numeric_owner => {
+                String::from_utf8_lossy(name).into_owned()
+            }
+            _ => id.unwrap_or(0).to_string(),
+        };
+        let user = account(header.username_bytes(), header.uid());
+        let owner = format!("{user}/{}", account(header.groupname_bytes(), header.gid()));
+        let (major, minor) = member::device(header);
+        let size = if matches!(kind, 'b' | 'c') { format!("{major},{minor}") } else { size.to_string() };
+        self.width = self.width.max(owner.len() + 1 + size.len());
+        let width = self.width - owner.len();
+        let time = jiff::Timestamp::from_second(header.mtime()?.cast_signed()).unwrap_or_default();
+        let time = time.to_zoned(jiff::tz::TimeZone::system()).strftime("%F %H:%M");
+        let mode = crate::permissions(header.mode()?);
+        writeln!(
+            self.out,
+            "{kind}{mode} {owner}{size:>width$} {time} {}{relation}{}",
+            quoted(name),
+            quoted(link)
+        )
+    }
+}
+
+/// With C's escapes, so that a name is one line.
+fn quoted(name: &Path) -> String {
+    let mut text = String::new();
+    for chunk in name.as_os_str().as_bytes().utf8_chunks() {
+        for character in chunk.valid().chars() {
+            match character {
+                '\\' | '\n' | '\r' | '\t' => text.extend(character.escape_default()),
+                _ if character.is_ascii_control() => text += &format!("\\{:03o}", u32::from(character)),
+                _ => text.push(character),
+            }
+        }
+        text.extend(chunk.invalid().iter().map(|byte| format!("\\{byte:03o}")));
+    }
+    text
+}

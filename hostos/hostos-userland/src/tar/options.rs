@@ -1,0 +1,383 @@
+//! The command line of `tar`, and the lists of names that it refers to.
+
+use std::ffi::{OsStr, OsString};
+use std::io::{self, BufRead as _};
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::path::{Path, PathBuf};
+
+use clap::{ArgAction, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, ValueEnum};
+use unit_file::glob;
+
+use super::transform::{Subject, Transform};
+use super::xattrs;
+use crate::compress::Codec;
+
+/// Scripts and Ansible look for these words before they use long options.
+const VERSION: &str = concat!("(rmachine ", env!("CARGO_PKG_VERSION"), ", compatible with GNU tar) 1.34");
+
+const VERSION_CONTROL: &str = ".git .gitignore .gitattributes .gitmodules .svn .hg .hgignore .hgtags .bzr .bzrignore \
+                               .bzrtags CVS .cvsignore RCS SCCS _darcs";
+
+/// Pack and unpack archives
+#[derive(Debug, Parser)]
+#[command(name = "tar", version = VERSION, args_override_self = true, infer_long_args = true)]
+#[command(disable_help_flag = true, disable_version_flag = true)]
+pub(super) struct Tar {
+    /// Create an archive
+    #[arg(short, long)]
+    pub(super) create: bool,
+    /// Unpack one
+    #[arg(short = 'x', long, visible_alias = "get")]
+    pub(super) extract: bool,
+    /// List its members
+    #[arg(short = 't', long)]
+    pub(super) list: bool,
+    /// Compare its members with the files
+    #[arg(short, long, visible_alias = "compare")]
+    pub(super) diff: bool,
+    /// The archive; - and nothing mean standard input or output
+    #[arg(short, long)]
+    file: Option<PathBuf>,
+    /// Change to this directory for the names that follow
+    #[arg(short = 'C', long)]
+    directory: Vec<PathBuf>,
+    /// Name the members; twice, or with -t, in detail
+    #[arg(short, long, action = ArgAction::Count)]
+    pub(super) verbose: u8,
+    /// Turn a warning on or off: none, no-file-changed, no-file-ignored, …
+    #[arg(long, value_name = "KEYWORD")]
+    warning: Vec<String>,
+    /// Print help
+    #[arg(long, action = ArgAction::Help)]
+    help: Option<bool>,
+    /// Print the version
+    #[arg(long, action = ArgAction::Version)]
+    version: Option<bool>,
+
+    /// Compress with gzip; reading detects the compression
+    #[arg(short = 'z', long, alias = "gunzip", alias = "ungzip")]
+    gzip: bool,
+    /// Compress with bzip2
+    #[arg(short = 'j', long)]
+    bzip2: bool,
+    /// It is compressed with xz, which can only be read
+    #[arg(short = 'J', long)]
+    xz: bool,
+    /// Compress with zstd
+    #[arg(long)]
+    zstd: bool,
+    /// Compress as the name suggests, which is always done
+    #[arg(short, long)]
+    auto_compress: bool,
+    /// Filter through this command, which must accept -d
+    #[arg(short = 'I', long, value_name = "COMMAND")]
+    pub(super) use_compress_program: Option<String>,
+
+    /// Read names from this file
+    #[arg(short = 'T', long, value_name = "FILE")]
+    files_from: Vec<PathBuf>,
+    /// Those names end in NUL
+    #[arg(long)]
+    null: bool,
+    /// Those names may begin with a dash
+    #[arg(long)]
+    verbatim_files_from: bool,
+    /// Leave out what matches this pattern
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Vec<String>,
+    /// Read such patterns from this file
+    #[arg(short = 'X', long, value_name = "FILE")]
+    exclude_from: Vec<PathBuf>,
+    /// Leave out the files of version control systems
+    #[arg(long)]
+    exclude_vcs: bool,
+    /// The names of members are patterns
+    #[arg(long)]
+    wildcards: bool,
+    /// They also match behind any slash
+    #[arg(long)]
+    no_anchored: bool,
+    /// A directory does not stand for its contents
+    #[arg(long)]
+    pub(super) no_recursion: bool,
+    /// Remove so many leading components of each name
+    #[arg(long, alias = "strip", value_name = "NUMBER", default_value_t = 0)]
+    pub(super) strip_components: usize,
+    /// Rename by sed's s/PATTERN/REPLACEMENT/FLAGS
+    #[arg(long, visible_alias = "xform", value_name = "EXPRESSION")]
+    transform: Vec<OsString>,
+    /// Show names as they are after these changes
+    #[arg(long, alias = "show-stored-names")]
+    pub(super) show_transformed_names: bool,
+    /// Keep a leading / and allow ..
+    #[arg(short = 'P', long)]
+    pub(super) absolute_names: bool,
+    /// Ignore the names of owners
+    #[arg(long)]
+    pub(super) numeric_owner: bool,
+    #[command(flatten)]
+    pub(super) xattrs: xattrs::Selection,
+    #[command(flatten)]
+    pub(super) packing: Packing,
+    #[command(flatten)]
+    pub(super) unpacking: Unpacking,
+    /// What to pack, or which members to read
+    paths: Vec<PathBuf>,
+
+    #[arg(skip)]
+    pub(super) operands: Vec<Operand>,
+    /// Where all `-C` lead.
+    #[arg(skip)]
+    pub(super) last_directory: PathBuf,
+    #[arg(skip)]
+    transforms: Vec<Transform>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Packing {
+    /// Write this format
+    #[arg(short = 'H', long, default_value = "gnu", default_value_if("posix", "true", "posix"))]
+    pub(super) format: Format,
+    /// The same as --format=posix
+    #[arg(long)]
+    posix: bool,
+    /// Pack what symbolic links point to
+    #[arg(short = 'h', long)]
+    pub(super) dereference: bool,
+    /// Do not enter other filesystems
+    #[arg(long)]
+    pub(super) one_file_system: bool,
+    /// Do not store the holes of files
+    #[arg(short = 'S', long)]
+    pub(super) sparse: bool,
+    /// Store this owner: NAME, NUMBER or NAME:NUMBER
+    #[arg(long)]
+    pub(super) owner: Option<String>,
+    /// Store this group
+    #[arg(long)]
+    pub(super) group: Option<String>,
+    /// Store this time: @SECONDS, or a date as in ISO 8601
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    pub(super) mtime: Option<i64>,
+    /// The order in a directory, which is always by name
+    #[arg(long, value_name = "ORDER", value_parser = ["name", "none"])]
+    sort: Option<String>,
+    /// A file that cannot be read is only a warning
+    #[arg(long)]
+    pub(super) ignore_failed_read: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Unpacking {
+    /// Unpack to standard output
+    #[arg(short = 'O', long)]
+    pub(super) to_stdout: bool,
+    /// Restore modes without the umask, as root does
+    #[arg(short, long, alias = "same-permissions", overrides_with = "no_same_permissions")]
+    pub(super) preserve_permissions: bool,
+    /// Apply the umask
+    #[arg(long)]
+    pub(super) no_same_permissions: bool,
+    /// Restore owners, which only root can
+    #[arg(long, overrides_with = "no_same_owner")]
+    same_owner: bool,
+    /// Do not restore owners
+    #[arg(short = 'o', long)]
+    pub(super) no_same_owner: bool,
+    /// Do not restore times
+    #[arg(short = 'm', long)]
+    pub(super) touch: bool,
+    /// Replace files that exist, which is the default
+    #[arg(long, short_alias = 'U', alias = "unlink-first")]
+    overwrite: bool,
+    /// A file that exists is an error
+    #[arg(short, long)]
+    pub(super) keep_old_files: bool,
+    /// A file that exists is kept
+    #[arg(long)]
+    pub(super) skip_old_files: bool,
+    /// A file is kept unless its member is newer
+    #[arg(long)]
+    pub(super) keep_newer_files: bool,
+    /// Keep mode and owner of directories that exist
+    #[arg(long)]
+    pub(super) no_overwrite_dir: bool,
+    /// Keep links to directories below the target, which is always done
+    #[arg(long)]
+    keep_directory_symlink: bool,
+    /// Continue behind the end of an archive
+    #[arg(short, long)]
+    pub(super) ignore_zeros: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Format {
+    #[value(alias = "oldgnu")]
+    Gnu,
+    #[value(alias = "pax")]
+    Posix,
+    Ustar,
+}
+
+/// A name, and the directory that the `-C` before it lead to.
+#[derive(Debug)]
+pub(super) struct Operand {
+    pub(super) directory: PathBuf,
+    pub(super) name: PathBuf,
+}
+
+impl Tar {
+    pub(super) fn read(args: Vec<OsString>) -> Result<Self, clap::Error> {
+        let matches = Self::command().try_get_matches_from(with_dashes(args))?;
+        let mut call = Self::from_arg_matches(&matches)?;
+        let invalid = |error| clap::Error::raw(clap::error::ErrorKind::InvalidValue, format!("{error}\n"));
+        call.read_operands(&matches).and_then(|()| call.read_patterns()).map_err(invalid)?;
+        Ok(call)
+    }
+
+    fn read_operands(&mut self, matches: &ArgMatches) -> io::Result<()> {
+        let mut words = Vec::new();
+        for (id, values) in
+            [("directory", &self.directory), ("files_from", &self.files_from), ("paths", &self.paths)]
+        {
+            let positions = matches.indices_of(id).into_iter().flatten();
+            words.extend(positions.zip(values).map(|(position, value)| (position, id, value)));
+        }
+        words.sort();
+        let mut directory = PathBuf::from(".");
+        for (_, id, value) in &words {
+            let names = match *id {
+                "directory" => {
+                    directory.push(value);
+                    continue;
+                }
+                "files_from" => self.names_in(value)?,
+                _ => vec![value.to_path_buf()],
+            };
+            self.operands
+                .extend(names.into_iter().map(|name| Operand { directory: directory.clone(), name }));
+        }
+        // A single -C behind all names is meant for them.
+        if self.directory.len() == 1 && words.last().is_some_and(|(_, id, _)| *id == "directory") {
+            self.operands.iter_mut().for_each(|operand| operand.directory.clone_from(&directory));
+        }
+        self.last_directory = directory;
+        if self.create && self.paths.is_empty() && self.files_from.is_empty() {
+            return Err(io::Error::other("name what to pack"));
+        }
+        Ok(())
+    }
+
+    fn names_in(&self, list: &Path) -> io::Result<Vec<PathBuf>> {
+        let mut names = Vec::new();
+        for name in crate::open_input(list)?.split(if self.null { 0 } else { b'\n' }) {
+            let name = name?;
+            if name.starts_with(b"-") && !self.null && !self.verbatim_files_from {
+                let problem = "options in a list of names are not supported; see --verbatim-files-from";
+                return Err(io::Error::other(format!("{}: {problem}", list.display())));
+            }
+            if !name.is_empty() {
+                names.push(OsString::from_vec(name).into());
+            }
+        }
+        Ok(names)
+    }
+
+    fn read_patterns(&mut self) -> io::Result<()> {
+        for file in &self.exclude_from {
+            self.exclude.extend(crate::read_lines(file)?);
+        }
+        if self.exclude_vcs {
+            self.exclude.extend(VERSION_CONTROL.split(' ').map(str::to_owned));
+        }
+        for expression in &self.transform {
+            let invalid =
+                |reason| io::Error::other(format!("--transform {}: {reason}", expression.display()));
+            self.transforms.extend(Transform::parse(expression.as_bytes()).map_err(invalid)?);
+        }
+        Ok(())
+    }
+
+    /// `None` for standard input or output.
+    pub(super) fn archive(&self) -> Option<&Path> {
+        self.file.as_deref().filter(|file| *file != Path::new("-"))
+    }
+
+    pub(super) fn codec(&self) -> Option<Codec> {
+        let mut options = [self.gzip, self.bzip2, self.xz, self.zstd].into_iter().zip(Codec::ALL);
+        let is_named = |codec: &Codec| self.archive().is_some_and(|file| codec.plain_name(file).is_some());
+        options
+            .find_map(|(is_chosen, codec)| is_chosen.then_some(codec))
+            .or(Codec::ALL.into_iter().find(is_named))
+    }
+
+    pub(super) fn excludes(&self, path: &Path) -> bool {
+        self.exclude.iter().any(|pattern| {
+            runs(path).any(|run| glob::matches(pattern.trim_end_matches('/'), &run.to_string_lossy()))
+        })
+    }
+
+    /// Whether an operand names this member, or a directory that it is in.
+    pub(super) fn selects(&self, operand: &Path, member: &Path) -> bool {
+        let pattern = operand.to_string_lossy();
+        let fits = |part: &Path| {
+            part.strip_prefix(".").unwrap_or(part) == operand.strip_prefix(".").unwrap_or(operand)
+                || self.wildcards && glob::matches(pattern.trim_end_matches('/'), &part.to_string_lossy())
+        };
+        if self.no_anchored {
+            runs(member).any(|run| fits(&run))
+        } else if self.no_recursion {
+            fits(member)
+        } else {
+            member.ancestors().any(fits)
+        }
+    }
+
+    pub(super) fn renamed(&self, name: &[u8], subject: Subject) -> io::Result<Vec<u8>> {
+        self.transforms.iter().try_fold(name.to_vec(), |name, transform| transform.apply(name, subject))
+    }
+
+    /// Prints a warning, unless `--warning` has turned its keyword off.
+    pub(super) fn warn(&self, keyword: &str, name: &Path, message: &str) {
+        let is_about_it = |word: &&String| [keyword, "all", "none"].contains(&word.trim_start_matches("no-"));
+        if self.warning.iter().rfind(is_about_it).is_none_or(|word| !word.starts_with("no")) {
+            eprintln!("tar: {}: {message}", name.display());
+        }
+    }
+}
+
+pub(super) fn as_path(name: &[u8]) -> &Path {
+    Path::new(OsStr::from_bytes(name))
+}
+
+/// Every run of whole components.
+fn runs(path: &Path) -> impl Iterator<Item = PathBuf> {
+    path.ancestors()
+        .flat_map(|start| (0..start.iter().count()).map(move |first| start.iter().skip(first).collect()))
+}
+
+/// The old form, `tar xfz FILE`: the values follow in the order of their letters.
+fn with_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
+    let first = args.get(1).and_then(|word| word.to_str()).filter(|word| !word.starts_with('-'));
+    let Some(letters) = first.map(str::to_owned) else { return args };
+    let mut rest = args.split_off(2).into_iter();
+    args.pop();
+    for letter in letters.chars() {
+        args.push(format!("-{letter}").into());
+        args.extend("fCHITX".contains(letter).then(|| rest.next()).flatten());
+    }
+    args.extend(rest);
+    args
+}
+
+fn seconds(text: &str) -> Result<i64, jiff::Error> {
+    if let Some(seconds) = text.strip_prefix('@').and_then(|number| number.parse().ok()) {
+        return Ok(seconds);
+    }
+    if let Ok(time) = text.parse::<jiff::Timestamp>() {
+        return Ok(time.as_second());
+    }
+    let zone = if text.contains("UTC") { jiff::tz::TimeZone::UTC } else { jiff::tz::TimeZone::system() };
+    let time: jiff::civil::DateTime = text.replace("UTC", "").trim().parse()?;
+    Ok(time.to_zoned(zone)?.timestamp().as_second())
+}

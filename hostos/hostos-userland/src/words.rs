@@ -1,0 +1,57 @@
+//! Prepares a command line for clap where that reads it differently from `getopt`.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
+
+/// Makes each short option and each value a word of its own, because clap drops the `=` of `-e=x`. Digits among the
+/// options, as in `-5`, become the value of `number_option`.
+pub(crate) fn separate(
+    command: &clap::Command,
+    args: Vec<OsString>,
+    number_option: Option<&str>,
+) -> Vec<OsString> {
+    let with_value =
+        || command.get_arguments().filter(|it| it.get_action().takes_values() && !it.is_require_equals_set());
+    let mut args = args.into_iter();
+    let mut words: Vec<OsString> = args.next().into_iter().collect();
+    while let Some(word) = args.next() {
+        let mut letters = match word.as_bytes() {
+            [b'-', b'-', name @ ..] => {
+                let has_value = with_value().any(|option| option.get_long().map(str::as_bytes) == Some(name));
+                words.push(word.clone());
+                words.extend(args.by_ref().take(if name.is_empty() { usize::MAX } else { has_value.into() }));
+                continue;
+            }
+            [b'-', letters @ ..] if !letters.is_empty() => letters,
+            _ => {
+                words.push(word);
+                continue;
+            }
+        };
+        while let [letter, rest @ ..] = letters {
+            if let Some(option) = number_option.filter(|_| letter.is_ascii_digit()) {
+                let (digits, rest) =
+                    letters.split_at(letters.iter().take_while(|it| it.is_ascii_digit()).count());
+                words.push(format!("{option}={}", digits.escape_ascii()).into());
+                letters = rest;
+                continue;
+            }
+            // A dash among the letters must stay an error, and not become `--`.
+            words.push(if *letter == b'-' {
+                word.clone()
+            } else {
+                OsStr::from_bytes(&[b'-', *letter]).into()
+            });
+            if with_value().any(|option| option.get_short() == Some(char::from(*letter))) {
+                words.extend(if rest.is_empty() {
+                    args.next()
+                } else {
+                    Some(OsStr::from_bytes(rest).into())
+                });
+                break;
+            }
+            letters = rest;
+        }
+    }
+    words
+}
