@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::TryStreamExt as _;
 use http_body_util::{BodyExt as _, Empty, StreamBody};
 use hyper::body::{Frame, Incoming};
-use hyper::header::{CONTENT_LENGTH, HOST, HeaderName, HeaderValue};
+use hyper::header::{CONTENT_LENGTH, HOST, HeaderName, HeaderValue, PROXY_AUTHORIZATION};
 use hyper::{Method, Response};
 use net_transport::body::{Body as Sent, full};
 use net_transport::client::Connection;
@@ -16,8 +16,9 @@ use tokio_util::io::ReaderStream;
 use url::Url;
 
 use crate::connect::connect;
-use crate::error::CurlError;
+use crate::error::{CurlError, TransferError};
 use crate::options::Options;
+use crate::proxy::{Mode, Proxy};
 use crate::request::{Body, Request};
 use crate::write_out::Stats;
 
@@ -28,12 +29,17 @@ pub(crate) async fn send_request(
     url: &Url,
     request: &Request,
     stats: &mut Stats,
-) -> Result<Response<Incoming>, CurlError> {
-    let message = message(url, request).await?;
+) -> Result<Response<Incoming>, TransferError> {
+    let proxy = if options.connection.unix_socket.is_some() {
+        None
+    } else {
+        options.connection.proxy.for_url(url)?
+    };
+    let message = message(url, request, proxy.as_ref().filter(|proxy| proxy.mode == Mode::Forward)).await?;
     if options.output.verbose {
         show_request(&message);
     }
-    let stream = connect(&options.connection, url, config, stats).await?;
+    let stream = connect(&options.connection, url, proxy.as_ref(), config, stats).await?;
     let mut connection = Connection::open_title_case(stream).await.map_err(|error| failed(&error))?;
     let response = within(options.connection.read_timeout, connection.send(message))
         .await?
@@ -52,11 +58,17 @@ pub(crate) async fn within<T>(
     tokio::time::timeout(limit, reply).await.map_err(late)
 }
 
-async fn message(url: &Url, request: &Request) -> Result<hyper::Request<Sent>, CurlError> {
+/// `proxy` is one that gets the request itself.
+async fn message(
+    url: &Url,
+    request: &Request,
+    proxy: Option<&Proxy>,
+) -> Result<hyper::Request<Sent>, CurlError> {
     let target = match url.query() {
         Some(query) => format!("{}?{query}", url.path()),
         None => url.path().to_owned(),
     };
+    let target = if proxy.is_some() { url.origin().ascii_serialization() + &target } else { target };
     let method = Method::from_bytes(request.method.as_bytes()).map_err(|_| CurlError::Url)?;
     let mut message = hyper::Request::builder()
         .method(method)
@@ -70,6 +82,9 @@ async fn message(url: &Url, request: &Request) -> Result<hyper::Request<Sent>, C
     };
     if !request.has("host") && !request.without.iter().any(|name| name.eq_ignore_ascii_case("host")) {
         headers.insert(HOST, HeaderValue::from_str(&host).map_err(|_| CurlError::Url)?);
+    }
+    if let Some(value) = proxy.and_then(Proxy::authorization) {
+        headers.insert(PROXY_AUTHORIZATION, HeaderValue::from_str(&value).map_err(|_| CurlError::Url)?);
     }
     for (name, value) in &request.headers {
         let bad = || CurlError::Send(format!("`{name}: {value}` cannot be a header"));
@@ -102,7 +117,7 @@ async fn file(path: &Path) -> Result<(u64, Sent), CurlError> {
 fn show_request(message: &hyper::Request<Sent>) {
     eprintln!("> {} {} HTTP/1.1", message.method(), message.uri());
     for (name, value) in message.headers() {
-        let secret = name == "authorization" || name == "cookie";
+        let secret = name.as_str().ends_with("authorization") || name == "cookie";
         let value = if secret { "(not shown)".into() } else { String::from_utf8_lossy(value.as_bytes()) };
         eprintln!("> {}: {value}", title(name.as_str()));
     }

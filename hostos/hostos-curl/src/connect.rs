@@ -12,8 +12,9 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use url::Url;
 
-use crate::error::CurlError;
+use crate::error::{CurlError, TransferError};
 use crate::options::ConnectionOptions;
+use crate::proxy::{Mode, Proxy};
 use crate::tls;
 use crate::write_out::Stats;
 
@@ -24,15 +25,19 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(300);
 pub(crate) async fn connect(
     options: &ConnectionOptions,
     url: &Url,
+    proxy: Option<&Proxy>,
     config: &Arc<ClientConfig>,
     stats: &mut Stats,
-) -> Result<Stream, CurlError> {
+) -> Result<Stream, TransferError> {
     let start = Instant::now();
     let limit = options.connect_timeout.filter(|limit| !limit.is_zero()).unwrap_or(CONNECT_LIMIT);
     let host = url.host_str().ok_or(CurlError::Url)?.to_owned();
     let port = url.port_or_known_default().ok_or(CurlError::Url)?;
     let attempt = async {
-        let stream = open(options, &host, port, start + limit, stats).await?;
+        let stream = match proxy {
+            Some(proxy) => through(proxy, options, &host, port, start + limit, stats).await?,
+            None => open(options, &host, port, start + limit, stats).await?,
+        };
         stats.connected = Some(stats.start.elapsed());
         if url.scheme() != "https" {
             return Ok(stream);
@@ -46,8 +51,34 @@ pub(crate) async fn connect(
         Err(_) => Err(CurlError::Timeout(format!(
             "Failed to connect to {host} port {port} after {} ms: Timeout was reached",
             start.elapsed().as_millis()
-        ))),
+        ))
+        .into()),
     }
+}
+
+async fn through(
+    proxy: &Proxy,
+    options: &ConnectionOptions,
+    host: &str,
+    port: u16,
+    deadline: Instant,
+    stats: &mut Stats,
+) -> Result<Stream, TransferError> {
+    let mut stream =
+        open(options, &proxy.host, proxy.port, deadline, stats).await.map_err(|error| match error {
+            CurlError::Resolve(name) => TransferError::ProxyName(name),
+            other => other.into(),
+        })?;
+    if proxy.has_tls {
+        stream = secure(stream, &proxy.host, tls::for_proxy()).await?;
+    }
+    let address = match proxy.mode {
+        Mode::Socks { resolves_names: false } => {
+            addresses(options, host, port, deadline).await?.first().map(IpAddr::to_string)
+        }
+        _ => None,
+    };
+    proxy.tunnel(stream, address.as_deref().unwrap_or(host), port).await
 }
 
 async fn open(

@@ -108,3 +108,36 @@ impl CurlError {
         }
     }
 }
+
+/// A [`CurlError`], or a failure of a proxy or of resuming, for which that public type has no variant.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TransferError {
+    #[error(transparent)]
+    Curl(#[from] CurlError),
+    /// Without its text, which may hold a password.
+    #[error("Unsupported proxy syntax; write SCHEME://[USER:PASSWORD@]HOST:PORT")]
+    ProxySyntax,
+    #[error("Unsupported proxy scheme '{0}'; use http, https, socks5 or socks5h")]
+    ProxyScheme(String),
+    #[error("Could not resolve proxy: {0}")]
+    ProxyName(String),
+    #[error("CONNECT tunnel failed, response {0}")]
+    Tunnel(u16),
+    #[error("SOCKS5 proxy: {0}")]
+    Socks(io::Error),
+    #[error("HTTP server doesn't seem to support byte ranges. Cannot resume.")]
+    Range,
+}
+
+impl TransferError {
+    pub(crate) fn code(&self) -> u8 {
+        match self {
+            Self::Curl(error) => error.code(),
+            Self::ProxySyntax | Self::ProxyName(_) => 5,
+            Self::ProxyScheme(_) => 7,
+            Self::Range => 33,
+            Self::Tunnel(_) => 56,
+            Self::Socks(_) => 97,
+        }
+    }
+}

@@ -1,7 +1,7 @@
 //! The part of curl that units and people use: http and https, on TCP or a unix socket, with curl's
 //! flags, messages and exit codes. `wget` is a second command line for the same transfers.
 //!
-//! It speaks HTTP/1.1 only, knows no proxy and no cookie jar, and writes no progress meter. A flag
+//! It speaks HTTP/1.1 only, has no cookie jar, and writes no progress meter. A flag
 //! that it does not know is refused, as curl does with one of its own.
 
 mod client;
@@ -10,6 +10,7 @@ mod error;
 mod form;
 mod options;
 mod output;
+mod proxy;
 mod request;
 mod retry;
 mod tls;

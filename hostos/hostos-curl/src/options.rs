@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{ArgAction, ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser};
 
 use crate::form::Field;
+use crate::proxy::ProxyOptions;
 
 /// Transfer what a URL names, over http or https
 #[derive(Debug, Parser)]
@@ -107,6 +108,12 @@ pub(crate) struct RequestOptions {
     /// The token that lets us in
     #[arg(long, value_name = "TOKEN")]
     pub(crate) oauth2_bearer: Option<String>,
+    /// Request only these bytes, such as 0-499
+    #[arg(short = 'r', long, allow_hyphen_values = true)]
+    pub(crate) range: Option<String>,
+    /// Take brackets and braces in a URL as they are, which is always done
+    #[arg(short = 'g', long)]
+    globoff: bool,
     /// Follow redirects
     #[arg(short = 'L', long)]
     pub(crate) location: bool,
@@ -135,9 +142,14 @@ pub(crate) struct ConnectionOptions {
     /// Be done within this time
     #[arg(short = 'm', long, value_name = "SECONDS", value_parser = seconds)]
     pub(crate) max_time: Option<Duration>,
-    /// How long the server may be silent; only `wget` sets it.
-    #[arg(skip)]
+    /// Give up when the transfer is too slow for so long
+    #[arg(short = 'y', long = "speed-time", value_name = "SECONDS", value_parser = seconds)]
     pub(crate) read_timeout: Option<Duration>,
+    /// Too slow is fewer bytes a second than this
+    #[arg(short = 'Y', long, value_name = "BYTES")]
+    pub(crate) speed_limit: Option<u32>,
+    #[command(flatten)]
+    pub(crate) proxy: ProxyOptions,
     /// Connect to this socket, whatever the URL says
     #[arg(long, value_name = "PATH")]
     pub(crate) unix_socket: Option<PathBuf>,
@@ -182,6 +194,9 @@ pub(crate) struct OutputOptions {
     /// Write files into this directory
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) output_dir: Option<PathBuf>,
+    /// Resume at this offset; - means behind what the file holds
+    #[arg(short = 'C', long, value_name = "OFFSET", value_parser = resume, conflicts_with_all = ["range", "upload_file"])]
+    pub(crate) continue_at: Option<Resume>,
     /// Make missing directories
     #[arg(long)]
     pub(crate) create_dirs: bool,
@@ -222,6 +237,19 @@ pub(crate) struct OutputOptions {
     disable: bool,
 }
 
+/// Where a download continues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Resume {
+    At(u64),
+    AtEnd,
+    /// As `wget -c`, which starts again if the server sends the whole file.
+    AtEndIfPossible,
+}
+
+fn resume(text: &str) -> Result<Resume, std::num::ParseIntError> {
+    if text == "-" { Ok(Resume::AtEnd) } else { text.parse().map(Resume::At) }
+}
+
 /// A piece of what is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Data {
@@ -244,6 +272,9 @@ impl Options {
         let matches = Self::command().try_get_matches_from(args)?;
         let mut options = Self::from_arg_matches(&matches)?;
         options.data = data(&matches);
+        let connection = &mut options.connection;
+        let usual = connection.speed_limit.filter(|limit| *limit > 0).map(|_| Duration::from_secs(30));
+        connection.read_timeout = connection.read_timeout.or(usual).filter(|limit| !limit.is_zero());
         let indices =
             ["form", "form_string"].into_iter().flat_map(|id| matches.indices_of(id).into_iter().flatten());
         let mut fields: Vec<_> =

@@ -7,12 +7,16 @@ use std::path::{Path, PathBuf};
 use url::Url;
 
 use crate::error::CurlError;
-use crate::options::OutputOptions;
+use crate::options::{OutputOptions, Resume};
 
 /// Where the body of one URL goes.
 pub(crate) struct Output {
     path: Option<PathBuf>,
     create_dirs: bool,
+    /// Where in the body this try begins.
+    pub(crate) offset: u64,
+    /// How much of the file is kept then.
+    kept: u64,
     open: Option<Box<dyn Write>>,
 }
 
@@ -29,7 +33,13 @@ impl Output {
             Some(dir) => dir.join(path),
             None => path,
         });
-        Ok(Self { path, create_dirs: options.create_dirs, open: None })
+        let kept = path.as_ref().and_then(|path| path.metadata().ok()).map_or(0, |file| file.len());
+        let offset = match options.continue_at {
+            None => 0,
+            Some(Resume::At(offset)) => offset,
+            Some(Resume::AtEnd | Resume::AtEndIfPossible) => kept,
+        };
+        Ok(Self { path, create_dirs: options.create_dirs, offset, kept, open: None })
     }
 
     /// Such as `%{filename_effective}` shows.
@@ -78,7 +88,12 @@ impl Output {
         {
             fs::create_dir_all(parent)?;
         }
-        Ok(Box::new(File::create(path)?))
+        if self.offset == 0 || self.kept == 0 {
+            return Ok(Box::new(File::create(path)?));
+        }
+        let file = File::options().append(true).open(path)?;
+        file.set_len(self.kept)?;
+        Ok(Box::new(file))
     }
 }
 

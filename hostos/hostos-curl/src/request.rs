@@ -102,6 +102,9 @@ impl Request {
                 self.set(name, value);
             }
         }
+        if let Some(range) = &wanted.range {
+            self.set("Range", &format!("bytes={range}"));
+        }
         if let Some(token) = &wanted.oauth2_bearer {
             self.set("Authorization", &format!("Bearer {token}"));
         }
@@ -140,7 +143,7 @@ impl Request {
         }
     }
 
-    fn set(&mut self, name: &str, value: &str) {
+    pub(crate) fn set(&mut self, name: &str, value: &str) {
         self.headers.retain(|(other, _)| !other.eq_ignore_ascii_case(name));
         self.headers.push((name.to_owned(), value.to_owned()));
     }
@@ -178,7 +181,7 @@ fn is_default(name: &str) -> bool {
         .any(|default| name.eq_ignore_ascii_case(default))
 }
 
-fn user_of(url: &mut Url) -> Option<String> {
+pub(crate) fn user_of(url: &mut Url) -> Option<String> {
     if url.username().is_empty() {
         return None;
     }

@@ -4,6 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use crate::error::CurlError;
+use crate::error::TransferError::{self, Curl};
 use crate::options::Options;
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -26,7 +27,7 @@ impl Retry {
     pub(crate) fn next(
         &mut self,
         options: &Options,
-        outcome: &Result<(), CurlError>,
+        outcome: &Result<(), TransferError>,
         status: u16,
         after: Option<Duration>,
     ) -> Option<Duration> {
@@ -41,8 +42,8 @@ impl Retry {
         }
         if options.shows_errors() {
             let what = match outcome {
-                Err(CurlError::Timeout(_)) => "timeout".to_owned(),
-                Ok(()) | Err(CurlError::Status(_)) => "HTTP error".to_owned(),
+                Err(Curl(CurlError::Timeout(_))) => "timeout".to_owned(),
+                Ok(()) | Err(Curl(CurlError::Status(_))) => "HTTP error".to_owned(),
                 Err(error) => error.to_string(),
             };
             eprintln!(
@@ -57,14 +58,14 @@ impl Retry {
     }
 }
 
-fn is_passing(options: &Options, outcome: &Result<(), CurlError>, status: u16) -> bool {
+fn is_passing(options: &Options, outcome: &Result<(), TransferError>, status: u16) -> bool {
     match outcome {
-        Ok(()) | Err(CurlError::Status(_)) => {
+        Ok(()) | Err(Curl(CurlError::Status(_))) => {
             matches!(status, 408 | 429 | 500 | 502 | 503 | 504)
-                || options.retry_all_errors && matches!(outcome, Err(CurlError::Status(_)))
+                || options.retry_all_errors && matches!(outcome, Err(Curl(CurlError::Status(_))))
         }
-        Err(CurlError::Timeout(_) | CurlError::Resolve(_)) => true,
-        Err(CurlError::Connect { source, .. }) if source.kind() == io::ErrorKind::ConnectionRefused => {
+        Err(Curl(CurlError::Timeout(_) | CurlError::Resolve(_))) => true,
+        Err(Curl(CurlError::Connect { source, .. })) if source.kind() == io::ErrorKind::ConnectionRefused => {
             options.retry_connrefused || options.retry_all_errors
         }
         Err(_) => options.retry_all_errors,

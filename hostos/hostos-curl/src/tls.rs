@@ -34,6 +34,11 @@ pub(crate) fn config(options: &ConnectionOptions) -> Result<Arc<ClientConfig>, C
     Ok(Arc::new(config))
 }
 
+/// The options for the server, such as `--insecure`, do not apply to a proxy.
+pub(crate) fn for_proxy() -> Arc<ClientConfig> {
+    Arc::new(net_tls::client(ServerCheck::Roots(hostos_trust::roots().into())).with_no_client_auth())
+}
+
 fn roots(options: &ConnectionOptions) -> Result<RootCertStore, CurlError> {
     let from_environment = || {
         let names = ["CURL_CA_BUNDLE", "SSL_CERT_FILE"];

@@ -2,19 +2,19 @@
 
 use std::io::Write as _;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use http_body_util::BodyExt as _;
 use hyper::Response;
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, LOCATION, RETRY_AFTER};
+use hyper::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, LOCATION, RETRY_AFTER};
 use rustls::ClientConfig;
 use tokio::time::{sleep, timeout};
 use url::Url;
 
 use crate::client::{failed, send_request, title, within};
-use crate::error::CurlError;
-use crate::options::{Options, allows};
+use crate::error::{CurlError, TransferError};
+use crate::options::{ConnectionOptions, Options, Resume, allows};
 use crate::output::Output;
 use crate::request::Request;
 use crate::retry::Retry;
@@ -46,10 +46,21 @@ pub(crate) async fn one(
     index: usize,
     url: &str,
     stats: &mut Stats,
-) -> Result<(), CurlError> {
+) -> Result<(), TransferError> {
     let mut url = parse(url)?;
-    let request = Request::new(options, &mut url)?;
+    let mut request = Request::new(options, &mut url)?;
     let mut output = Output::new(&options.output, index, &url)?;
+    if output.offset > 0 {
+        request.set("Range", &format!("bytes={}-", output.offset));
+    }
+    if let Some(file) = options
+        .output
+        .dump_header
+        .as_ref()
+        .filter(|file| index == 0 && file.is_file() && !file.starts_with("/dev"))
+    {
+        std::fs::write(file, "").map_err(CurlError::Write)?;
+    }
     stats.file = output.name();
     let config = tls::config(&options.connection)?;
     let mut retry = Retry::new(options);
@@ -64,11 +75,12 @@ pub(crate) async fn one(
                     "Operation timed out after {} milliseconds with {} bytes received",
                     limit.as_millis(),
                     stats.received
-                ))),
+                ))
+                .into()),
             },
         };
         match retry.next(options, &outcome, stats.status, after) {
-            None => return outcome.and_then(|()| output.finish()),
+            None => return outcome.and_then(|()| Ok(output.finish()?)),
             Some(pause) => {
                 sleep(pause).await;
                 output.restart();
@@ -98,12 +110,12 @@ async fn follow(
     output: &mut Output,
     stats: &mut Stats,
     after: &mut Option<Duration>,
-) -> Result<(), CurlError> {
+) -> Result<(), TransferError> {
     stats.redirects = 0;
     loop {
         let for_redirects = options.request.proto_redir.as_deref().filter(|_| stats.redirects > 0);
         if !allows(options.request.proto.as_deref(), url.scheme()) || !allows(for_redirects, url.scheme()) {
-            return Err(CurlError::Protocol(url.scheme().to_owned()));
+            return Err(CurlError::Protocol(url.scheme().to_owned()).into());
         }
         stats.url = url.to_string();
         stats.method.clone_from(&request.method);
@@ -114,31 +126,53 @@ async fn follow(
         let next = redirect(&response, &url);
         stats.redirect_url = next.as_ref().map(Url::to_string).unwrap_or_default();
         let follows = options.request.location && next.is_some();
-        let fails = status >= 400 && options.output.fail;
+        let is_complete = output.offset > 0 && status == 416;
+        let fails = status >= 400 && options.output.fail && !is_complete;
         heads(options, &response, output, fails)?;
         if let Some(next) = next.filter(|_| follows) {
             stats.redirects += 1;
             let most = options.request.max_redirs;
             if u32::try_from(most).is_ok_and(|most| stats.redirects > most) {
-                return Err(CurlError::Redirects(most.unsigned_abs()));
+                return Err(CurlError::Redirects(most.unsigned_abs()).into());
             }
             if !matches!(next.scheme(), "http" | "https") {
-                return Err(CurlError::Protocol(next.scheme().to_owned()));
+                return Err(CurlError::Protocol(next.scheme().to_owned()).into());
             }
             request.redirect(status, next.origin() != url.origin());
             url = next;
             continue;
         }
         if fails {
-            return Err(CurlError::Status(status));
+            return Err(CurlError::Status(status).into());
         }
-        body(response, output, stats, options.connection.read_timeout).await?;
+        if is_complete {
+            return Ok(());
+        }
+        if output.offset > 0 && range_start(&response) != Some(output.offset) {
+            if status == 200 && length(&response) == Some(output.offset) {
+                return Ok(());
+            }
+            if status != 200 || options.output.continue_at != Some(Resume::AtEndIfPossible) {
+                return Err(TransferError::Range);
+            }
+            output.offset = 0;
+        }
+        body(response, output, stats, &options.connection).await?;
         if status >= 400 && options.output.fail_with_body {
             output.finish()?;
-            return Err(CurlError::Status(status));
+            return Err(CurlError::Status(status).into());
         }
         return Ok(());
     }
+}
+
+fn range_start(response: &Response<Incoming>) -> Option<u64> {
+    let range = response.headers().get(CONTENT_RANGE)?.to_str().ok()?;
+    range.strip_prefix("bytes ")?.split_once('-')?.0.parse().ok()
+}
+
+fn length(response: &Response<Incoming>) -> Option<u64> {
+    response.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
 fn note(response: &Response<Incoming>, stats: &mut Stats) {
@@ -218,12 +252,12 @@ async fn body(
     response: Response<Incoming>,
     output: &mut Output,
     stats: &mut Stats,
-    limit: Option<Duration>,
+    options: &ConnectionOptions,
 ) -> Result<(), CurlError> {
-    let length = response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok());
-    let length: Option<u64> = length.and_then(|length| length.parse().ok());
+    let length = length(&response);
+    let mut measured = (Instant::now(), stats.received);
     let mut body = response.into_body();
-    while let Some(frame) = within(limit, body.frame()).await? {
+    while let Some(frame) = within(options.read_timeout, body.frame()).await? {
         let frame = frame.map_err(|error| match length {
             Some(length) if broke_off(&error) => {
                 CurlError::Partial(format!("{} bytes of ", length.saturating_sub(stats.received)))
@@ -234,6 +268,17 @@ async fn body(
         if let Some(data) = frame.data_ref() {
             stats.received += data.len() as u64;
             output.write(data)?;
+        }
+        let (since, received) = measured;
+        if let Some((period, least)) = options.read_timeout.zip(options.speed_limit)
+            && since.elapsed() >= period
+        {
+            if ((stats.received - received) as f64) < since.elapsed().as_secs_f64() * f64::from(least) {
+                return Err(CurlError::Timeout(format!(
+                    "Operation too slow. Less than {least} bytes/sec transferred"
+                )));
+            }
+            measured = (Instant::now(), stats.received);
         }
     }
     output.flush()

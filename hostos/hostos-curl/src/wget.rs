@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use crate::error::CurlError;
-use crate::options::{Options, seconds};
+use crate::error::{CurlError, TransferError};
+use crate::options::{Options, Resume, seconds};
 use crate::transfer;
 use crate::write_out::Stats;
+
+const PROXY_VARIABLES: [&str; 3] = ["http_proxy", "https_proxy", "no_proxy"];
 
 /// Download files over http or https
 #[derive(Debug, Parser)]
@@ -26,8 +28,11 @@ pub(crate) struct Wget {
     #[arg(long)]
     no_clobber: bool,
     /// Replace a file that exists, by downloading all of it again
-    #[arg(short = 'c', long = "continue", visible_short_alias = 'N', visible_alias = "timestamping")]
+    #[arg(short = 'N', long = "timestamping")]
     replace: bool,
+    /// Continue behind what the file holds
+    #[arg(short = 'c', long = "continue")]
+    resume: bool,
     /// Only check that the URL exists
     #[arg(long)]
     spider: bool,
@@ -109,9 +114,21 @@ pub(crate) struct Wget {
     /// Use IPv6 only
     #[arg(short = '6', long)]
     inet6_only: bool,
-    /// Use no proxy, as always
+    /// Ignore http_proxy and https_proxy
     #[arg(long)]
     no_proxy: bool,
+    /// Set http_proxy, https_proxy, no_proxy or use_proxy
+    #[arg(short, long, value_name = "NAME=VALUE", value_parser = setting)]
+    execute: Vec<(String, String)>,
+    /// Log in to the proxy
+    #[arg(long, value_name = "USER")]
+    proxy_user: Option<String>,
+    /// That user's password
+    #[arg(long, value_name = "PASSWORD", requires = "proxy_user")]
+    proxy_password: Option<String>,
+    /// Send the login without being asked for it, which is always done
+    #[arg(long)]
+    auth_no_challenge: bool,
     /// What to download; http:// is assumed
     #[arg(required = true, value_name = "URL")]
     urls: Vec<String>,
@@ -144,7 +161,7 @@ impl Wget {
         codes.into_iter().min().unwrap_or(0)
     }
 
-    async fn one(&self, url: &str) -> Result<(), CurlError> {
+    async fn one(&self, url: &str) -> Result<(), TransferError> {
         let target = if self.spider { "/dev/null".into() } else { self.target(url)? };
         if self.no_clobber && target.is_file() {
             self.report(&format!("File '{}' already there; not retrieving.", target.display()));
@@ -181,7 +198,8 @@ impl Wget {
         let name = name.replace('/', "%2F").replace(char::is_control, "_");
         let directory = self.directory_prefix.clone().unwrap_or_default();
         let (mut path, mut copies) = (directory.join(&name), 0);
-        while path.exists() && !self.replace && !self.no_clobber {
+        let is_reused = self.replace || self.resume || self.no_clobber;
+        while path.exists() && !is_reused {
             copies += 1;
             path = directory.join(format!("{name}.{copies}"));
         }
@@ -211,7 +229,11 @@ impl Wget {
         options.output.files = vec![target.to_owned()];
         options.output.create_dirs = self.output_document.is_none();
         options.output.shows_response = self.server_response;
+        options.output.continue_at = (self.resume && !self.replace).then_some(Resume::AtEndIfPossible);
         let connection = &mut options.connection;
+        connection.proxy.variables = Some(self.proxy_variables());
+        let password = self.proxy_password.as_deref().unwrap_or_default();
+        connection.proxy.proxy_user = self.proxy_user.as_ref().map(|user| format!("{user}:{password}"));
         connection.connect_timeout = self.connect_timeout.or(Some(self.timeout));
         connection.read_timeout = self.read_timeout.or(Some(self.timeout)).filter(|limit| !limit.is_zero());
         (connection.ipv4, connection.ipv6) = (self.inet4_only, self.inet6_only);
@@ -223,7 +245,18 @@ impl Wget {
         options
     }
 
-    fn is_transient(&self, error: &CurlError) -> bool {
+    fn proxy_variables(&self) -> Vec<(String, String)> {
+        let switch = self.execute.iter().rfind(|(name, _)| name == "use_proxy");
+        if self.no_proxy || switch.is_some_and(|(_, value)| ["off", "no", "0"].contains(&value.as_str())) {
+            return Vec::new();
+        }
+        let inherited =
+            PROXY_VARIABLES.into_iter().filter_map(|name| Some((name.into(), std::env::var(name).ok()?)));
+        inherited.chain(self.execute.clone()).collect()
+    }
+
+    fn is_transient(&self, error: &TransferError) -> bool {
+        let TransferError::Curl(error) = error else { return false };
         match error {
             CurlError::Connect { source, .. } => {
                 self.retry_connrefused && source.kind() == ErrorKind::ConnectionRefused
@@ -246,7 +279,15 @@ fn is_stream(target: &Path) -> bool {
         || target == Path::new("/dev/stdout")
 }
 
-fn exit_code(error: &CurlError) -> u8 {
+fn setting(text: &str) -> Result<(String, String), &'static str> {
+    let pair =
+        text.split_once('=').map(|(name, value)| (name.trim().replace('-', "_"), value.trim().to_owned()));
+    let known = pair.filter(|(name, _)| name == "use_proxy" || PROXY_VARIABLES.contains(&name.as_str()));
+    known.ok_or("only http_proxy, https_proxy, no_proxy and use_proxy can be set")
+}
+
+fn exit_code(error: &TransferError) -> u8 {
+    let TransferError::Curl(error) = error else { return 4 };
     match error {
         CurlError::Protocol(_) | CurlError::Url => 1,
         CurlError::Write(_) | CurlError::Read { .. } => 3,

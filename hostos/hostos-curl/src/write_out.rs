@@ -5,7 +5,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use crate::error::CurlError;
+use crate::error::TransferError;
 
 /// What is known of a transfer.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ impl Stats {
         }
     }
 
-    pub(crate) fn end(&mut self, outcome: &Result<(), CurlError>) {
+    pub(crate) fn end(&mut self, outcome: &Result<(), TransferError>) {
         self.total = self.start.elapsed();
         if let Err(error) = outcome {
             self.code = error.code();

@@ -6,7 +6,8 @@ use std::process::{Command, Stdio};
 use crate::server::Server;
 
 /// Words of a call (`$P` is the server's port, `$T` its TLS port, `$C` a closed one, `$Q` a silent one, `$D` the
-/// server's directory, `$O` a directory of the call's own), the exit code, and the standard output.
+/// server's directory, `$O` a directory of the call's own), the exit code, and the standard output. `$X` is
+/// a proxy's port. In front, `NAME_proxy=VALUE` sets a variable, and `<TEXT` is what the file `out` holds.
 const CALLS: &[(&str, u8, &str)] = &[
     ("-s http://127.0.0.1:$P/hello", 0, "hello\n"),
     ("-s 127.0.0.1:$P/hello", 0, "hello\n"),
@@ -81,6 +82,24 @@ const CALLS: &[(&str, u8, &str)] = &[
     ("-s -F a=1 -H Content-Type:multipart/form-data http://127.0.0.1:$P/x", 0, "/x\n"),
     ("-s -F a=@$D/none http://127.0.0.1:$P/x", 26, ""),
     ("-s -F a=1 -d b http://127.0.0.1:$P/x", 2, ""),
+    ("http_proxy=u:p%40@127.0.0.1:$P -s http://a.test/x?y", 0, "http://a.test/x?y\n"),
+    ("HTTP_PROXY=127.0.0.1:$C -s 127.0.0.1:$P/x", 0, "/x\n"),
+    ("ALL_PROXY=127.0.0.1:$C -s 127.0.0.1:$P/x", 7, ""),
+    ("http_proxy=127.0.0.1:$C NO_PROXY=a.test,127.0.0.0/8 -s 127.0.0.1:$P/x", 0, "/x\n"),
+    ("-s -x 127.0.0.1:$C --noproxy .test --resolve a.test:$P:127.0.0.1 a.test:$P/x", 0, "/x\n"),
+    ("-s -x 127.0.0.1:$P --noproxy a.test ba.test/x", 0, "http://ba.test/x\n"),
+    ("http_proxy=127.0.0.1:$C -s --unix-socket $D/socket http://localhost/x", 0, "/x\n"),
+    ("HTTPS_PROXY=http://u:p@127.0.0.1:$X -s --cacert $D/ca.pem https://localhost:$T/x", 0, "/x\n"),
+    ("-sk -x 127.0.0.1:$X https://localhost:$T/x", 56, ""),
+    ("-s -x https://localhost:$T -k a.test/x", 60, ""),
+    ("-s -x socks5h://127.0.0.1:$X -U u:p a.test:$P/x", 0, "/x\n"),
+    ("-s --socks5-hostname 127.0.0.1:$X -U u:no a.test:$P/x", 97, ""),
+    ("<abc -sf -C - -o out 127.0.0.1:$P/ranges", 0, ""),
+    ("<abcdef -s -C - -o out 127.0.0.1:$P/ranges", 0, ""),
+    ("<abc -s -C - -o out 127.0.0.1:$P/hello", 33, ""),
+    ("-s -C - -o out 127.0.0.1:$P/hello", 0, ""),
+    ("-s -r 3- 127.0.0.1:$P/ranges", 0, "def"),
+    ("<old -s -D out 127.0.0.1:$P/x", 0, "/x\n"),
 ];
 
 /// The same for `wget`, with the names of the files that it leaves. These are the results of GNU Wget 1.21.
@@ -103,6 +122,9 @@ const WGET_CALLS: &[(&str, u8, &str, &str)] = &[
         "hello\n",
         "",
     ),
+    ("http_proxy=http://127.0.0.1:$P -qO- a.test/x", 0, "http://a.test/x\n", ""),
+    ("http_proxy=http://127.0.0.1:$C -qO- --no-proxy 127.0.0.1:$P/x", 0, "/x\n", ""),
+    ("-qO- -e https_proxy=http://u:p@127.0.0.1:$X --no-check-certificate https://a.test:$T/x", 0, "/x\n", ""),
     ("--no-such-option 127.0.0.1:$P", 2, "", ""),
 ];
 
@@ -119,16 +141,24 @@ fn call(program: &str, server: &Server, words: &str) -> Outcome {
     let replaced = words
         .replace("$P", &server.port.to_string())
         .replace("$T", &server.tls_port.to_string())
+        .replace("$X", &server.proxy_port.to_string())
         .replace("$C", &server.closed_port.to_string())
         .replace("$Q", &server.silent_port.to_string())
         .replace("$D", &server.dir.path().display().to_string())
         .replace("$O", &own.path().display().to_string());
     // The pieces of one call are separated by blanks; a word with one is written with `~`.
-    let args = replaced.split(' ').map(|word| word.replace('~', " "));
+    let mut args = replaced.split(' ').map(|word| word.replace('~', " ")).peekable();
+    let variables: Vec<_> =
+        std::iter::from_fn(|| args.next_if(|it| it.to_lowercase().contains("_proxy="))).collect();
+    if let Some(text) = args.next_if(|word| word.starts_with('<')) {
+        std::fs::write(own.path().join("out"), &text[1..]).expect("it is written");
+    }
     server.received.lock().expect("no panic").clear();
     let output = Command::new(program)
         .args(args)
         .current_dir(own.path())
+        .env_clear()
+        .envs(variables.iter().filter_map(|variable| variable.split_once('=')))
         .env("SSL_CERT_DIR", "/nonexistent")
         .stdin(Stdio::null())
         .output()
@@ -156,6 +186,7 @@ fn comparable(request: &str) -> String {
         .map(|(name, value)| format!("{}: {}", name.to_ascii_lowercase(), value.trim()))
         // The user agent; and that curl expects 100 Continue before it sends a file, which ours does not.
         .filter(|line| !line.starts_with("user-agent: curl/") && !line.starts_with("expect: "))
+        .filter(|line| !line.starts_with("proxy-connection: "))
         .filter(|line| boundary.is_none() || !line.starts_with("content-length: "))
         .collect();
     headers.sort();
@@ -215,6 +246,15 @@ fn ours_does_what_wget_does() {
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_hostos-curl"), &link).expect("a link");
     let mut problems = Vec::new();
     for program in [link.as_path(), Path::new("/usr/bin/wget")].into_iter().filter(|path| path.exists()) {
+        for (words, whole) in
+            [("<abc -qcO out 127.0.0.1:$P/ranges", "abcdef"), ("<hel -qcO out 127.0.0.1:$P/hello", "hello\n")]
+        {
+            assert_eq!(
+                call(&program.to_string_lossy(), &server, words).files[0].1,
+                whole.as_bytes(),
+                "{words}"
+            );
+        }
         for (words, code, out, files) in WGET_CALLS {
             let outcome = call(&program.to_string_lossy(), &server, words);
             let left: Vec<_> = outcome.files.iter().map(|(name, _)| name.to_string_lossy()).collect();

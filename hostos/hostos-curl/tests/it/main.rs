@@ -3,4 +3,5 @@
 //! here.
 
 mod differential;
+mod proxy;
 mod server;

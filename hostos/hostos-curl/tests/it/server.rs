@@ -14,6 +14,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 pub(crate) struct Server {
     pub(crate) port: u16,
     pub(crate) tls_port: u16,
+    pub(crate) proxy_port: u16,
     /// A port on which nothing listens.
     pub(crate) closed_port: u16,
     /// A port that takes connections and never says a word.
@@ -57,7 +58,16 @@ impl Server {
                 serve(stream, 0, &log, &hits);
             }
         });
-        Self { port, tls_port, closed_port, silent_port, dir, received, _silent: silent }
+        Self {
+            port,
+            tls_port,
+            proxy_port: crate::proxy::start(),
+            closed_port,
+            silent_port,
+            dir,
+            received,
+            _silent: silent,
+        }
     }
 }
 
@@ -85,6 +95,10 @@ fn serve(mut stream: impl Read + Write, port: u16, log: &Mutex<Vec<String>>, hit
     let path = target.split('?').next().unwrap_or_default();
     let answer = match path {
         "/hello" => ok("hello\n"),
+        "/ranges" if head.contains("bytes=3-") => {
+            "HTTP/1.1 206 Partial\r\nContent-Range: bytes 3-5/6\r\nContent-Length: 3\r\n\r\ndef".into()
+        }
+        "/ranges" => "HTTP/1.1 416 Range\r\nContent-Range: bytes */6\r\nContent-Length: 2\r\n\r\nno".into(),
         "/echo" => ok(&body),
         "/missing" => "HTTP/1.1 404 Not Found\r\nContent-Length: 5\r\n\r\ngone\n".into(),
         "/moved" => format!("HTTP/1.1 302 Found\r\nLocation: /hello?{port}\r\nContent-Length: 0\r\n\r\n"),
