@@ -14,14 +14,14 @@ use crate::links::{Link, LinkJson};
 
 const FOREVER: u32 = u32::MAX;
 
-struct Address {
-    link: u32,
-    address: IpAddr,
+pub(crate) struct Address {
+    pub(crate) link: u32,
+    pub(crate) address: IpAddr,
     /// The other end of a point-to-point link.
     peer: Option<IpAddr>,
     prefix: u8,
     broadcast: Option<Ipv4Addr>,
-    scope: String,
+    pub(crate) scope: String,
     flags: AddressFlags,
     label: Option<String>,
     metric: Option<u32>,
@@ -71,10 +71,14 @@ struct BriefAddress {
     metric: Option<u32>,
 }
 
-pub(crate) async fn show(call: &Call, handle: &Handle, links: &[Link]) -> Result<String, IpError> {
+pub(crate) async fn list(handle: &Handle) -> Result<Vec<Address>, IpError> {
     let messages: Vec<_> = handle.address().get().execute().try_collect().await.map_err(IpError::Kernel)?;
-    let addresses: Vec<Address> =
-        messages.into_iter().filter_map(read).filter(|it| it.is_wanted(call)).collect();
+    Ok(messages.into_iter().filter_map(read).collect())
+}
+
+pub(crate) async fn show(call: &Call, handle: &Handle, links: &[Link]) -> Result<String, IpError> {
+    let mut addresses = list(handle).await?;
+    addresses.retain(|address| address.is_wanted(call));
     let of = |link: &Link| {
         let mut found: Vec<&Address> =
             addresses.iter().filter(|address| address.link == link.index).collect();
@@ -82,7 +86,7 @@ pub(crate) async fn show(call: &Call, handle: &Handle, links: &[Link]) -> Result
         found
     };
     // Without an address of the family that is requested, a link is not shown.
-    let filtered = call.family.is_some() || call.scope.is_some();
+    let filtered = call.family.is_some() || call.scope.is_some() || call.secondary.is_some();
     let wanted: Vec<&Link> =
         links.iter().filter(|link| link.is_wanted(call) && (!filtered || !of(link).is_empty())).collect();
     Ok(match call.form {
@@ -131,9 +135,9 @@ pub(crate) async fn show(call: &Call, handle: &Handle, links: &[Link]) -> Result
                 if call.family.is_none() {
                     text.push_str(&format!("\n{}", link.hardware_line()));
                 }
-                text.push_str(&format!("{}\n", link.name_lines("\n")));
-                text.extend(of(link).iter().map(|address| format!("{}\n", address.lines("\n "))));
-                text
+                text.push_str(&link.name_lines("\n"));
+                text.extend(of(link).iter().map(|address| format!("\n{}", address.lines("\n "))));
+                text + &link.statistics_lines("\n") + "\n"
             })
             .collect(),
     })
@@ -190,7 +194,9 @@ fn scope(scope: AddressScope) -> String {
 impl Address {
     fn is_wanted(&self, call: &Call) -> bool {
         let family = if self.address.is_ipv4() { Family::Four } else { Family::Six };
-        call.takes(family) && call.scope.as_ref().is_none_or(|scope| *scope == self.scope)
+        call.takes(family)
+            && call.secondary.is_none_or(|wanted| wanted == self.flags.contains(AddressFlags::Secondary))
+            && call.scope.as_ref().is_none_or(|scope| *scope == self.scope)
     }
 
     fn family(&self) -> &'static str {

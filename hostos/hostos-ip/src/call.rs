@@ -38,6 +38,11 @@ pub(crate) struct Call {
     pub(crate) form: Form,
     pub(crate) family: Option<Family>,
     pub(crate) dev: Option<String>,
+    pub(crate) statistics: bool,
+    /// Only the ports of this bridge or bond.
+    pub(crate) master: Option<String>,
+    /// Only secondary addresses, or only the others.
+    pub(crate) secondary: Option<bool>,
     /// Only links that are up.
     pub(crate) up: bool,
     /// Only addresses of this scope.
@@ -56,7 +61,7 @@ pub(crate) struct Call {
 
 const MAIN_TABLE: u32 = 254;
 const USAGE: &str =
-    "Usage: ip [ -4 | -6 ] [ -o | -br | -j ] { addr | link | route | neigh } [ show ] [ dev NAME ]
+    "Usage: ip [ -4 | -6 ] [ -s ] [ -o | -br | -j ] { addr | link | route | neigh } [ show ] [ dev NAME ]
        ip link { add | set | delete } ...
        ip addr { add | replace | delete | flush } ...
        ip route { add | replace | delete | get } ...";
@@ -69,6 +74,9 @@ impl Call {
             form: Form::Text,
             family: None,
             dev: None,
+            statistics: false,
+            master: None,
+            secondary: None,
             up: false,
             scope: None,
             kind: None,
@@ -88,6 +96,7 @@ impl Call {
                     Some("inet6") => call.family = Some(Family::Six),
                     _ => return Err(usage("the families are inet and inet6")),
                 },
+                "s" | "stats" | "statistics" => call.statistics = true,
                 "o" | "oneline" => one_line = true,
                 "br" | "brief" => brief = true,
                 "j" | "json" => json = true,
@@ -120,6 +129,9 @@ impl Call {
                 "Object \"{object}\" is not supported by this `ip`: there are addr, link, route and neigh"
             )),
         })?;
+        if call.statistics && !matches!(call.object, Object::Link | Object::Address) {
+            return Err(usage("Option \"-s\" is supported for link and addr only."));
+        }
         let subcommand = words.peek().copied().unwrap_or("show");
         // `ip link s NAME` shows, and `ip link s NAME up` sets.
         let is_set = call.object == Object::Link
@@ -134,7 +146,10 @@ impl Call {
                 word => word,
             };
             let address = word.map(|word| word.split('/').next().unwrap_or(word));
-            let address = address.and_then(|word| word.parse().ok());
+            // Scripts write `ip route get 1` for 1.0.0.0.
+            let address = address.and_then(|word| {
+                (0..4).find_map(|count| format!("{word}{}", ".0".repeat(count)).parse().ok())
+            });
             call.get = Some(address.ok_or_else(|| usage("`ip route get` wants an address"))?);
         } else if let Some(verb) = Verb::parse(call.object, subcommand) {
             call.change = Some((verb, words.skip(1).map(str::to_owned).collect()));
@@ -156,6 +171,12 @@ impl Call {
             let mut value = || words.next().map(ToOwned::to_owned).ok_or_else(|| missing(word));
             match word {
                 "dev" => self.dev = Some(value()?),
+                "master" if matches!(self.object, Object::Link | Object::Address) => {
+                    self.master = Some(value()?)
+                }
+                "primary" | "secondary" if self.object == Object::Address => {
+                    self.secondary = Some(word == "secondary")
+                }
                 "up" => self.up = true,
                 "scope" => self.scope = Some(value()?),
                 "type" => self.kind = Some(value()?),

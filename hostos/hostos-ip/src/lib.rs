@@ -10,12 +10,15 @@ mod change;
 mod display;
 mod links;
 mod neighbours;
+mod networkctl;
 mod routes;
+mod statistics;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use call::{Call, Object};
+pub use networkctl::networkctl;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -50,11 +53,13 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
         println!("ip utility of rmachine {}, in the format of iproute2-6.1.0", env!("CARGO_PKG_VERSION"));
         return ExitCode::SUCCESS;
     }
-    let shown = Call::parse(&words).and_then(|call| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.map_err(IpError::Netlink)?.block_on(execute(call))
-    });
-    match shown {
+    report(async { execute(Call::parse(&words)?).await })
+}
+
+/// Prints the outcome of a command.
+fn report(command: impl Future<Output = Result<String, IpError>>) -> ExitCode {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    match runtime.map_err(IpError::Netlink).and_then(|runtime| runtime.block_on(command)) {
         Ok(text) => {
             use std::io::Write as _;
             // The reader may have seen enough.
@@ -76,10 +81,19 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-async fn execute(mut call: Call) -> Result<String, IpError> {
+fn connect() -> Result<rtnetlink::Handle, IpError> {
     let (connection, handle, _) = rtnetlink::new_connection().map_err(IpError::Netlink)?;
     tokio::spawn(connection);
-    let links = links::list(&handle).await?;
+    Ok(handle)
+}
+
+async fn execute(mut call: Call) -> Result<String, IpError> {
+    let handle = connect()?;
+    let mut links = links::list(&handle, call.statistics).await?;
+    if let Some(name) = &call.master {
+        let index = links::find(&links, name)?.index;
+        links.iter_mut().for_each(|link| link.is_hidden = link.controller != Some(index));
+    }
     if let Some(name) = &mut call.dev {
         *name = links::find(&links, name)?.name.clone();
     }

@@ -3,13 +3,13 @@
 use futures_util::TryStreamExt as _;
 use rtnetlink::Handle;
 use rtnetlink::packet_route::link::{
-    InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage, Prop,
+    InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage, Prop, Stats64,
 };
 use serde::Serialize;
 
 use crate::IpError;
 use crate::call::{Call, Form};
-use crate::display;
+use crate::{display, statistics};
 
 /// An interface, as far as it is shown.
 #[derive(Clone, Debug)]
@@ -18,19 +18,23 @@ pub(crate) struct Link {
     pub(crate) name: String,
     pub(crate) flags: LinkFlags,
     pub(crate) layer: LinkLayerType,
-    mtu: u32,
+    pub(crate) mtu: u32,
     queue: String,
     state: &'static str,
     queue_length: Option<u32>,
-    hardware: Vec<u8>,
+    pub(crate) hardware: Vec<u8>,
     broadcast: Vec<u8>,
     /// The one it is a part of.
-    controller: Option<u32>,
+    pub(crate) controller: Option<u32>,
     /// Its other end, or what it lies on.
     peer: Option<u32>,
     /// The network namespace of the peer, if that is another one.
     peer_namespace: Option<i32>,
-    kind: Option<String>,
+    pub(crate) kind: Option<String>,
+    /// Only if they are to be shown.
+    statistics: Option<Stats64>,
+    /// It is not a port of the requested master.
+    pub(crate) is_hidden: bool,
     alternative_names: Vec<String>,
 }
 
@@ -64,6 +68,8 @@ pub(crate) struct LinkJson {
     link_netnsid: Option<i32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     altnames: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stats64: Option<serde_json::Value>,
 }
 
 #[derive(Serialize)]
@@ -75,14 +81,14 @@ struct BriefJson {
 }
 
 /// Every interface, in the kernel's order.
-pub(crate) async fn list(handle: &Handle) -> Result<Vec<Link>, IpError> {
+pub(crate) async fn list(handle: &Handle, with_statistics: bool) -> Result<Vec<Link>, IpError> {
     let messages: Vec<_> = handle.link().get().execute().try_collect().await.map_err(IpError::Kernel)?;
-    let mut links: Vec<Link> = messages.into_iter().map(read).collect();
+    let mut links: Vec<Link> = messages.into_iter().map(|message| read(message, with_statistics)).collect();
     links.sort_by_key(|link| link.index);
     Ok(links)
 }
 
-fn read(message: LinkMessage) -> Link {
+fn read(message: LinkMessage, with_statistics: bool) -> Link {
     let mut link = Link {
         index: message.header.index,
         name: String::new(),
@@ -98,11 +104,14 @@ fn read(message: LinkMessage) -> Link {
         peer: None,
         peer_namespace: None,
         kind: None,
+        statistics: None,
+        is_hidden: false,
         alternative_names: Vec::new(),
     };
     for attribute in message.attributes {
         match attribute {
             LinkAttribute::IfName(name) => link.name = name,
+            LinkAttribute::Stats64(counters) if with_statistics => link.statistics = Some(counters),
             LinkAttribute::Mtu(mtu) => link.mtu = mtu,
             LinkAttribute::Qdisc(queue) => link.queue = queue,
             LinkAttribute::OperState(state) => link.state = display::state(state),
@@ -149,6 +158,7 @@ impl Link {
     /// Whether the filters of a call let it through.
     pub(crate) fn is_wanted(&self, call: &Call) -> bool {
         call.dev.as_ref().is_none_or(|name| *name == self.name)
+            && !self.is_hidden
             && (!call.up || self.flags.contains(LinkFlags::Up))
             && call.kind.as_ref().is_none_or(|kind| self.kind.as_ref() == Some(kind))
     }
@@ -212,6 +222,10 @@ impl Link {
             .fold(String::new(), |text, name| format!("{text}{end}    altname {name}"))
     }
 
+    pub(crate) fn statistics_lines(&self, end: &str) -> String {
+        self.statistics.as_ref().map(|counters| statistics::lines(counters, end)).unwrap_or_default()
+    }
+
     pub(crate) fn brief(&self, links: &[Link]) -> String {
         format!("{:<16} {:<14} ", self.full_name(links), self.state)
     }
@@ -241,6 +255,7 @@ impl Link {
             broadcast: (with_hardware && !self.broadcast.is_empty())
                 .then(|| display::hardware(&self.broadcast, self.layer)),
             link_netnsid: self.peer_namespace.filter(|_| with_hardware),
+            stats64: self.statistics.as_ref().map(statistics::json),
             altnames: self.alternative_names.clone(),
         }
     }
@@ -275,9 +290,10 @@ pub(crate) fn show(call: &Call, links: &[Link]) -> String {
                 .iter()
                 .map(|link| {
                     format!(
-                        "{}{end}{}{}\n",
+                        "{}{end}{}{}{}\n",
                         link.headline(links, true),
                         link.hardware_line(),
+                        link.statistics_lines(end),
                         link.name_lines(end)
                     )
                 })

@@ -76,6 +76,17 @@ pub(crate) async fn show(call: &Call, handle: &Handle, links: &[Link]) -> Result
     Ok(routes.iter().map(|route| route.line(end, call.get.is_some())).collect())
 }
 
+/// Of the default routes, each with the name of its link.
+pub(crate) async fn gateways(handle: &Handle, links: &[Link]) -> Result<Vec<(IpAddr, String)>, IpError> {
+    let call = Call::parse(&["route".into()])?;
+    let messages = [all(handle, Family::Four).await?, all(handle, Family::Six).await?].concat();
+    let routes = messages.iter().filter(|it| is_wanted(&call, it, None)).map(|it| read(it, links, &call));
+    Ok(routes
+        .filter(|route| route.dst == "default")
+        .filter_map(|route| route.gateway.zip(route.dev))
+        .collect())
+}
+
 async fn all(handle: &Handle, family: Family) -> Result<Vec<RouteMessage>, IpError> {
     let mut request = match family {
         Family::Four => RouteMessageBuilder::<Ipv4Addr>::new().build(),

@@ -16,8 +16,8 @@ pub(crate) const DONE: &str = "done";
 /// For a request and its reply.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
-const USAGE: &str = "Usage: networkctl reload | networkctl reconfigure LINK...\n\n\
-                     Applies the .network and .netdev files. `ip address` shows the links.";
+const USAGE: &str = "Usage: networkctl [list | status] [LINK...] | reload | reconfigure LINK...\n\n\
+                     Shows the links, or applies the .network and .netdev files.";
 
 /// Runs `networkctl` with these arguments, of which the first is its name.
 #[must_use]
