@@ -72,3 +72,4 @@ pub use swapon::{swapoff, swapon};
 pub use systemctl::systemctl;
 pub use units_api::{ShutdownAction, UnitState, WireError};
 pub use units_core::{Event, Options};
+pub use virtualization::detect_virt;

@@ -4,7 +4,11 @@
 //! processor's own word counts more than those tables, which are freely configurable. An Arm processor has no such
 //! word, and an Arm machine without UEFI has a device tree in place of the tables.
 
+use std::ffi::OsString;
 use std::fs;
+use std::process::ExitCode;
+
+use crate::arguments::{Argument, split};
 
 /// Signatures that a hypervisor puts into the processor's identification.
 const SIGNATURES: [(&str, &str); 9] = [
@@ -45,11 +49,43 @@ const TABLES: [&str; 4] = ["product_name", "sys_vendor", "board_vendor", "bios_v
 
 /// Does the value of a `ConditionVirtualization=` hold here?
 pub(crate) fn is(parameter: &str) -> bool {
+    let (hypervisor, container) = detect();
+    holds(parameter, hypervisor, container.as_deref())
+}
+
+/// Runs `systemd-detect-virt`; `args[0]` is the program's name.
+#[must_use]
+pub fn detect_virt(args: &[OsString]) -> ExitCode {
+    let (mut hypervisor, mut container) = detect();
+    let mut is_quiet = false;
+    for argument in split(args.get(1..).unwrap_or_default(), &[]).unwrap_or_default() {
+        let (Argument::Option(word, _) | Argument::Word(word)) = argument;
+        match word.as_str() {
+            "-c" | "--container" => hypervisor = None,
+            "-v" | "--vm" => container = None,
+            "-q" | "--quiet" => is_quiet = true,
+            _ => {
+                eprintln!(
+                    "systemd-detect-virt: unrecognized option '{word}'; there are --container, --vm and --quiet"
+                );
+                return ExitCode::from(2);
+            }
+        }
+    }
+    let name = container.as_deref().or(hypervisor);
+    if !is_quiet {
+        println!("{}", name.unwrap_or("none"));
+    }
+    ExitCode::from(u8::from(name.is_none()))
+}
+
+/// The hypervisor and the container manager.
+fn detect() -> (Option<&'static str>, Option<String>) {
     let tables =
         TABLES.map(|name| fs::read_to_string(format!("/sys/class/dmi/id/{name}")).unwrap_or_default());
     let hypervisor = classify(signature().as_deref(), &tables).or_else(of_device_tree);
     let container = std::env::var("container").ok().filter(|name| !name.is_empty());
-    holds(parameter, hypervisor, container.as_deref())
+    (hypervisor, container)
 }
 
 /// QEMU's machine type `virt`, with KVM or without.

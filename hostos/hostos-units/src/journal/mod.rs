@@ -15,15 +15,19 @@
 //! A torn or broken record at the end of a file ends it; the writer cuts it off when it goes on in
 //! that file. The oldest files go when all together are over the limit.
 
+mod cursor;
 mod kernel;
 pub(crate) mod native;
 mod reader;
 mod record;
+mod vacuum;
 mod writer;
 
+pub(crate) use cursor::Cursor;
 pub(crate) use kernel::{next_message as next_kernel_message, open as open_kernel_log};
 pub(crate) use reader::{Filter, Reader, Stored, check_access};
 pub(crate) use record::{Entry, Transport};
+pub(crate) use vacuum::Retention;
 pub(crate) use writer::Writer;
 
 /// First bytes of each file.

@@ -7,13 +7,26 @@ use std::path::{Path, PathBuf};
 
 use super::record::{Entry, Transport};
 use super::writer::files;
-use super::{HEADER, MAGIC};
+use super::{Cursor, HEADER, MAGIC};
 
 /// A record and the boot it is of.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Stored {
     pub(crate) boot: String,
     pub(crate) entry: Entry,
+    file: u64,
+    offset: u64,
+}
+
+impl Stored {
+    pub(crate) fn cursor(&self) -> Cursor {
+        Cursor {
+            file: self.file,
+            offset: self.offset,
+            boot: self.boot.clone(),
+            realtime: self.entry.realtime,
+        }
+    }
 }
 
 /// Which records are wanted.
@@ -65,18 +78,38 @@ impl Filter {
 pub(crate) struct Reader {
     dir: PathBuf,
     positions: BTreeMap<u64, u64>,
+    start: Option<Cursor>,
 }
 
 impl Reader {
     pub(crate) fn new(dir: &Path) -> Self {
-        Self { dir: dir.to_owned(), positions: BTreeMap::new() }
+        Self { dir: dir.to_owned(), positions: BTreeMap::new(), start: None }
+    }
+
+    /// Passes over the records before `start`.
+    pub(crate) fn seek(&mut self, start: Cursor) {
+        let all = files(&self.dir);
+        // Then the numbers are those that the cursor means, and no time has to be trusted.
+        if all.iter().any(|(_, path)| open(path).is_some_and(|(_, boot)| boot == start.boot)) {
+            self.positions.extend(
+                all.iter().filter(|(number, _)| *number < start.file).map(|(number, _)| (*number, u64::MAX)),
+            );
+        }
+        self.start = Some(start);
     }
 
     /// Calls `visit` for every record that came since the last call.
     pub(crate) fn read(&mut self, filter: &Filter, mut visit: impl FnMut(Stored)) {
+        let mut visit = |stored: Stored| {
+            // Once a record is new, so are all behind it.
+            self.start.take_if(|start| !start.has_passed(&stored.cursor()));
+            if self.start.is_none() {
+                visit(stored);
+            }
+        };
         for (number, path) in files(&self.dir) {
             let from = self.positions.get(&number).copied().unwrap_or(0);
-            if let Some(to) = read_file(&path, from, filter, &mut visit) {
+            if let Some(to) = read_file(&path, number, from, filter, &mut visit) {
                 self.positions.insert(number, to);
             }
         }
@@ -123,12 +156,22 @@ pub(crate) fn check_access(dir: &Path) -> std::io::Result<()> {
     refused.map_or(Ok(()), Err)
 }
 
-fn read_file(path: &Path, from: u64, filter: &Filter, visit: &mut impl FnMut(Stored)) -> Option<u64> {
+/// A file, and the boot that wrote it.
+fn open(path: &Path) -> Option<(File, String)> {
     let file = File::open(path).ok()?;
     let mut header = [0; HEADER];
     file.read_exact_at(&mut header, 0).ok()?;
-    let boot = header.strip_prefix(MAGIC)?;
-    let boot = String::from_utf8_lossy(boot).into_owned();
+    Some((file, String::from_utf8_lossy(header.strip_prefix(MAGIC)?).into_owned()))
+}
+
+fn read_file(
+    path: &Path,
+    number: u64,
+    from: u64,
+    filter: &Filter,
+    visit: &mut impl FnMut(Stored),
+) -> Option<u64> {
+    let (file, boot) = open(path)?;
     if filter.boot.as_deref().is_some_and(|wanted| wanted != boot) {
         return Some(file.metadata().ok()?.len());
     }
@@ -139,7 +182,7 @@ fn read_file(path: &Path, from: u64, filter: &Filter, visit: &mut impl FnMut(Sto
     let mut rest = bytes.as_slice();
     while let Some((entry, length)) = Entry::decode(rest) {
         if filter.accepts(&boot, &entry) {
-            visit(Stored { boot: boot.clone(), entry });
+            visit(Stored { boot: boot.clone(), entry, file: number, offset: at });
         }
         rest = &rest[length..];
         at += length as u64;

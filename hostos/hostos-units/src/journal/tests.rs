@@ -107,6 +107,34 @@ fn a_reader_follows_a_writer() {
     assert_eq!(seen, ["m0", "m1", "m2"]);
 }
 
+fn behind(dir: &std::path::Path, cursor: &str) -> Vec<Stored> {
+    let mut reader = Reader::new(dir);
+    reader.seek(cursor.parse::<Cursor>().expect("a cursor").behind());
+    reader.tail(&Filter::default(), usize::MAX)
+}
+
+#[test]
+fn a_cursor_loses_and_repeats_nothing_through_rotation_vacuum_and_a_clock_that_runs_back() {
+    let dir = tempfile::tempdir().expect("temp dir");
+    let mut writer = Writer::open(Some(dir.path()), 64 << 10);
+    // From before a reboot that emptied the journal.
+    let mut cursor = Cursor { file: 7, offset: 99, boot: "0".repeat(32), realtime: 1 }.to_string();
+    for round in 1..40 {
+        let written: Vec<_> = (0..=round % 11).map(|at| entry(99 - round, &format!("{at:1000}"))).collect();
+        written.iter().for_each(|entry| writer.append(entry));
+        let read = behind(dir.path(), &cursor);
+        cursor = read.last().expect("some").cursor().to_string();
+        assert!(read.into_iter().map(|stored| stored.entry).eq(written), "round {round}");
+        if round % 13 == 0 {
+            assert!(
+                Retention { bytes: Some(1), ..Retention::default() }.apply(dir.path()).expect("deleted") > 0
+            );
+            assert_eq!(files(dir.path()).len(), 1);
+        }
+    }
+    assert_eq!(behind(dir.path(), &cursor), []);
+}
+
 proptest::proptest! {
     #[test]
     fn any_bytes_are_read_without_harm(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {

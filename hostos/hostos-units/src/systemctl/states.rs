@@ -179,7 +179,9 @@ impl Call {
                 out("\n");
             }
             if self.properties.is_empty() {
-                for (key, value) in &all {
+                // Ansible takes the mere key for an error.
+                for (key, value) in all.iter().filter(|(key, value)| *key != "LoadError" || !value.is_empty())
+                {
                     out(&format!("{key}={value}\n"));
                 }
             }

@@ -1,5 +1,8 @@
 //! The `journalctl` applet: reads the journal's files, no supervisor needed.
 
+mod fields;
+mod show;
+
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -12,8 +15,9 @@ use units_core::timestamp_in;
 
 use crate::arguments::{Argument, split};
 use crate::clock::wall_clock;
-use crate::journal::{Filter, Reader, Stored, Transport};
+use crate::journal::{Cursor, Filter, Reader, Retention, Stored};
 use crate::zone::LOCAL;
+use fields::Fields;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Format {
@@ -24,7 +28,15 @@ enum Format {
     ShortPrecise,
     ShortMonotonic,
     Json,
+    JsonPretty,
+    Export,
     Cat,
+}
+
+impl Format {
+    fn is_for_programs(self) -> bool {
+        matches!(self, Self::Json | Self::JsonPretty | Self::Export)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -41,9 +53,24 @@ struct Call {
     list_boots: bool,
     disk_usage: bool,
     boot: Option<String>,
+    no_tail: bool,
+    version: bool,
+    start: Option<Cursor>,
+    cursor_file: Option<PathBuf>,
+    show_cursor: bool,
+    output_fields: Vec<String>,
+    retention: Retention,
 }
 
-const TAKE_VALUE: [&str; 18] = [
+const TAKE_VALUE: [&str; 26] = [
+    "-c",
+    "--cursor",
+    "--after-cursor",
+    "--cursor-file",
+    "--output-fields",
+    "--vacuum-size",
+    "--vacuum-time",
+    "--vacuum-files",
     "-u",
     "--unit",
     "-n",
@@ -70,7 +97,9 @@ journalctl [OPTION...]
   -u --unit=UNIT  -t --identifier=NAME  -k --dmesg  -b[=ID|OFFSET]  -p --priority=LEVEL
   -S --since=TIME  -U --until=TIME  -g PATTERN  _PID=N  CONTAINER_NAME=NAME
   -n --lines=N  -f --follow  -r --reverse  -q --quiet  --utc
-  -o --output=short|short-full|short-iso|short-precise|short-monotonic|json|cat
+  -o --output=short|short-full|short-iso|short-precise|short-monotonic|json|json-pretty|export|cat
+  --output-fields=NAMES  -c --cursor=CURSOR  --after-cursor=CURSOR  --cursor-file=FILE  --show-cursor  --no-tail
+  --vacuum-size=BYTES  --vacuum-time=AGE  --vacuum-files=N
   --list-boots  --disk-usage  -D --directory=DIR
 ";
 
@@ -116,6 +145,7 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
             Argument::Option(name, value) => (name, value),
         };
         let text = value.clone().unwrap_or_default();
+        let invalid = || format!("Failed to parse {name} '{text}'");
         match name.as_str() {
             "-h" | "--help" => return Ok(None),
             "-u" | "--unit" => {
@@ -128,7 +158,7 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
                 call.filter.kernel = true;
                 call.boot.get_or_insert_default();
             }
-            "-b" | "--boot" => call.boot = Some(text),
+            "-b" | "--boot" => call.boot = Some(text).filter(|text| text != "all"),
             "-p" | "--priority" => call.filter.priority = Some(priorities(&text)?),
             "-S" | "--since" => {
                 call.filter.since = Some(
@@ -148,7 +178,19 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
                 call.lines = Some(text.parse().map_err(|_| format!("Failed to parse lines '{text}'"))?)
             }
             "-f" | "--follow" => call.follow = true,
-            "--no-tail" => call.lines = Some(usize::MAX),
+            "--no-tail" => call.no_tail = true,
+            "--version" => call.version = true,
+            "-c" | "--cursor" => call.start = Some(text.parse()?),
+            "--after-cursor" => call.start = Some(text.parse().map(Cursor::behind)?),
+            "--cursor-file" => call.cursor_file = Some(text.into()),
+            "--show-cursor" => call.show_cursor = true,
+            "--output-fields" => call.output_fields.extend(text.split(',').map(str::to_owned)),
+            "--vacuum-size" => call.retention.bytes = Some(unit_file::parse_size(&text).ok_or_else(invalid)?),
+            "--vacuum-files" => call.retention.files = Some(text.parse().map_err(|_| invalid())?),
+            "--vacuum-time" => match unit_file::parse_span(&text, Duration::from_secs(1)) {
+                Some(unit_file::TimeSpan::Finite(age)) => call.retention.age = Some(age),
+                _ => return Err(invalid()),
+            },
             "-r" | "--reverse" => call.reverse = true,
             "-e" | "--pager-end" => call.lines = call.lines.or(Some(1000)),
             "-q" | "--quiet" => call.quiet = true,
@@ -160,6 +202,8 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
                     "short-iso" => Format::ShortIso,
                     "short-monotonic" => Format::ShortMonotonic,
                     "json" => Format::Json,
+                    "json-pretty" => Format::JsonPretty,
+                    "export" => Format::Export,
                     "cat" => Format::Cat,
                     _ => return Err(format!("Unknown output format '{text}'.")),
                 };
@@ -174,8 +218,11 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
             other => return Err(format!("unrecognized option '{other}'")),
         }
     }
-    if call.follow && call.lines.is_none() {
-        call.lines = Some(10);
+    if call.reverse && (call.start.is_some() || call.cursor_file.is_some()) {
+        return Err("--reverse cannot be combined with a cursor".into());
+    }
+    if !call.output_fields.is_empty() && !call.format.is_for_programs() {
+        return Err("--output-fields needs -o json, json-pretty or export".into());
     }
     Ok(Some(call))
 }
@@ -235,7 +282,25 @@ impl Call {
     }
 
     fn run(mut self) -> std::io::Result<()> {
+        if self.version {
+            // Shippers choose their options by the second word.
+            return writeln!(
+                std::io::stdout(),
+                "systemd 252 (compatible; rmachine {})",
+                env!("CARGO_PKG_VERSION")
+            );
+        }
         self.check_rights()?;
+        if self.retention != Retention::default() {
+            let freed = self.retention.apply(&self.dir)? as f64 / 1_048_576.0;
+            if !self.quiet {
+                eprintln!(
+                    "Vacuuming done, freed {freed:.1}M of archived journals from {}.",
+                    self.dir.display()
+                );
+            }
+            return Ok(());
+        }
         let mut out = std::io::BufWriter::new(std::io::stdout().lock());
         if self.list_boots {
             let boots = Reader::new(&self.dir).boots();
@@ -255,48 +320,7 @@ impl Call {
         if let Some(boot) = &self.boot {
             self.filter.boot = Some(self.find_boot(boot)?);
         }
-        let host = crate::host::host_name();
-        let mut reader = Reader::new(&self.dir);
-        let mut shown = false;
-        let mut first: Vec<Stored> = Vec::new();
-        match self.lines {
-            Some(count) => first = reader.tail(&self.filter, count),
-            None if self.reverse => reader.read(&self.filter, |stored| first.push(stored)),
-            None => {
-                let mut result = Ok(());
-                reader.read(&self.filter, |stored| {
-                    shown = true;
-                    if result.is_ok() {
-                        result = out.write_all(self.render(&stored, &host).as_bytes());
-                    }
-                });
-                result?;
-            }
-        }
-        if self.reverse {
-            first.reverse();
-        }
-        for stored in &first {
-            out.write_all(self.render(stored, &host).as_bytes())?;
-        }
-        if !shown && first.is_empty() && !self.quiet && !self.follow {
-            writeln!(out, "-- No entries --")?;
-        }
-        out.flush()?;
-        if !self.follow {
-            return Ok(());
-        }
-        loop {
-            std::thread::sleep(Duration::from_millis(100));
-            let mut result = Ok(());
-            reader.read(&self.filter, |stored| {
-                if result.is_ok() {
-                    result = out.write_all(self.render(&stored, &host).as_bytes());
-                }
-            });
-            result?;
-            out.flush()?;
-        }
+        self.show(&mut out)
     }
 
     /// An empty journal and one that is closed to the caller must not look the same.
@@ -338,22 +362,26 @@ impl Call {
         if self.utc { Zone::UTC } else { LOCAL.clone() }
     }
 
-    fn render(&self, stored: &Stored, host: &str) -> String {
+    fn render(&self, stored: &Stored, host: &str) -> Vec<u8> {
+        let fields = || Fields::of(stored, host, &self.output_fields);
         let (entry, zone) = (&stored.entry, self.zone());
-        let host = if self.no_hostname && self.format != Format::Json { "" } else { host };
-        match self.format {
+        let host = if self.no_hostname { "" } else { host };
+        let text = match self.format {
             Format::Short => short(stored, host, &zone),
             Format::ShortFull => line(&timestamp_in(entry.realtime, &zone), stored, host),
             Format::ShortPrecise => line(&zone.format("%b %d %H:%M:%S%.6f", entry.realtime), stored, host),
             Format::Cat => format!("{}\n", entry.message),
-            Format::Json => json(stored, host),
+            Format::Json => format!("{}\n", fields().json()),
+            Format::JsonPretty => format!("{:#}\n", fields().json()),
+            Format::Export => return fields().export(),
             Format::ShortIso => line(&zone.format("%Y-%m-%dT%H:%M:%S%z", entry.realtime), stored, host),
             Format::ShortMonotonic => {
                 let stamp =
                     format!("[{:>5}.{:06}]", entry.monotonic / 1_000_000, entry.monotonic % 1_000_000);
                 line(&stamp, stored, host)
             }
-        }
+        };
+        text.into_bytes()
     }
 }
 
@@ -367,32 +395,6 @@ fn line(stamp: &str, stored: &Stored, host: &str) -> String {
     let pid = if entry.pid == 0 { String::new() } else { format!("[{}]", entry.pid) };
     let gap = if host.is_empty() { "" } else { " " };
     format!("{stamp}{gap}{host} {}{pid}: {}\n", entry.identifier, entry.message)
-}
-
-fn json(stored: &Stored, host: &str) -> String {
-    let entry = &stored.entry;
-    let mut fields = serde_json::json!({
-        "__REALTIME_TIMESTAMP": entry.realtime.to_string(),
-        "__MONOTONIC_TIMESTAMP": entry.monotonic.to_string(),
-        "_BOOT_ID": stored.boot,
-        "_HOSTNAME": host,
-        "_TRANSPORT": entry.transport.name(),
-        "PRIORITY": entry.priority.to_string(),
-        "SYSLOG_IDENTIFIER": entry.identifier,
-        "MESSAGE": entry.message,
-    });
-    for (name, value) in &entry.fields {
-        fields[name] = value.clone().into();
-    }
-    if entry.pid != 0 {
-        fields["_PID"] = entry.pid.to_string().into();
-    }
-    if !entry.unit.is_empty() {
-        // What is said about a unit is not said by it.
-        let key = if entry.transport == Transport::Supervisor { "UNIT" } else { "_SYSTEMD_UNIT" };
-        fields[key] = entry.unit.clone().into();
-    }
-    format!("{fields}\n")
 }
 
 /// One without capitals matches either case.

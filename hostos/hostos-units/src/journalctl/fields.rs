@@ -1,0 +1,62 @@
+//! A record as journald's named fields, in JSON and in the export format.
+
+use std::sync::LazyLock;
+
+use serde_json::Value;
+
+use crate::journal::{Stored, Transport};
+
+static MACHINE_ID: LazyLock<String> =
+    LazyLock::new(|| std::fs::read_to_string("/etc/machine-id").unwrap_or_default().trim().into());
+
+pub(super) struct Fields<'a>(Vec<(&'a str, String)>);
+
+impl<'a> Fields<'a> {
+    /// The record's address, and the `wanted` fields; none means all.
+    pub(super) fn of(stored: &'a Stored, host: &str, wanted: &[String]) -> Self {
+        let entry = &stored.entry;
+        // What is said about a unit is not said by it.
+        let unit_key = if entry.transport == Transport::Supervisor { "UNIT" } else { "_SYSTEMD_UNIT" };
+        let mut fields = vec![
+            ("__CURSOR", stored.cursor().to_string()),
+            ("__REALTIME_TIMESTAMP", entry.realtime.to_string()),
+            ("__MONOTONIC_TIMESTAMP", entry.monotonic.to_string()),
+            ("_BOOT_ID", stored.boot.clone()),
+            ("_HOSTNAME", host.to_owned()),
+            ("_TRANSPORT", entry.transport.name().to_owned()),
+            ("PRIORITY", entry.priority.to_string()),
+            ("SYSLOG_IDENTIFIER", entry.identifier.clone()),
+            ("MESSAGE", entry.message.clone()),
+        ];
+        fields.extend(entry.fields.iter().map(|(name, value)| (name.as_str(), value.clone())));
+        fields.extend((!MACHINE_ID.is_empty()).then(|| ("_MACHINE_ID", MACHINE_ID.clone())));
+        fields.extend((entry.pid != 0).then(|| ("_PID", entry.pid.to_string())));
+        fields.extend((!entry.unit.is_empty()).then(|| (unit_key, entry.unit.clone())));
+        let is_address = |name: &str| name.starts_with("__") || name == "_BOOT_ID";
+        fields
+            .retain(|(name, _)| wanted.is_empty() || is_address(name) || wanted.iter().any(|it| it == name));
+        Self(fields)
+    }
+
+    pub(super) fn json(self) -> Value {
+        self.0.into_iter().collect()
+    }
+
+    /// A value with a control character is written with its length.
+    pub(super) fn export(self) -> Vec<u8> {
+        let mut out = Vec::new();
+        for (name, value) in self.0 {
+            out.extend(name.as_bytes());
+            if value.contains(|c: char| c.is_control() && c != '\t') {
+                out.push(b'\n');
+                out.extend((value.len() as u64).to_le_bytes());
+            } else {
+                out.push(b'=');
+            }
+            out.extend(value.as_bytes());
+            out.push(b'\n');
+        }
+        out.push(b'\n');
+        out
+    }
+}

@@ -1,0 +1,101 @@
+//! Prints the selected records, follows the journal, and keeps the file of `--cursor-file`.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use nix::sys::signal::{SigSet, Signal};
+
+use super::Call;
+use crate::journal::{Cursor, Reader, Stored};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Call {
+    pub(super) fn show(&self, out: &mut impl Write) -> io::Result<()> {
+        let mut reader = Reader::new(&self.dir);
+        let stored = self.cursor_file.as_deref().map(read_cursor).transpose()?.flatten();
+        let start = stored.or(self.start.clone());
+        let has_start = start.is_some();
+        if let Some(start) = start {
+            reader.seek(start);
+        }
+        let starts_near_end = self.follow && !has_start && self.filter.since.is_none();
+        let lines = self.lines.filter(|_| !self.no_tail).or((starts_near_end && !self.no_tail).then_some(10));
+        // Behind a cursor, a number of lines means the first ones.
+        let limit = lines.filter(|_| has_start && !self.follow).unwrap_or(usize::MAX);
+        let last = self.print(out, limit, |visit| match lines {
+            _ if self.reverse => {
+                reader.tail(&self.filter, lines.unwrap_or(usize::MAX)).into_iter().rev().for_each(visit)
+            }
+            Some(count) if !has_start => reader.tail(&self.filter, count).into_iter().for_each(visit),
+            _ => reader.read(&self.filter, visit),
+        })?;
+        if self.follow {
+            loop {
+                std::thread::sleep(POLL_INTERVAL);
+                self.print(out, usize::MAX, |visit| reader.read(&self.filter, visit))?;
+            }
+        }
+        if last.is_none() && !self.quiet && !self.format.is_for_programs() {
+            writeln!(out, "-- No entries --")?;
+        }
+        // `-n 0` asks where the journal ends.
+        let end = || Some(Reader::new(&self.dir).tail(&self.filter, 1).pop()?.cursor());
+        let end = (lines == Some(0) && !has_start).then(end).flatten();
+        self.save(end.as_ref())?;
+        if let Some(cursor) = last.or(end).filter(|_| self.show_cursor) {
+            writeln!(out, "-- cursor: {cursor}")?;
+        }
+        out.flush()
+    }
+
+    /// Prints what `read` finds, and returns the last cursor. A signal waits until that is saved, or the next run would
+    /// repeat these records.
+    fn print(
+        &self,
+        out: &mut impl Write,
+        mut limit: usize,
+        read: impl FnOnce(&mut dyn FnMut(Stored)),
+    ) -> io::Result<Option<Cursor>> {
+        let signals = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP];
+        let deferred: SigSet = signals.into_iter().filter(|_| self.cursor_file.is_some()).collect();
+        deferred.thread_block()?;
+        let host = crate::host::host_name();
+        let mut written = Ok(None);
+        read(&mut |stored| {
+            if written.is_ok() && limit > 0 {
+                limit -= 1;
+                written = out.write_all(&self.render(&stored, &host)).map(|()| Some(stored));
+            }
+        });
+        let last = written?.map(|stored| stored.cursor());
+        out.flush()?;
+        self.save(last.as_ref())?;
+        deferred.thread_unblock()?;
+        Ok(last)
+    }
+
+    fn save(&self, cursor: Option<&Cursor>) -> io::Result<()> {
+        let (Some(path), Some(cursor)) = (&self.cursor_file, cursor) else { return Ok(()) };
+        let fresh = path.with_added_extension("new");
+        let saved = File::create(&fresh).and_then(|mut file| {
+            file.write_all(format!("{cursor}\n").as_bytes())?;
+            file.sync_data()?;
+            fs::rename(&fresh, path)
+        });
+        saved.map_err(|error| io::Error::other(format!("cannot write {}: {error}", path.display())))
+    }
+}
+
+/// Where to continue; `None` if the file is missing or empty.
+fn read_cursor(path: &Path) -> io::Result<Option<Cursor>> {
+    let cursor = match fs::read_to_string(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => Err(error.to_string()),
+        Ok(text) if text.trim().is_empty() => return Ok(None),
+        Ok(text) => text.trim().parse().map(Cursor::behind),
+    };
+    cursor.map(Some).map_err(|problem| io::Error::other(format!("{}: {problem}", path.display())))
+}
