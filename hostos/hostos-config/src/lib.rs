@@ -7,6 +7,7 @@
 pub mod data_url;
 mod decode;
 mod diagnostic;
+pub mod engine_settings;
 mod ineffective;
 mod json;
 mod kernel_arguments;

@@ -1,20 +1,16 @@
 //! What a config declares that other systems obey and a machine does not. It is written all the same, and named.
 
+mod missing;
 mod table;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
 
 use unit_file::glob;
 
-use crate::data_url;
 use crate::diagnostic::Diagnostic;
 use crate::types::{Config, File, Resource, Unit};
-
-/// Bytes of a file that are examined.
-const LARGEST: u64 = 1 << 20;
 
 /// Of configs within configs. The machine examines deeper ones.
 const MAX_DEPTH: usize = 2;
@@ -23,7 +19,8 @@ const UNKNOWN_UNIT: &str = "neither the machine nor the config has a unit";
 const NOT_ENABLED: &str = "these rules protect nothing until the config enables";
 
 /// [`ineffective_entries`], and the lines without effect in those of `sshd_config`, `sudoers` and `tmpfiles.d` that
-/// the config holds inline, also in the configs that it merges. `name` is what the warnings call the config.
+/// the config holds inline, also in the configs that it merges. It also names the programs, units and
+/// partitions that the config needs and no machine has. `name` is what the warnings call the config.
 #[must_use]
 pub fn ineffective(config: &Config, name: &str) -> Vec<Diagnostic> {
     let mut is_whole = true;
@@ -45,7 +42,14 @@ pub fn ineffective(config: &Config, name: &str) -> Vec<Diagnostic> {
     let is_certain = |warning: &Diagnostic| {
         is_whole || ![UNKNOWN_UNIT, NOT_ENABLED].iter().any(|it| warning.message.contains(it))
     };
-    ineffective_entries(config, name).into_iter().filter(is_certain).chain(lines).chain(netdevs).collect()
+    let missing = missing::check(config).into_iter().map(|warning| warning.in_file(name));
+    ineffective_entries(config, name)
+        .into_iter()
+        .chain(missing)
+        .filter(is_certain)
+        .chain(lines)
+        .chain(netdevs)
+        .collect()
 }
 
 fn unsupported_netdev(file: &File) -> Option<String> {
@@ -72,8 +76,10 @@ pub(crate) fn is_enabled(config: &Config, unit: &str) -> bool {
 
 fn with_children(config: &Config, is_whole: &mut bool, depth: usize) -> Config {
     let mut child = |resource: &Resource| {
-        let parsed =
-            inline(resource).filter(|_| depth < MAX_DEPTH).and_then(|bytes| crate::parse(&bytes, "").ok());
+        let parsed = resource
+            .inline_bytes()
+            .filter(|_| depth < MAX_DEPTH)
+            .and_then(|bytes| crate::parse(&bytes, "").ok());
         *is_whole &= parsed.is_some();
         parsed.map_or_else(Config::default, |(child, _)| with_children(&child, is_whole, depth + 1))
     };
@@ -201,16 +207,6 @@ fn exists(config: &Config, unit: &str) -> bool {
 /// `None` if a part has to be fetched.
 pub(crate) fn text(file: &File) -> Option<String> {
     let parts = [&file.contents].into_iter().chain(&file.append).filter(|part| part.source.is_some());
-    let bytes = parts.map(inline).collect::<Option<Vec<_>>>()?.concat();
+    let bytes = parts.map(Resource::inline_bytes).collect::<Option<Vec<_>>>()?.concat();
     Some(text_input::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned())
-}
-
-fn inline(resource: &Resource) -> Option<Vec<u8>> {
-    let bytes = data_url::decode(resource.source.as_deref()?).ok()?;
-    if resource.compression.as_deref() != Some("gzip") {
-        return Some(bytes);
-    }
-    let mut plain = Vec::new();
-    flate2::read::GzDecoder::new(bytes.as_slice()).take(LARGEST).read_to_end(&mut plain).ok()?;
-    Some(plain)
 }

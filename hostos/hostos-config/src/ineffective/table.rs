@@ -108,3 +108,19 @@ pub(super) const MISSING_UNITS: &[(&str, &str)] = &[
     ("systemd-networkd* NetworkManager*", NETWORK),
     ("systemd-resolved.service", RESOLVER),
 ];
+
+/// Programs that other systems have, and what to do without them.
+pub(super) const MISSING_PROGRAMS: &[(&str, &str)] = &[
+    ("podman", NO_PODMAN),
+    ("rkt ctr containerd", "run containers with docker"),
+    (
+        "rpm-ostree ostree dnf yum apt apt-get systemd-sysext",
+        "there are no packages; put static programs into /opt/bin",
+    ),
+    ("nmcli", NETWORK),
+    ("update_engine_client locksmithctl", UPDATES),
+    ("setenforce setsebool semanage restorecon chcon", "the machine has no SELinux"),
+];
+
+/// Labels on the boot disks of Flatcar and Fedora CoreOS.
+pub(super) const MISSING_PARTITIONS: &str = "OEM OEM-CONFIG ROOT USR-A USR-B EFI-SYSTEM root boot";

@@ -127,6 +127,30 @@ fn merged_configs_count() {
 }
 
 #[test]
+fn what_cannot_run_is_named() {
+    let of_unit = |line: &str| {
+        let section = if line.starts_with("Exec") { "Service" } else { "Unit" };
+        let contents = format!("[Service]\nType=oneshot\nExecStart=/bin/true\n[{section}]\n{line}");
+        warnings(json!({ "systemd": { "units": [{ "name": "a.service", "contents": contents }] } })).concat()
+    };
+    for (line, message) in [
+        ("ExecStart=/bin/podman run a", "cannot run /bin/podman: the machine has no Podman"),
+        ("ExecStartPre=rpm-ostree install a", "cannot run rpm-ostree"),
+        ("ExecStop=/bin/sh -ec 'exec /usr/bin/rsync a b'", "cannot run /usr/bin/rsync"),
+        ("Requires=docker.service containerd.service", "requires containerd.service"),
+    ] {
+        assert!(of_unit(line).contains(message), "{line}: {}", of_unit(line));
+    }
+    for line in
+        ["ExecStart=-/bin/podman", "ExecStart=/opt/bin/podman", "ExecStart=app", "Wants=containerd.service"]
+    {
+        assert_eq!(of_unit(line), "");
+    }
+    let oem = json!({ "device": "/dev/disk/by-label/OEM", "format": "ext4", "label": "OEM" });
+    assert!(warnings(json!({ "storage": { "filesystems": [oem] } }))[0].contains("no machine has"));
+}
+
+#[test]
 fn the_table_has_every_unit_of_the_image() {
     let directory = "../../images/rootfs/usr/lib/systemd/system";
     let entries = std::fs::read_dir(directory).unwrap().flatten().filter(|entry| entry.path().is_file());
