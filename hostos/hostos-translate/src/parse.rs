@@ -93,7 +93,7 @@ fn read(source: &[u8]) -> yaml::Result<Node> {
     if text.starts_with("## template:") {
         return Err(Place::default().error("Jinja templates are not supported; fill in the template first"));
     }
-    yaml::parse(&text)
+    yaml::parse(&text.replace('\r', "\n"))
 }
 
 fn reject(error: Diagnostic, name: &str) -> Rejected {
@@ -110,6 +110,8 @@ impl Format {
     #[must_use]
     pub fn of(source: &[u8]) -> Self {
         let text = text_input::decode(source).unwrap_or_else(|_| String::from_utf8_lossy(source));
+        // YAML also ends a line at a carriage return alone.
+        let text = text.replace('\r', "\n");
         let is_section = |line: &str| {
             let key = line.split_once(':').map(|(key, _)| key.trim().trim_matches(['"', '\'']));
             matches!(key, Some("variant" | "ignition" | "passwd" | "storage" | "systemd"))

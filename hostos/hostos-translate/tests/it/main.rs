@@ -105,6 +105,17 @@ fn every_encoding_of_a_config_means_the_same() {
 }
 
 #[test]
+fn lines_may_end_in_a_carriage_return_alone() {
+    let butane = format!(
+        "# A comment\n{HEADER}storage:\n  files:\n  - path: /a\n    contents:\n      inline: |\n        b\n"
+    );
+    for text in [butane.as_str(), "#cloud-config\nhostname: web\n"] {
+        let read = |text: &str| parse(text.as_bytes(), "c", &NoFiles).unwrap().config;
+        assert_eq!(read(&text.replace('\n', "\r")), read(text));
+    }
+}
+
+#[test]
 fn large_contents_are_compressed_except_the_engines() {
     let long = "x".repeat(5000);
     for (path, compression) in [("/opt/a", "gzip"), ("/etc/docker/daemon.json", "")] {
