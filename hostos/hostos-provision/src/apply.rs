@@ -119,6 +119,8 @@ pub fn apply(config: &Config, root: &Root) -> Result<Report, ApplyError> {
     }
     let writer = Writer { root, accounts: &accounts };
     writer.write_all(&storage.directories, &storage.files, &contents, &storage.links)?;
+    crate::engine_settings::join_delivered(root)
+        .map_err(target("merge the config's /etc/docker/daemon.json with the machine's own"))?;
     disks::list_arrays(&arrays, root.path())?;
     units::write_all(root, &config.systemd)?;
     root.sync().map_err(target("write to the disk"))?;

@@ -9,6 +9,7 @@ mod accounts;
 mod apply;
 mod cli;
 mod disks;
+mod engine_settings;
 mod fetch;
 mod filesystem;
 mod homes;

@@ -140,28 +140,13 @@ pub fn daemon_json(driver: &str, engine: &EngineOptions, port: u16) -> Value {
 }
 
 /// Settings of the engine's that a machine cannot do without: who may speak to it, and how it proves itself.
-pub const FIXED: [&str; 5] = ["tls", "tlsverify", "tlscacert", "tlscert", "tlskey"];
+pub const FIXED: [&str; 5] = hostos_config::engine_settings::FIXED;
 
 /// Adds what the user's own daemon.json says to the machine's. Lists and maps are joined, so that `hosts` and `labels`
 /// of ours stay; TLS stays as it is; for everything else the user's word counts.
 pub fn merge_settings(own: &mut Value, user: &Map<String, Value>) {
-    let Some(own) = own.as_object_mut() else { return };
-    for (key, value) in user.iter().filter(|(key, _)| !FIXED.contains(&key.as_str())) {
-        match (own.get_mut(key), value) {
-            (Some(Value::Array(all)), Value::Array(more)) => {
-                for entry in more {
-                    if !all.contains(entry) {
-                        all.push(entry.clone());
-                    }
-                }
-            }
-            (Some(Value::Object(all)), Value::Object(more)) => {
-                all.extend(more.iter().map(|(key, value)| (key.clone(), value.clone())));
-            }
-            _ => {
-                own.insert(key.clone(), value.clone());
-            }
-        }
+    if let Some(own) = own.as_object_mut() {
+        hostos_config::engine_settings::join(own, user);
     }
 }
 

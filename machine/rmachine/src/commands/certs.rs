@@ -124,19 +124,18 @@ pub(crate) fn renew(context: &Context, machine: &mut Machine, renew: bool) -> Re
         config.as_bytes(),
         0o600,
     )?;
-    let settings = format!("{:#}\n", ignition::engine_settings(machine, extra.as_ref())?);
+    let settings = ignition::engine_settings(machine, extra.as_ref())?;
     let mut files = vec![
         ("/etc/docker/ca.pem", keys.ca.clone(), 0o644),
         ("/etc/docker/server-key.pem", keys.server.key.clone(), 0o600),
         ("/etc/docker/server.pem", keys.server.cert.clone(), 0o644),
-        ("/etc/docker/daemon.json", settings.clone(), machine_core::ignition::settings_mode(&settings)),
     ];
     if renew {
         files.extend(renewed_member(context, machine)?);
     }
     let target = target(machine)?;
     let runtime = runtime()?;
-    let outcome = runtime.block_on(push(&target, &files));
+    let outcome = runtime.block_on(push(&target, files, settings));
     runtime.shutdown_background();
     outcome?;
     answers(context, machine)
@@ -149,12 +148,25 @@ pub(crate) fn certificate_names(machine: &Machine) -> Vec<String> {
     names
 }
 
-async fn push(target: &machine_ssh::Target, files: &[(&str, String, u32)]) -> Result<(), Failure> {
+async fn push(
+    target: &machine_ssh::Target,
+    mut files: Vec<(&str, String, u32)>,
+    mut settings: serde_json::Value,
+) -> Result<(), Failure> {
+    use hostos_config::engine_settings::{DELIVERED, PATH, parse};
     let session = Session::connect_as_root(target).await.map_err(|error| ssh_failure(&error))?;
+    // Most machines have no such file, and then the output is empty.
+    let (_, delivered, _) =
+        session.output(&format!("cat {DELIVERED}")).await.map_err(|error| ssh_failure(&error))?;
+    let delivered =
+        parse(&delivered).map_err(|why| Failure::new(format!("{DELIVERED} on the machine: {why}")))?;
+    machine_core::ignition::merge_settings(&mut settings, &delivered);
+    let settings = format!("{settings:#}\n");
+    files.push((PATH, settings.clone(), machine_core::ignition::settings_mode(&settings)));
     let copy = |error: CopyError| Failure::because("could not copy the keys to the machine", &error);
     let remote = session.files().await.map_err(copy)?;
     for (path, contents, mode) in files {
-        remote.write(path, contents.as_bytes(), *mode).await.map_err(copy)?;
+        remote.write(path, contents.as_bytes(), mode).await.map_err(copy)?;
     }
     let restart = session.output("systemctl restart docker.service");
     let (exit, _, errors) = tokio::time::timeout(RESTART_LIMIT, restart)

@@ -88,7 +88,7 @@ pub(crate) fn whole(
     });
     let settings = format!("{:#}\n", engine_settings(machine, extra)?);
     set_contents(&mut own, daemon_json::PATH, &settings);
-    let extra = extra.map(|extra| Ok::<_, Failure>(daemon_json::take_out(extra)?.0)).transpose()?;
+    let extra = extra.map(|extra| daemon_json::overlay(extra, &settings)).transpose()?;
     let member = machine.place.dir.join(MEMBER_CONFIG);
     let member = member.exists().then(|| machine_store::read(&member)).transpose()?;
     if extra.is_none() && member.is_none() {
