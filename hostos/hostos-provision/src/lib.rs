@@ -39,4 +39,4 @@ pub use offline::{needs_network, source_needs_network};
 pub use prepare::PrepareError;
 pub use root::Root;
 pub use sources::{Source, SourceError, find_source, from_command_line, from_config_drive, from_fw_cfg};
-pub use useradd::{groupadd, useradd, usermod};
+pub use useradd::{groupadd, groupdel, groupmod, useradd, userdel, usermod};

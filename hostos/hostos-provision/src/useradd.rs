@@ -1,15 +1,16 @@
-//! `useradd`, `usermod` and `groupadd`: the changes that a config makes to accounts, for scripts.
+//! `useradd`, `usermod`, `userdel` and the same for groups: the changes that a config makes to accounts, for scripts.
 
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Parser};
 use hostos_config::{PasswdGroup, PasswdUser};
 
-use crate::accounts::{AccountError, Accounts};
+use crate::accounts::{AccountError, Accounts, NewHome};
 use crate::mkfs::run;
 use crate::root::Root;
 use crate::{apply, homes};
@@ -18,6 +19,7 @@ use crate::{apply, homes};
 type Problem = (u8, String);
 
 const NO_SUCH_NAME: u8 = 6;
+const IN_USE: u8 = 8;
 const NAME_TAKEN: u8 = 9;
 
 #[derive(Debug, Args)]
@@ -91,6 +93,51 @@ struct ChangeUser {
     /// Keep the groups that the user is in
     #[arg(short, long, requires = "groups")]
     append: bool,
+    /// The home directory
+    #[arg(short = 'd', long, value_name = "DIRECTORY")]
+    home: Option<String>,
+    /// Move the old one there
+    #[arg(short, long, requires = "home")]
+    move_home: bool,
+    /// Lock the password
+    #[arg(short = 'L', long, conflicts_with_all = ["unlock", "password"])]
+    lock: bool,
+    /// Unlock it
+    #[arg(short = 'U', long, conflicts_with = "password")]
+    unlock: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Delete a user
+#[derive(Debug, Parser)]
+#[command(name = "userdel")]
+struct DeleteUser {
+    /// Even if the user has processes
+    #[arg(short, long)]
+    force: bool,
+    /// Delete the home directory too, if it is this user's alone
+    #[arg(short, long)]
+    remove: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Change a group
+#[derive(Debug, Parser)]
+#[command(name = "groupmod")]
+struct ChangeGroup {
+    /// The group id
+    #[arg(short, long)]
+    gid: u32,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Delete a group
+#[derive(Debug, Parser)]
+#[command(name = "groupdel")]
+struct DeleteGroup {
     #[command(flatten)]
     target: Target,
 }
@@ -128,7 +175,7 @@ pub fn useradd(args: Vec<OsString>) -> ExitCode {
                 system: Some(call.system),
                 ..call.fields.user(name)
             };
-            ensure_user(root, accounts, &user)
+            ensure_user(root, accounts, &user, |_| true)
         })
     })
 }
@@ -147,10 +194,75 @@ pub fn usermod(args: Vec<OsString>) -> ExitCode {
             }
             if call.append {
                 accounts.join_groups(name, &std::mem::take(&mut user.groups));
+            } else if !call.fields.groups.is_empty() {
+                accounts.leave_groups(name);
             }
-            ensure_user(root, accounts, &user)
+            if call.lock || call.unlock {
+                let hash = accounts.password_hash(name).trim_start_matches('!');
+                user.password_hash = Some(if call.lock { format!("!{hash}") } else { hash.into() });
+            }
+            user.home_dir.clone_from(&call.home);
+            ensure_user(root, accounts, &user, |step| call.move_home || !matches!(step, NewHome::Move { .. }))
         })
     })
+}
+
+/// Runs `userdel` with these arguments, of which the first is its name.
+#[must_use]
+pub fn userdel(args: Vec<OsString>) -> ExitCode {
+    run("userdel", args, |call: DeleteUser| {
+        let name = call.target.name.clone();
+        call.target.change(|root, accounts| {
+            let user = accounts.user(&name).ok_or((NO_SUCH_NAME, format!("user '{name}' does not exist")))?;
+            let must_be_idle = !call.force && root.path() == Path::new("/");
+            if let Some(pid) = process_of(user.uid).filter(|_| must_be_idle) {
+                return Err((IN_USE, format!("user {name} is currently used by process {pid}")));
+            }
+            let absent = PasswdUser { name, should_exist: Some(false), ..PasswdUser::default() };
+            ensure_user(root, accounts, &absent, |_| call.remove)
+        })
+    })
+}
+
+/// A container's processes do not count: they have another root, and other accounts.
+fn process_of(uid: u32) -> Option<u32> {
+    let identity = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+    let processes = std::fs::read_dir("/proc").ok()?.flatten();
+    let owned = processes.filter(|process| process.metadata().is_ok_and(|it| it.uid() == uid));
+    let mut own = owned.filter(|process| identity(&process.path().join("root")) == identity(Path::new("/")));
+    own.find_map(|process| process.file_name().to_str()?.parse().ok())
+}
+
+/// Runs `groupmod` with these arguments, of which the first is its name.
+#[must_use]
+pub fn groupmod(args: Vec<OsString>) -> ExitCode {
+    run("groupmod", args, |call: ChangeGroup| {
+        let name = call.target.name.clone();
+        call.target.change(|_, accounts| {
+            accounts.move_members(existing_group(accounts, &name)?, call.gid);
+            accounts
+                .ensure_group(&PasswdGroup { name, gid: Some(call.gid.into()), ..PasswdGroup::default() })
+                .map_err(invalid)
+        })
+    })
+}
+
+/// Runs `groupdel` with these arguments, of which the first is its name.
+#[must_use]
+pub fn groupdel(args: Vec<OsString>) -> ExitCode {
+    run("groupdel", args, |call: DeleteGroup| {
+        let name = call.target.name.clone();
+        call.target.change(|_, accounts| {
+            existing_group(accounts, &name)?;
+            accounts
+                .ensure_group(&PasswdGroup { name, should_exist: Some(false), ..PasswdGroup::default() })
+                .map_err(invalid)
+        })
+    })
+}
+
+fn existing_group(accounts: &Accounts, name: &str) -> Result<u32, Problem> {
+    accounts.group_id(name).ok_or((NO_SUCH_NAME, format!("group '{name}' does not exist")))
 }
 
 /// Runs `groupadd` with these arguments, of which the first is its name.
@@ -177,7 +289,7 @@ impl Fields {
             name: name.to_owned(),
             gecos: self.comment.clone(),
             primary_group: self.gid.clone(),
-            groups: self.groups.clone(),
+            groups: self.groups.iter().filter(|group| !group.is_empty()).cloned().collect(),
             password_hash: self.password.clone(),
             shell: self.shell.clone(),
             uid: self.uid.map(i64::from),
@@ -204,8 +316,14 @@ impl Target {
     }
 }
 
-fn ensure_user(root: &Root, accounts: &mut Accounts, user: &PasswdUser) -> Result<(), Problem> {
-    for home in accounts.ensure_user(user).map_err(invalid)? {
+/// `is_wanted` chooses among the changes that a config would make to the home directory.
+fn ensure_user(
+    root: &Root,
+    accounts: &mut Accounts,
+    user: &PasswdUser,
+    is_wanted: impl Fn(&NewHome) -> bool,
+) -> Result<(), Problem> {
+    for home in accounts.ensure_user(user).map_err(invalid)?.into_iter().filter(is_wanted) {
         homes::settle(root, accounts, &home)
             .map_err(|error| (12, format!("cannot set up the home directory: {error}")))?;
     }
@@ -219,6 +337,7 @@ fn invalid(error: AccountError) -> Problem {
         }
         AccountError::IdTaken { .. } | AccountError::NoIdLeft(_) => 4,
         AccountError::NoGroup { .. } | AccountError::NoUser(_) => NO_SUCH_NAME,
+        AccountError::GroupInUse { .. } => IN_USE,
         _ => 3,
     };
     (code, error.to_string())

@@ -36,6 +36,14 @@ impl Accounts {
         Ok(())
     }
 
+    /// Follows a group to its new number, for the users whose primary group it is.
+    pub(crate) fn move_members(&mut self, old: u32, new: u32) {
+        let members = self.passwd.lines().filter(|line| line.number(3) == Some(old));
+        for name in members.map(|line| line.name().to_owned()).collect::<Vec<_>>() {
+            self.passwd.set(&name, 3, new.to_string());
+        }
+    }
+
     pub(super) fn add_group(&mut self, name: &str, gid: u32, password: &str) {
         self.group.add([name.into(), "x".into(), gid.to_string(), String::new()]);
         self.gshadow.remove(name);

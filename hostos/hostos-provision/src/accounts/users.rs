@@ -160,8 +160,7 @@ impl Accounts {
             }
         }
         if !wanted.groups.is_empty() {
-            self.group.remove_from_lists(3, name);
-            self.gshadow.remove_from_lists(3, name);
+            self.leave_groups(name);
             self.join_groups(name, &wanted.groups);
         }
         let mut homes = Vec::new();
@@ -177,6 +176,15 @@ impl Accounts {
         // The home is at its new place when it changes hands.
         homes.reverse();
         Ok(homes)
+    }
+
+    pub(crate) fn password_hash(&self, name: &str) -> &str {
+        self.shadow.line(name).map_or("*", |line| line.field(1))
+    }
+
+    pub(crate) fn leave_groups(&mut self, name: &str) {
+        self.group.remove_from_lists(3, name);
+        self.gshadow.remove_from_lists(3, name);
     }
 
     pub(crate) fn join_groups(&mut self, name: &str, groups: &[String]) {
@@ -198,8 +206,7 @@ impl Accounts {
         let user = self.user(name)?;
         self.passwd.remove(name);
         self.shadow.remove(name);
-        self.group.remove_from_lists(3, name);
-        self.gshadow.remove_from_lists(3, name);
+        self.leave_groups(name);
         let used = self.passwd.lines().any(|line| line.number(3) == Some(user.gid));
         let own = self
             .group
