@@ -1,0 +1,87 @@
+//! `ssh` and `ssh-keygen` for a machine's scripts and units, with OpenSSH's options and files.
+//!
+//! The client logs in with keys only. There are no certificates, jump hosts or shared connections; an option for them is
+//! an error.
+
+mod forward;
+mod keygen;
+mod known_hosts;
+mod login;
+mod options;
+mod session;
+mod terminal;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result};
+
+/// Runs `ssh` with these arguments, of which the first is its name. Its own errors exit with 255.
+#[must_use]
+pub fn ssh(args: Vec<OsString>) -> ExitCode {
+    run("ssh", 255, args, |call: options::Call| {
+        let settings = options::Settings::read(&call)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let outcome = runtime.block_on(session::run(&call, settings.into()));
+        // A thread may still wait for standard input.
+        runtime.shutdown_background();
+        outcome
+    })
+}
+
+/// Runs `ssh-keygen` with these arguments, of which the first is its name.
+#[must_use]
+pub fn keygen(args: Vec<OsString>) -> ExitCode {
+    run("ssh-keygen", 1, args, keygen::run)
+}
+
+fn run<T: clap::Parser>(name: &str, failure: u8, args: Vec<OsString>, work: fn(T) -> Result<u8>) -> ExitCode {
+    ExitCode::from(match T::try_parse_from(args).map(work) {
+        Ok(Ok(code)) => code,
+        Ok(Err(error)) => {
+            eprintln!("{name}: {error:#}");
+            failure
+        }
+        Err(usage) if usage.print().is_ok() && !usage.use_stderr() => 0,
+        Err(_) => failure,
+    })
+}
+
+fn own_account() -> Result<passwd_file::User> {
+    let uid = nix::unistd::getuid().to_string();
+    passwd_file::user(&std::fs::read_to_string("/etc/passwd")?, &uid)
+        .context(format!("no user has the uid {uid}"))
+}
+
+/// As in OpenSSH, `~` is the account's home, whatever `HOME` says.
+fn expand(path: &str) -> Result<PathBuf> {
+    Ok(match path.strip_prefix("~/") {
+        Some(rest) => PathBuf::from(own_account()?.home).join(rest),
+        None => path.into(),
+    })
+}
+
+/// Creates `~/.ssh` if this file is to be written there.
+fn prepare_directory(file: &std::path::Path) -> std::io::Result<()> {
+    use std::os::unix::fs::DirBuilderExt as _;
+    let missing = file.parent().filter(|parent| parent.ends_with(".ssh") && !parent.exists());
+    missing.map_or(Ok(()), |directory| std::fs::DirBuilder::new().mode(0o700).create(directory))
+}
+
+/// A file that is missing is empty.
+fn read_optional(path: &std::path::Path) -> Result<String> {
+    match text_input::read(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),
+        text => text.with_context(|| format!("cannot read {}", path.display())),
+    }
+}
+
+/// Whether one of the patterns matches, and none with a `!`. Brackets are text, as in `[host]:port`.
+fn matches<'a>(patterns: impl Iterator<Item = &'a str>, name: &str) -> bool {
+    let fits = |pattern: &&str| {
+        let pattern = pattern.trim_start_matches('!').to_lowercase().replace('[', "\\[");
+        unit_file::glob::matches(&pattern, &name.to_lowercase())
+    };
+    patterns.filter(fits).map(|pattern| !pattern.starts_with('!')).min() == Some(true)
+}
