@@ -6,6 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use hostos_api::Arch;
 
 use crate::kernel::Kernel;
@@ -69,6 +71,7 @@ const LINKS: &[(&str, &str)] = &[
     ("work", "run/directories/work"),
     ("workspace", "run/directories/workspace"),
     ("usr/local", "../var/usrlocal"),
+    ("usr/lib/ssl", "../../etc/ssl"),
     ("etc/mtab", "../proc/self/mounts"),
     ("etc/resolv.conf", "../run/resolv.conf"),
     ("etc/os-release", "../usr/lib/os-release"),
@@ -105,9 +108,35 @@ pub(crate) fn assemble(
     copy_recipes(recipes, recipes, &mut tree)?;
     add_programs(programs, identity.arch, &mut tree)?;
     set_kernel(&mut tree, kernel, identity.version);
+    add_loader_links(identity.arch, &mut tree);
+    tree.file("usr/share/ca-certificates/mozilla.crt", 0o644, public_roots().into_bytes());
     zones::add(&mut tree);
     tree.file("usr/lib/build-date", 0o644, format!("{}\n", identity.date).into_bytes());
     Ok(tree)
+}
+
+/// The image has no shared libraries. The places where programs look for a loader, and where Debian's loader looks for
+/// libraries, lead to /opt/lib.
+fn add_loader_links(arch: Arch, tree: &mut Tree) {
+    let (cpu, glibc) = if arch == Arch::Arm64 {
+        ("aarch64", "ld-linux-aarch64.so.1")
+    } else {
+        ("x86_64", "ld-linux-x86-64.so.2")
+    };
+    for loader in [glibc, &format!("ld-musl-{cpu}.so.1")] {
+        tree.link(&format!("usr/lib/{loader}"), &format!("../../var/opt/lib/{loader}"));
+    }
+    tree.link(&format!("usr/lib/{cpu}-linux-gnu"), "../../var/opt/lib");
+}
+
+/// Mozilla's roots in PEM format, from which a machine writes its CA bundle.
+fn public_roots() -> String {
+    let mut pem = String::new();
+    for certificate in webpki_root_certs::TLS_SERVER_ROOT_CERTS {
+        let lines: String = certificate.chunks(48).map(|chunk| STANDARD.encode(chunk) + "\n").collect();
+        pem += &format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n");
+    }
+    pem
 }
 
 /// Replaces all of a root that depends on its kernel.

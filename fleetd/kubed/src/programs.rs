@@ -20,7 +20,8 @@ pub(crate) fn command(program: Program, version: Version) -> Result<Vec<String>>
     let directory = layout::programs(version);
     let (path, loader) = (format!("{directory}/{}", program.name()), format!("{directory}/{LOADER}"));
     ensure!(Path::new(&path).is_file(), "{path} does not exist");
-    if missing_loader::explain(Path::new(&path)).is_none() {
+    let prefers_own = missing_loader::is_supplied(Path::new(&path)) && Path::new(&loader).is_file();
+    if !prefers_own && missing_loader::explain(Path::new(&path)).is_none() {
         return Ok(vec![path]);
     }
     ensure!(Path::new(&loader).is_file(), "{path} needs a dynamic loader, and {loader} does not exist");

@@ -163,6 +163,9 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, bool), Failure> {
         remember_address(reporter, online);
     }
     workstation::apply(reporter, &network);
+    if let Err(error) = crate::certificates::update(Path::new("/"), &|warning| reporter.warn(warning)) {
+        tracing::warn!(%error, "cannot write the CA bundle");
+    }
     late.await
         .map_err(|error| failure(Stage::Modules, &error, ""))?
         .map_err(|error| failure(Stage::Modules, &error, DAMAGED))?;

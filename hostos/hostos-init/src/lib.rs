@@ -4,6 +4,7 @@
 //! says in one sentence, on the console and to the one who made it, why it does not.
 
 mod boot;
+mod certificates;
 mod clock;
 mod config;
 mod disk_links;
@@ -37,6 +38,7 @@ use std::process::ExitCode;
 
 use nix::sys::signal::SigSet;
 
+pub use certificates::update_ca_certificates;
 pub use disk_links::udevadm;
 pub use hostos_net::networkctl;
 pub use kernel_settings::sysctl;
@@ -53,6 +55,10 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
             "hostos-init: this is PID 1 of a machine; to check a config, use `hostos ignition validate`"
         );
         return ExitCode::from(2);
+    }
+    // Ansible and installers read /proc/1/comm to learn whether to call `systemctl`.
+    if let Err(error) = nix::sys::prctl::set_name(c"systemd") {
+        eprintln!("hostos-init: cannot set its name: {error}");
     }
     // The supervisor gets signals from the kernel in its own way; no other thread may take them.
     if let Err(error) = SigSet::all().thread_block() {

@@ -1,6 +1,7 @@
 //! The CAs that a machine trusts: the public ones, and those that its administrator, its workstation or its creator
 //! added. It reads files; it decides nothing about a connection.
 
+pub mod bundle;
 mod pem;
 
 use std::collections::BTreeSet;
@@ -91,7 +92,12 @@ impl Sources {
             roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
         }
         let mut seen = BTreeSet::new();
-        let mut own: Vec<_> = self.files.iter().flat_map(|path| read(path).unwrap_or_default()).collect();
+        let mut own = Vec::new();
+        for (index, path) in self.files.iter().enumerate() {
+            let bytes = pem::contents(path).unwrap_or_default();
+            let replaces_public = !self.public && index == 0;
+            own.extend(certificates(bundle::appended(&bytes).filter(|_| !replaces_public).unwrap_or(&bytes)));
+        }
         own.retain(|certificate| seen.insert(certificate.to_vec()));
         roots.add_parsable_certificates(own.iter().cloned());
         (roots, own)
@@ -126,6 +132,19 @@ mod tests {
         let key = rcgen::KeyPair::generate().expect("a key");
         let params = rcgen::CertificateParams::new(vec!["ca.test".to_owned()]).expect("parameters");
         params.self_signed(&key).expect("a certificate").pem()
+    }
+
+    #[test]
+    fn the_generated_part_of_a_bundle_counts_only_if_it_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("ca-certificates.crt");
+        let (generated, appended) = (certificate(), certificate());
+        fs::write(&path, bundle::compose(&generated, appended.as_bytes())).unwrap();
+        let trusted = |named| {
+            let (_, own) = Sources::new(named, vec![dir.path().to_owned()]).load();
+            [&generated, &appended].map(|pem| own.iter().any(|certificate| to_pem(certificate) == *pem))
+        };
+        assert_eq!([trusted(None), trusted(Some(path))], [[false, true], [true, true]]);
     }
 
     #[test]

@@ -14,11 +14,15 @@ const END: &str = "-----END CERTIFICATE-----";
 
 /// The certificates in a regular file of at most 4 MiB.
 pub fn read(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
+    Ok(certificates(&contents(path)?))
+}
+
+pub(crate) fn contents(path: &Path) -> io::Result<Vec<u8>> {
     let metadata = fs::metadata(path)?;
     if !metadata.is_file() || metadata.len() > MAX_FILE {
         return Err(io::Error::other("it is not a regular file of at most 4 MiB"));
     }
-    Ok(certificates(&fs::read(path)?))
+    fs::read(path)
 }
 
 /// The certificates in the contents of a file. Keys, comments and damaged entries are skipped.

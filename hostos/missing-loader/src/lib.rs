@@ -12,8 +12,7 @@ const PT_INTERP: usize = 3;
 /// The message for a program whose loader or interpreter does not exist; none for any other file.
 #[must_use]
 pub fn explain(program: &Path) -> Option<String> {
-    let mut head = Vec::new();
-    program.is_file().then(|| File::open(program).ok())??.take(HEAD).read_to_end(&mut head).ok()?;
+    let head = head(program)?;
     let (kind, name, hint) = match head.strip_prefix(b"#!") {
         Some(line) => {
             ("interpreter", line.split(|byte| b" \t\n".contains(byte)).find(|it| !it.is_empty())?, "")
@@ -23,6 +22,19 @@ pub fn explain(program: &Path) -> Option<String> {
     let name = String::from_utf8_lossy(name);
     (!Path::new(&*name).exists())
         .then(|| format!("cannot execute: required file not found: the {kind} {}{hint}", name.escape_debug()))
+}
+
+/// Whether a program's loader is one that a machine's operator put below /opt, perhaps without this program's libraries.
+#[must_use]
+pub fn is_supplied(program: &Path) -> bool {
+    let real = || std::fs::canonicalize(str::from_utf8(loader(&head(program)?)?).ok()?).ok();
+    real().is_some_and(|path| path.starts_with("/var/opt"))
+}
+
+fn head(program: &Path) -> Option<Vec<u8>> {
+    let mut head = Vec::new();
+    program.is_file().then(|| File::open(program).ok())??.take(HEAD).read_to_end(&mut head).ok()?;
+    Some(head)
 }
 
 /// The loader that a 64-bit little-endian ELF file names.

@@ -24,6 +24,8 @@ const MAIN: &[Program] = &[
     program("fleetctl", fleetctl::run),
     program("fleetd", fleetd::run),
     program("groupadd", hostos_provision::groupadd),
+    program("groupdel", hostos_provision::groupdel),
+    program("groupmod", hostos_provision::groupmod),
     program("halt", systemctl),
     program("hostos", hostos),
     program("hostos-directories", hostos_directories::run),
@@ -38,22 +40,27 @@ const MAIN: &[Program] = &[
     program("kvd", kvd::run),
     program("mkfs.ext4", hostos_provision::mkfs_ext4),
     program("mkswap", hostos_provision::mkswap),
-    program("networkctl", hostos_init::networkctl),
+    program("networkctl", |args| hostos_ip::networkctl(args, hostos_init::networkctl)),
     program("poweroff", systemctl),
     program("reboot", systemctl),
     program("scp", hostos_sshd::run_scp),
     program("sftp-server", hostos_sshd::run_sftp_server),
     program("sh", hostos_shell::run),
+    program("ssh", hostos_ssh::ssh),
     program("ssh-agent-relay", hostos_sshd::run_agent_relay),
+    program("ssh-keygen", hostos_ssh::keygen),
     program("sshd", hostos_sshd::run),
     program("swapoff", |args| hostos_units::swapoff(&args)),
     program("swapon", |args| hostos_units::swapon(&args)),
     program("swarm", swarm_classic::run),
     program("sysctl", hostos_init::sysctl),
     program("systemctl", systemctl),
+    program("systemd-detect-virt", |args| hostos_units::detect_virt(&args)),
     program("toolbox", hostos_console::toolbox),
     program("udevadm", hostos_init::udevadm),
+    program("update-ca-certificates", hostos_init::update_ca_certificates),
     program("useradd", hostos_provision::useradd),
+    program("userdel", hostos_provision::userdel),
     program("usermod", hostos_provision::usermod),
     program("wget", hostos_curl::run_wget),
 ];
@@ -179,6 +186,16 @@ mod tests {
         let names: BTreeSet<_> = programs().map(|program| program.name).collect();
         let missing: Vec<_> = CALLED.iter().filter(|name| !names.contains(*name)).collect();
         assert!(missing.is_empty(), "{missing:?}");
+    }
+
+    #[test]
+    fn configs_are_checked_against_these_names() {
+        let names: BTreeSet<_> =
+            programs().map(|program| program.name).chain(["engine-shim", "hostbox"]).collect();
+        let listed = include_str!("../../../hostos/hostos-config/src/ineffective/programs.txt");
+        let listed = listed.split_whitespace().collect();
+        let differing: Vec<_> = names.symmetric_difference(&listed).collect();
+        assert!(differing.is_empty(), "update hostos-config's programs.txt: {differing:?}");
     }
 
     #[test]

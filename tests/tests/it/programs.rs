@@ -6,6 +6,8 @@ use anyhow::Result;
 use system_tests::{Plain, ran};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/configs/installer.sh");
+const OPERATOR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/configs/operator.sh");
+const GLIBC: [&str; 2] = ["/lib64/ld-linux-x86-64.so.2", "/lib/x86_64-linux-gnu/libc.so.6"];
 
 #[test]
 fn an_install_script_finds_its_programs() -> Result<()> {
@@ -19,8 +21,9 @@ fn an_install_script_finds_its_programs() -> Result<()> {
     let mut running = machine.start()?;
     running.reached("ready")?;
     // This workstation's `true` needs a loader.
-    ran(running.copier("scp").args([SCRIPT, "/bin/true", "core@127.0.0.1:/tmp"]))?.stdout_if_ok("scp")?;
-    running.ssh("cd /tmp && sudo sh -ex installer.sh >&2")?;
+    ran(running.copier("scp").args(GLIBC).args([SCRIPT, OPERATOR, "/bin/true", "core@127.0.0.1:/tmp"]))?
+        .stdout_if_ok("scp")?;
+    running.ssh("cd /tmp && sudo sh -ex installer.sh >&2 && sudo sh -ex operator.sh >&2")?;
     running.try_ssh("sudo shutdown -h now")?;
     running.ended(Duration::from_secs(60))
 }

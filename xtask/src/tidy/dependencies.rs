@@ -26,7 +26,7 @@ const LICENSES: &[&str] = &[
 
 /// Crates that are compiled in several versions, by who holds the older one back.
 const DUPLICATES: &[(&str, &str)] = &[
-    ("proptest, prost and uu_grep", "bit-set itertools uucore uucore_procs"),
+    ("proptest and prost", "bit-set itertools"),
     ("cgroups-rs", "nix thiserror thiserror-impl"),
     ("openraft", "block-buffer cpufeatures crypto-common digest generic-array sha2"),
     ("tonic and protox", "base64 foldhash hashbrown logos logos-codegen logos-derive unicode-width"),

@@ -1,0 +1,19 @@
+//! The layout of the bundle that `update-ca-certificates` writes: a generated part, and what was appended to it.
+//!
+//! Our own programs skip the generated part. They read its sources, so a CA that is removed stops counting at once.
+
+const HEAD: &[u8] = b"# Written by update-ca-certificates.\n";
+const TAIL: &[u8] = b"# What follows this line is kept.\n";
+
+/// A bundle of the certificates in `pem`.
+#[must_use]
+pub fn compose(pem: &str, appended: &[u8]) -> Vec<u8> {
+    [HEAD, pem.as_bytes(), TAIL, appended].concat()
+}
+
+/// What follows the generated part; `None` for any other file.
+#[must_use]
+pub fn appended(file: &[u8]) -> Option<&[u8]> {
+    let rest = file.strip_prefix(HEAD)?;
+    Some(&rest[rest.windows(TAIL.len()).rposition(|line| line == TAIL)? + TAIL.len()..])
+}
