@@ -1,0 +1,89 @@
+//! Fetches one commit of a git repository and checks it out, for build contexts and `ADD`.
+//!
+//! gitoxide reads packs, objects and attributes. The conversation with the server is here, because gitoxide's
+//! transports run the ssh program and call getaddrinfo, and the image has neither. Nothing is kept between fetches,
+//! so there is nothing to negotiate. No hook or filter of a repository ever runs.
+//!
+//! Everything blocks: call it on a blocking thread of a tokio runtime. Errors are messages for the user.
+
+mod address;
+mod attributes;
+mod checkout;
+mod dumb;
+mod git_dir;
+mod objects;
+mod packets;
+mod references;
+mod remote;
+mod session;
+mod smart;
+mod submodules;
+mod transport;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+
+pub use address::{Address, is_context, is_repository};
+pub use references::Revision;
+pub use reqwest::Client as HttpClient;
+use session::Session;
+use transport::Server;
+
+/// What a fetch needs of its caller.
+pub trait Environment {
+    /// A client with the proxies and CAs for `host[:port]`. It should not follow redirects.
+    fn http_client(&self, host: &str) -> Result<HttpClient, String>;
+
+    /// A secret of the build, such as `GIT_AUTH_TOKEN`.
+    fn secret(&self, id: &str) -> Result<Option<Vec<u8>>, String>;
+
+    /// A new connection to the user's ssh agent.
+    fn agent(&self) -> Option<tokio::net::UnixStream>;
+
+    /// Takes the number of bytes received so far.
+    fn progress(&self, bytes: u64);
+
+    /// How many bytes may be received and checked out, together.
+    fn room(&self) -> u64;
+
+    /// The fetch fails soon after this is set.
+    fn cancelled(&self) -> &AtomicBool;
+}
+
+/// Finds what the address means now, and verifies its checksum. A commit's ID needs no request.
+pub fn resolve(address: &Address, environment: &dyn Environment) -> Result<Revision, String> {
+    let resolve = || {
+        let reference = match references::pinned(address)? {
+            Some(reference) => reference,
+            None => {
+                let session = Session::new(environment, &address.remote);
+                let names = references::candidates(&address.reference);
+                let listed = Server::connect(&session, &address.remote)?.references(&names)?;
+                references::choose(listed, &address.reference)?
+            }
+        };
+        reference.verified(&address.checksum)
+    };
+    resolve().map_err(|error| report(address, &error))
+}
+
+/// Fetches a revision, using the empty directory `scratch`. Returns the directory below it that has the files.
+pub fn check_out(
+    address: &Address,
+    revision: &Revision,
+    scratch: &Path,
+    environment: &dyn Environment,
+) -> Result<PathBuf, String> {
+    let session = Session::new(environment, &address.remote);
+    checkout::run(&session, address, revision, scratch).map_err(|error| report(address, &error))
+}
+
+fn report(address: &Address, error: &io::Error) -> String {
+    format!("failed to fetch {}: {error}", address.remote)
+}
+
+/// An error of a library, with its causes in the message.
+fn with_causes(error: impl std::error::Error) -> io::Error {
+    io::Error::other(error_causes::with_causes(&error))
+}
