@@ -141,11 +141,10 @@ fn make_directory(
     mode: u32,
     owner: Option<(u32, u32)>,
 ) -> io::Result<()> {
-    match rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(mode)) {
-        Ok(()) => {}
-        Err(error) => return Err(error.into()),
-    }
-    rustix::fs::chmodat(parent, name, Mode::from_raw_mode(mode), AtFlags::empty())?;
+    rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(mode))?;
+    // Not by name, which would follow a link that a running container has put there meanwhile.
+    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    rustix::fs::fchmod(rustix::fs::openat(parent, name, flags, Mode::empty())?, Mode::from_raw_mode(mode))?;
     if let Some((uid, gid)) = owner {
         chown(parent, name, uid, gid)?;
     }
@@ -180,6 +179,32 @@ pub fn entries(directory: BorrowedFd<'_>) -> io::Result<Vec<std::ffi::OsString>>
     }
     names.sort();
     Ok(names)
+}
+
+/// The extended attributes that a copy of an open file keeps, sorted: capabilities, ACLs and `user.*`.
+pub fn attributes(file: BorrowedFd<'_>) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    fn read(call: impl Fn(&mut [u8]) -> rustix::io::Result<usize>) -> rustix::io::Result<Vec<u8>> {
+        // The second size is the kernel's limit.
+        for size in [256, 64 << 10] {
+            let mut bytes = vec![0; size];
+            match call(&mut bytes) {
+                Err(Errno::RANGE) => {}
+                Err(Errno::NOTSUP) => return Ok(Vec::new()),
+                length => return Ok(bytes[..length?].to_vec()),
+            }
+        }
+        Err(Errno::RANGE)
+    }
+    let is_kept = |name: &&[u8]| match name.strip_prefix(b"user.") {
+        Some(rest) => !rest.starts_with(b"overlay."),
+        None => *name == b"security.capability" || name.starts_with(b"system.posix_acl_"),
+    };
+    let mut attributes = Vec::new();
+    for name in read(|list| rustix::fs::flistxattr(file, list))?.split(|byte| *byte == 0).filter(is_kept) {
+        attributes.push((name.to_vec(), read(|value| rustix::fs::fgetxattr(file, name, value))?));
+    }
+    attributes.sort();
+    Ok(attributes)
 }
 
 /// True for overlay's mark of a deleted entry.

@@ -55,8 +55,32 @@ pub fn extract<R: io::BufRead, W: Watch>(
     reader: &mut Reader<R, W>,
     options: &ExtractOptions,
 ) -> io::Result<Extracted> {
-    let mut extractor =
-        Extractor { root, options, parent: None, directory_times: Vec::new(), total: Extracted::default() };
+    extract_all(root, reader, options, false)
+}
+
+/// As [`extract`], but an entry below a link that leads nowhere inside the root is an error.
+pub fn extract_strictly<R: io::BufRead, W: Watch>(
+    root: BorrowedFd<'_>,
+    reader: &mut Reader<R, W>,
+    options: &ExtractOptions,
+) -> io::Result<Extracted> {
+    extract_all(root, reader, options, true)
+}
+
+fn extract_all<R: io::BufRead, W: Watch>(
+    root: BorrowedFd<'_>,
+    reader: &mut Reader<R, W>,
+    options: &ExtractOptions,
+    is_strict: bool,
+) -> io::Result<Extracted> {
+    let mut extractor = Extractor {
+        root,
+        options,
+        is_strict,
+        parent: None,
+        directory_times: Vec::new(),
+        total: Extracted::default(),
+    };
     while let Some(entry) = reader.next_entry()? {
         extractor.entry(&entry, reader).map_err(|error| named(&entry, error))?;
     }
@@ -75,6 +99,7 @@ fn named(entry: &Entry, error: io::Error) -> io::Error {
 struct Extractor<'a> {
     root: BorrowedFd<'a>,
     options: &'a ExtractOptions,
+    is_strict: bool,
     /// The directory the last entry went to.
     parent: Option<(PathBuf, OwnedFd)>,
     directory_times: Vec<(PathBuf, Timestamps)>,
@@ -135,6 +160,15 @@ impl Extractor<'_> {
     fn enter(&mut self, directory: &Path) -> io::Result<()> {
         if self.parent.as_ref().is_some_and(|(path, _)| path == directory) {
             return Ok(());
+        }
+        if self.is_strict
+            && let Some(existing) =
+                directory.ancestors().find(|path| dirfd::lstat_in(self.root, path).is_ok())
+            && dirfd::stat_in(self.root, existing).is_err()
+        {
+            return Err(bad(format!(
+                "{existing:?} is a link to something that is not inside the destination"
+            )));
         }
         let opened = dirfd::make_directories_in(self.root, directory, 0o755, self.options.owner)?;
         self.parent = Some((directory.to_owned(), opened));

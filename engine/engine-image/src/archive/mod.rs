@@ -11,10 +11,10 @@ mod writer;
 
 pub(crate) use compression::peek;
 pub use compression::{Compression, decompress};
-pub use extract::{ExtractOptions, Extracted, extract};
+pub use extract::{ExtractOptions, Extracted, extract, extract_strictly};
 pub use header::{Entry, Kind};
-pub(crate) use pack::pack_announcing;
 pub use pack::{PackMode, pack, pack_entry};
+pub(crate) use pack::{Precision, pack_announcing};
 pub use reader::{Content, NoWatch, Reader, Watch};
 pub use size::{disk_usage, tree_size};
 pub use split::{Recorder, assemble};

@@ -24,19 +24,29 @@ pub enum PackMode {
     Tree,
 }
 
+/// How much metadata is packed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Precision {
+    /// Whole seconds and capabilities, as Docker packs.
+    Usual,
+    /// Also the nanoseconds of files, and all of [`dirfd::attributes`].
+    Exact,
+}
+
 /// Packs everything below an opened directory, names relative to it.
 pub fn pack<W: Write>(root: BorrowedFd<'_>, mode: PackMode, out: &mut Writer<W>) -> io::Result<()> {
-    pack_announcing(root, mode, out, &mut |_| Ok(()))
+    pack_announcing(root, mode, Precision::Usual, out, &mut |_| Ok(()))
 }
 
 /// As [`pack`], calling back between the header and the content of each regular file.
 pub(crate) fn pack_announcing<W: Write>(
     root: BorrowedFd<'_>,
     mode: PackMode,
+    precision: Precision,
     out: &mut Writer<W>,
     announce: &mut dyn FnMut(&Entry) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut packer = Packer { out, mode, links: HashMap::new(), announce };
+    let mut packer = Packer { out, mode, precision, links: HashMap::new(), announce };
     packer.directory(root, b"")
 }
 
@@ -47,13 +57,20 @@ pub fn pack_entry<W: Write>(
     renamed: &OsStr,
     out: &mut Writer<W>,
 ) -> io::Result<()> {
-    let mut packer = Packer { out, mode: PackMode::Tree, links: HashMap::new(), announce: &mut |_| Ok(()) };
+    let mut packer = Packer {
+        out,
+        mode: PackMode::Tree,
+        precision: Precision::Usual,
+        links: HashMap::new(),
+        announce: &mut |_| Ok(()),
+    };
     packer.entry(parent, name, renamed.as_bytes())
 }
 
 struct Packer<'a, W> {
     out: &'a mut Writer<W>,
     mode: PackMode,
+    precision: Precision,
     /// First name of files with several.
     links: HashMap<(u64, u64), Vec<u8>>,
     announce: &'a mut dyn FnMut(&Entry) -> io::Result<()>,
@@ -107,7 +124,7 @@ impl<W: Write> Packer<'_, W> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let directory = rustix::fs::openat(parent, name, flags, Mode::empty())?;
         let mut entry = describe(&join(path, OsStr::new("")), Kind::Folder, stat);
-        entry.xattrs = capability(directory.as_fd());
+        entry.xattrs = self.attributes(directory.as_fd())?;
         self.out.entry(&entry)?;
         if self.mode == PackMode::Layer && is_opaque(directory.as_fd()) {
             self.out.entry(&Entry::new([path, b"/.wh..wh..opq"].concat(), Kind::File, 0o600))?;
@@ -131,13 +148,23 @@ impl<W: Write> Packer<'_, W> {
         }
         let mut entry = describe(path, Kind::File, &stat);
         entry.size = u64::try_from(stat.st_size).unwrap_or(0);
-        entry.xattrs = capability(file.as_fd());
+        entry.xattrs = self.attributes(file.as_fd())?;
+        if self.precision == Precision::Exact {
+            entry.mtime_nanos = stat.st_mtime_nsec as u32;
+        }
         if stat.st_nlink > 1 {
             self.links.insert((stat.st_dev, stat.st_ino), path.to_vec());
         }
         self.out.entry(&entry)?;
         (self.announce)(&entry)?;
         self.out.content(&mut File::from(file))
+    }
+
+    fn attributes(&self, file: BorrowedFd<'_>) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        match self.precision {
+            Precision::Usual => Ok(capability(file)),
+            Precision::Exact => dirfd::attributes(file),
+        }
     }
 
     fn special(&mut self, path: &[u8], kind: Kind, stat: &Stat) -> io::Result<()> {

@@ -27,6 +27,11 @@ pub struct Download {
 }
 
 impl Registry {
+    /// A client with the proxies and certificates for `host[:port]`, for other protocols over HTTP.
+    pub fn http_client(&self, host: &str) -> Result<reqwest::Client> {
+        self.client(&super::Endpoint { url: format!("https://{host}"), host: host.to_owned(), verify: true })
+    }
+
     /// Requests a file; the answer's head is here when this returns.
     pub async fn download(&self, address: &str) -> Result<Download> {
         let url = Url::parse(address)
@@ -67,6 +72,12 @@ impl Download {
     pub async fn chunk(&mut self) -> Result<Option<Bytes>> {
         let chunk = self.response.chunk().await;
         chunk.map_err(|error| registry_error(format!("Get {:?}: {}", self.url, cause(&error)), 500))
+    }
+
+    /// Whether the server has compressed the file for the transfer. The pieces are then still compressed.
+    pub fn is_gzip_encoded(&self) -> bool {
+        let encoding = self.response.headers().get(header::CONTENT_ENCODING);
+        encoding.is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(b"gzip"))
     }
 }
 

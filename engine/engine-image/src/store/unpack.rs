@@ -7,12 +7,15 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use rustix::fs::{AtFlags, FileType, Mode, OFlags};
+
 use super::{BlobWriter, Layer, LayerFacts, LayerHold, LayerWriter, Store, Writable};
 use crate::archive::{
-    self, Compression, Entry, ExtractOptions, NoWatch, PackMode, Reader, Recorder, Watch, Writer,
+    self, Compression, Entry, ExtractOptions, NoWatch, PackMode, Precision, Reader, Recorder, Watch, Writer,
     pack_announcing,
 };
 use crate::digest::{DiffId, Digest, Hasher, Hashing};
+use crate::dirfd;
 use crate::error::{ImageError, NO_TAR, Result};
 use crate::overlay::{self, Upper};
 
@@ -86,17 +89,15 @@ impl Store {
     pub fn adopt_directory(&self, directory: &Path) -> Result<LayerHold> {
         let writer = self.adopt_layer(directory.to_owned());
         let upper = overlay::open_directory(directory).map_err(ImageError::file("open", directory))?;
-        let recorder = RefCell::new(Recorder::default());
-        let sink = RecordingSink { recorder: &recorder, content: Cell::new(0), state: RefCell::default() };
-        let mut out = Writer::new(&sink);
         let failed = || ImageError::stream("could not record the step's changes");
-        pack_announcing(upper.as_fd(), PackMode::Layer, &mut out, &mut |entry| sink.announce(entry))
-            .map_err(failed())?;
-        out.finish().map_err(failed())?;
-        let size = archive::tree_size(upper.as_fd()).map_err(failed())?;
-        let (hasher, tar_size) = sink.state.into_inner();
-        let split = recorder.into_inner().encode().map_err(failed())?;
-        let facts = LayerFacts { diff_id: hasher.finish(), size, tar_size, blob: None, split: Some(split) };
+        let mut facts = record(upper.as_fd(), Precision::Usual).map_err(failed())?;
+        // A layer with the same tar takes this one's place, so the tar must tell them apart if later steps can.
+        if let Some(twin) = self.hold_layer(&facts.diff_id) {
+            let theirs = overlay::open_directory(&self.layer_dir(twin.layer())).map_err(failed())?;
+            if !have_same_details(upper.as_fd(), theirs.as_fd()).unwrap_or(false) {
+                facts = record(upper.as_fd(), Precision::Exact).map_err(failed())?;
+            }
+        }
         writer.finish(facts)
     }
 
@@ -199,6 +200,41 @@ impl Store {
     pub fn scratch(&self) -> PathBuf {
         self.temporary()
     }
+}
+
+/// Packs an upper directory without keeping the tar.
+fn record(upper: BorrowedFd<'_>, precision: Precision) -> io::Result<LayerFacts> {
+    let recorder = RefCell::new(Recorder::default());
+    let sink = RecordingSink { recorder: &recorder, content: Cell::new(0), state: RefCell::default() };
+    let mut out = Writer::new(&sink);
+    pack_announcing(upper, PackMode::Layer, precision, &mut out, &mut |entry| sink.announce(entry))?;
+    out.finish()?;
+    let size = archive::tree_size(upper)?;
+    let (hasher, tar_size) = sink.state.into_inner();
+    let split = recorder.into_inner().encode()?;
+    Ok(LayerFacts { diff_id: hasher.finish(), size, tar_size, blob: None, split: Some(split) })
+}
+
+/// Whether two directories with the same tar also agree in what [`Precision::Exact`] adds.
+fn have_same_details(ours: BorrowedFd<'_>, theirs: BorrowedFd<'_>) -> io::Result<bool> {
+    for name in dirfd::entries(ours)? {
+        let stat = rustix::fs::statat(ours, &name, AtFlags::SYMLINK_NOFOLLOW)?;
+        let kind = FileType::from_raw_mode(stat.st_mode);
+        if !matches!(kind, FileType::Directory | FileType::RegularFile) {
+            continue;
+        }
+        let open =
+            |parent| rustix::fs::openat(parent, &name, OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty());
+        let (ours, theirs) = (open(ours)?, open(theirs)?);
+        let agree = match kind {
+            FileType::Directory => have_same_details(ours.as_fd(), theirs.as_fd())?,
+            _ => stat.st_mtime_nsec == rustix::fs::fstat(&theirs)?.st_mtime_nsec,
+        };
+        if !agree || dirfd::attributes(ours.as_fd())? != dirfd::attributes(theirs.as_fd())? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn expect(what: &str, expected: &Digest, found: &Digest) -> Result<()> {
