@@ -77,11 +77,12 @@ fn descends(store: &Store, source: &Arc<Image>, ancestor: ImageId) -> bool {
     false
 }
 
-/// The fields Docker compares; host names, working directory and the like do not count.
+/// The fields Docker compares, and `--network none`; host names, working directory and the like do not count.
 fn equal(a: &RunConfig, b: &RunConfig) -> bool {
     let no_stdin = !a.open_stdin && !b.open_stdin;
     no_stdin
         && (a.attach_stdout, a.attach_stderr, a.tty) == (b.attach_stdout, b.attach_stderr, b.tty)
+        && a.network_disabled == b.network_disabled
         && a.user == b.user
         && list(&a.cmd) == list(&b.cmd)
         && list(&a.env) == list(&b.env)

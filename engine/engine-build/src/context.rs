@@ -48,6 +48,13 @@ impl Context {
         Ok(context)
     }
 
+    /// Takes the files of a directory on the store's file system.
+    pub(crate) fn adopt(store: &Store, files: &Path) -> std::io::Result<Self> {
+        let (root, directory) = (overlay::open_directory(files)?, store.scratch());
+        std::fs::rename(files, &directory)?;
+        Ok(Self { directory, root, lone: false })
+    }
+
     pub(crate) fn root(&self) -> &OwnedFd {
         &self.root
     }

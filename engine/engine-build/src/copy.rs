@@ -12,6 +12,7 @@ use engine_image::dirfd;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 
 use crate::error::BuildError;
+use crate::plan::op;
 use crate::{files, golang};
 
 const BUFFER: usize = 256 * 1024;
@@ -25,6 +26,15 @@ pub(crate) struct Source {
     pub is_folder: bool,
     /// From a URL: never unpacked.
     pub downloaded: bool,
+}
+
+impl Source {
+    /// Adds the version of the rules for unpacking to the digest of an archive.
+    pub(crate) fn mark_archive(&mut self, root: BorrowedFd<'_>) {
+        if matches!(files::open_archive(|| dirfd::open_file_in(root, &self.path)), Ok(Some(_))) {
+            self.digest = format!("file:{}", op::digest_of(&("unpack.v2", &self.digest)).hex());
+        }
+    }
 }
 
 /// Finds what one source word means below a root; `from_context` chooses the words of errors.
@@ -272,7 +282,7 @@ fn unpack_archive(
         return Ok(false);
     };
     let directory = dirfd::make_directories_in(to.root, target, 0o755, Some((0, 0)))?;
-    archive::extract(directory.as_fd(), &mut tar, &ExtractOptions::default())?;
+    archive::extract_strictly(directory.as_fd(), &mut tar, &ExtractOptions::default())?;
     Ok(true)
 }
 

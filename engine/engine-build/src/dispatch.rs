@@ -28,7 +28,7 @@ pub(crate) fn working_dir(old: &str, path: &str) -> String {
 
 impl Builder {
     pub(crate) fn dispatch(&mut self, statement: &Statement) -> Result<(), BuildError> {
-        if statement.needs_solver() {
+        if statement.needs_solver() || self.adds_repository(statement) {
             return self.solve_step(statement);
         }
         match &statement.command {
@@ -71,6 +71,11 @@ impl Builder {
                 self.commit_comment(&format!("ONBUILD {trigger}"))
             }
         }
+    }
+
+    fn adds_repository(&self, statement: &Statement) -> bool {
+        let Command::Copy { add: true, sources, .. } = &statement.command else { return false };
+        sources.iter().flat_map(|word| self.expand(word)).any(|word| git_fetch::is_repository(&word))
     }
 
     fn arg(&mut self, arguments: &[(String, Option<String>)]) -> Result<(), BuildError> {
@@ -120,7 +125,12 @@ impl Builder {
             let marker = format!("|{}", counted.len());
             cached_command = std::iter::once(marker).chain(counted).chain(command.clone()).collect();
         }
-        let probe = RunConfig { cmd: Some(cached_command), entrypoint: None, ..self.stage_config() };
+        let probe = RunConfig {
+            cmd: Some(cached_command),
+            entrypoint: None,
+            network_disabled: self.options.network_mode == "none",
+            ..self.stage_config()
+        };
         if self.probe_cache(&probe) {
             return Ok(());
         }
@@ -281,15 +291,15 @@ impl Builder {
         let mut found: Vec<Source> = Vec::new();
         let mut fetched: Vec<Downloaded> = Vec::new();
         for word in &words {
-            if add && translate::is_git(word) {
-                return Err(BuildError::failed(translate::git_refusal(word)));
-            }
             if add && translate::is_http(word) {
                 fetched.push(self.download(word, &destination)?);
                 continue;
             }
             let sources = copy::find(root.as_fd(), word, from_image.is_none());
             found.extend(sources.map_err(|error| error.of_instruction(name))?);
+        }
+        if add {
+            found.iter_mut().for_each(|source| source.mark_archive(root.as_fd()));
         }
         let all: Vec<(BorrowedFd<'_>, &Source)> = found
             .iter()

@@ -41,6 +41,7 @@ pub use changes::apply_changes;
 pub use dockerfile::{Dockerfile, ParseError};
 pub use download::Fetched;
 pub use error::BuildError;
+pub use git_fetch::is_context as is_git_context;
 pub use host::{BoxFuture, Host, KeptStep, RunStep, StepOutput, StepStream};
 pub use ignore::Ignore;
 pub use options::{BuildOptions, OptionError};
@@ -76,13 +77,11 @@ fn build_blocking(
     runtime: tokio::runtime::Handle,
     cancelled: watch::Receiver<bool>,
 ) -> Result<ImageId, BuildError> {
-    if !options.remote.is_empty() {
-        return Err(BuildError::bad_request(
-            "only http:// and https:// contexts are fetched; clone the repository and send it (docker build DIR)",
-        ));
-    }
     let tags = options.tags.iter().map(|tag| tag_of(tag)).collect::<Result<Vec<_>, _>>()?;
-    let context = context::Context::receive(&store, context)?;
+    let context = match options.remote.as_str() {
+        "" => context::Context::receive(&store, context)?,
+        url => runtime.block_on(solved_step::git_context(&*host, url, cancelled.clone()))?,
+    };
     let text = context.dockerfile(&options.dockerfile)?;
     let mut document = dockerfile::document::Document::parse(&text).map_err(|failure| failure.error)?;
     if let Some((frontend, _)) = dockerfile::lines::syntax(&text) {

@@ -1,17 +1,20 @@
 //! A step of a classic build that uses mounts, here-documents or BuildKit's flags: the solver makes its layer.
+//! The solver also fetches a classic build's git repositories.
 
 use std::sync::Arc;
 
-use engine_image::ImageId;
 use engine_image::registry::Auth;
+use engine_image::{Event, ImageId, Sink};
+use tokio::sync::watch;
 
 use crate::builder::Builder;
+use crate::context::Context;
 use crate::dockerfile::document::Statement;
 use crate::dockerfile::expand::Expander;
 use crate::error::BuildError;
-use crate::host::BoxFuture;
-use crate::plan::op::{Dependency, Op, digest_of};
-use crate::plan::translate::Scope;
+use crate::host::{BoxFuture, Host};
+use crate::plan::op::{Op, digest_of};
+use crate::plan::translate::{self, Scope};
 use crate::solve::{AgentConnection, Client, Directory, Filter, Runner, Snapshot, StepError, Tree};
 
 impl Builder {
@@ -37,22 +40,30 @@ impl Builder {
         }
         let mut digests = Vec::new();
         for dependency in op.dependencies() {
-            let tree = match &dependency {
-                Dependency::Files(selection) => Some(&trees[selection.input]),
-                Dependency::Url(_) => None,
-            };
+            let tree = dependency.input().map(|input| &trees[input]);
             digests.push(
                 self.wait(runner.digest(&dependency, tree, &self.quiet_sink()))?
                     .map_err(BuildError::failed)?,
             );
         }
-        let key = digest_of(&(&op, digests));
-        let step = self.comment_step(&[&format!("#(nop) {} # {key}", statement.text)]);
+        // The parent is part of the classic cache's own key.
+        let key = op.key(&digest_of(&"classic"), &digests);
+        let step = self.comment_step(&[&format!(
+            "#(nop) {} # {key}",
+            translate::without_any_credentials(&statement.text)
+        )]);
         if self.probe_cache(&step) {
             return Ok(());
         }
         let (op, parent) = (Arc::new(op), self.snapshot(self.stage.image)?);
-        match self.wait(runner.perform(&op, &parent, trees, self.options.no_cache, self.step_output()))? {
+        match self.wait(runner.perform(
+            &op,
+            &parent,
+            trees,
+            self.options.no_cache,
+            self.step_output(),
+            &self.quiet_sink(),
+        ))? {
             Ok(layer) => self.commit(None, step, Some(layer)),
             Err(StepError::Exit { command, code }) => Err(BuildError::Command { command, code }),
             Err(StepError::Other(message)) => Err(BuildError::failed(message)),
@@ -73,6 +84,7 @@ impl Builder {
             shell: self.shell(),
             hostname: "buildkitsandbox",
             cache_namespace: "",
+            options: &self.options,
             inputs: Vec::new(),
         };
         let op = scope.translate(statement).map_err(BuildError::bad_request)?;
@@ -89,6 +101,28 @@ impl Builder {
         let layers = image.transpose()?.map(|image| image.config.rootfs.diff_ids.clone());
         Snapshot::of(&self.store, &layers.unwrap_or_default()).map_err(BuildError::failed)
     }
+}
+
+/// Checks out the repository that a classic build names as `remote`.
+pub(crate) async fn git_context(
+    host: &dyn Host,
+    url: &str,
+    mut cancelled: watch::Receiver<bool>,
+) -> Result<Context, BuildError> {
+    if !git_fetch::is_context(url) {
+        return Err(BuildError::bad_request(translate::unknown_context(url)));
+    }
+    let address = git_fetch::Address::parse(url).map_err(BuildError::bad_request)?;
+    let solver = host.solver().ok_or_else(|| BuildError::failed("this host fetches no git repositories"))?;
+    let runner = Runner::new(solver.clone(), Arc::new(NoSession), Arc::default());
+    // Before the first event, an error still becomes the status of the response.
+    let silent: Arc<dyn Sink> = Arc::new(|_: Event| {});
+    let files = tokio::select! {
+        files = runner.check_out(&address, &silent) => files.map_err(BuildError::failed)?,
+        _ = cancelled.wait_for(|cancelled| *cancelled) => return Err(BuildError::Cancelled),
+    };
+    Context::adopt(solver.store(), files.path())
+        .map_err(|error| BuildError::failed(format!("could not store {address}: {error}")))
 }
 
 /// A classic client sends its context and nothing else.

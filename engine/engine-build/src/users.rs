@@ -53,7 +53,7 @@ pub(crate) fn chown(spec: &str, root: BorrowedFd<'_>) -> Result<Option<(u32, u32
 
 fn read(root: BorrowedFd<'_>, file: &str) -> Option<String> {
     let opened = dirfd::open_file_in(root, Path::new(file)).ok()?;
-    let mut text = String::new();
-    opened.take(4 << 20).read_to_string(&mut text).ok()?;
-    Some(text)
+    let mut bytes = Vec::new();
+    opened.take(4 << 20).read_to_end(&mut bytes).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::messages::control::Typed;
 
 pub(crate) const NO_LLB: &str = "this engine builds Dockerfiles and has no LLB solver: pass the Dockerfile and the \
-    bake file as local files, or build with `docker buildx create --use`";
+    bake file as local files, or run `rmachine use MACHINE`, then `docker buildx create --use`";
 
 /// Options that `POST /build` has too, with their names there.
 const SAME_AS_QUERY: [(&str, &str); 12] = [
@@ -50,6 +50,7 @@ impl Invocation {
         } else if let Some(directory) = self.get("contextkey") {
             request.context = Source::Local(directory.to_owned());
         }
+        request.context_subdirectory = self.get("contextsubdir").unwrap_or_default().to_owned();
         if let Some(directory) = self.get("dockerfilekey") {
             request.dockerfile_directory = Some(directory.to_owned());
         }
@@ -67,6 +68,16 @@ impl Invocation {
         self.with_prefix("local-sessionid:").map(|(name, id)| (name.to_owned(), id.to_owned())).collect()
     }
 
+    /// The directories of named contexts, each with a key for its place on the client. Older clients send none; their
+    /// files are not reused by other sessions.
+    pub(crate) fn directory_keys(&self, session: &str) -> BTreeMap<String, String> {
+        let keyed = |(name, address): (&str, &str)| {
+            let key = self.get(&format!("sharedkey:localdir:{name}")).unwrap_or(session);
+            Some((address.strip_prefix("local:")?.to_owned(), key.to_owned()))
+        };
+        self.with_prefix("context:").filter_map(keyed).collect()
+    }
+
     /// The kinds of `--cache-from` that the build has to do without.
     pub(crate) fn unsupported_cache_imports(&self) -> impl Iterator<Item = &str> {
         self.cache_imports.iter().map(|import| import.kind.as_str()).filter(|kind| *kind != "registry")
@@ -75,6 +86,7 @@ impl Invocation {
     fn check_supported(&self) -> Result<(), String> {
         match self.frontend.as_str() {
             "dockerfile.v0" => {}
+            "gateway.v0" if self.get("source") == Some("dockerfile.v0") => {}
             "gateway.v0" => solve::check_frontend(self.get("source").unwrap_or_default())
                 .map_err(|error| error.message)?,
             "" => return Err(NO_LLB.into()),
@@ -87,13 +99,9 @@ impl Invocation {
         if let Some(id) = self.get("requestid") {
             let call = id.trim_start_matches("frontend.").replace("lint", "check");
             return Err(format!(
-                "--call={call} is not supported by this engine: use `docker buildx create --use` for it"
+                "--call={call} is not supported by this engine: \
+                 run `rmachine use MACHINE`, then `docker buildx create --use`"
             ));
-        }
-        if self.get("contextsubdir").is_some() {
-            return Err(
-                "the option contextsubdir is not supported: name the subdirectory as the context".into()
-            );
         }
         Ok(())
     }
@@ -107,6 +115,12 @@ impl Invocation {
             .with_prefix("build-arg:")
             .map(|(name, value)| (name.to_owned(), Some(value.to_owned())))
             .collect();
+        if let Some(name) = self.get("hostname") {
+            options
+                .build_args
+                .entry("BUILDKIT_SANDBOX_HOSTNAME".into())
+                .or_insert_with(|| Some(name.to_owned()));
+        }
         options.labels =
             self.with_prefix("label:").map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         options.no_cache = self.options.get("no-cache").is_some_and(String::is_empty);

@@ -34,7 +34,7 @@ const FRONTEND_CAPABILITIES: [&str; 11] = [
     "readfile",
     "statfile",
 ];
-const LLB_CAPABILITIES: [&str; 15] = [
+const LLB_CAPABILITIES: [&str; 19] = [
     "exporter.multiple",
     "gc.freespacefilter",
     // With these buildx sends its LLB for a URL, and gets an answer or a refusal that says what to do.
@@ -45,11 +45,15 @@ const LLB_CAPABILITIES: [&str; 15] = [
     "file.base",
     "source.http",
     "source.git",
+    "source.git.checksum",
+    "source.git.fetchbycommit",
     "source.git.fullurl",
     "source.git.httpauth",
     "source.git.keepgitdir",
     "source.git.knownsshhosts",
     "source.git.mountsshsock",
+    "source.git.mtime",
+    "source.git.skipsubmodules",
     "source.git.subdir",
 ];
 
@@ -95,6 +99,9 @@ async fn solve(buildkit: &BuildKit, job: &Job, request: SolveRequest) -> Result<
         ..Invocation::default()
     };
     for (name, definition) in request.inputs {
+        if definition.operations.is_empty() {
+            return Err(Status::failed(format!("{name}: invalid nil input definition to definition op")));
+        }
         let id = result_id(&definition).ok_or_else(|| Status::failed(NO_LLB))?;
         invocation.inputs.insert(name, Source::Solved(buildkit.state.results.get(&id)?));
     }
@@ -129,12 +136,8 @@ fn result_id(definition: &Definition) -> Option<String> {
 /// here, so the download is skipped and `StatFile` finds none.
 fn solve_llb(definition: &Definition) -> Result<SolveResponse, Status> {
     let source = lone_source(definition).unwrap_or_default();
-    if source.identifier.starts_with("git://") {
-        return Err(Status::failed(
-            "contexts from git are not supported: clone the repository and build the directory",
-        ));
-    }
-    if source.attributes.get("http.filename").is_none_or(|name| name != "context") {
+    let is_archive = source.attributes.get("http.filename").is_some_and(|name| name == "context");
+    if !is_archive && !source.identifier.starts_with("git://") {
         return Err(Status::failed(NO_LLB));
     }
     let reference = Some(Reference { id: DOWNLOAD.into(), definition: Some(definition.clone()) });

@@ -16,8 +16,8 @@ use crate::session::{SessionClient, UPLOAD_PREFIX};
 use crate::{BuildKit, State};
 use engine_grpc::Status;
 
-const NO_POLICIES: &str = "build policies are not supported by this engine: pass --policy disabled=true, or build \
-    with `docker buildx create --use`";
+const NO_POLICIES: &str = "build policies are not supported by this engine: pass --policy disabled=true, or \
+    run `rmachine use MACHINE`, then `docker buildx create --use`";
 
 /// The progress of a job, until `Control/Status` takes it.
 pub(crate) type Feed = Mutex<Option<Updates>>;
@@ -126,6 +126,7 @@ impl Job {
         }
         let mut client = SessionClient::connect(&buildkit.state, &self.session).await?;
         client.shared_sessions = invocation.shared_sessions();
+        client.directory_keys = invocation.directory_keys(&self.session);
         if let (true, Some(directory)) = (self.may_have_policy, &request.dockerfile_directory) {
             let policy = [format!("{}.rego", request.options.dockerfile)];
             if client.read_files(directory, &policy).await?.iter().any(Option::is_some) {

@@ -166,6 +166,7 @@ fn to_message(progress: Progress) -> StatusResponse {
             error: vertex.error.unwrap_or_default(),
         }),
         Progress::Status(status) => update.statuses.push(VertexStatus {
+            name: status.id.split(' ').next().unwrap_or_default().to_owned(),
             id: status.id,
             vertex: status.vertex.to_string(),
             current: status.current as i64,
@@ -203,7 +204,8 @@ pub(crate) fn status_of(error: SolveError) -> Status {
     let source = |at: Location| {
         let ranges: Vec<_> =
             at.lines.map(|line| json!({ "start": { "line": line }, "end": { "line": line } })).collect();
-        let info = json!({ "filename": at.filename, "data": STANDARD.encode(&*at.text) });
+        let info =
+            json!({ "filename": at.filename, "language": "Dockerfile", "data": STANDARD.encode(&*at.text) });
         Any {
             type_url: "github.com/moby/buildkit/errdefs.Source+json".into(),
             value: json!({ "info": info, "ranges": ranges }).to_string().into_bytes(),

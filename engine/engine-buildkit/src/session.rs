@@ -58,6 +58,8 @@ pub(crate) struct SessionClient {
     pub(crate) session: Option<Arc<Session>>,
     /// Directories that another session serves, with its ID.
     pub(crate) shared_sessions: BTreeMap<String, String>,
+    /// For directories that the session's shared key does not identify.
+    pub(crate) directory_keys: BTreeMap<String, String>,
     /// Credentials that came with the request.
     pub(crate) auths: AuthConfigs,
 }
@@ -70,6 +72,7 @@ impl SessionClient {
             state: state.clone(),
             session,
             shared_sessions: BTreeMap::new(),
+            directory_keys: BTreeMap::new(),
             auths: AuthConfigs::default(),
         })
     }
@@ -134,7 +137,8 @@ impl Client for SessionClient {
     ) -> BoxFuture<'a, Result<Directory, String>> {
         in_words(async move {
             let session = self.session_of(directory).await?;
-            let key = (session.shared_key.clone(), directory.to_owned());
+            let own_key = self.directory_keys.get(directory).map_or("", String::as_str);
+            let key = (format!("{}/{own_key}", session.shared_key), directory.to_owned());
             self.state.contexts.fetch(&session.channel, key, filter, transferred).await
         })
     }

@@ -58,12 +58,20 @@ enum Source {
     Url,
 }
 
+/// As in Docker, a directory wins over a repository of the same name.
+fn is_remote(context: &str) -> bool {
+    let is_repository = engine_build::is_git_context(context) && !Path::new(context).exists();
+    is_repository || context.starts_with("http://") || context.starts_with("https://")
+}
+
 pub(crate) fn build(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let context = options.arg(0);
     let mut query = query(options)?;
     let source = match context.as_str() {
         "-" => Source::Stdin,
-        url if url.starts_with("http://") || url.starts_with("https://") => {
+        url if is_remote(url) => {
+            let dockerfile = Some(options.text("file")).filter(|name| !name.is_empty());
+            query.extend(dockerfile.map(|name| ("dockerfile".into(), name)));
             query.push(("remote".into(), url.to_owned()));
             Source::Url
         }

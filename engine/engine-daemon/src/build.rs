@@ -1,5 +1,6 @@
 //! What the builders need of the engine: containers for their steps, and images pulled.
 
+use std::io::Write;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -15,7 +16,7 @@ use engine_options::BuilderConfig;
 use engine_runtime::spec::Log;
 use engine_runtime::{Chunk, Streams};
 use engine_types::spec::{Mount, Rootfs, Spec};
-use tokio::io::AsyncWriteExt;
+use flate2::write::MultiGzDecoder;
 
 use super::Daemon;
 use super::container::Container;
@@ -41,7 +42,7 @@ impl Host for BuildHost {
             limits: step.limits,
             mounts: Vec::new(),
             secret_env: Vec::new(),
-            has_events: true,
+            is_classic: true,
         };
         // The classic builder drops the future instead.
         let stop = Box::pin(std::future::pending());
@@ -73,7 +74,7 @@ impl Host for BuildHost {
                 text => Some(Platform::parse(text).map_err(|e| e.report())?),
             };
             let auth = self.auths.of(reference.domain());
-            self.daemon.pull_base(reference, &auth, platform.as_ref(), sink).await.map(Some)
+            self.daemon.pull_base(reference, &auth, platform.as_ref(), false, sink).await.map(Some)
         })
     }
 
@@ -113,7 +114,7 @@ impl solve::Engine for SolverEngine {
         stop: BoxFuture<'static, ()>,
     ) -> BoxFuture<'_, Result<i64, String>> {
         let Execution { id, rootfs, config, secret_env, mounts, limits, .. } = execution;
-        let step = Step { id, rootfs, config, limits, mounts, secret_env, has_events: false };
+        let step = Step { id, rootfs, config, limits, mounts, secret_env, is_classic: false };
         Box::pin(async move { self.0.run_step(step, output, stop).await.map_err(|error| error.message) })
     }
 
@@ -124,7 +125,13 @@ impl solve::Engine for SolverEngine {
         platform: Option<&'a Platform>,
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<ImageId, String>> {
-        Box::pin(self.0.pull_base(reference, auth, platform, sink))
+        // As with BuildKit, `--pull` leaves the local image of that name.
+        let leaves_name = self.0.store.resolve(reference).is_some();
+        Box::pin(self.0.pull_base(reference, auth, platform, leaves_name, sink))
+    }
+
+    fn http_client(&self, host: &str) -> Result<solve::HttpClient, String> {
+        self.0.registry().http_client(host).map_err(|error| error.report())
     }
 
     fn download<'a>(
@@ -151,7 +158,7 @@ struct Step {
     /// Never written to a file.
     secret_env: Vec<String>,
     /// Only the classic builder's steps are containers to clients.
-    has_events: bool,
+    is_classic: bool,
 }
 
 /// Ends a step whose build was given up, and gives back what it had.
@@ -226,15 +233,22 @@ impl Daemon {
         into: std::fs::File,
         sink: Arc<dyn Sink>,
     ) -> Result<Fetched, String> {
-        let mut file = tokio::fs::File::from_std(into);
         let mut download = self.registry().download(url).await.map_err(|e| e.report())?;
+        let failed = |error: std::io::Error| format!("could not keep {url}: {error}");
+        let mut output = match download.is_gzip_encoded() {
+            true => Output::Decoding(Box::new(MultiGzDecoder::new(into))),
+            false => Output::Plain(into),
+        };
         let mut current = 0;
         while let Some(piece) = download.chunk().await.map_err(|e| e.report())? {
-            file.write_all(&piece).await.map_err(|e| format!("could not keep {url}: {e}"))?;
             current += piece.len() as u64;
+            let writing = tokio::task::spawn_blocking(move || output.write(&piece).map(|()| output));
+            output = writing.await.map_err(|e| e.to_string())?.map_err(failed)?;
             sink.event(Event::Progress { id: None, status: "Downloading", current, total: download.total });
         }
-        file.flush().await.map_err(|e| format!("could not keep {url}: {e}"))?;
+        if let Output::Decoding(decoder) = output {
+            decoder.finish().map_err(failed)?;
+        }
         Ok(Fetched { name: download.name, modified: download.modified })
     }
 
@@ -306,6 +320,10 @@ impl Daemon {
         let mut record = container.record().clone();
         let mut shim_spec =
             Spec { log: Log::None, rootfs: step.rootfs, ..self.set_up(container, &mut record).await? };
+        if !step.is_classic {
+            restrict_network_files(&mut shim_spec.mounts);
+            add_own_name(&container.dir.join("hosts"), &record.config.hostname)?;
+        }
         shim_spec.mounts.extend(step.mounts);
         // Parents before children.
         shim_spec.mounts.sort_by_key(|mount| mount.target.split('/').count());
@@ -314,7 +332,7 @@ impl Daemon {
         *cleanup.program.lock().expect("no code panics holding it") = Some(program.clone());
         let mut session = program.attach(Streams::OUTPUT).await?;
         program.start().await.map_err(|error| super::start::start_error(error).error)?;
-        if step.has_events {
+        if step.is_classic {
             self.emit_container(container, "start");
         }
         let code = loop {
@@ -336,11 +354,44 @@ impl Daemon {
                 Err(_) => break program.wait().await.code,
             }
         };
-        if step.has_events {
+        if step.is_classic {
             self.emit_container_with(container, "die", &[("exitCode", &code.to_string())]);
         }
         Ok(i64::from(code))
     }
+}
+
+/// The file that a download is written to.
+enum Output {
+    Plain(std::fs::File),
+    Decoding(Box<MultiGzDecoder<std::fs::File>>),
+}
+
+impl Output {
+    fn write(&mut self, piece: &[u8]) -> std::io::Result<()> {
+        match self {
+            Self::Plain(file) => file.write_all(piece),
+            Self::Decoding(decoder) => decoder.write_all(piece),
+        }
+    }
+}
+
+/// As in BuildKit, no write to these files is lost: `hostname` is the image's, and the others are read-only.
+fn restrict_network_files(mounts: &mut Vec<Mount>) {
+    mounts.retain(|mount| mount.target != "/etc/hostname");
+    for mount in mounts {
+        mount.readonly |= matches!(mount.target.as_str(), "/etc/hosts" | "/etc/resolv.conf");
+    }
+}
+
+/// Makes the host name resolve also in a step without an address of its own.
+fn add_own_name(hosts: &Path, name: &str) -> std::io::Result<()> {
+    // A step in another container's network has that one's file.
+    let Ok(text) = std::fs::read_to_string(hosts) else { return Ok(()) };
+    if text.split_whitespace().any(|word| word == name) {
+        return Ok(());
+    }
+    std::fs::write(hosts, format!("{}\n127.0.0.1\t{name}\n", text.trim_end()))
 }
 
 fn step_record(id: &str, mut config: RunConfig) -> Result<Record> {

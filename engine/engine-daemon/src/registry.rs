@@ -43,6 +43,7 @@ impl Daemon {
         reference: &Reference,
         auth: &Auth,
         platform: Option<&Platform>,
+        leaves_name: bool,
         sink: Arc<dyn Sink>,
     ) -> Result<ImageId, String> {
         let named = self.store.resolve(reference).and_then(|id| self.store.image(&id));
@@ -50,7 +51,7 @@ impl Daemon {
         let registry = self.registry();
         let unnamed = registry.without_naming();
         let is_other = platform.is_some_and(|wanted| wanted.architecture != present.architecture);
-        let registry: &Registry = if is_other { &unnamed } else { &registry };
+        let registry: &Registry = if is_other || leaves_name { &unnamed } else { &registry };
         let store = self.store.lease();
         registry.pull(&store, reference, auth, platform, &sink).await.map_err(|error| error.report())
     }

@@ -243,7 +243,7 @@ impl Parser<'_> {
         let add = self.name == "ADD";
         let chown = self.value(flags, "chown")?;
         let from = if add { String::new() } else { self.value(flags, "from")? };
-        // With layers that are put on each other, each copy is independent of what lies below it anyway.
+        // The classic copy replaces what is in its way anyway.
         self.switch(flags, "link")?;
         let buildkit_flag = self.buildkit_copy_flag(flags, add)?;
         let mut sources = words::list(self.rest).map_err(ParseError::whole)?;
@@ -342,8 +342,8 @@ impl Parser<'_> {
         let retries: i64 = text
             .parse()
             .map_err(|_| self.wrong(format!("strconv.ParseInt: parsing {text:?}: invalid syntax")))?;
-        if retries < 1 {
-            return Err(self.wrong(format!("--retries must be at least 1 (not {retries})")));
+        if retries < 0 {
+            return Err(self.wrong(format!("--retries cannot be negative ({retries})")));
         }
         Ok(retries)
     }

@@ -6,6 +6,7 @@ pub(crate) mod heredoc;
 mod instruction;
 pub mod lines;
 mod pattern;
+pub(crate) mod spelling;
 mod words;
 
 pub use instruction::{Command, Instruction, RunForm, parse_instruction};

@@ -1,4 +1,4 @@
-//! Digests of selected files for cache keys: names, types, modes, owners and content, but no times.
+//! Digests of selected files for cache keys: names, types, modes, owners, attributes and content, but no times.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -11,7 +11,7 @@ use engine_image::digest::Hasher;
 use engine_image::{Digest, dirfd};
 use rustix::fs::{FileType, Stat};
 
-use super::{Entry, Selected, capability, children, locate};
+use super::{Entry, Selected, children, locate};
 
 /// The digests of one tree's files and directories, as far as they were needed.
 ///
@@ -44,8 +44,9 @@ impl Checksums {
         for found in &selected.matches {
             hasher.update(found.name.as_os_str().as_bytes());
             hasher.update(b"\0");
-            for (_, path) in selected.parents(root, found)? {
-                hash_metadata(&dirfd::lstat_in(root, &path)?, &mut hasher);
+            for (_, directory) in found.parents(root)? {
+                hash_metadata(&rustix::fs::fstat(&directory)?, &mut hasher);
+                hash_attributes(directory.as_fd(), &mut hasher)?;
             }
             let (parent, name) = locate(root, &found.path)?;
             let entry = Entry::of(parent.as_fd(), name)?;
@@ -101,6 +102,7 @@ impl Walk<'_> {
         hasher: &mut Hasher,
     ) -> io::Result<()> {
         let directory = entry.open()?;
+        hash_attributes(directory.as_fd(), hasher)?;
         for name in children(directory.as_fd(), path)? {
             let (path, filtered) = (path.join(&name), filtered.join(&name));
             let digest = match self.remembered(&path).filter(|_| self.selected.exclude.is_empty()) {
@@ -122,7 +124,7 @@ impl Walk<'_> {
 
     fn file(&mut self, entry: &Entry<'_>, hasher: &mut Hasher) -> io::Result<()> {
         let mut file = std::fs::File::from(entry.open()?);
-        hasher.update(format!("{:?}", capability(file.as_fd())).as_bytes());
+        hash_attributes(file.as_fd(), hasher)?;
         loop {
             match file.read(&mut self.buffer)? {
                 0 => return Ok(()),
@@ -139,4 +141,9 @@ impl Walk<'_> {
 fn hash_metadata(stat: &Stat, hasher: &mut Hasher) {
     hasher
         .update(format!("{:o} {} {} {}\n", stat.st_mode, stat.st_uid, stat.st_gid, stat.st_rdev).as_bytes());
+}
+
+fn hash_attributes(file: BorrowedFd<'_>, hasher: &mut Hasher) -> io::Result<()> {
+    hasher.update(format!("{:?}", dirfd::attributes(file)?).as_bytes());
+    Ok(())
 }

@@ -13,7 +13,7 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Stat, Timespec, Timestamp
 use rustix::io::Errno;
 
 use super::select::Match;
-use super::{CAPABILITY, Entry, Selected, capability, children, locate, open_archive, resolve};
+use super::{Entry, Selected, children, locate, open_archive, resolve};
 use crate::plan::mode::Chmod;
 
 /// Files up to this size are copied by one read and one write.
@@ -27,6 +27,8 @@ pub(crate) struct Copier<'a> {
     /// `--chown`
     pub owner: Option<(u32, u32)>,
     pub chmod: Option<&'a Chmod>,
+    /// `--link`: as between layers, a directory replaces a file or link, and the reverse.
+    pub replaces: bool,
     /// The current source's owners mean nothing here: without `--chown`, its files go to root.
     pub drops_owners: bool,
     /// How many bytes an archive may unpack to.
@@ -44,6 +46,7 @@ impl<'a> Copier<'a> {
             destination,
             owner: None,
             chmod: None,
+            replaces: false,
             drops_owners: false,
             room: u64::MAX,
             is_cancelled: &|| false,
@@ -54,6 +57,9 @@ impl<'a> Copier<'a> {
 
     /// Copies each match; with `unpack`, the content of those that are archives.
     pub(crate) fn copy(&mut self, from: BorrowedFd<'_>, selected: &Selected, unpack: bool) -> io::Result<()> {
+        if selected.keeps_parents && selected.matches.is_empty() {
+            self.make_directories(Path::new(self.destination))?;
+        }
         for found in &selected.matches {
             self.links.clear();
             let (parent, name) = locate(from, &found.path)?;
@@ -74,15 +80,16 @@ impl<'a> Copier<'a> {
     ) -> io::Result<()> {
         let filtered = selected.filtered_as(found, entry);
         let mut target = resolve(self.root, Path::new(self.destination))?;
-        if selected.pivot.is_some() && !filtered.as_os_str().is_empty() {
+        if selected.keeps_parents && !filtered.as_os_str().is_empty() {
             self.make_directories(&target)?;
-            for (name, source) in selected.parents(from, found)? {
+            for (name, source) in found.parents(from)? {
                 let path = resolve(self.root, &target.join(name))?;
                 let (parent, name) = locate(self.root, &path)?;
                 if make_directory(parent.as_fd(), name)? {
                     self.set_metadata(
                         Entry::of(parent.as_fd(), name)?.open()?.as_fd(),
-                        &dirfd::lstat_in(from, &source)?,
+                        source.as_fd(),
+                        &rustix::fs::fstat(&source)?,
                     )?;
                 }
             }
@@ -98,7 +105,11 @@ impl<'a> Copier<'a> {
     }
 
     fn make_directories(&self, path: &Path) -> io::Result<OwnedFd> {
-        dirfd::make_directories_in(self.root, path, 0o755, Some(self.owner.unwrap_or((0, 0))))
+        let mode = match self.chmod {
+            Some(Chmod::Octal(mode)) => mode & 0o777,
+            Some(Chmod::Symbolic(_)) | None => 0o755,
+        };
+        dirfd::make_directories_in(self.root, path, mode, Some(self.owner.unwrap_or((0, 0))))
             .map_err(|error| io::Error::other(format!("cannot copy to /{}: {error}", path.display())))
     }
 
@@ -133,7 +144,13 @@ impl<'a> Copier<'a> {
             return Err(io::Error::other("context canceled"));
         }
         let name = target.file_name().ok_or(Errno::ISDIR)?;
-        if source.kind() != FileType::Directory {
+        let is_directory = |entry: &Entry<'_>| entry.kind() == FileType::Directory;
+        if self.replaces
+            && Entry::of(into, name).is_ok_and(|there| is_directory(&there) != is_directory(source))
+        {
+            dirfd::remove_all(into, name)?;
+        }
+        if !is_directory(source) {
             let copied = self.leaf(source, into, name, target);
             return copied.map_err(|error| match error.kind() {
                 io::ErrorKind::IsADirectory => {
@@ -149,7 +166,7 @@ impl<'a> Copier<'a> {
         }
         let directory = there.open()?;
         self.contents(source, directory.as_fd(), target, selected, filtered)?;
-        self.set_metadata(directory.as_fd(), &source.stat)
+        self.set_metadata(directory.as_fd(), source.open()?.as_fd(), &source.stat)
     }
 
     fn leaf(
@@ -206,15 +223,11 @@ impl<'a> Copier<'a> {
             Some(content) => from.read_exact(content).and_then(|()| to.write_all(content))?,
             None => drop(io::copy(&mut from, &mut to)?),
         }
-        self.set_metadata(to.as_fd(), stat)?;
-        if let Some(value) = capability(from.as_fd()) {
-            rustix::fs::fsetxattr(&to, CAPABILITY, &value, XattrFlags::empty())?;
-        }
-        Ok(())
+        self.set_metadata(to.as_fd(), from.as_fd(), stat)
     }
 
-    /// The owner comes first, since changing it clears the setuid bit.
-    fn set_metadata(&self, file: BorrowedFd<'_>, source: &Stat) -> io::Result<()> {
+    /// The owner comes first, since changing it clears the setuid bit and capabilities. An ACL changes the mode.
+    fn set_metadata(&self, file: BorrowedFd<'_>, from: BorrowedFd<'_>, source: &Stat) -> io::Result<()> {
         let (uid, gid) = self.owner_of(source);
         // Each change goes through the file system's journal, which costs more than this look.
         let now = rustix::fs::fstat(file)?;
@@ -222,7 +235,12 @@ impl<'a> Copier<'a> {
         if changes_owner {
             rustix::fs::fchown(file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))?;
         }
-        if changes_owner || now.st_mode & 0o7777 != self.mode_of(source).as_raw_mode() {
+        let attributes = dirfd::attributes(from)?;
+        for (name, value) in &attributes {
+            rustix::fs::fsetxattr(file, name.as_slice(), value, XattrFlags::empty())?;
+        }
+        let may_have_changed = changes_owner || !attributes.is_empty();
+        if may_have_changed || now.st_mode & 0o7777 != self.mode_of(source).as_raw_mode() {
             rustix::fs::fchmod(file, self.mode_of(source))?;
         }
         Ok(rustix::fs::futimens(file, &times(source))?)
@@ -245,7 +263,7 @@ impl<'a> Copier<'a> {
         let directory = dirfd::make_directories_in(self.root, Path::new(self.destination), 0o755, owner)?;
         let options =
             ExtractOptions { owner: self.owner, most_bytes: self.room, ..ExtractOptions::default() };
-        archive::extract(directory.as_fd(), &mut tar, &options).map(|_| true)
+        archive::extract_strictly(directory.as_fd(), &mut tar, &options).map(|_| true)
     }
 }
 
@@ -271,8 +289,8 @@ fn replacing<T>(
     }
 }
 
-/// Whole seconds, as a layer's tar has them.
+/// With nanoseconds, which `make` compares in later steps.
 fn times(source: &Stat) -> Timestamps {
-    let time = Timespec { tv_sec: source.st_mtime, tv_nsec: 0 };
+    let time = Timespec { tv_sec: source.st_mtime, tv_nsec: source.st_mtime_nsec as _ };
     Timestamps { last_access: time, last_modification: time }
 }

@@ -24,7 +24,6 @@ pub(crate) use select::Selected;
 const LINKS: usize = 40;
 /// How deep directories may be nested.
 const DEEPEST: usize = 256;
-const CAPABILITY: &str = "security.capability";
 
 /// What a path means after all its links, relative to the root. What does not exist is taken as written.
 pub(crate) fn resolve(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> {
@@ -98,12 +97,6 @@ fn children(directory: BorrowedFd<'_>, path: &Path) -> io::Result<Vec<std::ffi::
         return Err(io::Error::other(format!("directories are nested more than {DEEPEST} deep")));
     }
     dirfd::entries(directory)
-}
-
-/// The one extended attribute that images carry.
-fn capability(file: BorrowedFd<'_>) -> Option<Vec<u8>> {
-    let mut value = [0; 64];
-    rustix::fs::fgetxattr(file, CAPABILITY, &mut value).ok().map(|length| value[..length].to_vec())
 }
 
 /// A directory below the store's temporary one, deleted with this value.

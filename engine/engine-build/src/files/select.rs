@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use engine_image::dirfd;
-use rustix::fs::FileType;
+use rustix::fs::{FileType, OFlags};
 
 use super::{Entry, children, locate, resolve};
 use crate::plan::op::Selection;
@@ -15,8 +15,8 @@ use crate::{Ignore, copy, golang};
 /// The result of a selection. The digest and the copy both go by it, so that they agree.
 pub(crate) struct Selected {
     pub(super) matches: Vec<Match>,
-    /// With `--parents`: the directory that the matches' names start at.
-    pub(super) pivot: Option<PathBuf>,
+    /// `--parents`
+    pub(super) keeps_parents: bool,
     pub(super) exclude: Ignore,
 }
 
@@ -25,6 +25,19 @@ pub(super) struct Match {
     pub name: PathBuf,
     /// Where it is. A final link is followed, except with `--parents`.
     pub path: PathBuf,
+    /// With `--parents`: the directory that `name` starts at.
+    pivot: Option<PathBuf>,
+}
+
+impl Match {
+    /// With `--parents`: the directories between the pivot and the match, outermost first, by name and open.
+    pub(super) fn parents(&self, root: BorrowedFd<'_>) -> io::Result<Vec<(&Path, OwnedFd)>> {
+        let Some(pivot) = &self.pivot else { return Ok(Vec::new()) };
+        let names: Vec<&Path> =
+            self.name.ancestors().skip(1).filter(|name| !name.as_os_str().is_empty()).collect();
+        let open = |name| dirfd::open_in(root, &pivot.join(name), OFlags::DIRECTORY);
+        names.into_iter().rev().map(|name| Ok((name, open(name)?))).collect()
+    }
 }
 
 impl Selected {
@@ -32,37 +45,17 @@ impl Selected {
     pub(crate) fn find(root: BorrowedFd<'_>, selection: &Selection) -> io::Result<Self> {
         let exclude = Ignore::parse(&selection.exclude.join("\n"))
             .map_err(|reason| io::Error::other(format!("invalid --exclude: {reason}")))?;
-        let pivot = selection.pivot.as_ref().map(PathBuf::from);
-        let start = pivot.clone().unwrap_or_default();
-        let mut names = BTreeSet::new();
-        if selection.wildcards && copy::has_wildcards(&selection.path) {
-            let parts: Vec<&str> = selection.path.split('/').collect();
-            Glob { root, start: &start, recursive: pivot.is_some() }.expand(
-                Path::new(""),
-                &parts,
-                &mut names,
-            )?;
-        } else {
-            names.insert(PathBuf::from(&selection.path));
-        }
-        let mut matches: Vec<Match> = Vec::new();
-        for name in names {
-            // A directory brings all that is below it.
-            if matches.last().is_some_and(|last| name.starts_with(&last.name)) {
-                continue;
+        let is_pattern = |path: &str| selection.wildcards && copy::has_wildcards(path);
+        let (path, mut matches) = (&selection.path, Vec::new());
+        match selection.pivot.as_deref() {
+            Some(pattern) if is_pattern(pattern) => {
+                for pivot in (Glob { root, start: Path::new(""), recursive: false }).names(pattern)? {
+                    matches.extend(find_below(root, Some(&pivot), path, !path.is_empty())?);
+                }
             }
-            let whole = start.join(&name);
-            let path = match (&pivot, name.file_name()) {
-                (Some(_), Some(last)) => resolve(root, whole.parent().unwrap_or(&start))?.join(last),
-                _ => resolve(root, &whole)?,
-            };
-            if dirfd::lstat_in(root, &path).is_err() {
-                let shown = format!("/{}", dirfd::clean(&whole).display());
-                return Err(io::Error::new(io::ErrorKind::NotFound, format!("{shown:?}: not found")));
-            }
-            matches.push(Match { name, path });
+            pivot => matches = find_below(root, pivot.map(Path::new), path, is_pattern(path))?,
         }
-        let mut selected = Self { matches: Vec::new(), pivot, exclude };
+        let mut selected = Self { matches: Vec::new(), keeps_parents: selection.pivot.is_some(), exclude };
         for found in matches {
             let (parent, name) = locate(root, &found.path)?;
             let entry = Entry::of(parent.as_fd(), name)?;
@@ -75,10 +68,10 @@ impl Selected {
 
     /// The path by which `--exclude` sees a match. Patterns count from a copied directory itself.
     pub(super) fn filtered_as<'a>(&self, found: &'a Match, entry: &Entry<'_>) -> &'a Path {
-        match (&self.pivot, entry.kind()) {
-            (Some(_), _) => &found.name,
-            (None, FileType::Directory) => Path::new(""),
-            (None, _) => Path::new(found.name.file_name().unwrap_or_default()),
+        match (self.keeps_parents, entry.kind()) {
+            (true, _) => &found.name,
+            (false, FileType::Directory) => Path::new(""),
+            (false, _) => Path::new(found.name.file_name().unwrap_or_default()),
         }
     }
 
@@ -100,19 +93,37 @@ impl Selected {
         }
         Ok(false)
     }
+}
 
-    /// With `--parents`: the directories between the pivot and a match, outermost first, by name and by path.
-    pub(super) fn parents<'a>(
-        &self,
-        root: BorrowedFd<'_>,
-        found: &'a Match,
-    ) -> io::Result<Vec<(&'a Path, PathBuf)>> {
-        let Some(pivot) = &self.pivot else { return Ok(Vec::new()) };
-        let mut names: Vec<&Path> =
-            found.name.ancestors().skip(1).filter(|name| !name.as_os_str().is_empty()).collect();
-        names.reverse();
-        names.into_iter().map(|name| Ok((name, resolve(root, &pivot.join(name))?))).collect()
+fn find_below(
+    root: BorrowedFd<'_>,
+    pivot: Option<&Path>,
+    path: &str,
+    is_pattern: bool,
+) -> io::Result<Vec<Match>> {
+    let start = pivot.unwrap_or(Path::new(""));
+    let names = match is_pattern {
+        true => Glob { root, start, recursive: pivot.is_some() }.names(path)?,
+        false => [PathBuf::from(path)].into(),
+    };
+    let mut matches: Vec<Match> = Vec::new();
+    for name in names {
+        // A directory brings all that is below it.
+        if matches.last().is_some_and(|last| name.starts_with(&last.name)) {
+            continue;
+        }
+        let whole = start.join(&name);
+        let path = match (pivot, name.file_name()) {
+            (Some(_), Some(last)) => resolve(root, whole.parent().unwrap_or(start))?.join(last),
+            _ => resolve(root, &whole)?,
+        };
+        if dirfd::lstat_in(root, &path).is_err() {
+            let shown = format!("/{}", dirfd::clean(&whole).display());
+            return Err(io::Error::new(io::ErrorKind::NotFound, format!("{shown:?}: not found")));
+        }
+        matches.push(Match { name, path, pivot: pivot.map(Path::to_owned) });
     }
+    Ok(matches)
 }
 
 struct Glob<'a> {
@@ -123,6 +134,12 @@ struct Glob<'a> {
 }
 
 impl Glob<'_> {
+    fn names(&self, pattern: &str) -> io::Result<BTreeSet<PathBuf>> {
+        let mut names = BTreeSet::new();
+        self.expand(Path::new(""), &pattern.split('/').collect::<Vec<_>>(), &mut names)?;
+        Ok(names)
+    }
+
     fn expand(&self, below: &Path, parts: &[&str], found: &mut BTreeSet<PathBuf>) -> io::Result<()> {
         let Some((part, rest)) = parts.split_first() else {
             found.insert(below.to_owned());

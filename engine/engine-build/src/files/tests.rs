@@ -77,6 +77,7 @@ fn a_digest_stands_for_one_copy() {
         selection(".", None, &["a", "!a/a/b"]),
         selection("**/*.txt", Some(""), &[]),
         selection("a/b", Some("a"), &[]),
+        selection("a", Some("*"), &[]),
     ];
     let place = tempfile::tempdir().unwrap();
     let (tree, out) = (place.path().canonicalize().unwrap().join("tree"), place.path().join("out"));

@@ -14,6 +14,7 @@ use crate::dockerfile::Command;
 use crate::dockerfile::document::{Document, Stage, Statement};
 use crate::dockerfile::expand::Expander;
 
+const EPOCH: &str = "SOURCE_DATE_EPOCH";
 const MOST_STAGES: usize = 1000;
 
 /// Plans the target of a Dockerfile.
@@ -32,7 +33,18 @@ pub(crate) fn plan(document: &Document, settings: &Settings<'_>) -> Result<Plan,
     if !planner.missing.is_empty() {
         return Err(Unplanned::NeedsImages(planner.missing));
     }
-    done.map(|()| Plan { stages: planner.stages }).map_err(Unplanned::Invalid)
+    let given = settings.options.build_args.get(EPOCH).and_then(Option::as_deref);
+    let globals = Expander { escape: document.escape, environment: &planner.globals };
+    let epoch = given.or(globals.value(EPOCH)).filter(|text| !text.is_empty()).map(nanoseconds).transpose();
+    done.and(epoch).map(|epoch| Plan { stages: planner.stages, epoch }).map_err(Unplanned::Invalid)
+}
+
+fn nanoseconds(epoch: &str) -> Result<u64, PlanError> {
+    let nanos = epoch.parse::<u64>().ok().and_then(|seconds| seconds.checked_mul(1_000_000_000));
+    nanos.ok_or_else(|| PlanError {
+        message: format!("invalid {EPOCH}: {epoch}; give seconds since 1970"),
+        lines: None,
+    })
 }
 
 struct Planner<'a> {
@@ -170,6 +182,7 @@ impl Planner<'_> {
         let ignores_cache = self.settings.options.no_cache
             || self.settings.no_cache_stages.iter().any(|listed| listed.eq_ignore_ascii_case(&name));
         self.stages.push(StagePlan {
+            name,
             base,
             base_label: label(1),
             steps,
@@ -211,13 +224,13 @@ impl Planner<'_> {
 
     fn step(&mut self, statement: &Statement, state: &mut State) -> Result<Option<Step>, Blocked> {
         let at = PlanError::at(&statement.lines);
-        let name = state.shown(statement, self.document.escape);
         let applied = state.apply(statement, self.document.escape, &self.globals, self.settings.options);
         let Some((op, names)) = applied.map_err(&at)? else { return Ok(None) };
         if matches!(&op, Op::Run(run) if run.network == "host") && !self.settings.allow_host_network {
             return Err(at("network.host is not allowed; build with --allow network.host".into()).into());
         }
         let inputs = names.iter().map(|name| self.input(name, &statement.lines)).collect::<Result<_, _>>()?;
+        let name = state.shown(statement, &op, self.document.escape);
         Ok(Some(Step { op: op.into(), inputs, name, lines: statement.lines.clone() }))
     }
 
@@ -254,6 +267,7 @@ impl Planner<'_> {
         let name = match self.context(name) {
             Some((name, ContextKind::Files)) => return Root::Context(name),
             Some((name, ContextKind::Image)) => name,
+            Some((_, ContextKind::Empty)) => return Root::Scratch,
             None if name == "scratch" => return Root::Scratch,
             None => name.to_owned(),
         };
@@ -288,7 +302,7 @@ impl Planner<'_> {
 fn copy_of_context(context: Root, stage: &Stage, state: &mut State) -> Step {
     state.record(format!("{} # buildkit", stage.text), true);
     let sources = vec![CopySource::Files { selection: Selection::default(), unpack: false }];
-    let copy = Copy { sources, destination: "/".into(), chown: String::new(), chmod: None };
+    let copy = Copy { sources, destination: "/".into(), chown: String::new(), chmod: None, link: false };
     Step {
         op: Op::Copy(copy).into(),
         inputs: vec![context],

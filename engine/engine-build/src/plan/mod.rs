@@ -40,6 +40,8 @@ pub(crate) enum ContextKind {
     Files,
     /// Layers and a configuration.
     Image,
+    /// `docker-image://scratch`
+    Empty,
 }
 
 /// An image to look up.
@@ -65,9 +67,12 @@ pub(crate) enum Root {
 /// Each stage comes after those that it needs; the last is the target.
 pub(crate) struct Plan {
     pub stages: Vec<StagePlan>,
+    /// `SOURCE_DATE_EPOCH`, in nanoseconds.
+    pub epoch: Option<u64>,
 }
 
 pub(crate) struct StagePlan {
+    pub name: String,
     pub base: Root,
     /// What to show before the base image's name: `[build 1/4] `.
     pub base_label: String,
@@ -106,6 +111,16 @@ impl PlanError {
 }
 
 impl Plan {
+    /// What to call a root in a message.
+    pub(crate) fn name_of<'a>(&'a self, root: &'a Root) -> &'a str {
+        match root {
+            Root::Scratch => "scratch",
+            Root::Stage(index) => &self.stages[*index].name,
+            Root::Context(name) if name.is_empty() => "context",
+            Root::Context(name) | Root::Image(ImageName { name, .. }) => name,
+        }
+    }
+
     /// The contexts of files that steps read, each with the paths to request; no path means all of it.
     pub(crate) fn contexts(&self) -> BTreeMap<String, Vec<String>> {
         let mut contexts: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use super::op::{self, Access, Mount, MountKind, Selection, Sharing};
 use super::translate::Scope;
+use crate::dockerfile::spelling::suggestion;
 
+const KEYS: &str = "env from gid id mode readonly required ro rw sharing size source target type uid";
 const TYPES: &str = "bind, cache, secret, ssh, tmpfs";
 
 /// Reads one `--mount`. `agents` is the number of ssh mounts before it.
@@ -32,10 +34,20 @@ pub(super) fn parse(text: &str, scope: &mut Scope<'_>, agents: usize) -> Result<
             }
         }
         "tmpfs" => MountKind::Tmpfs { size: fields.take("size").map_or(Ok(0), |size| bytes(&size))? },
-        other => return Err(format!("unsupported mount type {other:?}; the types are {TYPES}")),
+        other => {
+            return Err(format!(
+                "unsupported mount type {other:?}{}; the types are {TYPES}",
+                suggestion(other, TYPES)
+            ));
+        }
     };
+    // Any mount may have a name, though it means nothing for a bind or a tmpfs.
+    fields.take("id");
     if let Some(key) = fields.0.keys().next() {
-        return Err(format!("unexpected key '{key}' for mount type '{kind}' in '{text}'"));
+        return Err(format!(
+            "unexpected key '{key}' for mount type '{kind}' in '{text}'{}",
+            suggestion(key, KEYS)
+        ));
     }
     if target.is_empty() && kind == "secret" {
         return Ok(Mount { target, kind: mount });
@@ -67,7 +79,10 @@ fn cache(
     let source = fields.take("source").unwrap_or_default();
     let seed = fields.take("from").map(|from| Selection::of(scope.input(&from), &source));
     let id = format!("{}/{id}", scope.cache_namespace);
-    Ok(MountKind::Cache { id, sharing, access: fields.access(0o755)?, seed, writable })
+    let subdirectory = if seed.is_some() { String::new() } else { op::relative(&source) };
+    let names_access = ["mode", "uid", "gid"].iter().any(|key| fields.0.contains_key(*key));
+    let access = Some(fields.access(0o755)?).filter(|_| names_access || seed.is_none());
+    Ok(MountKind::Cache { id, sharing, access, seed, subdirectory, writable })
 }
 
 fn secret(fields: &mut Fields, target: &mut String) -> Result<MountKind, String> {
@@ -116,6 +131,7 @@ impl Fields {
                 key => key,
             };
             let value = match value {
+                Some(value) if key == "from" => scope.source_name(value)?,
                 Some(value) => scope.expander.word(value)?,
                 None if matches!(key, "ro" | "rw" | "required") => "true".to_owned(),
                 None => return Err(format!("invalid field '{field}' must be a key=value pair")),

@@ -3,13 +3,19 @@
 //! An operation's JSON is part of its cache key, so it holds all that decides the result and nothing else. Other
 //! file trees are named by their position in the step's inputs, never by a stage's name.
 
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 
 use engine_image::digest::Hasher;
 use engine_image::{Digest, dirfd};
+use git_fetch::Address;
 use serde::Serialize;
 
 use super::mode::Chmod;
+
+/// Part of every key. Change it when an operation gets another result, so that no cache serves the old one.
+const RULES: &str = "step.v2";
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) enum Op {
@@ -33,7 +39,20 @@ pub(crate) struct Run {
     pub hostname: String,
     /// `none`, `host`, or empty for the build's own.
     pub network: String,
+    pub sandbox: Sandbox,
     pub mounts: Vec<Mount>,
+}
+
+/// The options of the build that a command can observe.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(crate) struct Sandbox {
+    /// Empty for the default one, and if the step names its own.
+    pub network: String,
+    /// The names of `--add-host`. As in BuildKit, their addresses may change between builds.
+    pub hosts: BTreeSet<String>,
+    pub shm_size: i64,
+    /// As JSON; clients send them in any order.
+    pub ulimits: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -52,8 +71,11 @@ pub(crate) enum MountKind {
     Cache {
         id: String,
         sharing: Sharing,
-        access: Access,
+        /// `None` for that of the seed.
+        access: Option<Access>,
         seed: Option<Selection>,
+        /// The part of the cache to mount; empty for all of it.
+        subdirectory: String,
         writable: bool,
     },
     Secret {
@@ -99,13 +121,31 @@ pub(crate) struct Copy {
     pub destination: String,
     pub chown: String,
     pub chmod: Option<Chmod>,
+    /// `--link`
+    pub link: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) enum CopySource {
-    Files { selection: Selection, unpack: bool },
-    Inline { name: String, content: String },
-    Url { url: String, checksum: Option<Digest>, unpack: bool },
+    Files {
+        selection: Selection,
+        unpack: bool,
+    },
+    Inline {
+        name: String,
+        content: String,
+    },
+    Url {
+        url: String,
+        checksum: Option<Digest>,
+        unpack: bool,
+    },
+    /// The address counts for the key by what it resolves to.
+    Git {
+        #[serde(skip)]
+        address: Arc<Address>,
+        exclude: Vec<String>,
+    },
 }
 
 /// Files of one of the step's inputs.
@@ -115,7 +155,7 @@ pub(crate) struct Selection {
     /// Relative and clean; empty for everything.
     pub path: String,
     pub wildcards: bool,
-    /// `--parents`: `path` starts at this directory, and the directories below it are kept.
+    /// `--parents`: `path` starts at the directories that match this, and those below them are kept.
     pub pivot: Option<String>,
     pub exclude: Vec<String>,
 }
@@ -124,6 +164,17 @@ pub(crate) struct Selection {
 pub(crate) enum Dependency<'a> {
     Files(&'a Selection),
     Url(&'a str),
+    Git(&'a Address),
+}
+
+impl Dependency<'_> {
+    /// Which of the step's inputs it reads.
+    pub(crate) fn input(&self) -> Option<usize> {
+        match self {
+            Self::Files(selection) => Some(selection.input),
+            Self::Url(_) | Self::Git(_) => None,
+        }
+    }
 }
 
 impl Op {
@@ -137,7 +188,7 @@ impl Op {
 
     /// The cache key of this operation on `parent`, given the digests of its dependencies in order.
     pub(crate) fn key(&self, parent: &Digest, dependencies: &[Digest]) -> Digest {
-        digest_of(&("step.v1", parent, self, dependencies))
+        digest_of(&(RULES, parent, self, dependencies))
     }
 }
 
@@ -166,6 +217,7 @@ impl CopySource {
         match self {
             Self::Files { selection, .. } => Some(Dependency::Files(selection)),
             Self::Url { url, checksum: None, .. } => Some(Dependency::Url(url)),
+            Self::Git { address, .. } => Some(Dependency::Git(address)),
             Self::Url { checksum: Some(_), .. } | Self::Inline { .. } => None,
         }
     }

@@ -71,9 +71,14 @@ impl State {
         self
     }
 
-    /// The start of a stage that is built on this one.
+    /// The start of a stage that is built on this one. There, `ENV` wins over any inherited `ARG`.
     pub(super) fn child(&self) -> Self {
-        Self { has_cmd: false, ..self.clone() }
+        let mut child = Self { has_cmd: false, ..self.clone() };
+        for pair in self.config.env.iter().flatten() {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            set_variable(&mut child.variables, name, value);
+        }
+        child
     }
 
     pub(super) fn image(&self) -> ImageConfig {
@@ -81,8 +86,19 @@ impl State {
     }
 
     /// An instruction as the name of its step.
-    pub(super) fn shown(&self, statement: &Statement, escape: char) -> String {
-        let text = Expander { escape, environment: &self.variables }.shown(&statement.text);
+    pub(super) fn shown(&self, statement: &Statement, op: &Op, escape: char) -> String {
+        let mut variables = self.variables.clone();
+        if let Op::Run(run) = op {
+            for mount in &run.mounts {
+                if let op::MountKind::Secret { variable: Some(name), .. } = &mount.kind {
+                    set_variable(&mut variables, name, "****");
+                }
+            }
+        }
+        let mut text = Expander { escape, environment: &variables }.shown(&statement.text);
+        if let Op::Copy(_) = op {
+            text = super::translate::without_any_credentials(&text);
+        }
         let (keyword, rest) = text.split_once(char::is_whitespace).unwrap_or((&text, ""));
         let summary = match (&statement.command, statement.heredocs.first()) {
             (Command::Run { .. }, Some(heredoc)) => {
@@ -183,6 +199,7 @@ impl State {
             shell: self.shell(),
             hostname: given("BUILDKIT_SANDBOX_HOSTNAME").unwrap_or("buildkitsandbox"),
             cache_namespace: given("BUILDKIT_CACHE_MOUNT_NS").unwrap_or_default(),
+            options,
             inputs: Vec::new(),
         };
         let op = scope.translate(statement)?;

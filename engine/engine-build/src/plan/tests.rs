@@ -75,6 +75,32 @@ fn proxies_are_no_part_of_a_key() {
 }
 
 #[test]
+fn options_that_a_command_can_observe_are_part_of_its_key() {
+    let key = |name: &str, value: &str| {
+        let plan = planned("FROM a\nRUN x", &BuildOptions::from_query([(name, value)]).unwrap()).0.unwrap();
+        plan.stages[0].steps[0].op.key(&engine_image::Digest::of(b""), &[])
+    };
+    let usual = key("networkmode", "default");
+    assert_eq!(usual, key("cpushares", "2"));
+    assert_eq!(key("extrahosts", "db:10.0.0.1"), key("extrahosts", "db:10.0.0.2"));
+    for (name, value) in [
+        ("networkmode", "none"),
+        ("networkmode", "host"),
+        ("extrahosts", "db:10.0.0.1"),
+        ("shmsize", "4096"),
+        ("ulimits", r#"[{"Name":"nofile","Soft":9,"Hard":9}]"#),
+    ] {
+        assert_ne!(usual, key(name, value), "{name}");
+    }
+}
+
+#[test]
+fn the_names_of_steps_hide_credentials() {
+    let plan = plan_of("FROM scratch\nARG T=secret\nADD https://me:$T@h/r.git /r");
+    assert_eq!(plan.stages[0].steps[0].name, "[1/1] ADD https://h/r.git /r");
+}
+
+#[test]
 fn errors_have_their_lines() {
     for (text, message, lines) in [
         ("FROM a AS x\nCOPY --from=y a b\nFROM x AS y", "circular dependency detected on stage: y", 3..=3),
@@ -86,11 +112,10 @@ fn errors_have_their_lines() {
         ("FROM a\nRUN --mount=type=ssh,mode=9 x", "invalid value 9 for mode", 2..=2),
         ("FROM a\nRUN --network=host x", "network.host is not allowed", 2..=2),
         ("FROM a\nRUN --security=insecure x", "RUN --security=insecure is not supported", 2..=2),
-        (
-            "FROM a\nADD https://u:p@h/r.git#v1 /r",
-            "git repositories are not supported as build sources: clone https://h/",
-            2..=2,
-        ),
+        ("FROM a\nADD --checksum=sha256:0 https://h/r.git /r", "invalid checksum", 2..=2),
+        ("FROM a\nADD --keep-git-dir git://h/r?keep-git-dir=0 /r", "keep-git-dir conflicts", 2..=2),
+        ("FROM a\nCOPY --from=$UNSET a b", "from=$UNSET expands to nothing", 2..=2),
+        ("FROM a\nRUN --mount=type=cach x", "unsupported mount type \"cach\" (did you mean cache?)", 2..=2),
         ("FROM a\nCOPY --chmod=9 a b", "invalid chmod parameter", 2..=2),
         ("FROM a\nCOPY a <<E\nE", "the destination cannot be a here-document", 2..=3),
         ("ARG A\nFROM $A", "base name ($A) should not be blank", 2..=2),

@@ -4,7 +4,8 @@ use engine_image::{Digest, Reference};
 
 use super::mode::Chmod;
 use super::mount;
-use super::op::{self, Copy, CopySource, Mount, MountKind, Op, Run, Selection};
+use super::op::{self, Copy, CopySource, Mount, MountKind, Op, Run, Sandbox, Selection};
+use crate::BuildOptions;
 use crate::dockerfile::document::Statement;
 use crate::dockerfile::expand::Expander;
 use crate::dockerfile::heredoc::{self, Heredoc};
@@ -21,6 +22,7 @@ pub(crate) struct Scope<'a> {
     pub hostname: &'a str,
     /// `BUILDKIT_CACHE_MOUNT_NS`.
     pub cache_namespace: &'a str,
+    pub options: &'a BuildOptions,
     /// Filled with what the instruction reads from: names of stages, images or contexts; empty for the main context.
     pub inputs: Vec<String>,
 }
@@ -42,6 +44,16 @@ impl Scope<'_> {
             self.inputs.push(name.to_owned());
             self.inputs.len() - 1
         })
+    }
+
+    /// Expands the value of `--from` or `from=`. An unset variable must not turn it into the main context.
+    pub(super) fn source_name(&self, written: &str) -> Result<String, String> {
+        match self.expander.word(written)? {
+            name if name.is_empty() && !written.is_empty() => {
+                Err(format!("from={written} expands to nothing; declare the variable with ARG in this stage"))
+            }
+            name => Ok(name),
+        }
     }
 
     fn run(&mut self, statement: &Statement, form: &RunForm) -> Result<Run, String> {
@@ -75,9 +87,23 @@ impl Scope<'_> {
             directory: self.directory.to_owned(),
             user: self.user.to_owned(),
             hostname: self.hostname.to_owned(),
+            sandbox: self.sandbox(&network),
             network,
             mounts,
         })
+    }
+
+    fn sandbox(&self, own_network: &str) -> Sandbox {
+        let BuildOptions { network_mode, extra_hosts, shm_size, ulimits, .. } = self.options;
+        let is_default = !own_network.is_empty() || network_mode == "default";
+        let hosts = extra_hosts.iter().filter_map(|host| host.split([':', '=']).next());
+        let ulimits = ulimits.iter().filter_map(|it| it.as_array()).flatten();
+        Sandbox {
+            network: if is_default { String::new() } else { network_mode.clone() },
+            hosts: hosts.map(str::to_owned).collect(),
+            shm_size: *shm_size,
+            ulimits: ulimits.map(ToString::to_string).collect(),
+        }
     }
 
     fn copy(
@@ -87,27 +113,21 @@ impl Scope<'_> {
         words: &[String],
         destination: &str,
     ) -> Result<Copy, String> {
-        let checksum = match self.flag(statement, "checksum")?.as_str() {
-            "" => None,
-            text => Some(
-                text.parse::<Digest>()
-                    .map_err(|error| format!("invalid --checksum {text}: {error}; use sha256:HEX"))?,
-            ),
-        };
+        let checksum = self.flag(statement, "checksum")?;
         let mut heredocs = statement.heredocs.iter();
         let mut sources = Vec::new();
         for word in heredoc::joined(words.to_vec()) {
             let inline = Heredoc::of_word(&word).and_then(|_| heredocs.next());
             sources.push(match inline {
                 Some(heredoc) => self.inline(heredoc)?,
-                None => self.source(statement, add, &self.expander.word(&word)?, checksum)?,
+                None => self.source(statement, add, &self.expander.word(&word)?, &checksum)?,
             });
         }
         if heredocs.next().is_some() {
             return Err("the destination cannot be a here-document".into());
         }
-        if checksum.is_some() && !matches!(sources[..], [CopySource::Url { .. }]) {
-            return Err("checksum can only be specified for a single HTTP(S) source".into());
+        if !checksum.is_empty() && !matches!(sources[..], [CopySource::Url { .. } | CopySource::Git { .. }]) {
+            return Err("checksum can only be specified for a single HTTP(S) or git source".into());
         }
         let written = self.expander.word(destination)?;
         let mut destination = op::absolute(self.directory, &written);
@@ -116,7 +136,8 @@ impl Scope<'_> {
         }
         let chmod = Some(self.flag(statement, "chmod")?).filter(|text| !text.is_empty());
         let chmod = chmod.as_deref().map(Chmod::parse).transpose()?;
-        Ok(Copy { sources, destination, chown: self.flag(statement, "chown")?, chmod })
+        let link = statement.switch("link") == Some(true);
+        Ok(Copy { sources, destination, chown: self.flag(statement, "chown")?, chmod, link })
     }
 
     fn inline(&self, heredoc: &Heredoc) -> Result<CopySource, String> {
@@ -132,12 +153,22 @@ impl Scope<'_> {
         statement: &Statement,
         add: bool,
         word: &str,
-        checksum: Option<Digest>,
+        checksum: &str,
     ) -> Result<CopySource, String> {
         let unpack = statement.switch("unpack");
-        match (add, is_git(word), is_http(word)) {
-            (true, true, _) => return Err(git_refusal(word)),
+        let exclude = statement.values("exclude").map(|pattern| self.expander.word(&pattern));
+        let exclude: Vec<String> = exclude.collect::<Result<_, _>>()?;
+        match (add, git_fetch::is_repository(word), is_http(word)) {
+            (true, true, _) => {
+                return Ok(CopySource::Git {
+                    address: repository(statement, word, checksum)?.into(),
+                    exclude,
+                });
+            }
             (true, false, true) => {
+                let digest = (!checksum.is_empty()).then(|| checksum.parse::<Digest>()).transpose();
+                let checksum = digest
+                    .map_err(|error| format!("invalid --checksum {checksum}: {error}; use sha256:HEX"))?;
                 return Ok(CopySource::Url {
                     url: word.to_owned(),
                     checksum,
@@ -153,10 +184,8 @@ impl Scope<'_> {
             }
             _ => (None, word),
         };
-        let exclude = statement.values("exclude").map(|pattern| self.expander.word(&pattern));
-        let exclude: Vec<String> = exclude.collect::<Result<_, _>>()?;
         let selection = Selection {
-            input: self.input(&self.flag(statement, "from")?),
+            input: self.input(&self.source_name(&statement.value("from"))?),
             path: op::relative(path),
             wildcards: true,
             pivot: pivot.map(op::relative),
@@ -168,6 +197,17 @@ impl Scope<'_> {
     fn flag(&self, statement: &Statement, name: &str) -> Result<String, String> {
         self.expander.word(&statement.value(name))
     }
+}
+
+fn repository(statement: &Statement, url: &str, checksum: &str) -> Result<git_fetch::Address, String> {
+    let mut address = git_fetch::Address::parse(url)?;
+    if !checksum.is_empty() {
+        address.require_checksum(checksum)?;
+    }
+    if let Some(keep) = statement.switch("keep-git-dir") {
+        address.keep_git_dir(keep)?;
+    }
+    Ok(address)
 }
 
 /// What the shell gets. A here-document alone is the script itself, or a program if it begins with `#!`.
@@ -199,16 +239,9 @@ pub(crate) fn is_http(text: &str) -> bool {
     text.starts_with("http://") || text.starts_with("https://")
 }
 
-/// As Docker tells a repository from a file on a web server.
-pub(crate) fn is_git(text: &str) -> bool {
-    let address = text.split(['#', '?']).next().unwrap_or_default();
-    ["git://", "ssh://", "git@"].iter().any(|start| text.starts_with(start))
-        || (is_http(text) && address.ends_with(".git"))
-}
-
-pub(crate) fn git_refusal(url: &str) -> String {
+pub(crate) fn unknown_context(url: &str) -> String {
     format!(
-        "git repositories are not supported as build sources: clone {} and use the directory, or give the URL of an archive",
+        "the remote context {:?} is neither a git repository nor an http(s):// URL",
         without_credentials(url)
     )
 }
@@ -218,6 +251,11 @@ pub(crate) fn without_credentials(url: &str) -> String {
     let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
     let authority = rest.split('/').next().unwrap_or_default();
     authority.rfind('@').map_or_else(|| url.to_owned(), |at| format!("{scheme}://{}", &rest[at + 1..]))
+}
+
+/// The same for each word of an instruction.
+pub(crate) fn without_any_credentials(text: &str) -> String {
+    text.split(' ').map(without_credentials).collect::<Vec<_>>().join(" ")
 }
 
 /// Accepts Docker's own Dockerfile frontend in any version, also by way of a mirror.
@@ -231,6 +269,6 @@ pub(crate) fn check_frontend(image: &str) -> Result<(), String> {
     }
     Err(format!(
         "the frontend {image} is not supported: this engine builds Dockerfiles (docker/dockerfile) only; \
-         other frontends need a builder made with `docker buildx create`"
+         other frontends need a BuildKit container: run `rmachine use MACHINE`, then `docker buildx create --use`"
     ))
 }

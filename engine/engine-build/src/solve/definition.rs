@@ -13,7 +13,7 @@ use super::{
 };
 use crate::Ignore;
 use crate::dockerfile::document::{Document, SyntaxError};
-use crate::dockerfile::{ParseError, lines};
+use crate::dockerfile::{ParseError, lines, spelling};
 use crate::plan::translate;
 
 const LARGEST_FILE: usize = 8 << 20;
@@ -60,7 +60,7 @@ impl SourceFile {
         Document::parse(&self.text).map_err(|SyntaxError { error, lines }| {
             let message = match error {
                 ParseError::Line { line, reason } => {
-                    format!("dockerfile parse error on line {line}: {reason}")
+                    format!("dockerfile parse error on line {line}: {}", spelling::with_suggestion(reason))
                 }
                 ParseError::Whole(reason) | ParseError::Other(reason) => reason,
             };
@@ -75,8 +75,12 @@ impl Definition {
         request: &Request,
         progress: &ProgressSink,
     ) -> Result<Self, SolveError> {
+        let argument =
+            request.options.build_args.get("BUILDKIT_CONTEXT_KEEP_GIT_DIR").and_then(Option::as_deref);
+        let keeps_git_dir =
+            argument.is_some_and(|it| matches!(it.to_lowercase().as_str(), "1" | "t" | "true"));
         let context = match &request.context {
-            Source::Url(url) => Source::Directory(download(runner, url, progress).await?),
+            Source::Url(url) => Source::Directory(download(runner, url, keeps_git_dir, progress).await?),
             other => other.clone(),
         };
         let home = request.dockerfile_directory.clone().map_or_else(|| context.clone(), Source::Local);
@@ -110,7 +114,18 @@ impl Definition {
                 location: None,
             });
         }
-        Ok(Self { document, file, context, own_ignore })
+        Ok(Self { document, file, context: narrowed(context, &request.context_subdirectory)?, own_ignore })
+    }
+}
+
+fn narrowed(context: Source, subdirectory: &str) -> Result<Source, String> {
+    match context {
+        _ if subdirectory.is_empty() => Ok(context),
+        Source::Directory(whole) => whole
+            .subdirectory(subdirectory)
+            .map(Source::Directory)
+            .map_err(|error| format!("could not open {subdirectory} in the context: {error}")),
+        _ => Err("contextsubdir needs a remote context: name the subdirectory as the context".into()),
     }
 }
 
@@ -126,7 +141,7 @@ pub(super) async fn fetch_context(
     let directory = match source {
         Source::Local(directory) => directory,
         Source::Directory(directory) => return Ok(Tree::Directory(directory.clone())),
-        Source::Url(url) => return download(runner, url, progress).await.map(Tree::Directory),
+        Source::Url(url) => return download(runner, url, false, progress).await.map(Tree::Directory),
         Source::Solved(solved) => return Ok(Tree::Layers(solved.snapshot.clone())),
         Source::Image(image) => return Err(format!("the image {image} cannot be the main context")),
     };
@@ -187,10 +202,24 @@ fn read_here(directory: &Directory, paths: &[String]) -> io::Result<Vec<Option<V
     paths.iter().map(read).collect()
 }
 
-/// An archive or a Dockerfile from a web server.
-async fn download(runner: &Runner, url: &str, progress: &ProgressSink) -> Result<Directory, String> {
-    if translate::is_git(url) || !translate::is_http(url) {
-        return Err(translate::git_refusal(url));
+/// A git repository, or an archive or a Dockerfile from a web server.
+async fn download(
+    runner: &Runner,
+    url: &str,
+    keeps_git_dir: bool,
+    progress: &ProgressSink,
+) -> Result<Directory, String> {
+    if git_fetch::is_context(url) {
+        let mut address = git_fetch::Address::parse(url)?;
+        if keeps_git_dir {
+            address.keep_git_dir(true)?;
+        }
+        let running = Running::start(progress, format!("[internal] load git source {address}"));
+        let files = runner.check_out(&address, &running.events()).await;
+        return running.finish(files);
+    }
+    if !translate::is_http(url) {
+        return Err(translate::unknown_context(url));
     }
     let running = Running::start(progress, "[internal] load remote build context");
     let unpacked = async {

@@ -22,6 +22,8 @@ pub struct Request {
     /// Stages that ignore the cache although `options.no_cache` is not set.
     pub no_cache_stages: BTreeSet<String>,
     pub context: Source,
+    /// The part of a remote context that steps see. The Dockerfile's path still counts from the top.
+    pub context_subdirectory: String,
     /// The client's directory that has the Dockerfile; `None` if it is in the context.
     pub dockerfile_directory: Option<String>,
     /// These replace the stage or image of the same name. With several platforms, `NAME::PLATFORM` does for one.
@@ -37,6 +39,7 @@ impl Default for Request {
             platforms: Vec::new(),
             no_cache_stages: BTreeSet::new(),
             context: Source::Local("context".into()),
+            context_subdirectory: String::new(),
             dockerfile_directory: Some("dockerfile".into()),
             named_contexts: BTreeMap::new(),
             allow_host_network: false,
@@ -54,7 +57,7 @@ pub enum Source {
     Directory(Directory),
     /// An image reference, without `docker-image://`.
     Image(String),
-    /// An archive or a Dockerfile on an HTTP server. Git URLs are refused.
+    /// A git repository, or an archive or a Dockerfile on an HTTP server.
     Url(String),
     /// The result of another build.
     Solved(Arc<Solved>),

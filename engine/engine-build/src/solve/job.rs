@@ -57,6 +57,7 @@ async fn make_plan(
     progress: &ProgressSink,
 ) -> Result<(Plan, BTreeMap<ImageName, Base>), SolveError> {
     let kind = |source: &Source| match source {
+        Source::Image(name) if name == "scratch" => ContextKind::Empty,
         Source::Image(_) | Source::Solved(_) => ContextKind::Image,
         Source::Local(_) | Source::Directory(_) | Source::Url(_) => ContextKind::Files,
     };
@@ -138,7 +139,8 @@ impl Job<'_> {
             _ => None,
         };
         let times: Vec<u64> = built.steps.iter().map(|(_, step)| step.created).collect();
-        Solved::new(self.runner, self.plan.stages[target].image.clone(), base, &times, built.snapshot, inline)
+        let image = self.plan.stages[target].image.clone();
+        Ok(Solved::new(self.runner, image, base, &times, self.plan.epoch, built.snapshot, inline))
     }
 
     async fn stage(&self, index: usize) -> Result<Built, String> {
@@ -206,10 +208,7 @@ impl Job<'_> {
         let trees = try_join_all(step.inputs.iter().map(|root| self.tree(root))).await?;
         let mut digests = Vec::new();
         for dependency in step.op.dependencies() {
-            let tree = match &dependency {
-                Dependency::Files(selection) => Some(&trees[selection.input]),
-                Dependency::Url(_) => None,
-            };
+            let tree = dependency.input().map(|input| &trees[input]);
             digests.push(self.digest(step, &dependency, tree).await?);
         }
         let key = step.op.key(&parent.key, &digests);
@@ -228,7 +227,9 @@ impl Job<'_> {
         }
         let running = Running::start(&self.progress, &step.name);
         let performed = async {
-            let layer = runner.perform(&step.op, parent, trees, ignores_cache, running.output()).await;
+            let layer = runner
+                .perform(&step.op, parent, trees, ignores_cache, running.output(), &running.events())
+                .await;
             let layer = layer.map_err(|error| error.to_string())?;
             runner.remember(key, Cached { layer, created: super::cache::now() }, &step.name).await
         };
@@ -247,12 +248,22 @@ impl Job<'_> {
             Dependency::Url(url) if !self.runner.has_downloaded(url) => {
                 Some(Running::start(&self.progress, plan::translate::without_credentials(url)))
             }
+            Dependency::Git(address) if !self.runner.repositories.is_resolved(address) => {
+                Some(Running::start(&self.progress, address.to_string()))
+            }
             _ => None,
         };
         let events =
             running.as_ref().map_or_else(|| Arc::new(|_: Event| {}) as Arc<dyn Sink>, Running::events);
         let digest = self.runner.digest(dependency, tree, &events).await;
         drop(events);
+        let digest = digest.map_err(|reason| match dependency.input() {
+            Some(input) => format!(
+                "failed to calculate checksum of ref {}: {reason}",
+                self.plan.name_of(&step.inputs[input])
+            ),
+            None => reason,
+        });
         let digest = match running {
             Some(running) => running.finish(digest),
             None => digest.or_else(|message| Running::start(&self.progress, &step.name).finish(Err(message))),
@@ -302,7 +313,9 @@ impl Job<'_> {
                     let mut digests = Vec::new();
                     for dependency in step.op.dependencies() {
                         digests.push(match &dependency {
-                            Dependency::Url(_) => self.digest(step, &dependency, None).await?,
+                            Dependency::Url(_) | Dependency::Git(_) => {
+                                self.digest(step, &dependency, None).await?
+                            }
                             Dependency::Files(selection) => match &step.inputs[selection.input] {
                                 Root::Stage(other) => last[*other],
                                 root => self.digest(step, &dependency, Some(&self.tree(root).await?)).await?,

@@ -5,6 +5,7 @@
 
 mod cache;
 mod definition;
+mod git;
 mod images;
 mod interface;
 mod job;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 pub use cache::{Cache, CacheRecord, Space};
 use engine_image::registry::Auth;
 use engine_image::{ImageId, Platform, Reference, RunConfig, Sink, Store};
+pub use git_fetch::HttpClient;
 pub use interface::*;
 pub use solved::Solved;
 pub(crate) use step::{Runner, StepError};
@@ -57,6 +59,11 @@ pub trait Engine: Send + Sync {
         into: std::fs::File,
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<Fetched, String>>;
+
+    /// A client for the git server at `host[:port]`, which follows no redirects.
+    fn http_client(&self, host: &str) -> Result<HttpClient, String> {
+        Err(format!("this engine has no HTTP client for {host}"))
+    }
 
     fn image_event(&self, action: &str, image: &ImageId, name: &str);
 }

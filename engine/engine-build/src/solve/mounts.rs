@@ -24,8 +24,8 @@ use super::{Client, Runner, Snapshot, Tree, blocking};
 use crate::files::{self, Scratch};
 use crate::plan::op::{Access, Mount, MountKind, Run};
 
-/// The files that the engine mounts into every container.
-pub(super) const ENGINE_FILES: [&str; 3] = ["etc/hostname", "etc/hosts", "etc/resolv.conf"];
+/// The files that the engine mounts into every step.
+pub(super) const ENGINE_FILES: [&str; 2] = ["etc/hosts", "etc/resolv.conf"];
 /// As BuildKit's clients limit it.
 const LARGEST_SECRET: usize = 500 << 10;
 /// The kernel takes 128 KiB for a variable with its name.
@@ -113,8 +113,9 @@ impl Mounts {
                 spec.source = self.bind(source.input, &source.path, *writable, place, store)?;
                 spec.readonly = !writable;
             }
-            (MountKind::Cache { writable, .. }, Supply::Cache(cache)) => {
-                (spec.source, spec.readonly) = (cache.path(), !writable);
+            (MountKind::Cache { writable, subdirectory, .. }, Supply::Cache(cache)) => {
+                spec.source = part_of_cache(cache.path(), subdirectory, place)?;
+                spec.readonly = !writable;
                 self.caches.push(cache);
             }
             (MountKind::Secret { variable, access, .. }, Supply::Secret(secret)) => {
@@ -241,6 +242,21 @@ async fn from_client(client: &dyn Client, kind: &MountKind) -> Result<Supply, St
         },
         _ => Ok(Supply::Nothing),
     }
+}
+
+/// The path that shows a subdirectory of a cache. If it is missing, it is created like the cache itself.
+fn part_of_cache(cache: PathBuf, subdirectory: &str, place: &Path) -> io::Result<PathBuf> {
+    if subdirectory.is_empty() {
+        return Ok(cache);
+    }
+    let root = overlay::open_directory(&cache)?;
+    let stat = rustix::fs::fstat(&root)?;
+    let owner = Some((stat.st_uid, stat.st_gid));
+    let part = dirfd::make_directories_in(root.as_fd(), subdirectory.as_ref(), stat.st_mode & 0o7777, owner)?;
+    // By its descriptor, since another step may replace the directory with a link at any time.
+    fs::create_dir(place)?;
+    rustix::mount::mount_bind(format!("/proc/self/fd/{}", part.as_raw_fd()), place)?;
+    Ok(place.to_owned())
 }
 
 fn set_access(path: &Path, access: &Access) -> io::Result<()> {

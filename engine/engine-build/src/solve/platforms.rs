@@ -17,9 +17,11 @@ pub(super) async fn solve(
 ) -> Result<Solved, SolveError> {
     // All runners begin before any step, so that without the cache they still share steps.
     let mut jobs = Vec::new();
+    let repositories = Arc::default();
     for platform in in_order(&request.platforms, &Platform::best_here())? {
         let request = for_platform(request, &platform);
-        let runner = Runner::new(solver.clone(), client.clone(), Arc::new(request.options.clone()));
+        let mut runner = Runner::new(solver.clone(), client.clone(), Arc::new(request.options.clone()));
+        runner.repositories = Arc::clone(&repositories);
         let progress = labelled(progress.clone(), platform);
         jobs.push(async move { job::solve(&runner, &request, progress).await });
     }

@@ -35,16 +35,12 @@ impl Solved {
         mut image: ImageConfig,
         base: Option<&ImageConfig>,
         times: &[u64],
+        epoch: Option<u64>,
         snapshot: Snapshot,
         inline: InlineCache,
-    ) -> Result<Self, SolveError> {
+    ) -> Self {
         let argument =
             |name: &str| runner.options.build_args.get(name).cloned().flatten().filter(|it| !it.is_empty());
-        let epoch = argument("SOURCE_DATE_EPOCH").map(|text| {
-            let nanos = text.parse::<u64>().ok().and_then(|seconds| seconds.checked_mul(1_000_000_000));
-            nanos.ok_or_else(|| format!("invalid SOURCE_DATE_EPOCH: {text}; give seconds since 1970"))
-        });
-        let epoch = epoch.transpose()?;
         // An entry without a layer has the time of the layer before it, or else of the first.
         let mut created =
             epoch.or(times.first().copied()).map(timestamp).or(base.map(|base| base.created.clone()));
@@ -57,7 +53,7 @@ impl Solved {
         }
         image.created = created.unwrap_or_else(|| timestamp(0));
         image.rootfs.diff_ids = snapshot.diff_ids();
-        Ok(Self {
+        Self {
             solver: runner.solver.clone(),
             raw: serde_json::to_vec(&image).expect("plain values"),
             wants_inline: argument("BUILDKIT_INLINE_CACHE")
@@ -68,7 +64,7 @@ impl Solved {
             image,
             snapshot,
             inline,
-        })
+        }
     }
 
     /// The image's configuration as JSON.

@@ -8,11 +8,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use engine_image::digest::Hashing;
-use engine_image::{Digest, Event, LayerHold, RunConfig, Sink, Store, dirfd, overlay};
+use engine_image::{Digest, LayerHold, RunConfig, Sink, Store, dirfd, overlay};
 use engine_types::spec::Rootfs;
 use tokio::sync::{OnceCell, watch};
 
 use super::cache::{self, Cached, Lease};
+use super::git::Repositories;
 use super::mounts::Mounts;
 use super::{Checksums, Client, Directory, Execution, Snapshot, Solver, Tree, blocking};
 use crate::files::{Copier, Scratch, Selected};
@@ -23,6 +24,12 @@ use crate::{BuildOptions, StepOutput, download, golang, users};
 /// A file of its own directory, and its name there.
 type SingleFile = (Directory, String);
 
+struct LocalSource {
+    tree: Tree,
+    selection: Selection,
+    unpack: bool,
+}
+
 /// The steps of one build. When it is dropped, the cache is brought back under its limit.
 pub(crate) struct Runner {
     pub(super) solver: Solver,
@@ -31,6 +38,7 @@ pub(crate) struct Runner {
     /// Nanoseconds since 1970.
     pub(super) started: u64,
     downloads: Mutex<HashMap<String, Arc<OnceCell<Result<SingleFile, String>>>>>,
+    pub(super) repositories: Arc<Repositories>,
     /// Marks the records that this build uses.
     leases: Mutex<Vec<Lease>>,
 }
@@ -57,6 +65,7 @@ impl Runner {
             options,
             started: cache::now(),
             downloads: Mutex::default(),
+            repositories: Arc::default(),
             leases: Mutex::default(),
         }
     }
@@ -96,6 +105,9 @@ impl Runner {
         let (tree, selection) = match (dependency, tree) {
             (Dependency::Files(selection), Some(tree)) => (tree.clone(), (*selection).clone()),
             (Dependency::Files(selection), None) => return Err(format!("{} has no source", selection.path)),
+            (Dependency::Git(address), _) => {
+                return Ok(digest_of(&address.identity(&self.revision(address, events).await?)));
+            }
             (Dependency::Url(url), _) => {
                 let (directory, name) = self.download(url, events).await?;
                 (Tree::Directory(directory), Selection::of(0, &name))
@@ -164,6 +176,7 @@ impl Runner {
         trees: Vec<Tree>,
         fresh: bool,
         output: StepOutput,
+        events: &Arc<dyn Sink>,
     ) -> Result<LayerHold, StepError> {
         let (_alive, cancelled) = watch::channel(());
         let cache = self.solver.cache.clone();
@@ -178,12 +191,10 @@ impl Runner {
         match &**op {
             Op::Run(run) => self.run(run, parent, trees, fresh, output, cancelled).await,
             Op::Copy(copy) => {
-                let (copy, downloads) = (copy.clone(), self.downloads_of(copy).await?);
+                let (copy, sources) = (copy.clone(), self.sources_of(copy, &trees, events).await?);
                 let is_cancelled = move || cancelled.has_changed().is_err();
                 let work = move || {
-                    fill(&store, &parent, |root| {
-                        copy_into(root, &store, &copy, &trees, &downloads, &is_cancelled)
-                    })
+                    fill(&store, &parent, |root| copy_into(root, &store, &copy, &sources, &is_cancelled))
                 };
                 Ok(blocking(work).await?)
             }
@@ -199,15 +210,41 @@ impl Runner {
         }
     }
 
-    async fn downloads_of(&self, copy: &Copy) -> Result<HashMap<String, SingleFile>, String> {
-        let silent: Arc<dyn Sink> = Arc::new(|_: Event| {});
-        let mut downloads = HashMap::new();
-        for source in &copy.sources {
-            if let CopySource::Url { url, .. } = source {
-                downloads.insert(url.clone(), self.download(url, &silent).await?);
-            }
+    /// Brings the sources of a copy to this disk.
+    async fn sources_of(
+        &self,
+        copy: &Copy,
+        trees: &[Tree],
+        events: &Arc<dyn Sink>,
+    ) -> Result<Vec<LocalSource>, String> {
+        let single = |(directory, name): SingleFile, unpack| LocalSource {
+            tree: Tree::Directory(directory),
+            selection: Selection::of(0, &name),
+            unpack,
+        };
+        let mut sources = Vec::new();
+        for source in copy.sources.clone() {
+            sources.push(match source {
+                CopySource::Files { selection, unpack } => {
+                    LocalSource { tree: trees[selection.input].clone(), selection, unpack }
+                }
+                CopySource::Inline { name, content } => {
+                    let file = inline_file(self.store(), &name, &content);
+                    single(file.map_err(|error| format!("could not write {name}: {error}"))?, false)
+                }
+                CopySource::Url { url, checksum, unpack } => {
+                    let file = self.download(&url, events).await?;
+                    let verified = move || checksum.map_or(Ok(()), |it| verify(&file, &it)).map(|()| file);
+                    single(blocking(verified).await?, unpack)
+                }
+                CopySource::Git { address, exclude } => LocalSource {
+                    tree: Tree::Directory(self.check_out(&address, events).await?),
+                    selection: Selection { exclude, ..Selection::default() },
+                    unpack: false,
+                },
+            });
         }
-        Ok(downloads)
+        Ok(sources)
     }
 
     async fn run(
@@ -298,36 +335,19 @@ fn copy_into(
     root: BorrowedFd<'_>,
     store: &Store,
     copy: &Copy,
-    trees: &[Tree],
-    downloads: &HashMap<String, SingleFile>,
+    sources: &[LocalSource],
     is_cancelled: &dyn Fn() -> bool,
 ) -> Result<(), String> {
     let mut copier = Copier::new(root, &copy.destination);
     copier.owner = users::chown(&copy.chown, root)?;
     (copier.chmod, copier.room, copier.is_cancelled) = (copy.chmod.as_ref(), store.room(), is_cancelled);
-    for source in &copy.sources {
-        let single = |(directory, name): SingleFile, unpack| {
-            (Tree::Directory(directory), Selection::of(0, &name), unpack)
-        };
-        let (tree, selection, unpack) = match source {
-            CopySource::Files { selection, unpack } => {
-                (trees[selection.input].clone(), selection.clone(), *unpack)
-            }
-            CopySource::Inline { name, content } => single(
-                inline_file(store, name, content)
-                    .map_err(|error| format!("could not write {name}: {error}"))?,
-                false,
-            ),
-            CopySource::Url { url, checksum, unpack } => {
-                checksum.map_or(Ok(()), |checksum| verify(&downloads[url], &checksum))?;
-                single(downloads[url].clone(), *unpack)
-            }
-        };
+    copier.replaces = copy.link;
+    for LocalSource { tree, selection, unpack } in sources {
         copier.drops_owners = matches!(tree, Tree::Directory(_));
         let view = tree.open(store)?;
-        let selected = Selected::find(view.root.as_fd(), &selection);
+        let selected = Selected::find(view.root.as_fd(), selection);
         selected
-            .and_then(|it| copier.copy(view.root.as_fd(), &it, unpack))
+            .and_then(|it| copier.copy(view.root.as_fd(), &it, *unpack))
             .map_err(|error| error.to_string())?;
     }
     Ok(())

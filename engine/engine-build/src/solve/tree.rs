@@ -1,7 +1,7 @@
 //! The file trees that steps read: directories from a client, and stacks of layers.
 
 use std::io::{self, BufRead};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use engine_image::{DiffId, Digest, LayerHold, Store, overlay};
 
 use super::{Checksums, SolveError};
 use crate::context::Context;
-use crate::files::Scratch;
+use crate::files::{self, Scratch};
 use crate::plan::op::digest_of;
 
 #[derive(Clone)]
@@ -99,7 +99,15 @@ impl Directory {
         }))
     }
 
-    pub(super) fn path(&self) -> &std::path::Path {
+    /// A directory below this one. Links do not lead out.
+    pub(super) fn subdirectory(&self, path: &str) -> io::Result<Self> {
+        let root = overlay::open_directory(self.path())?;
+        let path = self.path().join(files::resolve(root.as_fd(), path.as_ref())?);
+        overlay::open_directory(&path)?;
+        Self::new(path, Arc::default(), self.clone())
+    }
+
+    pub(crate) fn path(&self) -> &std::path::Path {
         &self.0.path
     }
 

@@ -34,7 +34,7 @@ pub(crate) struct Contexts {
     turns: Mutex<HashMap<Key, Weak<tokio::sync::Mutex<()>>>>,
 }
 
-/// The session's shared key, and the name of the directory.
+/// The shared keys of the session and the directory, and the name of the directory.
 type Key = (String, String);
 
 struct Kept {

@@ -47,6 +47,9 @@ pub(crate) struct VertexStatus {
     pub(crate) id: String,
     #[prost(string, tag = "2")]
     pub(crate) vertex: String,
+    /// The action, such as `transferring`.
+    #[prost(string, tag = "3")]
+    pub(crate) name: String,
     #[prost(int64, tag = "4")]
     pub(crate) current: i64,
     #[prost(int64, tag = "5")]

@@ -50,7 +50,8 @@ pub(super) async fn build(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         return Err(ApiError::bad("squash is only supported with experimental mode"));
     }
     let auths = call.ex.head.header("x-registry-config").unwrap_or_default().to_owned();
-    let context = match options.remote.starts_with("http://") || options.remote.starts_with("https://") {
+    let is_http = options.remote.starts_with("http://") || options.remote.starts_with("https://");
+    let context = match is_http && !engine_build::is_git_context(&options.remote) {
         true => d.download(&std::mem::take(&mut options.remote)).await?,
         false => super::transfer::body_pipe(call).await?,
     };

@@ -73,8 +73,8 @@ fn errors_show_the_line_and_refusals_name_the_feature() {
     user.write("policy/Dockerfile.rego", "package docker\ndecision := {\"allow\": false}\n");
     user.prints("docker build policy", false, &["build policies are not supported"]);
     user.prints("docker build -f nosuch .", false, &["failed to read dockerfile", "no such file"]);
-    user.prints("docker build https://127.0.0.1:1/app.git", false, &["git", "clone the repository"]);
-    user.prints("docker build --check .", false, &["--call=check is not supported"]);
+    user.prints("docker build https://127.0.0.1:1/app.git", false, &["failed to fetch", "refused"]);
+    user.prints("docker build --check .", false, &["--call=check is not supported", "rmachine use"]);
     user.prints("docker build --allow security.insecure .", false, &["security.insecure"]);
     user.prints(
         "docker build --build-arg BUILDKIT_SYNTAX=example.com/other .",

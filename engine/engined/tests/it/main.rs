@@ -4,6 +4,8 @@
 
 mod activation;
 mod build_cache;
+mod build_git;
+mod build_results;
 mod buildx;
 mod clients;
 mod compatibility;

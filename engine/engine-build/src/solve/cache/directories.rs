@@ -8,7 +8,7 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use engine_image::{Digest, archive, overlay};
+use engine_image::{Digest, archive, dirfd, overlay};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 
@@ -58,7 +58,7 @@ impl CacheMount {
 struct Wanted {
     description: String,
     sharing: Sharing,
-    access: Access,
+    access: Option<Access>,
     seed: Option<(Tree, Selection)>,
     /// The positions of the mounts that show it.
     mounts: Vec<usize>,
@@ -146,6 +146,7 @@ impl Cache {
         let scratch = Scratch::new(&self.store)?;
         let data = scratch.path.join(DATA);
         fs::create_dir(&data)?;
+        let mut inherited = Access { mode: 0o755, uid: 0, gid: 0 };
         if let Some((tree, selection)) = &wanted.seed {
             let view = tree.open(&self.store).map_err(io::Error::other)?;
             let selected = Selected::find(view.root.as_fd(), selection)?;
@@ -154,9 +155,14 @@ impl Cache {
                 &selected,
                 false,
             )?;
+            if let Ok(source) = dirfd::open_directory_in(view.root.as_fd(), selection.path.as_ref()) {
+                let stat = rustix::fs::fstat(source)?;
+                inherited = Access { mode: stat.st_mode & 0o7777, uid: stat.st_uid, gid: stat.st_gid };
+            }
         }
-        chown(&data, Some(wanted.access.uid), Some(wanted.access.gid))?;
-        fs::set_permissions(&data, Permissions::from_mode(wanted.access.mode))?;
+        let access = wanted.access.unwrap_or(inherited);
+        chown(&data, Some(access.uid), Some(access.gid))?;
+        fs::set_permissions(&data, Permissions::from_mode(access.mode))?;
         Ok(scratch)
     }
 

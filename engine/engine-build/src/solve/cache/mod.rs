@@ -181,6 +181,11 @@ impl Cache {
             for name in super::mounts::ENGINE_FILES {
                 fs::File::options().create(true).append(true).open(root.join(name))?;
             }
+            // Release 0.3.0 mounted on it. Steps would take it for the image's.
+            match fs::remove_file(root.join("etc/hostname")) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
             self.has_mount_points.store(true, Ordering::Release);
         }
         Ok(root)
