@@ -15,7 +15,7 @@ use crate::sys::{self, process, time};
 const COMPUTED: &[(&str, fn(&mut Shell) -> Value)] = &[
     ("BASHOPTS", |shell| options(shell, SHOPT)),
     ("BASHPID", |_| text(process::own_id())),
-    ("BASH_ALIASES", |shell| table(shell.aliases.iter())),
+    ("BASH_ALIASES", |shell| table(shell.state.aliases.iter())),
     ("BASH_ARGC", |shell| {
         Value::list(shell.frames().flat_map(|it| &it.arguments).map(|it| decimal(it.len())))
     }),

@@ -103,7 +103,7 @@ impl Input for Feed<'_, '_> {
     }
 
     fn alias(&self, name: &[u8]) -> Option<Bytes> {
-        self.shell.aliases.get(name).filter(|_| self.shell.is_on(Flag::ExpandAliases)).cloned()
+        self.shell.state.alias(name).cloned()
     }
 
     fn has_extglob(&self) -> bool {

@@ -22,7 +22,6 @@ pub(crate) struct Shell {
     pub(crate) state: State,
     pub(crate) position: Position,
     pub(crate) functions: BTreeMap<Bytes, Function>,
-    pub(crate) aliases: BTreeMap<Bytes, Bytes>,
     pub(crate) disabled_builtins: BTreeSet<&'static str>,
     pub(crate) programs: Programs,
     pub(crate) descriptors: Descriptors,

@@ -28,8 +28,7 @@ pub fn perform(host: &mut dyn Host, assignment: &Assignment) -> Result<()> {
             host.trace(&print::assignment(assignment, &value.text));
         }
         let place = Place::named(host, &assignment.name)?.select(host, subscript.as_ref())?;
-        let items = expand_items(host, elements, Some(&place))?;
-        return store(host, &place, items, *appends);
+        return store_elements(host, &place, elements, *appends);
     }
     let text = traced_value(host, assignment)?;
     Place::named(host, &assignment.name)?.select(host, subscript.as_ref())?.set(host, text, *appends)
@@ -78,25 +77,29 @@ pub fn list(host: &mut dyn Host, target: &[u8], items: Vec<Bytes>) -> Result<()>
 
 /// Parses, expands and assigns a text such as `(a [5]=b)`.
 pub fn array(host: &mut dyn Host, place: &Place<'_>, text: &[u8], appends: bool) -> Result<()> {
-    let items = expand_items(host, &parse::array(text)?, Some(place))?;
+    store_elements(host, place, &parse::array(text)?, appends)
+}
+
+fn store_elements(host: &mut dyn Host, place: &Place<'_>, elements: &[Element], appends: bool) -> Result<()> {
+    let is_associative = place.is_associative(host);
+    let items = expand_items(host, elements, is_associative)?;
     store(host, place, items, appends)
 }
 
 /// Expands elements to a text for [`array`], with all of it quoted. This is how `declare` receives an array, since
 /// its values must be expanded before it hides any variable.
-pub(crate) fn quoted_array(host: &mut dyn Host, elements: &[Element]) -> Result<Bytes> {
+pub(crate) fn quoted_array(host: &mut dyn Host, elements: &[Element], is_associative: bool) -> Result<Bytes> {
     let quoted = |item: Item| {
         let operator: &[u8] = if item.appends { b"]+=" } else { b"]=" };
         let target =
             item.subscript.map(|subscript| [b"[", &quote::single(&subscript)[..], operator].concat());
         [target.unwrap_or_default(), quote::single(&item.text)].concat()
     };
-    let items: Vec<Bytes> = expand_items(host, elements, None)?.into_iter().map(quoted).collect();
+    let items: Vec<Bytes> = expand_items(host, elements, is_associative)?.into_iter().map(quoted).collect();
     Ok([b"(", &items.join(&b' ')[..], b")"].concat())
 }
 
-fn expand_items(host: &mut dyn Host, elements: &[Element], target: Option<&Place<'_>>) -> Result<Vec<Item>> {
-    let is_associative = target.is_some_and(|place| place.is_associative(host));
+fn expand_items(host: &mut dyn Host, elements: &[Element], is_associative: bool) -> Result<Vec<Item>> {
     let mut items = Vec::new();
     for Element { subscript, appends, value } in elements {
         if subscript.is_none() && !is_associative {

@@ -1,5 +1,7 @@
 //! What expansion reads and changes, and what it requests from the process around it.
 
+use std::collections::BTreeMap;
+
 use crate::ast::List;
 use crate::options::{Flag, Options};
 use crate::value::Value;
@@ -14,6 +16,8 @@ pub struct State {
     pub variables: Variables,
     /// Of `set` and `shopt`.
     pub options: Options,
+    /// By name.
+    pub aliases: BTreeMap<Bytes, Bytes>,
     /// `$0`.
     pub name: Bytes,
     /// `$@`.
@@ -36,6 +40,11 @@ impl State {
         let locale = values.find(|value| !value.is_empty()).unwrap_or_default();
         let is_utf8 = |part: &[u8]| part.eq_ignore_ascii_case(b"utf-8") || part.eq_ignore_ascii_case(b"utf8");
         if locale.split(|byte| b".@".contains(byte)).any(is_utf8) { Encoding::Utf8 } else { Encoding::Bytes }
+    }
+
+    /// The text of an alias, if aliases are being expanded.
+    pub fn alias(&self, name: &[u8]) -> Option<&Bytes> {
+        self.aliases.get(name).filter(|_| self.options.is_on(Flag::ExpandAliases))
     }
 
     pub(crate) fn separators(&self) -> &[u8] {

@@ -14,17 +14,17 @@ pub(super) fn definition(name: &[u8], text: &[u8]) -> Bytes {
 pub(super) fn alias(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     let (flags, operands) = Flags::parse(words, "p")?;
     if operands.is_empty() || flags.has(b'p') {
-        shell.print_lines(shell.aliases.iter().map(|(name, text)| definition(name, text)))?;
+        shell.print_lines(shell.state.aliases.iter().map(|(name, text)| definition(name, text)))?;
     }
     for_each(shell, "alias", operands, |shell, operand| {
         let Some((name, text)) = split_once(operand, b'=') else {
-            let text = shell.aliases.get(operand).ok_or_else(|| Error::about(operand, "not found"))?;
+            let text = shell.state.aliases.get(operand).ok_or_else(|| Error::about(operand, "not found"))?;
             return shell.print_line(definition(operand, text));
         };
         if name.is_empty() || name.iter().any(|byte| b" \t\n;&|()<>'\"\\`$/".contains(byte)) {
             return Err(Error::about(name, "invalid alias name").into());
         }
-        shell.aliases.insert(name.to_vec(), text.to_vec());
+        shell.state.aliases.insert(name.to_vec(), text.to_vec());
         Ok(0)
     })
 }
@@ -32,13 +32,13 @@ pub(super) fn alias(shell: &mut Shell, words: &[Bytes]) -> Outcome {
 pub(super) fn unalias(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     let (flags, names) = Flags::parse(words, "a")?;
     if flags.has(b'a') {
-        shell.aliases.clear();
+        shell.state.aliases.clear();
         return Ok(0);
     }
     if names.is_empty() {
         return usage("unalias");
     }
     for_each(shell, "unalias", names, |shell, name| {
-        shell.aliases.remove(name).map(|_| 0).ok_or_else(|| Error::about(name, "not found").into())
+        shell.state.aliases.remove(name).map(|_| 0).ok_or_else(|| Error::about(name, "not found").into())
     })
 }

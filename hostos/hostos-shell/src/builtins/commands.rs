@@ -24,7 +24,7 @@ fn meanings(shell: &mut Shell, name: &[u8], directories: &[u8], all: bool) -> Ve
     let mut add = |kind, short: &[u8], long: &[&[u8]]| {
         found.push(Meaning { kind, short: short.to_vec(), long: [name, b" is ", &long.concat()].concat() })
     };
-    if let Some(text) = shell.aliases.get(name).filter(|_| shell.is_on(Flag::ExpandAliases)) {
+    if let Some(text) = shell.state.alias(name) {
         add("alias", &aliases::definition(name, text), &[b"aliased to `", text, b"'"]);
     }
     if KEYWORDS.contains(&&*show(name)) {

@@ -57,7 +57,9 @@ pub(super) fn exit(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     let before_trap = shell.traps.running.iter().find(|(event, _)| *event == traps::EXIT);
     let last = before_trap.map_or(shell.state.status, |(_, status)| *status);
     let status = operand(shell, "exit", words, Unwind::Exit(2))?;
-    Err(shell.exit(status.map_or(last, |status| (status as u8).into())))
+    let status = status.map_or(last, |status| (status as u8).into());
+    // Unlike after `set -e`, the trap still sees the local variables and redirections of the running functions.
+    Err(Unwind::Exit(shell.run_exit_trap(status)))
 }
 
 pub(super) fn logout(shell: &mut Shell, words: &[Bytes]) -> Outcome {

@@ -56,7 +56,12 @@ fn run(shell: &mut Shell, builtin: &str, flags: &Flags, operands: &[Bytes]) -> O
         return listing::variables(shell, builtin, flags);
     }
     if flags.has(b'p') {
-        return for_each(shell, builtin, operands, listing::variable);
+        return for_each(shell, builtin, operands, |shell, name| {
+            if builtin == "local" && !shell.state.variables.is_local(&text::show(name)) {
+                return Err(Error::about(name, "not found").into());
+            }
+            listing::variable(shell, name)
+        });
     }
     let arrays = std::mem::take(&mut shell.array_arguments);
     for_each(shell, builtin, operands, |shell, operand| {
@@ -104,6 +109,12 @@ struct Declaration<'a> {
 
 impl Declaration<'_> {
     fn apply(&self, shell: &mut Shell) -> Result<()> {
+        let refers_to_itself = self.flags.has(b'n') && self.value == Some(self.target.name.as_bytes());
+        if refers_to_itself && shell.state.variables.is_in_function() {
+            // The caller's variable has this name too, so without a local one it is reached directly.
+            shell.warn(&format!("warning: {}: circular name reference", self.target.name));
+            return Ok(());
+        }
         self.choose_scope(shell)?;
         let is_about_reference = self.flags.has(b'n') || self.flags.clears(b'n');
         let name = if is_about_reference {

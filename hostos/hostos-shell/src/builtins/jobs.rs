@@ -32,10 +32,10 @@ pub(super) fn jobs(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     jobs.retain(|job| match shell.jobs.progress(&job.pids) {
         Progress::Running => !flags.has(b's'),
         Progress::Stopped(_) => !flags.has(b'r'),
-        // A subshell cannot tell its parent that these are reported, so `$(jobs | wc -l)` would count them for ever.
-        Progress::Exited(_) | Progress::Killed(_) => {
-            flags.last_of(b"rs").is_none() && !shell.jobs.is_inherited
-        }
+        _ if flags.last_of(b"rs").is_some() => false,
+        // A subshell cannot tell its parent what it has reported, so `$(jobs | wc -l)` would never go down.
+        // Of the finished jobs it lists only that of `$!`, as bash does.
+        _ => !shell.jobs.is_inherited || job.pids.last() == shell.state.last_background.as_ref(),
     });
     if flags.has(b'p') {
         return shell.print_lines(jobs.iter().map(|job| job.pids[0].to_string()));

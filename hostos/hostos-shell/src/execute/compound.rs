@@ -41,6 +41,8 @@ impl Shell {
     pub(super) fn run_subshell(&mut self, command: &Rc<Command>, body: &List, turn: Turn) -> Outcome {
         let work = |shell: &mut Self| {
             shell.position.loops = 0;
+            shell.position.has_redirected_input &= turn == Turn::Only;
+            shell.position.has_redirected_input |= command.redirects.iter().any(|it| it.descriptor == 0);
             shell.jobs.drop_inherited();
             match shell.redirect(&command.redirects, Turn::Only)? {
                 Some(_) => shell.run_list(body, Turn::Last),

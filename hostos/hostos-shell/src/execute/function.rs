@@ -49,6 +49,9 @@ impl Shell {
         let Some(name) = name.literal() else {
             return self.contained("function", Err(Error::identifier(&name.text).into()));
         };
+        if self.builtin(name).is_some_and(|builtin| self.is_special(builtin)) {
+            return Err(Error::about(name, "is a special builtin").usage().into());
+        }
         let mut attributes = self.functions.get(name).map(|old| old.attributes.clone()).unwrap_or_default();
         if attributes.contains(&b'r') {
             return self.contained("function", Err(Error::about(name, "readonly function").into()));

@@ -149,12 +149,7 @@ impl Shell {
         if had_trap {
             self.run_trap(ERR)?;
         }
-        if self.is_on(Flag::ErrExit) { Err(self.exit(status)) } else { Ok(status) }
-    }
-
-    /// Begins to exit. The trap runs here, where it still sees the local variables of the running functions.
-    pub(crate) fn exit(&mut self, status: i32) -> Unwind {
-        Unwind::Exit(self.run_exit_trap(status))
+        if self.is_on(Flag::ErrExit) { Err(Unwind::Exit(status)) } else { Ok(status) }
     }
 
     fn as_condition(&mut self, run: impl FnOnce(&mut Self) -> Outcome) -> Outcome {

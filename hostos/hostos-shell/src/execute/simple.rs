@@ -35,6 +35,11 @@ impl Shell {
             Ok(Some(mark)) => mark,
             Ok(None) if is_special => return self.fail_special(1),
             Ok(None) => return Ok(1),
+            Err(error) if error.is_fatal && matches!(target, Some(Target::Program)) => {
+                // Bash expands a program's redirections in the child, so only that ends.
+                self.warn(&error.message);
+                return Ok(error.status);
+            }
             Err(error) => return Err(error.into()),
         };
         self.array_arguments = arrays;

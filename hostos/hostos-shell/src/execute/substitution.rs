@@ -29,17 +29,18 @@ impl Shell {
         let Some(word) = lone_input(commands) else {
             return self.output_of(|shell| shell.run_list(commands, Turn::Last));
         };
-        let text = self.redirect_target(word).and_then(|path| {
-            let read = |file| {
-                let text = fd::read_to_end(file);
-                fd::close(file);
-                text
-            };
-            self.open_target("<", &path).and_then(read).map_err(|error| sys::error(&path, error))
-        });
+        let text = self.contents(word);
         let status = text.is_err().into();
         let text = text.inspect_err(|error| self.warn(&error.message)).unwrap_or_default();
         self.finish_substitution(text, status)
+    }
+
+    fn contents(&mut self, file: &Word) -> Result<Bytes> {
+        let path = self.redirect_target(file)?;
+        let file = self.open_target("<", &path).map_err(|error| sys::error(&path, error))?;
+        let text = fd::read_to_end(file);
+        fd::close(file);
+        text.map_err(|error| sys::error(&path, error))
     }
 
     pub(crate) fn substitute_text(&mut self, text: &[u8]) -> Result<Bytes> {
@@ -96,7 +97,9 @@ impl Shell {
             fd::close(ours);
             connect(theirs, standard)?;
             shell.position.evaluations += 1;
-            shell.run_list(commands, Turn::Last)
+            let Some(file) = lone_input(commands) else { return shell.run_list(commands, Turn::Last) };
+            let text = shell.contents(file)?;
+            shell.print(text)
         });
         fd::close(theirs);
         let pid = forked?;

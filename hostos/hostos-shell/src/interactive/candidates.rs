@@ -96,7 +96,7 @@ impl Shell {
                 .collect()
         };
         let mut names: Vec<Bytes> = match kind {
-            "alias" => self.aliases.keys().cloned().collect(),
+            "alias" => self.state.aliases.keys().cloned().collect(),
             "arrayvar" => variables(Variable::is_array),
             "builtin" | "helptopic" => BUILTINS.iter().map(|builtin| builtin.name.into()).collect(),
             "command" if word.contains(&b'/') => paths(b'x'),

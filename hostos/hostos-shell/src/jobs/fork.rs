@@ -56,6 +56,8 @@ impl Shell {
         self.position.subshells += 1;
         self.jobs.is_inherited = true;
         self.counters.seed = None;
+        // The parent may be in a trap during `read`, and restores the terminal itself.
+        std::mem::forget(self.changed_terminal.take());
         self.descriptors.enter_subshell();
         self.reset_traps();
     }

@@ -26,7 +26,6 @@ impl Shell {
             ("PATH", DEFAULT_PATH),
             ("PS4", "+ "),
             ("TERM", "dumb"),
-            ("SHELL", "/bin/bash"),
             ("OSTYPE", "linux-gnu"),
             ("HOSTTYPE", ARCH),
             ("MACHTYPE", &machine),
@@ -37,6 +36,11 @@ impl Shell {
         self.state.variables.store("HOSTNAME", sys::host_name());
         for (name, value) in std::env::vars_os() {
             self.import(&name.into_vec(), value.into_vec());
+        }
+        if self.variable("SHELL").is_none() {
+            self.state
+                .variables
+                .store("SHELL", sys::own_user().as_ref().map_or("/bin/sh", |user| user.login_shell()));
         }
         let path = lookup::program_in(self.search_path(), own.strip_prefix(b"-").unwrap_or(own));
         let variables = &mut self.state.variables;

@@ -70,9 +70,7 @@ impl Shell {
                 &[".bash_profile", ".bash_login", ".profile"].map(|name| in_home(self, name)),
             )?;
         } else if self.is_interactive() && !self.is_on(Flag::Login) && !call.skips_rc {
-            if call.rc_file.is_none() {
-                self.read_first_of(&["/etc/bash.bashrc".into()])?;
-            }
+            self.read_first_of(&["/etc/bash.bashrc".into()])?;
             self.read_first_of(&[call.rc_file.clone().unwrap_or_else(|| in_home(self, ".bashrc"))])?;
         }
         let template = match (self.is_interactive(), self.is_on(Flag::Posix)) {

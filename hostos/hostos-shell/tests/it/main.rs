@@ -1,5 +1,6 @@
 //! The shell as a program, compared with this workstation's bash.
 
 mod differences;
+mod generated;
 mod session;
 mod shell;

@@ -76,7 +76,8 @@ fn entries(host: &dyn Host, directory: &[u8], pattern: &Pattern, is_last: bool) 
 
 fn names(host: &dyn Host, directory: &[u8], wants_hidden: bool) -> Vec<Bytes> {
     let mut names = host.directory(if directory.is_empty() { b"." } else { directory });
-    if wants_hidden && !host.is_on(Flag::GlobSkipDots) {
+    let ignores_some = host.state().variables.text("GLOBIGNORE").is_some_and(|list| !list.is_empty());
+    if wants_hidden && !ignores_some && !host.is_on(Flag::GlobSkipDots) {
         names.extend([".".into(), "..".into()]);
     }
     names.retain(|name| wants_hidden || host.is_on(Flag::DotGlob) || !name.starts_with(b"."));

@@ -44,7 +44,8 @@ pub fn arguments(host: &mut dyn Host, words: &[Word]) -> Result<Arguments> {
             push_fields(host, word, &mut arguments.fields)?;
         } else if let [target @ .., Part::Array(elements)] = &word.parts[..] {
             let mut field = fill(host, target, Purpose::Text, Tildes::None)?.bytes;
-            field.extend(assign::quoted_array(host, elements)?);
+            let is_associative = arguments.fields.iter().any(|it| it.starts_with(b"-") && it.contains(&b'A'));
+            field.extend(assign::quoted_array(host, elements, is_associative)?);
             arguments.arrays.push(field.clone());
             arguments.fields.push(field);
         } else if braces::expand(word)?.is_some() {
@@ -133,7 +134,8 @@ pub(crate) fn regex_text(host: &mut dyn Host, word: &Word) -> Result<Bytes> {
 
 /// Expands the substitutions in a text whose quotes are ordinary characters.
 pub fn template(host: &mut dyn Host, text: &[u8]) -> Result<Bytes> {
-    Ok(fill(host, &[Part::DoubleQuoted(parse::template(text)?)], Purpose::Text, Tildes::None)?.bytes)
+    let parts = parse::template(text, host.state())?;
+    Ok(fill(host, &[Part::DoubleQuoted(parts)], Purpose::Text, Tildes::None)?.bytes)
 }
 
 /// The text of a here-document.

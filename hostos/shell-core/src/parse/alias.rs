@@ -37,11 +37,14 @@ impl Parser<'_> {
         }
     }
 
-    /// Whether an alias that ends in a blank has ended since `start`. The next word may then be an alias too.
-    pub(super) fn follows_open_alias(&self, start: usize) -> bool {
-        self.reader
-            .aliases
-            .iter()
-            .any(|alias| alias.ends_in_blank && (start..=self.reader.at).contains(&alias.end))
+    /// Replaces the next word too if it follows an alias that ends in a blank.
+    pub(super) fn continue_aliases(&mut self) {
+        self.skip_blanks();
+        let reader = &*self.reader;
+        let is_adjacent =
+            |end: usize| reader.text.get(end..reader.at).is_some_and(|gap| gap.trim_ascii().is_empty());
+        if reader.aliases.iter().any(|alias| alias.ends_in_blank && is_adjacent(alias.end)) {
+            self.replace_aliases();
+        }
     }
 }

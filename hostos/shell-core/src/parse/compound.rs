@@ -76,12 +76,16 @@ impl Parser<'_> {
             let clauses = Box::new([self.clause(";")?, self.clause(";")?, self.clause("))")?]);
             return Ok(Kind::ArithmeticFor { clauses, body: self.for_body()? });
         }
+        self.continue_aliases();
         let name = self.word()?.text;
         self.skip_lines();
+        self.continue_aliases();
         let mut words = Vec::new();
         if self.eat_word("in") {
+            self.continue_aliases();
             while let Some(word) = self.optional_word()? {
                 words.push(word);
+                self.continue_aliases();
             }
         } else {
             words.push(super::word(b"\"$@\"")?);

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use crate::ast::{Document, Element, List, Part, Word};
-use crate::{Bytes, Error, Result};
+use crate::{Bytes, Error, Result, State};
 
 /// The reserved words.
 pub const KEYWORDS: &[&str] = &[
@@ -132,8 +132,23 @@ pub(crate) fn word(text: &[u8]) -> Result<Word> {
 }
 
 /// Parses a text in which only `$`, backquotes and backslashes are special.
-pub(crate) fn template(text: &[u8]) -> Result<Vec<Part>> {
-    whole(text, |parser| parser.template())
+pub(crate) fn template(text: &[u8], state: &State) -> Result<Vec<Part>> {
+    whole(WithAliases { text, state }, |parser| parser.template())
+}
+
+struct WithAliases<'a> {
+    text: &'a [u8],
+    state: &'a State,
+}
+
+impl Input for WithAliases<'_> {
+    fn line(&mut self, continues: bool) -> Option<Bytes> {
+        self.text.line(continues)
+    }
+
+    fn alias(&self, name: &[u8]) -> Option<Bytes> {
+        self.state.alias(name).cloned()
+    }
 }
 
 /// Parses `(a b [k]=c)`.
@@ -141,7 +156,7 @@ pub(crate) fn array(text: &[u8]) -> Result<Vec<Element>> {
     whole(text, |parser| parser.array())
 }
 
-fn whole<T>(mut text: &[u8], rule: impl FnOnce(&mut Parser<'_>) -> Result<T>) -> Result<T> {
+fn whole<T>(mut text: impl Input, rule: impl FnOnce(&mut Parser<'_>) -> Result<T>) -> Result<T> {
     let mut reader = Reader::default();
     let mut parser = Parser::new(&mut reader, &mut text);
     let parsed = rule(&mut parser).and_then(|parsed| match parser.peek() {

@@ -3,7 +3,7 @@
 use super::Parser;
 use super::word::End;
 use crate::ast::{Assignment, Command, Element, Kind, Part, Word};
-use crate::{Error, Result, text};
+use crate::{Result, text};
 
 impl Parser<'_> {
     pub(super) fn simple(&mut self) -> Result<Command> {
@@ -12,10 +12,10 @@ impl Parser<'_> {
         let mut redirects = Vec::new();
         let mut line = None;
         loop {
-            let previous_end = self.reader.at;
-            self.skip_blanks();
-            if words.is_empty() || self.follows_open_alias(previous_end) {
+            if words.is_empty() {
                 self.replace_aliases();
+            } else {
+                self.continue_aliases();
             }
             if let Some(redirect) = self.redirect()? {
                 redirects.push(redirect);
@@ -28,7 +28,10 @@ impl Parser<'_> {
             } else {
                 break;
             }
-            line.get_or_insert_with(|| self.reader.line());
+            // Bash takes the line once it knows that this is not the definition of a function.
+            if line.is_none() || (assignments.is_empty() && words.len() + redirects.len() == 2) {
+                line = Some(self.reader.line());
+            }
         }
         let line = line.ok_or_else(|| self.unexpected())?;
         let is_lone_word = words.len() == 1 && assignments.is_empty() && redirects.is_empty();
@@ -80,8 +83,7 @@ impl Parser<'_> {
             return self.word_until(End::Delimiter);
         }
         let start = self.reader.at;
-        // As in bash, a syntax error in here has status 1.
-        let mut parts = vec![Part::Array(self.array().map_err(|error| Error::new(error.message))?)];
+        let mut parts = vec![Part::Array(self.array()?)];
         parts.extend(self.word_until(End::Delimiter)?.parts);
         Ok(Word { parts, text: self.text_since(start), ..Word::default() })
     }
