@@ -12,6 +12,7 @@ mod mesh;
 mod parts;
 mod ports;
 mod shares;
+mod shell;
 mod socket;
 mod targets;
 

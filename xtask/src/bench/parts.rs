@@ -25,6 +25,7 @@ pub(super) enum Part {
     Socket,
     Machine,
     Shares,
+    Shell,
     Demo,
 }
 
@@ -44,6 +45,7 @@ impl Part {
             Self::Socket => super::socket::figures()?,
             Self::Machine => machine()?,
             Self::Shares => super::shares::for_targets()?,
+            Self::Shell => super::shell::figures()?,
             Self::Demo => demo()?,
         };
         Ok(fs::write(self.file(), figures.to_string())?)
