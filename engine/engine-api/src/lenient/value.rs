@@ -379,15 +379,21 @@ impl<'a> Entries<'a> {
     ) -> Entries<'a> {
         let known = |key: &str| fields.iter().find(|f| f.eq_ignore_ascii_case(key)).copied();
         let mut found: Vec<(&str, &Value)> = Vec::new();
+        let mut unknown = Vec::new();
         for (key, value) in map.iter().filter(|(_, v)| !v.is_null()) {
             let exact = fields.contains(&key.as_str());
-            let name = if exact { key.as_str() } else { known(key).unwrap_or(key) };
+            let Some(name) = (if exact { Some(key.as_str()) } else { known(key) }) else {
+                // Unknown keys cannot repeat, and searching them would take quadratic time.
+                unknown.push((key.as_str(), value));
+                continue;
+            };
             match found.iter_mut().find(|(there, _)| *there == name) {
                 Some(there) if exact => there.1 = value,
                 Some(_) => {}
                 None => found.push((name, value)),
             }
         }
+        found.append(&mut unknown);
         Entries { rest: found.into_iter(), next: None, owner: Some(owner), place }
     }
 }
