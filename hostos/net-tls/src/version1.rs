@@ -1,7 +1,8 @@
-//! Client certificates of X.509 version 1, which `openssl x509 -req` makes without `-extfile`. etcd accepts them and
+//! Certificates of X.509 version 1, which `openssl x509 -req` makes without `-extfile`. etcd accepts them and
 //! rustls does not. They have no extensions, so what is left to check is issuer, signature, time and revocation.
 //!
-//! No chain is built: the issuer must be in the trusted file.
+//! No chain is built: the issuer must be in the trusted file. They name no host, so a server may have one only if it is
+//! pinned or not checked.
 
 use rustls::{
     CertificateError, DigitallySignedStruct, Error,
@@ -46,7 +47,7 @@ impl<'c> Version1<'c> {
         }
     }
 
-    /// Checks that the client of a TLS 1.2 handshake holds the key.
+    /// Checks that the peer of a TLS 1.2 handshake holds the key.
     pub(crate) fn verify_tls12(
         &self,
         message: &[u8],
@@ -60,7 +61,7 @@ impl<'c> Version1<'c> {
         }
     }
 
-    /// Checks that the client of a TLS 1.3 handshake holds the key.
+    /// Checks that the peer of a TLS 1.3 handshake holds the key.
     pub(crate) fn verify_tls13(
         &self,
         message: &[u8],
