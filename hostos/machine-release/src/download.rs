@@ -20,7 +20,7 @@ pub type Progress<'a> = &'a dyn Fn(u64, u64);
 const CONNECT_LIMIT: Duration = Duration::from_secs(20);
 /// A server that sends nothing for so long is gone.
 const STALL_LIMIT: Duration = Duration::from_secs(30);
-/// How often one file is taken up again after its connection broke.
+/// How often one file is taken up again without getting any further.
 const TRIES: u32 = 5;
 /// Manifests have about a kilobyte, and an index 250 bytes for each release.
 const MANIFEST_LIMIT: usize = 512 << 10;
@@ -151,20 +151,31 @@ async fn whole(
     path: &Path,
     report: &dyn Fn(u64),
 ) -> Result<(), ReleaseError> {
-    for attempt in 0.. {
-        match append(client, url, file, path, report).await {
-            Ok(there) if there >= file.size || attempt == TRIES => break,
-            Err(error) if attempt == TRIES || !matches!(error, ReleaseError::Unreachable { .. }) => {
-                return Err(error);
-            }
-            Ok(_) | Err(_) => tokio::time::sleep(Duration::from_millis(200 << attempt)).await,
+    let mut furthest = 0;
+    let mut failures = 0;
+    loop {
+        let appended = append(client, url, file, path, report).await;
+        let there = fs::metadata(path).await.map_or(0, |metadata| metadata.len());
+        if there > furthest {
+            furthest = there;
+            failures = 0;
         }
+        match appended {
+            Ok(there) if there >= file.size || failures == TRIES => break,
+            Err(error) if failures == TRIES || !is_transient(&error) => return Err(error),
+            Ok(_) | Err(_) => tokio::time::sleep(Duration::from_millis(200 << failures)).await,
+        }
+        failures += 1;
     }
     if digest(path).await.map_err(|source| cannot_write(path, source))? == file.sha256 {
         return Ok(());
     }
     fs::remove_file(path).await.map_err(|source| cannot_write(path, source))?;
     Err(ReleaseError::Damaged(url.to_owned()))
+}
+
+fn is_transient(error: &ReleaseError) -> bool {
+    matches!(error, ReleaseError::Unreachable { .. } | ReleaseError::Refused { status: 502..=504, .. })
 }
 
 /// Fetches what is missing, and says how much is there then: less than all if the server broke off politely.
@@ -207,9 +218,10 @@ async fn append(
             break;
         }
         out.write_all(&chunk).await.map_err(failed)?;
+        // If the next read fails, the size of the file decides where to resume.
+        out.flush().await.map_err(failed)?;
         report(there);
     }
-    out.flush().await.map_err(failed)?;
     Ok(there)
 }
 
@@ -256,12 +268,16 @@ mod tests {
     }
 
     fn serve(files: BTreeMap<String, Vec<u8>>) -> Server {
+        serve_at_most(200_000, files)
+    }
+
+    /// Each connection breaks after `most` bytes.
+    fn serve_at_most(most: usize, files: BTreeMap<String, Vec<u8>>) -> Server {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let url = format!("http://{}/1.2.3/", listener.local_addr().expect("an address"));
         let ranges = Arc::new(Mutex::new(Vec::new()));
         let seen = Arc::clone(&ranges);
         std::thread::spawn(move || {
-            let mut broke_off = false;
             for stream in listener.incoming() {
                 let mut stream = stream.expect("a connection");
                 let mut lines =
@@ -287,8 +303,7 @@ mod tests {
                 let rest = &body[from.unwrap_or(0)..];
                 let head =
                     format!("HTTP/1.1 {status}content-length: {}\r\nconnection: close\r\n\r\n", rest.len());
-                let breaks_off = body.len() == KERNEL.len() && !std::mem::replace(&mut broke_off, true);
-                let sent = if breaks_off { &rest[..100_000] } else { rest };
+                let sent = &rest[..rest.len().min(most)];
                 let _ = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(sent));
             }
         });
@@ -328,11 +343,12 @@ mod tests {
     fn a_broken_download_goes_on_where_it_ended() {
         let dir = tempfile::tempdir().expect("a directory");
         let (files, key) = release(KERNEL);
-        let server = serve(files);
+        let server = serve_at_most(45_000, files);
         let manifest = run(&server, &key, dir.path()).expect("fetched");
         assert_eq!(manifest.version, "1.2.3");
         assert_eq!(std::fs::read(dir.path().join("vmlinuz")).expect("a kernel"), KERNEL);
-        assert_eq!(*server.ranges.lock().expect("a lock"), ["bytes=100000-"]);
+        let resumed: Vec<_> = (1..=TRIES + 1).map(|count| format!("bytes={}-", count * 45_000)).collect();
+        assert_eq!(*server.ranges.lock().expect("a lock"), resumed);
         assert!(dir.path().join(MANIFEST_FILE).exists() && dir.path().join(SIGNATURE_FILE).exists());
     }
 
