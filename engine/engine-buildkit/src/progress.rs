@@ -113,6 +113,18 @@ impl Step<'_> {
     pub(crate) fn uploads(&self) -> impl Fn(&Event) + Send + Sync + use<> {
         let (reporter, vertex, started) = (self.reporter.clone(), self.vertex.digest, SystemTime::now());
         move |event: &Event| {
+            if let Some(layer) = event.retried_layer() {
+                let id = format!("waiting to retry {layer}");
+                let completed = Some(SystemTime::now());
+                reporter.report(Progress::Status(solve::Status {
+                    vertex,
+                    id,
+                    current: 0,
+                    total: 0,
+                    started,
+                    completed,
+                }));
+            }
             let Event::Progress { id: Some(id), current, total, .. } = event else { return };
             reporter.report(Progress::Status(solve::Status {
                 vertex,

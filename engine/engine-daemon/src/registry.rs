@@ -65,12 +65,19 @@ impl Daemon {
     ) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let (daemon, target) = (self.clone(), reference.clone());
+            let (_caller, abandoned) = tokio::sync::oneshot::channel::<()>();
             // On a thread of its own: the registry client's future does not move between threads.
             let work = move || {
                 let registry = daemon.registry();
                 let store = daemon.store.lease();
                 let push = registry.push(&store, &target, &auth, &sink);
-                tokio::runtime::Handle::current().block_on(push)
+                tokio::runtime::Handle::current().block_on(async {
+                    tokio::select! {
+                        pushed = push => pushed,
+                        // Frees its upload slots; no caller is left to see the result.
+                        _ = abandoned => Ok(()),
+                    }
+                })
             };
             tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))??;
             if let Some(id) = self.store.resolve(&reference) {

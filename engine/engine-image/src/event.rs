@@ -5,6 +5,8 @@
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
+pub(crate) const RETRYING: &str = "Retrying in";
+
 /// One message of a pull, push, load, import or build.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
@@ -44,6 +46,14 @@ impl Event {
 
     pub fn layer(id: impl Into<String>, status: &'static str) -> Self {
         Self::Layer { id: id.into(), status }
+    }
+
+    /// The layer, if this is the countdown to another attempt at it.
+    pub fn retried_layer(&self) -> Option<&str> {
+        match self {
+            Self::Layer { id, status } if status.starts_with(RETRYING) => Some(id),
+            _ => None,
+        }
     }
 
     pub fn stream(text: impl Into<String>) -> Self {

@@ -16,6 +16,7 @@ mod error;
 pub mod event;
 mod files;
 pub mod format;
+mod go_json;
 pub mod overlay;
 pub mod pipe;
 mod platform;

@@ -76,8 +76,8 @@ pub(crate) fn check_mirror(text: &str) -> Result<(), String> {
             "invalid mirror: username/password not allowed in URI \"{scheme}://{user}:xxxxx@{host}\""
         ));
     }
-    if rest.trim_end_matches('/').contains(['/', '?', '#']) {
-        return Err(format!("invalid mirror: path, query, or fragment at end of the URI {text:?}"));
+    if rest.contains(['?', '#']) {
+        return Err(format!("invalid mirror: query or fragment at end of the URI {text:?}"));
     }
     Ok(())
 }
@@ -223,8 +223,8 @@ mod tests {
             (check_domain("1.2"), "1.2 is not a valid domain"),
             (check_mirror("x"), r#"invalid mirror: unsupported scheme "" in "x""#),
             (
-                check_mirror("https://x/path"),
-                r#"invalid mirror: path, query, or fragment at end of the URI "https://x/path""#,
+                check_mirror("https://x/?a"),
+                r#"invalid mirror: query or fragment at end of the URI "https://x/?a""#,
             ),
             (
                 check_mirror("https://u:p@x"),
@@ -258,7 +258,7 @@ mod tests {
         for domain in ["example.com", ".", "local", "a_b.c-d.", "9gag.com"] {
             check_domain(domain).unwrap();
         }
-        check_mirror("https://mirror.example:5000/").unwrap();
+        check_mirror("https://mirror.example:5000/path/").unwrap();
         assert_eq!(registry_name("http://reg:5000"), "reg:5000");
         assert_eq!(parse_pool("base=10.10.0.0/16,size=24").unwrap().size, 24);
         assert_eq!(parse_ulimit("nofile=1024:-1").unwrap().hard, -1);

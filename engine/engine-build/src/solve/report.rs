@@ -62,6 +62,9 @@ impl Running {
         let transfers: Mutex<HashMap<String, Transfer>> = Mutex::default();
         Arc::new(move |event: Event| {
             let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Some(id) = event.retried_layer() {
+                drop(Transfer::start(&sink, vertex, &format!("waiting to retry {id}")));
+            }
             match event {
                 Event::Progress { id, current, total, .. } => {
                     let id = id.unwrap_or_default();

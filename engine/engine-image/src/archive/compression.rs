@@ -17,7 +17,8 @@ impl Compression {
     pub fn of(start: &[u8]) -> Self {
         match start {
             [0x1f, 0x8b, ..] => Self::Gzip,
-            [0x28, 0xb5, 0x2f, 0xfd, ..] => Self::Zstd,
+            // A frame of data, or a skippable one.
+            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Self::Zstd,
             [b'B', b'Z', b'h', ..] => Self::Bzip2,
             [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Self::Xz,
             _ => Self::None,
@@ -26,6 +27,8 @@ impl Compression {
 }
 
 const BUFFER: usize = 256 * 1024;
+/// Up to `zstd --long=29`, which takes 512 MiB to unpack.
+const ZSTD_WINDOW_LOG: u32 = 29;
 
 /// The stream again after a look at its first bytes.
 pub(crate) type Peeked<R> = io::Chain<io::Cursor<Vec<u8>>, R>;
@@ -47,7 +50,11 @@ pub fn decompress<'a, R: BufRead + Send + 'a>(
         Compression::Gzip => {
             Box::new(BufReader::with_capacity(BUFFER, flate2::bufread::MultiGzDecoder::new(inner)))
         }
-        Compression::Zstd => Box::new(BufReader::with_capacity(BUFFER, zstd::Decoder::with_buffer(inner)?)),
+        Compression::Zstd => {
+            let mut decoder = zstd::Decoder::with_buffer(inner)?;
+            decoder.window_log_max(ZSTD_WINDOW_LOG)?;
+            Box::new(BufReader::with_capacity(BUFFER, decoder))
+        }
         Compression::Bzip2 => {
             Box::new(BufReader::with_capacity(BUFFER, bzip2::bufread::MultiBzDecoder::new(inner)))
         }
@@ -61,6 +68,18 @@ mod tests {
     use base64::Engine;
 
     use super::*;
+
+    #[test]
+    fn zstd_may_begin_with_a_skippable_frame_and_have_a_long_window() {
+        let skippable = [0x5a, 0x2a, 0x4d, 0x18, 2, 0, 0, 0, 7, 7];
+        for (window_log, expected) in [(28, Some("hello")), (30, None)] {
+            // A frame with one uncompressed block.
+            let head = [0x28, 0xb5, 0x2f, 0xfd, 0, (window_log - 10) << 3, 0x29, 0, 0];
+            let packed = [&skippable[..], &head, b"hello"].concat();
+            let (_, reader) = decompress(&packed[..]).expect("the head is fine");
+            assert_eq!(io::read_to_string(reader).ok().as_deref(), expected);
+        }
+    }
 
     /// `hello\n` twice, each packed alone and one behind the other, as parallel compressors write.
     #[test]

@@ -1,11 +1,15 @@
 //! Credentials as clients send them, and the challenges of registries.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde::{Deserialize, Deserializer, de};
 use serde_json::Value;
+
+use crate::error::ImageError;
 
 /// Credentials of one registry (`X-Registry-Auth`, an entry of `X-Registry-Config`, the body of `POST /auth`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,6 +65,21 @@ impl Auth {
 
     pub fn from_json(bytes: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(bytes)
+    }
+
+    /// From `HOST/auth.json` in `certs.d`: clients send only Docker Hub's credentials with a pull.
+    pub(super) fn of_mirror(certificates: &Path, host: &str) -> Result<Self, ImageError> {
+        let path = certificates.join(host).join("auth.json");
+        let text = match text_input::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
+            text => text.map_err(ImageError::file("read", &path))?,
+        };
+        // The parser's message could quote the password.
+        let invalid = format!(r#"{} must hold {{"username": "...", "password": "..."}}"#, path.display());
+        Self::from_json(text.as_bytes())
+            .ok()
+            .filter(|auth| !auth.is_anonymous())
+            .ok_or(ImageError::Invalid(invalid))
     }
 
     pub fn is_anonymous(&self) -> bool {

@@ -3,11 +3,11 @@
 //! The same TLS, names and redirects as for registries; no credentials are ever sent along.
 
 use bytes::Bytes;
-use reqwest::{Response, Url, header};
+use reqwest::header;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
-use super::session::{bounded, cause};
+use super::http::{Http, Response, parse_url};
 use super::{Registry, registry_error, transport};
 use crate::error::Result;
 
@@ -16,7 +16,6 @@ const SHOWN: usize = 16 << 10;
 
 /// A file on its way.
 pub struct Download {
-    url: String,
     response: Response,
     /// Bytes to come; 0 when the server does not say.
     pub total: u64,
@@ -34,18 +33,14 @@ impl Registry {
 
     /// Requests a file; the answer's head is here when this returns.
     pub async fn download(&self, address: &str) -> Result<Download> {
-        let url = Url::parse(address)
-            .map_err(|error| registry_error(format!("invalid URL {address:?}: {error}"), 400))?;
+        let url = parse_url(address)?;
         let host = url.host_str().unwrap_or_default().to_owned();
         let client = transport::client(&host, &self.inner.config, true)?;
-        let response = client
-            .get(url.clone())
-            .send()
-            .await
-            .map_err(|error| registry_error(format!("Get {address:?}: {}", cause(&error)), 500))?;
+        let http = Http { client, timing: self.timing };
+        let response = http.send(http.client.get(url.clone())).await?;
         let status = response.status();
         if status.as_u16() >= 400 {
-            let body = bounded(response, SHOWN, address).await.unwrap_or_default();
+            let body = response.bytes(SHOWN).await.unwrap_or_default();
             let text = String::from_utf8_lossy(&body).trim().to_owned();
             let code = if status.is_client_error() { status.as_u16() } else { 500 };
             return Err(registry_error(
@@ -53,12 +48,11 @@ impl Registry {
                 code,
             ));
         }
-        let text = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
-        let name = name_of(url.path(), text(header::CONTENT_DISPOSITION));
-        let modified =
-            text(header::LAST_MODIFIED).and_then(|date| OffsetDateTime::parse(date, &Rfc2822).ok());
+        let name = name_of(url.path(), response.header(header::CONTENT_DISPOSITION));
+        let modified = response
+            .header(header::LAST_MODIFIED)
+            .and_then(|date| OffsetDateTime::parse(date, &Rfc2822).ok());
         Ok(Download {
-            url: address.to_owned(),
             total: response.content_length().unwrap_or(0),
             name,
             modified: modified.map(OffsetDateTime::unix_timestamp),
@@ -70,8 +64,7 @@ impl Registry {
 impl Download {
     /// The next piece; `None` at the end.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>> {
-        let chunk = self.response.chunk().await;
-        chunk.map_err(|error| registry_error(format!("Get {:?}: {}", self.url, cause(&error)), 500))
+        self.response.chunk().await
     }
 
     /// Whether the server has compressed the file for the transfer. The pieces are then still compressed.

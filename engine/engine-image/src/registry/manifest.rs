@@ -4,9 +4,10 @@ use reqwest::{Method, StatusCode, header};
 use serde::{Deserialize, Serialize};
 
 use super::registry_error;
-use super::session::{Session, bounded, failure};
+use super::session::Session;
 use crate::digest::Digest;
 use crate::error::{ImageError, Result};
+use crate::go_json;
 use crate::platform::Platform;
 use crate::reference::Reference;
 
@@ -101,7 +102,7 @@ impl Session {
         let accept = accepted();
         let response =
             self.request(Method::HEAD, &url, |request| request.header(header::ACCEPT, &accept)).await?;
-        let digest = response.headers().get("docker-content-digest").and_then(|value| value.to_str().ok());
+        let digest = response.header("docker-content-digest");
         Ok(digest.filter(|_| response.status().is_success()).and_then(|digest| digest.parse().ok()))
     }
 
@@ -112,11 +113,11 @@ impl Session {
         let response =
             self.request(Method::GET, &url, |request| request.header(header::ACCEPT, &accept)).await?;
         if response.status() != StatusCode::OK {
-            return Err(failure(response, &url).await);
+            return Err(response.into_error().await);
         }
-        let kind = response.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let kind = response.header(header::CONTENT_TYPE);
         let named = kind.and_then(|kind| kind.split(';').next()).unwrap_or_default().trim().to_owned();
-        let bytes = bounded(response, LARGEST, &url).await?;
+        let bytes = response.bytes(LARGEST).await?;
         let media_type = media_type(named, &bytes);
         let digest = Digest::of(&bytes);
         if expected.is_some_and(|expected| *expected != digest) {
@@ -157,7 +158,7 @@ fn media_type(named: String, bytes: &[u8]) -> String {
     if named.starts_with("application/vnd.") {
         return named;
     }
-    match serde_json::from_slice(bytes) {
+    match go_json::read(bytes) {
         Ok(Shape { media_type, .. }) if !media_type.is_empty() => media_type,
         Ok(Shape { manifests: Some(_), .. }) => OCI_INDEX.into(),
         Ok(_) => OCI_MANIFEST.into(),
@@ -183,12 +184,13 @@ impl Session {
         while let Some(url) = next {
             let response = self.request(Method::GET, &url, |request| request).await?;
             if response.status() != StatusCode::OK {
-                return Err(failure(response, &url).await);
+                return Err(response.into_error().await);
             }
-            let link = response.headers().get(header::LINK).and_then(|link| link.to_str().ok());
+            let link = response.header(header::LINK);
             let more = link.and_then(|link| link.strip_prefix('<')?.split_once('>'));
-            next = more.map(|(location, _)| self.absolute(location)).filter(|_| tags.len() < MOST_TAGS);
-            let page: Tags = serde_json::from_slice(&bounded(response, LARGEST, &url).await?)
+            let more = more.and_then(|(location, _)| response.url().join(location).ok());
+            next = more.map(String::from).filter(|_| tags.len() < MOST_TAGS);
+            let page: Tags = go_json::read(&response.bytes(LARGEST).await?)
                 .map_err(|error| registry_error(format!("invalid list of tags: {error}"), 500))?;
             tags.extend(page.tags.unwrap_or_default());
         }
@@ -231,7 +233,7 @@ pub(super) fn parse(raw: &Raw) -> Result<Manifest> {
 }
 
 fn read<T: serde::de::DeserializeOwned>(raw: &Raw) -> Result<T> {
-    serde_json::from_slice(&raw.bytes)
+    go_json::read(&raw.bytes)
         .map_err(|error| registry_error(format!("invalid manifest {}: {error}", raw.digest), 500))
 }
 

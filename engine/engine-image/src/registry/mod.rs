@@ -1,15 +1,23 @@
 //! The registry client: pull, push and login over the registry v2 protocol.
 //!
-//! Blobs are verified before anything of them becomes a layer; credentials go only to the host that requested
-//! them. Async; unpacking runs on blocking threads.
+//! Blobs are verified before anything of them becomes a layer; credentials go only to the origin that they
+//! are for. Async; unpacking runs on blocking threads.
 
 mod auth;
 mod download;
+mod fetch;
+mod http;
 mod manifest;
+mod network_error;
+mod origin;
 mod pull;
 mod push;
+mod rejection;
+mod retry;
 mod search;
 mod session;
+mod token;
+mod transfers;
 mod transport;
 
 use std::collections::HashMap;
@@ -39,9 +47,9 @@ pub struct RegistryConfig {
     pub insecure: Vec<String>,
     /// `HOST/ca.crt` and so on.
     pub certificates: PathBuf,
-    /// Layers fetched at once.
+    /// Layers fetched at once, by all pulls together.
     pub downloads: usize,
-    /// Layers sent at once.
+    /// Layers sent at once, by all pushes together.
     pub uploads: usize,
     /// Tries for each layer of a pull.
     pub attempts: u32,
@@ -74,18 +82,42 @@ impl Default for RegistryConfig {
     }
 }
 
-/// The client. Cheap to clone; all clones share connections and tokens.
+/// How long the client waits. No transfer has a limit on its whole duration.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Timing {
+    /// Before another attempt, times the number of those that failed.
+    pub pause: Duration,
+    /// From the last progress of a request to the head of its response. A cache may first fetch a whole layer.
+    pub response: Duration,
+    /// Between two pieces of a response.
+    pub stall: Duration,
+}
+
+impl Default for Timing {
+    fn default() -> Self {
+        Self {
+            pause: Duration::from_secs(5),
+            response: Duration::from_secs(600),
+            stall: Duration::from_secs(120),
+        }
+    }
+}
+
+/// The client. Cheap to clone; all clones share connections and running transfers.
 #[derive(Clone)]
 pub struct Registry {
     inner: Arc<Inner>,
     /// Whether a pull points the name at its image.
     names_images: bool,
+    timing: Timing,
 }
 
 struct Inner {
     config: RegistryConfig,
     /// Each with the stamp of the certificate files that it was built from.
     clients: Mutex<HashMap<(String, bool), (u64, reqwest::Client)>>,
+    transfers: transfers::Transfers,
 }
 
 /// Credentials that are good.
@@ -99,7 +131,7 @@ pub struct Login {
 /// One base URL to try.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Endpoint {
-    /// Without a slash at the end: `https://host[:port]`.
+    /// Without a slash at the end: `https://host[:port]`. A mirror may have a path.
     url: String,
     host: String,
     verify: bool,
@@ -107,7 +139,15 @@ struct Endpoint {
 
 impl Registry {
     pub fn new(config: RegistryConfig) -> Self {
-        Self { inner: Arc::new(Inner { config, clients: Mutex::default() }), names_images: true }
+        let inner =
+            Inner { transfers: transfers::Transfers::new(&config), config, clients: Mutex::default() };
+        Self { inner: Arc::new(inner), names_images: true, timing: Timing::default() }
+    }
+
+    /// A client with other pauses and timeouts.
+    #[must_use]
+    pub fn with_timing(&self, timing: Timing) -> Self {
+        Self { timing, ..self.clone() }
     }
 
     /// A client whose pulls leave all names as they are.
@@ -160,6 +200,10 @@ impl Registry {
         addresses.iter().any(|address| {
             address.is_loopback() || networks().any(|(network, bits)| in_network(*address, network, bits))
         })
+    }
+
+    fn http(&self, endpoint: &Endpoint) -> Result<http::Http> {
+        Ok(http::Http { client: self.client(endpoint)?, timing: self.timing })
     }
 
     fn client(&self, endpoint: &Endpoint) -> Result<reqwest::Client> {

@@ -2,19 +2,21 @@
 //!
 //! The images of a build for several platforms become one index.
 
-use std::io::{BufWriter, Write};
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::stream::{self, StreamExt, TryStreamExt};
-use reqwest::{Method, StatusCode, header};
+use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
+use reqwest::{Body, Method, RequestBuilder, StatusCode, header};
 use serde_json::json;
-use tokio::io::AsyncReadExt;
+use stall_timeout::StallTimeout;
+use tokio::sync::OnceCell;
 
 use super::manifest::{CONFIG, Descriptor, LIST, Manifest, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST, SCHEMA2};
-use super::session::{NO_CREDENTIALS, Session, failure};
+use super::retry::Retries;
+use super::session::{NO_CREDENTIALS, Session};
 use super::{Auth, Registry, registry_error};
 use crate::digest::Digest;
 use crate::error::{ImageError, Result};
@@ -29,8 +31,6 @@ const OCI_LAYER_ZSTD: &str = "application/vnd.oci.image.layer.v1.tar+zstd";
 const PIECE: usize = 256 * 1024;
 /// Tries for each part of a push, as in Docker.
 const ATTEMPTS: u32 = 5;
-/// Between two tries, times the number of those that failed.
-const PAUSE: Duration = Duration::from_millis(500);
 /// Repositories that a layer is tried to be mounted from.
 const MOST_MOUNTS: usize = 4;
 
@@ -85,7 +85,13 @@ impl Registry {
             }
         }
         let session = Session::open(self, reference.domain(), reference.path(), auth, "pull,push").await?;
-        let push = Push { store: store.clone(), session, sink: sink.clone(), repository: reference.clone() };
+        let push = Push {
+            registry: self.clone(),
+            store: store.clone(),
+            session,
+            sink: sink.clone(),
+            repository: reference.clone(),
+        };
         let (media_type, bytes) = match &images[..] {
             [image] => self.push_blobs(&push, image).await?,
             _ => self.push_platforms(&push, &images).await?,
@@ -93,7 +99,7 @@ impl Registry {
         let digest = Digest::of(&bytes);
         let size = bytes.len();
         let tag = reference.tag().unwrap_or("latest");
-        push.retrying(async || push.manifest(tag, media_type, bytes.clone()).await).await?;
+        push.manifest(tag, media_type, &bytes).await?;
         store.tag(&image.id, &reference.with_digest(digest))?;
         if images.len() == 1 {
             store.note_pulled(&digest, &Platform::best_here().to_string(), &image.id)?;
@@ -126,7 +132,7 @@ impl Registry {
         for image in images {
             let (media_type, bytes) = self.push_blobs(push, image).await?;
             let digest = Digest::of(&bytes).to_string();
-            push.retrying(async || push.manifest(&digest, media_type, bytes.clone()).await).await?;
+            push.manifest(&digest, media_type, &bytes).await?;
             if media_type == OCI_MANIFEST {
                 index_type = OCI_INDEX;
             }
@@ -162,28 +168,17 @@ fn push_failure(error: ImageError) -> ImageError {
     }
 }
 
-/// Whether the same request may succeed a little later.
-fn is_passing(error: &ImageError) -> bool {
-    /// What a registry says of an upload that it lost, or that came damaged.
-    const UPLOADS: [&str; 4] =
-        ["blob upload unknown", "blob upload invalid", "digest invalid", "size invalid"];
-    match error {
-        ImageError::Registry { message, status } => {
-            matches!(status, 408 | 416 | 500..) || UPLOADS.iter().any(|known| message.starts_with(known))
-        }
-        _ => false,
-    }
-}
-
 /// What became of mounting a layer from another repository.
 enum Mount {
-    Done,
+    /// From this repository.
+    Done(String),
     /// The registry began an upload there instead.
     Upload(String),
     Refused,
 }
 
 struct Push {
+    registry: Registry,
     store: Store,
     session: Session,
     sink: Arc<dyn Sink>,
@@ -199,6 +194,10 @@ enum Sent {
 impl Push {
     async fn layer(&self, layer: &Arc<Layer>) -> Result<(Digest, Descriptor)> {
         let short = layer.diff_id.short();
+        let transfers = &self.registry.inner.transfers;
+        let _slot = transfers.upload_slot(self.repository.domain(), &layer.diff_id, &*self.sink).await;
+        // A push that had its turn before may have noted where to mount it from.
+        let layer = &self.store.layer(&layer.diff_id).unwrap_or_else(|| layer.clone());
         let known = layer.blob.clone().or_else(|| layer.pushed.clone());
         let (blob, sent) = match known {
             Some(blob) => {
@@ -258,15 +257,29 @@ impl Push {
         &self,
         layer: &Layer,
         blob: &BlobInfo,
-        place: impl AsyncFnOnce() -> Result<PathBuf>,
+        place: impl AsyncFn() -> Result<PathBuf>,
     ) -> Result<Sent> {
-        if self.retrying(async || self.has(&blob.digest).await).await? {
-            return Ok(Sent::Exists);
-        }
+        let path = OnceCell::new();
+        self.retrying(&layer.diff_id, async || {
+            if self.has(&blob.digest).await? {
+                return Ok(Sent::Exists);
+            }
+            let location = match self.mount_from_any(layer, blob).await {
+                Mount::Done(source) => return Ok(Sent::Mounted(source)),
+                Mount::Upload(location) => location,
+                Mount::Refused => self.begin_upload().await?,
+            };
+            let path = path.get_or_try_init(|| place()).await?;
+            self.upload_file(&location, path, blob, layer.diff_id).await.map(|()| Sent::Pushed)
+        })
+        .await
+    }
+
+    async fn mount_from_any(&self, layer: &Layer, blob: &BlobInfo) -> Mount {
         let mut begun = None;
         for source in mount_sources(layer, &self.repository) {
             match self.mount(&blob.digest, source).await {
-                Mount::Done => return Ok(Sent::Mounted(source.to_owned())),
+                done @ Mount::Done(_) => return done,
                 Mount::Upload(location) => {
                     if let Some(unused) = begun.replace(location) {
                         // The registry forgets it by itself if this fails.
@@ -276,31 +289,16 @@ impl Push {
                 Mount::Refused => {}
             }
         }
-        let path = place().await?;
-        let begun = std::sync::Mutex::new(begun);
-        self.retrying(async || {
-            let first = begun.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
-            let location = match first {
-                Some(location) => location,
-                None => self.begin_upload().await?,
-            };
-            self.upload_file(&location, &path, blob, layer.diff_id.short()).await
-        })
-        .await?;
-        Ok(Sent::Pushed)
+        begun.map_or(Mount::Refused, Mount::Upload)
     }
 
     /// Tries again what a broken connection or a busy registry ended.
-    async fn retrying<T>(&self, work: impl AsyncFn() -> Result<T>) -> Result<T> {
-        let mut attempt = 1;
+    async fn retrying<T>(&self, part: &Digest, work: impl AsyncFn() -> Result<T>) -> Result<T> {
+        let mut retries = Retries::new(ATTEMPTS, self.registry.timing.pause, part.short(), &*self.sink);
         loop {
             match work().await {
-                Err(error) if attempt < ATTEMPTS && is_passing(&error) => {
-                    tracing::info!(error = %error.report(), attempt, "retrying a part of a push");
-                    tokio::time::sleep(PAUSE * attempt).await;
-                    attempt += 1;
-                }
-                done => return done,
+                Ok(done) => return Ok(done),
+                Err(error) => retries.after(error).await?,
             }
         }
     }
@@ -309,11 +307,15 @@ impl Push {
     /// can be uploaded: this user may not read that repository, or it is gone.
     async fn mount(&self, digest: &Digest, source: &str) -> Mount {
         let url = self.session.url(&format!("blobs/uploads/?mount={digest}&from={source}"));
-        let empty = |request: reqwest::RequestBuilder| request.header(header::CONTENT_LENGTH, 0);
-        match self.session.request_with(source, Method::POST, &url, empty).await {
-            Ok(response) if response.status() == StatusCode::CREATED => return Mount::Done,
+        match self.session.mount(&url, source).await {
+            Ok(response) if response.status() == StatusCode::CREATED => {
+                return Mount::Done(source.to_owned());
+            }
             Ok(response) => {
-                let location = self.location(&response).filter(|_| response.status() == StatusCode::ACCEPTED);
+                let location = response
+                    .location()
+                    .map(String::from)
+                    .filter(|_| response.status() == StatusCode::ACCEPTED);
                 if let Some(location) = location {
                     return Mount::Upload(location);
                 }
@@ -326,14 +328,11 @@ impl Push {
         Mount::Refused
     }
 
+    /// A rejection counts as no: it has no body, and the upload that follows gets the reason.
     async fn has(&self, digest: &Digest) -> Result<bool> {
         let url = self.session.url(&format!("blobs/{digest}"));
         let response = self.session.request(Method::HEAD, &url, |request| request).await?;
-        match response.status() {
-            StatusCode::OK => Ok(true),
-            StatusCode::NOT_FOUND => Ok(false),
-            _ => Err(failure(response, &url).await),
-        }
+        Ok(response.status() == StatusCode::OK)
     }
 
     /// Where to upload a blob to.
@@ -344,71 +343,68 @@ impl Push {
             .request(Method::POST, &url, |request| request.header(header::CONTENT_LENGTH, 0))
             .await?;
         if response.status() != StatusCode::ACCEPTED {
-            return Err(failure(response, &url).await);
+            return Err(response.into_error().await);
         }
-        self.location(&response).ok_or_else(|| registry_error("the registry gave no upload location", 500))
+        response
+            .location()
+            .map(String::from)
+            .ok_or_else(|| registry_error("the registry gave no upload location", 500))
     }
 
-    fn location(&self, response: &reqwest::Response) -> Option<String> {
-        let location = response.headers().get(header::LOCATION)?.to_str().ok()?;
-        Some(self.session.absolute(location))
-    }
-
-    async fn upload_file(&self, location: &str, path: &Path, blob: &BlobInfo, short: String) -> Result<()> {
-        let file = tokio::fs::File::open(path).await.map_err(ImageError::file("open", path))?;
-        let (sink, total) = (self.sink.clone(), blob.size);
-        let pieces = stream::try_unfold((file, 0u64), move |(mut file, sent)| {
-            let (sink, short) = (sink.clone(), short.clone());
-            async move {
-                let mut piece = vec![0; PIECE];
-                let read = file.read(&mut piece).await?;
-                if read == 0 {
-                    return Ok::<_, std::io::Error>(None);
-                }
-                piece.truncate(read);
-                let sent = sent + read as u64;
-                sink.event(Event::Progress { id: Some(short), status: "Pushing", current: sent, total });
-                Ok(Some((Bytes::from(piece), (file, sent))))
-            }
-        });
-        self.put(location, &blob.digest, blob.size, reqwest::Body::wrap_stream(pieces)).await
+    async fn upload_file(&self, location: &str, path: &Path, blob: &BlobInfo, layer: Digest) -> Result<()> {
+        let file = Arc::new(File::open(path).map_err(ImageError::file("open", path))?);
+        let body = |timeout: &StallTimeout| {
+            let (timeout, sink, total) = (timeout.clone(), self.sink.clone(), blob.size);
+            let mut current = 0;
+            Body::wrap_stream(pieces(file.clone(), total).inspect_ok(move |piece| {
+                timeout.note_progress();
+                current += piece.len() as u64;
+                sink.event(Event::Progress { id: Some(layer.short()), status: "Pushing", current, total });
+            }))
+        };
+        self.put(location, &blob.digest, blob.size, body).await
     }
 
     /// Sends a blob that is in memory, unless it is there.
     async fn bytes(&self, bytes: &[u8], descriptor: &Descriptor) -> Result<()> {
-        self.retrying(async || {
+        self.retrying(&descriptor.digest, async || {
             if self.has(&descriptor.digest).await? {
                 return Ok(());
             }
             let location = self.begin_upload().await?;
-            self.put(&location, &descriptor.digest, descriptor.size, bytes.to_vec().into()).await
+            self.put(&location, &descriptor.digest, descriptor.size, |_| bytes.to_vec().into()).await
         })
         .await
     }
 
-    async fn put(&self, location: &str, digest: &Digest, size: u64, body: reqwest::Body) -> Result<()> {
+    async fn put(
+        &self,
+        location: &str,
+        digest: &Digest,
+        size: u64,
+        body: impl Fn(&StallTimeout) -> Body + Sync,
+    ) -> Result<()> {
         let url = format!("{location}{}digest={digest}", if location.contains('?') { '&' } else { '?' });
-        let put = |client: &reqwest::Client| {
-            let request = client.put(&url).header(header::CONTENT_LENGTH, size);
-            request.header(header::CONTENT_TYPE, "application/octet-stream").body(body)
+        let put = |request: RequestBuilder, timeout: &StallTimeout| {
+            let request = request.header(header::CONTENT_LENGTH, size);
+            request.header(header::CONTENT_TYPE, "application/octet-stream").body(body(timeout))
         };
-        let response = self.session.request_once(put, &url).await?;
+        let response = self.session.upload(&url, put).await?;
         if response.status() == StatusCode::CREATED || response.status() == StatusCode::NO_CONTENT {
             return Ok(());
         }
-        Err(failure(response, &url).await)
+        Err(response.into_error().await)
     }
 
-    async fn manifest(&self, tag: &str, media_type: &str, bytes: Vec<u8>) -> Result<()> {
+    async fn manifest(&self, tag: &str, media_type: &str, bytes: &[u8]) -> Result<()> {
         let url = self.session.url(&format!("manifests/{tag}"));
-        let shape = |request: reqwest::RequestBuilder| {
-            request.header(header::CONTENT_TYPE, media_type).body(bytes.clone())
-        };
-        let response = self.session.request(Method::PUT, &url, shape).await?;
-        if response.status().is_success() {
-            return Ok(());
-        }
-        Err(failure(response, &url).await)
+        let shape =
+            |request: RequestBuilder| request.header(header::CONTENT_TYPE, media_type).body(bytes.to_vec());
+        self.retrying(&Digest::of(bytes), async || {
+            let response = self.session.request(Method::PUT, &url, shape).await?;
+            if response.status().is_success() { Ok(()) } else { Err(response.into_error().await) }
+        })
+        .await
     }
 
     /// Makes the gzip form of a layer, always the same for the same layer.
@@ -417,6 +413,18 @@ impl Push {
         let work = tokio::task::spawn_blocking(move || compress(&store, &layer));
         work.await.unwrap_or_else(|_| Err(registry_error("compressing panicked", 500)))
     }
+}
+
+/// Reads by offset, so that a redirect can send the same file again.
+fn pieces(file: Arc<File>, size: u64) -> impl Stream<Item = io::Result<Vec<u8>>> {
+    stream::iter((0..size).step_by(PIECE)).then(move |offset| {
+        let file = file.clone();
+        let read = move || {
+            let mut piece = vec![0; (size - offset).min(PIECE as u64) as usize];
+            file.read_exact_at(&mut piece, offset).map(|()| piece)
+        };
+        async move { tokio::task::spawn_blocking(read).await? }
+    })
 }
 
 fn compress(store: &Store, layer: &Layer) -> Result<(tempfile::NamedTempFile, BlobInfo)> {

@@ -6,9 +6,11 @@ use reqwest::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 
 use super::auth::{Auth, host_of};
-use super::session::{Session, bounded, send, with_query};
+use super::http::with_query;
+use super::session::Session;
 use super::{Endpoint, HUB, Registry, registry_error};
 use crate::error::{ImageError, Result};
+use crate::go_json;
 
 const HUB_INDEX: &str = "https://index.docker.io";
 const DEFAULT_LIMIT: i64 = 25;
@@ -57,14 +59,15 @@ impl Registry {
         let query = [("q", wanted), ("n", &limit.to_string())];
         let url = with_query(&format!("{}/v1/search", index.url), &query);
         let response = if auth.identity_token.is_empty() {
-            let request = self.client(&index)?.get(&url).timeout(TIMEOUT).header("X-Docker-Token", "true");
+            let http = self.http(&index)?;
+            let request = http.client.get(&url).timeout(TIMEOUT).header("X-Docker-Token", "true");
             let request = match auth.username.as_str() {
                 "" => request,
                 user => request.basic_auth(user, Some(&auth.password)),
             };
-            send(request, &url, "Get").await?
+            http.send(request).await?
         } else {
-            let session = Session::at(self, index, "", auth, "registry:catalog:search").await?;
+            let session = Session::at(self, index, "", auth, "registry:catalog:search").await?.for_search();
             session.request(Method::GET, &url, |request| request.timeout(TIMEOUT)).await?
         };
         if response.status() != StatusCode::OK {
@@ -73,10 +76,9 @@ impl Registry {
                 500,
             ));
         }
-        let page: Page =
-            serde_json::from_slice(&bounded(response, LARGEST, &url).await?).map_err(|error| {
-                registry_error(format!("error decoding registry search results: {error}"), 500)
-            })?;
+        let page: Page = go_json::read(&response.bytes(LARGEST).await?).map_err(|error| {
+            registry_error(format!("error decoding registry search results: {error}"), 500)
+        })?;
         Ok(page.results.unwrap_or_default())
     }
 
@@ -85,8 +87,9 @@ impl Registry {
         let mut failures = Vec::new();
         for endpoint in self.endpoints(domain).await {
             let url = format!("{}/v1/_ping", endpoint.url);
+            let http = self.http(&endpoint)?;
             // Any answer will do: registries of version 2 say 404 here, and again to the search.
-            match send(self.client(&endpoint)?.get(&url).timeout(TIMEOUT), &url, "Get").await {
+            match http.send(http.client.get(&url).timeout(TIMEOUT)).await {
                 Ok(_) => return Ok(endpoint),
                 Err(error) => failures.push(error.report()),
             }

@@ -1,64 +1,71 @@
-//! Talking to one repository of one registry: the endpoint that answers, the token it wants, its errors.
+//! Requests to one repository of one registry: the endpoint that answers, and the authorization for each hop.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use reqwest::{Method, RequestBuilder, Response, StatusCode, header};
-use serde::Deserialize;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use reqwest::{Method, RequestBuilder, StatusCode, Url, header};
+use stall_timeout::StallTimeout;
 use tokio::sync::Mutex;
 
-use super::auth::{Auth, Challenge, challenge};
-use super::{Endpoint, Registry, registry_error};
+use super::auth::{Auth, Challenge};
+use super::http::{self, Http, MOST_REDIRECTS, Response};
+use super::token::TokenRequest;
+use super::{Endpoint, Registry, network_error, origin, registry_error, rejection};
 use crate::error::{ImageError, Result};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
-const LARGEST_ANSWER: usize = 4 << 20;
-/// Characters shown of a response that is not a registry's.
-const LONGEST_PAGE: usize = 1000;
+const PING_TIMEOUT: Duration = Duration::from_secs(60);
 /// What users of registries with passwords search for when they forgot to log in.
 pub(super) const NO_CREDENTIALS: &str = "no basic auth credentials";
-const DENIED: &str = "denied: requested access to the resource is denied";
 
 /// A repository at an endpoint that answered.
 pub(super) struct Session {
-    client: reqwest::Client,
+    http: Http,
     pub endpoint: Endpoint,
     repository: String,
     auth: Auth,
     /// What we want to do: `pull` or `pull,push`; without a repository, a whole scope.
     actions: String,
-    /// What `/v2/` demanded. Answered from the first request on: some registries say of a repository that they
-    /// have it only to those whom they know.
-    challenge: Option<Challenge>,
-    /// By the repository that a layer is to be mounted from, empty for all other requests. A token for a source
-    /// that this user may not read is refused, which must not end the push.
-    authorizations: Mutex<HashMap<String, String>>,
+    /// The endpoint's `/v2/`.
+    home: Url,
+    ping: Ping,
+    authorizations: Mutex<HashMap<Purpose, String>>,
     /// For a login: the token that stands for the password from now on.
     login: Option<Mutex<String>>,
 }
 
-#[derive(Deserialize)]
-struct Token {
-    #[serde(default)]
-    token: String,
-    #[serde(default)]
-    access_token: String,
-    #[serde(default)]
-    refresh_token: String,
+/// What `/v2/` answered.
+struct Ping {
+    /// After redirects.
+    url: Url,
+    status: StatusCode,
+    /// Answered from the first request on: some registries hide a repository from anonymous users.
+    challenge: Option<Challenge>,
+    /// Where the challenge applies.
+    root: String,
 }
 
-#[derive(Deserialize)]
-struct Errors {
-    #[serde(default)]
-    errors: Vec<ErrorItem>,
+/// What an authorization is for.
+#[derive(PartialEq, Eq, Hash)]
+struct Purpose {
+    root: String,
+    mount_source: String,
 }
 
-#[derive(Deserialize)]
-struct ErrorItem {
-    #[serde(default, alias = "Code")]
-    code: String,
-    #[serde(default, alias = "Message")]
-    message: String,
+/// A request that can be sent again, to any hop.
+struct Call<'a> {
+    method: Method,
+    /// The repository that a layer is mounted from, else empty. It gets a token of its own: one for a source that this
+    /// user may not read is refused, which must not end the push.
+    mount_source: &'a str,
+    shape: &'a (dyn Fn(RequestBuilder, &StallTimeout) -> RequestBuilder + Sync),
+}
+
+impl Call<'_> {
+    fn purpose(&self, url: &Url) -> Purpose {
+        Purpose { root: origin::root(url), mount_source: self.mount_source.to_owned() }
+    }
 }
 
 impl Session {
@@ -73,7 +80,11 @@ impl Session {
         let mut failure = None;
         for endpoint in registry.endpoints(domain).await {
             let url = endpoint.url.clone();
+            // Plain HTTP to a port with TLS fails too, and says less.
+            let has_tls = failure.as_ref().is_some_and(network_error::is_of_tls);
             match Self::at(registry, endpoint, repository, auth, actions).await {
+                Ok(session) if has_tls && session.ping.status == StatusCode::BAD_REQUEST => {}
+                Err(_) if has_tls => {}
                 Ok(session) => return Ok(session),
                 Err(error) => {
                     tracing::debug!(%url, error = %error.report(), "registry endpoint does not answer");
@@ -85,12 +96,14 @@ impl Session {
         Err(failure.unwrap_or_else(|| registry_error("no registry endpoint", 500)))
     }
 
-    /// At a mirror. It serves everyone; the password for what it mirrors is not its to see.
+    /// At a mirror. It gets its own login, never that of the registry that it mirrors.
     pub(super) async fn at_mirror(registry: &Registry, mirror: Endpoint, repository: &str) -> Result<Self> {
-        Self::at(registry, mirror, repository, &Auth::default(), "pull").await
+        let auth = Auth::of_mirror(&registry.inner.config.certificates, &mirror.host)?;
+        Self::at(registry, mirror, repository, &auth, "pull").await
     }
 
-    /// At this endpoint, if it speaks the protocol.
+    /// At this endpoint. Whatever the status of `/v2/`, the server is taken for a registry: static ones lack it,
+    /// guarded ones forbid it, and one that throttles may still serve the image.
     pub(super) async fn at(
         registry: &Registry,
         endpoint: Endpoint,
@@ -98,28 +111,32 @@ impl Session {
         auth: &Auth,
         actions: &str,
     ) -> Result<Self> {
-        let mut session = Self {
-            client: registry.client(&endpoint)?,
+        let http = registry.http(&endpoint)?;
+        let home = http::parse_url(&format!("{}/v2/", endpoint.url))?;
+        let response = http.send(http.client.get(home.clone()).timeout(PING_TIMEOUT)).await?;
+        let ping = Ping {
+            url: response.url().clone(),
+            status: response.status(),
+            challenge: demand(&response),
+            root: origin::root(response.url()),
+        };
+        Ok(Self {
+            http,
             endpoint,
             repository: repository.to_owned(),
             auth: auth.clone(),
             actions: actions.to_owned(),
-            challenge: None,
+            home,
+            ping,
             authorizations: Mutex::default(),
             login: None,
-        };
-        session.ping().await.map(|()| session)
+        })
     }
 
-    /// Whatever the status, the server is taken for a registry: static ones have no `/v2/`, guarded ones forbid it,
-    /// and one that throttles may still serve the image.
-    async fn ping(&mut self) -> Result<()> {
-        let url = format!("{}/v2/", self.endpoint.url);
-        let response = send(self.client.get(&url).timeout(TIMEOUT), &url, "Get").await?;
-        if response.status() == StatusCode::UNAUTHORIZED {
-            self.challenge = challenge_of(&response);
-        }
-        Ok(())
+    /// For `/v1/search`, which takes the tokens of `/v2/` and does not demand them.
+    pub(super) fn for_search(mut self) -> Self {
+        self.ping.root = self.ping.url.origin().ascii_serialization();
+        self
     }
 
     /// Requests with the credentials, for `docker login`. What comes back may be kept instead of the password.
@@ -137,8 +154,9 @@ impl Session {
         match response.status() {
             StatusCode::OK => Ok(self.login.take().map(Mutex::into_inner).unwrap_or_default()),
             status => {
-                let message = format!("login attempt to {url} failed with status: {status}");
-                Err(registry_error(message, 500))
+                let summary = format!("login attempt to {url} failed with status: {status}");
+                let body = response.bytes(http::LARGEST_REJECTION).await.unwrap_or_default();
+                Err(registry_error(rejection::with_reason(&summary, status, &body), 500))
             }
         }
     }
@@ -147,319 +165,140 @@ impl Session {
         format!("{}/v2/{}/{rest}", self.endpoint.url, self.repository)
     }
 
-    /// Makes a location from a header absolute.
-    pub(super) fn absolute(&self, location: &str) -> String {
-        if location.contains("://") {
-            location.to_owned()
-        } else {
-            format!("{}{location}", self.endpoint.url)
-        }
-    }
-
-    /// Sends, and again with a token if the registry wants one.
+    /// Sends a request, follows its redirects and answers their challenges.
     pub(super) async fn request(
         &self,
         method: Method,
         url: &str,
-        shape: impl Fn(RequestBuilder) -> RequestBuilder,
+        shape: impl Fn(RequestBuilder) -> RequestBuilder + Sync,
     ) -> Result<Response> {
-        self.request_with("", method, url, shape).await
+        self.follow(url, Call { method, mount_source: "", shape: &|request, _| shape(request) }).await
     }
 
-    /// The same for a request that mounts a layer from the repository `source`.
-    pub(super) async fn request_with(
-        &self,
-        source: &str,
-        method: Method,
-        url: &str,
-        shape: impl Fn(RequestBuilder) -> RequestBuilder,
-    ) -> Result<Response> {
-        let method_name = capital(method.as_str());
-        // Upload locations may be elsewhere; credentials are for the endpoint only.
-        let is_ours = url.starts_with(&self.endpoint.url);
-        if is_ours && let Some(challenge) = &self.challenge {
-            // Anonymous reading may be allowed where a name and a password are requested.
-            if !self.auth.is_anonymous() || matches!(challenge, Challenge::Bearer { .. }) {
-                self.authorize(challenge, source, None).await?;
-            }
-        }
-        for last in [false, true] {
-            let mut request = shape(self.client.request(method.clone(), url));
-            let sent = if is_ours { self.authorization(source).await } else { None };
-            if let Some(authorization) = &sent {
-                request = request.header(header::AUTHORIZATION, authorization);
-            }
-            let response = send(request, url, &method_name).await?;
-            if response.status() != StatusCode::UNAUTHORIZED || last {
-                return Ok(response);
-            }
-            let Some(challenge) = challenge_of(&response) else { return Ok(response) };
-            if challenge == Challenge::Basic && self.auth.username.is_empty() {
-                return Err(registry_error(format!("{method_name} \"{url}\": {NO_CREDENTIALS}"), 401));
-            }
-            if !self.authorize(&challenge, source, sent.as_deref()).await? {
-                return Ok(response);
-            }
-        }
-        Err(registry_error("unauthorized: authentication required", 401))
+    /// The same for a POST that mounts a layer from another repository.
+    pub(super) async fn mount(&self, url: &str, mount_source: &str) -> Result<Response> {
+        let shape = |request: RequestBuilder, _: &StallTimeout| request.header(header::CONTENT_LENGTH, 0);
+        self.follow(url, Call { method: Method::POST, mount_source, shape: &shape }).await
     }
 
-    /// One request with a body that can be sent once: the token must be there already.
-    pub(super) async fn request_once(
+    /// The same for a PUT whose body reports its progress.
+    pub(super) async fn upload(
         &self,
-        request: impl FnOnce(&reqwest::Client) -> RequestBuilder,
         url: &str,
+        shape: impl Fn(RequestBuilder, &StallTimeout) -> RequestBuilder + Sync,
     ) -> Result<Response> {
-        let mut request = request(&self.client);
-        if url.starts_with(&self.endpoint.url)
-            && let Some(authorization) = self.authorization("").await
-        {
+        self.follow(url, Call { method: Method::PUT, mount_source: "", shape: &shape }).await
+    }
+
+    async fn follow(&self, url: &str, call: Call<'_>) -> Result<Response> {
+        let mut url = http::parse_url(url)?;
+        for _ in 0..=MOST_REDIRECTS {
+            let response = self.hop(&url, &call).await?;
+            let Some(next) = response.redirect()? else { return Ok(response) };
+            url = next;
+        }
+        Err(http::too_many_redirects(&call.method, &url))
+    }
+
+    /// Sends to one URL, and again if there is a new answer to its challenge.
+    async fn hop(&self, url: &Url, call: &Call<'_>) -> Result<Response> {
+        let purpose = call.purpose(url);
+        let sent = match &self.ping.challenge {
+            Some(challenge) if purpose.root == self.ping.root => {
+                self.authorize(url, call, challenge, None).await?
+            }
+            _ => self.authorizations.lock().await.get(&purpose).cloned(),
+        };
+        let response = self.send(url, call, sent.as_deref()).await?;
+        let Some(challenge) = demand(&response) else { return Ok(response) };
+        match self.authorize(url, call, &challenge, sent.as_deref()).await? {
+            None if self.is_trusted(url) => Err(response.error(NO_CREDENTIALS, 401)),
+            None => Err(response.error(
+                &format!("it wants a login, and that of {} is not sent there", self.endpoint.host),
+                401,
+            )),
+            answer if answer == sent => Ok(response),
+            answer => self.send(url, call, answer.as_deref()).await,
+        }
+    }
+
+    async fn send(&self, url: &Url, call: &Call<'_>, authorization: Option<&str>) -> Result<Response> {
+        let timeout = self.http.timeout();
+        let mut request = (call.shape)(self.http.client.request(call.method.clone(), url.clone()), &timeout);
+        if let Some(authorization) = authorization {
             request = request.header(header::AUTHORIZATION, authorization);
         }
-        send(request, url, "Put").await
+        self.http.hop(http::build(request)?, &timeout).await
     }
 
-    async fn authorization(&self, source: &str) -> Option<String> {
-        self.authorizations.lock().await.get(source).cloned()
+    /// Whether the user's credentials may answer a challenge from there.
+    fn is_trusted(&self, url: &Url) -> bool {
+        let has_moved_there =
+            url.origin() == self.ping.url.origin() && origin::is_move(&self.home, &self.ping.url);
+        url.origin() == self.home.origin() || has_moved_there
     }
 
-    /// Gets what a challenge wants, unless there is something else by now than what was `sent`. False if there is
-    /// nothing better to answer it with.
+    /// The answer to a challenge from `url`; none if it takes a password that we lack or may not send there.
     ///
     /// Layers go in parallel, so several requests may be challenged at once: the first gets the
     /// authorization while the others wait, and they try again with it.
-    async fn authorize(&self, challenge: &Challenge, source: &str, sent: Option<&str>) -> Result<bool> {
+    async fn authorize(
+        &self,
+        url: &Url,
+        call: &Call<'_>,
+        challenge: &Challenge,
+        rejected: Option<&str>,
+    ) -> Result<Option<String>> {
+        let purpose = call.purpose(url);
         let mut authorizations = self.authorizations.lock().await;
-        let held = authorizations.get(source);
-        if held.is_some() && held.map(String::as_str) != sent {
-            return Ok(true);
+        if let Some(held) = authorizations.get(&purpose).filter(|held| Some(held.as_str()) != rejected) {
+            return Ok(Some(held.clone()));
         }
+        let anonymous = Auth::default();
+        let auth = if self.is_trusted(url) { &self.auth } else { &anonymous };
         let authorization = match challenge {
-            Challenge::Basic if self.auth.username.is_empty() => return Ok(false),
+            Challenge::Basic if auth.username.is_empty() => return Ok(None),
+            // An anonymous token would make any password look right.
+            Challenge::Bearer { .. } if self.login.is_some() && !self.is_trusted(url) => return Ok(None),
             Challenge::Basic => {
-                use base64::Engine;
-                let pair = format!("{}:{}", self.auth.username, self.auth.password);
-                format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(pair))
+                format!("Basic {}", STANDARD.encode(format!("{}:{}", auth.username, auth.password)))
             }
-            Challenge::Bearer { .. } if !self.auth.registry_token.is_empty() => {
-                format!("Bearer {}", self.auth.registry_token)
+            Challenge::Bearer { .. } if !auth.registry_token.is_empty() => {
+                format!("Bearer {}", auth.registry_token)
             }
             Challenge::Bearer { realm, service, scope, .. } => {
-                format!("Bearer {}", self.token(realm, service, scope, source).await?)
+                let scopes = &self.scopes(url, scope, call.mount_source);
+                let request = TokenRequest { realm, service, scopes, auth, is_login: self.login.is_some() };
+                let token = request.send(&self.http).await?;
+                if let Some(login) = &self.login {
+                    *login.lock().await = token.refresh_token;
+                }
+                format!("Bearer {}", token.token)
             }
         };
-        // The same answer again would get the same rejection.
-        if sent == Some(&authorization) {
-            return Ok(false);
-        }
-        authorizations.insert(source.to_owned(), authorization);
-        Ok(true)
+        authorizations.insert(purpose, authorization.clone());
+        Ok(Some(authorization))
     }
 
-    async fn token(&self, realm: &str, service: &str, requested: &str, source: &str) -> Result<String> {
-        let mut scopes: Vec<String> = Vec::new();
-        if !self.repository.is_empty() {
-            scopes.push(format!("repository:{}:{}", self.repository, self.actions));
+    fn scopes(&self, url: &Url, demanded: &str, mount_source: &str) -> Vec<String> {
+        // Behind a vanity name, the repository may have another one.
+        let elsewhere = origin::repository(url).filter(|_| url.origin() != self.home.origin());
+        let repository = elsewhere.unwrap_or(&self.repository);
+        let mut scopes = Vec::new();
+        if !repository.is_empty() {
+            scopes.push(format!("repository:{repository}:{}", self.actions));
         } else if !self.actions.is_empty() {
             scopes.push(self.actions.clone());
-        } else if !requested.is_empty() {
-            scopes.push(requested.to_owned());
+        } else if !demanded.is_empty() {
+            scopes.push(demanded.to_owned());
         }
-        if !source.is_empty() {
-            scopes.push(format!("repository:{source}:pull"));
+        if !mount_source.is_empty() {
+            scopes.push(format!("repository:{mount_source}:pull"));
         }
-        let request = if self.auth.identity_token.is_empty() {
-            let mut query: Vec<(&str, &str)> = vec![("service", service)];
-            query.extend(scopes.iter().map(|scope| ("scope", scope.as_str())));
-            if !self.auth.username.is_empty() {
-                query.push(("account", &self.auth.username));
-            }
-            if self.login.is_some() {
-                query.extend([("offline_token", "true"), ("client_id", "docker")]);
-            }
-            let request = self.client.get(with_query(realm, &query));
-            match self.auth.username.as_str() {
-                "" => request,
-                user => request.basic_auth(user, Some(&self.auth.password)),
-            }
-        } else {
-            let scope = scopes.join(" ");
-            let form = [
-                ("grant_type", "refresh_token"),
-                ("service", service),
-                ("client_id", "docker"),
-                ("scope", &scope),
-                ("refresh_token", &self.auth.identity_token),
-            ];
-            let body = with_query("", &form);
-            let kind = "application/x-www-form-urlencoded";
-            self.client
-                .post(realm)
-                .header(header::CONTENT_TYPE, kind)
-                .body(body.trim_start_matches('?').to_owned())
-        };
-        let response = send(request.timeout(TIMEOUT), realm, "Get").await?;
-        if !response.status().is_success() {
-            return Err(failure(response, realm).await);
-        }
-        let bytes = bounded(response, LARGEST_ANSWER, realm).await?;
-        let token: Token = serde_json::from_slice(&bytes)
-            .map_err(|error| registry_error(format!("{realm} gave no readable token: {error}"), 500))?;
-        if let Some(login) = &self.login {
-            *login.lock().await = token.refresh_token;
-        }
-        let token = if token.token.is_empty() { token.access_token } else { token.token };
-        if token.is_empty() {
-            return Err(registry_error("authorization server did not include a token in the response", 500));
-        }
-        Ok(token)
+        scopes
     }
 }
 
-fn challenge_of(response: &Response) -> Option<Challenge> {
-    let headers = response.headers().get_all(header::WWW_AUTHENTICATE);
-    headers.iter().find_map(|value| challenge(value.to_str().ok()?))
-}
-
-/// `application/x-www-form-urlencoded` behind a URL.
-pub(super) fn with_query(url: &str, pairs: &[(&str, &str)]) -> String {
-    let encode = |text: &str| {
-        let byte = |byte: u8| match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => (byte as char).to_string(),
-            other => format!("%{other:02X}"),
-        };
-        text.bytes().map(byte).collect::<String>()
-    };
-    let query: Vec<String> = pairs.iter().map(|(name, value)| format!("{name}={}", encode(value))).collect();
-    format!("{url}{}{}", if url.contains('?') { '&' } else { '?' }, query.join("&"))
-}
-
-pub(super) async fn send(request: RequestBuilder, url: &str, method_name: &str) -> Result<Response> {
-    request
-        .send()
-        .await
-        .map_err(|error| registry_error(format!("{method_name} \"{url}\": {}", cause(&error)), 500))
-}
-
-/// The innermost reasons of a failed request, without the URL again.
-pub(super) fn cause(error: &reqwest::Error) -> String {
-    let mut source = std::error::Error::source(error);
-    let mut reason = if error.is_timeout() { "timed out".to_owned() } else { error.to_string() };
-    while let Some(inner) = source {
-        reason = inner.to_string();
-        source = inner.source();
-    }
-    let refused = reason.starts_with("Connection refused");
-    match (plain(&reason), error.url()) {
-        (text, Some(url)) if refused => {
-            let host = url.host_str().unwrap_or_default();
-            format!("dial tcp {host}:{}: connect: {text}", url.port_or_known_default().unwrap_or_default())
-        }
-        (text, _) if text.starts_with("lookup ") => format!("dial tcp: {text}"),
-        (text, _) => known(text),
-    }
-}
-
-/// What is wrong with a server's TLS, in the words that Docker's users search for.
-fn known(reason: String) -> String {
-    let words = [
-        (
-            "received corrupt message of type InvalidContentType",
-            "http: server gave HTTP response to HTTPS client",
-        ),
-        (
-            "invalid peer certificate: certificate expired",
-            "x509: certificate has expired or is not yet valid",
-        ),
-        ("invalid peer certificate: UnknownIssuer", "x509: certificate signed by unknown authority"),
-    ];
-    let found = words.iter().find(|(ours, _)| reason.starts_with(ours));
-    found.map_or(reason, |(_, known)| (*known).to_owned())
-}
-
-/// The kernel's sentence without Rust's number behind it, in small letters as Go has it.
-fn plain(reason: &str) -> String {
-    let Some((text, number)) = reason.rsplit_once(" (os error ") else { return reason.to_owned() };
-    if !number.trim_end_matches(')').bytes().all(|digit| digit.is_ascii_digit()) {
-        return reason.to_owned();
-    }
-    match text.rsplit_once(": ") {
-        Some((before, last)) => format!("{before}: {}", last.to_lowercase()),
-        None => text.to_lowercase(),
-    }
-}
-
-/// The body, unless it is larger than anything honest.
-pub(super) async fn bounded(mut response: Response, most: usize, url: &str) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    loop {
-        let chunk = response.chunk().await;
-        let chunk =
-            chunk.map_err(|error| registry_error(format!("Get \"{url}\": {}", cause(&error)), 500))?;
-        let Some(chunk) = chunk else { return Ok(bytes) };
-        bytes.extend_from_slice(&chunk);
-        if bytes.len() > most {
-            return Err(registry_error(format!("{url} answered more than {most} bytes"), 500));
-        }
-    }
-}
-
-/// What a registry's rejection says: `manifest unknown: manifest unknown`.
-pub(super) async fn failure(response: Response, url: &str) -> ImageError {
-    let status = response.status();
-    if let Some(Challenge::Bearer { error, .. }) = challenge_of(&response)
-        && error == "insufficient_scope"
-    {
-        return registry_error(DENIED, status.as_u16());
-    }
-    let body = bounded(response, 64 << 10, url).await.unwrap_or_default();
-    let read = serde_json::from_slice::<Errors>(&body);
-    if let Err(error) = &read
-        && status.is_client_error()
-        && !body.is_empty()
-    {
-        // A proxy's page, most likely: what it says helps.
-        let said: String = String::from_utf8_lossy(&body).chars().take(LONGEST_PAGE).collect();
-        let message = format!("error parsing HTTP {} response body: {error}: {said:?}", status.as_u16());
-        return registry_error(message, status.as_u16());
-    }
-    let errors = read.map(|errors| errors.errors).unwrap_or_default();
-    let message = match errors.first() {
-        Some(error) => {
-            let code = error.code.to_lowercase().replace('_', " ");
-            if error.message.is_empty() { code } else { format!("{code}: {}", error.message) }
-        }
-        None if status == StatusCode::UNAUTHORIZED => "unauthorized: authentication required".to_owned(),
-        None if status == StatusCode::FORBIDDEN => DENIED.to_owned(),
-        None if status == StatusCode::NOT_FOUND => "not found".to_owned(),
-        None => format!("received unexpected HTTP status: {status}"),
-    };
-    registry_error(message, if status.is_client_error() { status.as_u16() } else { 500 })
-}
-
-fn capital(method: &str) -> String {
-    let lower = method.to_lowercase();
-    let mut chars = lower.chars();
-    chars.next().map(|first| first.to_uppercase().chain(chars).collect()).unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::io::AsyncWriteExt;
-
-    use super::*;
-    use crate::registry::{RegistryConfig, transport};
-
-    #[tokio::test]
-    async fn a_server_without_tls_is_reported_in_the_usual_words() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let url = format!("https://{}/v2/", listener.local_addr().expect("bound"));
-        tokio::spawn(async move {
-            let (mut stream, _) = listener.accept().await.expect("a client");
-            stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("written");
-        });
-        let client = transport::client("127.0.0.1", &RegistryConfig::default(), true).expect("a client");
-        let error = client.get(url).send().await.expect_err("no TLS");
-        assert_eq!(cause(&error), "http: server gave HTTP response to HTTPS client");
-    }
+fn demand(response: &Response) -> Option<Challenge> {
+    response.challenge().filter(|_| response.status() == StatusCode::UNAUTHORIZED)
 }

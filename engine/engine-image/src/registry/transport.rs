@@ -12,29 +12,30 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::{Proxies, RegistryConfig};
 use crate::error::{ImageError, Result};
 
+/// For each host.
+pub(super) const IDLE_CONNECTIONS: usize = 5;
+/// Short, because a request on a connection that a NAT has silently dropped waits for a timeout.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+/// For sent bytes. With reqwest's 30 seconds, a short outage would make an upload start over.
+const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(120);
+
 /// Changes when a client for this host would be built from other certificates.
 pub(super) fn stamp(host: &str, config: &RegistryConfig) -> u64 {
     hostos_trust::stamp(Sources::system().files.iter().chain(&host_files(host, &config.certificates)))
 }
 
-/// A client for one registry host.
+/// A client for one registry host. It follows no redirect and limits no response: see `http`.
 pub(super) fn client(host: &str, config: &RegistryConfig, verify: bool) -> Result<reqwest::Client> {
-    let redirect = reqwest::redirect::Policy::custom(|attempt| {
-        let to_metadata = attempt.url().host_str().is_some_and(|host| host.starts_with("169.254."));
-        if attempt.previous().len() > 10 || to_metadata {
-            attempt.error("refused redirect")
-        } else {
-            attempt.follow()
-        }
-    });
     let proxies = proxies(&config.proxies, host)?;
     let direct = internet_client::builder(tls(host, &config.certificates, verify)?).no_proxy();
     proxies
         .into_iter()
         .fold(direct, reqwest::ClientBuilder::proxy)
-        .redirect(redirect)
+        .redirect(reqwest::redirect::Policy::none())
         .connect_timeout(Duration::from_secs(30))
-        .read_timeout(Duration::from_secs(120))
+        .tcp_user_timeout(UNACKNOWLEDGED_TIMEOUT)
+        .pool_idle_timeout(IDLE_TIMEOUT)
+        .pool_max_idle_per_host(IDLE_CONNECTIONS)
         .user_agent(format!("docker/{} go/go1.19 os/linux arch/amd64", crate::DOCKER_VERSION))
         .build()
         .map_err(|error| ImageError::Registry {
@@ -46,10 +47,12 @@ pub(super) fn client(host: &str, config: &RegistryConfig, verify: bool) -> Resul
 /// The proxies of the configuration and no others.
 fn proxies(proxies: &Proxies, host: &str) -> Result<Vec<reqwest::Proxy>> {
     let direct = bypassed(&proxies.except, host);
+    // As in Go, a SOCKS proxy resolves the names.
+    let url = |address: &str| address.replacen("socks5://", "socks5h://", 1);
     let mut found = Vec::new();
     for (address, proxy) in [
-        (&proxies.http, reqwest::Proxy::http(&proxies.http)),
-        (&proxies.https, reqwest::Proxy::https(&proxies.https)),
+        (&proxies.http, reqwest::Proxy::http(url(&proxies.http))),
+        (&proxies.https, reqwest::Proxy::https(url(&proxies.https))),
     ] {
         if address.is_empty() {
             continue;
@@ -93,7 +96,7 @@ fn tls(host: &str, certificates: &Path, verify: bool) -> Result<ClientConfig> {
     sources.files.extend(with_extension(&files, "crt").cloned());
     let builder = net_tls::client(if verify {
         let (roots, from_files) = sources.load();
-        ServerCheck::RootsOrOwnCa(Authorities::new(roots, from_files))
+        ServerCheck::RootsOrListed(Authorities::new(roots, from_files))
     } else {
         ServerCheck::Any
     });

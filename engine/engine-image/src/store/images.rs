@@ -110,7 +110,7 @@ impl Store {
         if let Some(image) = editor.image(&id) {
             return Ok(image);
         }
-        let config: ImageConfig = serde_json::from_slice(&raw).map_err(|error| {
+        let config: ImageConfig = crate::go_json::read(&raw).map_err(|error| {
             ImageError::Invalid(format!("image configuration {id} cannot be read: {error}"))
         })?;
         let mut index = self.index();

@@ -102,8 +102,9 @@ fn read_images(root: &Path, layers: &HashMap<DiffId, Arc<Layer>>) -> Result<Hash
     for (hex, path) in files_with(root, "images", "json")? {
         let raw = fs::read(&path).map_err(ImageError::file("read", &path))?;
         let id = Digest::of(&raw);
-        let Some(config) = serde_json::from_slice::<ImageConfig>(&raw).ok().filter(|_| id.hex() == hex)
-        else {
+        // Earlier releases skipped a field in another case, so they stored images where it has the wrong type.
+        let config = crate::go_json::read::<ImageConfig>(&raw).or_else(|_| serde_json::from_slice(&raw));
+        let Some(config) = config.ok().filter(|_| id.hex() == hex) else {
             tracing::warn!(path = %path.display(), "an image's configuration is damaged; the image is dropped");
             continue;
         };

@@ -17,6 +17,7 @@ use crate::digest::{Digest, ImageId};
 use crate::dirfd;
 use crate::error::{ImageError, NO_TAR, Result};
 use crate::event::{Event, Sink};
+use crate::go_json;
 use crate::platform::Platform;
 use crate::reference::Reference;
 use crate::store::{LayerHold, Store};
@@ -123,7 +124,7 @@ impl Store {
 
     fn assemble_images(&self, parts: &Parts, quiet: bool, sink: &dyn Sink) -> Result<Vec<ImageId>> {
         if let Some(manifest) = parts.json.get(Path::new("manifest.json")) {
-            let mut items: Vec<ManifestItem> = serde_json::from_slice(manifest).map_err(|error| {
+            let mut items: Vec<ManifestItem> = go_json::read(manifest).map_err(|error| {
                 ImageError::Invalid(format!("manifest.json of the archive cannot be read: {error}"))
             })?;
             items.retain(|item| parts.is_wanted(&item.config));
@@ -173,7 +174,7 @@ impl Store {
         quiet: bool,
         sink: &dyn Sink,
     ) -> Result<ImageId> {
-        let parsed: ImageConfig = serde_json::from_slice(config).map_err(|error| {
+        let parsed: ImageConfig = go_json::read(config).map_err(|error| {
             ImageError::Invalid(format!("an image's configuration cannot be read: {error}"))
         })?;
         let expected = &parsed.rootfs.diff_ids;
@@ -224,8 +225,7 @@ impl Parts {
     /// Whether the image with this configuration is to be loaded. One that cannot be read is, and fails then.
     pub(super) fn is_wanted(&self, config: &Path) -> bool {
         let Some(wanted) = &self.platform else { return true };
-        let parsed =
-            self.json_of(config).ok().and_then(|json| serde_json::from_slice::<ImageConfig>(json).ok());
+        let parsed = self.json_of(config).ok().and_then(|json| go_json::read::<ImageConfig>(json).ok());
         parsed.is_none_or(|config| wanted.runs(&config.platform()))
     }
 

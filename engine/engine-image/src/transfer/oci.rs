@@ -9,6 +9,7 @@ use super::load::Parts;
 use crate::digest::{Digest, ImageId};
 use crate::error::{ImageError, Result};
 use crate::event::Sink;
+use crate::go_json;
 use crate::platform::Platform;
 use crate::reference::Reference;
 use crate::store::Store;
@@ -129,7 +130,7 @@ fn read<T: serde::de::DeserializeOwned>(parts: &Parts, path: &Path) -> Result<T>
             return Err(ImageError::Mismatch { what, expected: digest, found });
         }
     }
-    serde_json::from_slice(bytes).map_err(|error| {
+    go_json::read(bytes).map_err(|error| {
         ImageError::Invalid(format!("{} of the archive cannot be read: {error}", path.display()))
     })
 }

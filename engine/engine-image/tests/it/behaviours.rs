@@ -216,3 +216,23 @@ fn a_private_index_is_searched() {
     let error = search("other").expect_err("a registry of version 2 has no index");
     assert_eq!(error.to_string(), "Unexpected status code 404");
 }
+
+#[test]
+fn the_reason_of_a_rejection_reaches_the_user() {
+    let Some(fixture) = fixture() else { return };
+    let mock = Mock::serve(|_| {
+        Some(Answer::text("403 Forbidden", r#"{"errors":[{"code":"DENIED","message":"expired"}]}"#))
+    });
+    let (store, name) = (fixture.store("one"), mock.name("app:1"));
+    image(&store, &two_layers(), &name);
+    assert_eq!(fixture.push(&store, &name, &Auth::default()), Err("denied: expired".into()));
+
+    let tokens = Mock::serve(|_| Some(Answer::text("401 Unauthorized", r#"{"details":"use a token"}"#)));
+    let challenge = format!("WWW-Authenticate: Bearer realm=\"{}\"", tokens.url());
+    let hub = Mock::serve(move |_| Some(Answer::header("401 Unauthorized", &challenge)));
+    for (registry, reason) in [(mock, ": denied: expired"), (hub, ": unauthorized: use a token")] {
+        let auth = Auth { username: "u".into(), server_address: registry.url(), ..Auth::default() };
+        let error = fixture.runtime.block_on(fixture.client.login(&auth)).expect_err("rejected").report();
+        assert!(error.ends_with(reason), "{error}");
+    }
+}

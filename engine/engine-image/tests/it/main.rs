@@ -1,8 +1,13 @@
 //! The registry client against a real registry on loopback, and skopeo as a second opinion.
 
 mod behaviours;
+mod company;
+mod documents;
 mod mirrors;
 mod mock;
+mod origins;
+mod outages;
+mod simultaneous;
 mod tokens;
 
 use std::fs;
@@ -12,7 +17,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use engine_image::archive::{Entry, Kind, Writer};
-use engine_image::registry::{Auth, Registry, RegistryConfig};
+use engine_image::registry::{Auth, Registry, RegistryConfig, Timing};
 use engine_image::{Digest, Event, Image, ImageConfig, Reference, RootFs, Sink, Store};
 
 struct Daemon {
@@ -54,13 +59,19 @@ fn fixture() -> Option<Fixture> {
     }
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("runtime");
-    let client = Registry::new(RegistryConfig::default());
+    let client = Registry::new(RegistryConfig::default()).with_timing(short_pauses());
     Some(Fixture {
         directory: tempfile::tempdir().expect("temporary directory"),
         runtime,
         client,
         lines: Arc::default(),
     })
+}
+
+fn short_pauses() -> Timing {
+    let mut timing = Timing::default();
+    timing.pause = Duration::from_millis(5);
+    timing
 }
 
 impl Fixture {
@@ -87,6 +98,14 @@ impl Fixture {
         self.runtime
             .block_on(self.client.push(store, &reference, auth, &self.sink()))
             .map_err(|error| error.report())
+    }
+
+    /// Pushes an image of two layers, and returns its id.
+    fn publish(&self, name: &str, auth: &Auth) -> Digest {
+        let store = self.store("published");
+        let made = image(&store, &two_layers(), name);
+        self.push(&store, name, auth).expect("pushed");
+        made.id
     }
 
     fn pull(&self, store: &Store, name: &str, auth: &Auth) -> Result<Digest, String> {

@@ -15,6 +15,8 @@ pub(crate) struct Request {
     pub(crate) target: String,
     pub(crate) authorization: String,
     pub(crate) body: Vec<u8>,
+    /// Its connection has had another one.
+    pub(crate) is_reused: bool,
 }
 
 impl Request {
@@ -29,6 +31,18 @@ pub(crate) enum Answer {
     Say(&'static str, String, String),
     /// The connection breaks.
     HangUp,
+    /// The usual response, which goes silent after so many bytes of its body.
+    StallAfter(usize),
+}
+
+impl Answer {
+    pub(crate) fn text(status: &'static str, body: &str) -> Self {
+        Self::Say(status, String::new(), body.to_owned())
+    }
+
+    pub(crate) fn header(status: &'static str, line: &str) -> Self {
+        Self::Say(status, format!("{line}\r\n"), String::new())
+    }
 }
 
 type Hook = dyn Fn(&Request) -> Option<Answer> + Send + Sync;
@@ -70,6 +84,10 @@ impl Mock {
         requests
     }
 
+    pub(crate) fn url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.port)
+    }
+
     pub(crate) fn name(&self, rest: &str) -> String {
         format!("127.0.0.1:{}/{rest}", self.port)
     }
@@ -83,23 +101,33 @@ fn talk(
 ) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream.try_clone()?);
     let mut stream = stream;
-    while let Some(request) = read(&mut reader)? {
+    let mut is_reused = false;
+    while let Some(request) = read(&mut reader, is_reused)? {
+        is_reused = true;
         log.lock().expect("not poisoned").push(request.clone());
-        let (status, headers, body) = match hook(&request) {
+        let answer = hook(&request);
+        let most = match answer {
+            _ if request.method == "HEAD" => 0,
+            Some(Answer::StallAfter(bytes)) => bytes,
+            _ => usize::MAX,
+        };
+        let (status, headers, body) = match answer {
             Some(Answer::HangUp) => return Ok(()),
             Some(Answer::Say(status, headers, body)) => (status, headers, body.into_bytes()),
-            None => content.lock().expect("not poisoned").answer(&request),
+            None | Some(Answer::StallAfter(_)) => content.lock().expect("not poisoned").answer(&request),
         };
         let length = body.len();
-        write!(stream, "HTTP/1.1 {status}\r\n{headers}Content-Length: {length}\r\n\r\n")?;
-        if request.method != "HEAD" {
-            stream.write_all(&body)?;
-        }
+        let head = format!("HTTP/1.1 {status}\r\n{headers}Content-Length: {length}\r\n\r\n");
+        stream.write_all(&[head.as_bytes(), &body[..length.min(most)]].concat())?;
     }
     Ok(())
 }
 
-fn read(reader: &mut impl BufRead) -> std::io::Result<Option<Request>> {
+fn read(reader: &mut impl BufRead, is_reused: bool) -> std::io::Result<Option<Request>> {
+    const TLS_HANDSHAKE: u8 = 22;
+    if reader.fill_buf()?.first() == Some(&TLS_HANDSHAKE) {
+        return Ok(None);
+    }
     let mut line = String::new();
     if reader.read_line(&mut line)? == 0 {
         return Ok(None);
@@ -119,7 +147,7 @@ fn read(reader: &mut impl BufRead) -> std::io::Result<Option<Request>> {
     }
     let mut body = vec![0; length];
     reader.read_exact(&mut body)?;
-    Ok(Some(Request { method, target, authorization, body }))
+    Ok(Some(Request { method, target, authorization, body, is_reused }))
 }
 
 impl Content {

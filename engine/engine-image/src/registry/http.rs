@@ -1,0 +1,200 @@
+//! Requests and responses that end only for lack of progress.
+//!
+//! Redirects are followed here and in `session`, not by reqwest, because credentials are decided at each hop.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use reqwest::header::{self, AsHeaderName, HeaderMap};
+use reqwest::{Method, Request, RequestBuilder, StatusCode, Url};
+use stall_timeout::StallTimeout;
+
+use super::auth::{Challenge, challenge};
+use super::transport::IDLE_CONNECTIONS;
+use super::{Timing, network_error, origin, registry_error, rejection};
+use crate::error::{ImageError, Result};
+
+pub(super) const MOST_REDIRECTS: usize = 10;
+pub(super) const LARGEST_REJECTION: usize = 64 << 10;
+
+/// A client with its timeouts.
+pub(super) struct Http {
+    pub client: reqwest::Client,
+    pub timing: Timing,
+}
+
+/// A response whose body is still to come.
+pub(super) struct Response {
+    inner: reqwest::Response,
+    method: Method,
+    stall: Duration,
+}
+
+impl Http {
+    /// Sends a request and follows its redirects. Its credentials and its body stay with its first origin.
+    pub(super) async fn send(&self, request: RequestBuilder) -> Result<Response> {
+        let mut request = build(request)?;
+        for _ in 0..=MOST_REDIRECTS {
+            let copy = request.try_clone().expect("only sessions send streams");
+            let response = self.hop(copy, &self.timeout()).await?;
+            let Some(next) = response.redirect()? else { return Ok(response) };
+            if next.origin() != request.url().origin() {
+                if request.body().is_some() {
+                    return Err(response.refused_redirect(&next));
+                }
+                request.headers_mut().remove(header::AUTHORIZATION);
+            }
+            *request.url_mut() = next;
+        }
+        Err(too_many_redirects(request.method(), request.url()))
+    }
+
+    /// For the head of a response.
+    pub(super) fn timeout(&self) -> StallTimeout {
+        StallTimeout::new(self.timing.response)
+    }
+
+    /// Sends a request to its URL and no further.
+    pub(super) async fn hop(&self, request: Request, timeout: &StallTimeout) -> Result<Response> {
+        let (method, url) = (request.method().clone(), request.url().clone());
+        let reason = match timeout.run(self.execute(request)).await {
+            Ok(Ok(inner)) => return Ok(Response { inner, method, stall: self.timing.stall }),
+            Ok(Err(error)) => network_error::describe(&error),
+            Err(_) => stalled(self.timing.response),
+        };
+        Err(request_error(&method, &url, &reason, 500))
+    }
+
+    /// A NAT or proxy may have dropped every idle connection, which shows only when it is used.
+    async fn execute(&self, request: Request) -> reqwest::Result<reqwest::Response> {
+        let is_dropped =
+            |error: &reqwest::Error| error.is_request() && !error.is_connect() && !error.is_timeout();
+        for _ in 0..IDLE_CONNECTIONS {
+            let Some(copy) = request.try_clone().filter(|copy| copy.method().is_safe()) else { break };
+            match self.client.execute(copy).await {
+                Err(error) if is_dropped(&error) => {}
+                result => return result,
+            }
+        }
+        self.client.execute(request).await
+    }
+}
+
+impl Response {
+    pub(super) fn status(&self) -> StatusCode {
+        self.inner.status()
+    }
+
+    /// That of the last hop.
+    pub(super) fn url(&self) -> &Url {
+        self.inner.url()
+    }
+
+    pub(super) fn headers(&self) -> &HeaderMap {
+        self.inner.headers()
+    }
+
+    pub(super) fn header(&self, name: impl AsHeaderName) -> Option<&str> {
+        std::str::from_utf8(self.headers().get(name)?.as_bytes()).ok()
+    }
+
+    pub(super) fn content_length(&self) -> Option<u64> {
+        self.inner.content_length()
+    }
+
+    pub(super) fn location(&self) -> Option<Url> {
+        self.url().join(self.header(header::LOCATION)?).ok()
+    }
+
+    pub(super) fn challenge(&self) -> Option<Challenge> {
+        let headers = self.headers().get_all(header::WWW_AUTHENTICATE);
+        headers.iter().find_map(|value| challenge(value.to_str().ok()?))
+    }
+
+    /// The next hop, if there is one.
+    pub(super) fn redirect(&self) -> Result<Option<Url>> {
+        match self.location().filter(|_| origin::is_redirect(&self.method, self.status())) {
+            Some(next) if !origin::may_follow(&next) => Err(self.refused_redirect(&next)),
+            next => Ok(next),
+        }
+    }
+
+    /// The next piece of the body.
+    pub(super) async fn chunk(&mut self) -> Result<Option<Bytes>> {
+        match tokio::time::timeout(self.stall, self.inner.chunk()).await {
+            Ok(chunk) => chunk.map_err(|error| self.error(&network_error::describe(&error), 500)),
+            Err(_) => Err(self.error(&stalled(self.stall), 500)),
+        }
+    }
+
+    /// The whole body, up to a limit.
+    pub(super) async fn bytes(mut self, most: usize) -> Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        while let Some(chunk) = self.chunk().await? {
+            bytes.extend_from_slice(&chunk);
+            if bytes.len() > most {
+                return Err(self.error(&format!("the response is larger than {most} bytes"), 400));
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// What a registry's rejection says: `manifest unknown: manifest unknown`.
+    pub(super) async fn into_error(self) -> ImageError {
+        let status = self.status();
+        let lacks_scope = matches!(self.challenge(), Some(Challenge::Bearer { error, .. }) if error == "insufficient_scope");
+        let body = self.bytes(LARGEST_REJECTION).await.unwrap_or_default();
+        let message = if lacks_scope { rejection::denial(&body) } else { rejection::describe(status, &body) };
+        registry_error(message, if status.is_client_error() { status.as_u16() } else { 500 })
+    }
+
+    pub(super) fn error(&self, reason: &str, status: u16) -> ImageError {
+        request_error(&self.method, self.url(), reason, status)
+    }
+
+    fn refused_redirect(&self, to: &Url) -> ImageError {
+        self.error(&format!("refused redirect to {}", without_secrets(to)), 400)
+    }
+}
+
+pub(super) fn build(request: RequestBuilder) -> Result<Request> {
+    request
+        .build()
+        .map_err(|error| registry_error(format!("invalid request: {}", network_error::describe(&error)), 400))
+}
+
+pub(super) fn parse_url(text: &str) -> Result<Url> {
+    Url::parse(text).map_err(|error| registry_error(format!("invalid URL {text:?}: {error}"), 400))
+}
+
+pub(super) fn too_many_redirects(method: &Method, url: &Url) -> ImageError {
+    request_error(method, url, &format!("stopped after {MOST_REDIRECTS} redirects"), 400)
+}
+
+fn stalled(limit: Duration) -> String {
+    format!("timed out after {limit:?} without progress")
+}
+
+/// As Go writes it: `Get "URL": reason`.
+fn request_error(method: &Method, url: &Url, reason: &str, status: u16) -> ImageError {
+    let (first, rest) = method.as_str().split_at(1);
+    registry_error(format!("{first}{} \"{}\": {reason}", rest.to_lowercase(), without_secrets(url)), status)
+}
+
+/// The query of a storage's URL holds its signature.
+fn without_secrets(url: &Url) -> String {
+    format!("{}{}", url.origin().ascii_serialization(), url.path())
+}
+
+/// `application/x-www-form-urlencoded` behind a URL.
+pub(super) fn with_query(url: &str, pairs: &[(&str, &str)]) -> String {
+    let encode = |text: &str| {
+        let byte = |byte: u8| match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => (byte as char).to_string(),
+            other => format!("%{other:02X}"),
+        };
+        text.bytes().map(byte).collect::<String>()
+    };
+    let query: Vec<String> = pairs.iter().map(|(name, value)| format!("{name}={}", encode(value))).collect();
+    format!("{url}{}{}", if url.contains('?') { '&' } else { '?' }, query.join("&"))
+}

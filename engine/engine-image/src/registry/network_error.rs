@@ -1,0 +1,99 @@
+//! Why a connection failed, in the words that Docker's users search for.
+
+use crate::error::ImageError;
+
+const UNKNOWN_AUTHORITY: &str = "x509: certificate signed by unknown authority";
+const SUPPORTED: &str = "the engine needs TLS 1.2 or 1.3 with AES-GCM or ChaCha20, and keys of RSA (2048 bits or more), \
+    P-256, P-384 or Ed25519; CBC ciphers and P-521 keys are not supported";
+
+/// Whether the server speaks TLS, and the handshake failed.
+pub(super) fn is_of_tls(error: &ImageError) -> bool {
+    error.to_string().contains(": tls: ")
+}
+
+/// The innermost reasons of a failed request, without the URL again.
+pub(super) fn describe(error: &reqwest::Error) -> String {
+    let mut source = std::error::Error::source(error);
+    let mut reason = if error.is_timeout() { "timed out".to_owned() } else { error.to_string() };
+    while let Some(inner) = source {
+        reason = inner.to_string();
+        source = inner.source();
+    }
+    let refused = reason.starts_with("Connection refused");
+    match (plain(&reason), error.url()) {
+        (text, Some(url)) if refused => {
+            let host = url.host_str().unwrap_or_default();
+            format!("dial tcp {host}:{}: connect: {text}", url.port_or_known_default().unwrap_or_default())
+        }
+        (text, _) if text.starts_with("lookup ") => format!("dial tcp: {text}"),
+        (text, _) => known(text),
+    }
+}
+
+/// What is wrong with a server's TLS.
+fn known(reason: String) -> String {
+    let words = [
+        (
+            "received corrupt message of type InvalidContentType",
+            "http: server gave HTTP response to HTTPS client",
+        ),
+        (
+            "invalid peer certificate: certificate expired",
+            "x509: certificate has expired or is not yet valid",
+        ),
+        ("invalid peer certificate: UnknownIssuer", UNKNOWN_AUTHORITY),
+    ];
+    if let Some((_, known)) = words.iter().find(|(ours, _)| reason.starts_with(ours)) {
+        return (*known).to_owned();
+    }
+    match reason.split_once(": ") {
+        Some(("received fatal alert", "HandshakeFailure" | "InsufficientSecurity" | "ProtocolVersion")) => {
+            format!(
+                "remote error: tls: handshake failure: the server may want a client certificate; otherwise, {SUPPORTED}"
+            )
+        }
+        Some(("received fatal alert", alert)) => format!("remote error: tls: {alert}"),
+        Some(("peer is incompatible", _)) => format!("tls: {reason}: {SUPPORTED}"),
+        Some(("invalid peer certificate", why)) if why.starts_with("UnsupportedSignatureAlgorithm") => {
+            format!("tls: a certificate has an unsupported signature: {SUPPORTED}")
+        }
+        Some(("invalid peer certificate", why)) if why.contains("CaUsedAsEndEntity") => {
+            UNKNOWN_AUTHORITY.to_owned()
+        }
+        Some(("invalid peer certificate", _)) => format!("tls: {reason}"),
+        _ => reason,
+    }
+}
+
+/// The kernel's sentence without Rust's number behind it, in small letters as Go has it.
+fn plain(reason: &str) -> String {
+    let Some((text, number)) = reason.rsplit_once(" (os error ") else { return reason.to_owned() };
+    if !number.trim_end_matches(')').bytes().all(|digit| digit.is_ascii_digit()) {
+        return reason.to_owned();
+    }
+    match text.rsplit_once(": ") {
+        Some((before, last)) => format!("{before}: {}", last.to_lowercase()),
+        None => text.to_lowercase(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+    use crate::registry::{RegistryConfig, transport};
+
+    #[tokio::test]
+    async fn a_server_without_tls_is_reported_in_the_usual_words() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let url = format!("https://{}/v2/", listener.local_addr().expect("bound"));
+        tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.expect("a client");
+            stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("written");
+        });
+        let client = transport::client("127.0.0.1", &RegistryConfig::default(), true).expect("a client");
+        let error = client.get(url).send().await.expect_err("no TLS");
+        assert_eq!(describe(&error), "http: server gave HTTP response to HTTPS client");
+    }
+}

@@ -1,0 +1,181 @@
+//! The table of running transfers, which all pulls, builds, pods and pushes of an engine share.
+//!
+//! A download is a future that each pull of its layer polls. So it outlives the pull that began it, ends with the last
+//! one, and needs no task. Uploads of one layer to one registry take turns, and the later ones find it there.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared, WeakShared};
+use tokio::sync::{OwnedMutexGuard, Semaphore, SemaphorePermit};
+
+use super::retry::is_transient;
+use super::{RegistryConfig, registry_error};
+use crate::digest::{DiffId, Digest};
+use crate::error::{ImageError, Result};
+use crate::event::{Event, Sink};
+use crate::store::LayerHold;
+
+/// How often a transfer repeats that it waits. Swarm's agent gives up a pull that is silent for five minutes.
+const WAITING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Begins a download that reports to this sink.
+type Start<'a> = dyn Fn(Arc<dyn Sink>) -> BoxFuture<'static, Result<LayerHold>> + Sync + 'a;
+type Work = BoxFuture<'static, Result<Arc<LayerHold>, Arc<ImageError>>>;
+type Turn = tokio::sync::Mutex<()>;
+
+pub(super) struct Transfers {
+    downloads: Mutex<HashMap<DownloadKey, Running>>,
+    download_slots: Semaphore,
+    /// By registry and layer.
+    uploads: Mutex<HashMap<(String, DiffId), Weak<Turn>>>,
+    upload_slots: Semaphore,
+}
+
+/// What makes two downloads the same.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct DownloadKey {
+    pub store: PathBuf,
+    pub blob: Digest,
+    pub layer: DiffId,
+}
+
+struct Running {
+    work: WeakShared<Work>,
+    endpoint: String,
+    watchers: Arc<Watchers>,
+}
+
+/// Who began the download that a pull waits for.
+enum Starter {
+    ThisPull,
+    SameEndpoint,
+    OtherEndpoint,
+}
+
+/// A pull's sink, for as long as the pull waits.
+struct Watcher(Arc<dyn Sink>);
+
+struct Watchers(Mutex<Vec<Weak<Watcher>>>);
+
+impl Sink for Watchers {
+    fn event(&self, event: Event) {
+        let present: Vec<_> = lock(&self.0).iter().filter_map(Weak::upgrade).collect();
+        for watcher in present {
+            watcher.0.event(event.clone());
+        }
+    }
+}
+
+impl Transfers {
+    pub(super) fn new(config: &RegistryConfig) -> Self {
+        let slots = |count: usize| Semaphore::new(count.clamp(1, Semaphore::MAX_PERMITS));
+        Self {
+            downloads: Mutex::default(),
+            download_slots: slots(config.downloads),
+            uploads: Mutex::default(),
+            upload_slots: slots(config.uploads),
+        }
+    }
+
+    /// Waits for the running download of a layer, or for one from `start`. A pull does not fail for the credentials,
+    /// repository or registry of another: it then tries its own.
+    pub(super) async fn download(
+        &self,
+        key: &DownloadKey,
+        endpoint: &str,
+        sink: &Arc<dyn Sink>,
+        start: &Start<'_>,
+    ) -> Result<Arc<LayerHold>> {
+        let watcher = Arc::new(Watcher(sink.clone()));
+        loop {
+            let (work, starter) = self.join_or_start(key, endpoint, Arc::downgrade(&watcher), start);
+            let error = match work.await {
+                Ok(hold) => return Ok(hold),
+                Err(error) => error,
+            };
+            let is_final = match starter {
+                Starter::ThisPull => true,
+                Starter::SameEndpoint => is_transient(&error),
+                Starter::OtherEndpoint => false,
+            };
+            if is_final {
+                let copy = |shared: Arc<ImageError>| registry_error(shared.report(), shared.status());
+                return Err(Arc::try_unwrap(error).unwrap_or_else(copy));
+            }
+        }
+    }
+
+    fn join_or_start(
+        &self,
+        key: &DownloadKey,
+        endpoint: &str,
+        watcher: Weak<Watcher>,
+        start: &Start<'_>,
+    ) -> (Shared<Work>, Starter) {
+        let mut downloads = lock(&self.downloads);
+        downloads.retain(|_, running| running.work.upgrade().is_some_and(|work| work.peek().is_none()));
+        if let Some(running) = downloads.get(key)
+            && let Some(work) = running.work.upgrade()
+        {
+            lock(&running.watchers.0).push(watcher);
+            let starter =
+                if running.endpoint == endpoint { Starter::SameEndpoint } else { Starter::OtherEndpoint };
+            return (work, starter);
+        }
+        let watchers = Arc::new(Watchers(Mutex::new(vec![watcher])));
+        let work = start(watchers.clone()).map(|done| done.map(Arc::new).map_err(Arc::new)).boxed().shared();
+        let weak = work.downgrade().expect("it has not been polled");
+        downloads.insert(key.clone(), Running { work: weak, endpoint: endpoint.to_owned(), watchers });
+        (work, Starter::ThisPull)
+    }
+
+    /// One of `--max-concurrent-downloads`.
+    pub(super) async fn download_slot(&self, blob: &Digest, sink: &dyn Sink) -> SemaphorePermit<'_> {
+        wait(self.download_slots.acquire(), blob, sink).await.expect("it is never closed")
+    }
+
+    /// One of `--max-concurrent-uploads`, once no other push sends this layer to this registry.
+    pub(super) async fn upload_slot(
+        &self,
+        domain: &str,
+        layer: &DiffId,
+        sink: &dyn Sink,
+    ) -> (OwnedMutexGuard<()>, SemaphorePermit<'_>) {
+        let both = async {
+            let turn = self.turn(domain, layer).lock_owned().await;
+            (turn, self.upload_slots.acquire().await.expect("it is never closed"))
+        };
+        wait(both, layer, sink).await
+    }
+
+    fn turn(&self, domain: &str, layer: &DiffId) -> Arc<Turn> {
+        let mut uploads = lock(&self.uploads);
+        uploads.retain(|_, turn| turn.strong_count() > 0);
+        let entry = uploads.entry((domain.to_owned(), *layer)).or_default();
+        let turn = entry.upgrade().unwrap_or_default();
+        *entry = Arc::downgrade(&turn);
+        turn
+    }
+}
+
+/// Shows "Waiting" unless `slot` is free at once.
+async fn wait<T>(slot: impl Future<Output = T>, layer: &Digest, sink: &dyn Sink) -> T {
+    let mut slot = pin!(slot);
+    let mut silence = Duration::ZERO;
+    loop {
+        if let Ok(slot) = tokio::time::timeout(silence, &mut slot).await {
+            return slot;
+        }
+        sink.event(Event::layer(layer.short(), "Waiting"));
+        silence = WAITING_INTERVAL;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
