@@ -13,7 +13,7 @@ pub(crate) const CANCEL_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeouts and intervals.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// One request.
+    /// One request, from the last progress of its upload.
     pub request: Duration,
     /// All attempts of one call.
     pub call: Duration,
@@ -44,7 +44,7 @@ impl Timing {
         self.call / 3
     }
 
-    /// How long the upload or import of a disk image may take.
+    /// How long the import of a disk image may take, and its upload may stall.
     #[must_use]
     pub fn import(&self) -> Duration {
         self.boot * 6

@@ -1,12 +1,16 @@
-//! One blocking, cancellable HTTP request with a deadline. Retries are in [`crate::Call`].
+//! One blocking, cancellable HTTP request with a timeout, which starts again while its body is being sent.
+//! Retries are in [`crate::Call`].
 
+use std::io::Cursor;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use machine_core::driver::DriverError;
 use net_tls::ServerCheck;
 use serde::de::DeserializeOwned;
+use stall_timeout::StallTimeout;
 use tokio::runtime::{Builder, Runtime};
+use tokio_util::io::ReaderStream;
 use url::{Host, Url};
 
 use crate::call::CANCEL_INTERVAL;
@@ -15,6 +19,7 @@ use crate::tls;
 use crate::{ApiError, ApiResult, Call, Fingerprint};
 
 const MAX_RESPONSE: usize = 64 << 20;
+const UPLOAD_PIECE: usize = 64 << 10;
 
 /// A client of one API.
 pub struct Http {
@@ -95,15 +100,23 @@ impl Http {
                 tokio::time::sleep(CANCEL_INTERVAL).await;
             }
         };
+        let timeout = StallTimeout::new(call.timing.request);
+        let timed_out = |_| {
+            let Self { provider, endpoint, .. } = self;
+            let operation = request.operation;
+            ApiError::Lost(format!(
+                "{provider}: {operation}: no response from {endpoint}: operation timed out"
+            ))
+        };
         self.runtime.block_on(async {
             tokio::select! {
-                response = self.exchange(request, call.timing.request) => response,
+                response = timeout.run(self.exchange(request, &timeout)) => response.map_err(timed_out)?,
                 () = cancelled => Err(DriverError::cancelled().into()),
             }
         })
     }
 
-    async fn exchange(&self, request: &Request<'_>, timeout: Duration) -> ApiResult<Response> {
+    async fn exchange(&self, request: &Request<'_>, timeout: &StallTimeout) -> ApiResult<Response> {
         let context = format!("{}: {}", self.provider, request.operation);
         let method = request.method.parse().expect("methods are constants");
         let mut builder = self.client.request(method, format!("{}{}", self.endpoint, request.path));
@@ -111,10 +124,12 @@ impl Http {
             builder = builder.header(*name, value);
         }
         if ["POST", "PUT"].contains(&request.method) {
-            builder = builder.header("content-length", request.body.len()).body(request.body.to_vec());
+            let source = timeout.watch(Cursor::new(request.body.to_vec()));
+            let body = reqwest::Body::wrap_stream(ReaderStream::with_capacity(source, UPLOAD_PIECE));
+            builder = builder.header("content-length", request.body.len()).body(body);
         }
         let failed = |error| self.transport_error(&context, &error);
-        let mut response = builder.timeout(timeout).send().await.map_err(failed)?;
+        let mut response = builder.send().await.map_err(failed)?;
         let header = |name: &str| {
             response
                 .headers()

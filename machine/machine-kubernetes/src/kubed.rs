@@ -11,8 +11,8 @@ use kube_core::layout::{self, UNIT};
 use kube_core::{Installation, Status, Version};
 use machine_core::driver::{DriverError, Event, Observer};
 use machine_ssh::{Session, Target};
+use stall_timeout::StallTimeout;
 use tokio::io::AsyncRead;
-use tokio::time::timeout;
 
 use crate::offer::Offer;
 use crate::{Programs, Result, could_not};
@@ -21,7 +21,7 @@ use crate::{Programs, Result, could_not};
 const PATH: &str = "/usr/bin:/bin:/opt/rmachine/bin";
 const STORE: &str = "store Kubernetes' programs";
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
-/// For one file, over a slow uplink.
+/// From the last progress of an upload until the machine has stored the file.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Prints the architecture, the memory, and a word for each thing that the machine has.
 const INSPECT: &str = "uname -m; grep MemTotal /proc/meminfo; command -v kubed >/dev/null && echo kubed; \
@@ -162,7 +162,8 @@ impl Kubed<'_> {
         limit: Duration,
     ) -> Result<String> {
         let command = format!("export PATH=$PATH:{PATH}; {command}");
-        let ended = timeout(limit, self.session.output_from(&command, input)).await;
+        let timeout = StallTimeout::new(limit);
+        let ended = timeout.run(self.session.output_from(&command, &mut timeout.watch(input))).await;
         let ended = ended
             .map_err(|_| self.failed(action).source(format!("no answer within {} s", limit.as_secs())))?;
         let (exit, output, errors) = ended.map_err(|error| self.failed(action).source(error))?;

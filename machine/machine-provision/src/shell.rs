@@ -8,11 +8,13 @@ use machine_core::driver::{DriverError, MachineDir};
 use machine_core::files;
 use machine_ssh::{HostKey, Session, SshError, Target};
 use machine_store::{write_atomic, write_unsynced};
+use stall_timeout::StallTimeout;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::login::login_key;
 
 const CONNECT: Duration = Duration::from_secs(20);
+/// From the last input that a command took.
 const COMMAND: Duration = Duration::from_secs(600);
 
 /// A logged-in session.
@@ -85,9 +87,11 @@ impl Shell {
     }
 
     fn run_with(&self, command: &str, input: &[u8]) -> Result<String, DriverError> {
-        let work = self.session.output_with_input(command, input);
+        let timeout = StallTimeout::new(COMMAND);
+        let mut input = timeout.watch(input);
+        let work = self.session.output_from(command, &mut input);
         let late = || DriverError::failed(format!("`{command}` took more than {} s", COMMAND.as_secs()));
-        let outcome = self.runtime.block_on(async { tokio::time::timeout(COMMAND, work).await });
+        let outcome = self.runtime.block_on(timeout.run(work));
         let (exit, output, errors) = outcome
             .map_err(|_| late())?
             .map_err(|error| DriverError::failed("the ssh session broke").source(error))?;

@@ -15,6 +15,8 @@ use tokio::time::timeout;
 use crate::{Session, SshError};
 
 const OPEN_LIMIT: Duration = Duration::from_secs(20);
+/// A request waits behind up to 4 MiB of others, so the default of ten seconds would need 3 Mbit/s.
+const REQUEST_LIMIT: Duration = Duration::from_secs(300);
 /// Deeper directories than this are taken for a loop.
 const DEPTH: usize = 64;
 /// The bits of a mode that hold the type of a file, and their values.
@@ -85,7 +87,9 @@ impl Session {
         };
         started.map_err(SshError::from)?;
         let session = timeout(OPEN_LIMIT, SftpSession::new(channel.into_stream()));
-        Ok(Files(session.await.map_err(|_| CopyError::Late)?.map_err(CopyError::Start)?))
+        let session = session.await.map_err(|_| CopyError::Late)?.map_err(CopyError::Start)?;
+        session.set_timeout(REQUEST_LIMIT.as_secs());
+        Ok(Files(session))
     }
 }
 

@@ -9,13 +9,14 @@ use kv_client::{Client, Config};
 use machine_core::ports::KV_PORT;
 use machine_types::MachineName;
 use tokio::io::AsyncWriteExt;
+use tokio::time::timeout;
 
 use super::{endpoint, kv};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::machine::Machine;
 
-/// For a whole store, through an emulated network.
+/// For each piece. Before the first, the member copies its whole store.
 const LIMIT: Duration = Duration::from_secs(600);
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// As large as any piece is.
@@ -35,11 +36,13 @@ pub(crate) fn save(
     let part = PathBuf::from(format!("{}.part", file.display()));
     let write =
         |error: std::io::Error| Failure::because(format!("could not write {}", part.display()), &error);
+    let stalled = |_| Failure::new(format!("the kv of `{name}` sent no data for {} s", LIMIT.as_secs()));
     let copy = async {
         let client = client(context, cluster, machine)?;
         // Not by a call of the client's own: those want a member that has a leader.
         let mut member = MaintenanceClient::new(client.channel()).max_decoding_message_size(PIECE);
-        let answer = member.snapshot(SnapshotRequest {}).await.map_err(|status| failed(&status))?;
+        let answer = timeout(LIMIT, member.snapshot(SnapshotRequest {})).await.map_err(stalled)?;
+        let answer = answer.map_err(|status| failed(&status))?;
         let (mut pieces, mut left) = (answer.into_inner(), None);
         let mut out = tokio::fs::OpenOptions::new()
             .write(true)
@@ -49,7 +52,9 @@ pub(crate) fn save(
             .open(&part)
             .await
             .map_err(write)?;
-        while let Some(piece) = pieces.message().await.map_err(|status| failed(&status))? {
+        while let Some(piece) =
+            timeout(LIMIT, pieces.message()).await.map_err(stalled)?.map_err(|status| failed(&status))?
+        {
             out.write_all(&piece.blob).await.map_err(write)?;
             left = Some(piece.remaining_bytes);
         }
@@ -59,12 +64,8 @@ pub(crate) fn save(
         out.sync_all().await.map_err(write)
     };
     let runtime = crate::commands::ssh::runtime()?;
-    let copied = runtime.block_on(async {
-        tokio::time::timeout(LIMIT, copy).await.map_err(|_| {
-            Failure::new(format!("the kv of `{name}` did not give its data within {} s", LIMIT.as_secs()))
-        })?
-    });
-    copied
+    runtime
+        .block_on(copy)
         .and_then(|()| std::fs::rename(&part, file).map_err(write))
         .inspect_err(|_| drop(std::fs::remove_file(&part)))
 }

@@ -42,7 +42,9 @@ fn address(text: &str) -> Result<String, &'static str> {
     let mut url = Url::parse(&text)
         .map_err(|_| "it is not a valid URL; special characters in a password must be percent-encoded")?;
     if !matches!(url.scheme(), "http" | "https") {
-        return Err("the engine supports only http:// and https:// proxies");
+        return Err(
+            "it is not an http:// or https:// proxy; give the engine a SOCKS proxy with --engine-env",
+        );
     }
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let is_loopback = match host.parse::<IpAddr>() {

@@ -15,7 +15,7 @@ use crate::machine::Machine;
 const UPLOAD: &str = "/var/lib/hostos/update/upload";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// For the upload, and for each later step. It covers three tries that end by the watchdog.
+/// For each step after the upload. It covers three tries that end by the watchdog.
 const STEP_TIMEOUT: Duration = Duration::from_secs(40 * 60);
 
 pub(super) fn status(machine: &Machine) -> Result<Status, Failure> {
@@ -61,8 +61,8 @@ fn upload(job: &Job<'_>) -> Result<(), Failure> {
         }
         Ok(())
     };
-    let result = runtime()?.block_on(async { tokio::time::timeout(STEP_TIMEOUT, copy).await });
-    result.unwrap_or_else(|_| Err(Failure::new("copying the image took too long"))).inspect_err(|_| {
+    // Each request of the copy has its own timeout.
+    runtime()?.block_on(copy).inspect_err(|_| {
         // The disk may be full; if the connection is lost instead, the next upload removes it.
         let _ = run_as_root(&job.machine, &format!("rm -rf {UPLOAD}"));
     })
