@@ -41,6 +41,7 @@ const LONG: &[&str] = &[
     "laptop::",
     "metal::",
     "pxe::",
+    "real_images::dockerd",
     "released::the_store_of_099d3b7",
     "server_network::a_bond",
     "swarm::encryption::",

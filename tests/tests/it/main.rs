@@ -29,6 +29,7 @@ mod power_cut;
 mod programs;
 mod published_ports;
 mod pxe;
+mod real_images;
 mod released;
 mod resume;
 mod server_network;
