@@ -81,7 +81,8 @@ fn capabilities(security: &LinuxContainerSecurityContext) -> Result<Vec<String>>
     let has = |list: &[String], name: &str| list.iter().any(|text| is(text, name));
     let (added, dropped) = (wanted.add_capabilities.as_slice(), wanted.drop_capabilities.as_slice());
     let is_known = |text: &String| is(text, "ALL") || caps::NAMES.iter().any(|name| is(text, name));
-    if let Some(unknown) = added.iter().chain(dropped).find(|text| !is_known(text)) {
+    // No container has a capability that does not exist, so dropping one is not an error.
+    if let Some(unknown) = added.iter().find(|text| !is_known(text)) {
         return Err(invalid(format!("{unknown:?} is not a capability")));
     }
     let is_base = |name: &str| !has(dropped, "ALL") && (has(added, "ALL") || caps::DEFAULT.contains(&name));

@@ -88,6 +88,7 @@ fn all_is_applied_before_single_capabilities() {
     assert_eq!(granted("ALL", "ALL").unwrap().len(), 0);
     assert_eq!(granted("ALL", "CHOWN").unwrap().len(), 40);
     assert_eq!(granted("NET_RAW", "NET_RAW").unwrap().len(), 13);
+    assert_eq!(granted("CHOWN", "FLY").unwrap().len(), 14);
     assert!(granted("FLY", "").unwrap_err().message.contains("\"FLY\" is not a capability"));
 }
 
