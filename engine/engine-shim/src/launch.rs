@@ -18,6 +18,9 @@ const PACKET: usize = 64 * 1024;
 #[derive(Default)]
 pub(crate) struct Ends {
     pub master: Option<OwnedFd>,
+    /// Held while the process runs. Otherwise the master would report its end whenever no process has the terminal
+    /// open, and systemd opens `/dev/console` only to write a line.
+    pub slave: Option<OwnedFd>,
     pub stdin: Option<OwnedFd>,
     pub stdout: Option<OwnedFd>,
     pub stderr: Option<OwnedFd>,
@@ -41,7 +44,8 @@ pub(crate) fn make_pipes(stdin: bool) -> Result<(Ends, Stdio), Failure> {
     for fd in [Some(&out_read), Some(&err_read), in_write.as_ref()].into_iter().flatten() {
         sys::set_nonblocking(fd.as_fd()).during(during)?;
     }
-    let ends = Ends { master: None, stdin: in_write, stdout: Some(out_read), stderr: Some(err_read) };
+    let ends =
+        Ends { master: None, slave: None, stdin: in_write, stdout: Some(out_read), stderr: Some(err_read) };
     Ok((ends, Stdio { stdin: in_read, stdout: Some(out_write), stderr: Some(err_write) }))
 }
 
@@ -92,6 +96,8 @@ impl Prepared {
                 self.warnings = serde_json::from_slice(&packet[1..length]).unwrap_or_default();
                 if let Some(master) = fd {
                     sys::set_nonblocking(master.as_fd()).during(|| "terminal".into())?;
+                    self.ends.slave =
+                        Some(sys::open_terminal_peer(master.as_fd()).during(|| "terminal".into())?);
                     self.ends.master = Some(master);
                 }
                 Ok(())

@@ -171,6 +171,7 @@ impl Session {
     /// The process was reaped with this wait status.
     pub(crate) fn reaped(&mut self, status: i32) {
         self.ended.get_or_insert((status, Instant::now()));
+        self.ends.slave = None;
     }
 
     pub(crate) fn is_running(&self) -> bool {

@@ -330,3 +330,11 @@ async fn a_container_and_its_exec_sessions_share_a_keyring_of_their_own() {
     assert_eq!(of_container.len(), 1);
     assert_eq!(of_exec, of_container);
 }
+
+#[tokio::test]
+async fn a_terminal_can_be_closed_and_opened_again() {
+    let Some(rig) = rig() else { return };
+    let mut spec = rig.shell("exec </dev/null >/dev/null 2>&1; sleep 0.2; echo again >/dev/console");
+    spec.process.tty = true;
+    assert_eq!(rig.run(spec).await.unwrap().out(), "again\r\n");
+}
