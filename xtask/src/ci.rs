@@ -40,6 +40,7 @@ const LONG: &[&str] = &[
     "kubernetes::three_machines",
     "laptop::",
     "metal::",
+    "nesting::",
     "pxe::",
     "real_images::dockerd",
     "released::the_store_of_099d3b7",

@@ -23,6 +23,7 @@ mod laptop;
 mod life;
 mod manual;
 mod metal;
+mod nesting;
 mod network_boot;
 mod options;
 mod power_cut;
