@@ -41,8 +41,8 @@ impl Parser<'_> {
     pub(super) fn continue_aliases(&mut self) {
         self.skip_blanks();
         let reader = &*self.reader;
-        let is_adjacent =
-            |end: usize| reader.text.get(end..reader.at).is_some_and(|gap| gap.trim_ascii().is_empty());
+        let is_blank = |gap: &[u8]| gap.iter().all(|byte| b" \t\\\n".contains(byte));
+        let is_adjacent = |end: usize| reader.text.get(end..reader.at).is_some_and(is_blank);
         if reader.aliases.iter().any(|alias| alias.ends_in_blank && is_adjacent(alias.end)) {
             self.replace_aliases();
         }
