@@ -68,7 +68,6 @@ networks:
   front:
   back:
     internal: true
-    ipam: {config: [{subnet: 10.77.0.0/24}]}
 
 volumes:
   orders:
