@@ -68,11 +68,10 @@ impl Invocation {
         self.with_prefix("local-sessionid:").map(|(name, id)| (name.to_owned(), id.to_owned())).collect()
     }
 
-    /// The directories of named contexts, each with a key for its place on the client. Older clients send none; their
-    /// files are not reused by other sessions.
-    pub(crate) fn directory_keys(&self, session: &str) -> BTreeMap<String, String> {
+    /// The directories of named contexts, each with a key for its place on the client. From older clients it is empty.
+    pub(crate) fn directory_keys(&self) -> BTreeMap<String, String> {
         let keyed = |(name, address): (&str, &str)| {
-            let key = self.get(&format!("sharedkey:localdir:{name}")).unwrap_or(session);
+            let key = self.get(&format!("sharedkey:localdir:{name}")).unwrap_or_default();
             Some((address.strip_prefix("local:")?.to_owned(), key.to_owned()))
         };
         self.with_prefix("context:").filter_map(keyed).collect()

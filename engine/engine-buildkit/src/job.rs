@@ -126,7 +126,7 @@ impl Job {
         }
         let mut client = SessionClient::connect(&buildkit.state, &self.session).await?;
         client.shared_sessions = invocation.shared_sessions();
-        client.directory_keys = invocation.directory_keys(&self.session);
+        client.directory_keys = invocation.directory_keys();
         if let (true, Some(directory)) = (self.may_have_policy, &request.dockerfile_directory) {
             let policy = [format!("{}.rego", request.options.dockerfile)];
             if client.read_files(directory, &policy).await?.iter().any(Option::is_some) {

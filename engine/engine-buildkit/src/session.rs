@@ -36,7 +36,7 @@ impl SessionHead {
 }
 
 pub(crate) struct Session {
-    /// The same for all builds of one directory by one client.
+    /// The same for all builds of one directory by one client. May be empty.
     shared_key: String,
     pub(crate) channel: Channel,
 }
@@ -44,8 +44,7 @@ pub(crate) struct Session {
 /// Offers the session to builds until its connection ends.
 pub(crate) async fn serve(state: &State, head: SessionHead, transport: impl Transport) -> Result<(), Status> {
     let (channel, connection) = grpc::connect(transport).await?;
-    // Without a key, nothing says that two sessions have the same files.
-    let shared_key = if head.shared_key.is_empty() { head.id.clone() } else { head.shared_key };
+    let shared_key = head.shared_key;
     let _registration = state.sessions.register(&head.id, Arc::new(Session { shared_key, channel }))?;
     connection.await;
     Ok(())
@@ -137,8 +136,12 @@ impl Client for SessionClient {
     ) -> BoxFuture<'a, Result<Directory, String>> {
         in_words(async move {
             let session = self.session_of(directory).await?;
-            let own_key = self.directory_keys.get(directory).map_or("", String::as_str);
-            let key = (format!("{}/{own_key}", session.shared_key), directory.to_owned());
+            let place = match self.directory_keys.get(directory) {
+                None => session.shared_key.clone(),
+                Some(own) if own.is_empty() => String::new(),
+                Some(own) => format!("{}/{own}", session.shared_key),
+            };
+            let key = (place, directory.to_owned());
             self.state.contexts.fetch(&session.channel, key, filter, transferred).await
         })
     }

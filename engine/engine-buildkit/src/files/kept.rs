@@ -34,7 +34,8 @@ pub(crate) struct Contexts {
     turns: Mutex<HashMap<Key, Weak<tokio::sync::Mutex<()>>>>,
 }
 
-/// The shared keys of the session and the directory, and the name of the directory.
+/// The shared keys of the session and the directory, and the name of the directory. Without a shared key,
+/// nothing says that another build has the same files, so the tree goes with its build.
 type Key = (String, String);
 
 struct Kept {
@@ -48,6 +49,14 @@ struct Kept {
 }
 
 impl Kept {
+    fn is_reusable(&self) -> bool {
+        !self.key.0.is_empty()
+    }
+
+    fn serves(&self, key: &Key) -> bool {
+        self.is_reusable() && self.key == *key
+    }
+
     fn in_use(&self) -> bool {
         Arc::strong_count(&self.tree) > 1
     }
@@ -113,7 +122,7 @@ impl Contexts {
 
     fn share(&self, key: &Key, entries: &[Stat]) -> Option<Arc<Tree>> {
         let mut all = self.kept();
-        let kept = all.iter_mut().find(|kept| kept.key == *key && kept.tree.entries == entries)?;
+        let kept = all.iter_mut().find(|kept| kept.serves(key) && kept.tree.entries == entries)?;
         kept.last_used = SystemTime::now();
         kept.uses += 1;
         Some(kept.tree.clone())
@@ -169,7 +178,7 @@ impl Contexts {
     /// of another Dockerfile in the same directory, whose next build wants it back.
     fn take_closest(&self, key: &Key, filter: &Filter, entries: &[Stat]) -> Option<Kept> {
         let mut all = self.kept();
-        let unused = || all.iter().enumerate().rev().filter(|(_, kept)| kept.key == *key && !kept.in_use());
+        let unused = || all.iter().enumerate().rev().filter(|(_, kept)| kept.serves(key) && !kept.in_use());
         let mostly_stays = |tree: &Tree| {
             let removed = listing::changes(&tree.entries, entries).remove;
             listing::content_size(removed.iter().map(|&at| &tree.entries[at])) < tree.size / 2
@@ -205,9 +214,9 @@ impl Contexts {
         all.sort_by_key(|kept| std::cmp::Reverse(kept.last_used));
         let excess = all.extract_if(.., |kept| {
             let with = (trees + 1, entries + kept.tree.entries.len(), bytes + kept.tree.size);
-            let is_recent = kept.last_used.elapsed().unwrap_or_default() < MAX_AGE;
+            let is_useful = kept.is_reusable() && kept.last_used.elapsed().unwrap_or_default() < MAX_AGE;
             let stays = kept.in_use()
-                || is_recent && with.0 <= MAX_TREES && with.1 <= MAX_ENTRIES && with.2 <= max_bytes;
+                || is_useful && with.0 <= MAX_TREES && with.1 <= MAX_ENTRIES && with.2 <= max_bytes;
             if stays {
                 (trees, entries, bytes) = with;
             }
