@@ -49,9 +49,7 @@ impl Registry {
             ));
         }
         let name = name_of(url.path(), response.header(header::CONTENT_DISPOSITION));
-        let modified = response
-            .header(header::LAST_MODIFIED)
-            .and_then(|date| OffsetDateTime::parse(date, &Rfc2822).ok());
+        let modified = response.header(header::LAST_MODIFIED).and_then(parse_date);
         Ok(Download {
             total: response.content_length().unwrap_or(0),
             name,
@@ -89,6 +87,12 @@ fn name_of(path: &str, disposition: Option<&str>) -> String {
     file.map(|(_, value)| last(value.trim().trim_matches('"'))).unwrap_or_default()
 }
 
+/// HTTP has three formats of dates, and some servers send that of mail.
+fn parse_date(text: &str) -> Option<OffsetDateTime> {
+    let of_http = httpdate::parse_http_date(text).map(OffsetDateTime::from);
+    of_http.or_else(|_| OffsetDateTime::parse(text, &Rfc2822)).ok()
+}
+
 fn unescape(text: &str) -> String {
     let mut out = Vec::with_capacity(text.len());
     let mut bytes = text.as_bytes().iter();
@@ -109,6 +113,15 @@ fn unescape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dates_in_all_formats() {
+        for text in
+            ["Fri, 02 Jan 1970 00:00:00 GMT", "Friday, 02-Jan-70 00:00:00 GMT", "2 Jan 1970 01:00:00 +0100"]
+        {
+            assert_eq!(parse_date(text).map(OffsetDateTime::unix_timestamp), Some(86_400), "{text}");
+        }
+    }
 
     #[test]
     fn names_of_files() {

@@ -80,19 +80,26 @@ impl Store {
 
     /// Makes the upper directory itself a layer, without copying: a build step. The writable layer is gone then.
     pub fn turn_into_layer(&self, writable: &Arc<Writable>) -> Result<LayerHold> {
-        let hold = self.adopt_directory(&writable.upper)?;
+        let hold = self.adopt(&writable.upper, Precision::Usual)?;
         self.remove_writable(&writable.id);
         Ok(hold)
     }
 
     /// Makes a directory (an overlay upper directory below the store's root) a layer. The directory is gone then.
     pub fn adopt_directory(&self, directory: &Path) -> Result<LayerHold> {
+        self.adopt(directory, Precision::Exact)
+    }
+
+    /// `needed` says how closely an existing layer must match to be used instead.
+    fn adopt(&self, directory: &Path, needed: Precision) -> Result<LayerHold> {
         let writer = self.adopt_layer(directory.to_owned());
         let upper = overlay::open_directory(directory).map_err(ImageError::file("open", directory))?;
         let failed = || ImageError::stream("could not record the step's changes");
         let mut facts = record(upper.as_fd(), Precision::Usual).map_err(failed())?;
         // A layer with the same tar takes this one's place, so the tar must tell them apart if later steps can.
-        if let Some(twin) = self.hold_layer(&facts.diff_id) {
+        if needed == Precision::Exact
+            && let Some(twin) = self.hold_layer(&facts.diff_id)
+        {
             let theirs = overlay::open_directory(&self.layer_dir(twin.layer())).map_err(failed())?;
             if !have_same_details(upper.as_fd(), theirs.as_fd()).unwrap_or(false) {
                 facts = record(upper.as_fd(), Precision::Exact).map_err(failed())?;
