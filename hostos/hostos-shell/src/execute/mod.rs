@@ -126,7 +126,7 @@ impl Shell {
                 }
                 Ok(None) if has_own_status => Ok(1),
                 Ok(None) => self.judge(1, had_trap),
-                Err(error) => Err(error.into()),
+                Err(unwind) => Err(unwind),
             },
         };
         self.descriptors.substitutions.drain(substitutions..).for_each(fd::close);

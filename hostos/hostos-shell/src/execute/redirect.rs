@@ -12,26 +12,29 @@ use shell_core::{Bytes, Error, Host as _, Result, assign, expand};
 
 use super::Turn;
 use crate::descriptors::FIRST_FREE;
-use crate::flow::Outcome;
+use crate::flow::{Outcome, Unwind};
 use crate::shell::Shell;
 use crate::sys::{self, fd, signal};
 
 impl Shell {
     /// Applies redirections, and returns the mark for undoing them. If one fails, that is reported and all are undone.
-    pub(super) fn redirect(&mut self, redirects: &[Redirect], turn: Turn) -> Result<Option<usize>> {
+    pub(super) fn redirect(&mut self, redirects: &[Redirect], turn: Turn) -> Outcome<Option<usize>> {
         let mark = self.descriptors.mark();
-        let Err(error) = redirects.iter().try_for_each(|redirect| self.apply(redirect)) else {
+        let Err(unwind) = redirects.iter().try_for_each(|redirect| self.apply(redirect)) else {
             if turn == Turn::Only {
                 self.descriptors.keep(mark);
             }
             return Ok(Some(mark));
         };
-        let ends_more = error.is_fatal || signal::is_urgent_pending();
-        if !ends_more {
-            self.warn(&error.message);
-        }
+        let outcome = match unwind {
+            Unwind::Error(error) if !error.is_fatal && !signal::is_urgent_pending() => {
+                self.warn(&error.message);
+                Ok(None)
+            }
+            other => Err(other),
+        };
         self.descriptors.restore(mark);
-        if ends_more { Err(error) } else { Ok(None) }
+        outcome
     }
 
     /// Runs a command, and undoes its redirections.
@@ -45,7 +48,7 @@ impl Shell {
         outcome
     }
 
-    fn apply(&mut self, redirect: &Redirect) -> Result<()> {
+    fn apply(&mut self, redirect: &Redirect) -> Outcome<()> {
         let operator = redirect.operator;
         if operator.starts_with("<<") {
             let text = match &redirect.document {
@@ -58,11 +61,11 @@ impl Shell {
         if operator.ends_with('&') {
             let digits = target.strip_suffix(b"-").unwrap_or(&target);
             if target == b"-" {
-                return self.close(redirect);
+                return Ok(self.close(redirect)?);
             } else if text::is_digits(digits) {
                 return self.duplicate(redirect, digits, digits != target);
             } else if operator == "<&" || redirect.descriptor != 1 {
-                return Err(ambiguous(&redirect.target.text));
+                return Err(ambiguous(&redirect.target.text).into());
             }
         }
         self.install(redirect, &target, |shell| shell.open_target(operator, &target))?;
@@ -92,26 +95,44 @@ impl Shell {
         &mut self,
         redirect: &Redirect,
         subject: &[u8],
-        open: impl FnOnce(&Self) -> io::Result<RawFd>,
-    ) -> Result<()> {
+        open: impl Fn(&Self) -> io::Result<RawFd>,
+    ) -> Outcome<()> {
         let failed = |error| sys::error(subject, error);
         let Some(variable) = &redirect.variable else {
             self.save(redirect.descriptor)?;
-            return open(self).and_then(|opened| fd::move_to(opened, redirect.descriptor)).map_err(failed);
+            let opened = self.open_with_traps(subject, open)?;
+            return Ok(fd::move_to(opened, redirect.descriptor).map_err(failed)?);
         };
-        let opened = open(self).map_err(failed)?;
+        let opened = self.open_with_traps(subject, open)?;
         let number = fd::copy_above(opened, FIRST_FREE);
         fd::close(opened);
-        assign::text(self, variable, decimal(number.map_err(failed)?))
+        Ok(assign::text(self, variable, decimal(number.map_err(failed)?))?)
     }
 
-    fn duplicate(&mut self, redirect: &Redirect, digits: &[u8], moves: bool) -> Result<()> {
+    /// Opening a FIFO waits for its other end, which may never come, so traps run meanwhile.
+    fn open_with_traps(
+        &mut self,
+        subject: &[u8],
+        open: impl Fn(&Self) -> io::Result<RawFd>,
+    ) -> Outcome<RawFd> {
+        loop {
+            match open(self) {
+                Ok(opened) => return Ok(opened),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted && !signal::is_urgent_pending() => {
+                    self.handle_signals()?;
+                }
+                Err(error) => return Err(sys::error(subject, error).into()),
+            }
+        }
+    }
+
+    fn duplicate(&mut self, redirect: &Redirect, digits: &[u8], moves: bool) -> Outcome<()> {
         let original = number(digits).unwrap_or(-1);
         if original == redirect.descriptor && redirect.variable.is_none() {
             return Ok(());
         }
         if !self.descriptors.is_open(original) {
-            return Err(Error::about(digits, "Bad file descriptor"));
+            return Err(Error::about(digits, "Bad file descriptor").into());
         }
         self.install(redirect, digits, |_| fd::copy_above(original, 0))?;
         if moves {
@@ -133,6 +154,7 @@ impl Shell {
         Ok(())
     }
 
+    /// Any signal interrupts the wait for a FIFO.
     pub(super) fn open_target(&self, operator: &str, path: &[u8]) -> io::Result<RawFd> {
         if let Some((kind @ (b"/dev/tcp/" | b"/dev/udp/"), address)) = path.split_at_checked(9)
             && let Some((host, port)) = text::split_once(address, b'/')
@@ -153,7 +175,7 @@ impl Shell {
             },
         };
         // A unit's output may be a socket or another user's pipe, which cannot be opened again by its path.
-        fd::open(path, flags)
+        fd::open_once(path, flags)
             .or_else(|error| named_descriptor(path).and_then(|it| fd::copy_above(it, 0).ok()).ok_or(error))
     }
 }

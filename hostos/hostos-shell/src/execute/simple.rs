@@ -35,12 +35,12 @@ impl Shell {
             Ok(Some(mark)) => mark,
             Ok(None) if is_special => return self.fail_special(1),
             Ok(None) => return Ok(1),
-            Err(error) if error.is_fatal && matches!(target, Some(Target::Program)) => {
+            Err(Unwind::Error(error)) if error.is_fatal && matches!(target, Some(Target::Program)) => {
                 // Bash expands a program's redirections in the child, so only that ends.
                 self.warn(&error.message);
                 return Ok(error.status);
             }
-            Err(error) => return Err(error.into()),
+            Err(unwind) => return Err(unwind),
         };
         self.array_arguments = arrays;
         let outcome = self.then_restore(mark, |shell| {

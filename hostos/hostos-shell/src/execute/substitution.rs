@@ -37,7 +37,7 @@ impl Shell {
 
     fn contents(&mut self, file: &Word) -> Result<Bytes> {
         let path = self.redirect_target(file)?;
-        let file = self.open_target("<", &path).map_err(|error| sys::error(&path, error))?;
+        let file = sys::retry(|| self.open_target("<", &path)).map_err(|error| sys::error(&path, error))?;
         let text = fd::read_to_end(file);
         fd::close(file);
         text.map_err(|error| sys::error(&path, error))

@@ -9,9 +9,14 @@ use shell_core::Bytes;
 use super::{c_string, check, retry};
 
 pub(crate) fn open(path: &[u8], flags: i32) -> io::Result<RawFd> {
+    retry(|| open_once(path, flags))
+}
+
+/// Any signal interrupts it.
+pub(crate) fn open_once(path: &[u8], flags: i32) -> io::Result<RawFd> {
     let path = c_string(path);
     // SAFETY: the path is a C string.
-    retry(|| check(unsafe { libc::open(path.as_ptr(), flags, 0o666) }))
+    check(unsafe { libc::open(path.as_ptr(), flags, 0o666) })
 }
 
 pub(crate) fn close(fd: RawFd) {

@@ -50,7 +50,7 @@ fn check<T: PartialEq + From<i8>>(result: T) -> io::Result<T> {
 }
 
 /// Repeats a call that a signal interrupts, unless that signal is to end the command.
-fn retry<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+pub(crate) fn retry<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match call() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted && !signal::is_urgent_pending() => {}
