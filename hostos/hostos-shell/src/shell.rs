@@ -9,7 +9,7 @@ use shell_core::{Bytes, Host as _, State};
 
 use crate::computed::Counters;
 use crate::descriptors::Descriptors;
-use crate::execute::{Frame, Function};
+use crate::execute::{Frame, Function, Turn};
 use crate::flow::Outcome;
 use crate::interactive::Session;
 use crate::jobs::Jobs;
@@ -41,6 +41,8 @@ pub(crate) struct Shell {
     pub(crate) substitution_status: i32,
     /// The arguments of the current builtin that were written as `NAME=(…)`.
     pub(crate) array_arguments: Vec<Bytes>,
+    /// That of the current builtin, which `command` passes on to its program.
+    pub(crate) builtin_turn: Turn,
     /// How many letters of the argument at `OPTIND` `getopts` has returned.
     pub(crate) getopts_offset: usize,
     /// Kept here while `read` waits, so that a fatal signal restores the terminal too.

@@ -6,7 +6,6 @@ use shell_core::text::show;
 use shell_core::{Bytes, Error, Host as _, print};
 
 use super::{BUILTINS, Builtin, Flags, aliases, find, for_each};
-use crate::execute::Turn;
 use crate::flow::Outcome;
 use crate::lookup::{KnownProgram, STANDARD_PATH, files_in, program_in};
 use crate::shell::Shell;
@@ -97,7 +96,7 @@ pub(super) fn command(shell: &mut Shell, words: &[Bytes]) -> Outcome {
         return shell.run_builtin(builtin, &fields[1..], false);
     }
     let path = if flags.has(b'p') { program_in(STANDARD_PATH, name) } else { shell.find_program(name) };
-    shell.run_program(path, fields, Turn::Inner)
+    shell.run_program(path, fields, shell.builtin_turn)
 }
 
 pub(super) fn builtin(shell: &mut Shell, words: &[Bytes]) -> Outcome {

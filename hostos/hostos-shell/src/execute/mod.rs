@@ -26,9 +26,10 @@ use crate::sys::fd;
 use crate::traps::{DEBUG, ERR};
 
 /// How much its process has to do besides a command. The less, the fewer processes are needed.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Turn {
     /// Other commands may follow.
+    #[default]
     Inner,
     /// The process exits after it, so a program may replace the process.
     Last,

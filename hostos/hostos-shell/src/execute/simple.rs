@@ -43,6 +43,7 @@ impl Shell {
             Err(unwind) => return Err(unwind),
         };
         self.array_arguments = arrays;
+        self.builtin_turn = turn;
         let outcome = self.then_restore(mark, |shell| {
             shell.in_scope(scope, |shell| match target {
                 None => Ok(shell.substitution_status),
