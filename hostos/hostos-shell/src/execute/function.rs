@@ -33,7 +33,7 @@ pub(crate) struct Frame {
     pub(crate) line: usize,
     /// False for the main script.
     pub(crate) may_return: bool,
-    /// Only with `extdebug`.
+    /// For `BASH_ARGV`. A function's are kept only with `extdebug`.
     pub(crate) arguments: Option<Vec<Bytes>>,
     /// Saved by `local -`.
     pub(crate) options: Option<Options>,
@@ -100,6 +100,9 @@ impl Shell {
     /// Runs the text of a file, as `source` does.
     pub(crate) fn run_file(&mut self, path: &[u8], text: &[u8]) -> Outcome {
         self.in_frame(&["source".into(), path.into()], &path.into(), &[DEBUG], |shell| {
+            if let Some(frame) = shell.position.frames.last_mut() {
+                frame.arguments = Some(vec![path.to_vec()]);
+            }
             shell.evaluate(&input::normalized(text), 1)
         })
     }
