@@ -91,8 +91,9 @@ impl Host for Shell {
         let file = self.position.frames.last().map(|frame| &frame.source[..]);
         let name = show(file.unwrap_or(&self.state.name));
         let has_line = self.position.line > 0 && (file.is_some() || !self.is_on(Flag::Interactive));
-        let line = if has_line { format!("line {}: ", self.position.line) } else { String::new() };
-        sys::fd::report(format!("{name}: {line}{message}\n"));
+        let label = if self.is_on(Flag::GnuErrFmt) { "" } else { " line " };
+        let line = if has_line { format!("{label}{}:", self.position.line) } else { String::new() };
+        sys::fd::report(format!("{name}:{line} {message}\n"));
     }
 
     fn trace(&mut self, line: &[u8]) {

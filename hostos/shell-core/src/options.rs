@@ -24,6 +24,7 @@ pub enum Flag {
     FuncTrace,
     GlobSkipDots,
     GlobStar,
+    GnuErrFmt,
     HashAll,
     HistAppend,
     History,
@@ -113,6 +114,7 @@ pub const SHOPT: &Family = &Family {
         ("failglob", Flag::FailGlob),
         ("globskipdots", Flag::GlobSkipDots),
         ("globstar", Flag::GlobStar),
+        ("gnu_errfmt", Flag::GnuErrFmt),
         ("histappend", Flag::HistAppend),
         ("huponexit", Flag::HupOnExit),
         ("inherit_errexit", Flag::InheritErrExit),
@@ -131,7 +133,7 @@ pub const SHOPT: &Family = &Family {
     ],
     always_on: "complete_fullquote extquote globasciiranges interactive_comments",
     always_off: "assoc_expand_once cdable_vars cdspell checkjobs cmdhist compat31 compat32 compat40 compat41 \
-        compat42 compat43 compat44 direxpand dirspell force_fignore gnu_errfmt histreedit histverify hostcomplete \
+        compat42 compat43 compat44 direxpand dirspell force_fignore histreedit histverify hostcomplete \
         lithist localvar_unset mailwarn no_empty_cmd_completion noexpand_translation progcomp_alias \
         restricted_shell varredir_close",
 };
