@@ -129,7 +129,7 @@ impl Kubed<'_> {
         let failed = could_not("offer", path);
         let offer = Offer::open().await.map_err(&failed)?;
         let url = offer.url(hostos_api::workstation::ADDRESS).map_err(&failed)?;
-        let command = format!("curl -fsS --connect-timeout 5 {url} > {to} && {finish}");
+        let command = format!("no_proxy='*' curl -fsS --connect-timeout 5 {url} > {to} && {finish}");
         let served = async { offer.serve(path).await.map_err(&failed) };
         tokio::try_join!(served, self.run(STORE, &command)).map(drop)
     }
