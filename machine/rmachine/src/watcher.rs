@@ -6,9 +6,10 @@
 //!
 //! The watcher also resumes a machine once a full disk has room again, and passes on changes of the network.
 
-use std::fs::{File, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
+use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -30,6 +31,8 @@ use crate::workstation::network::Follower;
 
 /// systemd sends both to the processes of a session.
 const SIGNALS: [Signal; 2] = [Signal::SIGTERM, Signal::SIGHUP];
+/// In the machine's directory. It has the pid of the QEMU that is watched.
+const LOCK: &str = "watcher.lock";
 const TICK_MILLISECONDS: u16 = 500;
 const CHORE_INTERVAL: Duration = Duration::from_secs(2);
 const SYNC_LIMIT: Duration = Duration::from_secs(3);
@@ -60,15 +63,12 @@ impl Drop for Shield {
 
 /// Starts the watcher of a machine that runs and has none.
 pub(crate) fn ensure(machine: &Machine, _shield: &Shield) -> Result<(), Failure> {
-    if hypervisor_pid(machine).is_none() {
-        return Ok(());
-    }
+    let Some(pid) = hypervisor_pid(machine) else { return Ok(()) };
     let name = &machine.record.name;
     let failed = |error: io::Error| {
         Failure::because(format!("`{name}` will not be shut down with this workstation"), &error)
     };
-    // Each start creates this file again, so its lock stands for one run of the machine.
-    let lock = File::options().write(true).open(machine.place.dir.join(files::SERIAL)).map_err(failed)?;
+    let lock = open_lock(&machine.place.dir.join(LOCK), pid).map_err(failed)?;
     match lock.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Ok(()),
@@ -79,6 +79,15 @@ pub(crate) fn ensure(machine: &Machine, _shield: &Shield) -> Result<(), Failure>
     // It has no log, since it must work on a full disk.
     command.current_dir(&machine.place.dir).stdin(lock).stdout(Stdio::null()).stderr(Stdio::null());
     command.spawn().map(drop).map_err(failed)
+}
+
+/// Each run of the machine gets a new file, because the watcher of the last run may not have ended yet.
+fn open_lock(path: &Path, pid: i32) -> io::Result<File> {
+    let pid = pid.to_string();
+    if !fs::read_to_string(path).is_ok_and(|watched| watched == pid) {
+        machine_store::write_atomic(path, pid.as_bytes(), 0o600).map_err(io::Error::other)?;
+    }
+    File::options().write(true).open(path)
 }
 
 pub(crate) fn run(context: &Context, args: &Watch) -> Result<ExitCode, Failure> {
