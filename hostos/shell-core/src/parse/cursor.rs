@@ -169,7 +169,11 @@ impl Parser<'_> {
             format!("syntax error near unexpected token `{}'", show(token).replace('\r', "\\r"))
         };
         let mut message = match self.peek() {
-            None => "syntax error: unexpected end of file".to_owned(),
+            None => {
+                // The end counts as a line of its own, with or without a final line break.
+                self.reader.line_starts.push(self.reader.text.len());
+                "syntax error: unexpected end of file".to_owned()
+            }
             Some(b'\n') => near(b"newline"),
             Some(byte @ (b';' | b'&' | b'|')) if self.ahead(1) == Some(byte) => near(&[byte, byte]),
             Some(byte) if token.is_empty() => near(&[byte]),
