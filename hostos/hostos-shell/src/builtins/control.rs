@@ -108,10 +108,21 @@ pub(super) fn exec(shell: &mut Shell, words: &[Bytes]) -> Outcome {
         fields[0].insert(0, b'-');
     }
     let status = match shell.find_program(name) {
-        Some(path) => replace_shell(shell, &path, &fields, flags.has(b'c')),
+        Some(path) => replace_shell(shell, &absolute(&shell.directory, path), &fields, flags.has(b'c')),
         None => shell.contained("exec", Err(Error::about(name, "not found").into())).map(|_| 127)?,
     };
     if shell.is_interactive() || shell.is_on(Flag::ExecFail) { Ok(status) } else { Err(Unwind::Exit(status)) }
+}
+
+/// A script that `exec` starts has its full path in `$0`, unless `directory` no longer leads to it.
+fn absolute(directory: &[u8], path: Bytes) -> Bytes {
+    if path.starts_with(b"/") {
+        return path;
+    }
+    let directory = directory.strip_suffix(b"/").unwrap_or(directory);
+    let full = [directory, path.strip_prefix(b"./").unwrap_or(&path)].join(&b'/');
+    let [before, after] = [&path, &full].map(|it| sys::path(it).canonicalize().ok());
+    if after.is_some() && after == before { full } else { path }
 }
 
 /// Returns only if the program cannot start, with the shell as it was.
