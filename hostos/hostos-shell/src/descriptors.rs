@@ -24,7 +24,10 @@ pub(crate) struct Descriptors {
 }
 
 pub(crate) fn private_copy(original: RawFd) -> io::Result<RawFd> {
-    fd::private_copy(original, FIRST_PRIVATE).or_else(|_| fd::private_copy(original, FIRST_FREE))
+    fd::private_copy(original, FIRST_PRIVATE)
+        .or_else(|_| fd::private_copy(original, FIRST_FREE))
+        // A low `ulimit -n` leaves only the script's numbers.
+        .or_else(|_| fd::private_copy(original, 3))
 }
 
 impl Descriptors {
