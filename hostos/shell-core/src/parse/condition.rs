@@ -33,7 +33,8 @@ impl Parser<'_> {
 
     fn term(&mut self) -> Result<Condition> {
         self.skip_lines();
-        if self.eat_word("!") {
+        let is_pattern = self.has_extglob && self.sees("!(");
+        if !is_pattern && self.eat_word("!") {
             return Ok(Condition::Not(Box::new(self.nested(Self::term)?)));
         }
         if self.eat("(") {

@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use crate::ast::{Document, Element, List, Part, Word};
+use crate::options::Flag;
 use crate::{Bytes, Error, Result, State};
 
 /// The reserved words.
@@ -148,6 +149,10 @@ impl Input for WithAliases<'_> {
 
     fn alias(&self, name: &[u8]) -> Option<Bytes> {
         self.state.alias(name).cloned()
+    }
+
+    fn has_extglob(&self) -> bool {
+        self.state.options.is_on(Flag::ExtGlob)
     }
 }
 
