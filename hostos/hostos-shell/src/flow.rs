@@ -40,10 +40,11 @@ impl Shell {
         let is_command_text = self.is_on(Flag::CommandText) && self.position.subshells == 0;
         Err(match is_fatal {
             _ if self.is_interactive() => Unwind::Abandon(error.status),
-            _ if self.is_on(Flag::ErrExit) && self.position.conditions == 0 => {
-                // After an unbound variable, as after `exit`, the trap still sees the running functions.
-                Unwind::Exit(if error.is_fatal { self.run_exit_trap(error.status) } else { error.status })
+            // After an unbound variable, as after `exit`, the trap still sees the running functions.
+            _ if self.is_on(Flag::ErrExit) && error.is_fatal => {
+                Unwind::Exit(self.run_exit_trap(error.status))
             }
+            _ if self.is_on(Flag::ErrExit) && self.position.conditions == 0 => Unwind::Exit(error.status),
             true if error.is_fatal && is_command_text => Unwind::Exit(127),
             true => Unwind::Exit(error.status),
             false => Unwind::Abandon(error.status),
