@@ -11,6 +11,8 @@ use test_kit::contains;
 
 /// Of one wait. Kubernetes' programs are very slow on emulated machines.
 const SECONDS: u64 = 400;
+/// With the size that rmachine chooses for a node, not that of other tests' machines.
+const CREATE: &str = "env -u QEMU_MEMORY -u QEMU_CPU_COUNT rmachine create";
 
 const DOCKERFILE: &str = r#"
     printf '%s\n' 'FROM scratch' 'ADD root.tar /' 'CMD ["httpd", "-f", "-h", "/etc"]' > app/Dockerfile
@@ -45,7 +47,7 @@ END
 fn one_machine_runs_an_image_that_was_just_built() -> Result<()> {
     let here = workstation()?;
     let began = Instant::now();
-    here.sh(&format!("rmachine create --cluster k --kubernetes {} --timeout {SECONDS} a", programs(&here)?))?;
+    here.sh(&format!("{CREATE} --cluster k --kubernetes {} --timeout {SECONDS} a", programs(&here)?))?;
     println!("created after {:.0?}", began.elapsed());
     ensure!(here.sh("docker images -q")?.is_empty(), "an image was pulled");
     here.sh(&format!(
