@@ -19,8 +19,7 @@ impl Shell {
     /// Runs the program that a search has found at `path`, if any, and waits for it.
     pub(crate) fn run_program(&mut self, path: Option<Bytes>, fields: &[Bytes], turn: Turn) -> Outcome {
         let Some(path) = path else { return self.not_found(fields) };
-        let may_replace =
-            turn == Turn::Only || (turn == Turn::Last && self.traps.is_empty() && !self.is_interactive());
+        let may_replace = self.may_replace(turn);
         if may_replace && self.position.subshells == 0 {
             self.change_level(-1);
         }
@@ -40,6 +39,11 @@ impl Shell {
             })?,
         };
         Ok(self.wait_foreground(&[pid], || fields.join(&b' '))[0])
+    }
+
+    /// Whether this process has nothing left to do after a program.
+    pub(super) fn may_replace(&self, turn: Turn) -> bool {
+        turn == Turn::Only || (turn == Turn::Last && self.traps.is_empty() && !self.is_interactive())
     }
 
     fn not_found(&mut self, fields: &[Bytes]) -> Outcome {

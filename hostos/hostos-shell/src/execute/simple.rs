@@ -10,6 +10,7 @@ use shell_core::{Bytes, Host as _, assign, expand, quote};
 use super::Turn;
 use crate::builtins::Builtin;
 use crate::flow::{Outcome, Unwind};
+use crate::jobs::Role;
 use crate::lookup::Target;
 use crate::shell::Shell;
 
@@ -31,6 +32,12 @@ impl Shell {
         let is_special = matches!(target, Some(Target::Builtin(builtin)) if self.is_special(builtin));
         let scope = self.assign(assignments, target.is_some(), is_special)?;
         self.trace_fields(&fields);
+        if matches!(target, Some(Target::Program)) && !command.redirects.is_empty() && !self.may_replace(turn)
+        {
+            let outcome = self.run_redirected_program(command, &fields, scope);
+            self.state.variables.store("_", fields.pop().unwrap_or_default());
+            return outcome;
+        }
         let mark = match self.redirect(&command.redirects, turn) {
             Ok(Some(mark)) => mark,
             Ok(None) if is_special => return self.fail_special(1),
@@ -57,6 +64,26 @@ impl Shell {
         });
         self.state.variables.store("_", fields.pop().unwrap_or_default());
         outcome
+    }
+
+    /// The child expands and opens the redirections, so that neither their side effects nor their errors reach the shell.
+    fn run_redirected_program(
+        &mut self,
+        command: &Command,
+        fields: &[Bytes],
+        scope: Option<Scope>,
+    ) -> Outcome {
+        // The shell does the search, to remember its result. The command may have a `PATH` of its own.
+        self.state.variables.push_scope(scope.unwrap_or_else(Scope::temporary));
+        let path = self.find_program(&fields[0]);
+        let scope = self.state.variables.pop_scope();
+        let pid = self.fork(Role::Foreground { leader: None }, |shell| {
+            if shell.redirect(&command.redirects, Turn::Only)?.is_none() {
+                return Ok(1);
+            }
+            shell.in_scope(scope, |shell| shell.run_program(path, fields, Turn::Only))
+        })?;
+        Ok(self.wait_foreground(&[pid], || fields.join(&b' '))[0])
     }
 
     /// Performs assignments. Those that last only for a command are returned, since its redirections must not see them.
