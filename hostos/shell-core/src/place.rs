@@ -59,7 +59,7 @@ impl<'a> Place<'a> {
     pub fn of(host: &mut dyn Host, reference: Reference<'a>) -> Result<Self> {
         let place = Self::named(host, reference.name)?;
         let Some(subscript) = reference.subscript else { return Ok(place) };
-        match parse::word(subscript) {
+        match parse::subscript(subscript) {
             Ok(word) => place.select(host, Some(&word)),
             // The key has been expanded already, and has a lone quote.
             Err(_) => place.element(host, subscript.to_vec()),

@@ -132,6 +132,11 @@ pub(crate) fn word(text: &[u8]) -> Result<Word> {
     whole(text, |parser| parser.word_until(word::End::Input))
 }
 
+/// The same for what stands between an array's brackets, where `<(` is a comparison.
+pub(crate) fn subscript(text: &[u8]) -> Result<Word> {
+    whole(text, |parser| parser.word_until(word::End::OneOf(b"")))
+}
+
 /// Parses a text in which only `$`, backquotes and backslashes are special.
 pub(crate) fn template(text: &[u8], state: &State) -> Result<Vec<Part>> {
     whole(WithAliases { text, state }, |parser| parser.template())
