@@ -285,7 +285,7 @@ impl Tar {
 
     fn read_patterns(&mut self) -> io::Result<()> {
         for file in &self.exclude_from {
-            self.exclude.extend(crate::read_lines(file)?);
+            self.exclude.extend(crate::read_lines(file)?.iter().map(|line| line.trim_end().to_owned()));
         }
         if self.exclude_vcs {
             self.exclude.extend(VERSION_CONTROL.split(' ').map(str::to_owned));
@@ -312,9 +312,9 @@ impl Tar {
     }
 
     pub(super) fn excludes(&self, path: &Path) -> bool {
-        self.exclude.iter().any(|pattern| {
-            runs(path).any(|run| glob::matches(pattern.trim_end_matches('/'), &run.to_string_lossy()))
-        })
+        self.exclude
+            .iter()
+            .any(|pattern| runs(path).any(|run| glob::matches(pattern, &run.to_string_lossy())))
     }
 
     /// Whether an operand names this member, or a directory that it is in.
