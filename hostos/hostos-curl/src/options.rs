@@ -111,7 +111,7 @@ pub(crate) struct RequestOptions {
     /// Request only these bytes, such as 0-499
     #[arg(short = 'r', long, allow_hyphen_values = true)]
     pub(crate) range: Option<String>,
-    /// Take brackets and braces in a URL as they are, which is always done
+    /// Take brackets and braces in a URL as they are
     #[arg(short = 'g', long)]
     globoff: bool,
     /// Follow redirects
@@ -285,6 +285,11 @@ impl Options {
             let message = "no URL specified\ncurl: try 'curl --help' for more information";
             return Err(clap::Error::raw(clap::error::ErrorKind::MissingRequiredArgument, message));
         }
+        if !options.request.globoff && options.urls().any(has_glob) {
+            let message =
+                "lists and ranges in a URL are not supported; name each URL, or add -g to send it as it is\n";
+            return Err(clap::Error::raw(clap::error::ErrorKind::InvalidValue, message));
+        }
         Ok(options)
     }
 
@@ -337,9 +342,26 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "expected a proper numerical parameter".to_owned())
 }
 
+/// Whether a URL stands for several, as with `{a,b}` or `[1-9]`. JSON and IPv6 addresses do not count.
+fn has_glob(url: &str) -> bool {
+    [('{', ',', '}'), ('[', '-', ']')].into_iter().any(|(open, separator, close)| {
+        let mut groups = url.split(open).skip(1).filter_map(|rest| rest.split_once(close));
+        groups.any(|(inside, _)| inside.contains(separator) && !inside.contains(['"', '%']))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_url_that_stands_for_several_is_refused() {
+        for url in ["http://a/f{a,b}", "http://a/[1-9:2]"] {
+            assert!(Options::parse(vec!["curl".into(), url.into()]).is_err(), "{url}");
+            parse(&format!("curl -g {url}"));
+        }
+        parse(r#"curl http://[::1]/?filters={"name":["a-b","c"]}"#);
+    }
 
     fn parse(line: &str) -> Options {
         Options::parse(line.split(' ').map(OsString::from).collect()).expect("a good command line")

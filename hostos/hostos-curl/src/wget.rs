@@ -222,7 +222,7 @@ impl Wget {
             ("url", Some(url.to_owned())),
         ];
         let values = values.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
-        let words = ["curl", "-fL"].map(String::from).into_iter().chain(values).map(OsString::from);
+        let words = ["curl", "-fgL"].map(String::from).into_iter().chain(values).map(OsString::from);
         let mut options = Options::parse(words.collect()).expect("these options take any text");
         options.request.head = self.spider;
         options.request.headers.clone_from(&self.header);
