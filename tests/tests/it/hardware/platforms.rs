@@ -18,8 +18,8 @@ const OTHERS: [(&str, &str); 7] = [
     ("EC2", "-machine pc -cpu Cascadelake-Server,check=off -smp 2 -device nvme,drive=disk,serial=vol0"),
     (
         "Hetzner",
-        "-machine q35 -cpu EPYC-Rome,check=off -device virtio-rng-pci -device pcie-root-port,id=port,chassis=1 \
-         -device virtio-scsi-pci,bus=port -device scsi-hd,drive=disk -device ide-cd",
+        "-machine q35 -cpu EPYC-Rome,check=off -device virtio-rng-pci -device pcie-root-port,id=pci1,chassis=1 \
+         -device virtio-scsi-pci,bus=pci1 -device scsi-hd,drive=disk -device ide-cd",
     ),
     (
         "DigitalOcean",
