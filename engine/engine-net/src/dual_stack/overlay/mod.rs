@@ -15,7 +15,7 @@
 mod probe;
 pub(crate) mod tunnel;
 mod underlay;
-mod wireguard;
+pub(crate) mod wireguard;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};

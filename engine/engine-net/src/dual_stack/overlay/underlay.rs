@@ -8,14 +8,13 @@
 //! happens to the host's routes and firewall.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read};
 use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
-use super::wireguard::{Control, DEVICE, Key};
+use super::wireguard::{self, Control, DEVICE, Key};
 use crate::dual_stack::bridge::set_sysctl;
-use crate::dual_stack::netlink::{CREATE, EXCLUSIVE, Message, NetlinkError, Socket};
+use crate::dual_stack::netlink::{Message, NetlinkError, Socket};
 use crate::dual_stack::{NetError, Netns, route};
 
 /// Each overlay has its own MTU, so the device sets no limit.
@@ -42,12 +41,9 @@ impl Underlay {
         }
         let index = find()?.ok_or_else(|| NetError::NoInterface(DEVICE.into()))?;
         let socket = namespace.run(|| Socket::open(libc::NETLINK_GENERIC));
-        let mut control =
-            Control::new(socket.map_err(|error| NetlinkError::new("open a netlink socket", error))?)?;
-        if control.read()?.public_key.is_none() {
-            let key = random_key().map_err(|error| NetlinkError::new("read /dev/random", error))?;
-            control.set_identity(&key, port)?;
-        }
+        let socket = socket.map_err(|error| NetlinkError::new("open a netlink socket", error))?;
+        let mut control = Control::new(socket, DEVICE)?;
+        control.ensure_identity(port)?;
         Ok(Self { namespace, control, index, port })
     }
 
@@ -96,20 +92,7 @@ impl Underlay {
 
 /// Its UDP socket stays in the namespace of the calling thread.
 fn create_device(namespace: &Netns) -> Result<(), NetlinkError> {
-    let purpose = "create a WireGuard device, which needs the kernel module wireguard";
-    let mut message =
-        Message::new(libc::RTM_NEWLINK, CREATE | EXCLUSIVE, &route::link_header(0, false), purpose);
-    message.text(libc::IFLA_IFNAME, DEVICE).attribute(libc::IFLA_MTU, &MTU.to_ne_bytes());
+    let mut message = wireguard::new_device(DEVICE, MTU);
     message.attribute(libc::IFLA_NET_NS_FD, &namespace.descriptor().as_raw_fd().to_ne_bytes());
-    message.nest(libc::IFLA_LINKINFO, |info| {
-        info.attribute(route::IFLA_INFO_KIND, b"wireguard");
-    });
     route::open()?.batch(&mut [message])
-}
-
-/// Unlike /dev/urandom, this device waits until the generator is seeded. The kernel clamps the key.
-fn random_key() -> io::Result<Key> {
-    let mut key = Key::default();
-    std::fs::File::open("/dev/random")?.read_exact(&mut key)?;
-    Ok(key)
 }

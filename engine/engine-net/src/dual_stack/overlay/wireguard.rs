@@ -6,11 +6,11 @@
 //! them unencrypted.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
 
-use crate::dual_stack::netlink::{ACK, DUMP, Message, NetlinkError, Socket, attributes};
-use crate::dual_stack::route;
+use crate::dual_stack::netlink::{ACK, CREATE, DUMP, EXCLUSIVE, Message, NetlinkError, Socket, attributes};
+use crate::dual_stack::{Subnet, route};
 
 pub(super) const DEVICE: &str = "wg0";
 
@@ -45,21 +45,21 @@ pub type Key = [u8; 32];
 
 /// What the kernel has.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Device {
-    pub(super) public_key: Option<Key>,
+pub(crate) struct Device {
+    pub(crate) public_key: Option<Key>,
     /// The address that each peer may use.
-    pub(super) peers: BTreeMap<Key, Option<IpAddr>>,
+    pub(crate) peers: BTreeMap<Key, Option<IpAddr>>,
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) enum Change {
+pub(crate) enum Change {
     Remove(Key),
     Set(Key, IpAddr),
 }
 
 impl Device {
     /// A peer that stays is not touched, and so keeps its session.
-    pub(super) fn changes(&self, desired: &BTreeMap<Key, IpAddr>) -> Vec<Change> {
+    pub(crate) fn changes(&self, desired: &BTreeMap<Key, IpAddr>) -> Vec<Change> {
         let gone = self.peers.keys().filter(|key| !desired.contains_key(*key));
         let new = desired.iter().filter(|(key, address)| self.peers.get(*key) != Some(&Some(**address)));
         gone.map(|key| Change::Remove(*key))
@@ -88,13 +88,20 @@ fn find(list: &[u8], kind: u16) -> Option<&[u8]> {
 
 /// Reaches the device in the namespace where it was opened.
 #[derive(Debug)]
-pub(super) struct Control {
+pub(crate) struct Control {
     socket: Socket,
+    target: Target,
+}
+
+/// Where messages go: the netlink family, and the device.
+#[derive(Debug, Clone, Copy)]
+struct Target {
     family: u16,
+    device: &'static str,
 }
 
 impl Control {
-    pub(super) fn new(mut socket: Socket) -> Result<Self, NetlinkError> {
+    pub(crate) fn new(mut socket: Socket, device: &'static str) -> Result<Self, NetlinkError> {
         const PURPOSE: &str = "find WireGuard's netlink family";
         let header = [libc::CTRL_CMD_GETFAMILY as u8, 1, 0, 0];
         // The acknowledgement ends the answer.
@@ -106,53 +113,99 @@ impl Control {
             family = id.and_then(|id| id.try_into().ok()).map(u16::from_ne_bytes);
         })?;
         let family = family.ok_or_else(|| NetlinkError::new(PURPOSE, io::ErrorKind::NotFound.into()))?;
-        Ok(Self { socket, family })
+        Ok(Self { socket, target: Target { family, device } })
     }
 
-    pub(super) fn read(&mut self) -> Result<Device, NetlinkError> {
+    pub(crate) fn read(&mut self) -> Result<Device, NetlinkError> {
         let mut device = Device::default();
-        let mut request = message(self.family, GET_DEVICE, DUMP, "read the WireGuard device".into());
+        let mut request = message(self.target, GET_DEVICE, DUMP, "read the WireGuard device".into());
         self.socket.dump(&mut request, |_, body| device.absorb(body))?;
         Ok(device)
     }
 
-    pub(super) fn set_identity(&mut self, private_key: &Key, port: u16) -> Result<(), NetlinkError> {
-        let mut request = message(self.family, SET_DEVICE, 0, "set the key of the WireGuard device".into());
-        request.attribute(DEVICE_PRIVATE_KEY, private_key).attribute(DEVICE_LISTEN_PORT, &port.to_ne_bytes());
+    /// Gives a device that has no key pair a new one, and its port.
+    pub(crate) fn ensure_identity(&mut self, port: u16) -> Result<(), NetlinkError> {
+        if self.read()?.public_key.is_some() {
+            return Ok(());
+        }
+        let private_key = random_key().map_err(|error| NetlinkError::new("read /dev/random", error))?;
+        let mut request = message(self.target, SET_DEVICE, 0, "set the key of the WireGuard device".into());
+        request
+            .attribute(DEVICE_PRIVATE_KEY, &private_key)
+            .attribute(DEVICE_LISTEN_PORT, &port.to_ne_bytes());
         self.socket.batch(&mut [request])
     }
 
     /// All peers listen on `port`.
-    pub(super) fn apply(&mut self, change: &Change, port: u16) -> Result<(), NetlinkError> {
-        self.socket.batch(&mut [change_message(self.family, change, port)])
+    pub(crate) fn apply(&mut self, change: &Change, port: u16) -> Result<(), NetlinkError> {
+        self.socket.batch(&mut [change_message(self.target, change, port)])
+    }
+
+    /// Adds or changes a peer that has a whole range behind it.
+    pub(crate) fn set_gateway(
+        &mut self,
+        key: &Key,
+        endpoint: SocketAddr,
+        range: Subnet,
+    ) -> Result<(), NetlinkError> {
+        self.socket.batch(&mut [peer_message(self.target, key, Some((endpoint, range)))])
     }
 }
 
-fn message(family: u16, command: u8, flags: u16, purpose: String) -> Message {
-    let mut message = Message::new(family, flags, &[command, VERSION, 0, 0], purpose);
-    message.text(DEVICE_NAME, DEVICE);
+/// For a route socket.
+pub(crate) fn new_device(name: &str, mtu: u32) -> Message {
+    let purpose = "create a WireGuard device, which needs the kernel module wireguard";
+    let mut message =
+        Message::new(libc::RTM_NEWLINK, CREATE | EXCLUSIVE, &route::link_header(0, false), purpose);
+    message.text(libc::IFLA_IFNAME, name).attribute(libc::IFLA_MTU, &mtu.to_ne_bytes());
+    message.nest(libc::IFLA_LINKINFO, |info| {
+        info.attribute(route::IFLA_INFO_KIND, b"wireguard");
+    });
     message
 }
 
-fn change_message(family: u16, change: &Change, port: u16) -> Message {
-    let (key, flags, purpose) = match change {
-        Change::Remove(key) => (key, REMOVE_PEER, "remove a WireGuard peer".to_owned()),
-        Change::Set(key, address) => (key, REPLACE_ALLOWED_IPS, format!("add the WireGuard peer {address}")),
+/// Unlike /dev/urandom, this device waits until the generator is seeded. The kernel clamps the key.
+fn random_key() -> io::Result<Key> {
+    let mut key = Key::default();
+    std::fs::File::open("/dev/random")?.read_exact(&mut key)?;
+    Ok(key)
+}
+
+fn message(target: Target, command: u8, flags: u16, purpose: String) -> Message {
+    let mut message = Message::new(target.family, flags, &[command, VERSION, 0, 0], purpose);
+    message.text(DEVICE_NAME, target.device);
+    message
+}
+
+/// A peer has the same address inside the tunnel as outside.
+fn change_message(target: Target, change: &Change, port: u16) -> Message {
+    match *change {
+        Change::Remove(key) => peer_message(target, &key, None),
+        Change::Set(key, address) => {
+            peer_message(target, &key, Some((SocketAddr::new(address, port), Subnet::new(address, 128))))
+        }
+    }
+}
+
+/// Sets a peer's endpoint and the addresses that it may use, which are of the same family, or removes it.
+fn peer_message(target: Target, key: &Key, place: Option<(SocketAddr, Subnet)>) -> Message {
+    let (flags, purpose) = match place {
+        None => (REMOVE_PEER, "remove a WireGuard peer".to_owned()),
+        Some((endpoint, _)) => (REPLACE_ALLOWED_IPS, format!("add the WireGuard peer {}", endpoint.ip())),
     };
-    let mut message = message(family, SET_DEVICE, 0, purpose);
+    let mut message = message(target, SET_DEVICE, 0, purpose);
     message.nest(DEVICE_PEERS, |peers| {
         peers.nest(0, |peer| {
             peer.attribute(PEER_PUBLIC_KEY, key).attribute(PEER_FLAGS, &flags.to_ne_bytes());
-            if let Change::Set(_, address) = change {
-                describe_peer(peer, SocketAddr::new(*address, port));
+            if let Some((endpoint, allowed)) = place {
+                describe_peer(peer, endpoint, allowed);
             }
         });
     });
     message
 }
 
-/// A peer has the same address inside the tunnel as outside.
-fn describe_peer(peer: &mut Message, endpoint: SocketAddr) {
+fn describe_peer(peer: &mut Message, endpoint: SocketAddr, allowed: Subnet) {
     let family = u16::from(route::family(endpoint.ip())).to_ne_bytes();
     let (address, port) = (route::bytes(endpoint.ip()), endpoint.port().to_be_bytes());
     // `struct sockaddr_in` or `sockaddr_in6`.
@@ -162,8 +215,10 @@ fn describe_peer(peer: &mut Message, endpoint: SocketAddr) {
         .attribute(PEER_KEEPALIVE, &KEEPALIVE_SECONDS.to_ne_bytes());
     peer.nest(PEER_ALLOWED_IPS, |list| {
         list.nest(0, |entry| {
-            entry.attribute(ALLOWED_FAMILY, &family).attribute(ALLOWED_ADDRESS, &address);
-            entry.attribute(ALLOWED_PREFIX, &[address.len() as u8 * 8]);
+            entry
+                .attribute(ALLOWED_FAMILY, &family)
+                .attribute(ALLOWED_ADDRESS, &route::bytes(allowed.address()));
+            entry.attribute(ALLOWED_PREFIX, &[allowed.prefix()]);
         });
     });
 }
@@ -199,7 +254,7 @@ mod tests {
         let desired = BTreeMap::from([([1; 32], host(1)), ([2; 32], "2001:db8::2".parse().unwrap())]);
         let mut device = Device::default();
         for (change, size) in Device::default().changes(&desired).iter().zip([16, 28]) {
-            let mut message = change_message(30, change, 4790);
+            let mut message = change_message(Target { family: 30, device: DEVICE }, change, 4790);
             let body = &message.finish(1, true)[HEADER..];
             let peer = find(find(&body[4..], DEVICE_PEERS).unwrap(), 0).unwrap();
             let endpoint = find(peer, PEER_ENDPOINT).unwrap();

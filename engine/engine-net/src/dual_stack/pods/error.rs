@@ -33,6 +33,8 @@ pub enum PodError {
         #[source]
         source: io::Error,
     },
+    #[error("could not apply the pod's network policies: {0}")]
+    Gate(String),
     #[error("no CNI configuration in {0}; install a network plugin")]
     NoConfiguration(PathBuf),
     #[error("invalid CNI configuration {path}: {reason}")]

@@ -13,7 +13,9 @@
 
 mod bridge;
 mod cni;
+pub mod encryption;
 mod error;
+pub mod gate;
 pub mod peers;
 mod store;
 
@@ -28,6 +30,7 @@ use crate::dual_stack::model::Protocol;
 use crate::dual_stack::{Netns, Subnet};
 use bridge::PodBridge;
 pub use error::PodError;
+use gate::Gate;
 use store::{Attachment, Node, Store};
 
 /// The pods' bridge.
@@ -45,6 +48,9 @@ pub struct Settings {
     pub mtu: u32,
     /// If set, plugins connect the pods.
     pub cni: Option<CniDirectories>,
+    /// Pods of the bridge wait at the [`gate`].
+    #[serde(default)]
+    pub gated: bool,
 }
 
 /// Where CNI's files are.
@@ -63,7 +69,7 @@ impl Default for CniDirectories {
 impl Settings {
     #[must_use]
     pub fn new(pods: Subnet, mtu: u32, cni: Option<CniDirectories>) -> Self {
-        Self { pods, mtu, cni }
+        Self { pods, mtu, cni, gated: false }
     }
 
     /// Hands the settings to the engine with this exec root, which need not be running.
@@ -99,6 +105,7 @@ pub struct HostPort {
 pub struct PodNetwork {
     store: Store,
     settings_file: PathBuf,
+    gate: Gate,
     state: Mutex<State>,
 }
 
@@ -121,7 +128,7 @@ impl PodNetwork {
         });
         let bridge = PodBridge::resume(&attachments);
         let state = Mutex::new(State { node: store.node(), attachments, bridge });
-        Ok(Self { store, settings_file: exec_root.join(SETTINGS_FILE), state })
+        Ok(Self { store, settings_file: exec_root.join(SETTINGS_FILE), gate: Gate::new(exec_root), state })
     }
 
     /// Stores kubelet's `pod_cidr`: the node's ranges, separated by commas. An empty text changes nothing.
@@ -196,6 +203,7 @@ impl PodNetwork {
             bridge.write_rules(node, attachments)?;
         }
         drop(state);
+        self.gate.pass(pod, address)?;
         bridge::connect(namespace, &network, pod.id, address)?;
         bridge::forget_flows(&ports, None);
         Ok(vec![address.into()])
@@ -209,6 +217,7 @@ impl PodNetwork {
         }
         let mut state = self.lock();
         let State { node, attachments, bridge } = &mut *state;
+        attachment.address.map_or(Ok(()), |address| self.gate.release(address))?;
         self.store.remove(id)?;
         attachments.remove(id);
         if !attachment.ports.is_empty() {
@@ -263,6 +272,8 @@ impl PodNetwork {
 /// Removes the bridge with its rules, the routes to other nodes, and the settings. Detach all pods first.
 pub fn remove(exec_root: &Path) -> Result<(), PodError> {
     peers::remove()?;
+    encryption::remove()?;
+    store::remove(&Gate::new(exec_root).socket())?;
     bridge::remove()?;
     store::remove(&exec_root.join(SETTINGS_FILE))
 }

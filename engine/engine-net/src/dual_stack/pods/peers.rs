@@ -65,6 +65,8 @@ pub enum Way {
     /// Towards the uplink, with the node's address as their source: for addresses that rules translate.
     Uplink,
     Unreachable,
+    /// Into the interface with this index, which knows the nodes itself.
+    Interface(u32),
 }
 
 /// Keeps the kernel's routes as they are wanted. Dropping it changes nothing in the kernel.
@@ -140,6 +142,11 @@ fn add_route(uplink: Uplink, tunnel: Option<u32>, range: Subnet, way: Way) -> Ve
     };
     match (way, tunnel) {
         (Way::Uplink, _) => vec![by_uplink(libc::RT_SCOPE_LINK)],
+        (Way::Interface(index), _) => {
+            let mut message = new(libc::RT_SCOPE_LINK, libc::RTN_UNICAST, 0);
+            message.attribute(libc::RTA_OIF, &index.to_ne_bytes());
+            vec![message]
+        }
         (Way::Direct(node), _) => {
             let mut message = by_uplink(libc::RT_SCOPE_UNIVERSE);
             message.attribute(libc::RTA_GATEWAY, &node.octets());

@@ -1,10 +1,12 @@
 //! The parts of a rule in a [`Table`](crate::dual_stack::table::Table), and the kernel's expressions for them.
 
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::ops::RangeInclusive;
 
 use super::{
-    End, Expression, FIRST, LOCAL_ADDRESS, META_PROTOCOL, TRANSPORT_HEADER, VALUE, VERDICT_REGISTER, WORDS,
-    compare, conntrack, expression, load, load_end, look_up, meta, verdict,
+    AT_LEAST, End, Expression, FIRST, LOCAL_ADDRESS, META_PROTOCOL, TRANSPORT_HEADER, VALUE,
+    VERDICT_REGISTER, WORDS, compare, compare_by, conntrack, expression, load, load_end, look_up, meta,
+    verdict,
 };
 use crate::dual_stack::Subnet;
 use crate::dual_stack::model::Protocol;
@@ -59,6 +61,12 @@ pub enum Statement {
     Accept,
     Drop,
     Goto(String),
+    /// As `Goto`, but the next rule follows unless that chain decides.
+    Jump(String),
+    SourceBetween(RangeInclusive<Ipv4Addr>),
+    DestinationBetween(RangeInclusive<Ipv4Addr>),
+    /// The number of an IP protocol that has ports, and the destination port.
+    PortBetween(u8, RangeInclusive<u16>),
 }
 
 /// What of a packet is looked up in a set.
@@ -129,6 +137,15 @@ impl Statement {
                 data.big(1, 0).attribute(2, &[3]);
             }),
             Self::Goto(chain) => verdict(list, GOTO, Some(chain)),
+            Self::Jump(chain) => plain(Expression::Jump(chain.clone())),
+            Self::SourceBetween(range) => address_between(list, End::Source, range),
+            Self::DestinationBetween(range) => address_between(list, End::Destination, range),
+            Self::PortBetween(protocol, ports) => {
+                meta(list, META_PROTOCOL, FIRST);
+                compare(list, &[*protocol], true);
+                load(list, FIRST, TRANSPORT_HEADER, 2, 2);
+                between(list, &ports.start().to_be_bytes(), &ports.end().to_be_bytes());
+            }
         }
     }
 }
@@ -148,6 +165,21 @@ impl Key {
             load(list, word + 1, TRANSPORT_HEADER, 2, 2);
         }
     }
+}
+
+fn address_between(list: &mut Message, end: End, range: &RangeInclusive<Ipv4Addr>) {
+    load_end(list, Family::Ip, end, FIRST);
+    between(list, &range.start().octets(), &range.end().octets());
+}
+
+/// Register 1 is within these bounds, which are in network order.
+fn between(list: &mut Message, low: &[u8], high: &[u8]) {
+    const AT_MOST: u32 = 3;
+    if low == high {
+        return compare(list, low, true);
+    }
+    compare_by(list, AT_LEAST, low);
+    compare_by(list, AT_MOST, high);
 }
 
 /// An expression whose attributes are all numbers.
