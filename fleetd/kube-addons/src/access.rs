@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 const GROUP: &str = "rbac.authorization.k8s.io";
 /// The API server's name towards kubelets.
 const KUBELET_CLIENT: &str = "kube-apiserver-kubelet-client";
+/// A role of its own, since a manager of an older release resets kubed's.
+const POLICY_ROLE: &str = "rmachine:network-policy";
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Returns once all are in place.
@@ -43,7 +45,7 @@ async fn set(client: &Client, object: &Value) -> Result<(), Error> {
     }
 }
 
-fn objects() -> [Value; 4] {
+fn objects() -> [Value; 6] {
     let version = format!("{GROUP}/v1");
     let read = |group: &str, resources: &[&str]| json!({"apiGroups": [group], "resources": resources, "verbs": ["get", "list", "watch"]});
     let role = |metadata: Value, rules: &[Value]| json!({"apiVersion": version, "kind": "ClusterRole", "metadata": metadata, "rules": rules});
@@ -58,10 +60,13 @@ fn objects() -> [Value; 4] {
         read("", &["nodes", "services", "persistentvolumes"]),
         read("discovery.k8s.io", &["endpointslices"]),
     ];
+    let policies = [read("", &["pods", "namespaces"]), read("networking.k8s.io", &["networkpolicies"])];
     // The roles `edit` and `admin` include `view`.
     let for_viewers =
         json!({"name": "rmachine:metrics-reader", "labels": {format!("{GROUP}/aggregate-to-view"): "true"}});
     [
+        role(json!({"name": POLICY_ROLE}), &policies),
+        binding(POLICY_ROLE, POLICY_ROLE, "Group", KUBED_GROUP),
         role(json!({"name": KUBED_GROUP}), &kubed),
         binding(KUBED_GROUP, KUBED_GROUP, "Group", KUBED_GROUP),
         binding("rmachine:apiserver-kubelet-client", "system:kubelet-api-admin", "User", KUBELET_CLIENT),

@@ -2,6 +2,7 @@
 //!
 //! rmachine sends an [`Installation`] to `kubed install` and reads a [`Status`] from `kubed status`. kubed does the I/O.
 
+pub mod annotations;
 pub mod layout;
 pub mod node;
 mod range;

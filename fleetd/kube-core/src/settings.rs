@@ -9,14 +9,16 @@ use crate::layout::Program;
 use crate::{Range, Version};
 
 /// The format of [`Settings`] and of kubed's directory. A newer one is refused.
-pub const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 2;
+/// That of settings without encryption, which all releases read.
+const PLAIN_FORMAT: u32 = 1;
 
 /// The settings of a cluster's Kubernetes. They hold no secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Settings {
-    /// [`FORMAT`] of the writer.
+    /// The oldest [`FORMAT`] that has all of these settings.
     pub format: u32,
     /// Of two settings, those with the larger number are newer. `kubed install` counts it; callers leave it 0.
     #[serde(default)]
@@ -34,6 +36,9 @@ pub struct Settings {
     /// Tunnel pods' packets even between nodes of one subnet. Clouds drop those with addresses that they did not assign.
     #[serde(default)]
     pub always_tunnel: bool,
+    /// See [`Self::set_encrypted`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) encrypted: bool,
     /// Further names and addresses under which clients reach the API servers. Loopback, and each manager's own names and
     /// addresses, are always included.
     #[serde(default)]
@@ -61,7 +66,7 @@ impl Settings {
     #[must_use]
     pub fn new(cluster: &str, version: Version) -> Self {
         Self {
-            format: FORMAT,
+            format: PLAIN_FORMAT,
             serial: 0,
             cluster: cluster.to_owned(),
             version,
@@ -69,10 +74,23 @@ impl Settings {
             service_range: Range { address: Ipv4Addr::new(10, 96, 0, 0), prefix: 16 },
             network: Network::Builtin,
             always_tunnel: false,
+            encrypted: false,
             api_names: Vec::new(),
             flags: BTreeMap::new(),
             certificate_seconds: None,
         }
+    }
+
+    /// Whether pods' packets between nodes go through WireGuard.
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        self.encrypted
+    }
+
+    /// Also sets the format, so that a release which would send in the clear refuses the settings.
+    pub fn set_encrypted(&mut self, encrypted: bool) {
+        self.encrypted = encrypted;
+        self.format = if encrypted { FORMAT } else { PLAIN_FORMAT };
     }
 
     /// The address of the Service `kubernetes`.
@@ -100,6 +118,11 @@ impl Settings {
             ));
         }
         self.version.check_supported()?;
+        if self.encrypted && self.network == Network::Cni {
+            return Err(
+                "only the built-in network can be encrypted; with CNI, turn it on in the plugin".into()
+            );
+        }
         if !(8..=24).contains(&pods.prefix) {
             return Err(format!("the pod range {pods} must be between /8 and /24"));
         }

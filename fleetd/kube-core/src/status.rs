@@ -17,6 +17,8 @@ pub struct Status {
     pub node: String,
     /// Whether it runs the control plane.
     pub manager: bool,
+    /// Whether its release and its kernel can encrypt the pod network.
+    pub can_encrypt: bool,
     /// The version in its settings.
     pub version: Option<Version>,
     /// The version that its API server was started with.

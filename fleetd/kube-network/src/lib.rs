@@ -1,19 +1,25 @@
 //! A Kubernetes node's network beyond its own pods: what flannel and kube-proxy do elsewhere.
 //!
 //! ```text
-//! Nodes ───────────────────── nodes ───────────────▶ routes, the VXLAN device, the table `kube-nodes`
+//! Nodes ───────────────────── nodes ───────────────▶ routes, VXLAN or WireGuard, the table `kube-nodes`
 //! Services, EndpointSlices ── services ── rules ───▶ the table `kube-services`
 //!                                 ├────── flows ───▶ stale UDP flows are forgotten
 //!                                 └────── health ──▶ listeners for `healthCheckNodePort`
+//! NetworkPolicies, Pods ───── policies ────────────▶ the table `kube-policy`; new pods are let in
 //! ```
 //!
-//! All decisions are pure functions of the three collections. Packets never pass through this process, and it removes
+//! All decisions are pure functions of these collections. Packets never pass through this process, and it removes
 //! nothing when it ends, so pods and Services keep working without it. Only IPv4, TCP and UDP are proxied.
+//!
+//! [`Agent`] is all of it. [`prepare`] and [`run`] are plain routes and Services alone.
 
+mod agent;
 mod flows;
 mod health;
 mod kernel;
 mod nodes;
+mod policies;
+mod report;
 mod rules;
 mod services;
 
@@ -28,6 +34,7 @@ use kube_client::objects::{EndpointSlice, Node, Service};
 use kube_client::{BoxFuture, Cache, Caches, Snapshot};
 use tokio::time::sleep;
 
+pub use agent::Agent;
 pub use engine_net::dual_stack::Subnet;
 
 /// How soon lost routes, failures and ports that other programs took or freed are looked at again.
@@ -70,6 +77,10 @@ pub enum Error {
 
 /// Tells the engine with this exec root how to connect pods. Call it before kubelet starts, after every boot.
 pub fn prepare(settings: &Settings, exec_root: &Path) -> Result<(), Error> {
+    engine_settings(settings, OVERHEAD)?.write(exec_root).map_err(Error::Engine)
+}
+
+fn engine_settings(settings: &Settings, overhead: u32) -> Result<pods::Settings, Error> {
     const JUMBO: u32 = 9000;
     let address = settings.node_address;
     if let Some(range) = [settings.pods, settings.services].into_iter().find(|it| it.contains(address.into()))
@@ -77,15 +88,18 @@ pub fn prepare(settings: &Settings, exec_root: &Path) -> Result<(), Error> {
         return Err(Error::Overlap { address, range });
     }
     // Pods always leave room for the tunnel: a node that needs it may join at any time.
-    let mtu = Uplink::find(address).map_err(Error::Interface)?.mtu.min(JUMBO).saturating_sub(OVERHEAD);
+    let mtu = Uplink::find(address).map_err(Error::Interface)?.mtu.min(JUMBO).saturating_sub(overhead);
     let cni = settings.cni.then(CniDirectories::default);
-    pods::Settings::new(settings.pods, mtu, cni).write(exec_root).map_err(Error::Engine)
+    Ok(pods::Settings::new(settings.pods, mtu, cni))
 }
 
 /// Keeps the kernel in line with the caches until it is dropped. Failures are logged and retried.
-pub fn run(settings: Settings, mut caches: Caches) -> BoxFuture<'static, ()> {
+pub fn run(settings: Settings, caches: Caches) -> BoxFuture<'static, ()> {
+    follow(kernel::Kernel::new(settings, report::Report::default()), caches)
+}
+
+fn follow(mut kernel: kernel::Kernel, mut caches: Caches) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut kernel = kernel::Kernel::new(settings);
         let mut health = health::Servers::default();
         let monitor = Monitor::new().ok();
         loop {

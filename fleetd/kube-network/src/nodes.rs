@@ -8,11 +8,13 @@ use std::net::Ipv4Addr;
 
 use engine_net::dual_stack::model::Protocol::{Tcp, Udp};
 use engine_net::dual_stack::pods::BRIDGE;
+use engine_net::dual_stack::pods::encryption::{self, Peers};
 use engine_net::dual_stack::pods::peers::{PORT, VNI, Way};
 use engine_net::dual_stack::table::Statement::*;
 use engine_net::dual_stack::table::{Hook, Key, Member, Set, Table};
 use kube_client::Snapshot;
 use kube_client::objects::Node;
+use kube_core::annotations::PUBLIC_KEY;
 
 use crate::{Settings, Subnet};
 
@@ -64,8 +66,40 @@ pub(crate) fn ways(
     ways.into_iter().collect()
 }
 
+/// WireGuard's peers: the nodes that these ways lead to. One without a key of its own is unreachable.
+pub(crate) fn peers(
+    ways: &[(Subnet, Way)],
+    nodes: &Snapshot<Node>,
+    problems: &mut BTreeSet<String>,
+) -> Peers {
+    let ways: BTreeMap<Subnet, Way> = ways.iter().copied().collect();
+    let mut peers = Peers::new();
+    for node in nodes.iter() {
+        let (Ok(range), Some(address)) = (node.spec.pod_cidr.parse(), node.internal_ip()) else { continue };
+        if !matches!(ways.get(&range), Some(Way::Direct(to) | Way::Tunnel(to)) if *to == address) {
+            continue;
+        }
+        let mut key = [0; 32];
+        let is_valid = hex::decode_to_slice(node.metadata.annotation(PUBLIC_KEY), &mut key).is_ok();
+        if is_valid && !peers.contains_key(&key) {
+            peers.insert(key, (address, range));
+        } else {
+            problems.insert(format!("node {} has no WireGuard key yet", node.metadata.name));
+        }
+    }
+    peers
+}
+
+/// The same routes, with `entrance` in place of every plain way to another node.
+pub(crate) fn diverted(mut ways: Vec<(Subnet, Way)>, entrance: Way) -> Vec<(Subnet, Way)> {
+    for (_, way) in ways.iter_mut().filter(|(_, way)| matches!(way, Way::Direct(_) | Way::Tunnel(_))) {
+        *way = entrance;
+    }
+    ways
+}
+
 /// The table `kube-nodes`.
-pub(crate) fn guard(settings: &Settings, nodes: &Snapshot<Node>) -> Table {
+pub(crate) fn guard(settings: &Settings, nodes: &Snapshot<Node>, encrypt: bool) -> Table {
     let mut table = Table::default();
     let own = DestinationIn(Subnet::new(settings.node_address, 32), true);
     let mut input: Vec<_> = [Udp, Tcp]
@@ -86,8 +120,8 @@ pub(crate) fn guard(settings: &Settings, nodes: &Snapshot<Node>) -> Table {
             vec![DestinationIn(settings.pods, true), Goto("to-pods".into())],
         ];
         table.chain("forward", Some(Hook::Forward), forward);
-        let allowed =
-            [Established, Redirected, InputIsBridge, SourceIn(settings.pods, true), node(Key::Source)];
+        let mut allowed = vec![Established, Redirected, InputIsBridge, SourceIn(settings.pods, true)];
+        allowed.extend((!encrypt).then(|| node(Key::Source)));
         table.chain(
             "to-pods",
             None,
@@ -95,7 +129,11 @@ pub(crate) fn guard(settings: &Settings, nodes: &Snapshot<Node>) -> Table {
         );
 
         let service = DestinationIn(settings.services, true);
-        let raw = vec![vec![service.clone(), InputIsBridge, Accept], vec![service, Drop]];
+        let mut raw = vec![vec![service.clone(), InputIsBridge, Accept], vec![service, Drop]];
+        if encrypt {
+            let in_the_clear = [BRIDGE, encryption::DEVICE, "lo"].map(|name| InputIs(name, false));
+            raw.push([&[SourceIn(settings.pods, true)], &in_the_clear[..], &[Drop]].concat());
+        }
         table.chain("prerouting", Some(Hook::Raw), raw);
     }
     table.chain("input", Some(Hook::Input), input);
@@ -131,6 +169,29 @@ mod tests {
         let cloud = Settings { always_tunnel: true, ..settings() };
         assert_eq!(ways_to(&cloud, &others).0[2], "10.244.1.0/24 Tunnel(192.0.2.2)");
         assert_eq!(ways_to(&Settings { cni: true, ..settings() }, &others).0, expected[..1]);
+    }
+
+    #[test]
+    fn a_peer_needs_a_key_of_its_own_and_a_valid_range() {
+        let keyed = |name, number: u8, range, key: &str| {
+            let mut node = node(name, &format!("192.0.2.{number}"), range);
+            node.metadata.annotations.insert(PUBLIC_KEY.into(), key.repeat(32));
+            node
+        };
+        let nodes = Snapshot::from_iter([
+            keyed("a", 1, "10.244.0.0/24", "01"),
+            keyed("b", 2, "10.244.1.0/24", "02"),
+            keyed("copy", 3, "10.244.2.0/24", "02"),
+            keyed("keyless", 4, "10.244.3.0/24", ""),
+            keyed("same-range", 5, "10.244.1.0/24", "05"),
+        ]);
+        let mut problems = BTreeSet::new();
+        let ways = ways(&settings(), "192.0.2.0/24".parse().unwrap(), &nodes, &mut problems);
+        let b = (Ipv4Addr::new(192, 0, 2, 2), "10.244.1.0/24".parse().unwrap());
+        assert_eq!(peers(&ways, &nodes, &mut problems), Peers::from([([2; 32], b)]));
+        assert_eq!(problems.len(), 3);
+        let ways = diverted(ways, Way::Interface(7));
+        assert_eq!(ways.iter().filter(|(_, way)| *way == Way::Interface(7)).count(), 3);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use engine_net::dual_stack::model::Protocol;
 use kube_client::objects::{Endpoint, EndpointSlice, Reference, Service, ServicePort};
+use kube_core::annotations::port_id;
 
 use crate::health::{Check, Checks};
 use crate::{Objects, Settings, Subnet, nodes};
@@ -25,6 +26,8 @@ pub(crate) struct Proxy {
     /// The range of the node's bridge, if it has one.
     pub(crate) own_range: Option<Subnet>,
     pub(crate) checks: Checks,
+    /// The ports of LoadBalancers that another program has taken here, whether they were granted or not.
+    pub(crate) blocked: Vec<String>,
 }
 
 /// One port of a Service.
@@ -70,11 +73,14 @@ pub(crate) struct Target {
     pub(crate) is_local: bool,
 }
 
-/// `is_taken` says whether a program of this node listens on a port. What cannot be served is added to `problems`.
+/// Where a port of this node leads, if a program or a pod has taken it.
+type Listener<'a> = &'a dyn Fn(Protocol, u16) -> Option<SocketAddrV4>;
+
+/// What cannot be served is added to `problems`.
 pub(crate) fn proxy(
     settings: &Settings,
     objects: &Objects,
-    is_taken: &dyn Fn(Protocol, u16) -> bool,
+    listener: Listener<'_>,
     problems: &mut BTreeSet<String>,
 ) -> Proxy {
     let mut slices: BTreeMap<String, Vec<&EndpointSlice>> = BTreeMap::new();
@@ -101,6 +107,10 @@ pub(crate) fn proxy(
             };
             let endpoints = endpoints(slices, port);
             let described = describe(settings, zone, service, (protocol, port.port), &endpoints);
+            let is_foreign = |taker| !endpoints.contains_key(&taker);
+            if service.is_our_load_balancer() && listener(protocol, port.port).is_some_and(is_foreign) {
+                proxy.blocked.push(port_id(&key, &port.protocol, port.port));
+            }
             proxy.ports.push(Port { frontends: frontends(service, port, &nodes), ..described });
         }
         if service.spec.health_check_node_port != 0 {
@@ -113,7 +123,7 @@ pub(crate) fn proxy(
                 .insert(service.spec.health_check_node_port, Check { namespace, name, local_endpoints });
         }
     }
-    settle_conflicts(&mut proxy.ports, settings, &nodes, is_taken, problems);
+    settle_conflicts(&mut proxy.ports, &nodes, listener, problems);
     proxy
 }
 
@@ -217,9 +227,8 @@ fn sources(service: &Service) -> Option<Vec<Subnet>> {
 /// listens on the node keeps its port: a Service must not cut off ssh or the store.
 fn settle_conflicts(
     ports: &mut [Port],
-    settings: &Settings,
     nodes: &BTreeSet<Ipv4Addr>,
-    is_taken: &dyn Fn(Protocol, u16) -> bool,
+    listener: Listener<'_>,
     problems: &mut BTreeSet<String>,
 ) {
     let is_allocated = |kind| matches!(kind, Kind::ClusterIp | Kind::NodePort);
@@ -231,11 +240,10 @@ fn settle_conflicts(
                     return true;
                 }
                 let Frontend { address, port } = frontend;
-                // The listener may be the Service's own pod in the host's network.
+                // The listener may be the Service's own pod, in the host's network or behind a host port.
                 if !allocated
                     && address.is_none_or(|address| nodes.contains(&address))
-                    && !serving.contains(&SocketAddrV4::new(settings.node_address, port))
-                    && is_taken(*protocol, port)
+                    && listener(*protocol, port).is_some_and(|taker| !serving.contains(&taker))
                 {
                     problems
                         .insert(format!("Service {id}: another program of this node listens on the port"));

@@ -13,6 +13,7 @@ mod history;
 mod images;
 mod install;
 mod member;
+mod network;
 mod nodes;
 mod peer;
 mod pods;

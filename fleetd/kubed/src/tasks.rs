@@ -1,12 +1,11 @@
 //! What runs in kubed beside its passes: the forwarder, the network, DNS and the add-ons, on shared watches.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use kube_client::{BoxFuture, Caches};
 use kube_core::layout::private;
-use kube_core::{Network, Range, Settings, service};
+use kube_core::{Settings, service};
 use tokio::sync::watch;
 
 use crate::forwarder::Forwarder;
@@ -15,35 +14,19 @@ use crate::nodes::Nodes;
 use crate::store::Store;
 use crate::{certificates, peer};
 
-/// The tasks of this node, none of which ends. They use only those settings that cannot change.
+/// The tasks of this node, none of which ends. Only the network follows a change of the settings.
 pub(crate) async fn start(
     member: &Member,
     settings: &Settings,
     forwarder: &Arc<Forwarder>,
     store: watch::Receiver<Store>,
 ) -> Result<Vec<BoxFuture<'static, ()>>> {
-    let subnet =
-        |range: Range| range.to_string().parse().map_err(|_| anyhow!("{range} is not a valid subnet"));
-    let network = kube_network::Settings {
-        node_name: member.node.name.clone(),
-        node_address: member.node.address,
-        pods: subnet(settings.pod_range)?,
-        services: subnet(settings.service_range)?,
-        dns_port: kube_dns::PORT,
-        cni: settings.network == Network::Cni,
-        always_tunnel: settings.always_tunnel,
-    };
-    kube_network::prepare(
-        &network,
-        Path::new(service::CRI_SOCKET).parent().expect("it is in the exec root"),
-    )?;
-
     let url = service::forwarder_url();
     let client = certificates::client(&url, if member.is_manager { "admin" } else { "kubed" })?;
     let (caches, watching) = Caches::new(&client);
     let mut clients = vec![
         watching,
-        kube_network::run(network, caches.clone()),
+        crate::network::start(member, settings, caches.clone(), client.clone())?,
         kube_dns::run(caches.clone(), settings, member.node.address),
         kube_addons::run_node(
             client.clone(),

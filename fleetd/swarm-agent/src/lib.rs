@@ -35,7 +35,7 @@ use tokio::task::JoinSet;
 
 use engine::Engine;
 pub use engine::EngineError;
-pub use network::encryption::encrypts_by_default;
+pub use network::encryption::{encrypts_by_default, has_wireguard};
 
 /// The pause before a call to the engine or the store is repeated.
 const RETRY: Duration = Duration::from_millis(250);

@@ -221,7 +221,7 @@ mod tests {
         let later = now + Duration::days(400);
         assert!(kube_pki::expiry(&directory.admin(later).unwrap().0).unwrap() > later);
         directory.client("127.0.0.1:1".parse().unwrap()).expect("the files make a TLS configuration");
-        directory.update(&|record| record.settings.format += 1).unwrap();
+        directory.update(&|record| record.settings.format = kube_core::FORMAT + 1).unwrap();
         assert!(directory.record().unwrap_err().message.contains("newer rmachine"));
         assert!(directory.remove().is_empty() && !directory.exists());
     }

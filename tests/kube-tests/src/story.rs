@@ -7,8 +7,8 @@ use std::time::Instant;
 
 /// The steps that work on any cluster of two nodes or more, and do not disturb each other. The slowest come first.
 pub const EVERYDAY: &[&str] = &[
-    "eviction", "metrics", "helm", "rollout", "services", "volumes", "streams", "probes", "dns", "jobs",
-    "mounts", "limits", "balancer", "docker", "secrets",
+    "eviction", "metrics", "policies", "helm", "rollout", "services", "volumes", "streams", "probes", "dns",
+    "jobs", "mounts", "limits", "balancer", "docker", "secrets",
 ];
 
 /// The steps of one cluster.

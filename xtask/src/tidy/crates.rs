@@ -27,6 +27,7 @@ pub(crate) const PURE: &[&str] = &[
     "hostos-translate",
     "iptables-rules",
     "kube-core",
+    "kube-policy",
     "kv-core",
     "machine-core",
     "machine-types",

@@ -43,7 +43,8 @@ fn proxied(services: &[Value], endpoints: &[Value]) -> (Proxy, Vec<String>) {
         slices: [EndpointSlice::decode(slice).unwrap()].into_iter().collect(),
     };
     let mut problems = BTreeSet::new();
-    let proxy = proxy(&settings(), &objects, &|_, port| port == 22, &mut problems);
+    let listener = |_, port| (port == 22).then(|| SocketAddrV4::new(settings().node_address, port));
+    let proxy = proxy(&settings(), &objects, &listener, &mut problems);
     (proxy, problems.into_iter().collect())
 }
 
@@ -89,12 +90,18 @@ fn hints_count_only_when_they_are_complete_and_name_this_place() {
 fn a_service_takes_no_port_from_a_program_or_from_a_cluster_ip() {
     let mut balancer = service("web", 1, 22);
     balancer["spec"]["type"] = "LoadBalancer".into();
+    assert_eq!(
+        proxied(std::slice::from_ref(&balancer), &[]).0.blocked,
+        ["n/web/tcp/22"],
+        "also while pending"
+    );
     balancer["status"] = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}});
     let (proxy, problems) = proxied(std::slice::from_ref(&balancer), &[]);
     assert_eq!(proxy.ports[0].frontends.len(), 1);
     assert_eq!(problems, ["Service n/web/tcp/22: another program of this node listens on the port"]);
     let in_host_network = json!({"addresses": ["192.0.2.1"], "nodeName": "a"});
-    assert_eq!(proxied(&[balancer], &[in_host_network]).0.ports[0].frontends.len(), 3);
+    let (proxy, _) = proxied(&[balancer], &[in_host_network]);
+    assert_eq!((proxy.ports[0].frontends.len(), proxy.blocked.len()), (3, 0));
 
     let mut thief = service("a-thief", 2, 80);
     thief["spec"]["externalIPs"] = json!(["10.96.0.1"]);

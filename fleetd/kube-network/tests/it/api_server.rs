@@ -1,4 +1,4 @@
-//! As much of an API server as kube-proxy needs: lists and watches over plain HTTP, without selectors.
+//! As much of an API server as kube-proxy and policies need: lists and watches over plain HTTP, without selectors.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};
@@ -8,7 +8,10 @@ use std::sync::{Arc, Mutex};
 use serde_json::{Value, json};
 
 /// Kind, API version and the end of the path.
-const KINDS: [(&str, &str, &str); 4] = [
+const KINDS: [(&str, &str, &str); 7] = [
+    ("Namespace", "v1", "/namespaces"),
+    ("Pod", "v1", "/pods"),
+    ("NetworkPolicy", "networking.k8s.io/v1", "/networkpolicies"),
     ("Node", "v1", "/nodes"),
     ("Service", "v1", "/services"),
     ("EndpointSlice", "discovery.k8s.io/v1", "/endpointslices"),
@@ -24,6 +27,7 @@ struct Collection {
     /// One line each. A resource version is a number of events, plus one.
     events: Vec<String>,
     watchers: Vec<TcpStream>,
+    is_forbidden: bool,
 }
 
 impl ApiServer {
@@ -40,12 +44,13 @@ impl ApiServer {
     /// Sends the changes in the order of `objects`, after the deletions.
     pub(crate) fn replace(&self, kind: &'static str, mut objects: Vec<Value>) {
         let mut all = self.0.lock().unwrap();
-        let Collection { objects: old, events, watchers } = all.entry(kind).or_default();
+        let Collection { objects: old, events, watchers, .. } = all.entry(kind).or_default();
         for object in &mut objects {
             object["kind"] = kind.into();
             object["apiVersion"] = KINDS.iter().find(|it| it.0 == kind).unwrap().1.into();
         }
-        let has = |list: &[Value], it: &Value| list.iter().any(|other| other["metadata"] == it["metadata"]);
+        let key = |it: &Value| ["namespace", "name"].map(|field| it["metadata"][field].clone());
+        let has = |list: &[Value], it: &Value| list.iter().any(|other| key(other) == key(it));
         let gone = old.iter().filter(|it| !has(&objects, it)).map(|it| ("DELETED", it));
         let changed = objects.iter().filter(|it| !old.contains(it));
         for (change, object) in
@@ -60,6 +65,15 @@ impl ApiServer {
         *old = objects;
     }
 
+    /// The present watches of a kind get no more events, and end when the result is dropped.
+    pub(crate) fn stall(&self, kind: &'static str) -> Vec<TcpStream> {
+        std::mem::take(&mut self.0.lock().unwrap().entry(kind).or_default().watchers)
+    }
+
+    pub(crate) fn forbid(&self, kind: &'static str, is_forbidden: bool) {
+        self.0.lock().unwrap().entry(kind).or_default().is_forbidden = is_forbidden;
+    }
+
     fn answer(&self, mut stream: TcpStream) -> io::Result<()> {
         const HEAD: &str = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n";
         let lines = BufReader::new(&stream).lines().map_while(Result::ok);
@@ -71,13 +85,19 @@ impl ApiServer {
             return stream.write_all(b"HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n");
         };
         let mut all = self.0.lock().unwrap();
-        let Collection { objects, events, watchers } = all.entry(kind).or_default();
-        if parameter("watch=") == Some("true") {
+        let Collection { objects, events, watchers, is_forbidden } = all.entry(kind).or_default();
+        if *is_forbidden {
+            return stream.write_all(b"HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n");
+        }
+        if parameter("watch=").is_some() {
             let seen: usize = parameter("resourceVersion=").and_then(|it| it.parse().ok()).unwrap_or(1);
             write!(stream, "{HEAD}{}", events[seen - 1..].concat())?;
             watchers.push(stream);
             return Ok(());
         }
+        let namespace = path.split('/').skip_while(|part| *part != "namespaces").nth(1);
+        let is_selected = |it: &&Value| namespace.is_none_or(|name| it["metadata"]["namespace"] == name);
+        let objects: Vec<_> = objects.iter().filter(is_selected).collect();
         let metadata = json!({"resourceVersion": (events.len() + 1).to_string()});
         let list = json!({"kind": format!("{kind}List"), "apiVersion": version, "metadata": metadata, "items": objects});
         stream.write_all(format!("{HEAD}{list}").as_bytes())

@@ -4,7 +4,10 @@
 
 mod api_server;
 mod contract;
+#[path = "../../../kube-policy/tests/it/model.rs"]
+mod model;
 mod objects;
+mod policies;
 mod rig;
 
 use std::io::ErrorKind;

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -19,19 +19,20 @@ use engine_net::dual_stack::model::{DefaultRoutes, Endpoint, Network, Pool};
 use engine_net::dual_stack::pods::{Pod, PodNetwork};
 use engine_net::dual_stack::{Firewall, Netns, bridge, mac_of};
 use kube_client::objects::{self, Object};
-use kube_client::{Caches, Snapshot};
-use kube_network::Settings;
+use kube_client::{BoxFuture, Caches, Client, Snapshot};
+use kube_network::{Agent, Settings};
 use serde_json::{Value, json};
 use test_kit::eventually;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
+use crate::api_server::ApiServer;
 use crate::objects::Service;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 const ANSWER: Duration = Duration::from_secs(5);
 /// The kernel completes a handshake between namespaces at once.
-const SILENCE: Duration = Duration::from_millis(300);
+pub(crate) const SILENCE: Duration = Duration::from_millis(300);
 
 pub(crate) struct Rig {
     pub(crate) nodes: Vec<Node>,
@@ -42,7 +43,7 @@ pub(crate) struct Rig {
     services: watch::Sender<Snapshot<objects::Service>>,
     slices: watch::Sender<Snapshot<objects::EndpointSlice>>,
     running: Vec<Runtime>,
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 pub(crate) struct Node {
@@ -95,6 +96,11 @@ impl Rig {
         ));
         workstation.shell("ip addr add 10.0.2.2/24 dev eth0; ip link set eth0 up");
         a.shell("ip addr add 10.0.2.15/24 dev eth0; ip route add default via 10.0.2.2");
+        for node in &nodes {
+            node.host
+                .within(|| kube_network::prepare(&node.settings("10.96.0.0/16"), &node.exec_root(dir)))
+                .unwrap();
+        }
         let pods =
             [(0_usize, "a1"), (0, "a2"), (1, "b1"), (2, "c1")].map(|(node, name)| nodes[node].pod(dir, name));
         let container = container(dir, a);
@@ -108,7 +114,7 @@ impl Rig {
             services,
             slices,
             running: Vec::new(),
-            _dir: temporary,
+            dir: temporary,
         };
         rig.publish(&[]);
         Some(rig)
@@ -116,6 +122,28 @@ impl Rig {
 
     /// Runs the crate on each node, and waits for its routes.
     pub(crate) fn start(&mut self, service_range: &str) {
+        self.launch(&|node, caches| kube_network::run(node.settings(service_range), caches));
+    }
+
+    /// The same with the policies of this server.
+    pub(crate) fn start_agents(&mut self, server: &ApiServer, encrypt: bool) {
+        let dir = self.dir.path().to_owned();
+        self.launch(&|node, caches| {
+            let mut agent =
+                Agent::new(node.settings("10.96.0.0/16"), &node.exec_root(&dir), [10, 96, 0, 10].into());
+            agent.encrypt = encrypt;
+            node.host.within(|| agent.prepare()).unwrap();
+            let client = Client::new(&format!("http://{}", node.host.within(|| server.listen())), None, None);
+            agent.run(caches, client.clone(), client)
+        });
+    }
+
+    /// A further pod on node a, in the namespace `default`. Its name is its UID too.
+    pub(crate) fn add_pod(&self, name: &'static str) -> Host {
+        self.nodes[0].pod(self.dir.path(), name)
+    }
+
+    fn launch(&mut self, task: &dyn Fn(&Node, Caches) -> BoxFuture<'static, ()>) {
         let nodes = watch::channel(snapshot(self.nodes.iter().map(Node::object))).1;
         let caches =
             Caches { nodes, services: self.services.subscribe(), endpoint_slices: self.slices.subscribe() };
@@ -124,7 +152,7 @@ impl Rig {
             let runtime =
                 || tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
             let runtime = node.host.within(runtime).unwrap();
-            runtime.spawn(kube_network::run(node.settings(service_range), caches.clone()));
+            runtime.spawn(task(node, caches.clone()));
             self.running.push(runtime);
         }
         for node in &self.nodes {
@@ -165,12 +193,15 @@ impl Node {
         }
     }
 
+    fn exec_root(&self, dir: &Path) -> PathBuf {
+        dir.join(format!("engine-{}", self.name))
+    }
+
     /// Each by another engine, as after a restart.
     fn pod(&self, dir: &Path, name: &'static str) -> Host {
         let mut host = Host::new(dir, name, "0.0.0.0");
-        let root = dir.join(format!("engine-{}", self.name));
+        let root = self.exec_root(dir);
         let addresses = self.host.within(|| {
-            kube_network::prepare(&self.settings("10.96.0.0/16"), &root).unwrap();
             let network = PodNetwork::open(&root.join("pods"), &root).unwrap();
             network.set_range(self.range).unwrap();
             let pod = Pod {

@@ -13,8 +13,8 @@ pub fn encrypts_by_default(address: std::net::IpAddr) -> bool {
     is_public(address) && has_wireguard()
 }
 
-/// Whether the kernel has the module or can load it. Loading it here would cost every node its memory.
-pub(crate) fn has_wireguard() -> bool {
+/// Whether the kernel has the module `wireguard` or can load it. Loading it here would cost every node its memory.
+pub fn has_wireguard() -> bool {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let lists_it = |root: &&str| {
         let list = std::fs::read_to_string(Path::new(root).join(release.trim()).join("modules.dep"));

@@ -1,0 +1,18 @@
+//! The annotations of a Node through which its kubed reports on the network. A worker can write only those of its own.
+
+/// [`ENFORCED`], or why policies could not be applied. Absent on a node of an older release, or with CNI plugins.
+pub const POLICY: &str = "rmachine.io/network-policy";
+/// The value of [`POLICY`] while all is well.
+pub const ENFORCED: &str = "enforced";
+/// The public WireGuard key in hexadecimal.
+pub const PUBLIC_KEY: &str = "rmachine.io/wireguard-key";
+/// Why routes, tunnels or Services could not be set up.
+pub const NETWORK_ERROR: &str = "rmachine.io/network-error";
+/// The [ports](port_id) of LoadBalancers at which another program of the node listens, separated by commas.
+pub const BLOCKED_PORTS: &str = "rmachine.io/blocked-ports";
+
+/// Such as `default/web/tcp/80`, for the Service `default/web`.
+#[must_use]
+pub fn port_id(service: &str, protocol: &str, port: u16) -> String {
+    format!("{service}/{}/{port}", protocol.to_ascii_lowercase())
+}

@@ -1,0 +1,52 @@
+//! Keeps the [annotations](kube_core::annotations) of this node's Node, also after it has registered again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kube_client::objects::{Node, Object as _};
+use kube_client::{Cache, Client};
+use serde_json::{Map, json};
+use tokio::sync::watch;
+
+/// Between two writes. By then the cache usually shows the first.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The desired annotations. Those that were not set yet stay as an earlier process left them.
+#[derive(Clone, Default)]
+pub(crate) struct Report(watch::Sender<BTreeMap<&'static str, String>>);
+
+impl Report {
+    /// An empty value removes the annotation. Returns whether the value is new.
+    pub(crate) fn set(&self, name: &'static str, value: &str) -> bool {
+        self.0.send_if_modified(|all| all.insert(name, value.to_owned()).as_deref() != Some(value))
+    }
+
+    /// Never returns.
+    pub(crate) async fn publish(&self, kubelet: &Client, name: &str, mut nodes: Cache<Node>) {
+        let (mut desired, mut is_failing) = (self.0.subscribe(), false);
+        loop {
+            let mut changes = Map::new();
+            if let Some(node) = nodes.borrow_and_update().get(name) {
+                for (key, value) in desired.borrow_and_update().iter() {
+                    if node.metadata.annotation(key) != value {
+                        changes.insert((*key).to_owned(), json!(Some(value).filter(|it| !it.is_empty())));
+                    }
+                }
+            }
+            if changes.is_empty() {
+                tokio::select! {
+                    _ = desired.changed() => {}
+                    () = crate::changed(&mut nodes) => {}
+                }
+                continue;
+            }
+            let patch = json!({"metadata": {"annotations": changes}});
+            let written = kubelet.patch(&format!("{}/{name}", Node::PATH), &patch).await;
+            if let (Err(error), false) = (&written, is_failing) {
+                tracing::warn!(error = %error_causes::with_causes(error), "could not annotate the node; trying again");
+            }
+            is_failing = written.is_err();
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! The result: chains, sets and maps as nftables has them. They judge the first packet of a connection.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
+
+/// A node's filter. A packet must pass both `egress` and `ingress`, and passes where its address is not listed.
+#[derive(Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Filter {
+    /// The chain for each isolated source.
+    pub egress: BTreeMap<Ipv4Addr, String>,
+    /// The chain for each isolated destination.
+    pub ingress: BTreeMap<Ipv4Addr, String>,
+    pub chains: BTreeMap<String, Vec<Rule>>,
+    pub sets: BTreeMap<String, Vec<Ipv4Addr>>,
+    /// Sandboxes that are cut off because their namespace has policies and their pod's labels are not known.
+    pub unknown: BTreeSet<Ipv4Addr>,
+}
+
+/// The verdict applies if all conditions hold.
+pub type Rule = (Vec<Condition>, Verdict);
+
+/// A test of a packet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Condition {
+    Between(End, RangeInclusive<Ipv4Addr>),
+    InSet(End, String),
+    /// The number of the IP protocol, and the destination ports.
+    Ports(u8, RangeInclusive<u16>),
+}
+
+/// One of a packet's addresses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum End {
+    Source,
+    Destination,
+}
+
+/// What happens to a packet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Verdict {
+    Accept,
+    Drop,
+    /// Continues with the next rule unless the named chain decides.
+    Jump(String),
+}

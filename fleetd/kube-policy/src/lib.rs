@@ -1,0 +1,64 @@
+//! Compiles NetworkPolicies into the packet filter of one node. Pure; `kube-network` installs the result.
+//!
+//! A pod that no policy selects for a direction is open in it. Otherwise a connection needs a rule of one of those
+//! policies. The client's node checks egress and the server's node ingress, both after a Service has been translated.
+//!
+//! ```text
+//! ingress/ADDRESS             an isolated pod: jumps to each of its policies, then drops
+//! ingress/NAMESPACE/POLICY    each rule's ports: jumps to the rule
+//! ingress/NAMESPACE/POLICY/N  the rule's peers: accepts
+//! ```
+//!
+//! Egress is alike. Only the policies of this node's pods are compiled, and a pod of another node is only a member of
+//! sets. What cannot be understood allows nothing. `tests/it` compares the result with a naive model.
+
+mod addresses;
+mod blocks;
+mod compiler;
+mod filter;
+mod objects;
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::ops::RangeInclusive;
+
+pub use compiler::compile;
+pub use filter::{Condition, End, Filter, Rule, Verdict};
+pub use objects::{Namespace, Pod, Policy};
+
+/// The API's objects at one moment.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Cluster<'a> {
+    pub policies: Vec<&'a Policy>,
+    pub pods: Vec<&'a Pod>,
+    pub namespaces: Vec<&'a Namespace>,
+}
+
+/// What only the node knows.
+#[derive(Debug)]
+pub struct Node {
+    range: RangeInclusive<Ipv4Addr>,
+    dns_service: Ipv4Addr,
+    dns_listener: SocketAddrV4,
+    sandboxes: BTreeMap<Ipv4Addr, Sandbox>,
+}
+
+#[derive(Debug)]
+struct Sandbox {
+    namespace: String,
+    uid: String,
+}
+
+impl Node {
+    /// A node whose pods have addresses in `range`, and reach `dns_listener` through port 53 of `dns_service`.
+    #[must_use]
+    pub fn new(range: RangeInclusive<Ipv4Addr>, dns_service: Ipv4Addr, dns_listener: SocketAddrV4) -> Self {
+        Self { range, dns_service, dns_listener, sandboxes: BTreeMap::new() }
+    }
+
+    /// Notes an address that the runtime has assigned. The API learns of it only after the pod has started.
+    pub fn add_sandbox(&mut self, address: Ipv4Addr, namespace: &str, uid: &str) {
+        self.sandboxes.insert(address, Sandbox { namespace: namespace.to_owned(), uid: uid.to_owned() });
+    }
+}
