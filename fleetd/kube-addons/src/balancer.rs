@@ -1,12 +1,14 @@
 //! The status of LoadBalancer Services: the addresses of the ready nodes, which open the Service's ports.
 //!
 //! All Services share those addresses, so a port goes to one of them. The others stay pending, and an event says why.
+//! A node that reports another program at a port is left out, also with an event.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use kube_client::Snapshot;
 use kube_client::objects::{EndpointSlice, Node, Service};
+use kube_core::annotations::{BLOCKED_PORTS, port_id};
 use kube_core::layout::{API_PORT, FORWARDER_PORT, PEER_PORT};
 use serde_json::{Value, json};
 
@@ -30,6 +32,7 @@ const RESERVED: &[(&str, u16, &str)] = &[
     ("UDP", 68, "DHCP"),
     ("UDP", 4789, "overlay networks"),
     ("UDP", 4790, "overlay networks"),
+    ("UDP", 4792, "the pod network"),
 ];
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
@@ -52,7 +55,7 @@ pub(crate) fn plan(
     let mut plan = Vec::new();
     for service in ours {
         let desired = match conflict(service, &taken).map_or_else(|| addresses(service, nodes, slices), Err) {
-            Ok(addresses) => {
+            Ok(mut addresses) => {
                 for port in &service.spec.ports {
                     taken.insert((port.protocol.as_str(), port.port), owner(service));
                 }
@@ -60,10 +63,17 @@ pub(crate) fn plan(
                 if addresses.is_empty() {
                     continue;
                 }
+                for node in nodes.iter() {
+                    let Some(message) = blocked(service, node) else { continue };
+                    if let Some(index) = addresses.iter().position(|ip| node.internal_ip() == Some(*ip)) {
+                        addresses.remove(index);
+                        plan.push(warning(service, message));
+                    }
+                }
                 addresses
             }
             Err(message) => {
-                plan.push(Write::warn("Service", &service.metadata, "SyncLoadBalancerFailed", message));
+                plan.push(warning(service, message));
                 Vec::new()
             }
         };
@@ -76,6 +86,22 @@ pub(crate) fn plan(
         }
     }
     plan
+}
+
+fn warning(service: &Service, message: String) -> Write {
+    Write::warn("Service", &service.metadata, "SyncLoadBalancerFailed", message)
+}
+
+/// Why a node cannot open the Service's ports, if it has reported that.
+fn blocked(service: &Service, node: &Node) -> Option<String> {
+    let (reported, name) = (node.metadata.annotations.get(BLOCKED_PORTS)?, &node.metadata.name);
+    service.spec.ports.iter().find_map(|port| {
+        let (protocol, port) = (port.protocol.as_str(), port.port);
+        let id = port_id(&service.metadata.key(), protocol, port);
+        reported.split(',').any(|it| it == id).then(|| {
+            format!("port {port}/{protocol} of the node {name} is in use by another program or container; stop that, or choose another port")
+        })
+    })
 }
 
 fn owner(service: &Service) -> String {
@@ -133,7 +159,8 @@ mod tests {
         let nodes = [(1, "True"), (2, "True"), (3, "Unknown")].map(|(number, ready)| {
             let addresses = json!([{"type": "InternalIP", "address": format!("192.0.2.{number}")}]);
             let status = json!({"addresses": addresses, "conditions": [{"type": "Ready", "status": ready}]});
-            json!({"metadata": {"name": format!("m{number}")}, "status": status})
+            let annotations = json!({BLOCKED_PORTS: format!("n/a/tcp/900{number},n/a/tcp/9000")});
+            json!({"metadata": {"name": format!("m{number}"), "annotations": annotations}, "status": status})
         });
         let metadata = json!({"namespace": "n", "labels": {"kubernetes.io/service-name": "a"}});
         let slice = json!({"metadata": metadata, "endpoints": [{"nodeName": "m2"}]});
@@ -158,6 +185,16 @@ mod tests {
         b["status"] = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}, {"ip": "192.0.2.2"}]}});
         assert_eq!(planned(&[a, b]), [in_use("b")]);
         assert!(planned(&[service("git", 22)])[0].contains("in use by ssh"));
+    }
+
+    #[test]
+    fn a_node_whose_port_is_taken_is_left_out() {
+        let on_one = planned(&[service("a", 9001)]);
+        assert!(on_one[0].starts_with("port 9001/TCP of the node m1 is in use"), "{on_one:?}");
+        assert_eq!(on_one[1..], ["a=192.0.2.2"]);
+        let mut on_all = service("a", 9000);
+        on_all["status"] = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}});
+        assert_eq!(planned(&[on_all])[2..], ["a="]);
     }
 
     #[test]

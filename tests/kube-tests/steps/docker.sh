@@ -9,6 +9,11 @@ node=$(kubectl get pods -o 'jsonpath={.items[0].spec.nodeName}')
 docker-on "$node" run -d --name plain -p 8094:80 tools:1 >/dev/null
 is plain docker-on "$node" ps -a --format '{{.Names}}'
 for from in $NODES; do eventually has ' none$' on "$from" "curl -fsS -m 20 http://$(address "$node"):8094/cgi-bin/who"; done
+# A LoadBalancer does not show a node at which the container answers.
+service rival app 'type: LoadBalancer' 'port: 8094' | create
+shown() { field service/rival ".status.loadBalancer.ingress[?(@.ip==\"$(address "$node")\")].ip"; }
+eventually has "8094/TCP of the node $node is in use" kubectl events --for service/rival
+eventually is '' shown
 docker-on "$node" rm -f plain >/dev/null
 docker-on "$node" container prune -f >/dev/null
 refuses 'conflict|in use|being used' docker-on "$node" rmi app
@@ -20,3 +25,4 @@ for version in first second; do
     ready $version
     is $version inside $version 'echo $VERSION'
 done
+eventually is "$(address "$node")" shown
