@@ -4,6 +4,7 @@
 //! client that is accepted, by its certificate as a front proxy. Kubelets are queried only when there is a request.
 
 mod api;
+mod table;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -89,7 +90,11 @@ async fn respond(stream: Stream, api: Arc<Api>) {
         async move {
             let (request, _) = request.into_parts();
             let query = request.uri.query().unwrap_or_default();
-            let (code, answer) = api.answer(request.method.as_str(), request.uri.path(), query).await;
+            let (code, mut answer) = api.answer(request.method.as_str(), request.uri.path(), query).await;
+            let accept = request.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+            if accept.is_some_and(table::is_requested) {
+                answer = table::of(answer, query);
+            }
             let mut response = Response::new(body::full(answer.to_string()));
             *response.status_mut() = code.try_into().unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR);
             response
