@@ -5,6 +5,7 @@ use std::time::Duration;
 use kube_client::Client;
 use kube_client::objects::{Condition, ContainerStatus, Node, Object as _, Pod, StateDetail};
 use kube_core::Network;
+use kube_core::annotations::{ENFORCED, NETWORK_ERROR, POLICY, PUBLIC_KEY};
 use machine_core::driver::{Cancel, DriverError};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -79,8 +80,7 @@ pub fn observe(client: &Client, network: Network, limit: Duration) -> Result<Hea
         if network == Network::Builtin {
             let policies = client.get("/apis/networking.k8s.io/v1/networkpolicies?limit=1").await?;
             if policies["items"].get(0).is_some() {
-                let note = "NetworkPolicy is not enforced: the cluster has policies, and they have no effect";
-                health.notes.push(note.to_owned());
+                health.notes.extend(unenforced(&nodes));
             }
         }
         Ok::<_, kube_client::Error>(health)
@@ -93,8 +93,35 @@ pub fn observe(client: &Client, network: Network, limit: Duration) -> Result<Hea
     })
 }
 
+/// For a cluster that has policies.
+fn unenforced(nodes: &[Node]) -> Option<String> {
+    let silent = nodes.iter().filter(|node| node.metadata.annotation(POLICY).is_empty());
+    let names = silent.map(|node| node.metadata.name.as_str()).collect::<Vec<_>>().join(", ");
+    (!names.is_empty()).then(|| {
+        format!("NetworkPolicy is not enforced on {names}: `rmachine upgrade` them and the managers")
+    })
+}
+
+/// What a node's kubed reports of its network.
+fn of_network(node: &Node, others_encrypt: bool) -> Option<(&'static str, &str)> {
+    let [error, policy, key] = [NETWORK_ERROR, POLICY, PUBLIC_KEY].map(|name| node.metadata.annotation(name));
+    if !error.is_empty() {
+        Some(("NetworkFailed", error))
+    } else if !["", ENFORCED].contains(&policy) {
+        Some(("NetworkPolicyFailed", policy))
+    } else if others_encrypt && key.is_empty() {
+        Some((
+            "NotEncrypted",
+            "its pods are cut off from those of other nodes; it may need `rmachine upgrade`",
+        ))
+    } else {
+        None
+    }
+}
+
 fn judge(nodes: &[Node], pods: &[Pod], now: OffsetDateTime) -> Health {
     let mut health = Health::default();
+    let some_encrypt = nodes.iter().any(|it| it.is_ready() && !it.metadata.annotation(PUBLIC_KEY).is_empty());
     for node in nodes {
         let name = &node.metadata.name;
         let is_here = |pod: &&Pod| {
@@ -110,6 +137,8 @@ fn judge(nodes: &[Node], pods: &[Pod], now: OffsetDateTime) -> Health {
         health
             .findings
             .extend(of_node(node).map(|(state, reason)| finding(None, name, name, state, &reason)));
+        let network = of_network(node, some_encrypt).filter(|_| node.is_ready());
+        health.findings.extend(network.map(|(state, reason)| finding(None, name, name, state, reason)));
     }
     for pod in pods {
         let (namespace, name) = (Some(pod.metadata.namespace.clone()), &pod.metadata.name);
@@ -199,6 +228,25 @@ mod tests {
     use time::macros::datetime;
 
     use super::*;
+
+    #[test]
+    fn what_nodes_report_of_their_network_is_shown() {
+        let node = |name: &str, annotations| {
+            let status = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+            Node::decode(json!({"metadata": {"name": name, "annotations": annotations}, "status": status}))
+                .unwrap()
+        };
+        let nodes = [
+            node("good", json!({POLICY: ENFORCED, PUBLIC_KEY: "01"})),
+            node("old", json!({})),
+            node("a", json!({POLICY: "no module"})),
+            node("b", json!({POLICY: ENFORCED, NETWORK_ERROR: "no device"})),
+        ];
+        let findings = judge(&nodes, &[], OffsetDateTime::UNIX_EPOCH).findings;
+        let states: Vec<_> = findings.iter().map(|it| format!("{} {}", it.name, it.state)).collect();
+        assert_eq!(states, ["old NotEncrypted", "a NetworkPolicyFailed", "b NetworkFailed"]);
+        assert!(unenforced(&nodes).unwrap().contains(" on old: ") && unenforced(&nodes[..1]).is_none());
+    }
 
     #[test]
     fn what_needs_attention_is_named_with_its_reason() {

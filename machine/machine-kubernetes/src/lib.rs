@@ -7,6 +7,7 @@
 //! Calls block, unless they are `async`. Errors are those of drivers, which carry a hint and evidence.
 
 mod directory;
+pub mod encryption;
 pub mod forward;
 pub mod health;
 pub mod kubeconfig;

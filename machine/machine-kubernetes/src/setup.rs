@@ -41,6 +41,8 @@ pub struct Survey {
     pub lacking: BTreeSet<Arch>,
     /// Whether Kubernetes is installed on one of them.
     pub is_installed: bool,
+    /// The names of those that cannot encrypt the pod network.
+    pub cannot_encrypt: Vec<String>,
 }
 
 /// Refuses a machine that is too small.
@@ -62,11 +64,13 @@ pub fn survey(managers: &[Manager], version: Version, cancel: &Cancel) -> Result
     let one = async |manager: &Manager| {
         let kubed = manager.connect().await?;
         let arch = check(&manager.name, &kubed.inspect().await?)?;
-        Ok::<_, DriverError>((arch, kubed.status().await?.installed, kubed.has_programs(version).await?))
+        Ok::<_, DriverError>((arch, kubed.status().await?, kubed.has_programs(version).await?))
     };
     let all = block_on(cancel, try_join_all(managers.iter().map(one)))?;
     let lacking = all.iter().filter(|it| !it.2).map(|it| it.0).collect();
-    Ok(Survey { lacking, is_installed: all.iter().any(|it| it.1) })
+    let unable = managers.iter().zip(&all).filter(|(_, (_, status, _))| !status.can_encrypt);
+    let cannot_encrypt = unable.map(|(manager, _)| manager.name.clone()).collect();
+    Ok(Survey { lacking, is_installed: all.iter().any(|it| it.1.installed), cannot_encrypt })
 }
 
 fn check(name: &str, facts: &Facts) -> Result<Arch> {

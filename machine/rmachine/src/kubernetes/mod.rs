@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use machine_core::files;
-use machine_kubernetes::{Directory, Manager, Network, Record, Request, Version};
+use machine_kubernetes::{Directory, Manager, Network, Record, Version};
 use machine_types::MachineName;
 
 use crate::cluster;
@@ -43,9 +43,21 @@ pub(crate) struct Flags {
     /// [default: builtin]
     #[arg(long, value_name = "builtin|cni", value_parser = ["builtin", "cni"], hide_possible_values = true)]
     kubernetes_network: Option<String>,
+    /// Encrypt pods' traffic between nodes with WireGuard
+    /// [default: on for a new cluster of remote machines]
+    #[arg(long, value_name = "on|off", value_parser = ["on", "off"], hide_possible_values = true)]
+    kubernetes_encryption: Option<String>,
     /// Further flag of one of Kubernetes' programs, such as kubelet=--v=2
     #[arg(long, value_name = "PROGRAM=FLAG")]
     kubernetes_flag: Vec<String>,
+}
+
+/// What the flags and variables ask for.
+#[derive(Default)]
+pub(crate) struct Request {
+    /// What can be settled without the machines.
+    pub(crate) software: machine_kubernetes::Request,
+    encryption: Option<bool>,
 }
 
 impl Flags {
@@ -53,6 +65,7 @@ impl Flags {
         self.kubernetes_version.is_none()
             && self.kubernetes_dir.is_none()
             && self.kubernetes_network.is_none()
+            && self.kubernetes_encryption.is_none()
             && self.kubernetes_flag.is_empty()
     }
 
@@ -64,7 +77,7 @@ impl Flags {
             }
             (given, _) => given,
         };
-        Ok(Request {
+        let software = machine_kubernetes::Request {
             version,
             directory: self.kubernetes_dir.clone().or_else(|| variable(DIRECTORY).map(PathBuf::from)),
             mirror: variable(MIRROR),
@@ -73,7 +86,8 @@ impl Flags {
                 .as_ref()
                 .map(|it| if it == "cni" { Network::Cni } else { Network::Builtin }),
             flags: self.kubernetes_flag.clone(),
-        })
+        };
+        Ok(Request { software, encryption: self.kubernetes_encryption.as_ref().map(|it| it == "on") })
     }
 }
 

@@ -9,12 +9,13 @@ use std::time::Duration;
 use hostos_api::Arch;
 use machine_core::driver::{Forward, Protocol};
 use machine_core::files;
+use machine_kubernetes::encryption;
 use machine_kubernetes::setup::{self, Survey};
-use machine_kubernetes::{API_PORT, IMAGE_FEATURE, Manager, Network, Programs, Request, Settings, Version};
+use machine_kubernetes::{API_PORT, IMAGE_FEATURE, Manager, Network, Programs, Settings, Version};
 use machine_store::Image;
 use machine_types::MachineName;
 
-use super::{control_plane, directory, forwarder, installed, kubectl, manager, status, update};
+use super::{Request, control_plane, directory, forwarder, installed, kubectl, manager, status, update};
 use crate::cluster::routing::PeerAddress;
 use crate::commands::power::locked;
 use crate::context::Context;
@@ -38,7 +39,7 @@ pub(crate) struct Plan {
 /// Checks a request against a cluster as it is, which need not exist yet.
 pub(crate) fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<Plan, Failure> {
     let current = installed(context, name)?.map(|record| record.settings);
-    let mut settings = request.settings(name.as_str(), current.as_ref())?;
+    let mut settings = request.software.settings(name.as_str(), current.as_ref())?;
     let routed = cluster::find(context, name)?.filter(|kept| kept.is_routed());
     if current.is_none() {
         // Providers drop packets from addresses that are not a machine's own.
@@ -63,6 +64,7 @@ pub(crate) fn plan(context: &Context, name: &MachineName, request: &Request) -> 
         }
     }
     let survey = setup::survey(&managers, settings.version, context.cancel())?;
+    encryption::choose(&mut settings, request.encryption, current.is_none(), &survey.cannot_encrypt)?;
     Ok(Plan { settings, managers, survey })
 }
 
@@ -141,9 +143,7 @@ pub(crate) fn install(
     } else {
         printer.step(&format!("Kubernetes {version} is ready"));
     }
-    status::unencrypted(&kept, plan.settings.network)
-        .iter()
-        .for_each(|warning| eprintln!("warning: {warning}"));
+    status::unencrypted(&kept, &plan.settings).iter().for_each(|warning| eprintln!("warning: {warning}"));
     socket::warn(kubectl::select(context, name));
     kubectl::report_missing(programs.iter().find(|it| it.kubectl().is_some()));
     Ok(())
@@ -164,7 +164,7 @@ pub(crate) fn fetch(
     version: Version,
     arches: BTreeSet<Arch>,
 ) -> Result<Vec<Programs>, Failure> {
-    let one = |arch| Ok(request.programs(version, Some(arch), &context.store, context.cancel())?);
+    let one = |arch| Ok(request.software.programs(version, Some(arch), &context.store, context.cancel())?);
     arches.into_iter().map(one).collect()
 }
 

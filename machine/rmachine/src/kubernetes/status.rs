@@ -5,7 +5,7 @@ use std::time::Duration;
 use engine_node_api::encryption::is_public;
 use machine_core::cluster::Cluster;
 use machine_kubernetes::health::{self, Health};
-use machine_kubernetes::{Network, setup};
+use machine_kubernetes::{Network, Settings, setup};
 use machine_types::{MachineName, State};
 use serde_json::{Value, json};
 
@@ -60,28 +60,34 @@ pub(crate) fn look(
         let more = health.findings.len() - MAX_FINDINGS;
         problems.push(format!("{more} more nodes or pods need attention: see `kubectl get pods -A`"));
     }
-    health.notes.extend(unencrypted(kept, network));
+    health.notes.extend(unencrypted(kept, &record.settings));
     let node = |it: &health::NodeState| json!({"Name": it.name, "State": it.state, "Version": it.version, "Pods": it.pods});
     let nodes: Vec<Value> = health.nodes.iter().map(node).collect();
-    Some(
-        json!({"Version": record.settings.version, "Network": network, "Nodes": nodes, "Notes": health.notes}),
-    )
+    Some(json!({
+        "Version": record.settings.version, "Network": network, "Encrypted": record.settings.is_encrypted(),
+        "Nodes": nodes, "Notes": health.notes,
+    }))
 }
 
 /// The warning for a cluster whose pods talk across the internet.
-pub(super) fn unencrypted(kept: &Cluster, network: Network) -> Option<String> {
+pub(super) fn unencrypted(kept: &Cluster, settings: &Settings) -> Option<String> {
     let has_public = kept.members.len() > 1 && kept.members.values().any(|it| is_public(it.address.into()));
-    (has_public && network == Network::Builtin).then(|| {
-        "traffic between pods is not encrypted, and the machines reach each other at public addresses: use \
-         `--cluster-address private`, or `--kubernetes-network cni` with a plugin that encrypts"
-            .to_owned()
+    (has_public && settings.network == Network::Builtin && !settings.is_encrypted()).then(|| {
+        format!(
+            "traffic between pods is not encrypted, and the machines reach each other at public addresses: run \
+             `rmachine cluster kubernetes {} --kubernetes-encryption on`",
+            kept.name
+        )
     })
 }
 
 pub(crate) fn print(seen: &Value) {
     let Some(version) = seen["Version"].as_str() else { return };
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    say!("\nKubernetes {version}");
+    say!(
+        "\nKubernetes {version}{}",
+        if seen["Encrypted"] == true { ", encrypted between nodes" } else { "" }
+    );
     let mut lines = vec![["NODE", "STATUS", "VERSION", "PODS"].map(str::to_owned).to_vec()];
     let nodes = seen["Nodes"].as_array().into_iter().flatten();
     lines.extend(nodes.map(|node| ["Name", "State", "Version", "Pods"].map(|key| text(&node[key])).to_vec()));

@@ -8,7 +8,6 @@ use clap::parser::ValueSource;
 use hostos_api::Arch;
 use machine_core::resources::Change;
 use machine_driver::{DriverKind, Scope, Sizing};
-use machine_kubernetes::Request;
 use machine_kubernetes::setup::DEFAULT_MEMORY;
 use machine_types::MachineName;
 
@@ -18,7 +17,7 @@ use crate::commands::power::locked;
 use crate::commands::use_machine;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::kubernetes::{installed, setup};
+use crate::kubernetes::{Request, installed, setup};
 use crate::{cluster, socket};
 
 /// What the flags ask for, if that is Kubernetes.
@@ -114,7 +113,7 @@ pub(super) fn check(
     }
     arches.extend(&plan.survey.lacking);
     if arches.is_empty() && !plan.survey.is_installed {
-        request.programs(plan.settings.version, None, &context.store, context.cancel())?;
+        request.software.programs(plan.settings.version, None, &context.store, context.cancel())?;
     }
     setup::fetch(context, request, plan.settings.version, arches).map(drop)
 }
