@@ -78,7 +78,7 @@ impl Shell {
             variable.set(Attribute::Associative, matches!(*name, "BASH_ALIASES" | "BASH_CMDS"));
             variable.set(
                 Attribute::ReadOnly,
-                matches!(*name, "BASHOPTS" | "SHELLOPTS" | "BASH_ALIASES" | "BASH_CMDS"),
+                matches!(*name, "BASHOPTS" | "SHELLOPTS" | "BASH_ALIASES" | "BASH_CMDS" | "DIRSTACK"),
             );
         }
     }

@@ -1,10 +1,12 @@
 //! How a command ends: with a status, or by leaving the commands around it.
 
 use shell_core::options::Flag;
+use shell_core::variables::Scope;
 use shell_core::{Error, Host as _};
 
 use crate::shell::Shell;
 use crate::sys::signal;
+use crate::traps::EXIT;
 
 pub(crate) type Outcome<T = i32> = Result<T, Unwind>;
 
@@ -14,6 +16,8 @@ pub(crate) enum Unwind {
     Continue(usize),
     Return(i32),
     Exit(i32),
+    /// An exit by `set -e`, on its way to where the trap on `EXIT` runs; see [`Shell::exit_after_failure`].
+    Failed(i32),
     /// Not reported yet. [`Shell::reported`] makes it `Abandon` or `Exit`.
     Error(Error),
     /// Continue with the next command of the input.
@@ -38,17 +42,38 @@ impl Shell {
         self.warn(&error.message);
         let is_fatal = error.is_fatal || self.is_on(Flag::Posix);
         let is_command_text = self.is_on(Flag::CommandText) && self.position.subshells == 0;
+        let is_failure = self.position.conditions == 0 && !error.is_arithmetic;
         Err(match is_fatal {
             _ if self.is_interactive() => Unwind::Abandon(error.status),
             // After an unbound variable, as after `exit`, the trap still sees the running functions.
             _ if self.is_on(Flag::ErrExit) && error.is_fatal => {
                 Unwind::Exit(self.run_exit_trap(error.status))
             }
-            _ if self.is_on(Flag::ErrExit) && self.position.conditions == 0 => Unwind::Exit(error.status),
+            _ if self.is_on(Flag::ErrExit) && is_failure => Unwind::Exit(error.status),
             true if error.is_fatal && is_command_text => Unwind::Exit(127),
             true => Unwind::Exit(error.status),
             false => Unwind::Abandon(error.status),
         })
+    }
+
+    /// Ends the shell for `set -e`. As in bash, the trap on `EXIT` runs where the command failed, with its redirections,
+    /// `$@` and `FUNCNAME`. Two things are left first, and call this again: the innermost redirected function or builtin,
+    /// and outside of functions any evaluated text.
+    pub(crate) fn exit_after_failure(&mut self, status: i32) -> Unwind {
+        if !self.traps.has(EXIT) || self.is_in_trap(EXIT) {
+            return Unwind::Exit(status);
+        }
+        let variables = &mut self.state.variables;
+        let leaves_text = self.position.is_in_text && !variables.is_in_function();
+        if self.position.is_in_redirected_call || leaves_text {
+            return Unwind::Failed(status);
+        }
+        let hides_locals = self.position.subshells == 0 || self.position.is_in_text;
+        if hides_locals && variables.is_in_function() {
+            while variables.pop_scope().is_some() {}
+            variables.push_scope(Scope::default());
+        }
+        Unwind::Exit(self.run_exit_trap(status))
     }
 
     /// Reports an error that only fails the command `name`.
@@ -65,9 +90,13 @@ impl Shell {
     /// The status of a shell or subshell whose commands ended in this way.
     pub(crate) fn final_status(&mut self, outcome: Outcome) -> i32 {
         match self.reported(outcome) {
-            Ok(status) | Err(Unwind::Return(status) | Unwind::Exit(status) | Unwind::Abandon(status)) => {
-                status
-            }
+            Ok(status)
+            | Err(
+                Unwind::Return(status)
+                | Unwind::Exit(status)
+                | Unwind::Failed(status)
+                | Unwind::Abandon(status),
+            ) => status,
             Err(Unwind::Break(_) | Unwind::Continue(_)) => 0,
             Err(Unwind::Error(error)) => error.status,
             Err(Unwind::Interrupt) => 128 + libc::SIGINT,

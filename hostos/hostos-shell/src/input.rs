@@ -126,7 +126,17 @@ impl Shell {
         outcome
     }
 
-    pub(crate) fn run_source(&mut self, mut source: Source<'_>, first_line: usize, turn: Turn) -> Outcome {
+    pub(crate) fn run_source(&mut self, source: Source<'_>, first_line: usize, turn: Turn) -> Outcome {
+        let outer = std::mem::replace(&mut self.position.is_in_text, matches!(source, Source::Text(_)));
+        let outcome = self.read_and_run(source, first_line, turn);
+        self.position.is_in_text = outer;
+        match outcome {
+            Err(Unwind::Failed(status)) => Err(self.exit_after_failure(status)),
+            other => other,
+        }
+    }
+
+    fn read_and_run(&mut self, mut source: Source<'_>, first_line: usize, turn: Turn) -> Outcome {
         let is_user = matches!(source, Source::User);
         let mut reader = Reader::new(first_line);
         let mut status = 0;

@@ -45,6 +45,8 @@ pub(crate) struct Shell {
     pub(crate) builtin_turn: Turn,
     /// How many letters of the argument at `OPTIND` `getopts` has returned.
     pub(crate) getopts_offset: usize,
+    /// `set` has replaced `$@` outside of functions, which `source FILE ARG` then does not undo.
+    pub(crate) has_set_arguments: bool,
     /// Kept here while `read` waits, so that a fatal signal restores the terminal too.
     pub(crate) changed_terminal: Option<crate::builtins::ChangedTerminal>,
 }
@@ -62,6 +64,10 @@ pub(crate) struct Position {
     pub(crate) subshells: usize,
     /// An enclosing command has given this one its input, which commands in the background then keep.
     pub(crate) has_redirected_input: bool,
+    /// This process is running a function or builtin that was called with redirections.
+    pub(crate) is_in_redirected_call: bool,
+    /// This process is running `-c`, `eval`, `source`, a trap, a substitution, or the simple command that it was forked for.
+    pub(crate) is_in_text: bool,
     /// The depth of `eval`, `source` and substitutions, which `set -x` shows.
     pub(crate) evaluations: usize,
     /// The lowest address of the stack at which a command may still start.

@@ -107,7 +107,9 @@ fn expand_items(host: &mut dyn Host, elements: &[Element], is_associative: bool)
             continue;
         }
         let subscript = subscript.as_ref().map(|word| expand::text(host, word)).transpose()?;
-        items.push(Item { subscript, appends: *appends, text: expand::assigned(host, value)? });
+        let text =
+            if is_associative { expand::associated(host, value)? } else { expand::assigned(host, value)? };
+        items.push(Item { subscript, appends: *appends, text });
     }
     Ok(items)
 }

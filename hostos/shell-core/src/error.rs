@@ -17,12 +17,14 @@ pub struct Error {
     pub status: i32,
     /// Whether it ends a shell that is not interactive.
     pub is_fatal: bool,
+    /// Whether it is from arithmetic, after which bash continues in spite of `set -e`.
+    pub is_arithmetic: bool,
 }
 
 impl Error {
     /// An error with status 1.
     pub fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), status: 1, is_fatal: false }
+        Self { message: message.into(), status: 1, is_fatal: false, is_arithmetic: false }
     }
 
     /// An error that reads `SUBJECT: PROBLEM`.
@@ -47,6 +49,10 @@ impl Error {
 
     pub(crate) fn fatal(self) -> Self {
         Self { is_fatal: true, ..self }
+    }
+
+    pub(crate) fn arithmetic(self) -> Self {
+        Self { is_arithmetic: true, ..self }
     }
 
     pub(crate) fn unbound(name: &str) -> Self {

@@ -54,11 +54,19 @@ pub(crate) fn decode_one(text: &mut &[u8], dialect: Dialect, out: &mut Bytes) {
         }
         _ => LETTERS.iter().find(|(known, _)| *known == letter).map(|(_, code)| u32::from(*code)),
     };
-    let is_unicode = matches!(letter, b'u' | b'U');
-    let Some(code) = code.filter(|&code| char::from_u32(code).is_some()) else { return out.push(b'\\') };
-    let encoding = if is_unicode { Encoding::Utf8 } else { Encoding::Bytes };
-    encoding.push(code, out);
+    match code {
+        None => return out.push(b'\\'),
+        Some(code @ 0x80..) if matches!(letter, b'u' | b'U') => push_multibyte(code, out),
+        Some(code) => Encoding::Bytes.push(code, out),
+    }
     *text = rest;
+}
+
+/// UTF-8 as it was first defined, for 31 bits: scripts that decode JSON pass surrogates, which no `char` holds.
+fn push_multibyte(code: u32, out: &mut Bytes) {
+    let Some(following) = (1..=5_u32).find(|count| code >> (6 + 5 * count) == 0) else { return };
+    out.push((0xff_u8 << (7 - following)) | (code >> (6 * following)) as u8);
+    out.extend((0..following).rev().map(|index| 0x80 | ((code >> (6 * index)) as u8 & 0x3f)));
 }
 
 fn digits(text: &mut &[u8], radix: u32, most: usize) -> Option<u32> {

@@ -90,7 +90,7 @@ impl<'a> Place<'a> {
         }
         let key = match self.is_associative(host) {
             true => Key::Name(subscript),
-            false => match arithmetic::evaluate(host, &subscript)? {
+            false => match integer(host, &subscript)? {
                 index @ 0.. => Key::Index(index),
                 back => Key::Index(
                     back + self.variable(host).filter(|it| it.is_array()).map_or(0, |it| it.value.end()),
@@ -158,8 +158,7 @@ impl<'a> Place<'a> {
         let variable = self.writable(host)?;
         if variable.has(Attribute::Integer) {
             let old = if appends { self.get(host).unwrap_or_default().to_vec() } else { Bytes::new() };
-            text =
-                decimal(arithmetic::evaluate(host, &old)?.wrapping_add(arithmetic::evaluate(host, &text)?));
+            text = decimal(integer(host, &old)?.wrapping_add(integer(host, &text)?));
             appends = false;
         } else if variable.has(Attribute::Lower) {
             text = host.state().encoding().to_lower(&text);
@@ -208,4 +207,10 @@ impl<'a> Place<'a> {
         host.assigned(&self.name);
         Ok(())
     }
+}
+
+/// The value of a subscript, or for an integer variable. After an error in one, bash leaves `-c` and every sourced file,
+/// so `set -e` does not pass over it.
+fn integer(host: &mut dyn Host, text: &[u8]) -> Result<i64> {
+    arithmetic::evaluate(host, text).map_err(|error| Error { is_arithmetic: false, ..error })
 }

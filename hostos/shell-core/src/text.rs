@@ -16,7 +16,7 @@ pub fn decimal(number: impl ToString) -> Bytes {
 
 /// Reads a decimal number, with blanks around it or without.
 pub fn number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
-    str::from_utf8(text.trim_ascii()).ok()?.parse().ok()
+    str::from_utf8(text.trim_ascii_start()).ok()?.trim_end_matches([' ', '\t']).parse().ok()
 }
 
 /// Whether the text is one or more digits.

@@ -1,5 +1,6 @@
 //! `alias` and `unalias`.
 
+use shell_core::options::Flag;
 use shell_core::text::split_once;
 use shell_core::{Bytes, Error, quote};
 
@@ -13,6 +14,11 @@ pub(super) fn definition(name: &[u8], text: &[u8]) -> Bytes {
 
 pub(super) fn alias(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     let (flags, operands) = Flags::parse(words, "p")?;
+    let is_bare = shell.state.options.is_on(Flag::Posix) && !flags.has(b'p');
+    let definition = |name: &[u8], text: &[u8]| match is_bare {
+        true => [name, &quote::single(text)].join(&b'='),
+        false => definition(name, text),
+    };
     if operands.is_empty() || flags.has(b'p') {
         shell.print_lines(shell.state.aliases.iter().map(|(name, text)| definition(name, text)))?;
     }

@@ -5,6 +5,7 @@ use shell_core::parse::KEYWORDS;
 use shell_core::text::show;
 use shell_core::{Bytes, Error, Host as _, print};
 
+use super::control::absolute;
 use super::{BUILTINS, Builtin, Flags, aliases, find, for_each};
 use crate::flow::Outcome;
 use crate::lookup::{KnownProgram, STANDARD_PATH, files_in, program_in};
@@ -18,7 +19,7 @@ struct Meaning {
 }
 
 /// In the order in which the shell prefers them. Without `all`, only the first program is among them.
-fn meanings(shell: &mut Shell, name: &[u8], directories: &[u8], all: bool) -> Vec<Meaning> {
+fn meanings(shell: &mut Shell, name: &[u8], directories: &[u8], all: bool, full_paths: bool) -> Vec<Meaning> {
     let mut found = Vec::new();
     let mut add = |kind, short: &[u8], long: &[&[u8]]| {
         found.push(Meaning { kind, short: short.to_vec(), long: [name, b" is ", &long.concat()].concat() })
@@ -45,13 +46,19 @@ fn meanings(shell: &mut Shell, name: &[u8], directories: &[u8], all: bool) -> Ve
             add("file", name, &[name]);
         }
     } else if may_be_hashed && let Some(known) = shell.known_programs().get(name) {
-        add("file", &known.path, &[b"hashed (", &known.path, b")"]);
-    } else if all || shell.is_on(Flag::Posix) {
-        files_in(directories, name)
-            .filter(|path| shell.test_file(b'x', path))
-            .for_each(|path| add("file", &path, &[&path]));
-    } else if let Some(path) = program_in(directories, name) {
-        add("file", &path, &[&path]);
+        let is_anchored = known.path.starts_with(b"/") || known.path.starts_with(b"./");
+        let path = if is_anchored { known.path.clone() } else { [b"./", &known.path[..]].concat() };
+        add("file", &path, &[b"hashed (", &path, b")"]);
+    } else {
+        let is_posix = shell.is_on(Flag::Posix);
+        let paths: Vec<Bytes> = match all || is_posix {
+            true => files_in(directories, name).filter(|path| shell.test_file(b'x', path)).collect(),
+            false => program_in(directories, name).into_iter().collect(),
+        };
+        for path in paths {
+            let path = if full_paths || is_posix { absolute(&shell.directory, path) } else { path };
+            add("file", &path, &[&path]);
+        }
     }
     found
 }
@@ -61,7 +68,7 @@ pub(super) fn type_of(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     let directories = shell.search_path().to_vec();
     let style = flags.last_of(b"ptP");
     for_each(shell, "type", names, |shell, name| {
-        let mut found = meanings(shell, name, &directories, flags.has(b'a'));
+        let mut found = meanings(shell, name, &directories, flags.has(b'a'), false);
         found.retain(|meaning| meaning.kind == "file" || !flags.has(b'P'));
         found.retain(|meaning| meaning.kind != "function" || !flags.has(b'f'));
         found.truncate(if flags.has(b'a') { usize::MAX } else { 1 });
@@ -82,7 +89,7 @@ pub(super) fn command(shell: &mut Shell, words: &[Bytes]) -> Outcome {
         let directories = if flags.has(b'p') { STANDARD_PATH } else { shell.search_path() }.to_vec();
         let mut status = 1;
         for name in fields {
-            match meanings(shell, name, &directories, false).first() {
+            match meanings(shell, name, &directories, false, style == b'V').first() {
                 Some(meaning) => {
                     status = shell.print_line(if style == b'v' { &meaning.short } else { &meaning.long })?
                 }
@@ -111,6 +118,11 @@ fn not_builtin(name: &[u8]) -> Error {
 
 pub(super) fn hash(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     let (flags, names) = Flags::parse(words, "dlp:rt")?;
+    if names.is_empty()
+        && let Some(letter) = flags.last_of(b"dt")
+    {
+        return Err(Error::about([b'-', letter], "option requires an argument").into());
+    }
     if flags.has(b'r') {
         shell.known_programs().clear();
     } else if names.is_empty() {
@@ -130,6 +142,9 @@ pub(super) fn hash(shell: &mut Shell, words: &[Bytes]) -> Outcome {
             !name.contains(&b'/') && matches!(shell.target(name), crate::lookup::Target::Program);
         if flags.has(b't') {
             let path = shell.known_programs().get(name).ok_or_else(not_found)?.path.clone();
+            if flags.has(b'l') {
+                return shell.print_line([b"builtin hash -p", &path[..], name].join(&b' '));
+            }
             shell.print_line(if names.len() > 1 { [name, &path].join(&b'\t') } else { path })?;
         } else if flags.has(b'd') {
             shell.known_programs().remove(name).ok_or_else(not_found)?;

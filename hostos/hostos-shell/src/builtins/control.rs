@@ -58,7 +58,7 @@ pub(super) fn exit(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     let last = before_trap.map_or(shell.state.status, |(_, status)| *status);
     let status = operand(shell, "exit", words, Unwind::Exit(2))?;
     let status = status.map_or(last, |status| (status as u8).into());
-    // Unlike after `set -e`, the trap still sees the local variables and redirections of the running functions.
+    // The trap still sees the local variables and redirections of the running functions.
     Err(Unwind::Exit(shell.run_exit_trap(status)))
 }
 
@@ -88,9 +88,10 @@ pub(super) fn source(shell: &mut Shell, words: &[Bytes]) -> Outcome {
         return shell.run_file(path, &text);
     }
     let saved = std::mem::replace(&mut shell.state.arguments, arguments.to_vec());
+    shell.has_set_arguments = false;
     let outcome = shell.run_file(path, &text);
-    // Outside of functions, what the file has assigned with `set` stays.
-    if arguments.ends_with(&shell.state.arguments) || shell.state.variables.is_in_function() {
+    let keeps_arguments = std::mem::take(&mut shell.has_set_arguments);
+    if !keeps_arguments {
         shell.state.arguments = saved;
     }
     outcome
@@ -114,8 +115,8 @@ pub(super) fn exec(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     if shell.is_interactive() || shell.is_on(Flag::ExecFail) { Ok(status) } else { Err(Unwind::Exit(status)) }
 }
 
-/// A script that `exec` starts has its full path in `$0`, unless `directory` no longer leads to it.
-fn absolute(directory: &[u8], path: Bytes) -> Bytes {
+/// The full path of a program, as for `$0` after `exec`, unless `directory` no longer leads to it.
+pub(super) fn absolute(directory: &[u8], path: Bytes) -> Bytes {
     if path.starts_with(b"/") {
         return path;
     }

@@ -37,6 +37,12 @@ pub(super) fn pushd(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     let (flags, index, operands) = parse(shell, words, "n")?;
     let mut stack = shell.directories();
     match (index, &operands[..]) {
+        (None, []) if flags.has(b'n') => return Ok(0),
+        (Some(index), []) if flags.has(b'n') => {
+            stack.rotate_left(index);
+            shell.directory_stack = stack.split_off(1);
+            return Ok(0);
+        }
         (Some(index), []) => stack.rotate_left(index),
         (None, []) if stack.len() < 2 => return Err(Error::new("no other directory").into()),
         (None, []) => stack.swap(0, 1),

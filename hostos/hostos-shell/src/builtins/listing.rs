@@ -6,6 +6,7 @@ use shell_core::variables::{ATTRIBUTES, Variable};
 use shell_core::{Bytes, Error, Host as _, print};
 
 use super::{Flags, for_each};
+use crate::execute::Function;
 use crate::flow::Outcome;
 use crate::shell::Shell;
 
@@ -54,7 +55,9 @@ pub(super) fn variable(shell: &mut Shell, name: &[u8]) -> Outcome {
 pub(super) fn functions(shell: &mut Shell, flags: &Flags, names: &[Bytes]) -> Outcome {
     if !names.is_empty() {
         return for_each(shell, "declare", names, |shell, name| match shell.functions.get(name) {
+            None if flags.has(b'p') => Err(Error::about(name, "not found").into()),
             None => Ok(1),
+            Some(function) if flags.has(b'p') => shell.print_lines(declaration(name, function, flags)),
             Some(function) if !flags.has(b'F') => shell.print_line(print::function(name, &function.body)),
             Some(function) if shell.is_on(Flag::ExtDebug) => {
                 shell.print_line(format!("{} {} {}", show(name), function.body.line, show(&function.source)))
@@ -68,12 +71,19 @@ pub(super) fn functions(shell: &mut Shell, flags: &Flags, names: &[Bytes]) -> Ou
         if wanted.is_some_and(|letter| !function.attributes.contains(&letter)) {
             continue;
         }
-        if !flags.has(b'F') {
-            lines.push(print::function(name, &function.body));
-        }
-        if flags.has(b'F') || !function.attributes.is_empty() {
-            lines.push([b"declare -f", &function.attributes[..], b" ", name].concat());
-        }
+        lines.extend(declaration(name, function, flags));
     }
     shell.print_lines(lines)
+}
+
+/// The definition, unless `-F` leaves it out, and the attributes.
+fn declaration(name: &[u8], function: &Function, flags: &Flags) -> Vec<Bytes> {
+    let mut lines = Vec::new();
+    if !flags.has(b'F') {
+        lines.push(print::function(name, &function.body));
+    }
+    if flags.has(b'F') || !function.attributes.is_empty() {
+        lines.push([b"declare -f", &function.attributes[..], b" ", name].concat());
+    }
+    lines
 }

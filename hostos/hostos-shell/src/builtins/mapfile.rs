@@ -19,7 +19,7 @@ pub(super) fn mapfile(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     let interval = flags.number(b'c')?.map_or(5000, NonZeroUsize::get);
     let mut stream = Stream::open(shell, &flags)?;
     stream.reads_ahead |= limit.is_none();
-    if origin.is_none() {
+    if origin.is_none() || Place::parse(shell, name)?.variable(shell).is_none() {
         assign::list(shell, name, Vec::new())?;
     }
     for _ in 0..flags.number::<usize>(b's')?.unwrap_or(0) {

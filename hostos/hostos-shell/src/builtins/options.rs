@@ -31,6 +31,7 @@ pub(super) fn set(shell: &mut Shell, mut words: &[Bytes]) -> Outcome {
     }
     if clears_arguments || !words.is_empty() {
         shell.state.arguments = words.to_vec();
+        shell.has_set_arguments |= !shell.state.variables.is_in_function();
     }
     shell.after_options_changed();
     Ok(0)

@@ -45,6 +45,10 @@ fn definition(shell: &Shell, event: i32) -> Option<Bytes> {
 pub(super) fn kill(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     let Some((first, rest)) = words.split_first() else { return usage("kill") };
     let (sent, targets) = match (&first[..], rest) {
+        (b"-l" | b"-L", []) if shell.is_on(Flag::Posix) => {
+            return shell
+                .print_line((1..=signal::LAST).filter_map(signal::name).collect::<Vec<_>>().join(" "));
+        }
         (b"-l" | b"-L", _) => return list(shell, flags::operands(rest)),
         (b"-s" | b"-n", [name, targets @ ..]) => (traps::parse(name)?, targets),
         ([b'-', b's' | b'n', name @ ..], _) if let Ok(sent) = traps::parse(name) => (sent, rest),

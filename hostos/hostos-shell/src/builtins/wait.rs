@@ -28,7 +28,10 @@ pub(super) fn wait(shell: &mut Shell, words: &[Bytes]) -> Outcome {
         progress => progress.has_ended(),
     };
     let waited = if flags.has(b'n') {
-        awaited.retain(|pids| !pids.is_empty());
+        // A job that has been waited for is not the next to end, although its status is still known.
+        if !operands.is_empty() {
+            awaited.retain(|pids| shell.jobs.list.iter().any(|job| job.pids == *pids));
+        }
         let waited =
             shell.wait_until(|jobs| awaited.is_empty() || awaited.iter().any(|pids| is_done(jobs, pids)));
         awaited.retain(|pids| is_done(&shell.jobs, pids));

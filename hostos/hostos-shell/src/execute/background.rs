@@ -32,7 +32,7 @@ impl Shell {
                 if is_detached {
                     detach_input()?;
                 }
-                shell.run_chain(chain, Turn::Last)
+                shell.run_chain(chain, Turn::Inner)
             })?],
         };
         self.add_job(pids, print::chain(chain));

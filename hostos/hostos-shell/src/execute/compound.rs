@@ -13,14 +13,14 @@ use crate::jobs::Role;
 use crate::shell::Shell;
 
 impl Shell {
-    pub(super) fn run_compound(&mut self, command: &Rc<Command>, turn: Turn) -> Outcome {
+    pub(super) fn run_compound(&mut self, command: &Rc<Command>) -> Outcome {
         if matches!(command.kind, Kind::Case { .. } | Kind::Arithmetic(_) | Kind::Test(_))
             && !self.announce(command)?
         {
             return Ok(0);
         }
         match &command.kind {
-            Kind::Group(body) => self.run_list(body, turn),
+            Kind::Group(body) => self.run_list(body, Turn::Inner),
             Kind::If { branches, otherwise } => self.run_if(branches, otherwise.as_ref()),
             Kind::While { is_until, condition, body } => self.run_while(*is_until, condition, body),
             Kind::For { is_select: false, name, words, body } => self.run_for(command, name, words, body),

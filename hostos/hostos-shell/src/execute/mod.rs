@@ -20,7 +20,7 @@ use shell_core::options::Flag;
 use shell_core::{Error, Host as _};
 pub(crate) use timing::minutes_and_seconds;
 
-use crate::flow::{Outcome, Unwind};
+use crate::flow::Outcome;
 use crate::shell::Shell;
 use crate::sys::fd;
 use crate::traps::{DEBUG, ERR};
@@ -42,6 +42,9 @@ impl Turn {
         if is_last { self.min(Self::Last) } else { Self::Inner }
     }
 }
+
+/// What follows from a command's status: [`Shell::judge`], or nothing after `!`.
+type Judge = fn(&mut Shell, i32, bool) -> Outcome;
 
 fn stack_address() -> usize {
     let marker = 0_u8;
@@ -87,10 +90,8 @@ impl Shell {
     fn run_pipeline(&mut self, pipeline: &Pipeline, turn: Turn) -> Outcome {
         let stopwatch = pipeline.is_timed.then(timing::Stopwatch::start);
         let outcome = match pipeline.is_negated {
-            true => self
-                .as_condition(|shell| shell.run_stages(&pipeline.commands, Turn::Inner))
-                .map(|it| (it == 0).into()),
-            false => self.run_stages(&pipeline.commands, turn.of_part(!pipeline.is_timed)),
+            true => self.run_negated(&pipeline.commands),
+            false => self.run_stages(&pipeline.commands, turn.of_part(!pipeline.is_timed), Self::judge),
         };
         if let Some(stopwatch) = stopwatch {
             stopwatch.report(self.variable("TIMEFORMAT"), pipeline.has_posix_times);
@@ -98,7 +99,18 @@ impl Shell {
         outcome
     }
 
+    /// `!` suspends `set -e` only if that is on already, so `! (set -e; …)` stops at its first failure.
+    fn run_negated(&mut self, commands: &[Rc<Command>]) -> Outcome {
+        let run = |shell: &mut Self| shell.run_stages(commands, Turn::Inner, |_, status, _| Ok(status));
+        let status = if self.is_on(Flag::ErrExit) { self.as_condition(run)? } else { run(self)? };
+        Ok((status == 0).into())
+    }
+
     fn run_command(&mut self, command: &Rc<Command>, turn: Turn) -> Outcome {
+        self.run_judged(command, turn, Self::judge)
+    }
+
+    fn run_judged(&mut self, command: &Rc<Command>, turn: Turn, judge: Judge) -> Outcome {
         self.position.line = command.line;
         if stack_address() < self.position.stack_limit {
             return Err(Error::new(
@@ -121,12 +133,12 @@ impl Shell {
                     let outer = self.position.has_redirected_input;
                     self.position.has_redirected_input |=
                         command.redirects.iter().any(|it| it.descriptor == 0);
-                    let outcome = self.then_restore(mark, |shell| shell.run_compound(command, turn));
+                    let outcome = self.then_restore(mark, |shell| shell.run_compound(command));
                     self.position.has_redirected_input = outer;
                     outcome
                 }
                 Ok(None) if has_own_status => Ok(1),
-                Ok(None) => self.judge(1, had_trap),
+                Ok(None) => judge(self, 1, had_trap),
                 Err(unwind) => Err(unwind),
             },
         };
@@ -137,7 +149,7 @@ impl Shell {
         }
         self.stage_statuses.clear();
         self.stage_statuses.push(status);
-        self.judge(status, had_trap)
+        judge(self, status, had_trap)
     }
 
     /// Applies `set -e`, and the trap on `ERR` if that was set before the command.
@@ -150,7 +162,7 @@ impl Shell {
         if had_trap {
             self.run_trap(ERR)?;
         }
-        if self.is_on(Flag::ErrExit) { Err(Unwind::Exit(status)) } else { Ok(status) }
+        if self.is_on(Flag::ErrExit) { Err(self.exit_after_failure(status)) } else { Ok(status) }
     }
 
     fn as_condition(&mut self, run: impl FnOnce(&mut Self) -> Outcome) -> Outcome {

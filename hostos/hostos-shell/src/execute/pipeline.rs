@@ -7,7 +7,7 @@ use shell_core::ast::{Command, Kind};
 use shell_core::options::Flag;
 use shell_core::{Error, Host as _, print};
 
-use super::Turn;
+use super::{Judge, Turn};
 use crate::flow::Outcome;
 use crate::jobs::Role;
 use crate::shell::Shell;
@@ -23,19 +23,20 @@ pub(super) fn connect(end: RawFd, standard: RawFd) -> Result<(), Error> {
 }
 
 impl Shell {
-    pub(super) fn run_stages(&mut self, commands: &[Rc<Command>], turn: Turn) -> Outcome {
+    pub(super) fn run_stages(&mut self, commands: &[Rc<Command>], turn: Turn, judge: Judge) -> Outcome {
         let last = match commands {
             [] => return Ok(0),
-            [command] => return self.run_command(command, turn),
+            [command] => return self.run_judged(command, turn, judge),
             [.., last] => last,
         };
         let runs_last_here = self.is_on(Flag::LastPipe) && !self.is_on(Flag::Monitor);
         let forked = commands.len() - usize::from(runs_last_here);
         let (pids, input) = self.start_stages(commands, forked, |leader| Role::Foreground { leader })?;
-        let own = input.map(|input| self.run_with_input(last, input));
+        let own = input.map(|input| self.run_with_input(last, input, judge));
         self.stage_statuses = self.wait_foreground(&pids, || print::stages(commands));
         self.stage_statuses.extend(own.transpose()?);
-        self.judge(self.pipeline_status(&self.stage_statuses), true)
+        let status = self.pipeline_status(&self.stage_statuses);
+        judge(self, status, true)
     }
 
     pub(crate) fn pipeline_status(&self, statuses: &[i32]) -> i32 {
@@ -75,12 +76,12 @@ impl Shell {
         Ok((pids, input))
     }
 
-    fn run_with_input(&mut self, command: &Rc<Command>, input: RawFd) -> Outcome {
+    fn run_with_input(&mut self, command: &Rc<Command>, input: RawFd, judge: Judge) -> Outcome {
         let mark = self.descriptors.mark();
         self.descriptors.save(0).map_err(|error| sys::error("pipe", error))?;
         self.then_restore(mark, |shell| {
             connect(input, 0)?;
-            shell.run_command(command, Turn::Inner)
+            shell.run_judged(command, Turn::Inner, judge)
         })
     }
 }

@@ -51,6 +51,10 @@ impl Shell {
         };
         self.array_arguments = arrays;
         self.builtin_turn = turn;
+        self.position.is_in_text |= turn == Turn::Only;
+        let is_redirected = !command.redirects.is_empty();
+        let was_redirected = self.position.is_in_redirected_call;
+        self.position.is_in_redirected_call |= is_redirected;
         let outcome = self.then_restore(mark, |shell| {
             shell.in_scope(scope, |shell| match target {
                 None => Ok(shell.substitution_status),
@@ -62,6 +66,11 @@ impl Shell {
                 }
             })
         });
+        if is_redirected && let Err(Unwind::Failed(status)) = outcome {
+            self.position.is_in_redirected_call = false;
+            return Err(self.exit_after_failure(status));
+        }
+        self.position.is_in_redirected_call = was_redirected;
         self.state.variables.store("_", fields.pop().unwrap_or_default());
         outcome
     }

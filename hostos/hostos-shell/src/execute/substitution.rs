@@ -30,6 +30,9 @@ impl Shell {
             return self.output_of(|shell| shell.run_list(commands, Turn::Last));
         };
         let text = self.contents(word);
+        if text.as_ref().is_err_and(|error| error.is_fatal) {
+            return text;
+        }
         let status = text.is_err().into();
         let text = text.inspect_err(|error| self.warn(&error.message)).unwrap_or_default();
         self.finish_substitution(text, status)

@@ -54,6 +54,8 @@ impl Shell {
         self.traps.ignores_keys |= !has_group && matches!(role, Role::Background { .. });
         self.state.options.set(Flag::Monitor, false);
         self.position.subshells += 1;
+        self.position.is_in_redirected_call = false;
+        self.position.is_in_text = matches!(role, Role::Substitution);
         self.jobs.is_inherited = true;
         self.counters.seed = None;
         // The parent may be in a trap during `read`, and restores the terminal itself.

@@ -24,6 +24,11 @@ fn what_is_missing_is_an_error_by_name() {
 }
 
 #[test]
+fn a_variable_that_only_shows_state_cannot_be_assigned() {
+    assert_prints("DIRSTACK[1]=/", "DIRSTACK: readonly variable");
+}
+
+#[test]
 fn limits_are_errors_that_the_shell_survives() {
     for (script, message) in [
         ("f() { f; }; f", "nested too deeply"),

@@ -20,7 +20,7 @@ pub fn evaluate(host: &mut dyn Host, text: &[u8]) -> Result<i64> {
     }
     let mut evaluator = Evaluator { host, text, rest: text, is_skipping: false };
     let value = evaluator.sequence()?;
-    match evaluator.rest.trim_ascii_start() {
+    match skip_blanks(evaluator.rest) {
         [] => Ok(value),
         [b'=', ..] => Err(evaluator.error("attempted assignment to non-variable")),
         _ => Err(evaluator.error("syntax error in expression")),
@@ -28,7 +28,7 @@ pub fn evaluate(host: &mut dyn Host, text: &[u8]) -> Result<i64> {
 }
 
 fn plain_number(text: &[u8]) -> Option<i64> {
-    match text.trim_ascii() {
+    match skip_blanks(text) {
         [] => Some(0),
         digits @ [b'0'..=b'9', ..] => operator::constant(digits).ok(),
         _ => None,
@@ -46,7 +46,7 @@ pub(crate) fn nested<T>(host: &mut dyn Host, evaluate: impl FnOnce(&mut dyn Host
 fn descend(host: &mut dyn Host) -> Result<()> {
     let depth = &mut host.state_mut().depth;
     if *depth == MAX_DEPTH {
-        return Err(Error::new(format!("expression recursion level exceeded ({MAX_DEPTH})")));
+        return Err(Error::new(format!("expression recursion level exceeded ({MAX_DEPTH})")).arithmetic());
     }
     *depth += 1;
     Ok(())
@@ -80,10 +80,10 @@ impl<'a> Evaluator<'a> {
     }
 
     fn assignment(&mut self) -> Result<i64> {
-        let Some((target, rest)) = Reference::leading(self.rest.trim_ascii_start()) else {
+        let Some((target, rest)) = Reference::leading(skip_blanks(self.rest)) else {
             return self.conditional();
         };
-        let rest = rest.trim_ascii_start();
+        let rest = skip_blanks(rest);
         if let Some(operator) = Binary::assigning(rest) {
             self.rest = &rest[operator.sign.len() + 1..];
             let place = self.place(target)?;
@@ -116,9 +116,9 @@ impl<'a> Evaluator<'a> {
     fn binary(&mut self, lowest: u8) -> Result<i64> {
         let mut left = self.unary()?;
         while let Some(operator) =
-            Binary::leading(self.rest.trim_ascii_start()).filter(|it| it.precedence >= lowest)
+            Binary::leading(skip_blanks(self.rest)).filter(|it| it.precedence >= lowest)
         {
-            self.rest = &self.rest.trim_ascii_start()[operator.sign.len()..];
+            self.rest = &skip_blanks(self.rest)[operator.sign.len()..];
             let is_decided = operator.sign == if left == 0 { "&&" } else { "||" };
             let lowest = operator.precedence + u8::from(operator.sign != "**");
             let right = self.operand(is_decided, |evaluator| evaluator.binary(lowest))?;
@@ -128,7 +128,7 @@ impl<'a> Evaluator<'a> {
     }
 
     fn unary(&mut self) -> Result<i64> {
-        self.rest = self.rest.trim_ascii_start();
+        self.rest = skip_blanks(self.rest);
         if let Some((step, rest)) = increment(self.rest)
             && let Some((target, rest)) = Reference::leading(rest)
         {
@@ -157,7 +157,7 @@ impl<'a> Evaluator<'a> {
             let digits = text::take_while(&mut self.rest, |byte| {
                 text::is_name_byte(byte) || matches!(byte, b'#' | b'@')
             });
-            return operator::constant(digits).map_err(|problem| Error::about(digits, problem));
+            return operator::constant(digits).map_err(|problem| Error::about(digits, problem).arithmetic());
         }
         let (target, rest) =
             Reference::leading(self.rest).ok_or_else(|| self.error("syntax error: operand expected"))?;
@@ -206,26 +206,30 @@ impl<'a> Evaluator<'a> {
     }
 
     fn eat(&mut self, sign: u8) -> bool {
-        self.rest = self.rest.trim_ascii_start();
+        self.rest = skip_blanks(self.rest);
         self.rest.first() == Some(&sign) && self.rest.split_off_first().is_some()
     }
 
     fn error(&self, problem: &str) -> Error {
-        match self.rest.trim_ascii() {
-            [] => Error::about(self.text.trim_ascii(), problem),
-            rest => Error::about(
-                self.text.trim_ascii(),
-                &format!("{problem} (error token is \"{}\")", show(rest)),
-            ),
-        }
+        let problem = match skip_blanks(self.rest) {
+            [] => problem.to_owned(),
+            rest => format!("{problem} (error token is \"{}\")", show(rest).replace('\r', "\\r").trim_end()),
+        };
+        Error::about(self.text.trim_ascii(), &problem).arithmetic()
     }
 }
 
 /// The step of a leading `++` or `--`, and the text after it.
 fn increment(text: &[u8]) -> Option<(i64, &[u8])> {
-    match text.trim_ascii_start() {
-        [b'+', b'+', rest @ ..] => Some((1, rest.trim_ascii_start())),
-        [b'-', b'-', rest @ ..] => Some((-1, rest.trim_ascii_start())),
+    match skip_blanks(text) {
+        [b'+', b'+', rest @ ..] => Some((1, skip_blanks(rest))),
+        [b'-', b'-', rest @ ..] => Some((-1, skip_blanks(rest))),
         _ => None,
     }
+}
+
+/// A carriage return is not one.
+fn skip_blanks(mut text: &[u8]) -> &[u8] {
+    text::take_while(&mut text, |byte| matches!(byte, b' ' | b'\t' | b'\n'));
+    text
 }

@@ -111,6 +111,11 @@ pub(crate) fn assigned(host: &mut dyn Host, word: &Word) -> Result<Bytes> {
     Ok(fill(host, &word.parts, Purpose::Text, Tildes::Value)?.bytes)
 }
 
+/// The same for a value in the parentheses of an associative array, where a tilde is an ordinary character.
+pub(crate) fn associated(host: &mut dyn Host, word: &Word) -> Result<Bytes> {
+    Ok(fill(host, &word.parts, Purpose::Text, Tildes::None)?.bytes)
+}
+
 /// Expands and splits a text, as `compgen -W` does.
 pub fn word_list(host: &mut dyn Host, text: &[u8]) -> Result<Vec<Bytes>> {
     let mut expander = Expander::new(host, Purpose::Fields, Tildes::Start);

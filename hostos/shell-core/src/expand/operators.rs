@@ -23,9 +23,16 @@ pub(super) fn apply(host: &mut dyn Host, operand: Operand, operator: &Operator) 
         }
         Operator::Replace { occurrence, pattern, replacement } => {
             let syntax = Syntax::of(host.state());
-            let pattern = super::pattern(host, pattern, syntax)?;
+            let source = super::pattern_text(host, pattern)?;
+            // The anchor may come from a variable.
+            let (occurrence, source) = match (*occurrence, &source[..]) {
+                (Occurrence::First, [b'#', rest @ ..]) => (Occurrence::Prefix, rest),
+                (Occurrence::First, [b'%', rest @ ..]) => (Occurrence::Suffix, rest),
+                written => written,
+            };
+            let pattern = Pattern::new(source, syntax);
             let pieces = replacement_pieces(host, replacement)?;
-            operand.map(|text| replace(text, &pattern, *occurrence, &pieces, syntax.encoding))
+            operand.map(|text| replace(text, &pattern, occurrence, &pieces, syntax.encoding))
         }
         Operator::Case { sign, is_all, pattern } => {
             let syntax = exact(host);

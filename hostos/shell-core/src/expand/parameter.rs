@@ -78,9 +78,29 @@ impl Expander<'_> {
         match operand {
             Operand::Unset => {}
             Operand::One(text) => self.out.push(&text, mark),
+            Operand::Many(items) if let Some(glue) = self.glue(&parameter.operator, &place, mark) => {
+                self.out.push(&items.join(&glue[..]), mark)
+            }
             Operand::Many(items) => self.list(&items, is_joined(&place), mark),
         }
         Ok(())
+    }
+
+    /// What joins keys or names where bash treats them unlike the elements of an array: `*` with an empty `IFS` is one
+    /// field even without quotes, and `@` in an assignment is joined as `*` is.
+    fn glue(&self, operator: &Operator, place: &Place<'_>, mark: Mark) -> Option<Bytes> {
+        let is_keys = match operator {
+            Operator::Keys => true,
+            Operator::Names { .. } => false,
+            _ => return None,
+        };
+        let state = self.host.state();
+        let separator = state.encoding().chars(state.separators()).next();
+        match (self.out.purpose, separator, mark == Mark::Quoted) {
+            (Purpose::Fields, None, false) if is_joined(place) => Some(if is_keys { " " } else { "" }.into()),
+            (Purpose::Text, Some(separator), is_quoted) if is_quoted || !is_keys => Some(separator.to_vec()),
+            _ => None,
+        }
     }
 
     fn is_missing(&self, operand: &Operand, place: &Place<'_>, if_empty: bool, mark: Mark) -> bool {

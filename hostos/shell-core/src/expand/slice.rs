@@ -62,5 +62,5 @@ fn substring(text: &[u8], offset: i64, length: i64, encoding: Encoding) -> Resul
 }
 
 fn negative(length: i64) -> Error {
-    Error::new(format!("{length}: substring expression < 0"))
+    Error::new(format!("{length}: substring expression < 0")).arithmetic()
 }

@@ -15,6 +15,8 @@ impl Parser<'_> {
             None | Some("time") => return Ok(None),
             Some(keyword) => self.after_keyword(keyword)?,
         };
+        // A trap on `ERR` sees the last line of a subshell.
+        let line = if matches!(kind, Kind::Subshell(_)) { self.reader.line() } else { line };
         let mut redirects = Vec::new();
         while let Some(redirect) = self.redirect()? {
             redirects.push(redirect);

@@ -71,7 +71,8 @@ impl<'a> Formatter<'a> {
                 }
                 layout.text(&text)
             }
-            b'd' | b'i' | b'u' | b'o' | b'x' | b'X' => layout.integer(self.integer(), letter),
+            b'd' | b'i' => layout.integer(self.integer_within(i64::MIN.into()..=i64::MAX.into()), letter),
+            b'u' | b'o' | b'x' | b'X' => layout.integer(self.integer(), letter),
             b'f' | b'F' | b'e' | b'E' | b'g' | b'G' => self.float(&layout, letter),
             b'(' => layout.text(&self.time(format)?),
             b'n' => {
@@ -120,6 +121,11 @@ impl<'a> Formatter<'a> {
     }
 
     fn integer(&mut self) -> i128 {
+        self.integer_within(-i128::from(u64::MAX)..=u64::MAX.into())
+    }
+
+    /// Warns of a number outside the range.
+    fn integer_within(&mut self, range: std::ops::RangeInclusive<i128>) -> i128 {
         let argument = self.argument();
         if let [b'\'' | b'"', rest @ ..] = argument {
             let first = self.host.state().encoding().first(rest);
@@ -136,10 +142,11 @@ impl<'a> Formatter<'a> {
         if lacks_digits || !rest.is_empty() {
             self.fail(&Error::about(argument, "invalid number"));
         }
-        if magnitude > u64::MAX.into() {
+        let number = if is_negative { -magnitude } else { magnitude };
+        if !range.contains(&number) {
             self.host.warn(&format!("printf: warning: {}: Numerical result out of range", show(argument)));
         }
-        if is_negative { -magnitude } else { magnitude }
+        number
     }
 
     fn float(&mut self, layout: &Layout<'_>, letter: u8) -> Bytes {
