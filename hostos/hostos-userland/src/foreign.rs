@@ -55,7 +55,7 @@ pub(crate) const PROGRAMS: &[Program] = &[
     gnu!("join", "join", uu_join::uumain),
     gnu!("kill", "kill", uu_kill::uumain),
     gnu!("link", "link", uu_link::uumain),
-    gnu!("ln", "ln", uu_ln::uumain),
+    gnu!("ln", "ln", crate::ln::run),
     gnu!("ls", "ls", uu_ls::uumain),
     gnu!("md5sum", "md5sum", uu_md5sum::uumain),
     gnu!("mkdir", "mkdir", uu_mkdir::uumain),

@@ -21,6 +21,7 @@ mod hexdump;
 mod hostname;
 mod identity;
 mod lines;
+mod ln;
 mod modules;
 mod mounts;
 mod network;
@@ -30,6 +31,7 @@ mod nsenter;
 mod openssl;
 mod processes;
 mod setsid;
+mod shasum;
 mod shutdown;
 mod su;
 mod sudo;
@@ -129,6 +131,7 @@ pub const OWN: &[Program] = &[
     own!("runuser", su::run),
     own!("sed", hostos_sed::run),
     own!("setsid", setsid::run),
+    own!("shasum", shasum::run),
     own!("shutdown", shutdown::run),
     own!("ss", network::ss),
     own!("su", su::run),

@@ -113,7 +113,12 @@ fn digests(command: &str, call: &Call) -> io::Result<Vec<u8>> {
     Ok(output)
 }
 
-fn hash(mut source: impl Read, algorithm: Option<hmac::Algorithm>, key: Option<&str>) -> io::Result<Vec<u8>> {
+/// The digest, or with a key the HMAC. No algorithm means MD5.
+pub(crate) fn hash(
+    mut source: impl Read,
+    algorithm: Option<hmac::Algorithm>,
+    key: Option<&str>,
+) -> io::Result<Vec<u8>> {
     let mut feed = |update: &mut dyn FnMut(&[u8])| -> io::Result<()> {
         let mut buffer = vec![0; 64 * 1024];
         while let length @ 1.. = source.read(&mut buffer)? {

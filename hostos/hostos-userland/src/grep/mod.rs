@@ -29,6 +29,9 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
 
 fn execute(mut call: Grep) -> io::Result<u8> {
     let patterns = call.take_patterns()?;
+    if call.selects_nothing(&patterns) && !call.files_without_match {
+        return Ok(1);
+    }
     let matcher = matcher::Matcher::new(&call, &patterns)?;
     let out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     let mut walk = Walk {

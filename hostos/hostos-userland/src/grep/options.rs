@@ -207,6 +207,16 @@ impl Grep {
         Ok(patterns)
     }
 
+    /// The cases in which GNU grep opens no file, and so prints no count.
+    pub(super) fn selects_nothing(&self, patterns: &[Vec<u8>]) -> bool {
+        let is_anchored = self.line_regexp || self.word_regexp;
+        match patterns {
+            _ if self.max_count == Some(0) => true,
+            [] => !self.invert_match,
+            _ => self.invert_match && !is_anchored && patterns.iter().all(Vec::is_empty),
+        }
+    }
+
     pub(super) fn recurses(&self) -> bool {
         self.recursive || self.dereference_recursive || self.directories == "recurse"
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use tar::{Archive, EntryType, Header};
 
 use super::list::Listing;
-use super::options::as_path;
+use super::options::{as_path, without_final_slashes};
 use super::transform::Subject;
 use super::{FAILED, Tar, stream};
 use crate::accounts::Names;
@@ -54,7 +54,11 @@ pub(super) fn each(
             if member.name.as_os_str().is_empty() && !call.list {
                 continue;
             }
-            let shown = if call.show_transformed_names { &member.name } else { &stored };
+            let mut transformed = member.name.clone();
+            if entry.path_bytes().ends_with(b"/") {
+                transformed.as_mut_os_string().push("/");
+            }
+            let shown = if call.show_transformed_names { &transformed } else { &stored };
             listing.print(entry.header(), entry.size(), shown, &member.link)?;
             match visit(&member, &mut entry) {
                 Ok(outcome) => code = code.max(outcome),
@@ -78,12 +82,13 @@ pub(super) fn each(
 fn select<'a>(call: &'a Tar, name: &Path, found: &mut [bool]) -> Option<&'a Path> {
     let mut directory = call.operands.is_empty().then_some(call.last_directory.as_path());
     for (operand, found) in call.operands.iter().zip(found) {
-        if call.selects(&operand.name, name) {
+        if call.selects(operand, name) {
             *found = true;
             directory.get_or_insert(&operand.directory);
         }
     }
-    directory.filter(|_| !call.excludes(name))
+    // Unlike in packing, the position of an exclusion does not matter.
+    directory.filter(|_| !call.excludes(name, usize::MAX))
 }
 
 impl<'a> Member<'a> {
@@ -149,7 +154,10 @@ fn local_name(call: &Tar, stored: &[u8], subject: Subject) -> io::Result<PathBuf
     fn relative(name: &[u8]) -> &[u8] {
         &name[name.iter().take_while(|byte| **byte == b'/').count()..]
     }
-    let renamed = call.renamed(stored, subject)?;
+    let mut renamed = call.renamed(without_final_slashes(stored), subject)?;
+    if renamed.is_empty() {
+        renamed.push(b'.');
+    }
     let mut name = if call.absolute_names { &renamed } else { relative(&renamed) };
     for _ in 0..call.strip_components.min(name.len()) {
         name = relative(relative(name).splitn(2, |byte| *byte == b'/').nth(1).unwrap_or_default());

@@ -22,6 +22,7 @@ const VERSION_CONTROL: &str = ".git .gitignore .gitattributes .gitmodules .svn .
 #[derive(Debug, Parser)]
 #[command(name = "tar", version = VERSION, args_override_self = true, infer_long_args = true)]
 #[command(disable_help_flag = true, disable_version_flag = true)]
+#[command(group = clap::ArgGroup::new("compression").args(["gzip", "bzip2", "xz", "zstd", "use_compress_program"]))]
 pub(super) struct Tar {
     /// Create an archive
     #[arg(short, long)]
@@ -99,7 +100,7 @@ pub(super) struct Tar {
     no_anchored: bool,
     /// A directory does not stand for its contents
     #[arg(long)]
-    pub(super) no_recursion: bool,
+    no_recursion: bool,
     /// Remove so many leading components of each name
     #[arg(long, alias = "strip", value_name = "NUMBER", default_value_t = 0)]
     pub(super) strip_components: usize,
@@ -131,6 +132,12 @@ pub(super) struct Tar {
     pub(super) last_directory: PathBuf,
     #[arg(skip)]
     transforms: Vec<Transform>,
+    /// The patterns of all options that exclude, each with its position on the command line.
+    #[arg(skip)]
+    exclusions: Vec<(usize, String)>,
+    /// An option that applies to the names after it, and has none.
+    #[arg(skip)]
+    pub(super) trailing_option: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -188,8 +195,11 @@ pub(super) struct Unpacking {
     #[arg(short = 'm', long)]
     pub(super) touch: bool,
     /// Replace files that exist, which is the default
-    #[arg(long, short_alias = 'U', alias = "unlink-first")]
-    overwrite: bool,
+    #[arg(short = 'U', long)]
+    unlink_first: bool,
+    /// Write into files that exist, so that their other links and mounts change too
+    #[arg(long, conflicts_with = "unlink_first")]
+    pub(super) overwrite: bool,
     /// A file that exists is an error
     #[arg(short, long)]
     pub(super) keep_old_files: bool,
@@ -224,6 +234,10 @@ pub(super) enum Format {
 pub(super) struct Operand {
     pub(super) directory: PathBuf,
     pub(super) name: PathBuf,
+    /// On the command line.
+    pub(super) position: usize,
+    /// No `--no-recursion` precedes it.
+    pub(super) recurses: bool,
 }
 
 impl Tar {
@@ -231,7 +245,7 @@ impl Tar {
         let matches = Self::command().try_get_matches_from(with_dashes(args))?;
         let mut call = Self::from_arg_matches(&matches)?;
         let invalid = |error| clap::Error::raw(clap::error::ErrorKind::InvalidValue, format!("{error}\n"));
-        call.read_operands(&matches).and_then(|()| call.read_patterns()).map_err(invalid)?;
+        call.read_operands(&matches).and_then(|()| call.read_patterns(&matches)).map_err(invalid)?;
         Ok(call)
     }
 
@@ -240,13 +254,13 @@ impl Tar {
         for (id, values) in
             [("directory", &self.directory), ("files_from", &self.files_from), ("paths", &self.paths)]
         {
-            let positions = matches.indices_of(id).into_iter().flatten();
-            words.extend(positions.zip(values).map(|(position, value)| (position, id, value)));
+            words.extend(positions(matches, id).zip(values).map(|(position, value)| (position, id, value)));
         }
         words.sort();
         let mut directory = PathBuf::from(".");
-        for (_, id, value) in &words {
-            let names = match *id {
+        for &(position, id, value) in &words {
+            let recurses = positions(matches, "no_recursion").all(|option| option > position);
+            let names = match id {
                 "directory" => {
                     directory.push(value);
                     continue;
@@ -254,14 +268,23 @@ impl Tar {
                 "files_from" => self.names_in(value)?,
                 _ => vec![value.to_path_buf()],
             };
-            self.operands
-                .extend(names.into_iter().map(|name| Operand { directory: directory.clone(), name }));
+            self.operands.extend(names.into_iter().map(|name| Operand {
+                directory: directory.clone(),
+                name,
+                position,
+                recurses,
+            }));
         }
         // A single -C behind all names is meant for them.
         if self.directory.len() == 1 && words.last().is_some_and(|(_, id, _)| *id == "directory") {
             self.operands.iter_mut().for_each(|operand| operand.directory.clone_from(&directory));
         }
         self.last_directory = directory;
+        let last_name = positions(matches, "paths").chain(positions(matches, "files_from")).max();
+        self.trailing_option = ["exclude", "exclude_from", "exclude_vcs", "no_recursion"]
+            .into_iter()
+            .find(|id| positions(matches, id).max() > last_name)
+            .map(|id| id.replace('_', "-"));
         if self.create && self.paths.is_empty() && self.files_from.is_empty() {
             return Err(io::Error::other("name what to pack"));
         }
@@ -283,12 +306,14 @@ impl Tar {
         Ok(names)
     }
 
-    fn read_patterns(&mut self) -> io::Result<()> {
-        for file in &self.exclude_from {
-            self.exclude.extend(crate::read_lines(file)?.iter().map(|line| line.trim_end().to_owned()));
+    fn read_patterns(&mut self, matches: &ArgMatches) -> io::Result<()> {
+        self.exclusions.extend(positions(matches, "exclude").zip(self.exclude.iter().cloned()));
+        for (position, file) in positions(matches, "exclude_from").zip(&self.exclude_from) {
+            self.exclusions
+                .extend(crate::read_lines(file)?.iter().map(|line| (position, line.trim_end().to_owned())));
         }
-        if self.exclude_vcs {
-            self.exclude.extend(VERSION_CONTROL.split(' ').map(str::to_owned));
+        for position in positions(matches, "exclude_vcs") {
+            self.exclusions.extend(VERSION_CONTROL.split(' ').map(|name| (position, name.to_owned())));
         }
         for expression in &self.transform {
             let invalid =
@@ -311,22 +336,25 @@ impl Tar {
             .or(Codec::ALL.into_iter().find(is_named))
     }
 
-    pub(super) fn excludes(&self, path: &Path) -> bool {
-        self.exclude
+    /// Whether an option before this position on the command line excludes the path.
+    pub(super) fn excludes(&self, path: &Path, before: usize) -> bool {
+        self.exclusions
             .iter()
-            .any(|pattern| runs(path).any(|run| glob::matches(pattern, &run.to_string_lossy())))
+            .filter(|(position, _)| *position < before)
+            .any(|(_, pattern)| runs(path).any(|run| glob::matches(pattern, &run.to_string_lossy())))
     }
 
     /// Whether an operand names this member, or a directory that it is in.
-    pub(super) fn selects(&self, operand: &Path, member: &Path) -> bool {
-        let pattern = operand.to_string_lossy();
+    pub(super) fn selects(&self, operand: &Operand, member: &Path) -> bool {
+        let pattern = operand.name.to_string_lossy();
+        let name = without_final_slashes(operand.name.as_os_str().as_bytes());
         let fits = |part: &Path| {
-            part.strip_prefix(".").unwrap_or(part) == operand.strip_prefix(".").unwrap_or(operand)
+            without_final_slashes(part.as_os_str().as_bytes()) == name
                 || self.wildcards && glob::matches(pattern.trim_end_matches('/'), &part.to_string_lossy())
         };
         if self.no_anchored {
             runs(member).any(|run| fits(&run))
-        } else if self.no_recursion {
+        } else if !operand.recurses {
             fits(member)
         } else {
             member.ancestors().any(fits)
@@ -348,6 +376,20 @@ impl Tar {
 
 pub(super) fn as_path(name: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(name))
+}
+
+/// The root keeps its own.
+pub(super) fn without_final_slashes(mut name: &[u8]) -> &[u8] {
+    while let [_, .., b'/'] = name {
+        name = &name[..name.len() - 1];
+    }
+    name
+}
+
+/// Where an option is on the command line. A flag's default has an index too, which does not count.
+fn positions(matches: &ArgMatches, id: &str) -> impl Iterator<Item = usize> {
+    let is_given = matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
+    matches.indices_of(id).filter(|_| is_given).into_iter().flatten()
 }
 
 /// Every run of whole components.

@@ -13,7 +13,7 @@ use rustix::fs::SeekFrom::{Data, Hole};
 use tar::{EntryType, Header};
 
 use super::list::Listing;
-use super::options::{Format, as_path};
+use super::options::{Format, Operand, as_path, without_final_slashes};
 use super::transform::Subject;
 use super::{DIFFERS, FAILED, Tar, header, stream};
 use crate::accounts::{Ids, Names};
@@ -41,7 +41,11 @@ pub(super) fn run(call: &Tar) -> io::Result<u8> {
             code: 0,
         };
         for operand in &call.operands {
-            packer.add(&operand.directory, &operand.name)?;
+            packer.add(operand, &operand.name)?;
+        }
+        if let Some(option) = &call.trailing_option {
+            eprintln!("tar: --{option} has no effect after the last name; put it before the names");
+            packer.code = FAILED;
         }
         packer.write(io::repeat(0).take(2 * BLOCK))?;
         packer.pad(RECORD)?;
@@ -81,12 +85,12 @@ struct Prepared {
 }
 
 impl Packer<'_> {
-    fn add(&mut self, directory: &Path, path: &Path) -> io::Result<()> {
+    fn add(&mut self, operand: &Operand, path: &Path) -> io::Result<()> {
         let call = self.call;
-        if call.excludes(path) {
+        if call.excludes(path, operand.position) {
             return Ok(());
         }
-        let from: PathBuf = directory.join(path);
+        let from: PathBuf = operand.directory.join(path);
         let file = if call.packing.dereference { from.metadata() } else { from.symlink_metadata() };
         if !self.parents.is_empty()
             && file.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
@@ -107,14 +111,14 @@ impl Packer<'_> {
         let Some(prepared) = self.checked(path, prepared) else { return Ok(()) };
         self.append(prepared, path, &file)?;
         let is_elsewhere = self.parents.first().is_some_and(|(device, _)| *device != file.dev());
-        if !file.is_dir() || call.no_recursion || call.packing.one_file_system && is_elsewhere {
+        if !file.is_dir() || !operand.recurses || call.packing.one_file_system && is_elsewhere {
             return Ok(());
         }
         let entries = fs::read_dir(&from).and_then(|entries| entries.map(|it| Ok(it?.file_name())).collect());
         let mut entries: Vec<_> = self.checked(path, entries).unwrap_or_default();
         entries.sort();
         self.parents.push(identity(&file));
-        entries.iter().try_for_each(|entry| self.add(directory, &path.join(entry)))?;
+        entries.iter().try_for_each(|entry| self.add(operand, &path.join(entry)))?;
         self.parents.pop();
         Ok(())
     }
@@ -251,10 +255,7 @@ fn data_extents(file: &File, size: u64) -> io::Result<Vec<Range<u64>>> {
 
 /// As it was given, without slashes at its end, and without what leads out of a directory.
 fn member_name(path: &Path, is_absolute_allowed: bool) -> &[u8] {
-    let mut name = path.as_os_str().as_bytes();
-    while let [_, .., b'/'] = name {
-        name = &name[..name.len() - 1];
-    }
+    let mut name = without_final_slashes(path.as_os_str().as_bytes());
     let leads_out =
         |name: &[u8]| name.starts_with(b"/") || name.split(|byte| *byte == b'/').any(|part| part == b"..");
     while !is_absolute_allowed && leads_out(name) {

@@ -2,7 +2,9 @@
 
 use std::fs::{self, Metadata, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, lchown, symlink};
+use std::os::unix::fs::{
+    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, lchown, symlink,
+};
 use std::path::{Component, Path, PathBuf};
 
 use nix::fcntl::AT_FDCWD;
@@ -81,8 +83,21 @@ impl Unpacker<'_> {
                 return Ok(());
             }
         }
+        let is_in_place =
+            self.call.unpacking.overwrite && (member.kind.is_file() || member.kind.is_gnu_sparse());
         match path.symlink_metadata() {
             Ok(present) if self.keeps(member, &present)? => return Ok(()),
+            Ok(present) if is_in_place && present.is_file() => {
+                let mut file = fs::File::options()
+                    .write(true)
+                    .truncate(true)
+                    .custom_flags(libc::O_NOFOLLOW)
+                    .open(&path)?;
+                io::copy(entry, &mut file)?;
+                attributes.apply(&path)?;
+                xattrs::restore(&path, &extended);
+                return Ok(());
+            }
             Ok(present) if present.is_dir() => fs::remove_dir(&path)?,
             Ok(_) => fs::remove_file(&path)?,
             Err(_) => self.create_parents(&path)?,

@@ -47,6 +47,9 @@ fn what_is_not_supported_is_refused_by_name() {
     OURS.refuses(&[
         ("echo >a; x xz a || { ls a.xz; false; }", "xz can only be decompressed"),
         ("x tar -cJf a . || { ls; false; }", "xz can only be decompressed"),
+        ("x shasum -a 224", "SHA224 is not supported"),
+        ("touch a; sha224sum a | x shasum -c", "SHA224 is not supported"),
+        ("touch a; x tar -cf t a --exclude=b", "--exclude has no effect"),
         ("x openssl req -new", "`req` is not supported"),
         ("x openssl enc -aes256", "unknown option -aes256"),
         ("echo 'define f(x) { return f(x) }; f(1)' | x bc", "too deep"),
