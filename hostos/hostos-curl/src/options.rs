@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{ArgAction, ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser};
 
@@ -19,6 +19,9 @@ pub(crate) struct Options {
     /// What to transfer, as an option
     #[arg(long = "url", value_name = "URL")]
     named: Vec<String>,
+    /// Both, in their order.
+    #[arg(skip)]
+    urls: Vec<String>,
     #[command(flatten)]
     pub(crate) request: RequestOptions,
     #[command(flatten)]
@@ -100,7 +103,7 @@ pub(crate) struct RequestOptions {
     #[arg(short = 'e', long, value_name = "URL")]
     pub(crate) referer: Option<String>,
     /// Cookies to send
-    #[arg(short = 'b', long, value_name = "NAME=VALUE")]
+    #[arg(short = 'b', long, value_name = "NAME=VALUE", value_parser = cookies)]
     pub(crate) cookie: Option<String>,
     /// Who logs in, by basic authentication
     #[arg(short = 'u', long, value_name = "USER:PASSWORD")]
@@ -111,6 +114,9 @@ pub(crate) struct RequestOptions {
     /// Request only these bytes, such as 0-499
     #[arg(short = 'r', long, allow_hyphen_values = true)]
     pub(crate) range: Option<String>,
+    /// Request it only if it is newer than this file or HTTP date
+    #[arg(short = 'z', long, value_name = "FILE|DATE", value_parser = time_condition, allow_hyphen_values = true)]
+    pub(crate) time_cond: Option<TimeCondition>,
     /// Take brackets and braces in a URL as they are
     #[arg(short = 'g', long)]
     globoff: bool,
@@ -187,10 +193,22 @@ pub(crate) struct ConnectionOptions {
 pub(crate) struct OutputOptions {
     /// Write to this file, one for each URL; - is the standard output
     #[arg(short = 'o', long = "output", value_name = "FILE")]
-    pub(crate) files: Vec<PathBuf>,
-    /// Write to a file named as the URL ends
-    #[arg(short = 'O', long)]
-    pub(crate) remote_name: bool,
+    files: Vec<PathBuf>,
+    /// Write to a file named as the URL ends, once for each URL
+    #[arg(short = 'O', long, num_args = 0, default_missing_value = "true")]
+    remote_name: Vec<bool>,
+    /// Each `-o` and, as none, each `-O`, in their order.
+    #[arg(skip)]
+    pub(crate) targets: Vec<Option<PathBuf>>,
+    /// Use -O for all URLs without -o
+    #[arg(long)]
+    pub(crate) remote_name_all: bool,
+    /// Give the file the server's time
+    #[arg(short = 'R', long)]
+    pub(crate) remote_time: bool,
+    /// Remove the file of a transfer that fails
+    #[arg(long, conflicts_with = "continue_at")]
+    pub(crate) remove_on_error: bool,
     /// Write files into this directory
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) output_dir: Option<PathBuf>,
@@ -250,6 +268,40 @@ fn resume(text: &str) -> Result<Resume, std::num::ParseIntError> {
     if text == "-" { Ok(Resume::AtEnd) } else { text.parse().map(Resume::At) }
 }
 
+/// The value of `-z`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum TimeCondition {
+    NewerThan(SystemTime),
+    /// As before the first download.
+    MissingFile,
+}
+
+fn time_condition(text: &str) -> Result<TimeCondition, &'static str> {
+    if text.starts_with(['-', '=']) {
+        return Err("only the condition \"newer than\" is supported");
+    }
+    let text = text.strip_prefix('+').unwrap_or(text);
+    let of_file = || std::fs::metadata(text).ok()?.modified().ok();
+    let is_number = text.parse::<u32>().is_ok();
+    let is_like_date = is_number || (text.contains(' ') && !text.contains(['/', '.']));
+    match httpdate::parse_http_date(text).ok().or_else(of_file) {
+        Some(time) => Ok(TimeCondition::NewerThan(time.clamp(UNIX_EPOCH, UNIX_EPOCH + LAST_HTTP_DATE))),
+        None if is_like_date => Err("write a date as in \"Wed, 01 Jan 2020 00:00:00 GMT\""),
+        None => Ok(TimeCondition::MissingFile),
+    }
+}
+
+/// The end of the year 9999.
+const LAST_HTTP_DATE: Duration = Duration::from_secs(253_402_300_799);
+
+fn cookies(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() || text.contains('=') {
+        Ok(text.to_owned())
+    } else {
+        Err("cookie files are not supported; write NAME=VALUE")
+    }
+}
+
 /// A piece of what is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Data {
@@ -275,12 +327,13 @@ impl Options {
         let connection = &mut options.connection;
         let usual = connection.speed_limit.filter(|limit| *limit > 0).map(|_| Duration::from_secs(30));
         connection.read_timeout = connection.read_timeout.or(usual).filter(|limit| !limit.is_zero());
-        let indices =
-            ["form", "form_string"].into_iter().flat_map(|id| matches.indices_of(id).into_iter().flatten());
-        let mut fields: Vec<_> =
-            indices.zip(options.request.form.iter().chain(&options.request.form_string)).collect();
-        fields.sort_by_key(|(index, _)| *index);
-        options.fields = fields.into_iter().map(|(_, field)| field.clone()).collect();
+        let fields = options.request.form.iter().chain(&options.request.form_string);
+        options.fields = in_order(&matches, ["form", "form_string"], fields.cloned());
+        let urls = options.named.iter().chain(&options.positional);
+        options.urls = in_order(&matches, ["named", "positional"], urls.cloned());
+        let files = options.output.files.iter().cloned().map(Some);
+        let targets = files.chain(options.output.remote_name.iter().map(|_| None));
+        options.output.targets = in_order(&matches, ["files", "remote_name"], targets);
         if options.urls().next().is_none() {
             let message = "no URL specified\ncurl: try 'curl --help' for more information";
             return Err(clap::Error::raw(clap::error::ErrorKind::MissingRequiredArgument, message));
@@ -294,12 +347,20 @@ impl Options {
     }
 
     pub(crate) fn urls(&self) -> impl Iterator<Item = &str> {
-        self.named.iter().chain(&self.positional).map(String::as_str)
+        self.urls.iter().map(String::as_str)
     }
 
     pub(crate) fn shows_errors(&self) -> bool {
         !self.output.silent || self.output.show_error
     }
+}
+
+/// Sorts the values of one option, followed by those of another, into the order of the command line.
+fn in_order<T>(matches: &ArgMatches, ids: [&str; 2], values: impl Iterator<Item = T>) -> Vec<T> {
+    let indices = ids.into_iter().flat_map(|id| matches.indices_of(id).into_iter().flatten());
+    let mut values: Vec<_> = indices.zip(values).collect();
+    values.sort_by_key(|(index, _)| *index);
+    values.into_iter().map(|(_, value)| value).collect()
 }
 
 /// The pieces of all options that say what to send, in the order of the command line.

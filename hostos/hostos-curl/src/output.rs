@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use url::Url;
 
@@ -18,15 +19,20 @@ pub(crate) struct Output {
     /// How much of the file is kept then.
     kept: u64,
     open: Option<Box<dyn Write>>,
+    /// By any try.
+    was_written: bool,
+    /// The time that the file gets at the end.
+    pub(crate) modified: Option<SystemTime>,
 }
 
 impl Output {
     /// For the URL that comes at `index` on the command line.
     pub(crate) fn new(options: &OutputOptions, index: usize, url: &Url) -> Result<Self, CurlError> {
-        let path = match options.files.get(index) {
-            Some(path) if path == Path::new("-") => None,
-            Some(path) => Some(path.clone()),
-            None if options.remote_name => Some(remote_name(url)?),
+        let path = match options.targets.get(index) {
+            Some(Some(path)) if path == Path::new("-") => None,
+            Some(Some(path)) => Some(path.clone()),
+            Some(None) => Some(remote_name(url)?),
+            None if options.remote_name_all => Some(remote_name(url)?),
             None => None,
         };
         let path = path.map(|path| match &options.output_dir {
@@ -39,7 +45,15 @@ impl Output {
             Some(Resume::At(offset)) => offset,
             Some(Resume::AtEnd | Resume::AtEndIfPossible) => kept,
         };
-        Ok(Self { path, create_dirs: options.create_dirs, offset, kept, open: None })
+        Ok(Self {
+            path,
+            create_dirs: options.create_dirs,
+            offset,
+            kept,
+            open: None,
+            was_written: false,
+            modified: None,
+        })
     }
 
     /// Such as `%{filename_effective}` shows.
@@ -53,6 +67,7 @@ impl Output {
             self.open = Some(self.open().map_err(CurlError::Write)?);
         }
         let Some(out) = &mut self.open else { return Ok(()) };
+        self.was_written = true;
         out.write_all(bytes).map_err(CurlError::Write)?;
         // The reader of a stream of events wants each when it comes.
         if self.path.is_none() { self.flush() } else { Ok(()) }
@@ -68,10 +83,19 @@ impl Output {
         if self.open.is_none() && self.path.is_some() {
             self.open = Some(self.open().map_err(CurlError::Write)?);
         }
-        match &mut self.open {
-            Some(out) => out.flush().map_err(CurlError::Write),
-            None => Ok(()),
-        }
+        self.flush()?;
+        let Some((path, time)) = self.regular_file().zip(self.modified) else { return Ok(()) };
+        File::open(path).and_then(|file| file.set_modified(time)).map_err(CurlError::Write)
+    }
+
+    /// Removes the file, unless it still holds what it held before.
+    pub(crate) fn remove(&self) -> io::Result<()> {
+        self.regular_file().filter(|_| self.was_written).map_or(Ok(()), fs::remove_file)
+    }
+
+    /// `/dev/stdout` may lead to one, but is not the transfer's own.
+    fn regular_file(&self) -> Option<&Path> {
+        self.path.as_deref().filter(|path| path.is_file() && path.parent() != Some(Path::new("/dev")))
     }
 
     /// Another try starts: what the last one wrote to a file is not kept.

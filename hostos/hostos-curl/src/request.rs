@@ -10,7 +10,7 @@ use bytes::Bytes;
 use url::Url;
 
 use crate::error::CurlError;
-use crate::options::{Data, DataKind, Options};
+use crate::options::{Data, DataKind, Options, TimeCondition};
 
 /// What a transfer sends.
 #[derive(Clone, Debug)]
@@ -101,6 +101,11 @@ impl Request {
             if let Some(value) = value {
                 self.set(name, value);
             }
+        }
+        // An empty value, as in `-A ''`, leaves its header out.
+        self.headers.retain(|(_, value)| !value.is_empty());
+        if let Some(TimeCondition::NewerThan(time)) = wanted.time_cond {
+            self.set("If-Modified-Since", &httpdate::fmt_http_date(time));
         }
         if let Some(range) = &wanted.range {
             self.set("Range", &format!("bytes={range}"));
@@ -253,14 +258,20 @@ fn upload(file: &Path, url: &mut Url) -> Result<Body, CurlError> {
     if file == Path::new("-") {
         return Ok(Body::Bytes(read(file)?.into()));
     }
-    fs::File::open(file).map_err(|source| CurlError::Read { path: file.to_owned(), source })?;
+    let body = if file.is_file() {
+        fs::File::open(file).map_err(|source| CurlError::Read { path: file.to_owned(), source })?;
+        Body::File(file.to_owned())
+    } else {
+        // A pipe has no length, and can be read only once.
+        Body::Bytes(read(file)?.into())
+    };
     if url.path().ends_with('/')
         && let Some(name) = file.file_name().and_then(|name| name.to_str())
     {
         let path = format!("{}{name}", url.path());
         url.set_path(&path);
     }
-    Ok(Body::File(file.to_owned()))
+    Ok(body)
 }
 
 fn add_query(url: &mut Url, data: &str) {

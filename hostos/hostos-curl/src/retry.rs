@@ -40,7 +40,12 @@ impl Retry {
         if limit.is_some_and(|limit| self.start.elapsed() + pause > limit) {
             return None;
         }
-        if options.shows_errors() {
+        if let Err(error) = outcome
+            && options.shows_errors()
+        {
+            eprintln!("curl: ({}) {error}", error.code());
+        }
+        if !options.output.silent {
             let what = match outcome {
                 Err(Curl(CurlError::Timeout(_))) => "timeout".to_owned(),
                 Ok(()) | Err(Curl(CurlError::Status(_))) => "HTTP error".to_owned(),

@@ -7,23 +7,30 @@ use std::time::{Duration, Instant, SystemTime};
 use http_body_util::BodyExt as _;
 use hyper::Response;
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, LOCATION, RETRY_AFTER};
+use hyper::header::{
+    CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, LAST_MODIFIED, LOCATION, RETRY_AFTER,
+};
 use rustls::ClientConfig;
 use tokio::time::{sleep, timeout};
 use url::Url;
 
 use crate::client::{failed, send_request, title, within};
 use crate::error::{CurlError, TransferError};
-use crate::options::{ConnectionOptions, Options, Resume, allows};
+use crate::options::{ConnectionOptions, Options, Resume, TimeCondition, allows};
 use crate::output::Output;
 use crate::request::Request;
 use crate::retry::Retry;
 use crate::tls;
 use crate::write_out::{self, Stats};
 
+const NOT_MODIFIED: u16 = 304;
+
 /// Transfers every URL; the exit code is that of the last one.
 pub(crate) async fn all(options: &Options) -> u8 {
     let mut code = 0;
+    if matches!(options.request.time_cond, Some(TimeCondition::MissingFile)) && !options.output.silent {
+        eprintln!("Warning: the value of -z is neither a file nor a date, so there is no time condition");
+    }
     for (index, url) in options.urls().enumerate() {
         let mut stats = Stats::new(url);
         let outcome = one(options, index, url, &mut stats).await;
@@ -80,7 +87,7 @@ pub(crate) async fn one(
             },
         };
         match retry.next(options, &outcome, stats.status, after) {
-            None => return outcome.and_then(|()| Ok(output.finish()?)),
+            None => return conclude(options, outcome, stats.status, &mut output),
             Some(pause) => {
                 sleep(pause).await;
                 output.restart();
@@ -88,6 +95,26 @@ pub(crate) async fn one(
             }
         }
     }
+}
+
+/// Completes or removes the file after the last try.
+fn conclude(
+    options: &Options,
+    outcome: Result<(), TransferError>,
+    status: u16,
+    output: &mut Output,
+) -> Result<(), TransferError> {
+    match outcome {
+        Ok(()) if status == NOT_MODIFIED => output.flush()?,
+        Ok(()) => output.finish()?,
+        Err(_) if options.output.remove_on_error => {
+            if let Err(error) = output.remove() {
+                eprintln!("Warning: cannot remove {}: {error}", output.name());
+            }
+        }
+        Err(_) => {}
+    }
+    outcome
 }
 
 /// A URL as people write it: the scheme may be missing.
@@ -128,7 +155,7 @@ async fn follow(
         let follows = options.request.location && next.is_some();
         let is_complete = output.offset > 0 && status == 416;
         let fails = status >= 400 && options.output.fail && !is_complete;
-        heads(options, &response, output, fails)?;
+        heads(options, &response, output)?;
         if let Some(next) = next.filter(|_| follows) {
             stats.redirects += 1;
             let most = options.request.max_redirs;
@@ -139,13 +166,25 @@ async fn follow(
                 return Err(CurlError::Protocol(next.scheme().to_owned()).into());
             }
             request.redirect(status, next.origin() != url.origin());
+            if next.host() != url.host() {
+                request.headers.retain(|(name, _)| !name.eq_ignore_ascii_case("host"));
+            }
             url = next;
             continue;
         }
         if fails {
             return Err(CurlError::Status(status).into());
         }
-        if is_complete {
+        let modified = last_modified(&response);
+        output.modified = modified.filter(|_| options.output.remote_time);
+        // The server may have ignored the condition.
+        if status == 200
+            && let Some(TimeCondition::NewerThan(time)) = options.request.time_cond
+            && modified.is_some_and(|modified| modified <= time)
+        {
+            stats.status = NOT_MODIFIED;
+        }
+        if is_complete || stats.status == NOT_MODIFIED {
             return Ok(());
         }
         if output.offset > 0 && range_start(&response) != Some(output.offset) {
@@ -164,6 +203,10 @@ async fn follow(
         }
         return Ok(());
     }
+}
+
+fn last_modified(response: &Response<Incoming>) -> Option<SystemTime> {
+    httpdate::parse_http_date(response.headers().get(LAST_MODIFIED)?.to_str().ok()?).ok()
 }
 
 fn range_start(response: &Response<Incoming>) -> Option<u64> {
@@ -224,12 +267,7 @@ fn head(response: &Response<Incoming>) -> Vec<u8> {
 }
 
 /// Writes the head of an answer wherever it was requested.
-fn heads(
-    options: &Options,
-    response: &Response<Incoming>,
-    output: &mut Output,
-    fails: bool,
-) -> Result<(), CurlError> {
+fn heads(options: &Options, response: &Response<Incoming>, output: &mut Output) -> Result<(), CurlError> {
     let wanted = &options.output;
     let head = head(response);
     if wanted.verbose || wanted.shows_response {
@@ -237,7 +275,7 @@ fn heads(
             eprintln!("{} {line}", if wanted.verbose { '<' } else { ' ' });
         }
     }
-    if (wanted.include || options.request.head) && !fails {
+    if wanted.include || options.request.head {
         output.write(&head)?;
     }
     let Some(file) = &wanted.dump_header else { return Ok(()) };

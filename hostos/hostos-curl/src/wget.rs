@@ -226,7 +226,7 @@ impl Wget {
         let mut options = Options::parse(words.collect()).expect("these options take any text");
         options.request.head = self.spider;
         options.request.headers.clone_from(&self.header);
-        options.output.files = vec![target.to_owned()];
+        options.output.targets = vec![Some(target.to_owned())];
         options.output.create_dirs = self.output_document.is_none();
         options.output.shows_response = self.server_response;
         options.output.continue_at = (self.resume && !self.replace).then_some(Resume::AtEndIfPossible);

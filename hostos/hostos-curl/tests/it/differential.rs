@@ -99,6 +99,16 @@ const CALLS: &[(&str, u8, &str)] = &[
     ("<abc -s -C - -o out 127.0.0.1:$P/hello", 33, ""),
     ("-s -C - -o out 127.0.0.1:$P/hello", 0, ""),
     ("-s -r 3- 127.0.0.1:$P/ranges", 0, "def"),
+    ("<old -s -H If-None-Match:1 -o out 127.0.0.1:$P/same", 0, ""),
+    ("<old -s -z $D/ca.pem -o out -w %{http_code} 127.0.0.1:$P/dated", 0, "304"),
+    ("-s -z Tue,~31~Dec~2019~00:00:00~GMT 127.0.0.1:$P/dated", 0, "new"),
+    ("-s -z out -o out 127.0.0.1:$P/dated", 0, ""),
+    ("<old -s --remove-on-error -o out 127.0.0.1:$P/short", 18, ""),
+    ("<old -sf --remove-on-error -o out 127.0.0.1:$P/missing", 22, ""),
+    ("-sO 127.0.0.1:$P/a -o out --url 127.0.0.1:$P/b -Of 127.0.0.1:$P/c 127.0.0.1:$P/d", 0, "/d\n"),
+    ("-s --remote-name-all 127.0.0.1:$P/a 127.0.0.1:$P/b", 0, ""),
+    ("-sfI 127.0.0.1:$P/missing", 22, "HTTP/1.1 404 Not Found\r\nContent-Length: 5\r\n\r\n"),
+    ("-sL -A  -H Host:a.test 127.0.0.1:$P/away", 0, "/x\n"),
     ("<old -s -D out 127.0.0.1:$P/x", 0, "/x\n"),
 ];
 
@@ -237,6 +247,31 @@ fn ours_does_what_curl_does() {
     }
     eprintln!("{} calls, {} problems", CALLS.len(), problems.len());
     assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+#[test]
+fn scripts_see_times_pipes_and_messages() {
+    let server = Server::start();
+    for (script, expected) in [
+        ("$0 -Ro dated $1/dated; stat -c %Y dated", "1577836800\n"),
+        ("echo piped | $0 -T /dev/stdin $1/echo", "piped\n"),
+        (
+            "$0 -fsS --retry 1 --retry-delay 0.01 $1/flaky 2>&1",
+            "curl: (22) The requested URL returned error: 503\nat last\n",
+        ),
+        // Debian 12's curl fails here, which later releases have corrected.
+        ("printf abcdef >whole; $0 -fC - -o whole $1/ranges && cat whole", "abcdef"),
+        ("$0 -b jar $1 2>&1 | grep -c 'cookie files'", "1\n"),
+        ("$0 -z '1 Jan 2020' $1 2>&1 | grep -c 'write a date'", "1\n"),
+    ] {
+        let output = Command::new("/bin/sh")
+            .args(["-c", script, env!("CARGO_BIN_EXE_hostos-curl"), &format!("127.0.0.1:{}", server.port)])
+            .current_dir(server.dir.path())
+            .env_clear()
+            .output()
+            .expect("it runs");
+        assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{script}");
+    }
 }
 
 #[test]

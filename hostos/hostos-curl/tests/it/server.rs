@@ -99,6 +99,11 @@ fn serve(mut stream: impl Read + Write, port: u16, log: &Mutex<Vec<String>>, hit
             "HTTP/1.1 206 Partial\r\nContent-Range: bytes 3-5/6\r\nContent-Length: 3\r\n\r\ndef".into()
         }
         "/ranges" => "HTTP/1.1 416 Range\r\nContent-Range: bytes */6\r\nContent-Length: 2\r\n\r\nno".into(),
+        "/dated" => ok("new").replacen("\r\n", "\r\nLast-Modified: Wed, 01 Jan 2020 00:00:00 GMT\r\n", 1),
+        "/same" => "HTTP/1.1 304 Not Modified\r\n\r\n".into(),
+        "/away" => {
+            format!("HTTP/1.1 302 Found\r\nLocation: http://localhost:{port}/x\r\nContent-Length: 0\r\n\r\n")
+        }
         "/echo" => ok(&body),
         "/missing" => "HTTP/1.1 404 Not Found\r\nContent-Length: 5\r\n\r\ngone\n".into(),
         "/moved" => format!("HTTP/1.1 302 Found\r\nLocation: /hello?{port}\r\nContent-Length: 0\r\n\r\n"),
