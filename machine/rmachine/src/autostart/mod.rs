@@ -9,6 +9,7 @@ pub(crate) mod socket_entry;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, ExitCode};
@@ -23,6 +24,8 @@ use crate::failure::Failure;
 use crate::machine::Machine;
 use entry::Entry;
 
+/// How long a machine may take to start at login. The workstation is busy then, and nobody can pass `--timeout`.
+pub(crate) const LOGIN_LIMIT: Duration = Duration::from_secs(600);
 /// Holds the [`VARIABLES`] as JSON.
 const MARK: &str = "autostart.json";
 /// What a start reads from the environment. A login does not have the variables of the user's shell.
@@ -126,19 +129,23 @@ pub(crate) fn run(context: &Context, args: &Autostart) -> Result<ExitCode, Failu
     let saved = newest
         .and_then(|mark| serde_json::from_slice::<BTreeMap<String, String>>(&fs::read(mark).ok()?).ok());
     let variables = saved.into_iter().flatten().filter(|(name, _)| VARIABLES.contains(&name.as_str()));
-    let error = std::env::current_exe().map_or_else(
-        |error| error,
-        |program| {
-            let mut command = Command::new(program);
-            command
-                .arg("-s")
-                .arg(context.store.root())
-                .arg("start")
-                .args(names.iter().map(MachineName::as_str));
-            command.envs(variables).exec()
-        },
-    );
+    let error = match start_command(context, &names) {
+        Ok(mut command) => command.envs(variables).exec(),
+        Err(error) => error,
+    };
     Err(Failure::because("could not run `rmachine start`", &error))
+}
+
+/// `rmachine start`, as a login runs it.
+pub(crate) fn start_command<'a>(
+    context: &Context,
+    names: impl IntoIterator<Item = &'a MachineName>,
+) -> io::Result<Command> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.arg("-s").arg(context.store.root());
+    command.args(["start", "--timeout", &LOGIN_LIMIT.as_secs().to_string()]);
+    command.args(names.into_iter().map(MachineName::as_str));
+    Ok(command)
 }
 
 /// The marked machines, and the other members of their clusters.

@@ -2,17 +2,16 @@
 //! `rmachine stop`.
 
 use std::io;
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use machine_types::{MachineName, State};
 
 use super::Usage;
-use crate::autostart::local_machines;
+use crate::autostart::{LOGIN_LIMIT, local_machines, start_command};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::machine::{Machine, READY_LIMIT};
+use crate::machine::Machine;
 
 /// Keeps `rmachine start` from replacing the server, whose clients are waiting for it.
 pub(super) const VARIABLE: &str = "RMACHINE_STARTED_BY_SOCKET";
@@ -34,12 +33,7 @@ pub(super) fn start(context: &Context, name: &MachineName) -> Result<(), Failure
     wanted.retain(|other| other.record.name == *name || (is_member(other) && is_stopped(other)));
 
     let failed = |error: io::Error| Failure::because("could not run `rmachine start`", &error);
-    let mut command = Command::new(std::env::current_exe().map_err(failed)?);
-    command
-        .arg("-s")
-        .arg(context.store.root())
-        .arg("start")
-        .args(wanted.iter().map(|it| it.record.name.as_str()));
+    let mut command = start_command(context, wanted.iter().map(|it| &it.record.name)).map_err(failed)?;
     command.envs(Usage::read(&machine.place.dir).unwrap_or_default().variables).env(VARIABLE, "1");
     let output = command.output().map_err(failed)?;
     wait_for_other_commands(context, name);
@@ -52,7 +46,7 @@ pub(super) fn start(context: &Context, name: &MachineName) -> Result<(), Failure
 
 fn wait_for_other_commands(context: &Context, name: &MachineName) {
     let start = Instant::now();
-    while context.store.is_locked(name) && start.elapsed() < READY_LIMIT {
+    while context.store.is_locked(name) && start.elapsed() < LOGIN_LIMIT {
         thread::sleep(Duration::from_millis(100));
     }
 }

@@ -111,7 +111,7 @@ impl<'a> Laptop<'a> {
     }
 
     fn wait_for(&self, script: &str) -> Result<()> {
-        eventually(script, LIMIT, || self.run("root", script).map(drop))
+        eventually(script, LIMIT, || ran(&mut self.ssh("root", script))?.stdout_if_ok(script).map(drop))
             .with_context(|| self.computer.console())
     }
 
