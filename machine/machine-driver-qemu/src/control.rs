@@ -115,6 +115,9 @@ pub(crate) fn power_down(qmp: &mut Qmp, session: &Session<'_>, is_key: bool) -> 
         session.cancel.check()?;
         // Early in its boot a machine does not listen to the button yet: press again.
         if pressed.is_none_or(|at| at.elapsed() > Duration::from_secs(2)) {
+            if crate::pause::has_no_space(qmp) {
+                break;
+            }
             match qmp.execute(press, arguments.clone(), QMP_TIMEOUT) {
                 Ok(_) => pressed = Some(Instant::now()),
                 Err(QmpError::Closed) => return Ok(true),

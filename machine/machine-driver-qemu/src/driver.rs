@@ -346,6 +346,13 @@ impl Driver for QemuDriver {
         let start = Instant::now();
         match power_down(&mut qmp, session, boot::has_power_key(&self.options)) {
             Ok(true) => {}
+            Ok(false) if pause::has_no_space(&mut qmp) => {
+                let name = &session.place.name;
+                let message = format!("machine `{name}` cannot shut down: this workstation's disk is full");
+                return Err(DriverError::failed(message).hint(format!(
+                    "free some space and try again; `rmachine kill {name}` loses what it has not written yet"
+                )));
+            }
             Ok(false) => {
                 session.observer.notice(Event::Warning(format!(
                     "machine `{}` did not go down within {} s and was turned off",

@@ -34,6 +34,10 @@ pub(crate) fn go_on(qmp: &mut Qmp, place: &Place) -> Result<(), DriverError> {
 /// By default QEMU halts a machine for `ENOSPC` only; the guest gets every other error of its disk.
 pub(crate) fn waits_for_space(place: &Place) -> bool {
     let Ok(Some(mut qmp)) = connect(place, files::QUERY) else { return false };
+    has_no_space(&mut qmp)
+}
+
+pub(crate) fn has_no_space(qmp: &mut Qmp) -> bool {
     qmp.execute("query-status", json!({}), QMP_TIMEOUT).is_ok_and(|status| status["status"] == "io-error")
 }
 

@@ -98,7 +98,14 @@ fn shortages(here: &Workstation) -> Result<()> {
         says(here, command, "this workstation's disk is full")?;
     }
     here.sh("rm .rmachine/filler")?;
-    says(here, "cat written", "3000000")
+    says(here, "cat written", "3000000")?;
+
+    here.sh("! cat /dev/zero > .rmachine/filler")?;
+    here.sh("docker exec db sh -c 'yes | head -c 4000000 > /g'; docker exec --detach db sync")?;
+    says(here, "rmachine ls", "this workstation's disk is full")?;
+    fails_with(here, "rmachine stop dev", "cannot shut down: this workstation's disk is full")?;
+    here.sh("rm .rmachine/filler; rmachine restart dev; docker start db")?;
+    says(here, "docker exec db wc -c /g", "4000000")
 }
 
 #[test]
