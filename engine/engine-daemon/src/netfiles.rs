@@ -149,7 +149,11 @@ impl Daemon {
 }
 
 fn host_resolver() -> Resolver {
-    Resolver::parse(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default())
+    let mut resolver = Resolver::parse(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default());
+    let mut since_boot = engine_net::dual_stack::workstation::network().search;
+    since_boot.retain(|domain| !resolver.search.contains(domain));
+    resolver.search.extend(since_boot);
+    resolver
 }
 
 /// A container cannot reach systemd-resolved on the host's loopback, so it gets the servers that this one uses.

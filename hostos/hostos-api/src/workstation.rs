@@ -49,6 +49,8 @@ pub struct Network {
     pub routes: Vec<(Ipv4Addr, u8)>,
     /// The name servers after the one that QEMU queries, as the machine reaches them.
     pub name_servers: Vec<IpAddr>,
+    /// The search domains, which a VPN may have changed since the machine's boot.
+    pub search: Vec<String>,
 }
 
 impl Network {

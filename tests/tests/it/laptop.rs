@@ -134,6 +134,8 @@ fn containers_reach_the_workstations_networks_and_all_its_name_servers() -> Resu
             'for host in 172.17.9.9 172.19.5.5 10.0.2.77 git.corp.test; do nc -w 20 $host 7000 -e true; done'"
         ))?;
     }
+    fs::write(&resolv_conf, "nameserver 172.17.9.8\nnameserver 172.17.9.9\nsearch corp.test\n")?;
+    says(&here, "docker run --rm app sh -c 'nc -w 20 git 7000 -e true && echo reached'", "reached")?;
     as_root("ip address add 172.20.1.1/24 dev vpn")?;
     says(&here, "rmachine doctor", "the network `app` of `dev` (172.20.0.0/16) hides")
 }

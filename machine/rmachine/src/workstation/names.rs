@@ -22,9 +22,13 @@ pub(super) fn collect(own: &str, warnings: &mut Vec<String>) -> Names {
     }
     let mut names = Names::default();
     names.hosts = hosts;
-    names.search = hostos_names::search_domains();
-    names.search.retain(|domain| is_name(domain));
+    names.search = search_domains();
     names
+}
+
+/// They have only the characters of host names, so they need no quoting.
+pub(super) fn search_domains() -> Vec<String> {
+    hostos_names::search_domains().into_iter().filter(|domain| is_name(domain)).collect()
 }
 
 /// The entries as the machine must see them, and the first name that does not fit.

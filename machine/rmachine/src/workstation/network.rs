@@ -1,4 +1,4 @@
-//! The routes and name servers of this workstation. A machine gets them at its start, and again when they change.
+//! The routes, name servers and search domains of this workstation. A machine gets them at its start, and when they change.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -27,6 +27,7 @@ pub(super) fn collect() -> Network {
     network.routes = routes().iter().map(|route| (route.addr(), route.prefix_len())).collect();
     network.name_servers =
         further_servers(&String::from_utf8_lossy(&fs::read("/etc/resolv.conf").unwrap_or_default()));
+    network.search = super::names::search_domains();
     network
 }
 
