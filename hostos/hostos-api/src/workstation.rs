@@ -17,6 +17,8 @@ pub const PATH: &str = "/run/hostos/workstation.json";
 
 /// The machine's copy of [`Settings::network`], in JSON. The workstation replaces it when its network changes.
 pub const NETWORK_PATH: &str = "/run/hostos/workstation-network.json";
+/// The TCP ports that other programs have on the workstation, as a JSON array. The engine does not choose those.
+pub const TAKEN_PORTS_PATH: &str = "/run/hostos/workstation-ports.json";
 
 /// The workstation's loopback interface, as a machine on QEMU's user network reaches it.
 pub const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 2);

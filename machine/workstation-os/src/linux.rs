@@ -186,6 +186,18 @@ pub fn first_unprivileged_port() -> u16 {
     setting.trim().parse().unwrap_or(1024)
 }
 
+/// The TCP ports on which any program listens, once for each socket.
+pub fn listening_ports() -> Vec<u16> {
+    const LISTENING: &str = "0A";
+    let port = |line: &str| {
+        let mut fields = line.split_whitespace();
+        let (_, number) = fields.nth(1)?.split_once(':')?;
+        u16::from_str_radix(number, 16).ok().filter(|_| fields.nth(1) == Some(LISTENING))
+    };
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
+    tables.iter().flat_map(|table| table.lines()).filter_map(port).collect()
+}
+
 /// The interface, destination and prefix length of each IPv4 route of the main table.
 pub fn routes() -> Vec<(String, Ipv4Addr, u8)> {
     let route = |line: &str| {

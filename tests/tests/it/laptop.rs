@@ -81,6 +81,15 @@ fn ports(here: &Workstation) -> Result<()> {
     fails_with(here, "docker run --rm -p 5432:80 app true", "port is already allocated")?;
     let warned = here.sh("docker run --rm -p 80:80 app true 2>&1")?;
     ensure!(warned.contains("opens at 127.0.0.1:8080"), "{warned}");
+    let serve = "app sh -c 'hostname > /index.html; httpd -f -h /'";
+    here.sh(&format!(
+        "docker run -d -h low -p 92:80 {serve}; docker run -d -h high -p 8092:80 {serve}
+        docker run -d -h both -p 91:81 -p 8091:80 {serve}"
+    ))?;
+    says(here, "curl -s -m 9 localhost:8092 localhost:8091", "high\nboth\n")?;
+    let _others = (TcpListener::bind("127.0.0.1:32768")?, TcpListener::bind("[::1]:7000")?);
+    let chosen = here.sh("docker port $(docker run -d -p 80 -p 7000-7005:81 app sleep 99)")?;
+    ensure!(chosen.contains(":32769") && chosen.contains(":7001"), "{chosen}");
     let remedy = "rmachine port add dev 192.168.50.5:8090:8090/tcp";
     fails_with(here, "docker run --rm -p 192.168.50.5:8090:80 app true", remedy)?;
     here.sh(&format!("{remedy}; docker run --rm -p 8090:80 app true")).map(drop)

@@ -83,7 +83,9 @@ impl Ports {
     ) -> Result<u16, NetError> {
         let mut held = self.lock();
         let single = range.as_ref().is_some_and(|range| range.start() == range.end());
-        for port in range.unwrap_or_else(ephemeral) {
+        let chooses_tcp = !single && protocol == Protocol::Tcp;
+        let avoided = if chooses_tcp { super::workstation::taken_ports() } else { Vec::new() };
+        for port in range.unwrap_or_else(ephemeral).filter(|port| !avoided.contains(port)) {
             let others = held.get(&(protocol, port)).map(Vec::as_slice).unwrap_or_default();
             let sockets = ips.iter().map(|ip| {
                 // One on all addresses clashes too: that the kernel reports.

@@ -1,9 +1,15 @@
 //! The network of the workstation that this machine runs on. It changes, as with a VPN, so it is read at each use.
 
-use hostos_api::workstation::{NETWORK_PATH, Network};
+use hostos_api::workstation::{NETWORK_PATH, Network, TAKEN_PORTS_PATH};
 
 /// Empty unless this host is such a machine.
 #[must_use]
 pub fn network() -> Network {
     std::fs::read(NETWORK_PATH).ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+}
+
+/// The TCP ports that could not be opened on the workstation.
+pub(super) fn taken_ports() -> Vec<u16> {
+    let json = std::fs::read(TAKEN_PORTS_PATH).unwrap_or_default();
+    serde_json::from_slice(&json).unwrap_or_default()
 }

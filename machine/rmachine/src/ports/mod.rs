@@ -94,6 +94,11 @@ pub(crate) fn here(forward: &Forward) -> SocketAddr {
     SocketAddr::new(forward.host_address, forward.host_port)
 }
 
+/// Whether a forward has another number here than on the machine.
+pub(crate) fn is_moved(forward: &Forward) -> bool {
+    forward.host_port != forward.guest_port
+}
+
 /// Starts the companion of a machine that was just started.
 pub(crate) fn launch(context: &Context, machine: &Machine) -> Result<(), Failure> {
     if !is_wanted(machine) {

@@ -11,7 +11,7 @@ use machine_driver::{PortTable, RunningMachine};
 
 use super::front::{BACKEND, Front, LOCALHOST, probe};
 use super::tunnel::Login;
-use super::{ContainerPort, OWN, here};
+use super::{ContainerPort, OWN, here, is_moved};
 use crate::failure::chain;
 
 pub(super) const CLOSED: &str = "closed by `rmachine port rm` until the container starts again";
@@ -89,6 +89,7 @@ impl Table {
         for (binding, opened) in std::mem::take(&mut self.published) {
             let own = opened.in_qemu().filter(|own| in_qemu.contains(own)).cloned();
             let works = match &opened.way {
+                Way::Hypervisor(forward) | Way::Ssh(forward) if is_in_the_way(forward, &wanted) => false,
                 Way::Hypervisor(_) => own.is_some(),
                 Way::Ssh(_) => true,
                 Way::Users(forward) => recorded.contains(forward),
@@ -142,7 +143,8 @@ impl Table {
         wanted.retain(|binding, _| !self.published.contains_key(binding));
         let mut has_backlog = None;
         let mut result = Ok(());
-        for (binding @ (port, only_at), container) in wanted {
+        // Downwards, so that 8080 has its own number before 80 looks for another.
+        for (binding @ (port, only_at), container) in wanted.into_iter().rev() {
             let opened = match only_at {
                 _ if self.closed.contains(&port) => Ok((Way::Closed, Front::default(), CLOSED.to_owned())),
                 Some(address) => Ok(self.open_tunnel(port, address)),
@@ -274,6 +276,14 @@ impl Opened {
             inner: only_at.is_some(),
         }
     }
+}
+
+/// Whether a port was moved to the number of one that is published.
+fn is_in_the_way(forward: &Forward, published: &Bindings) -> bool {
+    let occupied = MachinePort { protocol: forward.protocol, port: forward.host_port };
+    let owners = published.keys().filter(|(port, _)| *port == occupied);
+    let mut addresses = owners.map(|(_, only_at)| only_at.filter(IpAddr::is_loopback).unwrap_or(LOCALHOST));
+    is_moved(forward) && addresses.any(|address| address == forward.host_address)
 }
 
 fn front(
