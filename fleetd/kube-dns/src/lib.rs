@@ -30,6 +30,8 @@ pub const PORT: u16 = 10053;
 /// How long the first queries wait in the socket for the caches, instead of failing.
 const FIRST_LISTS: Duration = Duration::from_secs(3);
 const BIND_DELAY: Duration = Duration::from_secs(2);
+/// As in kubeadm's configuration of CoreDNS.
+const CACHE_LIMIT: Duration = Duration::from_secs(30);
 
 /// Serves on the node's `address` until it is dropped.
 pub fn run(caches: Caches, settings: &Settings, address: Ipv4Addr) -> BoxFuture<'static, ()> {
@@ -87,6 +89,10 @@ impl Names for Cluster {
         let build =
             || Zone::new(&self.settings, &services.borrow_and_update(), &endpoint_slices.borrow_and_update());
         zone.get_or_insert_with(build).answer(name, kind)
+    }
+
+    fn cache_limit(&self) -> Option<Duration> {
+        Some(CACHE_LIMIT)
     }
 
     fn serves(&self, client: IpAddr) -> bool {

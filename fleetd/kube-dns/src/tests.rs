@@ -1,11 +1,15 @@
 //! The specification's records for a small cluster, and who may query them.
 
+use std::cell::RefCell;
+use std::net::SocketAddrV4;
+
 use engine_net::dual_stack::zone::{A, AAAA, PTR, encode_name};
 use kube_client::Snapshot;
 use kube_client::objects::{EndpointSlice, Node, Object, Service};
 use kube_core::Version;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
 
 use super::*;
@@ -44,7 +48,10 @@ fn cluster() -> (Cluster, watch::Sender<Snapshot<Service>>) {
     let caches = Caches {
         nodes: watch::channel(Node::decode(node).into_iter().collect()).1,
         services,
-        endpoint_slices: watch::channel([slice("db", 0), slice("peers", 1)].into_iter().collect()).1,
+        endpoint_slices: watch::channel(
+            [slice("db", 0), slice("peers", 1), slice("web", 2)].into_iter().collect(),
+        )
+        .1,
     };
     (Cluster::new(caches, &Settings::new("k", Version::DEFAULT)), sender)
 }
@@ -84,6 +91,10 @@ fn the_records_are_those_of_the_specification() {
         ("_http._tcp.web.@", SRV, "10.96.0.5 web.@:80"),
         ("_http._udp.web.@", SRV, "NXDOMAIN"),
         ("5.0.96.10.in-addr.arpa", PTR, "web.@"),
+        ("db-0.web.@", A, "10.244.2.2"),
+        ("2.2.244.10.in-addr.arpa", PTR, "db-0.web.@"),
+        ("3.2.244.10.in-addr.arpa", PTR, "NXDOMAIN"),
+        ("4.2.244.10.in-addr.arpa", PTR, "NXDOMAIN"),
         ("db.@", A, "10.244.0.2 10.244.0.4"),
         ("db-0.db.@", A, "10.244.0.2"),
         ("db-1.db.@", A, "NXDOMAIN"),
@@ -135,8 +146,9 @@ fn only_pods_and_nodes_are_served() {
     }
 }
 
-#[tokio::test]
-async fn it_answers_on_both_sockets_and_completes_an_alias_upstream() {
+/// Runs a client beside the server. It gets the names that have reached the upstream server, which answers those that end
+/// in `example.com` and ignores all others.
+async fn with_server(client: impl AsyncFnOnce(&RefCell<Vec<String>>)) {
     if !test_kit::own_mounts_and_network() {
         return;
     }
@@ -144,48 +156,100 @@ async fn it_answers_on_both_sockets_and_completes_an_alias_upstream() {
     let resolv_conf = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&resolv_conf, "nameserver 127.0.0.53\n").unwrap();
     cluster.resolv_conf = resolv_conf.path().into();
+    let mut settings = cluster.settings.clone();
+    settings.pod_range.address = Ipv4Addr::new(127, 0, 0, 0);
+    cluster.clients = Clients::new(&settings);
     let cluster = Arc::new(cluster);
+    let forwarded = RefCell::new(Vec::new());
     let upstream = UdpSocket::bind("127.0.0.53:53").await.unwrap();
     let upstream = async {
         let mut buffer = [0; 512];
         while let Ok((length, client)) = upstream.recv_from(&mut buffer).await {
-            assert!(buffer[12..].starts_with(&encode_name("example.com")));
-            let mut response =
-                [&buffer[..length], &[0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 9, 0, 4, 192, 0, 2, 1]].concat();
-            (response[2], response[7]) = (0x81, 1);
-            upstream.send_to(&response, client).await.unwrap();
+            let name = decode_name(&buffer[12..]);
+            forwarded.borrow_mut().push(name.clone());
+            if name.ends_with("example.com") {
+                let mut response =
+                    [&buffer[..length], &[0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 99, 0, 4], &OUTSIDE].concat();
+                (response[2], response[7]) = (0x81, 1);
+                upstream.send_to(&response, client).await.unwrap();
+            }
         }
-    };
-    let query =
-        |name| [&[7, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0][..], &encode_name(name), &[0, 1, 0, 1]].concat();
-    let client = async {
-        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let mut buffer = [0; 512];
-        for (name, code, count, end) in [
-            ("Web.N.svc.cluster.local", 0, 1, [10, 96, 0, 5]),
-            ("example.com.svc.cluster.local", 3, 0, [0, 0, 0, 5]),
-            ("example.com", 0, 1, [192, 0, 2, 1]),
-            ("out.n.svc.cluster.local", 0, 2, [192, 0, 2, 1]),
-        ] {
-            socket.send_to(&query(name), (Ipv4Addr::LOCALHOST, PORT)).await.unwrap();
-            let length = socket.recv(&mut buffer).await.unwrap();
-            assert_eq!(
-                (buffer[3] & 15, buffer[7], &buffer[length - 4..length]),
-                (code, count, &end[..]),
-                "{name}"
-            );
-        }
-        let mut stream = tokio::net::TcpStream::connect((Ipv4Addr::LOCALHOST, PORT)).await.unwrap();
-        let query = query("web.n.svc.cluster.local");
-        stream.write_all(&[&[0, query.len() as u8], &query[..]].concat()).await.unwrap();
-        let mut response = vec![0; stream.read_u16().await.unwrap().into()];
-        stream.read_exact(&mut response).await.unwrap();
-        assert!(response.ends_with(&[10, 96, 0, 5]));
     };
     tokio::select! {
         biased;
-        ended = serve(&cluster, Ipv4Addr::LOCALHOST) => panic!("{ended:?}"),
+        ended = serve(&cluster, *SERVER.ip()) => panic!("{ended:?}"),
         () = upstream => panic!("the upstream server ended"),
-        done = tokio::time::timeout(Duration::from_secs(30), client) => done.unwrap(),
+        done = tokio::time::timeout(Duration::from_secs(30), client(&forwarded)) => done.unwrap(),
     }
+}
+
+const SERVER: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::LOCALHOST, PORT);
+const OUTSIDE: [u8; 4] = [192, 0, 2, 1];
+const WEB: [u8; 4] = [10, 96, 0, 5];
+
+fn query(name: &str) -> Vec<u8> {
+    [&[7, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0][..], &encode_name(name), &[0, 1, 0, 1]].concat()
+}
+
+/// The response's code, its number of answers and its last bytes.
+async fn look_up(client: &str, name: &str) -> (u8, u8, [u8; 4]) {
+    let socket = UdpSocket::bind((client, 0)).await.unwrap();
+    socket.send_to(&query(name), SERVER).await.unwrap();
+    let mut buffer = [0; 512];
+    let length = socket.recv(&mut buffer).await.unwrap();
+    assert_eq!((&buffer[..2], decode_name(&buffer[12..]).as_str()), (&[7, 7][..], name));
+    (buffer[3] & 15, buffer[7], *buffer[..length].last_chunk().unwrap())
+}
+
+/// A connection over which the server has answered.
+async fn connect(client: &str) -> io::Result<TcpStream> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind(SocketAddrV4::new(client.parse().unwrap(), 0).into())?;
+    let mut stream = socket.connect(SERVER.into()).await?;
+    let query = query("web.n.svc.cluster.local");
+    stream.write_all(&[&[0, query.len() as u8], &query[..]].concat()).await?;
+    let mut response = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut response).await?;
+    assert!(response.ends_with(&WEB));
+    Ok(stream)
+}
+
+#[tokio::test]
+async fn it_completes_an_alias_upstream_and_forwards_a_name_once_for_all_pods() {
+    with_server(async |forwarded| {
+        for pod in ["127.0.0.2", "127.0.0.3"] {
+            for (name, expected) in [
+                ("Web.N.svc.cluster.local", (0, 1, WEB)),
+                ("example.com.svc.cluster.local", (3, 0, [0, 0, 0, 5])),
+                ("Example.com", (0, 1, OUTSIDE)),
+                ("example.COM", (0, 1, OUTSIDE)),
+                ("out.n.svc.cluster.local", (0, 2, OUTSIDE)),
+            ] {
+                assert_eq!(look_up(pod, name).await, expected, "{name}");
+            }
+        }
+        assert_eq!(*forwarded.borrow(), ["example.com"]);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_pod_with_unanswered_queries_and_idle_connections_does_not_affect_its_neighbour() {
+    let (busy, neighbour) = ("127.0.0.2", "127.0.0.3");
+    with_server(async |_| {
+        let mut idle = Vec::new();
+        for _ in 0..300 {
+            idle.extend(connect(busy).await);
+        }
+        assert_eq!(idle.len(), 256);
+        connect(neighbour).await.unwrap();
+
+        let socket = UdpSocket::bind((busy, 0)).await.unwrap();
+        for number in 0..300 {
+            socket.send_to(&query(&format!("{number}.silent.test")), SERVER).await.unwrap();
+            assert_eq!(look_up(neighbour, &format!("{number}.example.com")).await, (0, 1, OUTSIDE));
+        }
+        assert_eq!(look_up(busy, "0.example.com").await, (0, 1, OUTSIDE), "from the cache");
+    })
+    .await;
 }

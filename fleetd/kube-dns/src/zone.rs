@@ -6,7 +6,7 @@
 //! HOST.SERVICE.NS.svc.cluster.local         A      one endpoint: its host name, or its address with dashes
 //! _PORT._PROTO.SERVICE.NS.svc.cluster.local SRV    a named port
 //! 10-244-0-2.NS.pod.cluster.local           A      that address
-//! 10.0.96.10.in-addr.arpa                   PTR    a Service, or an endpoint of a headless one
+//! 10.0.96.10.in-addr.arpa                   PTR    a Service, an endpoint of a headless one, or any with a host name
 //! ```
 //!
 //! As with CoreDNS, a Service's own name has the SRV records of all its ports, which Helm charts use to find peers.
@@ -87,6 +87,7 @@ impl Zone {
 
     fn add_endpoints(&mut self, service: &Service, slice: &EndpointSlice) {
         let name = name_of(service);
+        let is_headless = service.spec.cluster_ip == "None";
         let all = service.spec.publish_not_ready_addresses;
         for endpoint in slice.endpoints.iter().filter(|endpoint| all || endpoint.is_ready()) {
             let Some(address) = endpoint.ip() else { continue };
@@ -95,11 +96,13 @@ impl Zone {
                 host => format!("{host}.{name}"),
             };
             self.add(&host, A, address.octets().into());
-            if service.spec.cluster_ip != "None" {
+            if is_headless || !endpoint.hostname.is_empty() {
+                self.add_reverse(address, &host);
+            }
+            if !is_headless {
                 continue;
             }
             self.add(&name, A, address.octets().into());
-            self.add_reverse(address, &host);
             for port in &slice.ports {
                 self.add_port(&name, &port.name, &port.protocol, port.port.try_into().unwrap_or(0), &host);
             }

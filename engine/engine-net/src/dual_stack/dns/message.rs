@@ -64,6 +64,31 @@ pub(super) fn parse(message: &[u8]) -> Option<Question> {
     (class == INTERNET).then_some(Question { name: labels.join("."), kind, end: at + 4 })
 }
 
+/// A record in a message, without its name.
+pub(super) struct RawRecord<'m> {
+    pub(super) kind: u16,
+    pub(super) ttl: u32,
+    pub(super) data: &'m [u8],
+}
+
+/// Splits off the first record.
+pub(super) fn take_record<'m>(rest: &mut &'m [u8]) -> Option<RawRecord<'m>> {
+    loop {
+        let length = *rest.split_off_first()?;
+        let is_pointer = length >= 0xc0;
+        rest.split_off(..if is_pointer { 1 } else { usize::from(length) })?;
+        if is_pointer || length == 0 {
+            break;
+        }
+    }
+    let head = rest.split_off(..10)?;
+    Some(RawRecord {
+        kind: u16::from_be_bytes([head[0], head[1]]),
+        ttl: u32::from_be_bytes([head[4], head[5], head[6], head[7]]),
+        data: rest.split_off(..usize::from(u16::from_be_bytes([head[8], head[9]])))?,
+    })
+}
+
 /// The address a reverse question asks about.
 pub fn reverse_address(name: &str) -> Option<IpAddr> {
     if let Some(digits) = name.strip_suffix(".ip6.arpa") {

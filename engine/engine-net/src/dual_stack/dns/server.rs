@@ -3,16 +3,17 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use super::cache::{Cache, Key};
 use super::failover;
 use super::message::{self, A, AAAA, Code, PTR, Question};
+use super::quota::Quota;
 use super::zone::{self, Answer};
 use crate::dual_stack::model::Protocol;
 use crate::dual_stack::netlink::Socket;
@@ -22,8 +23,6 @@ use crate::dual_stack::nft;
 const ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::new(127, 0, 0, 11), 53);
 /// How long an upstream server has.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(4);
-/// Questions of one container in work at once.
-const AT_ONCE: usize = 256;
 /// An idle TCP client is sent away after this.
 const TCP_IDLE: Duration = Duration::from_secs(30);
 
@@ -47,6 +46,10 @@ pub trait Names: Send + Sync + 'static {
     }
     /// The whole answer for a lower-case name in a zone of ours. It takes precedence over the methods above.
     fn zone_answer(&self, _name: &str, _kind: u16) -> Option<Answer> {
+        None
+    }
+    /// For how long at most a response of an upstream server is reused; `None` for no cache.
+    fn cache_limit(&self) -> Option<Duration> {
         None
     }
     /// Whether this client gets any response.
@@ -119,8 +122,7 @@ impl DnsServer {
     }
 
     fn serve(udp: UdpSocket, tcp: TcpListener, names: Arc<dyn Names>, namespace: &Path) -> io::Result<Self> {
-        let resolver =
-            Arc::new(Resolver { names, namespace: namespace.to_owned(), slots: Semaphore::new(AT_ONCE) });
+        let resolver = Arc::new(Resolver { names, namespace: namespace.to_owned(), cache: Mutex::default() });
         let mut tasks = JoinSet::new();
         tasks.spawn(serve_udp(Arc::new(udp), resolver.clone()));
         tasks.spawn(serve_tcp(tcp, resolver));
@@ -137,11 +139,12 @@ impl DnsServer {
 struct Resolver {
     names: Arc<dyn Names>,
     namespace: PathBuf,
-    slots: Semaphore,
+    cache: Mutex<Cache>,
 }
 
 async fn serve_udp(socket: Arc<UdpSocket>, resolver: Arc<Resolver>) {
     let mut buffer = vec![0; 4096];
+    let quota = Quota::default();
     let mut work = JoinSet::new();
     loop {
         while work.try_join_next().is_some() {}
@@ -155,15 +158,16 @@ async fn serve_udp(socket: Arc<UdpSocket>, resolver: Arc<Resolver>) {
             Local::Answer(answer) => drop(socket.send_to(&answer, client).await),
             Local::Ignore => {}
             Local::Forward(question, partial) => {
-                if work.len() >= AT_ONCE {
+                let Some(permit) = quota.admit(client.ip()) else {
                     let answer = message::respond(&query, &question, Code::ServerFailure, &[], false);
                     let _ = socket.send_to(&answer, client).await;
                     continue;
-                }
+                };
                 let (socket, resolver) = (socket.clone(), resolver.clone());
                 work.spawn(async move {
                     let answer = resolver.complete(&query, &question, partial, false).await;
                     let _ = socket.send_to(&answer, client).await;
+                    drop(permit);
                 });
             }
         }
@@ -171,6 +175,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, resolver: Arc<Resolver>) {
 }
 
 async fn serve_tcp(listener: TcpListener, resolver: Arc<Resolver>) {
+    let quota = Quota::default();
     let mut work = JoinSet::new();
     loop {
         while work.try_join_next().is_some() {}
@@ -178,9 +183,15 @@ async fn serve_tcp(listener: TcpListener, resolver: Arc<Resolver>) {
             tokio::time::sleep(Duration::from_millis(10)).await;
             continue;
         };
-        if work.len() < AT_ONCE && resolver.names.serves(peer.ip()) {
+        if resolver.names.serves(peer.ip())
+            && let Some(permit) = quota.admit(peer.ip())
+        {
             let resolver = resolver.clone();
-            work.spawn(async move { drop(serve_client(client, &resolver).await) });
+            work.spawn(async move {
+                // Every connection ends with an error, at the latest its closing.
+                let _ = serve_client(client, &resolver).await;
+                drop(permit);
+            });
         }
     }
 }
@@ -197,7 +208,7 @@ async fn serve_client(mut client: TcpStream, resolver: &Resolver) -> io::Result<
         };
         let mut out = (answer.len() as u16).to_be_bytes().to_vec();
         out.extend(answer);
-        client.write_all(&out).await?;
+        tokio::time::timeout(TCP_IDLE, client.write_all(&out)).await??;
     }
 }
 
@@ -210,6 +221,25 @@ enum Local {
 
 impl Resolver {
     fn answer_locally(&self, query: &[u8], tcp: bool) -> Local {
+        let local = self.answer_from_names(query, tcp);
+        match &local {
+            Local::Forward(question, None) => self.cached(query, question, tcp).map_or(local, Local::Answer),
+            _ => local,
+        }
+    }
+
+    fn cached(&self, query: &[u8], question: &Question, tcp: bool) -> Option<Vec<u8>> {
+        self.names.cache_limit()?;
+        let key = Key::of(query, question, tcp)?;
+        let response = self.cache().get(&key, Instant::now())?;
+        Some(key.address_to(query, response))
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn answer_from_names(&self, query: &[u8], tcp: bool) -> Local {
         let Some(question) = message::parse(query) else {
             return message::refuse(query).map_or(Local::Ignore, Local::Answer);
         };
@@ -266,6 +296,18 @@ impl Resolver {
     }
 
     async fn forward(&self, query: &[u8], question: &Question, tcp: bool) -> Vec<u8> {
+        if let Some(response) = self.cached(query, question, tcp) {
+            return response;
+        }
+        let Some((limit, key)) = self.names.cache_limit().zip(Key::of(query, question, tcp)) else {
+            return self.query_upstreams(query, question, tcp).await;
+        };
+        let response = self.query_upstreams(&key.query(), question, tcp).await;
+        self.cache().insert(&key, &response, limit, Instant::now());
+        key.address_to(query, response)
+    }
+
+    async fn query_upstreams(&self, query: &[u8], question: &Question, tcp: bool) -> Vec<u8> {
         let (mut upstreams, namespace) = match self.names.named_servers() {
             named if named.is_empty() => (self.names.upstreams(), None),
             named => (named, Some(self.namespace.as_path())),
@@ -276,7 +318,6 @@ impl Resolver {
         if upstreams.is_empty() {
             return none_left();
         }
-        let Ok(_slot) = self.slots.acquire().await else { return none_left() };
         let exchanges = upstreams.into_iter().map(|upstream| {
             let server = SocketAddr::new(upstream, 53);
             let (query, namespace) = (query.to_vec(), namespace.map(Path::to_owned));
@@ -303,6 +344,8 @@ async fn query_udp(server: SocketAddr, query: &[u8], namespace: Option<&Path>) -
     let socket = UdpSocket::from_std(socket)?;
     socket.connect(server).await?;
     socket.send(query).await?;
+    // A query that is never answered needs no buffer.
+    socket.ready(Interest::READABLE | Interest::ERROR).await?;
     let mut buffer = vec![0; 65_535];
     loop {
         let length = socket.recv(&mut buffer).await?;

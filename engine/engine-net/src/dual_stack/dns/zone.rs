@@ -3,7 +3,9 @@
 use std::hash::{BuildHasher, RandomState};
 
 pub use super::message::{A, AAAA, PTR, encode_name, reverse_address};
-use super::message::{Code, HEADER, INTERNET, LONGEST_DATAGRAM, LONGEST_STREAM, Question, TRUNCATED};
+use super::message::{
+    Code, HEADER, INTERNET, LONGEST_DATAGRAM, LONGEST_STREAM, Question, RawRecord, TRUNCATED, take_record,
+};
 
 const AUTHORITATIVE: u8 = 4;
 /// An EDNS record without options, which accepts datagrams of 1,232 bytes.
@@ -45,27 +47,12 @@ impl Answer {
     pub(super) fn add_addresses(&mut self, question: &Question, response: &[u8]) {
         let Some((header, mut rest)) = response.split_at_checked(question.end) else { return };
         for _ in 0..u16::from_be_bytes([header[6], header[7]]) {
-            let Some((kind, data)) = take_record(&mut rest) else { return };
+            let Some(RawRecord { kind, data, .. }) = take_record(&mut rest) else { return };
             if kind == question.kind && matches!((kind, data.len()), (A, 4) | (AAAA, 16)) {
                 self.answers.push(Record { name: question.name.clone(), kind, data: data.to_vec() });
             }
         }
     }
-}
-
-/// The type and data of the first record.
-fn take_record<'m>(rest: &mut &'m [u8]) -> Option<(u16, &'m [u8])> {
-    loop {
-        let length = *rest.split_off_first()?;
-        let is_pointer = length >= 0xc0;
-        rest.split_off(..if is_pointer { 1 } else { usize::from(length) })?;
-        if is_pointer || length == 0 {
-            break;
-        }
-    }
-    let head = rest.split_off(..10)?;
-    let data = rest.split_off(..usize::from(u16::from_be_bytes([head[8], head[9]])))?;
-    Some((u16::from_be_bytes([head[0], head[1]]), data))
 }
 
 /// A recursive query with a random id.
