@@ -27,6 +27,7 @@ pub struct Ports {
     held: Mutex<HashMap<(Protocol, u16), Vec<Held>>>,
     /// When ports were released, as far as they may still be closing.
     released: Mutex<HashMap<(Protocol, u16), Instant>>,
+    allows_absent_addresses: bool,
 }
 
 /// A port on one address.
@@ -48,6 +49,11 @@ impl Ports {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Also reserves ports on IPv4 addresses that the host does not have at the moment.
+    pub(crate) fn with_absent_addresses() -> Self {
+        Self { allows_absent_addresses: true, ..Self::default() }
     }
 
     /// Takes the first port of `range` that is free on all of `ips`; without a
@@ -94,7 +100,7 @@ impl Ports {
                 }
                 let address = SocketAddr::new(*ip, port);
                 let in_use = |cause| NetError::PortInUse { protocol, address, cause };
-                let socket = Socket::bind(protocol, address).map_err(in_use)?;
+                let socket = Socket::bind(protocol, address, self.allows_absent_addresses).map_err(in_use)?;
                 Ok(Held { ip: *ip, socket, relay: None })
             });
             match sockets.collect::<Result<Vec<_>, _>>() {
@@ -168,7 +174,7 @@ pub fn has_ipv6() -> bool {
 }
 
 impl Socket {
-    fn bind(protocol: Protocol, address: SocketAddr) -> io::Result<Self> {
+    fn bind(protocol: Protocol, address: SocketAddr, may_be_absent: bool) -> io::Result<Self> {
         let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
         let kind = if protocol == Protocol::Tcp { SocketType::STREAM } else { SocketType::DGRAM };
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
@@ -176,6 +182,8 @@ impl Socket {
         if address.is_ipv6() {
             // IPv4 has a socket of its own on the same port.
             sockopt::set_ipv6_v6only(&socket, true)?;
+        } else if may_be_absent {
+            sockopt::set_ip_freebind(&socket, true)?;
         }
         if protocol == Protocol::Udp {
             rustix::net::bind(&socket, &address)?;

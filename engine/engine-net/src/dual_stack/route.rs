@@ -218,11 +218,16 @@ pub(crate) fn find_link(socket: &mut Socket, name: &str) -> Result<Option<FoundL
 
 /// The addresses with prefix of the interface with this index, those of IPv6 that it made itself left out.
 pub(crate) fn addresses_of(socket: &mut Socket, index: u32) -> Result<Vec<(IpAddr, u8)>, NetlinkError> {
+    addresses(socket, Some(index))
+}
+
+/// The same; without an index, of all interfaces.
+pub(crate) fn addresses(socket: &mut Socket, index: Option<u32>) -> Result<Vec<(IpAddr, u8)>, NetlinkError> {
     let mut found = Vec::new();
     let mut message = Message::new(libc::RTM_GETADDR, DUMP, &[0; 8], "list addresses");
     socket.dump(&mut message, |_, body| {
         let (Some(head), Some(rest)) = (body.get(..8), body.get(8..)) else { return };
-        if u32::from_ne_bytes([head[4], head[5], head[6], head[7]]) != index {
+        if index.is_some_and(|index| head[4..] != index.to_ne_bytes()) {
             return;
         }
         let value = |wanted| attributes(rest).find(|(kind, _)| *kind == wanted).map(|(_, value)| value);

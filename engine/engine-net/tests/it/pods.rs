@@ -1,7 +1,7 @@
 //! Pods on one node: the built-in bridge, and Debian's CNI plugins. kube-network tests several nodes.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -22,12 +22,17 @@ fn configure(rig: &Rig, cni: Option<CniDirectories>) {
 
 /// A pod that serves port 80, to which these ports of the host lead.
 fn attach(rig: &Rig, network: &PodNetwork, id: &str, host_ports: &[u16]) -> Result<Host, PodError> {
+    let ports: Vec<_> = host_ports.iter().map(|number| port("", *number)).collect();
+    attach_with(rig, network, id, &ports)
+}
+
+fn port(host_ip: &str, host_port: u16) -> HostPort {
+    HostPort { protocol: Protocol::Tcp, host_ip: host_ip.parse().ok(), host_port, container_port: 80 }
+}
+
+fn attach_with(rig: &Rig, network: &PodNetwork, id: &str, ports: &[HostPort]) -> Result<Host, PodError> {
     let namespace = Arc::new(Netns::create(&rig.dir.path().join(id)).unwrap());
-    let port =
-        |&host_port: &u16| HostPort { protocol: Protocol::Tcp, host_ip: None, host_port, container_port: 80 };
-    let ports: Vec<_> = host_ports.iter().map(port).collect();
-    let pod =
-        Pod { id, name: id, namespace: "default", uid: id, annotations: &BTreeMap::new(), ports: &ports };
+    let pod = Pod { id, name: id, namespace: "default", uid: id, annotations: &BTreeMap::new(), ports };
     let [IpAddr::V4(address)] = network.attach(&pod, &namespace)?[..] else { panic!("one address of IPv4") };
     let host = Host { namespace, address, address6: None };
     host.serve(80);
@@ -93,6 +98,55 @@ fn addresses_and_ports_survive_a_restart_but_not_their_namespace() {
     drop(network);
     Netns::remove(web.namespace.path()).unwrap();
     assert_eq!(attach(&rig, &open(&rig), "heir", &[8080]).unwrap().address, web.address);
+}
+
+#[test]
+fn a_program_on_a_loopback_address_keeps_it_and_the_pod_gets_the_others() {
+    let Some(rig) = rig() else { return };
+    let stub = UdpSocket::bind("127.0.0.53:53").unwrap();
+    stub.set_read_timeout(Some(rig::TIMEOUT)).unwrap();
+    let _listeners = ["127.0.0.53:53", "127.0.0.1:54", "192.0.2.1:55", "0.0.0.0:56"]
+        .map(|address| TcpListener::bind(address).unwrap());
+    let ports = [port("", 53), HostPort { protocol: Protocol::Udp, ..port("", 53) }, port("", 54)];
+    let check = || {
+        rig.world.request(HOST, 53).unwrap();
+        rig.world.request(HOST, 54).unwrap();
+        rig::request(Ipv4Addr::LOCALHOST, 53).unwrap();
+        UdpSocket::bind("127.0.0.1:0").unwrap().send_to(b"query", "127.0.0.53:53").unwrap();
+        assert_eq!(stub.recv(&mut [0; 9]).unwrap(), 5);
+        assert!(TcpListener::bind((HOST, 53)).is_err());
+    };
+    let network = open(&rig);
+    let _dns = attach_with(&rig, &network, "dns", &ports).unwrap();
+    check();
+    drop(network);
+    let network = open(&rig);
+    network.check().unwrap();
+    check();
+
+    for taken in [53, 55, 56] {
+        let refusal = message(attach(&rig, &network, &format!("p{taken}"), &[taken]));
+        assert!(refusal.starts_with(&format!("cannot open hostPort {taken}/tcp: another")), "{refusal}");
+    }
+    TcpListener::bind("10.88.0.1:55").expect("a refused pod holds nothing");
+    network.detach("dns").unwrap();
+    TcpListener::bind((HOST, 53)).expect("the port is free");
+}
+
+#[test]
+fn host_addresses_may_overlap_be_of_both_families_or_belong_to_another_node() {
+    let Some(rig) = rig() else { return };
+    let network = open(&rig);
+    let ports = [port("::", 81), port("192.0.2.1", 81), port("0.0.0.0", 81), port("192.0.2.9", 82)];
+    let web = attach_with(&rig, &network, "web", &ports).unwrap();
+    rig.world.request(HOST, 81).unwrap();
+    rig::request(Ipv4Addr::LOCALHOST, 81).unwrap();
+    assert!(message(attach_with(&rig, &network, "six", &[port("::", 83)])).contains("only IPv4"));
+
+    assert!(rig::request(WORLD, 82).is_err(), "the address is still the other node's");
+    rig::run("ip", &["address", "add", "192.0.2.9/32", "dev", "up0"]);
+    rig::request(WORLD, 82).unwrap();
+    web.request(WORLD, 82).unwrap();
 }
 
 #[test]

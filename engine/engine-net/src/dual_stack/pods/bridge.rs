@@ -1,20 +1,21 @@
-//! The built-in pod network: the bridge, its addresses, host ports and rules.
+//! The built-in pod network: the bridge, its addresses and its rules.
 //!
 //! The rules are a table of their own, so the firewall of Docker's networks is the same with and without pods.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::process::{Command, Stdio};
 
 use engine_types::error::chain;
 
+use super::host_ports::HostPorts;
 use super::store::{Attachment, Node};
 use super::{BRIDGE, HostPort, PodError, nth};
 use crate::dual_stack::model::{DefaultRoutes, Endpoint, Network, Pool, Protocol};
 use crate::dual_stack::nft::bridged_packets_are_filtered;
 use crate::dual_stack::table::Statement::*;
 use crate::dual_stack::table::{Hook, Installed, Table};
-use crate::dual_stack::{NetError, Netns, Ports, Subnet, bridge, conntrack, mac_of, route};
+use crate::dual_stack::{NetError, Netns, Subnet, bridge, conntrack, mac_of, route};
 
 const TABLE: &str = "engine-pods";
 
@@ -26,7 +27,7 @@ pub(super) struct PodBridge {
     is_current: bool,
     /// The address that was given out last.
     last: Option<Ipv4Addr>,
-    ports: Ports,
+    pub(super) ports: HostPorts,
     table: Installed,
 }
 
@@ -34,13 +35,13 @@ impl PodBridge {
     /// Holds the host ports of running pods again.
     pub(super) fn resume(attachments: &Attachments) -> Self {
         let last = attachments.values().filter_map(|attachment| attachment.address).max();
-        let bridge = Self { is_current: false, last, ports: Ports::new(), table: Installed::new(TABLE) };
+        let mut ports = HostPorts::new();
         for (id, attachment) in attachments {
-            if let Err(error) = bridge.reserve(&attachment.ports) {
+            for error in attachment.ports.iter().filter_map(|port| ports.hold(id, port).err()) {
                 tracing::warn!(pod = id, error = %chain(&error), "another program has taken a pod's host port");
             }
         }
-        bridge
+        Self { is_current: false, last, ports, table: Installed::new(TABLE) }
     }
 
     pub(super) fn invalidate(&mut self) {
@@ -73,7 +74,7 @@ impl PodBridge {
 
     pub(super) fn write_rules(&mut self, node: &Node, attachments: &Attachments) -> Result<(), PodError> {
         let cluster = node.settings.as_ref().map(|settings| settings.pods);
-        let written = self.table.apply(rules(node.range()?, cluster, attachments));
+        let written = self.table.apply(rules(node.range()?, cluster, attachments, &self.ports));
         self.is_current &= written.is_ok();
         Ok(written?)
     }
@@ -86,34 +87,6 @@ impl PodBridge {
         let is_taken = |address| attachments.values().any(|attachment| attachment.address == Some(address));
         self.last = next_address(range, self.last, &is_taken);
         self.last.ok_or(PodError::Exhausted(range))
-    }
-
-    /// Binds the ports, so that a pod cannot take one from a daemon or a container, nor they from the pod. Returns
-    /// them without repetitions and with their addresses.
-    pub(super) fn reserve(&self, wanted: &[HostPort]) -> Result<Vec<HostPort>, PodError> {
-        let mut held = Vec::new();
-        for port in wanted {
-            let ip = port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-            let port = HostPort { host_ip: Some(ip), ..*port };
-            if held.contains(&port) {
-                continue;
-            }
-            let number = port.host_port;
-            let reserved = match ip {
-                IpAddr::V4(_) => (self.ports.reserve(port.protocol, &[ip], Some(number..=number)))
-                    .map_err(|source| PodError::HostPort { port: number, source }),
-                IpAddr::V6(_) => Err(PodError::HostIp(ip)),
-            };
-            reserved.inspect_err(|_| self.release(&held))?;
-            held.push(port);
-        }
-        Ok(held)
-    }
-
-    pub(super) fn release(&self, ports: &[HostPort]) {
-        for port in ports {
-            port.host_ip.into_iter().for_each(|ip| self.ports.release(port.protocol, ip, port.host_port));
-        }
     }
 }
 
@@ -195,7 +168,7 @@ fn filter_bridged_packets() {
     }
 }
 
-fn rules(range: Subnet, cluster: Option<Subnet>, attachments: &Attachments) -> Table {
+fn rules(range: Subnet, cluster: Option<Subnet>, attachments: &Attachments, ports: &HostPorts) -> Table {
     let loopback = Subnet::new(Ipv4Addr::LOCALHOST, 8);
     let mut redirects = Vec::new();
     let mut masquerade = vec![
@@ -207,16 +180,9 @@ fn rules(range: Subnet, cluster: Option<Subnet>, attachments: &Attachments) -> T
         ],
         vec![SourceIn(loopback, true), OutputIs(BRIDGE, true), Masquerade],
     ];
-    for attachment in attachments.values().filter(|attachment| !attachment.ports.is_empty()) {
+    for (id, attachment) in attachments.iter().filter(|(_, attachment)| !attachment.ports.is_empty()) {
         let Some(address) = attachment.address else { continue };
-        for port in &attachment.ports {
-            let host = port.host_ip.filter(|ip| !ip.is_unspecified());
-            redirects.push(vec![
-                PortIs(port.protocol, port.host_port),
-                host.map_or(DestinationIsLocal, |ip| DestinationIn(Subnet::new(ip, 32), true)),
-                RedirectTo(SocketAddrV4::new(address, port.container_port)),
-            ]);
-        }
+        redirects.extend(ports.redirects(id, &attachment.ports, address));
         // A pod that calls its own port would drop a packet from its own address.
         let own = Subnet::new(address, 32);
         masquerade.push(vec![SourceIn(own, true), DestinationIn(own, true), Masquerade]);

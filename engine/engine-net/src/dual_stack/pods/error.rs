@@ -4,6 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use crate::dual_stack::model::Protocol;
 use crate::dual_stack::{NetError, Subnet};
 
 /// The messages reach users as events of a pod, or as a condition of its node.
@@ -24,7 +25,12 @@ pub enum PodError {
         #[source]
         source: NetError,
     },
-    #[error("hostIP {0} is not supported: the built-in network has only IPv4")]
+    #[error(
+        "cannot open hostPort {port}/{protocol}: another program, container or pod uses it at {ip}; \
+         choose another port, or a free address as hostIP"
+    )]
+    HostPortTaken { protocol: Protocol, ip: IpAddr, port: u16 },
+    #[error("hostIP {0} is not supported: the built-in network has only IPv4; remove hostIP")]
     HostIp(IpAddr),
     #[error("could not {action} {path}")]
     File {

@@ -16,6 +16,7 @@ mod cni;
 pub mod encryption;
 mod error;
 pub mod gate;
+mod host_ports;
 pub mod peers;
 mod store;
 
@@ -195,7 +196,7 @@ impl PodNetwork {
         let network = bridge.ensure(node, attachments)?;
         let address = bridge.allocate(node.range()?, attachments)?;
         attachment.address = Some(address);
-        attachment.ports = bridge.reserve(pod.ports)?;
+        attachment.ports = bridge.ports.reserve(pod.id, pod.ports)?;
         let ports = attachment.ports.clone();
         attachments.insert(pod.id.to_owned(), attachment.clone());
         self.store.save(pod.id, &attachment)?;
@@ -221,7 +222,7 @@ impl PodNetwork {
         self.store.remove(id)?;
         attachments.remove(id);
         if !attachment.ports.is_empty() {
-            bridge.release(&attachment.ports);
+            bridge.ports.release(id);
             bridge.write_rules(node, attachments)?;
             drop(state);
             bridge::forget_flows(&attachment.ports, attachment.address);

@@ -1,0 +1,138 @@
+//! Pods' host ports: the rules that redirect them, and the sockets that keep them taken.
+//!
+//! The sockets carry nothing. With them a pod cannot take a port from a daemon or a container, nor they from the pod.
+//! A program that listens only on a loopback address, as systemd-resolved does, keeps it, and the pod gets the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+
+use super::{HostPort, PodError};
+use crate::dual_stack::model::Protocol;
+use crate::dual_stack::table::Statement::{self, *};
+use crate::dual_stack::{NetError, Ports, Subnet, route};
+
+const ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+#[derive(Debug)]
+pub(super) struct HostPorts {
+    sockets: Ports,
+    by_pod: BTreeMap<String, Vec<(Protocol, SocketAddr)>>,
+}
+
+impl HostPorts {
+    pub(super) fn new() -> Self {
+        Self { sockets: Ports::with_absent_addresses(), by_pod: BTreeMap::new() }
+    }
+
+    /// Takes all of a pod's ports or none. Returns them as [`normalize`] does.
+    pub(super) fn reserve(&mut self, pod: &str, requested: &[HostPort]) -> Result<Vec<HostPort>, PodError> {
+        let ports = normalize(requested)?;
+        for port in &ports {
+            self.hold(pod, port).inspect_err(|_| self.release(pod))?;
+        }
+        Ok(ports)
+    }
+
+    /// Takes one port of [`HostPorts::reserve`]'s result.
+    pub(super) fn hold(&mut self, pod: &str, port: &HostPort) -> Result<(), PodError> {
+        match self.bind(pod, port, ip_of(port)) {
+            Err(PodError::HostPortTaken { .. }) if ip_of(port) == ANY => self.bind_each_address(pod, port),
+            outcome => outcome,
+        }
+    }
+
+    fn bind_each_address(&mut self, pod: &str, port: &HostPort) -> Result<(), PodError> {
+        for ip in node_addresses()? {
+            self.bind(pod, port, ip)?;
+        }
+        match self.bind(pod, port, LOCALHOST) {
+            Err(PodError::HostPortTaken { .. }) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    fn bind(&mut self, pod: &str, port: &HostPort, ip: IpAddr) -> Result<(), PodError> {
+        if self.holds(pod, port, ip) || self.holds(pod, port, ANY) {
+            return Ok(());
+        }
+        let HostPort { protocol, host_port: port, .. } = *port;
+        let taken = PodError::HostPortTaken { protocol, ip, port };
+        self.sockets.reserve(protocol, &[ip], Some(port..=port)).map_err(|source| match &source {
+            NetError::PortAllocated { .. } => taken,
+            NetError::PortInUse { cause, .. } if cause.kind() == ErrorKind::AddrInUse => taken,
+            _ => PodError::HostPort { port, source },
+        })?;
+        self.by_pod.entry(pod.to_owned()).or_default().push((protocol, SocketAddr::new(ip, port)));
+        Ok(())
+    }
+
+    fn holds(&self, pod: &str, port: &HostPort, ip: IpAddr) -> bool {
+        let socket = (port.protocol, SocketAddr::new(ip, port.host_port));
+        self.by_pod.get(pod).is_some_and(|held| held.contains(&socket))
+    }
+
+    pub(super) fn release(&mut self, pod: &str) {
+        for (protocol, address) in self.by_pod.remove(pod).unwrap_or_default() {
+            self.sockets.release(protocol, address.ip(), address.port());
+        }
+    }
+
+    /// The rules that lead to a pod at `target`. An address counts only while the node has it.
+    pub(super) fn redirects(&self, pod: &str, ports: &[HostPort], target: Ipv4Addr) -> Vec<Vec<Statement>> {
+        let only = |ip: IpAddr| Some(DestinationIn(Subnet::new(ip, 32), true));
+        let mut rules = Vec::new();
+        // Single addresses first.
+        for port in ports.iter().rev() {
+            let mut redirect = |destination: Option<Statement>| {
+                let mut rule = vec![PortIs(port.protocol, port.host_port), DestinationIsLocal];
+                rule.extend(destination);
+                rule.push(RedirectTo(SocketAddrV4::new(target, port.container_port)));
+                rules.push(rule);
+            };
+            if ip_of(port) != ANY {
+                redirect(only(ip_of(port)));
+            } else if self.holds(pod, port, ANY) {
+                redirect(None);
+            } else {
+                redirect(Some(DestinationIn(Subnet::new(LOCALHOST, 8), false)));
+                if self.holds(pod, port, LOCALHOST) {
+                    redirect(only(LOCALHOST));
+                }
+            }
+        }
+        rules
+    }
+}
+
+/// The IPv4 ports with their addresses and without repetitions, those on all addresses first. A manifest for both families
+/// lists each port twice; a port for IPv6 alone could never be reached.
+fn normalize(requested: &[HostPort]) -> Result<Vec<HostPort>, PodError> {
+    let mut ports = Vec::new();
+    for port in requested {
+        let ip = ip_of(port);
+        let port = HostPort { host_ip: Some(ip), ..*port };
+        let is_ipv4_twin = |other: &HostPort| {
+            ip_of(other).is_ipv4() && (other.protocol, other.host_port) == (port.protocol, port.host_port)
+        };
+        if ip.is_ipv6() && !requested.iter().any(is_ipv4_twin) {
+            return Err(PodError::HostIp(ip));
+        }
+        if ip.is_ipv4() && !ports.contains(&port) {
+            ports.push(port);
+        }
+    }
+    ports.sort_by_key(|port| ip_of(port) != ANY);
+    Ok(ports)
+}
+
+fn ip_of(port: &HostPort) -> IpAddr {
+    port.host_ip.map_or(ANY, |ip| ip.to_canonical())
+}
+
+/// Those of IPv4, except loopback. The pods' bridge has one.
+fn node_addresses() -> Result<BTreeSet<IpAddr>, NetError> {
+    let all = route::addresses(&mut route::open()?, None)?;
+    Ok(all.into_iter().map(|(ip, _)| ip).filter(|ip| ip.is_ipv4() && !ip.is_loopback()).collect())
+}
