@@ -52,8 +52,7 @@ const DIRS: &[(&str, u32)] = &[
     ("var", 0o755),
 ];
 
-/// Names that lead elsewhere: one place for programs, and what may be written lies below /var. Nothing is in the three
-/// below /run until a directory of the workstation comes there.
+/// Names that lead elsewhere: one place for programs, and what may be written lies below /var.
 const LINKS: &[(&str, &str)] = &[
     ("bin", "usr/bin"),
     ("sbin", "usr/bin"),
@@ -67,9 +66,9 @@ const LINKS: &[(&str, &str)] = &[
     ("srv", "var/srv"),
     ("mnt", "var/mnt"),
     ("media", "run/media"),
-    ("data", "run/directories/data"),
-    ("work", "run/directories/work"),
-    ("workspace", "run/directories/workspace"),
+    ("data", "var/directories/data"),
+    ("work", "var/directories/work"),
+    ("workspace", "var/directories/workspace"),
     ("usr/local", "../var/usrlocal"),
     ("usr/lib/ssl", "../../etc/ssl"),
     ("etc/mtab", "../proc/self/mounts"),

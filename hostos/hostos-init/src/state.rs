@@ -71,6 +71,10 @@ const VAR: &[(&str, u32)] = &[
     ("usrlocal/bin", 0o755),
 ];
 
+/// Where /data, /work and /workspace lead. A database may own one of them, so their permissions are left alone.
+const USER_DIRECTORIES: [&str; 3] =
+    ["/var/directories/data", "/var/directories/work", "/var/directories/workspace"];
+
 /// Makes /var and /etc writable.
 pub(crate) fn mount_state() -> Result<State, StateError> {
     let state = match state_disk::mount(Path::new("/var"))? {
@@ -108,6 +112,12 @@ fn prepare_var() -> io::Result<()> {
         let path = Path::new("/var").join(name);
         fs::create_dir_all(&path)?;
         fs::set_permissions(&path, fs::Permissions::from_mode(*mode))?;
+    }
+    for path in USER_DIRECTORIES {
+        // A machine with a full disk must still boot.
+        if let Err(error) = fs::create_dir_all(path) {
+            console::say(&format!("rmachine: could not create {path}: {error}"));
+        }
     }
     chown("/var/log/journal", Some(0), Some(JOURNAL))?;
     // Changing the owner takes the bit away.

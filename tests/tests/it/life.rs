@@ -18,11 +18,14 @@ fn a_machine_is_made_used_stopped_started_and_removed() -> Result<()> {
     ensure!(ipv6.contains(&format!(":{:04X} ", 2376)), "the engine does not listen on IPv6: {ipv6}");
     build_with_todays_client(&here, "worker1")?;
     here.as_root("worker1", include_str!("../../nesting/busybox.sh"))?;
+    here.as_root("worker1", "mkdir -p /data/db /work/a /workspace/a && chmod 700 /work/")?;
 
     here.rmachine(&["stop", "worker1"])?;
     ensure!(here.rmachine(&["status", "worker1"])?.trim() == "Stopped");
     here.rmachine(&["start", "worker1"])?;
     ensure!(here.docker("worker1", &["info", "--format", "{{.Name}}"])?.trim() == "worker1");
+    let modes = here.rmachine(&["ssh", "worker1", "stat -c %a /data/db /work/ /workspace/a"])?;
+    ensure!(modes == "755\n700\n755\n", "{modes}");
     here.rmachine(&["rm", "-y", "worker1"])?;
     ensure!(here.rmachine(&["ls", "-q"])?.is_empty());
     ensure!(!here.machine_dir("worker1").exists());
