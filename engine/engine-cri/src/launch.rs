@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -239,7 +240,7 @@ fn add_mounts(
                 return Err(invalid(format!("the image {} has no path {:?}", mounted.image, mount.subpath)));
             }
         } else if !mount.source.exists() {
-            fs::create_dir_all(&mount.source).map_err(|error| file_error("create", &mount.source, &error))?;
+            create_host_path(&mount.source)?;
         }
         mounts.push(mount);
     }
@@ -253,6 +254,26 @@ fn add_mounts(
     }
     translate::mounts::add(spec, mounts);
     Ok(())
+}
+
+/// The target of a dangling link is not created: it may be on a disk that is not mounted.
+fn create_host_path(path: &Path) -> Result<()> {
+    let Err(error) = fs::create_dir_all(path) else { return Ok(()) };
+    let mut missing = path.ancestors().filter(|ancestor| !ancestor.exists());
+    let reason = match missing.find_map(|link| Some((link, link.read_link().ok()?))) {
+        Some((link, target)) => {
+            format!(
+                "the link {} leads to {}, which does not exist; create that first",
+                link.display(),
+                target.display()
+            )
+        }
+        None if error.kind() == ErrorKind::ReadOnlyFilesystem => {
+            "that part of the node is read-only; use a path below /var, /data, /srv, /opt or /mnt".to_owned()
+        }
+        None => error.to_string(),
+    };
+    Err(Status::failed(format!("could not create {}: {reason}", path.display())))
 }
 
 fn filter(cri: &Cri, wanted: Filter<'_>, capabilities: &[String]) -> Result<Vec<u64>> {

@@ -32,11 +32,13 @@ pub(super) fn publish(config: &mut PodSandboxConfig) {
 }
 
 /// Nothing of any pod is left in the data root, the exec root or the cgroups.
-fn assert_clean(node: &Node) {
+pub(super) fn assert_clean(node: &Node) {
     let (engine, data) = (&node.engine, node.engine.data_root());
     let directories = [
         data.join("pods/records"),
+        data.join("pods/network/attachments"),
         data.join("image/rw"),
+        engine.in_exec_root("pod-netns"),
         engine.in_exec_root("pods"),
         engine.in_exec_root("shim"),
     ];
@@ -237,4 +239,20 @@ fn pods_end_in_order_when_the_machine_goes_down_and_do_not_count_as_completed() 
     node.engine.mounted(&format!("umount /usr/sbin && rm -r {}/shim/{database}", exec_root.display()));
     node.engine.start_again().unwrap();
     assert_eq!(node.exit(&database), (255, "Unknown".into()));
+}
+
+#[test]
+fn a_host_path_that_cannot_be_created_is_explained() {
+    let Some(node) = Node::start(&[]) else { return };
+    let directory = node.path("");
+    node.engine.mounted(&format!(
+        "cd {} && mkdir fixed && mount -t tmpfs -o ro fixed fixed && ln -s unplugged link",
+        directory.display()
+    ));
+    let pod = node.pod(|_| {});
+    for (source, reason) in [("fixed/db", "below /var"), ("link/a/db", "link leads to unplugged")] {
+        let mounts = vec![bind(&node.path(source), "/db")];
+        let message = node.create(&pod, "true", |config| config.mounts = mounts).unwrap_err().message;
+        assert!(message.contains(source) && message.contains(reason), "{message}");
+    }
 }
