@@ -3,6 +3,7 @@
 mod containers;
 mod critest;
 mod images;
+mod killed;
 mod node;
 mod pods;
 mod streams;
