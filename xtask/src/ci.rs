@@ -17,7 +17,9 @@ use images::programs::{self, Profile};
 
 use crate::background::Background;
 use crate::progress::Progress;
-use crate::{arm64, cargo, docs, image, previous_release, quick, release, setup, test_times, tidy};
+use crate::{
+    arm64, cargo, docs, image, kube_suites, previous_release, quick, release, setup, test_times, tidy,
+};
 
 /// The tests that boot machines from the image.
 const ON_MACHINES: &str = "(package(system-tests) or binary_id(machine-driver-qemu::it))";
@@ -30,6 +32,7 @@ const LONG: &[&str] = &[
     "cluster::members_are_replaced",
     "cluster::units_leave_lost_machines",
     "console::the_screen",
+    "critest::",
     "discovery::",
     "drivers::machines_of_three_drivers",
     "hardware::kernels::",
@@ -55,10 +58,17 @@ const LONG: &[&str] = &[
 ];
 /// The contract tests that CI has no time for.
 const LONG_CONTRACTS: &str = "((package(dashboard-tests) and test(/^scale::/)) \
-                              or (package(kube-tests) and test(/^long::/)) \
+                              or (package(kube-tests) and test(/^(long|suites)::/)) \
+                              or (package(engined) and test(cri::killed::at_any_moment)) \
                               or (package(rmachine) and test(moto::kubernetes::)))";
 /// The test that runs programs of the previous release.
 const ROLLING_UPGRADE: &str = "(package(upgrade-tests) and test(rolling::))";
+/// The long tests of Kubernetes that need further programs.
+const CRITEST: &str = "suites::critest_passes";
+const CRITEST_ON_A_MACHINE: &str = "critest::critest_passes_with_privileges";
+const E2E: [&str; 2] =
+    ["suites::e2e_tests_of_nodes_volumes_and_the_network_pass", "suites::e2e_tests_of_network_policies_pass"];
+const SHOP: &str = "long::a_shop_runs_on_traefik_postgresql_and_a_webhook";
 
 /// The tests that need arm64 machines or programs. Only `--arch arm64` runs them.
 const NEED_ARM64: &str = "(kind(test) and test(/(^|::)arm64::/))";
@@ -95,6 +105,14 @@ pub(crate) struct Args {
 impl Args {
     fn may_select(&self, test: &str) -> bool {
         self.filter.is_empty() || self.filter.iter().any(|name| name.contains(test))
+    }
+
+    /// Whether one of the long tests with these full names runs.
+    fn selects_long(&self, tests: &[&str]) -> bool {
+        match self.filter.as_slice() {
+            [] => self.long,
+            filter => filter.iter().any(|part| tests.iter().any(|test| test.contains(part))),
+        }
     }
 
     /// For nextest.
@@ -235,7 +253,23 @@ fn contract_tests(args: &Args, tests: &Binaries, progress: &mut Progress) -> Res
     if !args.includes_long() {
         selection = format!("{selection} and not {LONG_CONTRACTS}");
     }
+    selection += &unless_critest_is_named(args, CRITEST);
+    if args.selects_long(&E2E) {
+        progress.stage("Kubernetes' end-to-end tests", kube_suites::build_e2e)?;
+    }
+    if args.selects_long(&[SHOP]) {
+        progress.stage("Traefik", kube_suites::install_traefik)?;
+    }
     progress.stage("contract tests", || tests.run(&selection, &args.flags()))
+}
+
+/// What to append to a selection for a test that runs critest, which no distribution packages.
+fn unless_critest_is_named(args: &Args, test: &str) -> String {
+    if !args.selects_long(&[test]) || std::env::var_os("CRITEST").is_some() {
+        return String::new();
+    }
+    eprintln!("{test} is left out: set CRITEST to the absolute path of critest from cri-tools 1.36");
+    format!(" and not test(={test})")
 }
 
 fn unit_tests(args: &Args, progress: &mut Progress) -> Result<()> {
@@ -281,6 +315,7 @@ fn system_tests(args: &Args, tests: &Binaries, progress: &mut Progress) -> Resul
     if !args.includes_long() {
         selection = format!("{selection} and not test(/^({})/)", LONG.join("|"));
     }
+    selection += &unless_critest_is_named(args, CRITEST_ON_A_MACHINE);
     progress.stage("system tests", || tests.run(&selection, &args.flags()))
 }
 

@@ -52,7 +52,7 @@ pub(crate) fn download_with_its_checksum(url: &str, extension: &str, path: &Path
     download(url, published.split_whitespace().next().unwrap_or_default(), path)
 }
 
-fn curl(url: &str, more: &[&Path]) -> Result<String> {
+pub(crate) fn curl(url: &str, more: &[&Path]) -> Result<String> {
     cargo::output(Command::new("curl").args(["-fsSL", "--retry", "3", url]).args(more))
         .context("could not download it; with micromamba in PATH it comes from conda-forge instead")
 }

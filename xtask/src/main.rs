@@ -13,6 +13,7 @@ mod fetch;
 mod fuzz;
 mod image;
 mod install;
+mod kube_suites;
 mod kubernetes;
 mod moto;
 mod new_kernel;

@@ -2,7 +2,7 @@
 //!
 //! An API server takes long to start, so a story is one [`Cluster`] and many steps. A step is a script in `steps/`
 //! with the commands that a user types, and the system tests run the same ones on machines. `lab/` has the scripts that
-//! keep a kubelet away from this host's settings and cgroups.
+//! keep a kubelet away from this host's settings and cgroups, and `suites/` those that run Kubernetes' own tests.
 //!
 //! It needs `cargo build --workspace`, and in `PATH` what `cargo xtask setup --references` installs.
 

@@ -8,6 +8,7 @@ mod changes;
 mod cluster;
 mod company_network;
 mod console;
+mod critest;
 mod declared;
 mod directories;
 mod discovery;

@@ -3,6 +3,22 @@
 use kube_tests::{Cluster, settings};
 
 #[test]
+fn a_shop_runs_on_traefik_postgresql_and_a_webhook() {
+    if !["traefik", "openssl"].into_iter().all(test_kit::has) {
+        return;
+    }
+    let Some(cluster) = Cluster::start(1, 1, settings()) else { return };
+    let packages = ["postgresql-17", "python3-psycopg2", "libllvm19-", "locales-", "perl-", "libjson-perl-"];
+    let debian = system_tests::debian_root("kubernetes-shop", &packages).unwrap();
+    std::os::unix::fs::symlink(debian, cluster.dir().join("debian")).unwrap();
+    let story = cluster.story();
+    if story.run(&["nodes"], 1) {
+        story.run(&["shop"], 1);
+    }
+    story.finish();
+}
+
+#[test]
 fn three_managers_renew_certificates_and_survive_a_loss_and_a_restart() {
     let Some(cluster) = Cluster::start(3, 0, settings()) else { return };
     let story = cluster.story();

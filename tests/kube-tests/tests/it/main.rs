@@ -1,6 +1,7 @@
 //! The stories of Kubernetes in namespaces. Their steps are the scripts in `steps/`.
 
 mod long;
+mod suites;
 
 use kube_tests::{Cluster, EVERYDAY, quickly_compacting, settings};
 

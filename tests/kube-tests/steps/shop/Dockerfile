@@ -1,0 +1,3 @@
+FROM debian
+COPY database shop.py /
+USER postgres

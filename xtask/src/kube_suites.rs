@@ -1,0 +1,52 @@
+//! The programs that only the long tests of Kubernetes need, in their PATH: its end-to-end tests, and Traefik.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::{cargo, fetch, setup};
+
+const TRAEFIK: &str = "3.7.1";
+
+/// Compiles them from Debian's source package, unless this version of the script has done so.
+pub(crate) fn build_e2e() -> Result<()> {
+    let script = cargo::root().join("tests/kube-tests/suites/build-e2e");
+    let checksum = cargo::output(Command::new("sha256sum").arg(&script))?;
+    provide(&format!("kubernetes-e2e-{checksum:.8}"), "e2e.test", |dir| {
+        cargo::run(Command::new(&script).arg(dir))
+    })
+}
+
+pub(crate) fn install_traefik() -> Result<()> {
+    provide(&format!("traefik-{TRAEFIK}"), "traefik", |dir| {
+        if fetch::has_micromamba() {
+            return fetch::from_conda_forge(dir, &[format!("traefik={TRAEFIK}")], &[("traefik", "traefik")]);
+        }
+        let release = format!("https://github.com/traefik/traefik/releases/download/v{TRAEFIK}");
+        let archive = format!("traefik_v{TRAEFIK}_linux_amd64.tar.gz");
+        let checksums = fetch::curl(&format!("{release}/traefik_v{TRAEFIK}_checksums.txt"), &[])?;
+        let checksum = checksums.lines().find_map(|line| line.strip_suffix(&archive));
+        let checksum = checksum.with_context(|| format!("{release} has no checksum of {archive}"))?;
+        fetch::download(&format!("{release}/{archive}"), checksum.trim(), &dir.join(&archive))?;
+        cargo::run(Command::new("tar").args(["-xzf", &archive, "traefik"]).current_dir(dir))
+    })
+}
+
+/// Has `fill` put a program into a directory of the references, unless it is there, and links it into PATH.
+fn provide(directory: &str, program: &str, fill: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
+    let dir = setup::references_dir().join(directory);
+    if !dir.join(program).exists() {
+        // What an interrupted run has left, if anything.
+        let _ = fs::remove_dir_all(&dir);
+        fs::create_dir_all(&dir).with_context(|| format!("could not create {}", dir.display()))?;
+        fill(&dir)?;
+    }
+    let link = setup::references_dir().join("usr/bin").join(program);
+    // It may lead to another version.
+    let _ = fs::remove_file(&link);
+    symlink(Path::new("../..").join(directory).join(program), &link)
+        .with_context(|| format!("could not create {}", link.display()))
+}
