@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, Mode, OFlags};
+use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
 use crate::dirfd::entries;
@@ -26,6 +26,31 @@ pub fn remove_tree(path: impl AsRef<Path>) -> io::Result<()> {
 
 /// Deletes an entry and everything below it, never following a link.
 pub fn remove_all(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
+    remove_with(parent, name, unlink)
+}
+
+/// The same, but fails at a mount point. The kernel protects only those of the caller's namespace: a container's would
+/// be detached.
+pub(crate) fn remove_unless_mounted(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
+    remove_with(parent, name, |parent, name| {
+        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        match rustix::fs::openat2(parent, name, flags, Mode::empty(), ResolveFlags::NO_XDEV) {
+            Err(Errno::XDEV) => Err(io::Error::new(
+                io::ErrorKind::ResourceBusy,
+                format!(
+                    "device or resource busy: {name:?} is a mount point; change the mount's source instead"
+                ),
+            )),
+            _ => unlink(parent, name),
+        }
+    })
+}
+
+fn remove_with(
+    parent: BorrowedFd<'_>,
+    name: &OsStr,
+    unlink: fn(BorrowedFd<'_>, &OsStr) -> io::Result<bool>,
+) -> io::Result<()> {
     if unlink(parent, name)? {
         return Ok(());
     }

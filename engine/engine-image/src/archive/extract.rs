@@ -15,6 +15,7 @@ use rustix::io::Errno;
 use super::header::{Entry, Kind, bad};
 use super::reader::{Reader, Watch};
 use crate::dirfd;
+use crate::remove::remove_unless_mounted;
 
 /// How to unpack.
 #[derive(Debug, Clone)]
@@ -204,7 +205,7 @@ impl Extractor<'_> {
             return Err(io::Error::other(format!("cannot overwrite non-directory {path:?} with directory")));
         }
         reader.watch.replaced(path, self.current(), name)?;
-        dirfd::remove_all(self.current(), name)?;
+        remove_unless_mounted(self.current(), name)?;
         if was_directory {
             // The current directory may have been reached through what is gone now.
             let directory = path.parent().unwrap_or(Path::new("")).to_owned();
