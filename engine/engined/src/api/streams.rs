@@ -13,6 +13,7 @@ use engine_runtime::{Chunk, Exit, SessionStream, Streams};
 use http::StatusCode;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
 
 use super::call::{ApiError, ApiResult, Call, Query};
 use super::detach::DetachKeys;
@@ -21,6 +22,9 @@ const RAW: &str = "application/vnd.docker.raw-stream";
 const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
 /// How long the end of a terminal's stream waits for the container's exit to be recorded.
 const EXIT_RECORD: Duration = Duration::from_secs(2);
+/// After the end of a stream: how long a client may go on sending, and the silence that shows that it has stopped.
+const LATE_INPUT: Duration = Duration::from_secs(60);
+const SILENCE: Duration = Duration::from_millis(500);
 
 /// How the two ends of a connection are joined.
 pub(super) struct StreamOptions {
@@ -37,6 +41,20 @@ pub(super) struct Raw {
     pub(super) reader: BoxRead,
     pub(super) writer: engine_http::BoxWrite,
     pub(super) head: HeadRead,
+}
+
+impl Raw {
+    /// Ends the output. To close a socket with unread input would reset it, and the client would lose the exit code.
+    async fn close(mut self, has_input: bool) {
+        if self.writer.shutdown().await.is_err() || !has_input {
+            return;
+        }
+        let mut discarded = vec![0; 32 * 1024];
+        let drain =
+            async { while let Ok(Ok(1..)) = timeout(SILENCE, self.reader.read(&mut discarded)).await {} };
+        // Either way the connection ends.
+        let _ = timeout(LATE_INPUT, drain).await;
+    }
 }
 
 async fn hijack(call: &mut Call<'_>, upgraded: &str) -> std::io::Result<Raw> {
@@ -258,8 +276,8 @@ async fn pump<F: Future<Output = ()>>(
     if let End::Exited(exit) = &end {
         exited(exit).await;
     }
-    // The client may have closed first.
-    let _ = writer.shutdown().await;
+    drop((output, input));
+    Raw { reader, writer, head }.close(options.stdin && matches!(end, End::Exited(_))).await;
     end
 }
 
@@ -336,7 +354,8 @@ pub(super) async fn exec_start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -
             let text = format!("{}\r\n", error.message);
             raw.head.wait().await;
             send(&mut raw.writer, 1, text.as_bytes(), start.tty).await?;
-            return Ok(raw.writer.shutdown().await?);
+            raw.close(streams.stdin).await;
+            return Ok(());
         }
     };
     // The exit code must be known when the client sees the end of the stream: it is noted first.
