@@ -128,7 +128,7 @@ impl Daemon {
         container.record().set_network(record);
         let readonly = record.host.readonly_rootfs;
         let files = self.network_owner(other);
-        Ok((Namespace::Join(program.namespace("net")), file_mounts(&files.dir, readonly)))
+        Ok((joined_network(program.namespace("net")), file_mounts(&files.dir, readonly)))
     }
 
     /// The container whose network it is that this one has, by way of however many others.
@@ -452,5 +452,15 @@ impl Daemon {
 
     fn netns_path(&self, id: &str) -> PathBuf {
         self.config.exec_root.join("netns").join(names::short(id))
+    }
+}
+
+/// Another container's network may be the host's, whose sysctls no container may set.
+fn joined_network(namespace: std::path::PathBuf) -> Namespace {
+    match (rustix::fs::stat(&namespace), rustix::fs::stat("/proc/self/ns/net")) {
+        (Ok(joined), Ok(own)) if (joined.st_dev, joined.st_ino) == (own.st_dev, own.st_ino) => {
+            Namespace::Host
+        }
+        _ => Namespace::Join(namespace),
     }
 }

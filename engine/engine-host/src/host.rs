@@ -114,19 +114,23 @@ pub fn now_rfc3339() -> String {
     timestamp::rfc3339(crate::clock::now())
 }
 
+/// CPUs or memory nodes, up to the last one that is online.
+fn count_online(kind: &str) -> Option<usize> {
+    let online = std::fs::read_to_string(format!("/sys/devices/system/{kind}/online")).ok()?;
+    Some(online.trim().rsplit([',', '-']).next()?.parse::<usize>().ok()? + 1)
+}
+
 /// This machine, for the decisions of engine-core.
 pub struct LocalSystem;
 
 impl engine_core::system::System for LocalSystem {
+    /// All that containers can use, even if the engine itself is pinned to fewer.
     fn cpus(&self) -> usize {
-        cpus()
+        count_online("cpu").unwrap_or_else(cpus)
     }
 
-    /// Memory nodes, counted from 0.
     fn memory_nodes(&self) -> usize {
-        let online = std::fs::read_to_string("/sys/devices/system/node/online").unwrap_or_default();
-        let last = online.trim().rsplit([',', '-']).next().unwrap_or_default();
-        last.parse::<usize>().map_or(1, |last| last + 1)
+        count_online("node").unwrap_or(1)
     }
 
     /// Whether groups can have shares of a disk's time.

@@ -153,6 +153,9 @@ pub(crate) fn leave_shim(spec: &Spec, process: &Process) -> Result<Vec<String>, 
     sys::set_umask(0o022);
     crate::cgroup::join_v1(&spec.cgroup)?;
     let mut warnings = Vec::from_iter(program::set_oom_score(process.oom_score_adj));
+    if let Err(error) = sys::reset_cpu_affinity() {
+        warnings.push(format!("could not reset the CPU affinity: {}", sys::errno_text(&error)));
+    }
     if let Err(error) = sys::join_session_keyring(&format!("_ses.{}", spec.id))
         && error.raw_os_error() != Some(libc::ENOSYS)
     {
@@ -192,7 +195,12 @@ pub(crate) struct Ready<'a> {
 
 impl Ready<'_> {
     pub(crate) fn exec(&self) -> Result<std::convert::Infallible, Failure> {
-        let program = program::drop_privileges(self.process, &self.user, Then::Exec, || {
+        Err(self.find_as_user()?.exec())
+    }
+
+    /// Drops the privileges, and finds the program.
+    pub(crate) fn find_as_user(&self) -> Result<Program, Failure> {
+        program::drop_privileges(self.process, &self.user, Then::Exec, || {
             // Changing the user cleared it; the container must not outlive its shim unseen.
             sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64)
                 .during(|| "setting the death signal".into())?;
@@ -201,8 +209,7 @@ impl Ready<'_> {
             }
             sys::close_on_exec_from(3).during(|| "closing descriptors".into())?;
             Program::find(self.process, &self.user.home)
-        })?;
-        Err(program.exec())
+        })
     }
 }
 

@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
 use crate::failure::{During, Failure};
-use crate::rootfs::standard_target;
+use crate::rootfs::{is_replaced, lexical, propagation_flags, standard_target};
 use crate::rootpath::SafeRoot;
 use crate::spec::{Device, Spec};
 use crate::sys::{self, MOUNT_ATTR_NOEXEC, MOUNT_ATTR_NOSUID};
@@ -56,6 +56,19 @@ pub(crate) fn bind_console(dev: &OwnedFd, terminal: &OwnedFd) -> io::Result<()> 
     unless_present(bind(dev, "console", &sys::clone_tree(terminal.as_fd(), "", false)?))
 }
 
+/// Mounts the terminal over the console of a bound `/dev`, if there is one and the host would not see the mount.
+pub(crate) fn cover_console(spec: &Spec, root: &SafeRoot, terminal: &OwnedFd) -> io::Result<()> {
+    let mut binds = spec.mounts.iter().filter(|mount| lexical(&mount.target) == "/dev");
+    let is_shared = binds.any(|mount| propagation_flags(mount.propagation).0 == libc::MS_SHARED);
+    if is_shared || is_replaced(spec, "/dev/console") {
+        return Ok(());
+    }
+    match sys::openat2(root.as_fd(), "dev/console", libc::O_PATH, 0, sys::RESOLVE_NO_SYMLINKS) {
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ELOOP)) => Ok(()),
+        console => sys::attach_mount(sys::clone_tree(terminal.as_fd(), "", false)?.as_fd(), console?.as_fd()),
+    }
+}
+
 fn bind(dev: &OwnedFd, name: &str, node: &OwnedFd) -> io::Result<()> {
     sys::mknodat(dev.as_fd(), name, libc::S_IFREG | 0o600, 0)?;
     let place = sys::openat2(dev.as_fd(), name, libc::O_PATH, 0, sys::RESOLVE_NO_SYMLINKS)?;
@@ -82,7 +95,7 @@ pub(crate) fn new_devpts() -> io::Result<OwnedFd> {
 }
 
 fn make_device(root: &SafeRoot, device: &Device) -> io::Result<()> {
-    let path = crate::rootfs::lexical(&device.path);
+    let path = lexical(&device.path);
     let (parent, name) = path.rsplit_once('/').ok_or_else(|| io::Error::from_raw_os_error(libc::EINVAL))?;
     let parent = root.make_directory(if parent.is_empty() { "/" } else { parent })?;
     let kind = match device.kind {

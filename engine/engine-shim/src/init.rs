@@ -36,8 +36,8 @@ pub(crate) fn run(prepared: &Ready<'_>, socket: &OwnedFd) -> ! {
             drop(ready);
             sys::reset_signals();
             sys::setsid_and_terminal();
-            let failure = match prepared.exec() {
-                Ok(never) => match never {},
+            let failure = match prepared.find_as_user() {
+                Ok(program) => program.exec_or_interpret(),
                 Err(failure) => failure,
             };
             fail(socket, &failure)

@@ -207,9 +207,26 @@ impl Program {
 
     /// Runs it in place of this process; returns only a failure.
     pub(crate) fn exec(&self) -> Failure {
+        self.failure(&sys::exec(&self.path, &self.args, &self.env))
+    }
+
+    /// The same, but a script without `#!` goes to the shell, as with `execvp`, which Docker's init uses.
+    pub(crate) fn exec_or_interpret(&self) -> Failure {
         let error = sys::exec(&self.path, &self.args, &self.env);
+        if error.raw_os_error() == Some(libc::ENOEXEC)
+            && crate::foreign::explain(self.path.as_bytes()).is_none()
+        {
+            let mut args = vec![c"/bin/sh".to_owned(), self.path.clone()];
+            args.extend(self.args.iter().skip(1).cloned());
+            // Without a shell, the first error says more.
+            let _ = sys::exec(&args[0], &args, &self.env);
+        }
+        self.failure(&error)
+    }
+
+    fn failure(&self, error: &std::io::Error) -> Failure {
         let code = if error.raw_os_error() == Some(libc::ENOENT) { NOT_FOUND } else { NOT_EXECUTABLE };
-        let mut message = format!("exec {}: {}", self.path.to_string_lossy(), sys::errno_text(&error));
+        let mut message = format!("exec {}: {}", self.path.to_string_lossy(), sys::errno_text(error));
         if error.raw_os_error() == Some(libc::ENOEXEC)
             && let Some(cause) = crate::foreign::explain(self.path.as_bytes())
         {

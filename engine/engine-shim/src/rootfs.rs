@@ -129,9 +129,13 @@ pub(crate) fn build(spec: &Spec, base: Base, sources: Sources, place: &Path) -> 
     let terminal = spec.process.tty.then(|| open_terminal(&root)).transpose()?;
     if let Some(dev) = &dev {
         devices::populate(spec, &root, dev)?;
-        if let Some(terminal) = &terminal {
-            devices::bind_console(dev, &terminal.slave).during(|| "making /dev/console".into())?;
+    }
+    if let Some(terminal) = &terminal {
+        match &dev {
+            Some(dev) => devices::bind_console(dev, &terminal.slave),
+            None => devices::cover_console(spec, &root, &terminal.slave),
         }
+        .during(|| "making /dev/console".into())?;
     }
     for path in &spec.readonly_paths {
         make_readonly(&root, path)?;

@@ -38,7 +38,7 @@ pub fn namespaced_sysctls(
         let kernel = key.strip_prefix("kernel.");
         let own = match () {
             () if kernel.is_some_and(|k| IPC.contains(&k)) || key.starts_with("fs.mqueue.") => {
-                namespaces.ipc == Namespace::New
+                namespaces.ipc != Namespace::Host
             }
             () if key.starts_with("net.") => namespaces.net != Namespace::Host,
             () => key == "kernel.domainname" && namespaces.uts == Namespace::New,

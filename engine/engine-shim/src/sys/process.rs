@@ -33,6 +33,14 @@ struct CloneArgs {
     cgroup: u64,
 }
 
+/// Lets this thread run on every CPU that its cpuset has, now or later.
+pub(crate) fn reset_cpu_affinity() -> io::Result<()> {
+    const MOST_CPUS: usize = 8192;
+    let mask = [u8::MAX; MOST_CPUS / 8];
+    // SAFETY: pointer and length belong to `mask`, which the kernel only reads.
+    check(unsafe { libc::syscall(libc::SYS_sched_setaffinity, 0, mask.len(), mask.as_ptr()) }).map(drop)
+}
+
 /// Forks with namespaces. `Ok(None)` in the child.
 ///
 /// Only for single-threaded programs: the child goes on in ordinary Rust.

@@ -338,3 +338,14 @@ async fn a_terminal_can_be_closed_and_opened_again() {
     spec.process.tty = true;
     assert_eq!(rig.run(spec).await.unwrap().out(), "again\r\n");
 }
+
+#[tokio::test]
+async fn init_runs_a_script_without_an_interpreter_line() {
+    let Some(rig) = rig() else { return };
+    let script = rig.path("lower/bin/plain");
+    std::fs::write(&script, "echo $0 $1").unwrap();
+    std::fs::set_permissions(script, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    let mut spec = rig.spec(&["plain", "word"]);
+    spec.init = true;
+    assert_eq!(rig.run(spec).await.unwrap().out(), "/bin/plain word\n");
+}

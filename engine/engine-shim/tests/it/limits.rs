@@ -85,3 +85,14 @@ async fn ulimits_are_set_or_lowered_with_a_warning() {
     let got: u64 = rig.run_prepared(container).await.unwrap().out().trim().parse().unwrap();
     assert!(got == 1 << 19 || (warned && got == most), "{got}");
 }
+
+#[tokio::test]
+async fn a_container_does_not_inherit_the_engines_cpu_affinity() {
+    let cpus = std::thread::available_parallelism().unwrap().get();
+    let thread = std::fs::read_link("/proc/thread-self").unwrap();
+    let mut pin = std::process::Command::new("taskset");
+    assert!(pin.args(["-p", "1"]).arg(thread.file_name().unwrap()).status().unwrap().success());
+    let Some(rig) = rig() else { return };
+    let outcome = rig.run(rig.shell("nproc")).await.unwrap();
+    assert!(outcome.out().trim().parse::<usize>().unwrap() >= cpus, "{outcome:?}");
+}
