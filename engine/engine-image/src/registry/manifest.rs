@@ -110,8 +110,7 @@ impl Session {
     pub(super) async fn manifest(&self, name: &str, expected: Option<&Digest>) -> Result<Raw> {
         let url = self.url(&format!("manifests/{name}"));
         let accept = accepted();
-        let response =
-            self.request(Method::GET, &url, |request| request.header(header::ACCEPT, &accept)).await?;
+        let response = self.get_document(&url, |request| request.header(header::ACCEPT, &accept)).await?;
         if response.status() != StatusCode::OK {
             return Err(response.into_error().await);
         }
@@ -182,7 +181,7 @@ impl Session {
         let mut tags = Vec::new();
         let mut next = Some(self.url("tags/list"));
         while let Some(url) = next {
-            let response = self.request(Method::GET, &url, |request| request).await?;
+            let response = self.get_document(&url, |request| request).await?;
             if response.status() != StatusCode::OK {
                 return Err(response.into_error().await);
             }

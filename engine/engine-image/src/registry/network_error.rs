@@ -58,7 +58,10 @@ fn known(reason: String) -> String {
             format!("tls: a certificate has an unsupported signature: {SUPPORTED}")
         }
         Some(("invalid peer certificate", why)) if why.contains("CaUsedAsEndEntity") => {
-            UNKNOWN_AUTHORITY.to_owned()
+            format!(
+                "{UNKNOWN_AUTHORITY}: the server's certificate has CA:TRUE, so it counts only if it is itself in \
+                 /etc/docker/certs.d/HOST[:PORT]/, as a .crt file"
+            )
         }
         Some(("invalid peer certificate", _)) => format!("tls: {reason}"),
         _ => reason,

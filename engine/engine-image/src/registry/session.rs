@@ -16,6 +16,7 @@ use super::{Endpoint, Registry, network_error, origin, registry_error, rejection
 use crate::error::{ImageError, Result};
 
 const PING_TIMEOUT: Duration = Duration::from_secs(60);
+const DOCUMENT_RETRIES: u32 = 3;
 /// What users of registries with passwords search for when they forgot to log in.
 pub(super) const NO_CREDENTIALS: &str = "no basic auth credentials";
 
@@ -30,6 +31,7 @@ pub(super) struct Session {
     /// The endpoint's `/v2/`.
     home: Url,
     ping: Ping,
+    is_mirror: bool,
     authorizations: Mutex<HashMap<Purpose, String>>,
     /// For a login: the token that stands for the password from now on.
     login: Option<Mutex<String>>,
@@ -99,7 +101,7 @@ impl Session {
     /// At a mirror. It gets its own login, never that of the registry that it mirrors.
     pub(super) async fn at_mirror(registry: &Registry, mirror: Endpoint, repository: &str) -> Result<Self> {
         let auth = Auth::of_mirror(&registry.inner.config.certificates, &mirror.host)?;
-        Self::at(registry, mirror, repository, &auth, "pull").await
+        Ok(Self { is_mirror: true, ..Self::at(registry, mirror, repository, &auth, "pull").await? })
     }
 
     /// At this endpoint. Whatever the status of `/v2/`, the server is taken for a registry: static ones lack it,
@@ -128,6 +130,7 @@ impl Session {
             actions: actions.to_owned(),
             home,
             ping,
+            is_mirror: false,
             authorizations: Mutex::default(),
             login: None,
         })
@@ -173,6 +176,28 @@ impl Session {
         shape: impl Fn(RequestBuilder) -> RequestBuilder + Sync,
     ) -> Result<Response> {
         self.follow(url, Call { method, mount_source: "", shape: &|request, _| shape(request) }).await
+    }
+
+    /// The same for the GET of a manifest or a list of tags, which is repeated after an error of the server.
+    ///
+    /// The pauses are BuildKit's, and shorter than those for blobs: no work is lost yet, and the client sees no
+    /// progress. A mirror gets one attempt, because there is a next server.
+    pub(super) async fn get_document(
+        &self,
+        url: &str,
+        shape: impl Fn(RequestBuilder) -> RequestBuilder + Sync,
+    ) -> Result<Response> {
+        let mut pauses = (0..DOCUMENT_RETRIES).map(|retry| self.http.timing.pause / 5 * 2u32.pow(retry));
+        loop {
+            let response = self.request(Method::GET, url, &shape).await?;
+            let status = response.status();
+            let may_pass = status.is_server_error() || status == StatusCode::REQUEST_TIMEOUT;
+            let Some(pause) = pauses.next().filter(|_| may_pass && !self.is_mirror) else {
+                return Ok(response);
+            };
+            tracing::warn!(url, %status, "retrying a request");
+            tokio::time::sleep(pause).await;
+        }
     }
 
     /// The same for a POST that mounts a layer from another repository.

@@ -100,12 +100,15 @@ fn tls(host: &str, certificates: &Path, verify: bool) -> Result<ClientConfig> {
     } else {
         ServerCheck::Any
     });
-    match with_extension(&files, "cert").find_map(|path| Some((path, client_identity(path)?))) {
-        Some((path, (chain, key))) => builder.with_client_auth_cert(chain, key).map_err(|error| {
+    let found = with_extension(&files, "cert").find_map(|path| Some((path, client_identity(path)?)));
+    let Some((path, (chain, key))) = found else { return Ok(builder.with_no_client_auth()) };
+    builder.clone().with_client_auth_cert(chain, key).or_else(|_| {
+        // This takes X.509 version 1 too, but only as plain PEM.
+        let identity = net_tls::identity(path, &path.with_extension("key")).map_err(|error| {
             ImageError::Invalid(format!("the client certificate {} is unusable: {error}", path.display()))
-        }),
-        None => Ok(builder.with_no_client_auth()),
-    }
+        })?;
+        Ok(builder.with_client_cert_resolver(identity))
+    })
 }
 
 /// The files for this host in `certs.d`: the machine's, then the workstation's.

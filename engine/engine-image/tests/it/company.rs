@@ -38,6 +38,24 @@ fn an_insecure_registry_may_have_a_certificate_of_version_1() {
 }
 
 #[test]
+fn a_client_certificate_may_be_of_version_1() {
+    let Some(mut fixture) = fixture() else { return };
+    let dir = fixture.directory.path().to_owned();
+    self_sign(&dir, "P-256");
+    let settings = format!("{}    clientcas: [{}/server.pem]\n", tls_settings(&dir), dir.display());
+    let Some(daemon) = registry(&dir, &settings) else { return };
+    let host = format!("127.0.0.1:{}", daemon.port);
+    fs::create_dir(dir.join(&host)).expect("new");
+    for (from, to) in [("server.pem", "client.cert"), ("server-key.pem", "client.key")] {
+        fs::copy(dir.join(from), dir.join(&host).join(to)).expect("copied");
+    }
+    fixture.client = Registry::new(RegistryConfig { certificates: dir, ..RegistryConfig::default() });
+    let name = format!("{host}/app:1");
+    let made = fixture.publish(&name, &Auth::default());
+    assert_eq!(fixture.pull(&fixture.store("two"), &name, &Auth::default()), Ok(made));
+}
+
+#[test]
 fn an_unsupported_key_is_explained_despite_the_fallback_to_http() {
     let Some(fixture) = fixture() else { return };
     let dir = fixture.directory.path();

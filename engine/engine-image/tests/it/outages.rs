@@ -32,6 +32,30 @@ fn four_failures_of_each_blob_are_survived_and_shown() {
 }
 
 #[test]
+fn a_manifest_is_requested_four_times_unless_it_is_refused() {
+    let Some(fixture) = fixture() else { return };
+    for (status, failures, attempts) in
+        [("502 Bad Gateway", 3, 4), ("503 Busy", 4, 4), ("429 Too Many", 1, 1)]
+    {
+        let count = AtomicUsize::new(0);
+        let mock = Mock::serve(move |request| {
+            let attempt = request.is("GET", "/manifests/").then(|| count.fetch_add(1, Relaxed))?;
+            (attempt < failures).then(|| Answer::text(status, ""))
+        });
+        let name = mock.name("app:1");
+        let source = fixture.store(&format!("source{failures}"));
+        image(&source, &two_layers()[..1], &name);
+        fixture.push(&source, &name, &Auth::default()).expect("pushed");
+        let pulled = fixture.pull(&fixture.store(&format!("target{failures}")), &name, &Auth::default());
+        assert_eq!(pulled.is_ok(), failures < attempts, "{pulled:?}");
+        assert_eq!(
+            mock.requests().iter().filter(|request| request.is("GET", "/manifests/")).count(),
+            attempts
+        );
+    }
+}
+
+#[test]
 fn a_dropped_idle_connection_is_replaced() {
     let Some(fixture) = fixture() else { return };
     let mock =
