@@ -1,16 +1,17 @@
 //! What a mount takes from the image: the files for a new volume, the mode for a tmpfs.
 
 use std::io::BufReader;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use engine_core::record::Mounted;
 use engine_core::{Error, Result};
+use engine_data::volumes::Backing;
 use engine_image::archive::{ExtractOptions, NoWatch, PackMode, Reader, Writer, extract, pack};
 use engine_image::dirfd;
 use rustix::fs::{AtFlags, Mode, OFlags};
 
-use super::Daemon;
+use super::{Daemon, staging};
 
 impl Daemon {
     /// Copies into the directory of a volume if it is empty. True when something was copied.
@@ -28,6 +29,12 @@ impl Daemon {
         let top = rustix::fs::open(directory, flags, Mode::empty()).map_err(|e| wrong(e.into()))?;
         // Only a part that is there is filled; a start will say that it is missing.
         let Some(place) = part_of(top, &mount.subpath) else { return Ok(false) };
+        // In any other directory, a fill that looks interrupted may be another engine's, and still under way.
+        let is_ours =
+            self.volumes.get(&mount.name).is_some_and(|volume| volume.backing() == Backing::Directory);
+        if is_ours {
+            staging::settle(place.as_fd()).map_err(wrong)?;
+        }
         let is_empty = dirfd::entries(place.as_fd()).map_err(wrong)?.is_empty();
         let Some(writable) = self.store.writable(id).filter(|_| is_empty) else { return Ok(false) };
         let root = self.store.view(&writable)?;
@@ -43,7 +50,13 @@ impl Daemon {
             Err(_) => return Ok(false),
         };
         let has_files = !dirfd::entries(source.as_fd()).map_err(wrong)?.is_empty();
-        copy_tree(source, place).map_err(wrong)?;
+        let copy = |target: BorrowedFd<'_>| {
+            copy_tree(source.as_fd(), target)?;
+            copy_owner_and_mode(source.as_fd(), place.as_fd())
+        };
+        let copied =
+            if is_ours && has_files { staging::fill(place.as_fd(), copy) } else { copy(place.as_fd()) };
+        copied.map_err(wrong)?;
         Ok(has_files)
     }
 
@@ -82,26 +95,27 @@ fn part_of(volume: OwnedFd, subpath: &str) -> Option<OwnedFd> {
     rustix::fs::openat(part, ".", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()).ok()
 }
 
-fn copy_tree(source: OwnedFd, target: OwnedFd) -> std::io::Result<()> {
+fn copy_tree(source: BorrowedFd<'_>, target: BorrowedFd<'_>) -> std::io::Result<()> {
     let (reader, writer) = std::io::pipe()?;
     std::thread::scope(|scope| {
-        let from = source.as_fd();
         let packer = scope.spawn(move || {
             let mut out = Writer::new(writer);
-            pack(from, PackMode::Tree, &mut out)?;
+            pack(source, PackMode::Tree, &mut out)?;
             out.finish().map(drop)
         });
         let mut tar = Reader::new(BufReader::new(reader), NoWatch);
-        let extracted = extract(target.as_fd(), &mut tar, &ExtractOptions::default());
+        let extracted = extract(target, &mut tar, &ExtractOptions::default());
         drop(tar);
         let packed = packer.join().map_err(|_| std::io::Error::other("the packer panicked"))?;
         extracted.and(packed)
-    })?;
-    // The directory itself takes the owner and mode of the image's.
-    let stat = rustix::fs::fstat(&source)?;
+    })
+}
+
+fn copy_owner_and_mode(source: BorrowedFd<'_>, target: BorrowedFd<'_>) -> std::io::Result<()> {
+    let stat = rustix::fs::fstat(source)?;
     let owner = (rustix::fs::Uid::from_raw(stat.st_uid), rustix::fs::Gid::from_raw(stat.st_gid));
-    rustix::fs::chownat(&target, "", Some(owner.0), Some(owner.1), AtFlags::EMPTY_PATH)?;
-    Ok(rustix::fs::fchmod(&target, Mode::from_raw_mode(stat.st_mode & 0o7777))?)
+    rustix::fs::chownat(target, "", Some(owner.0), Some(owner.1), AtFlags::EMPTY_PATH)?;
+    Ok(rustix::fs::fchmod(target, Mode::from_raw_mode(stat.st_mode & 0o7777))?)
 }
 
 #[cfg(test)]
@@ -116,7 +130,7 @@ mod tests {
         std::os::unix::fs::symlink("/nowhere", from.path().join("l")).unwrap();
         let flags = OFlags::RDONLY | OFlags::DIRECTORY;
         let open = |directory: &Path, how| rustix::fs::open(directory, flags | how, Mode::empty()).unwrap();
-        copy_tree(open(from.path(), OFlags::PATH), open(to.path(), OFlags::empty())).unwrap();
+        copy_tree(open(from.path(), OFlags::PATH).as_fd(), open(to.path(), OFlags::empty()).as_fd()).unwrap();
         assert_eq!(std::fs::read(to.path().join("d/f")).unwrap(), b"hi");
         assert_eq!(std::fs::read_link(to.path().join("l")).unwrap(), Path::new("/nowhere"));
     }
