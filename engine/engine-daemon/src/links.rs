@@ -11,8 +11,8 @@ use engine_core::record::Record;
 use engine_core::{Error, Result, settings};
 use engine_data::durable::Survive;
 
-use super::Daemon;
 use super::container::Container;
+use super::{BoxFuture, Daemon};
 
 impl Daemon {
     /// Finds the containers that a new one links to.
@@ -55,20 +55,39 @@ impl Daemon {
     }
 
     /// Cuts the link that gives a container the name `PARENT/ALIAS`.
+    pub fn unlink<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let (parent, alias) = self.parent_and_alias(name)?;
+            let _lock = parent.lock_existing().await?;
+            self.cut_link(&parent, alias)
+        })
+    }
+
+    /// As [`Daemon::unlink`], for a caller that knows that no other request changes the parent.
     pub fn remove_link(&self, name: &str) -> Result<()> {
+        let (parent, alias) = self.parent_and_alias(name)?;
+        self.cut_link(&parent, alias)
+    }
+
+    fn parent_and_alias<'a>(&self, name: &'a str) -> Result<(Arc<Container>, &'a str)> {
         self.find_linked(name)?;
         let Some((parent, alias)) = name.trim_start_matches('/').split_once('/') else {
             return Err(Error::internal("Conflict, cannot remove the default link name of the container"));
         };
-        let parent = self
-            .containers
-            .find(parent)
-            .map_err(|_| Error::internal(format!("Cannot get parent /{parent} for link name /{name}")))?;
-        if let Some(links) = &mut parent.record().host.links {
+        Ok((self.containers.find(parent)?, alias))
+    }
+
+    fn cut_link(&self, parent: &Container, alias: &str) -> Result<()> {
+        let mut record = parent.record();
+        if !targets(&record.host).any(|(_, name)| name == alias) {
+            return Err(Error::missing(format!("No such container: {}/{alias}", record.name)));
+        }
+        if let Some(links) = &mut record.host.links {
             links.retain(|link| split(link).1 != alias);
         }
+        drop(record);
         parent.save(Survive::PowerCut)?;
-        self.refresh_links_of(&parent)
+        self.refresh_links_of(parent)
     }
 
     /// A container starts only when those it is linked to run, on the default bridge as well.

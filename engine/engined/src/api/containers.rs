@@ -138,7 +138,7 @@ pub(super) async fn rename(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
 
 pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     if call.query.flag("link") {
-        d.remove_link(id)?;
+        d.unlink(id).await?;
         return call.empty(StatusCode::NO_CONTENT).await;
     }
     let (force, volumes) = (call.query.flag("force"), call.query.flag("v"));
