@@ -3,6 +3,7 @@
 //! The stream is read once: layers are unpacked as they pass, before the manifest at the end says what they are
 //! for, and held until then. What no image of the archive uses goes again.
 
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io::{BufRead, Read};
 use std::os::unix::ffi::OsStrExt;
@@ -34,6 +35,8 @@ pub(super) struct Parts {
     pub json: HashMap<PathBuf, Vec<u8>>,
     /// Layers by cleaned name.
     pub layers: HashMap<PathBuf, LayerHold>,
+    /// Why a blob could not be unpacked. That matters only if it is an image's layer, and not an attachment.
+    failures: RefCell<HashMap<PathBuf, ImageError>>,
     /// Links: old archives name a repeated layer by one.
     pub links: HashMap<PathBuf, PathBuf>,
     /// Images for other platforms are skipped.
@@ -116,8 +119,11 @@ impl Store {
             parts.json.insert(name, bytes);
         } else if size > 0 && looks_like_layer(&name) {
             let expected = oci::blob_digest(&name);
-            let hold = self.take_layer(content, oci::LAYER_GZIP, expected.as_ref(), None)?;
-            parts.layers.insert(name, hold);
+            match self.take_layer(content, oci::LAYER_GZIP, expected.as_ref(), None) {
+                Ok(hold) => drop(parts.layers.insert(name, hold)),
+                Err(error) if expected.is_some() => drop(parts.failures.get_mut().insert(name, error)),
+                Err(error) => return Err(error),
+            }
         }
         Ok(())
     }
@@ -253,7 +259,8 @@ impl Parts {
                 None => break,
             }
         }
-        Err(ImageError::Invalid(format!("layer {} is missing in the archive", name.display())))
+        let missing = || ImageError::Invalid(format!("layer {} is missing in the archive", name.display()));
+        Err(self.failures.borrow_mut().remove(&name).unwrap_or_else(missing))
     }
 }
 

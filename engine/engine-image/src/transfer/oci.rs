@@ -41,6 +41,16 @@ struct Manifest {
     layers: Vec<Descriptor>,
 }
 
+impl Manifest {
+    /// Whether it describes a signature, an SBOM or other files instead of an image.
+    fn is_artifact(&self) -> bool {
+        let config = &self.config.media_type;
+        let is_foreign = |layer: &Descriptor| layer.media_type.ends_with("json");
+        (config.starts_with("application/vnd.") && !config.contains(".image."))
+            || self.layers.iter().any(is_foreign)
+    }
+}
+
 impl Store {
     pub(super) fn load_layout(&self, parts: &Parts, quiet: bool, sink: &dyn Sink) -> Result<Vec<ImageId>> {
         let index: Index = read(parts, Path::new("index.json"))?;
@@ -88,7 +98,7 @@ impl Store {
         }
         let manifest: Manifest = read(parts, &path)?;
         let config = blob_path(&manifest.config.digest);
-        if !parts.is_wanted(&config) {
+        if manifest.is_artifact() || !parts.is_wanted(&config) {
             return Ok(None);
         }
         let config = parts.json_of(&config)?;
