@@ -28,14 +28,13 @@ pub(crate) fn probe_in(
         return Some(Hit::Image(image.id));
     }
     let parent = parent.and_then(|id| store.image(id));
-    let (steps, layers) = parent
-        .as_ref()
-        .map_or((0, &[][..]), |image| (image.config.history.len(), image.config.rootfs.diff_ids.as_slice()));
+    let inherited = parent.as_ref().map(|image| image.config.with_full_history().history).unwrap_or_default();
+    let steps = inherited.len();
+    let layers = parent.as_ref().map_or(&[][..], |image| image.config.rootfs.diff_ids.as_slice());
     let made_by = list(&step.cmd).join(" ");
     let fits = |source: &&Arc<Image>| {
         let history = &source.config.history;
-        let begins = parent.as_ref().is_none_or(|image| history.starts_with(&image.config.history))
-            && source.config.rootfs.diff_ids.starts_with(layers);
+        let begins = history.starts_with(&inherited) && source.config.rootfs.diff_ids.starts_with(layers);
         begins && history.get(steps).is_some_and(|next| next.created_by == made_by)
     };
     let source = sources.iter().find(fits)?;

@@ -394,7 +394,8 @@ impl Builder {
         layer: Option<LayerHold>,
     ) -> Result<(), BuildError> {
         let parent = self.stage.image.and_then(|image| self.store.image(&image));
-        let base = parent.as_ref().map_or_else(|| self.stage.scratch(), |image| image.config.clone());
+        let base =
+            parent.as_ref().map_or_else(|| self.stage.scratch(), |image| image.config.with_full_history());
         let here = engine_image::Platform::here();
         let layer = layer.filter(|layer| !layer.diff_id().is_of_nothing());
         let created = now_rfc3339();
@@ -442,7 +443,8 @@ impl Builder {
             Some(sources) => cache::probe_in(&self.store, sources, parent, step),
         };
         let image = match found {
-            Some(Hit::Image(image)) => Some(image),
+            // The lookup adds it to the build's lease, unless a prune came first.
+            Some(Hit::Image(id)) => self.store.image(&id).map(|image| image.id),
             Some(Hit::Step { next, layer }) => self.restore(step, next, layer),
             None => None,
         };
@@ -463,7 +465,8 @@ impl Builder {
     /// An image of the step of one that came from elsewhere. What cannot be made is built again.
     fn restore(&self, step: &RunConfig, next: History, layer: Option<DiffId>) -> Option<ImageId> {
         let parent = self.stage.image.and_then(|image| self.store.image(&image));
-        let mut config = parent.as_ref().map_or_else(|| self.stage.scratch(), |image| image.config.clone());
+        let mut config =
+            parent.as_ref().map_or_else(|| self.stage.scratch(), |image| image.config.with_full_history());
         let here = engine_image::Platform::here();
         if config.architecture.is_empty() {
             (config.architecture, config.os) = (here.architecture, here.os);

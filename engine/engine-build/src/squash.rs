@@ -37,7 +37,7 @@ pub(crate) fn squash(
     let mut config = image.config.clone();
     config.rootfs.diff_ids.truncate(below);
     config.rootfs.diff_ids.push(*layer.diff_id());
-    let known = base.as_ref().map_or(0, |base| base.config.history.len());
+    let known = base.as_ref().map_or(0, |base| base.config.with_full_history().history.len());
     config.history.iter_mut().skip(known).for_each(|step| step.empty_layer = true);
     config.created = now_rfc3339();
     config.history.push(History {

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use engine_build::solve::{Client, Solved};
 use engine_image::archive::{self, PackMode};
-use engine_image::{Event, ImageId, Reference};
+use engine_image::{Event, ImageId, Lease, Reference};
 
 use crate::messages::control::Typed;
 use crate::messages::session::Data;
@@ -75,6 +75,7 @@ impl Exports {
         client: &SessionClient,
         reporter: &Reporter,
     ) -> Result<Option<Stored>, Status> {
+        let lease = Arc::new(engine.solver().store().lease());
         let mut stored = None;
         for (position, exporter) in self.exporters.iter().enumerate() {
             let step = reporter.step(match exporter.kind.as_str() {
@@ -87,7 +88,9 @@ impl Exports {
             }
             let result = match exporter.kind.as_str() {
                 kind @ ("local" | "tar") => send(solved, client, position, kind == "tar", &step).await,
-                _ => self.store(solved, exporter, &step).await.map(|image| stored = Some(image)),
+                _ => {
+                    self.store(lease.clone(), solved, exporter, &step).await.map(|image| stored = Some(image))
+                }
             };
             step.finish(result)?;
             if let (Some(image), "moby" | "image", true) =
@@ -101,12 +104,18 @@ impl Exports {
         Ok(stored)
     }
 
-    async fn store(&self, solved: &Arc<Solved>, exporter: &Typed, step: &Step<'_>) -> Result<Stored, Status> {
+    async fn store(
+        &self,
+        lease: Arc<Lease>,
+        solved: &Arc<Solved>,
+        exporter: &Typed,
+        step: &Step<'_>,
+    ) -> Result<Stored, Status> {
         let references = names(exporter)?;
         let names: Vec<String> =
             references.iter().map(|name| name.clone().with_default_tag().canonical()).collect();
         let (solved, tags, inline_cache) = (solved.clone(), names.clone(), self.inline_cache);
-        let id = tokio::task::spawn_blocking(move || solved.store_image(&tags, inline_cache))
+        let id = tokio::task::spawn_blocking(move || solved.store_image_leased(&lease, &tags, inline_cache))
             .await?
             .map_err(crate::progress::status_of)?;
         step.done("exporting layers", 0);

@@ -11,7 +11,7 @@ use engine_core::record::Record;
 use engine_core::{Error, Result, names, settings};
 use engine_host::host::{self, LocalSystem};
 use engine_image::registry::{Auth, AuthConfigs};
-use engine_image::{Event, ImageId, Platform, Reference, RunConfig, Sink, Store};
+use engine_image::{Event, ImageId, Lease, Platform, Reference, RunConfig, Sink, Store};
 use engine_options::BuilderConfig;
 use engine_runtime::spec::Log;
 use engine_runtime::{Chunk, Streams};
@@ -31,6 +31,8 @@ struct BuildHost {
     daemon: Arc<Daemon>,
     /// By registry, from the client.
     auths: AuthConfigs,
+    /// Keeps what the build has pulled.
+    lease: Lease,
 }
 
 impl Host for BuildHost {
@@ -74,7 +76,10 @@ impl Host for BuildHost {
                 text => Some(Platform::parse(text).map_err(|e| e.report())?),
             };
             let auth = self.auths.of(reference.domain());
-            self.daemon.pull_base(reference, &auth, platform.as_ref(), false, sink).await.map(Some)
+            self.daemon
+                .pull_base(&self.lease, reference, &auth, platform.as_ref(), false, sink)
+                .await
+                .map(Some)
         })
     }
 
@@ -125,9 +130,22 @@ impl solve::Engine for SolverEngine {
         platform: Option<&'a Platform>,
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<ImageId, String>> {
+        Box::pin(
+            async move { self.pull_leased(&self.0.store.lease(), reference, auth, platform, sink).await },
+        )
+    }
+
+    fn pull_leased<'a>(
+        &'a self,
+        lease: &'a Lease,
+        reference: &'a Reference,
+        auth: &'a Auth,
+        platform: Option<&'a Platform>,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'a, Result<ImageId, String>> {
         // As with BuildKit, `--pull` leaves the local image of that name.
         let leaves_name = self.0.store.resolve(reference).is_some();
-        Box::pin(self.0.pull_base(reference, auth, platform, leaves_name, sink))
+        Box::pin(self.0.pull_base(lease, reference, auth, platform, leaves_name, sink))
     }
 
     fn http_client(&self, host: &str) -> Result<solve::HttpClient, String> {
@@ -220,7 +238,7 @@ impl Daemon {
 
     /// The engine for one run of the classic builder, with the client's credentials.
     pub fn build_host(self: &Arc<Self>, auths: AuthConfigs) -> Arc<dyn Host> {
-        Arc::new(BuildHost { daemon: self.clone(), auths })
+        Arc::new(BuildHost { daemon: self.clone(), auths, lease: self.store.lease() })
     }
 
     pub(super) fn build_mounts(&self) -> std::path::PathBuf {

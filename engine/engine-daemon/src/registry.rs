@@ -5,7 +5,7 @@ use std::sync::Arc;
 use engine_core::{Error, Result};
 use engine_image::pipe::{PipeReader, pipe};
 use engine_image::registry::{Auth, Login, Registry, Resolved, SearchResult};
-use engine_image::{ImageId, Platform, Reference, Sink};
+use engine_image::{ImageId, Lease, Platform, Reference, Sink};
 
 use super::{BoxFuture, Daemon};
 
@@ -40,6 +40,7 @@ impl Daemon {
     /// Pulls the base of a build. It gets no name if that would make `docker run NAME` change its architecture.
     pub(super) async fn pull_base(
         &self,
+        lease: &Lease,
         reference: &Reference,
         auth: &Auth,
         platform: Option<&Platform>,
@@ -52,8 +53,7 @@ impl Daemon {
         let unnamed = registry.without_naming();
         let is_other = platform.is_some_and(|wanted| wanted.architecture != present.architecture);
         let registry: &Registry = if is_other || leaves_name { &unnamed } else { &registry };
-        let store = self.store.lease();
-        registry.pull(&store, reference, auth, platform, &sink).await.map_err(|error| error.report())
+        registry.pull(lease, reference, auth, platform, &sink).await.map_err(|error| error.report())
     }
 
     /// Pushes a tag, or all tags of a repository.

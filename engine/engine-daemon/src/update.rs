@@ -92,7 +92,7 @@ impl Daemon {
         let parent = writable.image.and_then(|id| store.image(&id));
         let layer = store.commit_writable(&writable)?;
         let layer = Some(layer).filter(|layer| !layer.diff_id().is_of_nothing());
-        let mut base = parent.as_ref().map(|p| p.config.clone()).unwrap_or_default();
+        let mut base = parent.as_ref().map(|p| p.config.with_full_history()).unwrap_or_default();
         base.rootfs.diff_ids.extend(layer.iter().map(|layer| *layer.diff_id()));
         let mut command = vec![record.path.clone()];
         command.extend(record.args.iter().cloned());

@@ -49,6 +49,17 @@ impl ImageConfig {
             variant: self.variant.clone(),
         }
     }
+
+    /// A copy to build on, with a line of history for each layer. History is optional, but a partial one is invalid.
+    #[must_use]
+    pub fn with_full_history(&self) -> ImageConfig {
+        let mut config = self.clone();
+        let described = self.history.iter().filter(|line| !line.empty_layer).count();
+        let created = if self.created.is_empty() { zero_time() } else { self.created.clone() };
+        let missing = self.rootfs.diff_ids.len().saturating_sub(described);
+        config.history.extend(std::iter::repeat_n(History { created, ..History::default() }, missing));
+        config
+    }
 }
 
 /// One line of `docker history`.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use engine_image::{DiffId, Digest, Image, ImageConfig, Platform, Reference};
+use engine_image::{DiffId, Digest, Image, ImageConfig, Lease, Platform, Reference};
 use serde::{Deserialize, Serialize};
 
 use super::report::Running;
@@ -47,7 +47,9 @@ pub(super) async fn resolve(
     let shown = Reference::parse(name)
         .map_or_else(|_| name.clone(), |reference| reference.with_default_tag().canonical());
     let running = Running::start(progress, format!("{label} load metadata for {shown}"));
-    let found = find(runner, name, &image.platform, request.options.pull, &running).await;
+    // Until the snapshot holds the layers.
+    let images = runner.store().lease();
+    let found = find(runner, &images, name, &image.platform, request.options.pull, &running).await;
     if let (Ok(found), Ok(wanted)) = (&found, Platform::parse(&image.platform))
         && !wanted.runs(&found.platform())
     {
@@ -61,12 +63,13 @@ pub(super) async fn resolve(
         .finish(found)
         .map_err(|reason| format!("{name}: failed to resolve source metadata for {shown}: {reason}"))?;
     let snapshot = Snapshot::of(runner.store(), &image.config.rootfs.diff_ids)?;
-    Ok(Base { config: image.config.clone(), snapshot, shown })
+    Ok(Base { config: image.config.with_full_history(), snapshot, shown })
 }
 
 /// The local image if it is for this platform; else, or with `pull`, the registry's.
 async fn find(
     runner: &Runner,
+    images: &Lease,
     name: &str,
     platform: &str,
     pull: bool,
@@ -74,10 +77,10 @@ async fn find(
 ) -> Result<Arc<Image>, String> {
     let platform = Some(platform).filter(|text| !text.is_empty()).map(Platform::parse).transpose();
     let platform = platform.map_err(|error| error.report())?;
-    let local = runner.store().lookup(name).ok();
+    let local = images.lookup(name).ok();
     let wanted = platform.clone().unwrap_or_else(Platform::best_here);
     let usable = local.clone().filter(|_| !pull);
-    let usable = usable.and_then(|image| runner.store().for_platform(image, &wanted));
+    let usable = usable.and_then(|image| images.for_platform(image, &wanted));
     // A 32-bit image serves a named 64-bit platform only if the registry has none better.
     let is_meant =
         |image: &&Arc<Image>| platform.is_none() || image.config.architecture == wanted.architecture;
@@ -87,8 +90,9 @@ async fn find(
     let pulled = async {
         let reference = Reference::parse(name).map_err(|error| error.to_string())?.with_default_tag();
         let auth = runner.client.credentials(reference.domain()).await;
-        let id = runner.solver.engine.pull(&reference, &auth, platform.as_ref(), running.events()).await?;
-        runner.store().image(&id).ok_or_else(|| "the image has been removed".to_owned())
+        let engine = &runner.solver.engine;
+        let id = engine.pull_leased(images, &reference, &auth, platform.as_ref(), running.events()).await?;
+        images.image(&id).ok_or_else(|| "the image has been removed".to_owned())
     };
     match (pulled.await, local) {
         // An image that was built here for another platform is all there is by this name.
@@ -118,7 +122,8 @@ pub(super) async fn import(runner: &Runner, progress: &ProgressSink) -> Vec<(Dig
     let options = &runner.options;
     let one = async |name: &String| {
         let running = Running::start(progress, format!("importing cache manifest from {name}"));
-        let found = find(runner, name, &options.platform, options.pull, &running).await;
+        let found =
+            find(runner, &runner.store().lease(), name, &options.platform, options.pull, &running).await;
         let image = running.finish(found).ok()?;
         let cache: InlineCache = serde_json::from_slice(&image.raw).ok()?;
         // An image may only offer its own layers.

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 pub use cache::{Cache, CacheRecord, Space};
 use engine_image::registry::Auth;
-use engine_image::{ImageId, Platform, Reference, RunConfig, Sink, Store};
+use engine_image::{ImageId, Lease, Platform, Reference, RunConfig, Sink, Store};
 pub use git_fetch::HttpClient;
 pub use interface::*;
 pub use solved::Solved;
@@ -51,6 +51,18 @@ pub trait Engine: Send + Sync {
         platform: Option<&'a Platform>,
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<ImageId, String>>;
+
+    /// As [`Engine::pull`], and the lease keeps the image from the moment that it is stored.
+    fn pull_leased<'a>(
+        &'a self,
+        _lease: &'a Lease,
+        reference: &'a Reference,
+        auth: &'a Auth,
+        platform: Option<&'a Platform>,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'a, Result<ImageId, String>> {
+        self.pull(reference, auth, platform, sink)
+    }
 
     /// Fetches a file into `into`; never with the credentials of a registry.
     fn download<'a>(

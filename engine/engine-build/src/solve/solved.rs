@@ -2,7 +2,7 @@
 
 use std::os::fd::OwnedFd;
 
-use engine_image::{ImageConfig, ImageId, Platform};
+use engine_image::{ImageConfig, ImageId, Lease, Platform};
 use serde::Serialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -85,6 +85,16 @@ impl Solved {
 
     /// Stores the image of each platform under these names. With `inline_cache`, it can serve as `--cache-from`. Blocks.
     pub fn store_image(&self, names: &[String], inline_cache: bool) -> Result<ImageId, SolveError> {
+        self.store_image_leased(&self.solver.store().lease(), names, inline_cache)
+    }
+
+    /// The same, and the lease keeps the image afterwards, as for a push.
+    pub fn store_image_leased(
+        &self,
+        store: &Lease,
+        names: &[String],
+        inline_cache: bool,
+    ) -> Result<ImageId, SolveError> {
         #[derive(Serialize)]
         struct WithCache<'a> {
             #[serde(flatten)]
@@ -100,7 +110,6 @@ impl Solved {
                 .expect("plain values"),
             false => one.raw.clone(),
         });
-        let store = self.solver.store().lease();
         let id = store.add_platforms(configs.collect()).map_err(|error| error.report())?.id;
         for tag in &tags {
             store.tag(&id, tag).map_err(|error| error.report())?;

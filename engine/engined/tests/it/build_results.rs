@@ -102,3 +102,35 @@ fn a_build_gets_nothing_of_a_different_one() {
          cmp l1/f pulled/f; test $(docker inspect -f '{{.Id}}' $base) = $own",
     );
 }
+
+/// Writes an OCI layout with the image `bare:1`, which has no history, and an attachment that is not an archive.
+const LAYOUT: &str = r#"set -e
+mkdir -p layout/blobs/sha256
+blob() {
+  cat >blob; sum=$(sha256sum blob | cut -c-64); mv blob layout/blobs/sha256/$sum
+  echo '{"mediaType": "application/vnd.oci.'$1'", "digest": "sha256:'$sum'"'$2'}'
+}
+manifest() { echo '{"config": '$1', "layers": ['$2']}' | blob image.manifest.v1+json "$3"; }
+layer=$(tar c Dockerfile | blob image.layer.v1.tar)
+id=$(echo $layer | cut -d '"' -f 8)
+platform='"os": "linux", "architecture": "'$(docker version -f '{{.Server.Arch}}')'"'
+config=$(echo '{'$platform', "rootfs": {"type": "layers", "diff_ids": ["'$id'"]}}' | blob image.config.v1+json)
+image=$(manifest "$config" "$layer" ', "annotations": {"io.containerd.image.name": "bare:1"}')
+attachment=$(manifest "$(echo {} | blob empty.v1+json)" "$(seq 200000 | blob image.layer.v1.tar)")
+echo '{"manifests": ['$attachment, $image']}' >layout/index.json
+"#;
+
+#[test]
+fn an_image_of_other_tools_loads_and_its_children_get_a_full_history() {
+    let Some(user) = Workstation::start(&[]) else { return };
+    user.write("Dockerfile", "FROM bare:1\nCOPY Dockerfile /copy\n");
+    user.write("layout.sh", LAYOUT);
+    assert_eq!(user.must("sh layout.sh && tar -C layout -c . | docker load -q"), "Loaded image: bare:1");
+    for derive in [
+        "docker build -q .",
+        "DOCKER_BUILDKIT=0 docker build -q .",
+        "docker commit $(docker create bare:1 x)",
+    ] {
+        assert_eq!(user.must(&format!("docker history -q $({derive}) | wc -l")), "2", "{derive}");
+    }
+}
