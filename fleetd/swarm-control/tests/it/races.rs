@@ -1,5 +1,6 @@
 //! Requests that exclude each other, sent to two managers at once: exactly one of them succeeds.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -7,8 +8,9 @@ use swarm_api::agent::AttachRequest;
 use swarm_api::{Availability, NodeRole};
 use swarm_control::Control;
 use swarm_store::MachineStore;
+use tokio::task::JoinSet;
 
-use crate::swarm::{LONG, Swarm, send, service, until};
+use crate::swarm::{LONG, Swarm, post, send, service, until};
 
 type Request<'a> = (&'a str, &'a str, Value);
 
@@ -52,6 +54,54 @@ async fn of_two_conflicting_requests_one_succeeds() {
         let promoted = json!({ "Role": "manager", "Availability": "active" });
         one_wins(&managers, ("POST", &update, promoted), ("DELETE", &path, Value::Null)).await;
     }
+}
+
+#[tokio::test]
+async fn a_name_a_published_port_and_a_version_go_to_one_request() {
+    let Some(mut swarm) = Swarm::start() else { return };
+    let managers = [swarm.manager().await, swarm.manager().await];
+    for round in 1..=5 {
+        let name = format!("object{round}");
+        for path in ["/networks/create", "/secrets/create", "/configs/create"] {
+            let create = ("POST", path, json!({ "Name": name, "Data": "eA==" }));
+            one_wins(&managers, create.clone(), create).await;
+        }
+        let publishing = |prefix: &str, port: u16| {
+            let mut spec = service(&format!("{prefix}{round}"), 1);
+            spec["EndpointSpec"] = json!({ "Ports": [{ "TargetPort": 80, "PublishedPort": port + round }] });
+            spec
+        };
+        let create = |prefix, port| ("POST", "/services/create", publishing(prefix, port));
+        one_wins(&managers, create("first", 8000), create("second", 8000)).await;
+
+        send(&managers[0], "POST", "/services/create", service(&name, 1)).await;
+        let update_path = async || {
+            let (_, found) = send(&managers[0], "GET", &format!("/services/{name}"), Value::Null).await;
+            format!("/services/{name}/update?version={}", found["Version"]["Index"])
+        };
+        let path = update_path().await;
+        one_wins(&managers, ("POST", &path, service(&name, 2)), ("POST", &path, service(&name, 3))).await;
+        let path = update_path().await;
+        one_wins(&managers, ("POST", &path, publishing("object", 9000)), create("third", 9000)).await;
+    }
+}
+
+#[tokio::test]
+async fn networks_created_at_once_get_subnets_and_vxlan_ids_of_their_own() {
+    let Some(mut swarm) = Swarm::start() else { return };
+    let managers = [swarm.manager().await, swarm.manager().await];
+    let mut requests = JoinSet::new();
+    for (number, manager) in managers.iter().cycle().take(12).enumerate() {
+        requests.spawn(post(manager.clone(), "/networks/create", json!({ "Name": format!("net{number}") })));
+    }
+    let (mut subnets, mut ids) = (BTreeSet::new(), BTreeSet::new());
+    for (_, created) in requests.join_all().await {
+        let path = format!("/networks/{}", created["Id"].as_str().unwrap());
+        let (_, network) = send(&managers[0], "GET", &path, Value::Null).await;
+        subnets.insert(network["IPAM"]["Config"][0]["Subnet"].to_string());
+        ids.insert(network["Options"]["com.docker.network.driver.overlay.vxlanid_list"].to_string());
+    }
+    assert_eq!((subnets.len(), ids.len()), (12, 12), "{subnets:?} {ids:?}");
 }
 
 #[tokio::test]
