@@ -87,8 +87,9 @@ fn name_of(path: &str, disposition: Option<&str>) -> String {
     file.map(|(_, value)| last(value.trim().trim_matches('"'))).unwrap_or_default()
 }
 
-/// HTTP has three formats of dates, and some servers send that of mail.
+/// HTTP has three formats of dates, and some servers send that of mail, or call the zone UTC.
 fn parse_date(text: &str) -> Option<OffsetDateTime> {
+    let text = &text.replace(" UTC", " GMT");
     let of_http = httpdate::parse_http_date(text).map(OffsetDateTime::from);
     of_http.or_else(|_| OffsetDateTime::parse(text, &Rfc2822)).ok()
 }
@@ -116,9 +117,12 @@ mod tests {
 
     #[test]
     fn dates_in_all_formats() {
-        for text in
-            ["Fri, 02 Jan 1970 00:00:00 GMT", "Friday, 02-Jan-70 00:00:00 GMT", "2 Jan 1970 01:00:00 +0100"]
-        {
+        for text in [
+            "Fri, 02 Jan 1970 00:00:00 GMT",
+            "Friday, 02-Jan-70 00:00:00 GMT",
+            "Friday, 02-Jan-70 00:00:00 UTC",
+            "2 Jan 1970 01:00:00 +0100",
+        ] {
             assert_eq!(parse_date(text).map(OffsetDateTime::unix_timestamp), Some(86_400), "{text}");
         }
     }
