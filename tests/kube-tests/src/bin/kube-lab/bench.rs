@@ -5,11 +5,7 @@ use serde_json::{Value, json};
 
 /// Prints `{FIGURE: {ours, reference, ratio}}`.
 pub(crate) fn run() -> Option<()> {
-    let cluster = Cluster::start(1, 0, kube_tests::settings())?;
-    let story = cluster.story();
-    story.run(&["nodes"], 1);
-    story.finish();
-
+    let cluster = one_node()?;
     let mut figures = json!({});
     measure(&cluster, "ours", &mut figures);
     cluster.become_reference().then_some(())?;
@@ -22,6 +18,21 @@ pub(crate) fn run() -> Option<()> {
     }
     println!("{figures:#}");
     Some(())
+}
+
+/// Prints the figures of `steps/measure-policies.sh`, which has no reference.
+pub(crate) fn policies() -> Option<()> {
+    let cluster = one_node()?;
+    let status = cluster.workstation(cluster.dir().join("steps/run")).arg("measure-policies").status();
+    status.expect("bash starts").success().then_some(())
+}
+
+fn one_node() -> Option<Cluster> {
+    let cluster = Cluster::start(1, 0, kube_tests::settings())?;
+    let story = cluster.story();
+    story.run(&["nodes"], 1);
+    story.finish();
+    Some(cluster)
 }
 
 fn measure(cluster: &Cluster, side: &str, figures: &mut Value) {

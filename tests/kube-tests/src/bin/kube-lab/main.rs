@@ -8,7 +8,8 @@ use std::time::Duration;
 use kube_tests::Cluster;
 use test_kit::Wait;
 
-const USAGE: &str = "usage: kube-lab keep MINUTES [MANAGERS WORKERS] | kube-lab bench
+const USAGE: &str =
+    "usage: kube-lab keep MINUTES [MANAGERS WORKERS] | kube-lab bench | kube-lab bench-policies
 SWARM_TESTS_PROGRAMS names the directory of our programs, such as target/debug.";
 
 fn main() -> ExitCode {
@@ -20,6 +21,7 @@ fn main() -> ExitCode {
             keep(minutes, managers, workers)
         }
         (Some("bench"), Ok(&[])) => bench::run(),
+        (Some("bench-policies"), Ok(&[])) => bench::policies(),
         _ => {
             eprintln!("{USAGE}");
             return ExitCode::from(2);
