@@ -44,6 +44,7 @@ const LONG: &[&str] = &[
     "laptop::",
     "metal::",
     "nesting::",
+    "pod_network::",
     "pxe::",
     "real_images::dockerd",
     "released::the_store_of_099d3b7",

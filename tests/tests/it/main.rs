@@ -27,6 +27,7 @@ mod metal;
 mod nesting;
 mod network_boot;
 mod options;
+mod pod_network;
 mod power_cut;
 mod programs;
 mod published_ports;

@@ -1,4 +1,5 @@
-//! As much of an API server as kube-proxy and policies need: lists and watches over plain HTTP, without selectors.
+//! As much of an API server as kube-proxy and policies need: lists and watches over plain HTTP, without selectors,
+//! and annotations of Nodes.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};
@@ -42,9 +43,19 @@ impl ApiServer {
     }
 
     /// Sends the changes in the order of `objects`, after the deletions.
-    pub(crate) fn replace(&self, kind: &'static str, mut objects: Vec<Value>) {
+    pub(crate) fn replace(&self, kind: &'static str, objects: Vec<Value>) {
+        self.change(kind, |all| *all = objects);
+    }
+
+    pub(crate) fn objects(&self, kind: &'static str) -> Vec<Value> {
+        self.0.lock().unwrap().entry(kind).or_default().objects.clone()
+    }
+
+    fn change(&self, kind: &'static str, edit: impl FnOnce(&mut Vec<Value>)) {
         let mut all = self.0.lock().unwrap();
         let Collection { objects: old, events, watchers, .. } = all.entry(kind).or_default();
+        let mut objects = old.clone();
+        edit(&mut objects);
         for object in &mut objects {
             object["kind"] = kind.into();
             object["apiVersion"] = KINDS.iter().find(|it| it.0 == kind).unwrap().1.into();
@@ -74,13 +85,29 @@ impl ApiServer {
         self.0.lock().unwrap().entry(kind).or_default().is_forbidden = is_forbidden;
     }
 
+    fn annotate(&self, name: &str, patch: &Value) {
+        self.change("Node", |nodes| {
+            for node in nodes.iter_mut().filter(|node| node["metadata"]["name"] == name) {
+                for (key, value) in patch["metadata"]["annotations"].as_object().into_iter().flatten() {
+                    node["metadata"]["annotations"][key] = value.clone();
+                }
+            }
+        });
+    }
+
     fn answer(&self, mut stream: TcpStream) -> io::Result<()> {
         const HEAD: &str = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n";
-        let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+        let mut reader = BufReader::new(&stream);
+        let lines = (&mut reader).lines().map_while(Result::ok);
         let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
         let target = head.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let parameter = |name: &str| query.split('&').find_map(|pair| pair.strip_prefix(name));
+        if let Some(name) = path.strip_prefix("/api/v1/nodes/").filter(|_| head[0].starts_with("PATCH")) {
+            let patch = serde_json::Deserializer::from_reader(reader).into_iter::<Value>().next();
+            self.annotate(name, &patch.transpose()?.unwrap_or_default());
+            return write!(stream, "{HEAD}{{}}");
+        }
         let Some(&(kind, version, _)) = KINDS.iter().find(|it| path.ends_with(it.2)) else {
             return stream.write_all(b"HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n");
         };

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use serde_json::{Value, json};
 
-use crate::rig::Host;
+use super::rig::Host;
 
 /// Port 80 of TCP and UDP, which lead to a named port.
 #[derive(Clone)]

@@ -26,8 +26,8 @@ use test_kit::eventually;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::api_server::ApiServer;
-use crate::objects::Service;
+use super::api_server::ApiServer;
+use super::objects::Service;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 const ANSWER: Duration = Duration::from_secs(5);
@@ -125,16 +125,23 @@ impl Rig {
         self.launch(&|node, caches| kube_network::run(node.settings(service_range), caches));
     }
 
-    /// The same with the policies of this server.
+    /// The same with the policies of this server, and with its Nodes if it has any.
     pub(crate) fn start_agents(&mut self, server: &ApiServer, encrypt: bool) {
         let dir = self.dir.path().to_owned();
-        self.launch(&|node, caches| {
+        self.launch(&|node, mut caches| {
             let mut agent =
                 Agent::new(node.settings("10.96.0.0/16"), &node.exec_root(&dir), [10, 96, 0, 10].into());
             agent.encrypt = encrypt;
             node.host.within(|| agent.prepare()).unwrap();
             let client = Client::new(&format!("http://{}", node.host.within(|| server.listen())), None, None);
-            agent.run(caches, client.clone(), client)
+            let (nodes, watching) = client.cache(objects::Node::PATH);
+            if !server.objects("Node").is_empty() {
+                caches.nodes = nodes;
+            }
+            let running = agent.run(caches, client.clone(), client);
+            Box::pin(async move {
+                tokio::join!(watching, running);
+            })
         });
     }
 
