@@ -1,14 +1,19 @@
 //! What a machine needs to know to be a Kubernetes node, as plain values.
 //!
-//! rmachine sends an [`Installation`] to `kubed install` and reads a [`Status`] from `kubed status`. kubed does the I/O.
+//! rmachine sends an [`Installation`] to `kubed install` and reads a [`Status`] from `kubed status`.
+//! A [`pass`] decides what a node does next, and kubed does the I/O.
 
 pub mod annotations;
 pub mod layout;
 pub mod node;
+pub mod pass;
 mod range;
 pub mod rollout;
 pub mod service;
 mod settings;
+#[cfg(test)]
+mod simulation;
+pub mod state;
 mod status;
 mod version;
 

@@ -29,7 +29,7 @@ pub fn check_api_servers(desired: Version, api_servers: &BTreeMap<Ipv4Addr, Vers
 }
 
 /// What identifies a moment in the history of kv.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// kv's cluster id.
     pub cluster: u64,

@@ -18,15 +18,30 @@ const KV_IDENTITY: &str = "/var/lib/fleet/tls/identity.pem";
 /// The flags of a program on `node`.
 #[must_use]
 pub fn flags(program: Program, settings: &Settings, node: &Node) -> Vec<String> {
+    // Long enough for a busy machine, and for the forwarder to find another API server.
+    flags_with_lease(program, settings, node, [45, 35, 5])
+}
+
+/// The same for an emulated CPU. A leader that misses its deadline exits, and its next start costs minutes there.
+#[must_use]
+pub fn emulated_flags(program: Program, settings: &Settings, node: &Node) -> Vec<String> {
+    flags_with_lease(program, settings, node, [90, 75, 10])
+}
+
+fn flags_with_lease(
+    program: Program,
+    settings: &Settings,
+    node: &Node,
+    [lease, deadline, retry]: [u32; 3],
+) -> Vec<String> {
     let (Node { name, address }, Settings { pod_range, service_range, .. }) = (node, settings);
     let (dir, own) = (private(""), program.name());
-    // Long enough for a busy emulated machine, and for the forwarder to find another API server.
     let controller = format!(
         "--kubeconfig={dir}{own}.kubeconfig --authentication-kubeconfig={dir}{own}.kubeconfig
          --authorization-kubeconfig={dir}{own}.kubeconfig --authentication-skip-lookup --client-ca-file={dir}ca.crt
          --bind-address=127.0.0.1 --tls-cert-file={dir}server.pem --tls-private-key-file={dir}server.pem
-         --leader-elect-lease-duration=45s --leader-elect-renew-deadline=35s --leader-elect-retry-period=5s
-         --profiling=false"
+         --leader-elect-lease-duration={lease}s --leader-elect-renew-deadline={deadline}s
+         --leader-elect-retry-period={retry}s --profiling=false"
     );
     let text = match program {
         Program::ApiServer => format!(
@@ -91,7 +106,7 @@ pub fn kubelet_config(settings: &Settings, is_manager: bool, resolv_conf: &str) 
         "maxParallelImagePulls": 3,
         "enableProfilingHandler": false,
         "volumePluginDir": format!("{DIRECTORY}/volume-plugins"),
-        "systemReserved": { "cpu": "100m", "memory": if is_manager { "700Mi" } else { "200Mi" } },
+        "systemReserved": { "cpu": "100m", "memory": if is_manager { "700Mi" } else { "200Mi" }, "pid": "2000" },
     });
     format!("{config:#}\n")
 }
@@ -137,6 +152,8 @@ pub fn kubeconfig(name: &str, server: &str, suffix: &str, [ca, cert, key]: [&str
 }
 
 /// The unit that runs `command`. It has no `[Install]`: kubed starts it, once its certificates are valid.
+///
+/// The programs yield the CPU to kv, whose members count an answer as lost if it takes longer than a heartbeat.
 #[must_use]
 pub fn unit(program: Program, command: &[String]) -> String {
     // Under memory pressure they outlast burstable pods, and kv (-999) outlasts them.
@@ -155,7 +172,7 @@ pub fn unit(program: Program, command: &[String]) -> String {
     format!(
         "[Unit]\nDescription=Kubernetes: {name}\nAfter={after}\nStartLimitIntervalSec=0\n\n\
          [Service]\nExecStart={}\nRestart=always\nRestartSec=5\nTimeoutStopSec=15\nOOMScoreAdjust={oom_score}\n\
-         SyslogIdentifier={name}\n",
+         Nice=5\nSyslogIdentifier={name}\n",
         words.join(" \\\n    "),
     )
 }

@@ -27,6 +27,8 @@ pub struct Status {
     pub api_server_ready: bool,
     /// The version that its kubelet was started with.
     pub kubelet: Option<Version>,
+    /// The bytes of `version`'s programs on its disk, which grow while it copies them.
+    pub program_bytes: u64,
     /// What is not ready, in the order of starting: the first is what the machine waits for.
     pub problems: Vec<Problem>,
 }

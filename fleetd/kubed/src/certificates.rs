@@ -7,6 +7,7 @@ use fleet_join::SigningRequest;
 use kube_client::Client;
 use kube_core::layout::{KUBED_GROUP, Program, private};
 use kube_core::node::{Node, api_server_names};
+use kube_core::state::Cluster;
 use kube_core::{Secrets, Settings, service};
 use kube_pki::{Ca, Subject};
 use time::{Duration, OffsetDateTime};
@@ -103,7 +104,7 @@ pub(crate) fn are_current(node: &Node, settings: &Settings) -> bool {
 }
 
 /// Gets a worker new certificates, for keys that never leave it.
-pub(crate) async fn request(node: &Node, cluster: &files::Cluster, managers: &[Ipv4Addr]) -> Result<()> {
+pub(crate) async fn request(node: &Node, cluster: &Cluster, managers: &[Ipv4Addr]) -> Result<()> {
     let create = || SigningRequest::create(&node.name);
     let keys = [create()?, create()?, create()?];
     let requests = keys.iter().map(|it| it.request.clone()).collect();

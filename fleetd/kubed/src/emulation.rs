@@ -1,22 +1,38 @@
-//! Gives Kubernetes' programs coarse timers on an emulated CPU.
+//! Makes Kubernetes' programs cheaper on an emulated CPU.
 //!
 //! Go's runtime polls every 20 µs while any goroutine runs, and each context switch empties the emulator's TLB. Timer slack
 //! halves the switches of a node. On a real CPU they are cheap, and the slack would only add latency.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
-/// One tick of Debian's kernel.
+/// One tick of Debian's kernel. With several CPUs, Go's scheduler sleeps while it takes work from another thread.
 const SLACK_NANOSECONDS: u64 = 4_000_000;
+/// Merges the hundreds of tickers of an idle control plane.
+const SINGLE_CPU_SLACK_NANOSECONDS: u64 = 40_000_000;
 
-/// The words that go before a program's command on this machine.
-pub(crate) fn wrapper() -> Result<Vec<String>> {
+/// Further lines of `[Service]`. Vector and AES instructions take longer to emulate than Go's plain code, and kv needs a
+/// larger share of the CPU than on hardware.
+pub(crate) const SERVICE: &str = "Environment=GODEBUG=cpu.all=off\nNice=10\n";
+
+pub(crate) fn is_emulated() -> bool {
     static IS_EMULATED: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| {
         std::fs::read_to_string("/proc/cpuinfo").is_ok_and(|text| text.contains("QEMU TCG"))
     });
-    Ok(if *IS_EMULATED {
+    *IS_EMULATED
+}
+
+/// The pause between two polls on this machine, given that for hardware.
+pub(crate) fn pause(usual: Duration) -> Duration {
+    if is_emulated() { usual * 2 } else { usual }
+}
+
+/// The words that go before a program's command on this machine.
+pub(crate) fn wrapper() -> Result<Vec<String>> {
+    Ok(if is_emulated() {
         vec![crate::install::own_program()?, "with-timer-slack".into(), "--".into()]
     } else {
         Vec::new()
@@ -25,7 +41,9 @@ pub(crate) fn wrapper() -> Result<Vec<String>> {
 
 /// Becomes the program. Threads inherit the slack, so it must be set before the first of them starts.
 pub(crate) fn exec(program: &OsString, arguments: &[OsString]) -> Result<()> {
-    nix::sys::prctl::set_timerslack(SLACK_NANOSECONDS).context("could not set the timer slack")?;
+    let has_one_cpu = std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() == 1);
+    let slack = if has_one_cpu { SINGLE_CPU_SLACK_NANOSECONDS } else { SLACK_NANOSECONDS };
+    nix::sys::prctl::set_timerslack(slack).context("could not set the timer slack")?;
     let error = std::process::Command::new(program).args(arguments).exec();
     Err(error).with_context(|| format!("could not run {}", program.display()))
 }

@@ -2,69 +2,46 @@
 
 use std::fs::File;
 use std::io::ErrorKind;
-use std::net::Ipv4Addr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow};
 use kube_core::layout::{DIRECTORY, private};
-use kube_core::{Secrets, Settings, Version};
-use serde::{Deserialize, Serialize};
+use kube_core::state::{Cluster, Running};
+use kube_core::{Secrets, Version};
 
 /// What holds until the next boot.
 pub(crate) const RUN: &str = "/run/kubed";
 pub(crate) const SECRETS: &str = "secrets.json";
 
-/// A cluster's Kubernetes, as kv and `settings.json` have it.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Cluster {
-    pub(crate) settings: Settings,
-    /// The CA's certificate, which also tells one installation from another.
-    pub(crate) ca: String,
+pub(crate) fn load_cluster() -> Result<Option<Cluster>> {
+    let path = format!("{DIRECTORY}/settings.json");
+    read(&path)?
+        .map(|text| parse_cluster(text.as_bytes()).with_context(|| format!("cannot use {path}")))
+        .transpose()
 }
 
-impl Cluster {
-    pub(crate) fn load() -> Result<Option<Self>> {
-        let path = format!("{DIRECTORY}/settings.json");
-        read(&path)?
-            .map(|text| Self::parse(text.as_bytes()).with_context(|| format!("cannot use {path}")))
-            .transpose()
-    }
-
-    pub(crate) fn parse(json: &[u8]) -> Result<Self> {
-        let cluster: Self = serde_json::from_slice(json)?;
-        // A version that a later release no longer supports must keep running until it is upgraded.
-        let mut settings = cluster.settings.clone();
-        settings.version = Version::DEFAULT;
-        settings.check().map_err(|reason| anyhow!(reason))?;
-        Ok(cluster)
-    }
-
-    pub(crate) fn save(&self) -> Result<()> {
-        write(&format!("{DIRECTORY}/settings.json"), &serde_json::to_string(self)?)
-    }
+pub(crate) fn parse_cluster(json: &[u8]) -> Result<Cluster> {
+    let cluster: Cluster = serde_json::from_slice(json)?;
+    // A version that a later release no longer supports must keep running until it is upgraded.
+    let mut settings = cluster.settings.clone();
+    settings.version = Version::DEFAULT;
+    settings.check().map_err(|reason| anyhow!(reason))?;
+    Ok(cluster)
 }
 
-/// What a node needs to start as it was while kv does not answer.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct Running {
-    pub(crate) api_server: Option<Version>,
-    /// Also the version of controllers and scheduler.
-    pub(crate) kubelet: Option<Version>,
-    pub(crate) managers: Vec<Ipv4Addr>,
+pub(crate) fn save_cluster(cluster: &Cluster) -> Result<()> {
+    write(&format!("{DIRECTORY}/settings.json"), &serde_json::to_string(cluster)?)
 }
 
-impl Running {
-    pub(crate) fn load() -> Result<Self> {
-        let path = private("running.json");
-        let text = read(&path)?.unwrap_or_else(|| "{}".into());
-        serde_json::from_str(&text).with_context(|| format!("{path} is damaged; delete it"))
-    }
+pub(crate) fn load_running() -> Result<Running> {
+    let path = private("running.json");
+    let text = read(&path)?.unwrap_or_else(|| "{}".into());
+    serde_json::from_str(&text).with_context(|| format!("{path} is damaged; delete it"))
+}
 
-    pub(crate) fn save(&self) -> Result<()> {
-        write(&private("running.json"), &serde_json::to_string(self)?)
-    }
+pub(crate) fn save_running(running: &Running) -> Result<()> {
+    write(&private("running.json"), &serde_json::to_string(running)?)
 }
 
 pub(crate) fn load_secrets() -> Result<Option<Secrets>> {

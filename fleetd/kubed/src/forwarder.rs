@@ -18,7 +18,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::certificates;
+use crate::{certificates, emulation};
 
 const INTERVAL: Duration = Duration::from_secs(3);
 /// How long a server has to answer before the next one is probed too.
@@ -55,9 +55,10 @@ impl Forwarder {
         self.route.send_modify(|_| ());
     }
 
-    /// Shortens the wait for the next probe.
-    pub(crate) fn probe_soon(&self) {
-        self.probe_now.notify_one();
+    /// Changes to a server that is ready. Managers start in turn, and would otherwise all stay with the first.
+    pub(crate) fn choose(&self, server: Ipv4Addr) {
+        self.route.send_if_modified(|route| route.replace(server) != Some(server));
+        self.ready.send_if_modified(|ready| !std::mem::replace(ready, true));
     }
 
     /// Whether the API server of a manager is ready now.
@@ -98,7 +99,7 @@ impl Forwarder {
                     _ = route.changed() => return,
                 }
             }
-            self.probe_soon();
+            self.probe_now.notify_one();
             if timeout(HEAD_START, route.changed()).await.is_err() {
                 return;
             }
@@ -114,13 +115,16 @@ impl Forwarder {
             }
             let head_start = if current.is_some() { CURRENT_HEAD_START } else { HEAD_START };
             let found = first_ready(&servers, head_start, &|server| self.probe(server)).await;
+            if *self.route.borrow() != current {
+                continue;
+            }
             if let Some(server) = found.filter(|_| found != current) {
                 tracing::info!(%server, "API server chosen");
                 self.route.send_replace(found);
             }
             self.ready.send_if_modified(|ready| std::mem::replace(ready, found.is_some()) != found.is_some());
             sleep(INTERVAL / 3).await;
-            let _ = timeout(INTERVAL * 2 / 3, self.probe_now.notified()).await;
+            let _ = timeout(emulation::pause(INTERVAL * 2 / 3), self.probe_now.notified()).await;
         }
     }
 }

@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use connection_limit::Limit;
 use engine_client::{Client, Error, Request as Call};
 use futures_util::TryStreamExt as _;
@@ -19,21 +19,24 @@ use kube_core::layout::DIRECTORY;
 use net_transport::accept::{self, OnStop};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use stall_timeout::StallTimeout;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
-use crate::files::{self, Running};
+use crate::files;
 use crate::peer::{self, Connection, Reply, Request, TIMEOUT};
 
 const SOCKET: &str = "/run/docker/cri-images.sock";
 const ENGINE: &str = "/run/docker.sock";
 /// What a lost manager adds to each pull.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(8);
-/// The engine waits no longer.
-const PULL_TIMEOUT: Duration = Duration::from_secs(600);
+/// A copy ends when no byte has moved for this long. It covers the time in which an engine packs or unpacks the image.
+const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// The engine waits for as long as it receives something.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(20);
 const LONGEST_NAME: u64 = 1024;
 const CONNECTIONS: usize = 32;
 
@@ -58,11 +61,12 @@ pub(crate) fn listen(own: Ipv4Addr) -> Result<BoxFuture<'static, ()>> {
             Box::pin(async move {
                 let mut name = String::new();
                 let pull = async {
-                    BufReader::new((&mut engine).take(LONGEST_NAME)).read_line(&mut name).await?;
-                    provide(name.trim(), own).await
+                    let mut request = BufReader::new((&mut engine).take(LONGEST_NAME));
+                    timeout(TIMEOUT, request.read_line(&mut name)).await??;
+                    let stall = StallTimeout::new(STALL_TIMEOUT);
+                    supervise(provide(name.trim(), own, &stall), &stall, &mut engine).await
                 };
-                let provided = timeout(PULL_TIMEOUT, pull).await.context("it took too long");
-                if let Err(error) = provided.and_then(|provided| provided) {
+                if let Err(error) = pull.await {
                     tracing::warn!(image = name.trim(), error = %format!("{error:#}"), "image not copied");
                 }
             })
@@ -72,7 +76,24 @@ pub(crate) fn listen(own: Ipv4Addr) -> Result<BoxFuture<'static, ()>> {
     }))
 }
 
-async fn provide(name: &str, own: Ipv4Addr) -> Result<()> {
+/// Runs a copy for as long as it makes progress, and keeps the engine waiting.
+async fn supervise(
+    copy: impl Future<Output = Result<()>>,
+    stall: &StallTimeout,
+    engine: &mut dyn net_transport::Wire,
+) -> Result<()> {
+    let heartbeats = async {
+        while engine.write_all(b"\n").await.is_ok() {
+            tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        copied = stall.run(copy) => copied.context("the transfer has stalled")?,
+        () = heartbeats => bail!("the pull was cancelled"),
+    }
+}
+
+async fn provide(name: &str, own: Ipv4Addr, stall: &StallTimeout) -> Result<()> {
     let request = Request::Image { name: name.to_owned() };
     let query = |manager: Ipv4Addr| {
         let request = &request;
@@ -83,7 +104,7 @@ async fn provide(name: &str, own: Ipv4Addr) -> Result<()> {
             }
         }
     };
-    let others = Running::load()?.managers.into_iter().filter(|manager| *manager != own);
+    let others = files::load_running()?.managers.into_iter().filter(|manager| *manager != own);
     let offers = join_all(others.map(query)).await.into_iter().flatten().collect();
     let here = find(name).await?;
     let Some((manager, newest)) = choose(here.as_ref(), offers) else { return Ok(()) };
@@ -103,7 +124,7 @@ async fn provide(name: &str, own: Ipv4Addr) -> Result<()> {
     files::write(&record(id), &newest.time.to_string())?;
     if inspect(id).await?.is_none() {
         let request = Request::ImageArchive { name: name.to_owned(), id: id.clone() };
-        load(peer::call(&[manager], &request).await?.1).await?;
+        load(peer::call(&[manager], &request).await?.1, stall).await?;
     }
     let (repository, tag) = name.rsplit_once(':').context("the name has no tag")?;
     engine().call(&Call::post(format!("/images/{id}/tag")).with("repo", repository).with("tag", tag)).await?;
@@ -161,16 +182,17 @@ pub(crate) async fn check_offered(name: &str, id: &str) -> Result<Reply> {
 
 /// Writes the image's archive. Only a whole one ends with an orderly close.
 pub(crate) async fn send(id: &str, to: &mut Connection) -> Result<()> {
-    let mut archive = engine().stream(&Call::get(format!("/images/{id}/get"))).await?;
-    while let Some(frame) = timeout(TIMEOUT, archive.frame()).await? {
-        timeout(TIMEOUT, to.write_all(&frame?.into_data().unwrap_or_default())).await??;
+    let mut archive =
+        engine().with_timeout(STALL_TIMEOUT).stream(&Call::get(format!("/images/{id}/get"))).await?;
+    while let Some(frame) = timeout(STALL_TIMEOUT, archive.frame()).await? {
+        timeout(STALL_TIMEOUT, to.write_all(&frame?.into_data().unwrap_or_default())).await??;
     }
-    Ok(timeout(TIMEOUT, to.shutdown()).await??)
+    Ok(timeout(STALL_TIMEOUT, to.shutdown()).await??)
 }
 
-async fn load(archive: Connection) -> Result<()> {
-    let chunks =
-        tokio_util::io::ReaderStream::with_capacity(archive, 1 << 16).map_ok(hyper::body::Frame::data);
+async fn load(archive: Connection, stall: &StallTimeout) -> Result<()> {
+    let chunks = tokio_util::io::ReaderStream::with_capacity(stall.watch(archive), 1 << 16)
+        .map_ok(hyper::body::Frame::data);
     let request = Call::post("/images/load").with("quiet", "1").encode()?;
     let stream = UnixStream::connect(ENGINE).await.context("the engine does not answer")?;
     let mut connection = net_transport::client::Connection::open(Box::new(stream)).await?;
@@ -224,6 +246,27 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_copy_lasts_until_it_stalls_and_the_engine_hears_of_it() {
+        let (mut ours, mut engine) = tokio::io::duplex(64);
+        let began = tokio::time::Instant::now();
+        let copy = async move {
+            let stall = StallTimeout::new(STALL_TIMEOUT);
+            let slow_then_stuck = async {
+                for _ in 0..10 {
+                    tokio::time::sleep(STALL_TIMEOUT / 2).await;
+                    stall.note_progress();
+                }
+                std::future::pending().await
+            };
+            supervise(slow_then_stuck, &stall, &mut ours).await
+        };
+        let wait = async { while timeout(TIMEOUT, engine.read_u8()).await.expect("a heartbeat").is_ok() {} };
+        let (copied, ()) = tokio::join!(copy, wait);
+        assert_eq!(copied.unwrap_err().to_string(), "the transfer has stalled");
+        assert_eq!(began.elapsed().as_secs(), 6 * STALL_TIMEOUT.as_secs());
+    }
 
     #[test]
     fn only_a_newer_image_replaces_this_nodes() {

@@ -5,12 +5,13 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use kube_core::layout::{DIRECTORY, Program, UNIT};
+use kube_core::state::{Cluster, View};
 use kube_core::{Installation, Settings, service};
 use kube_pki::Ca;
 
-use crate::files::{self, Cluster, RUN};
+use crate::files::{self, RUN};
 use crate::member::Member;
-use crate::store::{Store, View};
+use crate::store::Store;
 use crate::units::{self, systemctl};
 use crate::{pods, programs};
 
@@ -36,19 +37,17 @@ pub(crate) async fn install() -> Result<()> {
         programs::command(program, settings.version)?;
     }
     let store = Store::of(&member)?;
-    let (view, own) = (store.view().await?, Cluster::load()?);
+    let (view, own) = (store.view().await?, files::load_cluster()?);
     let known: Vec<&Cluster> = own.iter().chain(&view.cluster).collect();
     ensure!(
         known.iter().all(|it| it.ca == secrets.ca) && files::load_secrets()?.is_none_or(|own| own == secrets),
         "this cluster has a Kubernetes with other secrets; only those can read its data"
     );
     let newest = known.iter().map(|it| &it.settings).max_by_key(|it| it.serial);
-    let cluster = Cluster {
-        settings: succeed(newest, settings, &view).map_err(|it| anyhow!(it))?,
-        ca: secrets.ca.clone(),
-    };
+    let settings = succeed(newest, settings, &view).map_err(|it| anyhow!(it))?;
+    let cluster = Cluster::new(settings, secrets.ca.clone());
     files::save_secrets(&secrets)?;
-    cluster.save()?;
+    files::save_cluster(&cluster)?;
     store.publish(&cluster, &view).await?;
     join().await
 }

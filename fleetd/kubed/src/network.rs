@@ -8,9 +8,8 @@ use kube_client::{BoxFuture, Caches, Client};
 use kube_core::{Network, Range, Settings, service};
 use kube_network::Agent;
 
-use crate::certificates;
-use crate::files::Cluster;
 use crate::member::Member;
+use crate::{certificates, files};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -53,7 +52,7 @@ pub(crate) fn start(
 
 /// The daemon's passes store the settings, and report if they cannot be read.
 async fn encryption_becomes(awaited: bool) {
-    while !matches!(Cluster::load(), Ok(Some(cluster)) if cluster.settings.is_encrypted() == awaited) {
+    while !matches!(files::load_cluster(), Ok(Some(cluster)) if cluster.settings.is_encrypted() == awaited) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -14,7 +14,7 @@ use kube_client::{Cache, Client};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::files::Running;
+use crate::files;
 use crate::forwarder::Forwarder;
 use crate::store::Store;
 
@@ -62,7 +62,7 @@ impl Nodes {
         let ours = kv.get_prefix(PREFIX).await?;
         let settings = kv.get_prefix(keys.settings()).await?.kvs;
         let is_set = |key: Key| settings.iter().any(|pair| keys.parse(&pair.key).as_ref() == Some(&key));
-        let (nodes, managers) = (self.cache.borrow().clone(), Running::load()?.managers);
+        let (nodes, managers) = (self.cache.borrow().clone(), files::load_running()?.managers);
         let mut is_done = true;
         for pair in &ours.kvs {
             let key = String::from_utf8_lossy(&pair.key);

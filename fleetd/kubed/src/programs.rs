@@ -28,10 +28,21 @@ pub(crate) fn command(program: Program, version: Version) -> Result<Vec<String>>
     Ok(vec![loader, "--library-path".into(), format!("{directory}/lib"), path])
 }
 
-/// The programs that a node lacks.
-pub(crate) fn missing(version: Version, is_manager: bool) -> Vec<Program> {
-    let needed = Program::ALL.into_iter().filter(|program| is_manager || *program == Program::Kubelet);
-    needed.filter(|program| !Path::new(&layout::programs(version)).join(program.name()).is_file()).collect()
+/// The programs that this node has.
+pub(crate) fn present() -> Vec<(Version, Program)> {
+    let entries =
+        std::fs::read_dir(format!("{}/programs", layout::DIRECTORY)).into_iter().flatten().flatten();
+    let versions = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<Version>().ok());
+    versions
+        .flat_map(|version| Program::ALL.map(|program| (version, program)))
+        .filter(|(version, program)| Path::new(&layout::programs(*version)).join(program.name()).is_file())
+        .collect()
+}
+
+/// The bytes of a version's programs, including one that is still arriving.
+pub(crate) fn size(version: Version) -> u64 {
+    let entries = std::fs::read_dir(layout::programs(version)).into_iter().flatten().flatten();
+    entries.filter_map(|entry| Some(entry.metadata().ok()?.len())).sum()
 }
 
 /// The names and sizes of the files that a node needs for `programs`. Libraries come first, so that a node that has a

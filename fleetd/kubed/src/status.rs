@@ -11,9 +11,9 @@ use kube_core::layout::{API_PORT, Program, UNIT};
 use kube_core::{Problem, Status, service};
 use serde::{Deserialize, Serialize};
 
-use crate::files::{self, Cluster, RUN, Running};
+use crate::files::{self, RUN};
 use crate::member::Member;
-use crate::{certificates, history, units};
+use crate::{certificates, history, programs, units};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// A program that has ended this often and does not answer has failed.
@@ -68,10 +68,11 @@ async fn observe(status: &mut Status) -> Result<()> {
     // Read first: the daemon writes them last.
     let notes = files::read(&path())?.and_then(|text| serde_json::from_str::<Notes>(&text).ok());
     let (member, settings, running) =
-        (Member::load()?, Cluster::load()?.map(|it| it.settings), Running::load()?);
+        (Member::load()?, files::load_cluster()?.map(|it| it.settings), files::load_running()?);
     (status.node, status.manager) = (member.node.name.clone(), member.is_manager);
     (status.version, status.api_server, status.kubelet) =
         (settings.as_ref().map(|it| it.version), running.api_server, running.kubelet);
+    status.program_bytes = status.version.map_or(0, programs::size);
     let mut daemon = match notes {
         Some(Notes { problem: Some(problem), .. }) => Some(problem),
         Some(notes) if notes.is_manager != member.is_manager => {

@@ -7,9 +7,8 @@
 //! | `/_rmachine/cluster/public/kubernetes/data/ADDRESS` | when that manager's kv got its data directory | read |
 //! | `/_rmachine/kubernetes/node/NAME` | the id of the machine that is this node | |
 //! | `/_rmachine/kubernetes/drained/ID` | empty: its pods have left, and it takes no new ones yet | |
-//! | `/_rmachine/kubernetes/restart` | empty, with a lease: an API server is about to restart | |
+//! | `/_rmachine/kubernetes/restart` | with a lease: the address of the manager whose turn it is to start its API server; empty from 0.3.0 | |
 
-use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
@@ -18,17 +17,17 @@ use fleet_lock::kubernetes::NODES;
 use fleet_registry::{Registry, StoredUnit};
 use fleet_unit::{TargetState, UnitOptions};
 use kube_core::Version;
+use kube_core::pass::TURN_TTL;
 use kube_core::rollout::Position;
+use kube_core::state::{Cluster, View};
 use kv_client::{Client, Config, Tls, Trust, Txn, WatchOptions, compare, op};
 use swarm_node::hosted::keys::Keys;
 
-use crate::files::Cluster;
+use crate::files;
 use crate::member::Member;
 
 const PUBLIC: &str = "/_rmachine/cluster/public/kubernetes/";
 const RESTART: &str = "/_rmachine/kubernetes/restart";
-/// By then the API server of its holder is no longer ready, which keeps the others waiting.
-const RESTART_TTL: Duration = Duration::from_secs(20);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Makes a node of every machine that is in the cluster, now or later.
@@ -40,20 +39,6 @@ const JOIN_UNIT: [&str; 2] = [
 
 #[derive(Clone)]
 pub(crate) struct Store(pub(crate) Registry);
-
-/// What every node reads.
-pub(crate) struct View {
-    pub(crate) position: Position,
-    pub(crate) cluster: Option<Cluster>,
-    /// At which `cluster` was written; 0 without it.
-    written: i64,
-    /// The voting members of kv.
-    pub(crate) managers: Vec<Ipv4Addr>,
-    /// Those of `managers` whose API server has ever been ready.
-    pub(crate) api_servers: BTreeMap<Ipv4Addr, Version>,
-    /// What `managers` have reported with [`Store::report_data`].
-    pub(crate) data: BTreeMap<Ipv4Addr, i64>,
-}
 
 impl Store {
     pub(crate) fn of(member: &Member) -> Result<Self> {
@@ -83,15 +68,15 @@ impl Store {
             Some((*address, str::from_utf8(&pair(data_key(*address))?.value).ok()?.parse().ok()?))
         };
         let (settings, header) = (pair(settings_key()), range.header.unwrap_or_default());
-        let cluster = settings.map(|pair| Cluster::parse(&pair.value)).transpose();
-        Ok(View {
-            position: Position { cluster: header.cluster_id, revision: header.revision },
-            cluster: cluster.context("cannot use the settings in kv")?,
-            written: settings.map_or(0, |pair| pair.mod_revision),
-            api_servers: managers.iter().filter_map(version).collect(),
-            data: managers.iter().filter_map(data).collect(),
-            managers,
-        })
+        let cluster = settings.map(|pair| files::parse_cluster(&pair.value)).transpose();
+        let mut view = View::default();
+        view.position = Position { cluster: header.cluster_id, revision: header.revision };
+        view.cluster = cluster.context("cannot use the settings in kv")?;
+        view.written = settings.map_or(0, |pair| pair.mod_revision);
+        view.api_servers = managers.iter().filter_map(version).collect();
+        view.data = managers.iter().filter_map(data).collect();
+        view.managers = managers;
+        Ok(view)
     }
 
     /// Returns when the keys of a [`View`] have changed since `revision`.
@@ -142,13 +127,34 @@ impl Store {
         Ok(())
     }
 
-    /// Whether this manager is the one that may restart its API server now.
-    pub(crate) async fn take_turn(&self) -> Result<bool> {
+    /// The lease of the turn, if this manager has it.
+    pub(crate) async fn turn_of(&self, manager: Ipv4Addr) -> Result<Option<i64>> {
+        let turn = self.client().get(RESTART).await.context("kv does not answer")?;
+        Ok(turn.filter(|pair| pair.value == manager.to_string().as_bytes()).map(|pair| pair.lease))
+    }
+
+    /// Returns whether the manager still has the turn.
+    pub(crate) async fn keep_turn(&self, manager: Ipv4Addr) -> Result<bool> {
+        let Some(lease) = self.turn_of(manager).await? else { return Ok(false) };
+        Ok(self.client().lease_keep_alive_once(lease).await? > 0)
+    }
+
+    pub(crate) async fn end_turn(&self, manager: Ipv4Addr) -> Result<()> {
+        let Some(lease) = self.turn_of(manager).await? else { return Ok(()) };
+        Ok(self.client().lease_revoke(lease).await?)
+    }
+
+    /// Returns whether the turn was free.
+    pub(crate) async fn take_turn(&self, manager: Ipv4Addr) -> Result<bool> {
         if self.client().get(RESTART).await?.is_some() {
             return Ok(false);
         }
-        let lease = self.client().lease_grant(RESTART_TTL, 0).await?.id;
-        let txn = Txn::new().when([compare::absent(RESTART)]).then([op::put_leased(RESTART, "", lease)]);
+        let lease = self.client().lease_grant(TURN_TTL, 0).await?.id;
+        let txn = Txn::new().when([compare::absent(RESTART)]).then([op::put_leased(
+            RESTART,
+            manager.to_string(),
+            lease,
+        )]);
         Ok(self.client().txn(txn).await?.succeeded)
     }
 

@@ -14,7 +14,7 @@ use swarm_node::hosted::keys::Keys;
 
 use crate::files::{self, RUN};
 use crate::member::Member;
-use crate::programs;
+use crate::{emulation, programs};
 
 const TIMEOUT: Duration = Duration::from_secs(100);
 /// Where systemd-resolved lists the real name servers; its own address is of no use in a pod.
@@ -38,11 +38,12 @@ impl Unit {
         settings: &Settings,
         member: &Member,
     ) -> Result<Self> {
-        let command = [
-            crate::emulation::wrapper()?,
-            programs::command(program, version)?,
-            service::flags(program, settings, &member.node),
-        ];
+        let (flags, further_lines) = if emulation::is_emulated() {
+            (service::emulated_flags(program, settings, &member.node), emulation::SERVICE)
+        } else {
+            (service::flags(program, settings, &member.node), "")
+        };
+        let command = [emulation::wrapper()?, programs::command(program, version)?, flags];
         let file = match program {
             Program::ApiServer => Some((private("kv-ca.crt"), kv_roots()?)),
             Program::Kubelet => {
@@ -57,7 +58,12 @@ impl Unit {
         let pair =
             if program == Program::Kubelet { files::read(&private("kubelet-server.pem"))? } else { None };
         let certificate = swarm_node::certificates_in(&pair.unwrap_or_default()).concat();
-        Ok(Self { program, text: service::unit(program, &command.concat()), file, certificate })
+        Ok(Self {
+            program,
+            text: service::unit(program, &command.concat()) + further_lines,
+            file,
+            certificate,
+        })
     }
 
     /// Whether the program was started with exactly this since the machine booted.
@@ -71,6 +77,9 @@ impl Unit {
             files::write(path, text)?;
         }
         write(&path(self.program), &self.text).await?;
+        if self.program == Program::ApiServer {
+            files::write(&start_marker(), &uptime()?.as_secs().to_string())?;
+        }
         systemctl(&["restart", &self.program.unit()]).await?;
         tracing::info!(program = self.program.name(), "program started");
         files::write(&note(self.program), &self.note())
@@ -79,6 +88,24 @@ impl Unit {
     fn note(&self) -> String {
         format!("{}{}{}", self.text, self.file.as_ref().map_or("", |(_, text)| text), self.certificate)
     }
+}
+
+/// The time since the API server was started, until [`finish_start`].
+pub(crate) fn starting_for() -> Option<Duration> {
+    let since = std::fs::read_to_string(start_marker()).ok()?.parse().ok()?;
+    Some(uptime().ok()?.saturating_sub(Duration::from_secs(since)))
+}
+
+pub(crate) fn finish_start() -> Result<()> {
+    files::remove(&start_marker())
+}
+
+fn start_marker() -> String {
+    format!("{RUN}/kube-apiserver.starting")
+}
+
+fn uptime() -> Result<Duration> {
+    Ok(nix::sys::sysinfo::sysinfo().context("could not read the uptime")?.uptime())
 }
 
 /// The CAs by which the API server checks kvd. Only a new one changes them, so a rotation costs one restart.

@@ -21,7 +21,7 @@ done
 # started NODE UNIT: the second of its last start.
 started() { on "$1" "stat -c %Y /run/kubed/$2.started"; }
 first=$(started "$A" kube-apiserver) second=$(started "$B" kube-apiserver)
-is '' test $((first > second ? first - second : second - first)) -ge 10
+is '' test $((first > second ? first - second : second - first)) -ge 2
 for node in "$A" "$B"; do is '' test "$(started "$node" kubelet)" -gt $((first > second ? first : second)); done
 refuses 'No such file' on "$B" "ls /var/lib/kubernetes/programs/$old"
 

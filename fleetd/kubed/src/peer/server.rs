@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::{Connection, Reply, Request, TIMEOUT, read_line, roots, write_line};
-use crate::files::{self, Cluster};
+use crate::files;
 use crate::store::Store;
 use crate::{certificates, images, programs};
 
@@ -119,7 +119,8 @@ async fn authenticate(store: &Store, certificate: &[u8]) -> Result<Caller> {
 }
 
 async fn sign(store: &Store, caller: &Caller, node: &Node, requests: &[String]) -> Result<Vec<String>> {
-    let (cluster, secrets) = Cluster::load()?.zip(files::load_secrets()?).context("it has no secrets")?;
+    let (cluster, secrets) =
+        files::load_cluster()?.zip(files::load_secrets()?).context("it has no secrets")?;
     let (settings, address) = (&cluster.settings, node.address);
     node.check(&caller.id, &caller.certified, settings).map_err(|reason| anyhow!(reason))?;
     ensure!(

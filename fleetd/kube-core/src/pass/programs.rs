@@ -1,0 +1,161 @@
+//! When Kubernetes' programs start and restart.
+//!
+//! A manager starts its API server only while it has the *turn*, a key in kv, and keeps that until the server is ready. So
+//! an upgrade takes one server at a time. It also lets a slow computer succeed: an API server exits if the hooks of its
+//! start miss their fixed deadlines, so it should compete neither with the other servers nor with its node's programs.
+
+use std::time::Duration;
+
+use super::{Next, Outcome, Pass, Rule, Step};
+use crate::layout::Program;
+use crate::state::View;
+use crate::{Version, rollout};
+
+/// The lease of the turn. It outlasts a slow pass, and is how long a lost manager delays the others.
+pub const TURN_TTL: Duration = Duration::from_secs(60);
+/// How long other programs give way to an API server that does not get ready. It keeps running afterwards.
+pub const START_LIMIT: Duration = Duration::from_secs(300);
+
+const NOT_READY: &str = "its API server is not ready yet";
+
+/// The state of a node's own API server.
+enum Server {
+    /// Nothing is to be done for it.
+    Settled,
+    /// It starts now or soon, and the node's other programs give way.
+    Starting(&'static str),
+    /// It waits for something that may take long.
+    Blocked(String),
+}
+
+impl Pass {
+    /// Returns what the programs wait for.
+    pub(super) fn run_programs(&self, desired: Version) -> Rule<Option<String>> {
+        let server = if self.node.is_manager { self.run_api_server(desired)? } else { Server::Settled };
+        let blocked = match server {
+            Server::Starting(reason) => return Ok(Some(reason.to_owned())),
+            Server::Blocked(reason) => Some(reason),
+            Server::Settled => None,
+        };
+        self.end_turn()?;
+        let waiting = blocked.or(self.upgrade_clients(desired)?);
+        // Without an API server they would only fail.
+        let Some(version) = self.node.running.kubelet.filter(|_| self.node.reaches_api) else {
+            return Ok(waiting.or_else(|| Some("no API server is ready".into())));
+        };
+        // A worker that was promoted during an upgrade has only the kubelet of the older version.
+        let missing = self.node.missing(version);
+        for &program in if self.node.is_manager { &Program::ALL[1..] } else { &[Program::Kubelet] } {
+            if !missing.contains(&program) && !self.require(Step::CheckUnit(program, version))? {
+                self.require(Step::Restart(program, version))?;
+            }
+        }
+        Ok(waiting)
+    }
+
+    /// Moves kubelet, controllers and scheduler to the desired version, or returns what they wait for.
+    fn upgrade_clients(&self, desired: Version) -> Rule<Option<String>> {
+        let Some(view) = self.view_for_upgrade(desired).filter(|_| self.former != Some(desired)) else {
+            return Ok(None);
+        };
+        if let Err(reason) = rollout::check_api_servers(desired, &view.api_servers) {
+            return Ok(Some(reason));
+        }
+        // kv does not list a server that has never been ready, which still needs its files.
+        if self.node.running.api_server.is_some_and(|version| version != desired) {
+            return Ok(Some(format!("its API server has yet to go to {desired}")));
+        }
+        self.save(|running| running.kubelet = Some(desired))?;
+        if let Some(former) = self.former {
+            self.require(Step::DeletePrograms(former))?;
+        }
+        Ok(None)
+    }
+
+    /// The view, if this node is able to go to the desired version.
+    fn view_for_upgrade(&self, desired: Version) -> Option<&View> {
+        self.view().filter(|_| self.node.missing(desired).is_empty())
+    }
+
+    fn run_api_server(&self, desired: Version) -> Rule<Server> {
+        let running = self.node.running.api_server;
+        if running.is_none() && self.view().is_some_and(|view| !view.managers.contains(&self.address)) {
+            return Ok(Server::Blocked(format!("kv has no voting member at {} yet", self.address)));
+        }
+        let Some(version) = self.view_for_upgrade(desired).map(|_| desired).or(running) else {
+            return Ok(Server::Settled);
+        };
+        if self.require(Step::CheckUnit(Program::ApiServer, version))? {
+            self.await_api_server(version)
+        } else {
+            self.restart_api_server(version)
+        }
+    }
+
+    fn await_api_server(&self, version: Version) -> Rule<Server> {
+        let is_reported =
+            self.view().is_none_or(|view| view.api_servers.get(&self.address) == Some(&version));
+        if is_reported && self.node.starting_for.is_none() {
+            return Ok(Server::Settled);
+        }
+        if self.require(Step::Probe(self.address))? {
+            self.require(Step::FinishStart)?;
+            // First, since the report wakes the managers that wait for the turn.
+            self.end_turn()?;
+            if !is_reported {
+                self.require(Step::ReportReady(version))?;
+            }
+            return Ok(Server::Settled);
+        }
+        if self.node.starting_for.is_none_or(|time| time > START_LIMIT) {
+            return Ok(Server::Blocked(NOT_READY.into()));
+        }
+        if self.has_turn() {
+            self.attempt(Step::KeepTurn)?;
+        }
+        Ok(Server::Starting(NOT_READY))
+    }
+
+    fn restart_api_server(&self, version: Version) -> Rule<Server> {
+        // The restart of a server that is not ready costs nothing, and may be what repairs it.
+        let is_serving = self.require(Step::Probe(self.address))?;
+        if is_serving {
+            let Some(view) = self.view() else { return Ok(Server::Settled) };
+            for &other in view.api_servers.keys().filter(|other| **other != self.address) {
+                if !self.require(Step::Probe(other))? {
+                    return Ok(Server::Blocked(format!(
+                        "its API server restarts when the one at {other} is ready"
+                    )));
+                }
+            }
+        }
+        if self.view().is_some_and(|view| view.managers != [self.address]) {
+            let step = if self.has_turn() { Step::KeepTurn } else { Step::TakeTurn };
+            // A kv that is full grants no turn, and only an API server can delete what fills it.
+            let is_granted = if is_serving { Some(self.require(step)?) } else { self.attempt(step)? };
+            match is_granted {
+                Some(false) if is_serving => {
+                    return Ok(Server::Blocked("its API server restarts after another one".into()));
+                }
+                Some(false) => return Ok(Server::Starting("its API server starts after another one")),
+                // Only probes that were made during the turn count.
+                Some(true) if !self.has_turn() => return Err(Next::End(Outcome::Again)),
+                Some(true) | None => {}
+            }
+        }
+        self.save(|running| running.api_server = Some(version))?;
+        self.require(Step::Restart(Program::ApiServer, version))?;
+        Ok(Server::Starting(NOT_READY))
+    }
+
+    fn has_turn(&self) -> bool {
+        self.view().is_some_and(|view| view.has_turn)
+    }
+
+    fn end_turn(&self) -> Rule {
+        if self.has_turn() {
+            self.attempt(Step::EndTurn)?;
+        }
+        Ok(())
+    }
+}

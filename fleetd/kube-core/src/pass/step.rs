@@ -1,0 +1,85 @@
+//! What a pass has kubed do, and how it ends.
+
+use std::net::Ipv4Addr;
+
+use crate::Version;
+use crate::layout::Program;
+use crate::state::{History, Running};
+
+/// One action or query. Its result is `true` unless its description says otherwise.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step {
+    /// Stop these programs and remove their units.
+    Stop(&'static [Program]),
+    /// Delete the files that only a manager has, the secrets last.
+    EraseSecrets,
+    /// Store this until the next boot.
+    SaveHistory(History),
+    /// Store this on the disk.
+    SaveRunning(Running),
+    /// Write to kv when this manager's kv got its data directory.
+    ReportData(i64),
+    /// Replace this node's settings with the view's.
+    AdoptSettings,
+    /// Write this node's settings to kv, unless those there have changed since the view.
+    PublishSettings,
+    /// Get the secrets from another manager.
+    FetchSecrets,
+    /// Issue those of this manager's certificates that are missing or old.
+    SignCertificates,
+    /// Register this manager's name in kv.
+    Bind,
+    /// Whether this worker's certificates can be kept.
+    CheckCertificates,
+    /// Get this worker's certificates from a manager, which registers its name.
+    RequestCertificates,
+    /// Start the forwarder, the network and the add-ons.
+    StartTasks,
+    /// Whether the program was started with this version and the present settings.
+    CheckUnit(Program, Version),
+    /// Whether this manager's API server is ready.
+    Probe(Ipv4Addr),
+    /// Take the turn to start an API server. False if another manager has it.
+    TakeTurn,
+    /// Renew the turn's lease. False if it has expired.
+    KeepTurn,
+    /// Give the turn up.
+    EndTurn,
+    /// Start the program, and first stop it if it runs.
+    Restart(Program, Version),
+    /// Note that this manager's API server has become ready, and point the forwarder to it.
+    FinishStart,
+    /// Write to kv that this manager's API server is ready with this version.
+    ReportReady(Version),
+    /// Copy these programs from a manager.
+    FetchPrograms(Version, Vec<Program>),
+    /// Delete the programs of a version.
+    DeletePrograms(Version),
+}
+
+/// How a pass ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Outcome {
+    /// The node runs as the settings say.
+    Settled,
+    /// The next pass should follow at once.
+    Again,
+    /// What the node waits for.
+    Waiting(String),
+    /// What went wrong. The next pass tries again.
+    Failed(String),
+    /// Why kubed must restart, so that its tasks drop their caches.
+    Exit(&'static str),
+}
+
+/// The decision of [`Pass::next`](super::Pass::next).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Next {
+    /// Perform this, and [record](super::Pass::record) its result.
+    Step(Step),
+    /// The pass is over.
+    End(Outcome),
+}

@@ -1,0 +1,143 @@
+//! What a node stores, what it reads from kv, and what it knows when a [pass](crate::pass) begins.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::layout::Program;
+use crate::rollout::Position;
+use crate::{Settings, Version};
+
+/// A cluster's Kubernetes, as kv and `settings.json` have it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Cluster {
+    /// What all nodes are to run.
+    pub settings: Settings,
+    /// The CA's certificate, which also tells one installation from another.
+    pub ca: String,
+}
+
+impl Cluster {
+    /// `ca` is PEM.
+    #[must_use]
+    pub fn new(settings: Settings, ca: String) -> Self {
+        Self { settings, ca }
+    }
+}
+
+/// What a node needs to start as it was while kv does not answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Running {
+    /// `None` on a worker.
+    pub api_server: Option<Version>,
+    /// Also the version of controllers and scheduler.
+    pub kubelet: Option<Version>,
+    /// The voting members of kv when it last answered.
+    pub managers: Vec<Ipv4Addr>,
+}
+
+/// The history of kv that the running programs have cached. Like them, it lasts until the next boot.
+///
+/// After the restore of a recent backup without a bump, the revision may catch up before a node looks. So each manager
+/// also looks at when its kv got its data directory, and publishes that for the workers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct History {
+    /// Of the last read.
+    pub position: Option<Position>,
+    /// [`Observation::data_time`] by manager.
+    pub data: BTreeMap<Ipv4Addr, i64>,
+}
+
+impl History {
+    pub(crate) fn loss_since(&self, earlier: &Self) -> Option<&'static str> {
+        if self.data.iter().any(|(manager, now)| earlier.data.get(manager).is_some_and(|then| then != now)) {
+            return Some("kv's data was replaced");
+        }
+        self.position?.is_restored_since(earlier.position?).then_some("kv was restored")
+    }
+}
+
+/// What a node reads from kv.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct View {
+    /// Of this read.
+    pub position: Position,
+    /// `None` before the installation, and after the restore of a backup from then.
+    pub cluster: Option<Cluster>,
+    /// The revision at which `cluster` was written; 0 without it.
+    pub written: i64,
+    /// The voting members of kv.
+    pub managers: Vec<Ipv4Addr>,
+    /// Those of `managers` whose API server has ever been ready, with the version that it had then.
+    pub api_servers: BTreeMap<Ipv4Addr, Version>,
+    /// The [`Observation::data_time`] that `managers` have reported.
+    pub data: BTreeMap<Ipv4Addr, i64>,
+    /// Whether the reader is the one manager that may start its API server now.
+    pub has_turn: bool,
+}
+
+/// What a node knows about itself.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Observation {
+    /// By its cluster certificate.
+    pub is_manager: bool,
+    /// Its copy of the settings.
+    pub cluster: Option<Cluster>,
+    /// What it last started.
+    pub running: Running,
+    /// What its last pass saw of kv.
+    pub history: History,
+    /// When its kv got its data directory, if it has one.
+    pub data_time: Option<i64>,
+    /// Whether the clock has gone back so far that an API server's certificate for itself may not be valid yet.
+    pub is_clock_set_back: bool,
+    /// Whether Kubernetes' keys are on its disk.
+    pub has_secrets: bool,
+    /// Whether it has certificates, even old ones.
+    pub has_certificates: bool,
+    /// The programs on its disk.
+    pub programs: Vec<(Version, Program)>,
+    /// Whether this process has registered the node's name in kv. A restore may have lost an earlier registration.
+    pub is_bound: bool,
+    /// Whether this process runs the forwarder, the network and the add-ons.
+    pub has_tasks: bool,
+    /// Whether its forwarder leads to an API server that is ready.
+    pub reaches_api: bool,
+    /// The time since its API server was started, until that is seen to be ready.
+    pub starting_for: Option<Duration>,
+}
+
+impl Observation {
+    /// The programs of a version that its role needs and its disk lacks.
+    pub(crate) fn missing(&self, version: Version) -> Vec<Program> {
+        let needed = Program::ALL.into_iter().filter(|it| self.is_manager || *it == Program::Kubelet);
+        needed.filter(|program| !self.programs.contains(&(version, *program))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_data_is_a_loss_although_the_revision_has_caught_up() {
+        let seen = |revision, manager, time| History {
+            position: Some(Position { cluster: 1, revision }),
+            data: [(Ipv4Addr::from_bits(manager), time)].into(),
+        };
+        let earlier = seen(900, 1, 7);
+        assert!(seen(901, 1, 8).loss_since(&earlier).is_some());
+        assert!(seen(899, 1, 7).loss_since(&earlier).is_some());
+        assert_eq!(seen(901, 1, 7).loss_since(&earlier), None);
+        assert_eq!(seen(901, 2, 8).loss_since(&earlier), None, "another manager");
+        assert_eq!(earlier.loss_since(&History::default()), None);
+    }
+}
