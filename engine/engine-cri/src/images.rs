@@ -22,6 +22,7 @@ use crate::{Cri, Result, failure, invalid, now};
 /// A socket in the exec root. Its server reads a name in one line, may load an image of that name from another machine,
 /// and closes the connection.
 const PROVIDER_SOCKET: &str = "cri-images.sock";
+/// Begins again with each byte that the provider sends.
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(600);
 
 type References = [(Reference, ImageId)];
@@ -57,7 +58,7 @@ pub(crate) async fn pull(cri: &Arc<Cri>, request: proto::PullImageRequest) -> Re
     let reference = reference.with_default_tag();
     if reference.digest().is_none() {
         // Without a provider, or if it fails, the name means what it does here.
-        let _ = tokio::time::timeout(PROVIDER_TIMEOUT, query_provider(cri, &reference)).await;
+        let _ = query_provider(cri, &reference).await;
     }
     let local = local_image(&cri.daemon.image_store().references(), &reference);
     let id = match local {
@@ -127,7 +128,7 @@ async fn query_provider(cri: &Cri, reference: &Reference) -> std::io::Result<()>
     let mut provider =
         tokio::net::UnixStream::connect(cri.daemon.config().exec_root.join(PROVIDER_SOCKET)).await?;
     provider.write_all(format!("{}\n", reference.canonical()).as_bytes()).await?;
-    while provider.read(&mut [0; 256]).await? > 0 {}
+    while tokio::time::timeout(PROVIDER_TIMEOUT, provider.read(&mut [0; 256])).await?? > 0 {}
     Ok(())
 }
 
