@@ -21,6 +21,7 @@ use crate::{Programs, Result, could_not};
 const PATH: &str = "/usr/bin:/bin:/opt/rmachine/bin";
 const STORE: &str = "store Kubernetes' programs";
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+const INSTALL_ATTEMPTS: usize = 3;
 /// From the last progress of an upload until the machine has stored the file.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Prints the architecture, the memory, and a word for each thing that the machine has.
@@ -130,15 +131,26 @@ impl Kubed<'_> {
         let offer = Offer::open().await.map_err(&failed)?;
         let url = offer.url(hostos_api::workstation::ADDRESS).map_err(&failed)?;
         let command = format!("no_proxy='*' curl -fsS --connect-timeout 5 {url} > {to} && {finish}");
-        let served = async { offer.serve(path).await.map_err(&failed) };
-        tokio::try_join!(served, self.run(STORE, &command)).map(drop)
+        let stall = StallTimeout::new(COMMAND_TIMEOUT);
+        let served = async { offer.serve(path, &stall).await.map_err(&failed) };
+        let mut input = tokio::io::empty();
+        let received = self.run_with(STORE, &command, &mut input, UPLOAD_TIMEOUT);
+        let copied = stall.run(async { tokio::try_join!(served, received) }).await;
+        copied.map_err(|stalled| failed(stalled.into()))?.map(drop)
     }
 
     pub(crate) async fn install(&self, installation: &Installation) -> Result<()> {
         let input = serde_json::to_vec(installation).expect("an installation is plain JSON");
-        self.run_with("install Kubernetes", "kubed install", &mut input.as_slice(), COMMAND_TIMEOUT)
-            .await
-            .map(drop)
+        let install = async || {
+            self.run_with("install Kubernetes", "kubed install", &mut input.as_slice(), COMMAND_TIMEOUT).await
+        };
+        // A busy kv may be between two leaders. The command can be repeated, and a refusal is quick.
+        for _ in 1..INSTALL_ATTEMPTS {
+            if install().await.is_ok() {
+                return Ok(());
+            }
+        }
+        install().await.map(drop)
     }
 
     /// The last lines that a part of [`Status::problems`] logged, and its unit.

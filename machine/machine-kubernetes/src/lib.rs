@@ -15,6 +15,7 @@ mod kubed;
 mod offer;
 pub mod ports;
 mod programs;
+mod progress;
 pub mod setup;
 
 use std::path::Path;

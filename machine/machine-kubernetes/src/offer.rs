@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::Duration;
 
+use stall_timeout::StallTimeout;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -32,12 +33,14 @@ impl Offer {
     }
 
     /// Success shows that the client has its file from here, and not from another host at that address.
-    pub(crate) async fn serve(self, path: &Path) -> io::Result<()> {
+    pub(crate) async fn serve(self, path: &Path, stall: &StallTimeout) -> io::Result<()> {
         let mut client = timeout(PATIENCE, self.client()).await??;
         let file = tokio::fs::File::open(path).await?;
         let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", file.metadata().await?.len());
         client.write_all(head.as_bytes()).await?;
-        tokio::io::copy_buf(&mut BufReader::with_capacity(1 << 20, file), &mut client).await.map(drop)
+        tokio::io::copy_buf(&mut BufReader::with_capacity(1 << 20, stall.watch(file)), &mut client)
+            .await
+            .map(drop)
     }
 
     async fn client(&self) -> io::Result<TcpStream> {
@@ -65,7 +68,8 @@ mod tests {
             let offer = Offer::open().await.unwrap();
             let url = offer.url(Ipv4Addr::LOCALHOST).unwrap() + suffix;
             let curl = tokio::process::Command::new("curl").args(["-s", "--noproxy", "*", &url]).output();
-            let (served, received) = tokio::join!(offer.serve(file.path()), curl);
+            let stall = StallTimeout::new(PATIENCE);
+            let (served, received) = tokio::join!(offer.serve(file.path(), &stall), curl);
             assert_eq!(received.unwrap().stdout, expected.as_bytes());
             assert_eq!(served.is_ok(), suffix.is_empty());
         }

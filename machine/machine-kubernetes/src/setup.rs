@@ -2,6 +2,7 @@
 //!
 //! Every step can be repeated. All managers are worked on at once; their kubeds order what must not happen together.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use machine_core::resources::Resources;
 use tokio::time::{Instant, sleep};
 
 use crate::kubed::{Facts, Kubed};
+use crate::progress::Progress;
 use crate::{Manager, Programs, Result, block_on};
 
 /// MiB that a machine gets unless the user chooses.
@@ -29,9 +31,9 @@ const MIN_DISK: u64 = 4000;
 const KERNEL_MEMORY: u32 = 200;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const LONGEST_POLL_INTERVAL: Duration = Duration::from_secs(15);
+/// For kubelet to delete pods that have ended. Without it they stay listed for a minute; a finalizer may keep them anyway.
+const DELETION_GRACE: Duration = Duration::from_secs(10);
 const API_SILENCE: Duration = Duration::from_secs(20);
-/// A part that has failed is retried, and may only have waited for another.
-const FAILURE_GRACE: Duration = Duration::from_secs(150);
 
 /// What the managers have.
 #[derive(Debug)]
@@ -135,19 +137,28 @@ pub fn install(managers: &[Manager], installation: &Installation, cancel: &Cance
 }
 
 /// Waits until these managers are Ready with these settings, or lack only the CNI plugin that the user is to install.
-/// `limit` begins again whenever one gets further.
+/// `limit` begins again whenever any of them gets further.
 pub fn wait_for_nodes(
     managers: &[Manager],
     settings: &Settings,
     limit: Duration,
     cancel: &Cancel,
 ) -> Result<()> {
-    block_on(cancel, try_join_all(managers.iter().map(|it| wait_for_node(it, settings, limit)))).map(drop)
+    let progress = RefCell::default();
+    let began = Instant::now();
+    let waits = managers.iter().map(|manager| wait_for_node(manager, settings, limit, &progress, began));
+    block_on(cancel, try_join_all(waits)).map(drop)
 }
 
-async fn wait_for_node(manager: &Manager, settings: &Settings, limit: Duration) -> Result<()> {
-    let (mut session, mut seen) = (None, Vec::new());
-    let (mut advanced, mut unfailed) = (Instant::now(), Instant::now());
+async fn wait_for_node(
+    manager: &Manager,
+    settings: &Settings,
+    limit: Duration,
+    progress: &RefCell<Progress>,
+    began: Instant,
+) -> Result<()> {
+    let name = &manager.name;
+    let mut session = None;
     loop {
         if session.is_none() {
             session = manager.connect().await.ok();
@@ -157,20 +168,18 @@ async fn wait_for_node(manager: &Manager, settings: &Settings, limit: Duration) 
             Some(kubed) => kubed.status().await.map_err(|error| with_causes(&error)),
             None => Err("its ssh server does not answer".to_owned()),
         };
-        let Some((part, reason, has_failed)) = awaited(&status, settings) else {
+        let Some(problem) = awaited(&status, settings) else {
+            progress.borrow_mut().note_ready(began.elapsed());
             manager.step(format!("runs Kubernetes {}", settings.version));
             return Ok(());
         };
-        if !seen.contains(&part) {
-            manager.step(format!("waiting for {part}"));
-            seen.push(part.clone());
-            advanced = Instant::now();
+        let program_bytes = status.as_ref().map_or(0, |status| status.program_bytes);
+        let line = progress.borrow_mut().note(name, &problem, program_bytes, began.elapsed());
+        if let Some(line) = line {
+            manager.step(line);
         }
-        if !has_failed {
-            unfailed = Instant::now();
-        }
-        if advanced.elapsed() > limit || unfailed.elapsed() > FAILURE_GRACE {
-            let name = &manager.name;
+        if progress.borrow().has_stalled(name, limit, began.elapsed()) {
+            let Problem { part, reason, .. } = problem;
             let error = DriverError::new(
                 ErrorKind::Guest,
                 format!("Kubernetes on `{name}` is not ready: {part}: {reason}"),
@@ -183,26 +192,23 @@ async fn wait_for_node(manager: &Manager, settings: &Settings, limit: Duration) 
         }
         session = session.filter(|_| status.is_ok());
         // A machine that answers slowly needs its CPU for what is awaited.
-        sleep((asked.elapsed() * 4).clamp(POLL_INTERVAL, LONGEST_POLL_INTERVAL)).await;
+        sleep((asked.elapsed() * 10).clamp(POLL_INTERVAL, LONGEST_POLL_INTERVAL)).await;
     }
 }
 
-/// The part that a machine waits for, why, and whether it has failed.
-fn awaited(
-    status: &std::result::Result<Status, String>,
-    settings: &Settings,
-) -> Option<(String, String, bool)> {
+/// What a machine waits for.
+fn awaited(status: &std::result::Result<Status, String>, settings: &Settings) -> Option<Problem> {
     let version = settings.version;
     let lacks_plugin = |status: &Status| {
         let is_network = |it: &Problem| it.part == "node" && it.reason.contains("NetworkReady=false");
         settings.network == Network::Cni && status.problems.iter().all(is_network)
     };
-    let kubed = |reason: &str, failed| Some(("kubed".to_owned(), reason.to_owned(), failed));
+    let kubed = |reason: &str, failed| Some(Problem { part: "kubed".into(), reason: reason.into(), failed });
     match status {
         Err(reason) => kubed(reason, true),
         Ok(status) if (status.ready || lacks_plugin(status)) && status.version == Some(version) => None,
         Ok(status) => match status.problems.iter().find(|it| it.failed).or(status.problems.first()) {
-            Some(problem) => Some((problem.part.clone(), problem.reason.clone(), problem.failed)),
+            Some(problem) => Some(problem.clone()),
             None if status.installed => {
                 kubed(&format!("it has not taken the settings of {version} yet"), false)
             }
@@ -258,13 +264,20 @@ pub fn wait_until_drained(client: &Client, node: &str, limit: Duration, cancel: 
         !stays && !["Succeeded", "Failed"].contains(&&*pod.status.phase)
     };
     block_on(cancel, async {
+        let mut emptied = None;
         let (start, mut answered) = (Instant::now(), Instant::now());
         loop {
             match client.list::<Pod>(&path).await {
                 Ok(pods) => {
                     let left: Vec<&Pod> = pods.iter().filter(must_leave).collect();
                     if left.is_empty() {
-                        return Ok(());
+                        let is_deleting = pods.iter().any(|pod| pod.metadata.deletion_timestamp.is_some());
+                        let emptied = *emptied.get_or_insert_with(Instant::now);
+                        if !is_deleting || emptied.elapsed() > DELETION_GRACE {
+                            return Ok(());
+                        }
+                        sleep(POLL_INTERVAL).await;
+                        continue;
                     }
                     if left.iter().all(|pod| !pod.metadata.owner_references.iter().any(|it| it.controller)) {
                         for pod in left.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
@@ -336,7 +349,8 @@ mod tests {
         assert!(awaited(&unconnected, &settings).is_some());
         settings.network = Network::Cni;
         assert!(awaited(&unconnected, &settings).is_none());
-        let part = |status| awaited(&Ok(serde_json::from_value(status).unwrap()), &settings).map(|it| it.0);
+        let part =
+            |status| awaited(&Ok(serde_json::from_value(status).unwrap()), &settings).map(|it| it.part);
         assert_eq!(part(json!({"installed": true, "ready": true, "version": Version::DEFAULT})), None);
         assert_eq!(part(json!({"installed": true, "ready": true, "version": "v1.33.0"})).unwrap(), "kubed");
         let problems = json!([{"part": "kube-apiserver", "reason": ""}, {"part": "kubelet", "reason": "", "failed": true}]);

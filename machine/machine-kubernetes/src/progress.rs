@@ -1,0 +1,101 @@
+//! Decides whether starting nodes still get further, and what to show of that.
+//!
+//! Nodes wait for each other, so the progress of one counts for all. A state counts only the first time, so a program
+//! that keeps crashing does not prolong the wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use kube_core::Problem;
+
+/// A part that has failed is retried, and may only have waited for another.
+const FAILURE_GRACE: Duration = Duration::from_secs(150);
+/// Between two lines about the same part.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(45);
+const LONGEST_REASON: usize = 100;
+
+/// All times count from the beginning of the wait.
+#[derive(Default)]
+pub(crate) struct Progress {
+    nodes: BTreeMap<String, Node>,
+    advanced: Duration,
+}
+
+#[derive(Default)]
+struct Node {
+    /// Parts and reasons.
+    states: BTreeSet<(String, String)>,
+    program_bytes: u64,
+    failing_since: Option<Duration>,
+    shown: Duration,
+}
+
+impl Progress {
+    /// Notes what a node waits for. Returns the line to show, if one is due.
+    pub(crate) fn note(
+        &mut self,
+        name: &str,
+        problem: &Problem,
+        program_bytes: u64,
+        now: Duration,
+    ) -> Option<String> {
+        let Problem { part, reason, failed } = problem;
+        let node = self.nodes.entry(name.to_owned()).or_default();
+        let is_new_part = node.states.iter().all(|(known, _)| known != part);
+        // Times, ports and counters change without any progress.
+        let is_new_state =
+            node.states.insert((part.clone(), reason.replace(|c: char| c.is_ascii_digit(), "")));
+        if (is_new_state && !failed) || program_bytes > node.program_bytes {
+            self.advanced = now;
+        }
+        node.program_bytes = node.program_bytes.max(program_bytes);
+        node.failing_since = failed.then(|| node.failing_since.unwrap_or(now));
+        if !is_new_part && now < node.shown + REMINDER_INTERVAL {
+            return None;
+        }
+        node.shown = now;
+        let short: String = reason.chars().take(LONGEST_REASON).collect();
+        Some(format!("waiting for {part}: {short}{}", if short == *reason { "" } else { "…" }))
+    }
+
+    pub(crate) fn note_ready(&mut self, now: Duration) {
+        self.advanced = now;
+    }
+
+    /// Whether to give up on a node: none has got further for `limit`, or for a shorter time while this one fails.
+    pub(crate) fn has_stalled(&self, name: &str, limit: Duration, now: Duration) -> bool {
+        let failing_since = self.nodes.get(name).and_then(|node| node.failing_since);
+        now - self.advanced > limit
+            || failing_since.is_some_and(|since| now - since.max(self.advanced) > FAILURE_GRACE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The minute in which the wait for `b`, which never changes, ends while `a` reports these reasons and bytes.
+    fn end(has_failed: bool, report: impl Fn(u64) -> (String, u64)) -> Option<u64> {
+        let mut progress = Progress::default();
+        let problem = |reason, failed| Problem { part: "kubed".into(), reason, failed };
+        (0..100).find(|minute| {
+            let now = Duration::from_secs(60 * minute);
+            let (reason, bytes) = report(*minute);
+            progress.note("a", &problem(reason, false), bytes, now);
+            let line = progress.note("b", &problem("it waits".into(), has_failed), 0, now);
+            assert_eq!(line.as_deref(), Some("waiting for kubed: it waits"));
+            progress.has_stalled("b", Duration::from_secs(600), now)
+        })
+    }
+
+    #[test]
+    fn only_a_lack_of_progress_ends_the_wait() {
+        assert_eq!(end(false, |minute| ("hook, ".repeat(20 - minute as usize / 9), 0)), None);
+        assert_eq!(end(true, |minute| ("it copies".into(), minute.min(50))), Some(53));
+        assert_eq!(end(false, |minute| (format!("last seen {minute} minutes ago"), 0)), Some(11));
+        assert_eq!(
+            end(false, |minute| (["it starts", "it has ended"][minute as usize % 2].into(), 0)),
+            Some(12)
+        );
+    }
+}
