@@ -146,6 +146,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         }
         Action::Kubernetes(args) => {
             let limit = Duration::from_secs(args.timeout);
+            kubernetes::setup::warn_if_crowded(context, &args.name);
             kubernetes::setup::install(context, &args.name, &args.flags.request()?, limit)?;
             Ok(ExitCode::SUCCESS)
         }

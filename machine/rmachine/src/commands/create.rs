@@ -12,6 +12,7 @@ mod mounts;
 pub(crate) mod prepare;
 mod resources;
 mod undo;
+mod workers;
 mod workstation;
 
 use std::path::Path;
@@ -42,9 +43,11 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     let kind = crate::drivers::find(&args.driver)?;
     let names = args.check(kind)?;
     crate::swarm::check(&args.swarm_options())?;
+    workers::check(context, args, &names)?;
     let request = kubernetes::request(context, kind, args, &names)?;
     if request.is_some() && kubernetes::are_members(context, args, &names)? {
         names.iter().for_each(|name| eprintln!("({name}) is finished already, and left as it is"));
+        workers::demote(context, args, &names)?;
         return kubernetes::finish(context, args, request.as_ref(), &names);
     }
     // Before waiting for their locks: what exists is refused in any case.
@@ -93,6 +96,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     if let (Some(cluster), Ok(_)) = (plan.map(|plan| &plan.name).or(routed.as_ref()), &made) {
         member::wait_for_fleet(context, cluster, &names)?;
         drop(locks);
+        workers::demote(context, args, &all)?;
         return kubernetes::finish(context, args, request.as_ref(), &all);
     }
     made

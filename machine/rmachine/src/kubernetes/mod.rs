@@ -1,6 +1,7 @@
 //! Kubernetes on a cluster: which machines run it, and how they are reached. The work is `machine-kubernetes`'s.
 
 pub(crate) mod backup;
+pub(crate) mod capacity;
 pub(crate) mod departure;
 pub(crate) mod forwarder;
 pub(crate) mod kubectl;

@@ -24,7 +24,7 @@ use crate::machine::{Machine, READY_LIMIT};
 use crate::progress::{Printer, Silent};
 use crate::{cluster, firewall, ports, socket};
 
-/// For each of a node's programs to get ready. Emulated machines that share few CPUs need minutes.
+/// For any node to get further. Emulated machines that share few CPUs need minutes.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 /// For another command that installs Kubernetes, or adds a machine.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -127,7 +127,6 @@ pub(crate) fn install(
     let votes = |manager: &Manager| voting().any(|name| name.as_str() == manager.name);
     plan.managers.sort_by_key(|manager| !votes(manager));
     let voters = &plan.managers[..plan.managers.partition_point(votes).max(1)];
-    warn_if_crowded(voters);
     let version = plan.settings.version;
     let programs = fetch(context, request, version, plan.survey.lacking.clone())?;
     apply(context, name, &plan, voters, &programs, limit).map_err(|failure| {
@@ -149,12 +148,18 @@ pub(crate) fn install(
     Ok(())
 }
 
-fn warn_if_crowded(managers: &[Manager]) {
-    let local = managers.iter().filter(|manager| manager.is_local).count();
-    if let Some(cpus) = std::thread::available_parallelism().ok().filter(|cpus| cpus.get() < local) {
-        eprintln!("warning: {local} control planes share {cpus} CPUs; without KVM they may never get ready");
-        eprintln!("hint: keep one manager, and make the others workers with `docker node demote`");
-    }
+/// Warns if a cluster has more local managers than this workstation has CPUs. Other problems are left to [`install`].
+pub(crate) fn warn_if_crowded(context: &Context, name: &MachineName) {
+    let Ok(seen) = cluster::load(context, name).and_then(|kept| cluster::quorum::observe(context, &kept))
+    else {
+        return;
+    };
+    let managers = seen.statuses.keys().filter_map(|machine| Machine::load(context, machine).ok());
+    let local = managers.filter(|machine| machine.kind.hypervisor().is_some()).count();
+    super::capacity::check_cpus(
+        local,
+        "keep one manager, and make the others workers with `docker node demote`",
+    );
 }
 
 /// The programs of each of these architectures.

@@ -16,6 +16,7 @@ use crate::cluster::{self, keys, routing};
 use crate::context::Context;
 use crate::discovery;
 use crate::failure::Failure;
+use crate::kubernetes::capacity;
 use crate::machine::Machine;
 
 /// What was decided for the machines of one `create`.
@@ -26,6 +27,8 @@ pub(crate) struct Plan {
     pub(super) listed: Vec<Ipv4Addr>,
     /// The service that initial members register at, as they reach it.
     pub(super) service: Option<String>,
+    /// Whether they run more of Kubernetes' control planes than this workstation has CPUs.
+    pub(super) is_crowded: bool,
     /// Others must not take these machines for abandoned while they have no record yet.
     _announced: Vec<Lock>,
     /// Whether the cluster begins with this command.
@@ -63,6 +66,7 @@ impl Plan {
             entries,
             listed: Vec::new(),
             service: None,
+            is_crowded: false,
             _announced: Vec::new(),
             is_new: false,
             needed: 0,
@@ -172,6 +176,7 @@ pub(crate) fn plan(context: &Context, args: &Create, names: &[MachineName]) -> R
         entries,
         listed,
         service,
+        is_crowded: args.kubernetes && capacity::scarce_cpus(args.manager_count()).is_some(),
         _announced: announced,
         is_new,
         failed: Mutex::default(),

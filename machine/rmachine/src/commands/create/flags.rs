@@ -60,6 +60,10 @@ pub(crate) struct Create {
     /// Add the machines to this cluster: one network, one kv, one fleet
     #[arg(long, value_name = "NAME")]
     pub(super) cluster: Option<MachineName>,
+    /// How many of the new machines are managers, from the first; the others
+    /// become workers [default: all]
+    #[arg(long, value_name = "COUNT")]
+    pub(super) managers: Option<usize>,
     /// How the first machines of the cluster find each other: token://ID,
     /// token://HOST:PORT/ID, file:///PATH or nodes://A,B [default: set by
     /// rmachine]
@@ -158,6 +162,11 @@ impl Create {
         };
         let first = || self.names.first().filter(|_| self.kubernetes)?.parse().ok();
         self.cluster.clone().or_else(swarm).or_else(first)
+    }
+
+    /// How many of the first names are to be managers.
+    pub(super) fn manager_count(&self) -> usize {
+        self.managers.unwrap_or(self.names.len())
     }
 
     /// How initial members find each other, if not through rmachine.

@@ -17,7 +17,7 @@ use crate::commands::power::locked;
 use crate::commands::use_machine;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::kubernetes::{Request, installed, setup};
+use crate::kubernetes::{Request, capacity, installed, setup};
 use crate::{cluster, socket};
 
 /// What the flags ask for, if that is Kubernetes.
@@ -64,7 +64,12 @@ pub(super) fn is_wanted(context: &Context, args: &Create) -> Result<bool, Failur
 }
 
 /// The size that the user chose, with Kubernetes' defaults for the rest.
-pub(super) fn size(context: &Context, kind: &dyn DriverKind, args: &Create) -> Result<Change, Failure> {
+pub(super) fn size(
+    context: &Context,
+    kind: &dyn DriverKind,
+    args: &Create,
+    name: &MachineName,
+) -> Result<Change, Failure> {
     let mut size = args.resources.size();
     if kind.info().sizing != Sizing::CommonFlags || !is_wanted(context, args)? {
         return Ok(size);
@@ -75,8 +80,10 @@ pub(super) fn size(context: &Context, kind: &dyn DriverKind, args: &Create) -> R
     // Drivers have flags of their own for the same, such as `--qemu-memory`.
     let is_open = |word: &str| !flags.ids().any(|id| id.as_str().contains(word) && is_given(id.as_str()));
     size.memory = size.memory.or(is_open("memory").then_some(DEFAULT_MEMORY));
+    let is_manager = args.names.iter().take(args.manager_count()).any(|it| it == name.as_str());
+    let competing = if is_manager { args.manager_count() } else { args.names.len() };
     // Virtual CPUs that wait for a real one are slower than fewer.
-    let has_spare = std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() >= 2 * args.names.len());
+    let has_spare = std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() >= 2 * competing);
     size.cpus = size.cpus.or((has_spare && is_open("cpu")).then_some(2));
     Ok(size)
 }
@@ -91,6 +98,14 @@ pub(super) fn check(
     let (Some(name), true) = (args.cluster_name(), is_wanted(context, args)?) else { return Ok(()) };
     let hint = "leave out `--memory` and `--disk`, or give more";
     prepared.iter().try_for_each(|it| setup::check_machine(context, &it.machine, hint))?;
+    if prepared.iter().any(|it| it.machine.kind.hypervisor().is_some()) {
+        capacity::check_cpus(
+            args.manager_count(),
+            "`--managers 1` runs one control plane, and makes the other machines workers",
+        );
+        let sizes = prepared.iter().filter_map(|it| it.machine.driver.resources().ok());
+        capacity::check_memory(sizes.map(|(_, next)| u64::from(next.memory)).sum());
+    }
     // That of a host that exists already is known only after the login.
     let known = prepared.iter().filter(|it| it.machine.kind.info().scope == Scope::Machine);
     let mut arches: BTreeSet<Arch> = known.map(|it| it.machine.driver.arch()).collect();

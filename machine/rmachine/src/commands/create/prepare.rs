@@ -98,7 +98,7 @@ pub(crate) fn prepare(
         flags: &args.driver_flags.0,
         index: args.names.iter().position(|other| other == name.as_str()).unwrap_or_default(),
         count: args.names.len(),
-        size: super::kubernetes::size(context, kind, args)?,
+        size: super::kubernetes::size(context, kind, args, name)?,
         switch: args.cluster_name().as_ref().map(crate::switch::socket),
         workstation: &ThisWorkstation { context, args },
     };

@@ -48,6 +48,23 @@ fn kubernetes_on_ec2_goes_through_its_life_cycle() {
     assert_eq!(cloud.ok("rmachine cluster rm -f k >&2; kubectl config get-contexts -o name"), "");
 }
 
+#[test]
+fn machines_beyond_the_number_of_managers_become_workers() {
+    if !["kube-apiserver", "docker-current"].into_iter().all(test_kit::has) {
+        return;
+    }
+    let Some(cloud) = Cloud::start() else { return };
+    add_tools(&cloud);
+    let create = format!("rmachine create -d amazonec2 --amazonec2-ami {} --cluster k", cloud.image());
+    cloud.ok(&format!("{create} --kubernetes --kubernetes-dir ../kubernetes --managers 1 a b"));
+    cloud.ok(&format!("{create} --managers 0 c"));
+    assert_eq!(cloud.ok("kubectl get nodes -o name | xargs"), "node/a node/b node/c");
+    cloud.eventually(
+        "test \"$(kubectl get nodes -l node-role.kubernetes.io/control-plane -o name)\" = node/a",
+    );
+    cloud.ok("for node in b c; do on $node 'test ! -e /var/lib/kubernetes/private/secrets.json'; done");
+}
+
 /// The checkout may be closed to other users, so all is mounted or copied.
 fn add_tools(cloud: &Cloud) {
     let find = |name| test_kit::installed(name).unwrap().canonicalize().unwrap();

@@ -1,0 +1,97 @@
+//! `create --managers`: all machines join as managers, and the surplus ones are then demoted as by `docker node demote`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine_client::{Client, Request};
+use machine_types::MachineName;
+use net_transport::Remote;
+use net_transport::tls::Tls;
+use serde_json::Value;
+
+use super::Create;
+use crate::cluster::kv::eventually;
+use crate::cluster::{self, health, quorum, roles};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::machine::Machine;
+use crate::progress::Printer;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// For the cluster to accept a demotion, and again for the machine to follow it.
+const DEMOTION_TIMEOUT: Duration = Duration::from_secs(300);
+const MAX_RESPONSE: usize = 1 << 20;
+
+/// Refuses a number that cannot be met.
+pub(super) fn check(context: &Context, args: &Create, names: &[MachineName]) -> Result<(), Failure> {
+    let Some(managers) = args.managers else { return Ok(()) };
+    let refuse = |problem: &str, hint: &str| {
+        Err(Failure::new(format!("`--managers {managers}` {problem}")).hint(hint.to_owned()).code(2))
+    };
+    let Some(name) = args.cluster_name().filter(|_| args.cluster.is_some() || args.kubernetes) else {
+        return refuse("needs a cluster", "add `--cluster NAME`");
+    };
+    if managers > names.len() {
+        return refuse("is more than the number of new machines", "name more machines, or lower it");
+    }
+    let members = cluster::find(context, &name)?.map(|kept| kept.members).unwrap_or_default();
+    if managers == 0 && members.keys().all(|member| names.contains(member)) {
+        return refuse("would leave the cluster without a manager", "a new cluster needs at least 1");
+    }
+    Ok(())
+}
+
+/// Makes workers of the machines after the managers, one at a time. It can be repeated.
+pub(super) fn demote(context: &Context, args: &Create, names: &[MachineName]) -> Result<(), Failure> {
+    let Some(cluster) = args.cluster_name() else { return Ok(()) };
+    let workers = &names[args.manager_count()..];
+    for name in workers.iter().rev() {
+        let printer = Printer::new(name);
+        let machine = Machine::load(context, name)?;
+        let failed = |failure: Failure| {
+            failure
+                .within(&format!("could not make `{name}` a worker"))
+                .hint(format!("the machines are kept; run `docker node demote {name}` on a manager"))
+        };
+        let request = || request_demotion(&remaining_manager(context, &cluster, workers)?, &machine);
+        eventually(context, DEMOTION_TIMEOUT, request).map_err(failed)?;
+        let has_followed = || {
+            roles::reports_demotion(&machine).then_some(()).ok_or_else(|| Failure::new("it still runs kv"))
+        };
+        eventually(context, DEMOTION_TIMEOUT, has_followed).map_err(failed)?;
+        printer.step("is a worker now");
+    }
+    Ok(())
+}
+
+fn remaining_manager(
+    context: &Context,
+    name: &MachineName,
+    workers: &[MachineName],
+) -> Result<Machine, Failure> {
+    let voters = quorum::observe(context, &cluster::load(context, name)?)?.quorum.voters;
+    let mut serving = voters.into_iter().filter(|voter| voter.serves).filter_map(|voter| voter.machine);
+    let manager = serving.find(|machine| !workers.contains(machine));
+    Machine::load(context, &manager.ok_or_else(|| Failure::new("no other manager answers"))?)
+}
+
+fn request_demotion(manager: &Machine, worker: &Machine) -> Result<(), Failure> {
+    let info = health::engine_info(worker);
+    let id = info["Swarm"]["NodeID"].as_str().filter(|id| !id.is_empty());
+    let id = id.ok_or_else(|| Failure::new("its engine is not in the swarm"))?;
+    let tls = Tls::from_rustls(Arc::new(crate::engine::client_config(&manager.place.dir)?));
+    let url = manager.url()?.replacen("tcp://", "https://", 1);
+    let update = async {
+        let engine =
+            Client::new(Remote::at(url, Some(tls), None, 1, REQUEST_TIMEOUT), REQUEST_TIMEOUT, MAX_RESPONSE);
+        let mut node: Value = engine.json(&Request::get(format!("/nodes/{id}"))).await?;
+        node["Spec"]["Role"] = "worker".into();
+        let mut request = Request::post(format!("/nodes/{id}/update"));
+        request.set("version", &node["Version"]["Index"].to_string());
+        request.set_json(node["Spec"].to_string());
+        engine.call(&request).await.map(drop)
+    };
+    let updated = crate::commands::ssh::runtime()?.block_on(update);
+    updated
+        .map_err(|error| Failure::because(format!("the request to `{}` failed", manager.record.name), &error))
+}
