@@ -40,6 +40,7 @@ const LONG: &[&str] = &[
     "hardware::platforms::all_",
     "hardware::qemus::",
     "install::packages_and_archive",
+    "kubernetes::pressure",
     "kubernetes::three_machines",
     "laptop::",
     "metal::",

@@ -77,25 +77,10 @@ fn one_machine_runs_an_image_that_was_just_built() -> Result<()> {
 #[test]
 fn three_machines_run_everyday_workloads_and_survive_a_loss_and_a_restart() -> Result<()> {
     let here = workstation()?;
-    // Two cores cannot emulate three control planes. `moto::kubernetes` loses one of three.
-    here.sh(
-        "rmachine create --cluster k --memory 2G --cpus 2 a; rmachine create --cluster k --memory 2G b c",
-    )?;
-    here.sh("rmachine use a; docker node demote c; docker node demote b")?;
+    // Three emulated control planes would leave two cores no time for the steps. `moto::kubernetes` loses one of three.
+    here.sh(&format!("{CREATE} --cluster k --kubernetes {} --managers 1 a b c", programs(&here)?))?;
     succeeds(&here, "rmachine ssh a sudo etcdctl member list | wc -l", "1\n")?;
-    here.sh(&format!("rmachine cluster kubernetes k {}", programs(&here)?))?;
-    here.sh(PROGRAMS)?;
-    here.sh("for node in a b c; do docker-on $node import -c 'ENV PATH=/bin' app/root.tar busybox; done")?;
-    let story = Story::new(here.home(), |program| {
-        let mut command = here.as_user("bash");
-        command
-            .arg(program)
-            .env("NODES", "a b c")
-            .env("LOST", "c")
-            .env("PATIENCE", SECONDS.to_string())
-            .env("CLEAN_UP", "yes");
-        command
-    });
+    let story = story(&here, "a b c")?;
     if story.run(&["nodes"], 1) {
         story.run(EVERYDAY, 3);
         story.run(&["crashes", "drain", "before-loss"], 1);
@@ -106,6 +91,38 @@ fn three_machines_run_everyday_workloads_and_survive_a_loss_and_a_restart() -> R
     }
     story.finish();
     Ok(())
+}
+
+#[test]
+fn pressure_on_memory_and_disk_ends_only_the_pod_that_causes_it() -> Result<()> {
+    let here = workstation()?;
+    // By default a node takes no pods for five minutes after an eviction.
+    let flags = "--cpus 1 --disk 4G --kubernetes-flag kubelet=--eviction-pressure-transition-period=10s";
+    here.sh(&format!("{CREATE} --kubernetes {} {flags} a", programs(&here)?))?;
+    let story = story(&here, "a")?;
+    if !story.run(&["nodes", "pressure"], 1) {
+        eprintln!("{}", here.sh("on a 'free -m; df /var; journalctl -n 300'").unwrap_or_default());
+    }
+    story.finish();
+    Ok(())
+}
+
+/// Prepares the workstation and these machines for the steps of `kube-tests`.
+fn story<'a>(here: &'a Workstation, nodes: &'a str) -> Result<Story<'a>> {
+    here.sh(PROGRAMS)?;
+    here.sh(&format!(
+        "for node in {nodes}; do docker-on $node import -c 'ENV PATH=/bin' app/root.tar busybox; done"
+    ))?;
+    Ok(Story::new(here.home(), move |program| {
+        let mut command = here.as_user("bash");
+        command
+            .arg(program)
+            .env("NODES", nodes)
+            .env("LOST", "c")
+            .env("PATIENCE", SECONDS.to_string())
+            .env("CLEAN_UP", "yes");
+        command
+    }))
 }
 
 /// With busybox in `~/app/root.tar`.
