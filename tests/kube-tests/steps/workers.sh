@@ -4,6 +4,8 @@ for request in 'get --prefix /registry/' "get --from-key ''" 'put /registry/pods
     'put compact_rev_key 1'; do
     refuses 'permission denied' on "$worker" "set -a; . /etc/environment; kvctl $request"
 done
-keys='find /etc/ /var/lib/ -name "*ca*key*" -o -name "*service-account*" -o -name "*encryption*"'
+# Other steps delete pods and volumes meanwhile.
+keys='find /etc/ /var/lib/ \( -path /var/lib/kubelet/pods -o -path /var/lib/kubernetes/volumes \) -prune -o \
+    \( -name "*ca*key*" -o -name "*service-account*" -o -name "*encryption*" \) -print'
 has 'kube.*encryption' on "$A" "$keys"
 is '' on "$worker" "$keys"
