@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_core::driver::{Event, Observer as _};
 use machine_store::Draft;
 use machine_types::{MachineName, Record};
 use uuid::Uuid;
@@ -58,6 +59,13 @@ fn copy(context: &Context, name: &MachineName, new: &MachineName) -> Result<(), 
     let record = Record { id, driver, created: now(), ..source.record.clone() };
     settle(context, in_directory_of(record, new), draft, ignition::kept(&source)?.as_ref())?;
     printer.step(&format!("is a copy of {name}"));
+    for share in source.driver.directories().iter().filter(|share| !share.read_only) {
+        let path = share.source.display();
+        printer.notice(Event::Warning(format!(
+            "{path} is shared, not copied, so the containers of both machines write there. If it holds a database, \
+             run only one of them, or remove the share: `rmachine mount -u DIR {new}`"
+        )));
+    }
     Ok(())
 }
 
