@@ -36,6 +36,7 @@ pub(crate) async fn send_request(
         options.connection.proxy.for_url(url)?
     };
     let message = message(url, request, proxy.as_ref().filter(|proxy| proxy.mode == Mode::Forward)).await?;
+    stats.request_headers.clone_from(message.headers());
     if options.output.verbose {
         show_request(&message);
     }
@@ -68,6 +69,7 @@ async fn message(
         Some(query) => format!("{}?{query}", url.path()),
         None => url.path().to_owned(),
     };
+    let target = request.target.clone().unwrap_or(target);
     let target = if proxy.is_some() { url.origin().ascii_serialization() + &target } else { target };
     let method = Method::from_bytes(request.method.as_bytes()).map_err(|_| CurlError::Url)?;
     let mut message = hyper::Request::builder()

@@ -1,16 +1,18 @@
 //! The part of curl that units and people use: http and https, on TCP or a unix socket, with curl's
 //! flags, messages and exit codes. `wget` is a second command line for the same transfers.
 //!
-//! It speaks HTTP/1.1 only, has no cookie jar, and writes no progress meter. A flag
+//! It speaks HTTP/1.1 only, has no cookie files, and writes no progress meter. A flag
 //! that it does not know is refused, as curl does with one of its own.
 
 mod client;
 mod connect;
+mod cookies;
 mod error;
 mod form;
 mod options;
 mod output;
 mod proxy;
+mod rc_files;
 mod request;
 mod retry;
 mod tls;

@@ -1,11 +1,13 @@
 //! The command line, with curl's names for everything.
 
+use std::cell::RefCell;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{ArgAction, ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser};
 
+use crate::cookies::Jar;
 use crate::form::Field;
 use crate::proxy::ProxyOptions;
 
@@ -52,6 +54,12 @@ pub(crate) struct Options {
     /// The fields of `-F` and `--form-string`, in their order.
     #[arg(skip)]
     pub(crate) fields: Vec<Field>,
+    /// For `wget`, and after `-b ''`.
+    #[arg(skip)]
+    pub(crate) jar: Option<RefCell<Jar>>,
+    /// `wget` escapes URLs, and redirects methods other than POST with their body.
+    #[arg(skip)]
+    pub(crate) is_wget: bool,
 }
 
 const NOT_WITH_FORMS: [&str; 8] =
@@ -90,21 +98,21 @@ pub(crate) struct RequestOptions {
     /// The same with text as it is
     #[arg(long, value_name = "NAME=TEXT", value_parser = Field::literal, conflicts_with_all = NOT_WITH_FORMS)]
     form_string: Vec<Field>,
-    /// PUT this file; - is the standard input
+    /// PUT this file, one for each URL; - is the standard input
     #[arg(short = 'T', long, value_name = "FILE")]
-    pub(crate) upload_file: Option<PathBuf>,
+    pub(crate) upload_file: Vec<PathBuf>,
     /// Send this header; `Name:` leaves one out
     #[arg(short = 'H', long = "header", value_name = "LINE")]
     pub(crate) headers: Vec<String>,
     /// Who asks
     #[arg(short = 'A', long, value_name = "NAME")]
     pub(crate) user_agent: Option<String>,
-    /// Where the link was found
+    /// Where the link was found; ;auto at its end follows redirects
     #[arg(short = 'e', long, value_name = "URL")]
     pub(crate) referer: Option<String>,
-    /// Cookies to send
+    /// Cookies to send; '' returns those that servers set
     #[arg(short = 'b', long, value_name = "NAME=VALUE", value_parser = cookies)]
-    pub(crate) cookie: Option<String>,
+    pub(crate) cookie: Vec<String>,
     /// Who logs in, by basic authentication
     #[arg(short = 'u', long, value_name = "USER:PASSWORD")]
     pub(crate) user: Option<String>,
@@ -252,7 +260,7 @@ pub(crate) struct OutputOptions {
     #[arg(long, hide = true)]
     no_progress_meter: bool,
     #[arg(short = 'q', long, hide = true)]
-    disable: bool,
+    pub(crate) disable: bool,
 }
 
 /// Where a download continues.
@@ -324,6 +332,8 @@ impl Options {
         let matches = Self::command().try_get_matches_from(args)?;
         let mut options = Self::from_arg_matches(&matches)?;
         options.data = data(&matches);
+        options.jar = options.request.cookie.iter().any(String::is_empty).then(RefCell::default);
+        options.request.cookie.retain(|cookie| !cookie.is_empty());
         let connection = &mut options.connection;
         let usual = connection.speed_limit.filter(|limit| *limit > 0).map(|_| Duration::from_secs(30));
         connection.read_timeout = connection.read_timeout.or(usual).filter(|limit| !limit.is_zero());

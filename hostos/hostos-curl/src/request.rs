@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use url::Url;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use url::{Position, Url};
 
 use crate::error::CurlError;
 use crate::options::{Data, DataKind, Options, TimeCondition};
@@ -22,6 +23,10 @@ pub(crate) struct Request {
     /// Headers that must not be there.
     pub(crate) without: Vec<String>,
     pub(crate) body: Option<Body>,
+    /// Whether it is a POST, whatever `-X` calls it.
+    is_post: bool,
+    /// Path and query, where they are not to be taken from the parsed URL.
+    pub(crate) target: Option<String>,
 }
 
 /// The body of a request.
@@ -34,7 +39,7 @@ pub(crate) enum Body {
 
 impl Request {
     /// The request for what the options say, and the URL with what belongs there.
-    pub(crate) fn new(options: &Options, url: &mut Url) -> Result<Self, CurlError> {
+    pub(crate) fn new(options: &Options, index: usize, url: &mut Url) -> Result<Self, CurlError> {
         let wanted = &options.request;
         let mut request = Self {
             method: "GET".to_owned(),
@@ -42,6 +47,8 @@ impl Request {
             headers: Vec::new(),
             without: Vec::new(),
             body: None,
+            is_post: false,
+            target: None,
         };
         if !options.data.is_empty() {
             let data = join(&options.data)?;
@@ -64,13 +71,15 @@ impl Request {
             request.method = "POST".to_owned();
             request.body = Some(Body::Bytes(body.into()));
         }
-        if let Some(file) = &wanted.upload_file {
+        if let Some(file) = wanted.upload_file.get(index) {
             request.method = "PUT".to_owned();
             request.body = Some(upload(file, url)?);
         }
         if wanted.head {
             request.method = "HEAD".to_owned();
         }
+        request.is_post =
+            wanted.method.as_ref().filter(|_| options.is_wget).unwrap_or(&request.method) == "POST";
         if let Some(method) = &wanted.method {
             request.method.clone_from(method);
         }
@@ -96,12 +105,8 @@ impl Request {
         if !self.has("Accept") {
             self.set("Accept", "*/*");
         }
-        let optional = [("Referer", &wanted.referer), ("Cookie", &wanted.cookie)];
-        for (name, value) in optional {
-            if let Some(value) = value {
-                self.set(name, value);
-            }
-        }
+        self.set("Referer", wanted.referer.as_deref().unwrap_or_default().trim_end_matches(";auto"));
+        self.set("Cookie", &wanted.cookie.join(";"));
         // An empty value, as in `-A ''`, leaves its header out.
         self.headers.retain(|(_, value)| !value.is_empty());
         if let Some(TimeCondition::NewerThan(time)) = wanted.time_cond {
@@ -116,6 +121,7 @@ impl Request {
         if let Some(user) = wanted.user.clone().or_else(|| user_of(url)) {
             self.set("Authorization", &format!("Basic {}", STANDARD.encode(user)));
         }
+        let mut defaults = std::mem::take(&mut self.headers);
         for line in &wanted.headers {
             match line.strip_prefix('@') {
                 Some(file) => {
@@ -126,6 +132,10 @@ impl Request {
                 None => self.add_line(line),
             }
         }
+        defaults.retain(|(name, _)| {
+            !self.has(name) && !self.without.iter().any(|it| it.eq_ignore_ascii_case(name))
+        });
+        self.headers.splice(..0, defaults);
         Ok(())
     }
 
@@ -133,10 +143,9 @@ impl Request {
     fn add_line(&mut self, line: &str) {
         if let Some((name, value)) = line.split_once(':') {
             let (name, value) = (name.trim(), value.trim());
-            self.headers.retain(|(other, _)| {
-                // Several of the user's own may have one name.
-                !other.eq_ignore_ascii_case(name) || !is_default(other)
-            });
+            if name.eq_ignore_ascii_case("host") && self.has(name) {
+                return;
+            }
             if value.is_empty() {
                 self.without.push(name.to_owned());
                 self.headers.retain(|(other, _)| !other.eq_ignore_ascii_case(name));
@@ -153,15 +162,27 @@ impl Request {
         self.headers.push((name.to_owned(), value.to_owned()));
     }
 
+    /// A copy that sends these cookies before its own.
+    pub(crate) fn with_cookies(&self, mut cookies: Vec<String>) -> Self {
+        let mut request = self.clone();
+        if !cookies.is_empty() {
+            let own = self.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("cookie"));
+            cookies.extend(own.map(|(_, value)| value.clone()));
+            request.set("Cookie", &cookies.join("; "));
+        }
+        request
+    }
+
     pub(crate) fn has(&self, name: &str) -> bool {
         self.headers.iter().any(|(other, _)| other.eq_ignore_ascii_case(name))
     }
 
     /// What a redirect of this kind makes of it; `elsewhere` says that it leads to another host.
     pub(crate) fn redirect(&mut self, status: u16, elsewhere: bool) {
+        self.target = None;
         let becomes_get = match status {
             303 => self.method != "HEAD",
-            301 | 302 => self.method == "POST",
+            301 | 302 => self.is_post,
             _ => false,
         };
         if becomes_get {
@@ -179,11 +200,19 @@ impl Request {
     }
 }
 
-/// Headers that are sent without being requested, and give way to the user's.
-fn is_default(name: &str) -> bool {
-    ["user-agent", "accept", "content-type", "authorization", "host"]
-        .iter()
-        .any(|default| name.eq_ignore_ascii_case(default))
+/// Path and query as in `text`, since parsing escapes quotes and braces and turns backslashes into slashes. `url` is
+/// `parsed` with what the options have appended.
+pub(crate) fn written_target(text: &str, parsed: &Url, url: &Url) -> Option<String> {
+    const REJECTED_BY_HYPER: &AsciiSet = &CONTROLS.add(b'"').add(b'<').add(b'>').add(b'`');
+    let text =
+        text.split_once("://").map_or(text, |(_, rest)| rest).split('#').next()?.trim_start_matches('/');
+    let written = &text[text.find(['/', '?'])?..];
+    if written.split('?').next()?.split('/').any(|part| part == "." || part == "..") {
+        return None;
+    }
+    let [before, after] = [parsed, url].map(|it| &it[Position::BeforePath..Position::AfterQuery]);
+    let written = utf8_percent_encode(written.strip_prefix('/').unwrap_or(written), REJECTED_BY_HYPER);
+    Some(format!("/{written}{}", after.strip_prefix(before)?))
 }
 
 pub(crate) fn user_of(url: &mut Url) -> Option<String> {
@@ -236,6 +265,8 @@ fn escaped(text: &str) -> Result<Vec<u8>, CurlError> {
     for byte in content {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
             all.push(char::from(byte));
+        } else if byte == b' ' {
+            all.push('+');
         } else {
             all.push_str(&format!("%{byte:02X}"));
         }
@@ -290,7 +321,7 @@ mod tests {
         let args = ["curl"].iter().chain(args).map(Into::into).collect();
         let options = Options::parse(args).expect("good options");
         let mut url = Url::parse(options.urls().next().expect("a URL")).expect("a URL");
-        (Request::new(&options, &mut url).expect("a request"), url)
+        (Request::new(&options, 0, &mut url).expect("a request"), url)
     }
 
     fn value<'r>(request: &'r Request, name: &str) -> Option<&'r str> {
@@ -303,7 +334,7 @@ mod tests {
         let (request, _) = request(&["-d", "a=1", "--data-urlencode", "b=x y&z", "http://a/"]);
         assert_eq!(request.method, "POST");
         assert_eq!(value(&request, "content-type"), Some("application/x-www-form-urlencoded"));
-        assert!(matches!(&request.body, Some(Body::Bytes(body)) if &body[..] == b"a=1&b=x%20y%26z"));
+        assert!(matches!(&request.body, Some(Body::Bytes(body)) if &body[..] == b"a=1&b=x+y%26z"));
     }
 
     #[test]

@@ -8,17 +8,17 @@ use http_body_util::BodyExt as _;
 use hyper::Response;
 use hyper::body::Incoming;
 use hyper::header::{
-    CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, LAST_MODIFIED, LOCATION, RETRY_AFTER,
+    CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderMap, LAST_MODIFIED, LOCATION, RETRY_AFTER, SET_COOKIE,
 };
 use rustls::ClientConfig;
 use tokio::time::{sleep, timeout};
-use url::Url;
+use url::{Position, Url};
 
 use crate::client::{failed, send_request, title, within};
 use crate::error::{CurlError, TransferError};
 use crate::options::{ConnectionOptions, Options, Resume, TimeCondition, allows};
 use crate::output::Output;
-use crate::request::Request;
+use crate::request::{Request, written_target};
 use crate::retry::Retry;
 use crate::tls;
 use crate::write_out::{self, Stats};
@@ -28,11 +28,15 @@ const NOT_MODIFIED: u16 = 304;
 /// Transfers every URL; the exit code is that of the last one.
 pub(crate) async fn all(options: &Options) -> u8 {
     let mut code = 0;
+    if !options.output.disable {
+        crate::rc_files::warn_for_curl();
+    }
     if matches!(options.request.time_cond, Some(TimeCondition::MissingFile)) && !options.output.silent {
         eprintln!("Warning: the value of -z is neither a file nor a date, so there is no time condition");
     }
     for (index, url) in options.urls().enumerate() {
         let mut stats = Stats::new(url);
+        stats.index = index;
         let outcome = one(options, index, url, &mut stats).await;
         stats.end(&outcome);
         if let Err(error) = &outcome
@@ -51,11 +55,16 @@ pub(crate) async fn all(options: &Options) -> u8 {
 pub(crate) async fn one(
     options: &Options,
     index: usize,
-    url: &str,
+    text: &str,
     stats: &mut Stats,
 ) -> Result<(), TransferError> {
-    let mut url = parse(url)?;
-    let mut request = Request::new(options, &mut url)?;
+    if !options.is_wget && text.contains(|it: char| it == ' ' || it.is_ascii_control()) {
+        return Err(CurlError::Url.into());
+    }
+    let parsed = parse(text)?;
+    let mut url = parsed.clone();
+    let mut request = Request::new(options, index, &mut url)?;
+    request.target = written_target(text, &parsed, &url).filter(|_| !options.is_wget);
     let mut output = Output::new(&options.output, index, &url)?;
     if output.offset > 0 {
         request.set("Range", &format!("bytes={}-", output.offset));
@@ -138,7 +147,7 @@ async fn follow(
     stats: &mut Stats,
     after: &mut Option<Duration>,
 ) -> Result<(), TransferError> {
-    stats.redirects = 0;
+    (stats.redirects, stats.header_bytes) = (0, 0);
     loop {
         let for_redirects = options.request.proto_redir.as_deref().filter(|_| stats.redirects > 0);
         if !allows(options.request.proto.as_deref(), url.scheme()) || !allows(for_redirects, url.scheme()) {
@@ -146,7 +155,7 @@ async fn follow(
         }
         stats.url = url.to_string();
         stats.method.clone_from(&request.method);
-        let response = send_request(options, config, &url, &request, stats).await?;
+        let response = send_with_cookies(options, config, &url, &request, stats).await?;
         note(&response, stats);
         *after = retry_after(response.headers());
         let status = stats.status;
@@ -168,6 +177,12 @@ async fn follow(
             request.redirect(status, next.origin() != url.origin());
             if next.host() != url.host() {
                 request.headers.retain(|(name, _)| !name.eq_ignore_ascii_case("host"));
+            }
+            if options.request.referer.as_ref().is_some_and(|it| it.ends_with(";auto")) {
+                request.set(
+                    "Referer",
+                    &(url.origin().ascii_serialization() + &url[Position::BeforePath..Position::AfterQuery]),
+                );
             }
             url = next;
             continue;
@@ -205,6 +220,22 @@ async fn follow(
     }
 }
 
+async fn send_with_cookies(
+    options: &Options,
+    config: &Arc<ClientConfig>,
+    url: &Url,
+    request: &Request,
+    stats: &mut Stats,
+) -> Result<Response<Incoming>, TransferError> {
+    let Some(jar) = &options.jar else { return send_request(options, config, url, request, stats).await };
+    let request = request.with_cookies(jar.borrow().for_url(url));
+    let response = send_request(options, config, url, &request, stats).await?;
+    for line in response.headers().get_all(SET_COOKIE) {
+        jar.borrow_mut().store(url, &String::from_utf8_lossy(line.as_bytes()));
+    }
+    Ok(response)
+}
+
 fn last_modified(response: &Response<Incoming>) -> Option<SystemTime> {
     httpdate::parse_http_date(response.headers().get(LAST_MODIFIED)?.to_str().ok()?).ok()
 }
@@ -222,7 +253,9 @@ fn note(response: &Response<Incoming>, stats: &mut Stats) {
     stats.status = response.status().as_u16();
     let kind = response.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     stats.content_type = kind.unwrap_or_default().to_owned();
-    stats.header_bytes = head(response).len();
+    stats.header_bytes += head(response).len();
+    stats.headers.clone_from(response.headers());
+    stats.version = if response.version() == hyper::Version::HTTP_10 { "1" } else { "1.1" };
 }
 
 fn redirect(response: &Response<Incoming>, url: &Url) -> Option<Url> {

@@ -129,6 +129,12 @@ pub(crate) struct Wget {
     /// Send the login without being asked for it, which is always done
     #[arg(long)]
     auth_no_challenge: bool,
+    /// Do not return the cookies that servers set
+    #[arg(long)]
+    no_cookies: bool,
+    /// Do not warn that configuration files are not read
+    #[arg(long)]
+    no_config: bool,
     /// What to download; http:// is assumed
     #[arg(required = true, value_name = "URL")]
     urls: Vec<String>,
@@ -151,6 +157,9 @@ impl Wget {
 
     /// Of several exit codes the lowest wins.
     pub(crate) async fn all(&self) -> u8 {
+        if !self.no_config {
+            crate::rc_files::warn_for_wget();
+        }
         let mut codes = Vec::new();
         for url in &self.urls {
             if let Err(error) = self.one(url).await {
@@ -224,8 +233,15 @@ impl Wget {
         let values = values.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
         let words = ["curl", "-fgL"].map(String::from).into_iter().chain(values).map(OsString::from);
         let mut options = Options::parse(words.collect()).expect("these options take any text");
+        options.is_wget = true;
+        options.jar = (!self.no_cookies).then(Default::default);
         options.request.head = self.spider;
-        options.request.headers.clone_from(&self.header);
+        // Unlike in curl, the last header of a name wins.
+        let name = |line: &str| line.split(':').next().map(str::to_ascii_lowercase);
+        for line in &self.header {
+            options.request.headers.retain(|earlier| name(earlier) != name(line));
+            options.request.headers.push(line.clone());
+        }
         options.output.targets = vec![Some(target.to_owned())];
         options.output.create_dirs = self.output_document.is_none();
         options.output.shows_response = self.server_response;

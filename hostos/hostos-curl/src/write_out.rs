@@ -1,9 +1,10 @@
 //! `--write-out`: a line of the user's making about a transfer that has ended.
 
-use std::fs;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+
+use hyper::HeaderMap;
 
 use crate::error::TransferError;
 
@@ -12,7 +13,13 @@ use crate::error::TransferError;
 pub(crate) struct Stats {
     pub(crate) start: Instant,
     pub(crate) method: String,
+    /// The URL on the command line, and its number there.
+    given: String,
+    pub(crate) index: usize,
     pub(crate) url: String,
+    pub(crate) request_headers: HeaderMap,
+    pub(crate) headers: HeaderMap,
+    pub(crate) version: &'static str,
     /// Where the last redirect leads that was not followed.
     pub(crate) redirect_url: String,
     pub(crate) redirects: u32,
@@ -36,7 +43,12 @@ impl Stats {
         Self {
             start: Instant::now(),
             method: String::new(),
+            given: url.to_owned(),
+            index: 0,
             url: url.to_owned(),
+            request_headers: HeaderMap::new(),
+            headers: HeaderMap::new(),
+            version: "0",
             redirect_url: String::new(),
             redirects: 0,
             status: 0,
@@ -71,10 +83,14 @@ impl Stats {
         };
         Some(match name {
             "http_code" | "response_code" => format!("{:03}", self.status),
-            "http_version" => if self.status == 0 { "0" } else { "1.1" }.into(),
+            "http_version" => self.version.into(),
             "method" => self.method.clone(),
             "scheme" => self.url.split(':').next().unwrap_or_default().to_ascii_uppercase(),
-            "url" | "url_effective" => self.url.clone(),
+            "url" => self.given.clone(),
+            "urlnum" => self.index.to_string(),
+            "referer" => header(&self.request_headers, "referer"),
+            "num_headers" => self.headers.len().to_string(),
+            "url_effective" => self.url.clone(),
             "redirect_url" => self.redirect_url.clone(),
             "num_redirects" => self.redirects.to_string(),
             "num_connects" => (u32::from(self.connected.is_some()) + self.redirects).to_string(),
@@ -109,12 +125,19 @@ impl Stats {
             if let Some(after) = rest.strip_prefix("%%") {
                 text.push('%');
                 rest = after;
-            } else if let Some((name, after)) = rest.strip_prefix("%{").and_then(|rest| rest.split_once('}'))
-            {
+            } else if let Some((name, after)) = braced(rest, "%{") {
                 match self.variable(name) {
+                    None if name == "onerror" && self.code == 0 => return (text, unknown),
+                    None if name == "onerror" => {}
                     Some(value) => text.push_str(&value),
                     None => unknown.push(name.to_owned()),
                 }
+                rest = after;
+            } else if let Some((name, after)) = braced(rest, "%header{") {
+                text.push_str(&header(&self.headers, name));
+                rest = after;
+            } else if let Some((_, after)) = braced(rest, "%output{").or(braced(rest, "%time{")) {
+                unknown.push(rest[..rest.len() - after.len()].to_owned());
                 rest = after;
             } else if let Some(after) = rest.strip_prefix('\\') {
                 let mut chars = after.chars();
@@ -136,14 +159,20 @@ impl Stats {
     }
 }
 
+/// What is between `start` and the closing brace, and what follows.
+fn braced<'a>(text: &'a str, start: &str) -> Option<(&'a str, &'a str)> {
+    text.strip_prefix(start)?.split_once('}')
+}
+
+fn header(headers: &HeaderMap, name: &str) -> String {
+    headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).unwrap_or_default()
+}
+
 /// Writes what `format`, or the file that `@FILE` names, says of a transfer.
 pub(crate) fn write(format: &str, stats: &Stats) {
-    let format = match format.strip_prefix('@') {
-        Some("-") => {
-            let mut text = String::new();
-            io::stdin().read_to_string(&mut text).map(|_| text).unwrap_or_default()
-        }
-        Some(file) => fs::read_to_string(file).unwrap_or_default(),
+    let format = match format.strip_prefix('@').map(|file| crate::request::read(file.as_ref())) {
+        Some(Ok(bytes)) => String::from_utf8_lossy(&bytes).replace(['\r', '\n'], ""),
+        Some(Err(error)) => return eprintln!("curl: --write-out: {error}"),
         None => format.to_owned(),
     };
     let (text, unknown) = stats.text(&format);

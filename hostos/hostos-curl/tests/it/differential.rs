@@ -109,6 +109,15 @@ const CALLS: &[(&str, u8, &str)] = &[
     ("-s --remote-name-all 127.0.0.1:$P/a 127.0.0.1:$P/b", 0, ""),
     ("-sfI 127.0.0.1:$P/missing", 22, "HTTP/1.1 404 Not Found\r\nContent-Length: 5\r\n\r\n"),
     ("-sL -A  -H Host:a.test 127.0.0.1:$P/away", 0, "/x\n"),
+    ("-s -b a=1 -b b=2 -H Accept:a -H Accept:b -e r -H Referer:s 127.0.0.1:$P/x", 0, "/x\n"),
+    ("-sL -b  -e r;auto 127.0.0.1:$P/login", 0, "/x\n"),
+    ("-sL -XPUT -d a -w %{size_header} 127.0.0.1:$P/kept", 0, "a135"),
+    ("-sL -XPUT -d a 127.0.0.1:$P/moved", 0, "hello\n"),
+    ("-s -T $D/ca.pem 127.0.0.1:$P/a 127.0.0.1:$P/b", 0, "/a\n/b\n"),
+    ("-s -e r -w %header{Location}:%{num_headers}:%{urlnum}:%{referer} 127.0.0.1:$P/kept", 0, "/echo:2:0:r"),
+    ("<%{url}\n.%{onerror}no -s -w @out 127.0.0.1:$P/kept", 0, "127.0.0.1:$P/kept."),
+    ("-sgG --data-urlencode y=a~b 127.0.0.1:$P/a{b}\\c?'x'", 0, "/a{b}\\c?'x'&y=a+b\n"),
+    ("-s 127.0.0.1:$P/a~b", 3, ""),
     ("<old -s -D out 127.0.0.1:$P/x", 0, "/x\n"),
 ];
 
@@ -261,6 +270,7 @@ fn scripts_see_times_pipes_and_messages() {
         ),
         // Debian 12's curl fails here, which later releases have corrected.
         ("printf abcdef >whole; $0 -fC - -o whole $1/ranges && cat whole", "abcdef"),
+        ("echo fail >.curlrc; for o in -s -q; do HOME=. $0 $o $1 2>&1 | grep -c curlrc; done", "1\n0\n"),
         ("$0 -b jar $1 2>&1 | grep -c 'cookie files'", "1\n"),
         ("$0 -z '1 Jan 2020' $1 2>&1 | grep -c 'write a date'", "1\n"),
     ] {

@@ -104,6 +104,8 @@ fn serve(mut stream: impl Read + Write, port: u16, log: &Mutex<Vec<String>>, hit
         "/away" => {
             format!("HTTP/1.1 302 Found\r\nLocation: http://localhost:{port}/x\r\nContent-Length: 0\r\n\r\n")
         }
+        "/login" => "HTTP/1.1 302 Found\r\nLocation: /away\r\nSet-Cookie: a=1\r\nSet-Cookie: b=2; Path=/aw\r\n\
+                     Set-Cookie: c=3; Max-Age=0\r\nSet-Cookie: d=4; Domain=a.test\r\nContent-Length: 0\r\n\r\n".into(),
         "/echo" => ok(&body),
         "/missing" => "HTTP/1.1 404 Not Found\r\nContent-Length: 5\r\n\r\ngone\n".into(),
         "/moved" => format!("HTTP/1.1 302 Found\r\nLocation: /hello?{port}\r\nContent-Length: 0\r\n\r\n"),
