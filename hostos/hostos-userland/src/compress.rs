@@ -78,6 +78,16 @@ impl Codec {
         Self::ALL.into_iter().zip(magics).find_map(|(codec, magic)| start.starts_with(magic).then_some(codec))
     }
 
+    /// The environment variables in which the original finds options.
+    fn variables(self) -> &'static [&'static str] {
+        match self {
+            Self::Gzip => &["GZIP"],
+            Self::Bzip2 => &["BZIP2", "BZIP"],
+            Self::Xz => &[],
+            Self::Zstd => &["ZSTD_CLEVEL"],
+        }
+    }
+
     /// The extension of its files, and the short one for archives.
     fn extensions(self) -> [&'static str; 2] {
         match self {
@@ -116,6 +126,7 @@ impl Codec {
         level: Option<u32>,
         write: impl FnOnce(&mut dyn Write) -> io::Result<T>,
     ) -> io::Result<T> {
+        crate::words::warn_of_variables(&format!("{self:?}").to_lowercase(), self.variables());
         let up_to_nine = |default: u32| level.unwrap_or(default).clamp(1, 9);
         match self {
             Self::Gzip => {

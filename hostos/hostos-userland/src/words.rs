@@ -3,6 +3,26 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 
+/// Puts the options in an environment variable before those of the command line.
+pub(crate) fn with_variable(mut args: Vec<OsString>, name: &str) -> Result<Vec<OsString>, clap::Error> {
+    let value = std::env::var_os(name).unwrap_or_default();
+    if value.as_bytes().iter().any(|byte| br#"'"\"#.contains(byte)) {
+        let message = format!("quotes and backslashes in {name} are not supported; use the command line\n");
+        return Err(clap::Error::raw(clap::error::ErrorKind::InvalidValue, message));
+    }
+    let words = value.as_bytes().split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+    let start = args.len().min(1);
+    args.splice(start..start, words.map(|word| OsStr::from_bytes(word).to_owned()));
+    Ok(args)
+}
+
+/// Names those of the original's environment variables that are set, but have no effect here.
+pub(crate) fn warn_of_variables(program: &str, names: &[&str]) {
+    for name in names.iter().filter(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty())) {
+        eprintln!("{program}: warning: the variable {name} is not supported and has no effect");
+    }
+}
+
 /// Makes each short option and each value a word of its own, because clap drops the `=` of `-e=x`. Digits among the
 /// options, as in `-5`, become the value of `number_option`.
 pub(crate) fn separate(

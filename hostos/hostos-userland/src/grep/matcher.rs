@@ -7,7 +7,10 @@ use aho_corasick::{AhoCorasick, Input, MatchKind};
 use onig::{EncodedBytes, MatchParam, RegexOptions, Region, SearchOptions, SyntaxOperator};
 use posix_regex::{Encoding, Options, Regex, Syntax};
 
-use super::Grep;
+use super::{Grep, pcre};
+
+/// `\d`, `\w`, `\s`, `\b` and `[:alpha:]` know only ASCII. The crate has no name for it.
+const POSIX_IS_ASCII: RegexOptions = RegexOptions::from_bits_retain(1 << 19);
 
 type Found = io::Result<Option<Range<usize>>>;
 
@@ -32,6 +35,7 @@ enum Pattern {
     Perl {
         text: onig::Regex,
         bytes: Option<onig::Regex>,
+        is_utf8: bool,
     },
 }
 
@@ -44,7 +48,7 @@ impl Matcher {
             (false, false) => Extent::Any,
         };
         if call.perl_regexp {
-            let patterns = sources.iter().map(|source| perl(source, extent, call.ignore_case));
+            let patterns = sources.iter().map(|source| perl(source, extent, call.ignore_case, encoding));
             return Ok(Self {
                 patterns: patterns.collect::<io::Result<_>>()?,
                 extent: Extent::Any,
@@ -169,7 +173,8 @@ impl Pattern {
         match self {
             Self::Texts(texts) => Ok(texts.find(Input::new(line).range(from..)).map(|found| found.range())),
             Self::Posix(regex) => regex.find_at(line, from).map_err(io::Error::other),
-            Self::Perl { text, bytes } => match (str::from_utf8(line), bytes) {
+            Self::Perl { text, bytes, is_utf8 } => match (str::from_utf8(line), bytes) {
+                (_, Some(bytes)) if !is_utf8 => find_perl(bytes, EncodedBytes::ascii(line), from),
                 (Ok(line), _) => find_perl(text, line, line.ceil_char_boundary(from)),
                 (Err(_), Some(bytes)) => find_perl(bytes, EncodedBytes::ascii(line), from),
                 (Err(_), None) => Ok(None),
@@ -187,10 +192,10 @@ fn find_perl(regex: &onig::Regex, line: impl onig::EncodedChars, from: usize) ->
     Ok(found.and(region.pos(0)).map(|(start, end)| start.max(from)..end))
 }
 
-fn perl(source: &[u8], extent: Extent, ignore_case: bool) -> io::Result<Pattern> {
+fn perl(source: &[u8], extent: Extent, ignore_case: bool, encoding: Encoding) -> io::Result<Pattern> {
     let source = str::from_utf8(source).map_err(io::Error::other)?;
-    let source = match extent {
-        Extent::Any => source.to_owned(),
+    let wrapped = |source: String| match extent {
+        Extent::Any => source,
         Extent::Word => format!(r"(?<!\w)(?:{source})(?!\w)"),
         Extent::Line => format!("^(?:{source})$"),
     };
@@ -199,11 +204,13 @@ fn perl(source: &[u8], extent: Extent, ignore_case: bool) -> io::Result<Pattern>
     syntax.enable_operators(SyntaxOperator::from_bits_retain(1 << 63));
     let options =
         if ignore_case { RegexOptions::REGEX_OPTION_IGNORECASE } else { RegexOptions::REGEX_OPTION_NONE };
-    let text = onig::Regex::with_options(&source, options, &syntax)
+    let options = options | POSIX_IS_ASCII | RegexOptions::REGEX_OPTION_CAPTURE_GROUP;
+    let text = onig::Regex::with_options(&wrapped(pcre::translate(source, true)?), options, &syntax)
         .map_err(|error| io::Error::other(error.to_string()))?;
+    let source = wrapped(pcre::translate(source, false)?);
     let bytes =
         onig::Regex::with_options_and_encoding(EncodedBytes::ascii(source.as_bytes()), options, &syntax).ok();
-    Ok(Pattern::Perl { text, bytes })
+    Ok(Pattern::Perl { text, bytes, is_utf8: matches!(encoding, Encoding::Utf8) })
 }
 
 fn escaped(text: &[u8], operators: &[u8]) -> Vec<u8> {

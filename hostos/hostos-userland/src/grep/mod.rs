@@ -4,6 +4,7 @@
 
 mod matcher;
 mod options;
+mod pcre;
 mod search;
 
 use std::ffi::OsString;
@@ -28,6 +29,9 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
 }
 
 fn execute(mut call: Grep) -> io::Result<u8> {
+    if call.has_colour() {
+        crate::words::warn_of_variables("grep", &["GREP_COLORS", "GREP_COLOR"]);
+    }
     let patterns = call.take_patterns()?;
     if call.selects_nothing(&patterns) && !call.files_without_match {
         return Ok(1);

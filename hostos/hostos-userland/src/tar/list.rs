@@ -70,6 +70,26 @@ impl Listing {
     }
 }
 
+/// The reverse of [`quoted`]. Any other backslash stays.
+pub(super) fn unquoted(mut rest: &[u8]) -> Vec<u8> {
+    let mut name = Vec::new();
+    loop {
+        let (byte, length) = match rest {
+            [] => return name,
+            [b'\\', high @ b'0'..=b'3', middle @ b'0'..=b'7', low @ b'0'..=b'7', ..] => {
+                ((high - b'0') * 64 + (middle - b'0') * 8 + (low - b'0'), 4)
+            }
+            [b'\\', letter, ..] => {
+                let known = br"\abfnrtv".iter().position(|it| it == letter);
+                known.map_or((b'\\', 1), |index| (b"\\\x07\x08\x0C\n\r\t\x0B"[index], 2))
+            }
+            [byte, ..] => (*byte, 1),
+        };
+        name.push(byte);
+        rest = &rest[length..];
+    }
+}
+
 /// With C's escapes, so that a name is one line.
 fn quoted(name: &Path) -> String {
     let mut text = String::new();

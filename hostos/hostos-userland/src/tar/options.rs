@@ -36,7 +36,7 @@ pub(super) struct Tar {
     /// Compare its members with the files
     #[arg(short, long, visible_alias = "compare")]
     pub(super) diff: bool,
-    /// The archive; - and nothing mean standard input or output
+    /// The archive; - means standard input or output, which is the default without $TAPE
     #[arg(short, long)]
     file: Option<PathBuf>,
     /// Change to this directory for the names that follow
@@ -99,8 +99,11 @@ pub(super) struct Tar {
     #[arg(long)]
     no_anchored: bool,
     /// A directory does not stand for its contents
-    #[arg(long)]
-    no_recursion: bool,
+    #[arg(long, num_args = 0, default_missing_value = "true")]
+    no_recursion: Vec<bool>,
+    /// It does, which is the default
+    #[arg(long, num_args = 0, default_missing_value = "true")]
+    recursion: Vec<bool>,
     /// Remove so many leading components of each name
     #[arg(long, alias = "strip", value_name = "NUMBER", default_value_t = 0)]
     pub(super) strip_components: usize,
@@ -166,6 +169,12 @@ pub(super) struct Packing {
     /// Store this time: @SECONDS, or a date as in ISO 8601
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(super) mtime: Option<i64>,
+    /// Leave out files that were modified before this time
+    #[arg(long, value_name = "TIME", value_parser = seconds, conflicts_with_all = ["extract", "list", "diff"])]
+    pub(super) newer_mtime: Option<i64>,
+    /// Change the stored modes, as chmod would
+    #[arg(long, value_name = "CHANGES", value_parser = mode_changes)]
+    pub(super) mode: Option<String>,
     /// The order in a directory, which is always by name
     #[arg(long, value_name = "ORDER", value_parser = ["name", "none"])]
     sort: Option<String>,
@@ -212,9 +221,9 @@ pub(super) struct Unpacking {
     /// Keep mode and owner of directories that exist
     #[arg(long)]
     pub(super) no_overwrite_dir: bool,
-    /// Keep links to directories below the target, which is always done
+    /// Keep links to directories below the target, and unpack through them
     #[arg(long)]
-    keep_directory_symlink: bool,
+    pub(super) keep_directory_symlink: bool,
     /// Continue behind the end of an archive
     #[arg(short, long)]
     pub(super) ignore_zeros: bool,
@@ -236,14 +245,16 @@ pub(super) struct Operand {
     pub(super) name: PathBuf,
     /// On the command line.
     pub(super) position: usize,
-    /// No `--no-recursion` precedes it.
+    /// No `--no-recursion` applies to it.
     pub(super) recurses: bool,
 }
 
 impl Tar {
     pub(super) fn read(args: Vec<OsString>) -> Result<Self, clap::Error> {
-        let matches = Self::command().try_get_matches_from(with_dashes(args))?;
+        let args = crate::words::with_variable(with_dashes(args), "TAR_OPTIONS")?;
+        let matches = Self::command().try_get_matches_from(args)?;
         let mut call = Self::from_arg_matches(&matches)?;
+        call.file = call.file.or_else(|| std::env::var_os("TAPE").map(PathBuf::from));
         let invalid = |error| clap::Error::raw(clap::error::ErrorKind::InvalidValue, format!("{error}\n"));
         call.read_operands(&matches).and_then(|()| call.read_patterns(&matches)).map_err(invalid)?;
         Ok(call)
@@ -259,7 +270,8 @@ impl Tar {
         words.sort();
         let mut directory = PathBuf::from(".");
         for &(position, id, value) in &words {
-            let recurses = positions(matches, "no_recursion").all(|option| option > position);
+            let last = |id| positions(matches, id).filter(|option| *option < position).max();
+            let recurses = last("recursion") >= last("no_recursion");
             let names = match id {
                 "directory" => {
                     directory.push(value);
@@ -300,6 +312,8 @@ impl Tar {
                 return Err(io::Error::other(format!("{}: {problem}", list.display())));
             }
             if !name.is_empty() {
+                let name =
+                    if self.null || self.verbatim_files_from { name } else { super::list::unquoted(&name) };
                 names.push(OsString::from_vec(name).into());
             }
         }
@@ -410,6 +424,10 @@ fn with_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
     }
     args.extend(rest);
     args
+}
+
+fn mode_changes(text: &str) -> Result<String, String> {
+    uucore::mode::parse(text, false, 0).map(|_| text.to_owned()).map_err(|error| error.to_string())
 }
 
 fn seconds(text: &str) -> Result<i64, jiff::Error> {

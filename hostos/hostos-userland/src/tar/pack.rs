@@ -107,6 +107,9 @@ impl Packer<'_> {
             call.warn("file-ignored", path, "socket ignored");
             return Ok(());
         }
+        if !file.is_dir() && call.packing.newer_mtime.is_some_and(|time| file.mtime() < time) {
+            return Ok(());
+        }
         let prepared = self.prepare(&from, path, &file);
         let Some(prepared) = self.checked(path, prepared) else { return Ok(()) };
         self.append(prepared, path, &file)?;
@@ -169,6 +172,11 @@ impl Packer<'_> {
         let mut header = if options.format == Format::Gnu { Header::new_gnu() } else { Header::new_ustar() };
         header.set_metadata(file);
         header.set_mode(file.mode() & 0o7777);
+        if let Some(changes) = &options.mode {
+            let mode =
+                uucore::mode::parse_chmod(header.mode()?, changes, file.is_dir(), uucore::mode::get_umask());
+            header.set_mode(mode.map_err(|error| io::Error::other(error.to_string()))?);
+        }
         header.set_mtime(options.mtime.unwrap_or(file.mtime()).max(0).cast_unsigned());
         header.set_device_major(u32::try_from(major(file.rdev())).map_err(io::Error::other)?)?;
         header.set_device_minor(u32::try_from(minor(file.rdev())).map_err(io::Error::other)?)?;

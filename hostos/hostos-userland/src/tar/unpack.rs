@@ -9,6 +9,7 @@ use std::path::{Component, Path, PathBuf};
 
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{Mode, SFlag, UtimensatFlags, makedev, mknod, umask, utimensat};
+use nix::sys::statvfs::{FsFlags, statvfs};
 use nix::sys::time::TimeSpec;
 use tar::EntryType;
 
@@ -63,7 +64,10 @@ impl Unpacker<'_> {
         };
         let extended = self.call.xattrs.stored(entry)?;
         self.check_inside(member.directory, &member.name)?;
-        if member.kind.is_dir() && path.is_dir() && self.is_inside(member.directory, &path)? {
+        if member.kind.is_dir()
+            && self.is_directory(member, &path)
+            && self.is_inside(member.directory, &path)?
+        {
             let options = &self.call.unpacking;
             let is_kept = options.no_overwrite_dir || options.keep_old_files || options.skip_old_files;
             if !is_kept && !path.is_symlink() {
@@ -125,6 +129,17 @@ impl Unpacker<'_> {
         // After the owner, whose change clears capabilities.
         xattrs::restore(&path, &extended);
         Ok(())
+    }
+
+    /// Whether a directory of the archive exists already. A link to one is normally replaced, but the host's `/opt`
+    /// and its like are links in a read-only root.
+    fn is_directory(&self, member: &Member<'_>, path: &Path) -> bool {
+        let is_read_only =
+            |parent: &Path| statvfs(parent).is_ok_and(|it| it.flags().contains(FsFlags::ST_RDONLY));
+        let follows = self.call.unpacking.keep_directory_symlink
+            || self.call.packing.dereference
+            || path == member.directory;
+        path.is_dir() && (follows || !path.is_symlink() || path.parent().is_some_and(is_read_only))
     }
 
     fn keeps(&self, member: &Member<'_>, present: &Metadata) -> io::Result<bool> {

@@ -47,6 +47,10 @@ fn what_is_not_supported_is_refused_by_name() {
     OURS.refuses(&[
         ("echo >a; x xz a || { ls a.xz; false; }", "xz can only be decompressed"),
         ("x tar -cJf a . || { ls; false; }", "xz can only be decompressed"),
+        (r"echo a | x grep -P '[\H]'", r"`\H` is not supported"),
+        ("echo a | x grep -P 'a(*SKIP)b'", "`(*SKIP)` is not supported"),
+        (r#"TAR_OPTIONS="--exclude='a b'" x tar c ."#, "TAR_OPTIONS"),
+        ("echo | GZIP=-9 x gzip >f; false", "GZIP is not supported"),
         ("x shasum -a 224", "SHA224 is not supported"),
         ("touch a; sha224sum a | x shasum -c", "SHA224 is not supported"),
         ("touch a; x tar -cf t a --exclude=b", "--exclude has no effect"),
@@ -70,4 +74,18 @@ fn unzip_writes_nothing_outside_its_directory() {
             "leads out",
         ),
     ]);
+}
+
+#[test]
+fn tar_unpacks_through_the_links_of_a_read_only_root() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let script = "mkdir opt root; echo new >opt/f; tar cf t opt
+        mount -t tmpfs t root; mkdir root/var; ln -s var root/opt; mount -t tmpfs t root/var
+        mount -o remount,bind,ro root; $0 tar xof t -C root; cat root/var/f";
+    let output = std::process::Command::new("unshare")
+        .args(["-rm", "sh", "-ec", script, OURS.path])
+        .current_dir(&dir)
+        .output()
+        .expect("it runs");
+    assert_eq!(output.stdout, b"new\n", "{output:?}");
 }
