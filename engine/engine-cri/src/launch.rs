@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -244,6 +245,12 @@ fn add_mounts(
         }
         mounts.push(mount);
     }
+    for (target, mount, inside) in translate::mounts::nested_volumes(image, &mounts) {
+        // An NFS server may refuse root, and the program may not need the directory.
+        if let Err(error) = create_nested_volume(cri, &spec.id, &target, &mount.source, &inside) {
+            tracing::warn!(container = spec.id, volume = target, %error, "could not create the image's volume");
+        }
+    }
     for (number, target) in translate::mounts::uncovered_volumes(image, &mounts).into_iter().enumerate() {
         let source = volumes.join(number.to_string());
         if !source.exists() {
@@ -254,6 +261,20 @@ fn add_mounts(
     }
     translate::mounts::add(spec, mounts);
     Ok(())
+}
+
+/// Copies the image's directory `target` to `inside` of a pod's volume, unless something is there.
+fn create_nested_volume(cri: &Cri, id: &str, target: &str, volume: &Path, inside: &str) -> io::Result<()> {
+    let volume = SafeRoot::open(volume)?;
+    if volume.handle_nofollow(inside).is_ok() {
+        return Ok(());
+    }
+    // By its descriptor, since a running container may replace any part of its path with a link.
+    let directory = volume.make_directory(inside)?;
+    let path = format!("/proc/self/fd/{}", directory.as_raw_fd());
+    cri.daemon
+        .fill_image_volume(id, target, path.as_ref())
+        .map_err(|error| io::Error::other(error.to_string()))
 }
 
 /// The target of a dangling link is not created: it may be on a disk that is not mounted.

@@ -44,6 +44,17 @@ pub(crate) fn uncovered_volumes(image: &RunConfig, mounts: &[Mount]) -> Vec<Stri
     targets.filter(|target| !mounts.iter().any(|mount| is_within(target, &mount.target))).collect()
 }
 
+/// The image's `VOLUME`s that lie below a writable mount, each with that mount and its path in there.
+pub(crate) fn nested_volumes<'a>(image: &RunConfig, mounts: &'a [Mount]) -> Vec<(String, &'a Mount, String)> {
+    let locate = |target: String| {
+        let covering = mounts.iter().filter(|mount| is_within(&target, &mount.target));
+        let innermost = covering.max_by_key(|mount| mount.target.len())?;
+        let inside = target.strip_prefix(&innermost.target)?.to_owned();
+        (!innermost.readonly && !inside.is_empty()).then_some((target, innermost, inside))
+    };
+    image.volumes.iter().flatten().map(|(target, _)| clean(target)).filter_map(locate).collect()
+}
+
 /// Adds mounts to the engine's own. A volume at /etc keeps the pod's files, as with other runtimes.
 pub(crate) fn add(spec: &mut Spec, mounts: Vec<Mount>) {
     let is_covered = |target: &str| mounts.iter().any(|mount| mount.target == target);

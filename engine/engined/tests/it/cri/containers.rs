@@ -184,4 +184,15 @@ fn mounts_are_as_writable_and_as_shared_as_requested() {
         security(config).readonly_rootfs = true;
     });
     assert_eq!(output, "seed\nmore");
+
+    node.engine.must(
+        "printf 'FROM busybox\\nRUN mkdir -p /pg/data && chown 70 /pg/data\\nVOLUME /pg/data\\n' | docker build -t pg -",
+    );
+    for expected in ["70\nrow", "70\nrow\nrow"] {
+        let output = node.run(&pod, "cd /pg/data && stat -c %u . && echo row >>a && cat a", |config| {
+            config.image = image("pg");
+            config.mounts = vec![bind(&node.path("claim"), "/pg")];
+        });
+        assert_eq!(output, expected, "a VOLUME below a mount is a directory of that mount");
+    }
 }
