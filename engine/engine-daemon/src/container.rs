@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ pub struct Container {
     pub(crate) execs: Mutex<BTreeMap<String, Arc<ExecSession>>>,
     /// What must go when the program ends: published ports, names, addresses.
     pub(crate) network: Mutex<Option<super::sandbox::Sandbox>>,
+    /// Whether another container may ever have joined its network namespace.
+    pub(crate) may_have_sidecars: AtomicBool,
     pub(crate) removal_waiters: super::compat_delay::RemovalWaiters,
     /// Clients that wait for the next program.
     pub(crate) attachers: super::attach::Attachers,
@@ -53,6 +55,7 @@ impl Container {
             program: Mutex::default(),
             execs: Mutex::default(),
             network: Mutex::default(),
+            may_have_sidecars: AtomicBool::new(false),
             removal_waiters: super::compat_delay::RemovalWaiters::default(),
             attachers: super::attach::Attachers::default(),
             shortages: AtomicU64::new(0),

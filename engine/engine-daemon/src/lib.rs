@@ -44,6 +44,7 @@ mod sandbox;
 mod sandbox_repair;
 mod seccomp;
 mod shutdown;
+mod sidecars;
 mod staging;
 mod stale;
 mod start;

@@ -26,6 +26,7 @@ impl Daemon {
         self.read_containers()?;
         self.sweep().await;
         let shims: BTreeSet<String> = self.runtime.list().unwrap_or_default().into_iter().collect();
+        self.recall_sidecars(|id| shims.contains(id));
         for container in self.containers.all() {
             let _lock = container.lifecycle.lock().await;
             let found =

@@ -120,6 +120,7 @@ impl Daemon {
         if other.id == container.id {
             return Err(Error::internal("cannot join own network"));
         }
+        other.expect_sidecars();
         let program = other.program();
         let program = program.ok_or_else(|| {
             Error::conflict(format!("cannot join network of a non running container: {}", other.id))
@@ -409,6 +410,7 @@ impl Daemon {
 
     /// Gives everything back. The namespace goes with its last process; the kernel takes its interfaces along.
     pub(crate) async fn release_sandbox(&self, container: &Container) {
+        container.unplug_sidecars().await;
         let sandbox = container.network.lock().expect("no code panics holding it").take();
         let (path, endpoints, published) = {
             let mut record = container.record();

@@ -212,7 +212,7 @@ impl Netns {
     }
 
     /// Takes the interface of a network away. Takes the kernel some 30 ms: only
-    /// for `network disconnect`, never when a container ends.
+    /// for `network disconnect`, and for a namespace that outlives its container.
     pub fn disconnect(&self, endpoint: &Endpoint) -> Result<(), NetError> {
         match self.lock().batch(&mut [route::delete_link(&endpoint.interface)]) {
             Err(error) if error.errno() == Some(libc::ENODEV) => Ok(()),

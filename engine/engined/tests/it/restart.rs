@@ -1,7 +1,9 @@
 //! A container that is started again the moment its program has ended: what is left of the old program is cleaned up
 //! before the new one is there, and never after.
 
-use crate::killed::set_up;
+use test_kit::equal;
+
+use crate::killed::{eventually, set_up};
 
 const ROUNDS: usize = 12;
 
@@ -37,4 +39,28 @@ fn a_start_after_wait_keeps_the_new_program() {
         assert_eq!(engine.must("docker inspect -f '{{.State.Status}}' job"), "running", "round {round}");
         engine.must("docker exec job rm /ran && docker kill job >/dev/null");
     }
+}
+
+#[test]
+fn a_sidecar_loses_the_interfaces_of_an_owner_that_ends() {
+    let Some(mut engine) = set_up(&["busybox", "nsenter"]) else { return };
+    engine.must(
+        "set -e; docker network create second
+        for name in restarted adopted crashed; do
+            docker run -d --name $name busybox sleep 999
+            docker run -d --name $name-side --network container:$name busybox sleep 999
+            docker network connect second $name
+        done",
+    );
+    let count = |owner: &str| format!("docker exec {owner}-side cat /proc/net/dev | grep eth | wc -l");
+    engine.must("docker restart -t 0 restarted");
+    assert_eq!(engine.must(&count("restarted")), "0");
+    let pid = engine.must("docker inspect -f '{{.State.Pid}}' crashed");
+    engine.kill();
+    engine.must(&format!("kill -9 {pid}"));
+    engine.start_again().expect("it starts");
+    eventually("they are deleted", || equal!(engine.must(&count("crashed")), "0"));
+    assert_eq!(engine.must(&count("adopted")), "2");
+    engine.must("docker rm -f adopted");
+    eventually("they are deleted", || equal!(engine.must(&count("adopted")), "0"));
 }
