@@ -148,7 +148,8 @@ fn set_up_and_exec(
 
 /// Replaces what a new process has inherited from the shim, while it sees the host's files. Returns warnings.
 pub(crate) fn leave_shim(spec: &Spec, process: &Process) -> Result<Vec<String>, Failure> {
-    sys::restore_signals(crate::IGNORED_SIGNALS);
+    // glibc's posix_spawn leaves its own two signals ignored.
+    sys::restore_signals(crate::IGNORED_SIGNALS.into_iter().chain([32, 33]));
     sys::setsid();
     sys::set_umask(0o022);
     crate::cgroup::join_v1(&spec.cgroup)?;

@@ -56,7 +56,9 @@ pub(crate) fn run(prepared: &Ready<'_>, socket: &OwnedFd) -> ! {
     // privileges are gone, and the shim's descriptors go now. The shim sees the exec by the socket's end.
     let _ = sys::prctl(libc::PR_SET_DUMPABLE, 1);
     sys::close_from(3);
-    serve(main, &signals)
+    // As in tini, any value counts.
+    let to_group = process.env.iter().any(|entry| entry.starts_with("TINI_KILL_PROCESS_GROUP="));
+    serve(main, to_group, &signals)
 }
 
 fn fail(socket: &OwnedFd, failure: &Failure) -> ! {
@@ -64,7 +66,7 @@ fn fail(socket: &OwnedFd, failure: &Failure) -> ! {
     sys::exit_now(failure.code)
 }
 
-fn serve(main: i32, signals: &sys::SignalSet) -> ! {
+fn serve(main: i32, to_group: bool, signals: &sys::SignalSet) -> ! {
     loop {
         match sys::wait_signal(signals) {
             Some(libc::SIGCHLD) | None => {
@@ -78,6 +80,8 @@ fn serve(main: i32, signals: &sys::SignalSet) -> ! {
                     sys::exit_now(exit_code(status));
                 }
             }
+            // The program may not have made its group yet.
+            Some(signal) if to_group => drop(sys::kill(-main, signal).or_else(|_| sys::kill(main, signal))),
             Some(signal) => drop(sys::kill(main, signal)),
         }
     }

@@ -33,7 +33,14 @@ pub fn restore_signals(signals: impl IntoIterator<Item = i32>) {
         libc::sigprocmask(libc::SIG_SETMASK, &raw const set, std::ptr::null_mut());
         for signal in signals {
             if signal != libc::SIGKILL && signal != libc::SIGSTOP {
-                libc::signal(signal, libc::SIG_DFL);
+                // glibc's wrapper refuses 32 and 33. All-zero is the default action.
+                libc::syscall(
+                    libc::SYS_rt_sigaction,
+                    c_long::from(signal),
+                    [0u64; 4].as_ptr(),
+                    0usize,
+                    8usize,
+                );
             }
         }
     }

@@ -31,6 +31,7 @@ mod search;
 mod seccomp;
 mod settings;
 mod shutdown;
+mod signals;
 mod storage;
 mod version;
 mod volume_mounts;
