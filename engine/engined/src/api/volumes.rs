@@ -82,7 +82,9 @@ pub(super) async fn prune(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let pruned = tokio::task::spawn_blocking(move || {
         let (gone, freed) = d.prune_volumes(&|volume| {
             let labels = volume.labels.clone().unwrap_or_default();
-            (all || volume.anonymous)
+            // As in Docker: removing a volume with options frees nothing, and forgets where its data is.
+            volume.options.as_ref().is_none_or(BTreeMap::is_empty)
+                && (all || volume.anonymous)
                 && filters.labels("label", &labels)
                 && filters.not_labels("label!", &labels)
         });

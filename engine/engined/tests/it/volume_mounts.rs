@@ -61,3 +61,11 @@ fn a_server_that_is_away_is_named_and_the_password_is_not() {
     assert!(output.contains("cannot reach the server localhost: port 445"), "{output}");
     assert!(!output.contains("secret") && !engine.log().contains("secret"), "{output}");
 }
+
+#[test]
+fn a_prune_keeps_volumes_with_options() {
+    let Some(engine) = set_up(&["busybox"]) else { return };
+    engine.must("docker volume create -o type=tmpfs -o device=tmpfs kept && docker volume create plain");
+    engine.must("DOCKER_API_VERSION=1.42 docker volume prune -af");
+    assert_eq!(engine.must("docker volume ls -q"), "kept");
+}
