@@ -27,6 +27,9 @@ pub enum Event {
 /// Where events go. Called from several threads; must not block for long.
 pub trait Sink: Send + Sync {
     fn event(&self, event: Event);
+
+    /// A problem that does not end the operation, and that Docker's stream of events has no place for.
+    fn warning(&self, _message: String) {}
 }
 
 impl<F: Fn(Event) + Send + Sync> Sink for F {

@@ -60,7 +60,7 @@ impl Running {
     pub(super) fn events(&self) -> Arc<dyn Sink> {
         let (sink, vertex) = (self.sink.clone(), self.vertex.digest);
         let transfers: Mutex<HashMap<String, Transfer>> = Mutex::default();
-        Arc::new(move |event: Event| {
+        let show = move |event: Event| {
             let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
             if let Some(id) = event.retried_layer() {
                 drop(Transfer::start(&sink, vertex, &format!("waiting to retry {id}")));
@@ -74,7 +74,25 @@ impl Running {
                 Event::Layer { id, status: "Pull complete" } => drop(transfers.remove(&id)),
                 _ => {}
             }
-        })
+        };
+        Arc::new(Events { show, sink: self.sink.clone(), vertex })
+    }
+}
+
+/// Passes a pull's events to `show`, and its warnings to the client.
+struct Events<F> {
+    show: F,
+    sink: ProgressSink,
+    vertex: Digest,
+}
+
+impl<F: Sink> Sink for Events<F> {
+    fn event(&self, event: Event) {
+        self.show.event(event);
+    }
+
+    fn warning(&self, message: String) {
+        (self.sink)(Progress::Warning { vertex: self.vertex, message, location: None });
     }
 }
 

@@ -28,6 +28,12 @@ pub struct Download {
 impl Registry {
     /// A client with the proxies and certificates for `host[:port]`, for other protocols over HTTP.
     pub fn http_client(&self, host: &str) -> Result<reqwest::Client> {
+        // Its requests are not checked one by one, and must not go around an unusable proxy.
+        let routes = super::proxy::Routes::new(&self.inner.config.proxies, host);
+        for scheme in ["https", "http"] {
+            let url = parse_url(&format!("{scheme}://{host}"))?;
+            routes.proxy_for(&url).map_err(|reason| super::registry_error(reason, 500))?;
+        }
         self.client(&super::Endpoint { url: format!("https://{host}"), host: host.to_owned(), verify: true })
     }
 
@@ -36,7 +42,8 @@ impl Registry {
         let url = parse_url(address)?;
         let host = url.host_str().unwrap_or_default().to_owned();
         let client = transport::client(&host, &self.inner.config, true)?;
-        let http = Http { client, timing: self.timing };
+        let routes = super::proxy::Routes::new(&self.inner.config.proxies, &host);
+        let http = Http { client, routes, timing: self.timing };
         let response = http.send(http.client.get(url.clone())).await?;
         let status = response.status();
         if status.as_u16() >= 400 {

@@ -10,6 +10,7 @@ use reqwest::{Method, Request, RequestBuilder, StatusCode, Url};
 use stall_timeout::StallTimeout;
 
 use super::auth::{Challenge, challenge};
+use super::proxy::Routes;
 use super::transport::IDLE_CONNECTIONS;
 use super::{Timing, network_error, origin, registry_error, rejection};
 use crate::error::{ImageError, Result};
@@ -20,6 +21,7 @@ pub(super) const LARGEST_REJECTION: usize = 64 << 10;
 /// A client with its timeouts.
 pub(super) struct Http {
     pub client: reqwest::Client,
+    pub routes: Routes,
     pub timing: Timing,
 }
 
@@ -57,9 +59,14 @@ impl Http {
     /// Sends a request to its URL and no further.
     pub(super) async fn hop(&self, request: Request, timeout: &StallTimeout) -> Result<Response> {
         let (method, url) = (request.method().clone(), request.url().clone());
+        let proxy =
+            self.routes.proxy_for(&url).map_err(|reason| request_error(&method, &url, &reason, 500))?;
         let reason = match timeout.run(self.execute(request)).await {
             Ok(Ok(inner)) => return Ok(Response { inner, method, stall: self.timing.stall }),
-            Ok(Err(error)) => network_error::describe(&error),
+            Ok(Err(error)) => match proxy {
+                Some(proxy) => network_error::describe_proxied(&error, proxy),
+                None => network_error::describe(&error),
+            },
             Err(_) => stalled(self.timing.response),
         };
         Err(request_error(&method, &url, &reason, 500))

@@ -10,6 +10,7 @@ mod http;
 mod manifest;
 mod network_error;
 mod origin;
+mod proxy;
 mod pull;
 mod push;
 mod rejection;
@@ -203,7 +204,8 @@ impl Registry {
     }
 
     fn http(&self, endpoint: &Endpoint) -> Result<http::Http> {
-        Ok(http::Http { client: self.client(endpoint)?, timing: self.timing })
+        let routes = proxy::Routes::new(&self.inner.config.proxies, &endpoint.host);
+        Ok(http::Http { client: self.client(endpoint)?, routes, timing: self.timing })
     }
 
     fn client(&self, endpoint: &Endpoint) -> Result<reqwest::Client> {

@@ -30,6 +30,23 @@ pub(super) fn describe(error: &reqwest::Error) -> String {
     }
 }
 
+/// The same for a request through a proxy, which is named unless the failure is the server's.
+pub(super) fn describe_proxied(error: &reqwest::Error, proxy: &str) -> String {
+    let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
+    let causes: Vec<String> = causes.map(ToString::to_string).collect();
+    let is_of_proxy = error.url().is_some_and(|url| url.scheme() == "http")
+        || causes.iter().any(|cause| cause.starts_with("tunnel error") || cause.contains("socks proxy"));
+    let reason = match causes.last().filter(|_| error.is_connect() && is_of_proxy) {
+        Some(cause) if cause == "tunnel error: unsuccessful" => {
+            "it rejected CONNECT: check its login, and whether it allows and can reach this host".to_owned()
+        }
+        Some(cause) => known(plain(cause)),
+        None if error.is_timeout() => return format!("through proxy {proxy}: {}", describe(error)),
+        None => return describe(error),
+    };
+    format!("proxyconnect tcp: proxy {proxy}: {reason}")
+}
+
 /// What is wrong with a server's TLS.
 fn known(reason: String) -> String {
     let words = [

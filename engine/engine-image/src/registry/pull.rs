@@ -76,13 +76,24 @@ impl Registry {
     ) -> Result<Pulled> {
         for mirror in self.mirrors(reference.domain()).await {
             let url = mirror.url.clone();
+            let login = self.inner.config.certificates.join(&mirror.host).join("auth.json");
             let pulled = match Session::at_mirror(self, mirror, reference.path()).await {
                 Ok(session) => self.pull_from(session, store, reference, platform, sink).await,
                 Err(error) => Err(error),
             };
             match pulled {
                 Ok(pulled) => return Ok(pulled),
-                Err(error) => tracing::warn!(%url, error = %error.report(), "a mirror was no help"),
+                Err(error) => {
+                    tracing::warn!(%url, error = %error.report(), "a mirror was no help");
+                    if error.status() != 404 {
+                        sink.warning(format!(
+                            "skipped the mirror {url}: {}. If it needs a login, put that in the engine's {}; \
+                             `docker login` does not apply to mirrors",
+                            error.report(),
+                            login.display()
+                        ));
+                    }
+                }
             }
         }
         let session = Session::open(self, reference.domain(), reference.path(), auth, "pull").await?;

@@ -26,7 +26,7 @@ pub(super) fn stamp(host: &str, config: &RegistryConfig) -> u64 {
 
 /// A client for one registry host. It follows no redirect and limits no response: see `http`.
 pub(super) fn client(host: &str, config: &RegistryConfig, verify: bool) -> Result<reqwest::Client> {
-    let proxies = proxies(&config.proxies, host)?;
+    let proxies = proxies(&config.proxies, host);
     let direct = internet_client::builder(tls(host, &config.certificates, verify)?).no_proxy();
     proxies
         .into_iter()
@@ -44,34 +44,20 @@ pub(super) fn client(host: &str, config: &RegistryConfig, verify: bool) -> Resul
         })
 }
 
-/// The proxies of the configuration and no others.
-fn proxies(proxies: &Proxies, host: &str) -> Result<Vec<reqwest::Proxy>> {
+/// The proxies of the configuration and no others. `Routes` stops the requests that need an unusable one.
+fn proxies(proxies: &Proxies, host: &str) -> Vec<reqwest::Proxy> {
     let direct = bypassed(&proxies.except, host);
     // As in Go, a SOCKS proxy resolves the names.
     let url = |address: &str| address.replacen("socks5://", "socks5h://", 1);
-    let mut found = Vec::new();
-    for (address, proxy) in [
-        (&proxies.http, reqwest::Proxy::http(url(&proxies.http))),
-        (&proxies.https, reqwest::Proxy::https(url(&proxies.https))),
-    ] {
-        if address.is_empty() {
-            continue;
-        }
-        let proxy = proxy.map_err(|error| ImageError::Registry {
-            // Without the user and the password.
-            message: format!(
-                "the proxy {:?} is unusable: {error}",
-                address.rsplit('@').next().unwrap_or_default()
-            ),
-            status: 500,
-        })?;
-        found.push(proxy.no_proxy(reqwest::NoProxy::from_string(&direct)));
-    }
-    Ok(found)
+    [reqwest::Proxy::http(url(&proxies.http)), reqwest::Proxy::https(url(&proxies.https))]
+        .into_iter()
+        .flatten()
+        .map(|proxy| proxy.no_proxy(reqwest::NoProxy::from_string(&direct)))
+        .collect()
 }
 
 /// `NO_PROXY` as Go reads it, in the forms that reqwest knows. An entry with a port counts if `host` has that port.
-fn bypassed(except: &str, host: &str) -> String {
+pub(super) fn bypassed(except: &str, host: &str) -> String {
     fn split(text: &str) -> (&str, Option<&str>) {
         match text.rsplit_once(':') {
             Some((name, port)) if !name.contains(':') || name.ends_with(']') => {

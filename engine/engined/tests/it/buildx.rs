@@ -300,3 +300,16 @@ fn requests_of_older_libraries_are_answered_as_by_dockerd() {
     user.prints(&start("{}"), true, &["is already running\r\n200"]);
     user.prints(&start(r#"{"Detach":true}"#), true, &["is already running", "\n409"]);
 }
+
+#[test]
+fn a_build_warns_of_a_mirror_that_it_skips() {
+    // Both ports are closed in the engine's own network.
+    let flags = ["--registry-mirror=http://127.0.0.1:5001", "--https-proxy=http://127.0.0.1:5002"];
+    let Some(user) = Workstation::start_with(&[], |_| flags.map(String::from).into()) else { return };
+    user.write("Dockerfile", "FROM base");
+    user.prints(
+        "docker build .",
+        false,
+        &["skipped the mirror", "127.0.0.1:5001/auth.json", "proxy http://127.0.0.1:5002"],
+    );
+}
