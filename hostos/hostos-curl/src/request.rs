@@ -232,8 +232,8 @@ pub(crate) fn user_of(url: &mut Url) -> Option<String> {
 /// All pieces as one; forms are joined by `&`, JSON as it is.
 fn join(pieces: &[Data]) -> Result<Vec<u8>, CurlError> {
     let mut all = Vec::new();
-    for (index, piece) in pieces.iter().enumerate() {
-        if index > 0 && piece.kind != DataKind::Json {
+    for piece in pieces {
+        if !all.is_empty() && piece.kind != DataKind::Json {
             all.push(b'&');
         }
         all.extend(bytes_of(piece)?);

@@ -34,7 +34,7 @@ pub(crate) const PROGRAMS: &[Program] = &[
     gnu!("chroot", "chroot", uu_chroot::uumain),
     gnu!("cksum", "cksum", uu_cksum::uumain),
     gnu!("comm", "comm", uu_comm::uumain),
-    gnu!("cp", "cp", uu_cp::uumain),
+    gnu!("cp", "cp", crate::cp::run),
     gnu!("cut", "cut", uu_cut::uumain),
     gnu!("date", "date", uu_date::uumain),
     gnu!("dd", "dd", uu_dd::uumain),

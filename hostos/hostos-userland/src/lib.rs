@@ -7,6 +7,7 @@ mod accounts;
 mod bc;
 mod compare;
 mod compress;
+mod cp;
 mod disks;
 mod fallocate;
 mod findmnt;
