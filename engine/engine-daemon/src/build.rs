@@ -130,22 +130,29 @@ impl solve::Engine for SolverEngine {
         platform: Option<&'a Platform>,
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<ImageId, String>> {
-        Box::pin(
-            async move { self.pull_leased(&self.0.store.lease(), reference, auth, platform, sink).await },
-        )
+        Box::pin(async move {
+            self.pull_leased(&self.0.store.lease(), solve::Purpose::Base, reference, auth, platform, sink)
+                .await
+        })
     }
 
     fn pull_leased<'a>(
         &'a self,
         lease: &'a Lease,
+        purpose: solve::Purpose,
         reference: &'a Reference,
         auth: &'a Auth,
         platform: Option<&'a Platform>,
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<ImageId, String>> {
-        // As with BuildKit, `--pull` leaves the local image of that name.
-        let leaves_name = self.0.store.resolve(reference).is_some();
-        Box::pin(self.0.pull_base(lease, reference, auth, platform, leaves_name, sink))
+        Box::pin(async move {
+            let leaves_name = purpose == solve::Purpose::Cache || self.0.is_users_name(reference);
+            let id = self.0.pull_base(lease, reference, auth, platform, leaves_name, sink).await?;
+            if !leaves_name && let Err(error) = self.0.record_base(reference, id) {
+                tracing::warn!(%reference, %error, "could not record the base; `--pull` will not move its name");
+            }
+            Ok(id)
+        })
     }
 
     fn http_client(&self, host: &str) -> Result<solve::HttpClient, String> {

@@ -13,6 +13,7 @@
 mod archive;
 mod attach;
 mod build;
+mod build_bases;
 mod compat_delay;
 mod connect;
 mod container;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use engine_core::{Error, Result};
 use engine_image::pipe::{PipeReader, pipe};
 use engine_image::registry::{Auth, Login, Registry, Resolved, SearchResult};
-use engine_image::{ImageId, Lease, Platform, Reference, Sink};
+use engine_image::{Event, ImageId, Lease, Platform, Reference, Sink};
 
 use super::{BoxFuture, Daemon};
 
@@ -30,6 +30,12 @@ impl Daemon {
                 }
             };
             for (reference, id) in &pulled {
+                // An image without an index is pulled whatever its platform.
+                if platform.is_some()
+                    && let Err(error) = self.image_for(&reference.to_string(), platform)
+                {
+                    sink.event(Event::status(format!("WARNING: {error}")));
+                }
                 self.sync_image(*id).await?;
                 self.emit_image("pull", id, &reference.to_string());
             }

@@ -7,7 +7,7 @@ use engine_image::{DiffId, Digest, Image, ImageConfig, Lease, Platform, Referenc
 use serde::{Deserialize, Serialize};
 
 use super::report::Running;
-use super::{Progress, ProgressSink, Request, Runner, Snapshot, Source};
+use super::{Progress, ProgressSink, Purpose, Request, Runner, Snapshot, Source};
 use crate::plan::ImageName;
 
 /// What a stage starts from.
@@ -49,7 +49,8 @@ pub(super) async fn resolve(
     let running = Running::start(progress, format!("{label} load metadata for {shown}"));
     // Until the snapshot holds the layers.
     let images = runner.store().lease();
-    let found = find(runner, &images, name, &image.platform, request.options.pull, &running).await;
+    let found =
+        find(runner, &images, Purpose::Base, name, &image.platform, request.options.pull, &running).await;
     if let (Ok(found), Ok(wanted)) = (&found, Platform::parse(&image.platform))
         && !wanted.runs(&found.platform())
     {
@@ -70,6 +71,7 @@ pub(super) async fn resolve(
 async fn find(
     runner: &Runner,
     images: &Lease,
+    purpose: Purpose,
     name: &str,
     platform: &str,
     pull: bool,
@@ -91,7 +93,9 @@ async fn find(
         let reference = Reference::parse(name).map_err(|error| error.to_string())?.with_default_tag();
         let auth = runner.client.credentials(reference.domain()).await;
         let engine = &runner.solver.engine;
-        let id = engine.pull_leased(images, &reference, &auth, platform.as_ref(), running.events()).await?;
+        let id = engine
+            .pull_leased(images, purpose, &reference, &auth, platform.as_ref(), running.events())
+            .await?;
         images.image(&id).ok_or_else(|| "the image has been removed".to_owned())
     };
     match (pulled.await, local) {
@@ -122,8 +126,9 @@ pub(super) async fn import(runner: &Runner, progress: &ProgressSink) -> Vec<(Dig
     let options = &runner.options;
     let one = async |name: &String| {
         let running = Running::start(progress, format!("importing cache manifest from {name}"));
+        let images = runner.store().lease();
         let found =
-            find(runner, &runner.store().lease(), name, &options.platform, options.pull, &running).await;
+            find(runner, &images, Purpose::Cache, name, &options.platform, options.pull, &running).await;
         let image = running.finish(found).ok()?;
         let cache: InlineCache = serde_json::from_slice(&image.raw).ok()?;
         // An image may only offer its own layers.

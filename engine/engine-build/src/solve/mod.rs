@@ -33,6 +33,16 @@ pub(crate) use tree::{Snapshot, Tree};
 pub use crate::files::Checksums;
 use crate::{BoxFuture, BuildOptions, Fetched, StepOutput};
 
+/// Why a build pulls an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Purpose {
+    /// The Dockerfile names it.
+    Base,
+    /// `--cache-from`. It must get no name: `docker push --all-tags` would publish the old release again.
+    Cache,
+}
+
 /// What the solver needs of the engine around it. Errors are sentences for the user.
 pub trait Engine: Send + Sync {
     /// Runs a command in a container, and kills it when `stop` completes. Returns the exit code once the container
@@ -56,6 +66,7 @@ pub trait Engine: Send + Sync {
     fn pull_leased<'a>(
         &'a self,
         _lease: &'a Lease,
+        _purpose: Purpose,
         reference: &'a Reference,
         auth: &'a Auth,
         platform: Option<&'a Platform>,

@@ -101,6 +101,15 @@ fn a_build_gets_nothing_of_a_different_one() {
          own=$(tar -C l2 -c f | docker import - $base); echo FROM $base | docker build --pull -o pulled -
          cmp l1/f pulled/f; test $(docker inspect -f '{{.Id}}' $base) = $own",
     );
+    // The name that a build has created follows `--pull`. `localhost` publishes without touching it.
+    user.must(
+        "base=127.0.0.1:5000/base; docker tag $base localhost:5000/base; docker rmi $base
+         echo FROM $base | docker build -o old -; docker push localhost:5000/base
+         echo FROM $base | docker build --pull -; echo FROM $base | docker build -o new -
+         cmp l1/f old/f && cmp l2/f new/f && ! cmp old/f new/f",
+    );
+    let pulled = user.must("docker pull --platform linux/s390x 127.0.0.1:5000/base");
+    assert!(pulled.contains("does not match the specified platform"), "{pulled}");
 }
 
 /// Writes an OCI layout with the image `bare:1`, which has no history, and an attachment that is not an archive.

@@ -153,6 +153,7 @@ fn secrets_agents_and_credentials_come_from_the_client() {
         "docker build -t again --cache-from 127.0.0.1:5000/nosuch --cache-from 127.0.0.1:5000/base base",
     );
     assert_eq!(user.must("docker run --rm again cat /file"), pushed, "the pushed layer is reused");
+    assert_eq!(user.must("docker images -q 127.0.0.1:5000/base"), "", "`push --all-tags` would publish it");
 }
 
 #[test]
