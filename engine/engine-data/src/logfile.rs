@@ -4,6 +4,7 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use engine_core::timestamp::{self, Nanos};
@@ -198,19 +199,52 @@ impl Follower {
         Ok((self.line.last() == Some(&b'\n')).then_some(&self.line[..]))
     }
 
-    /// The path now leads to another file than this one.
+    /// The path now leads to another file than this one, or this one has been truncated.
     pub fn was_rotated(&self, path: &Path) -> bool {
-        use std::os::unix::fs::MetadataExt;
-        match (self.reader.get_ref().metadata(), std::fs::metadata(path)) {
-            (Ok(mine), Ok(now)) => mine.ino() != now.ino(),
+        let mut file = self.reader.get_ref();
+        match (file.stream_position(), file.metadata(), std::fs::metadata(path)) {
+            (Ok(read), Ok(mine), Ok(now)) => mine.ino() != now.ino() || mine.len() < read,
             _ => false,
         }
+    }
+
+    /// After a rotation: the file that was begun after this one, or the oldest that is left.
+    pub fn successor(&self, path: &Path) -> io::Result<Follower> {
+        let inode = |follower: &Self| follower.reader.get_ref().metadata().map(|file| file.ino());
+        let own = inode(self)?;
+        let mut newer = None;
+        for candidate in files(path).iter().rev().filter_map(|file| Self::open(file, 0).ok()) {
+            if inode(&candidate)? == own {
+                break;
+            }
+            newer = Some(candidate);
+        }
+        newer.map_or_else(|| Self::open(path, 0), Ok)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_follower_skips_no_rotated_file_and_notices_a_truncation() {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
+        for name in ["log.2", "log.1", "log"] {
+            std::fs::write(at(name), format!("{name}\n")).unwrap();
+        }
+        let mut follower = Follower::open(&at("log.2"), 0).unwrap();
+        let mut first_line_of_next = || {
+            assert!(follower.was_rotated(&at("log")));
+            follower = follower.successor(&at("log")).unwrap();
+            follower.next_line().unwrap().unwrap().to_vec()
+        };
+        assert_eq!(first_line_of_next(), b"log.1\n");
+        assert_eq!(first_line_of_next(), b"log\n");
+        std::fs::write(at("log"), "x\n").unwrap();
+        assert_eq!(first_line_of_next(), b"x\n");
+    }
 
     #[test]
     fn lines_come_apart() {

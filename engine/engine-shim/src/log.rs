@@ -184,11 +184,20 @@ impl LogFile {
         out.clear();
     }
 
+    fn replace(&mut self) -> io::Result<()> {
+        let draft = self.path.with_extension("new");
+        let file = open_append(&draft)?;
+        std::fs::rename(&draft, &self.path)?;
+        self.file = file;
+        Ok(())
+    }
+
     /// Best effort: a failed rename keeps the current file growing.
     fn rotate(&mut self) {
         let numbered = |n: u32| PathBuf::from(format!("{}.{n}", self.path.display()));
         if self.max_file < 2 {
-            if self.file.set_len(0).is_ok() {
+            // A new file lets `logs --follow` finish the old one. A full disk may allow only the truncation.
+            if self.replace().or_else(|_| self.file.set_len(0)).is_ok() {
                 self.size = 0;
             }
             return;

@@ -147,7 +147,7 @@ fn read(
                 return Ok(());
             }
             if rotated {
-                last = Follower::open(path, 0).ok();
+                last = follower.successor(path).ok();
                 continue;
             }
         }

@@ -1,4 +1,4 @@
-//! The log driver `syslog` with servers that answer, come late, and do not read. `journald` needs a machine.
+//! Rotation, and the driver `syslog` with servers that answer, come late, and do not read. `journald` needs a machine.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::net::UnixListener;
@@ -16,6 +16,20 @@ udp = socket.socket(type=socket.SOCK_DGRAM); udp.bind(('127.0.0.1', 514))
 tcp = socket.create_server(('127.0.0.1', 601))
 print(flush=True)
 print(udp.recv(999).decode() + tcp.accept()[0].makefile().read(), end='')";
+
+#[test]
+fn a_follower_reads_through_the_rotation_of_a_single_file() {
+    if let Err(reason) = engine::needs(&["busybox", "nsenter"]) {
+        return must_run::skip(&reason);
+    }
+    let engine = Engine::start(Path::new(env!("CARGO_BIN_EXE_engined"))).unwrap();
+    engine.import_busybox().unwrap();
+    let count = engine.must(
+        "id=$(docker run -d --log-opt max-size=1k busybox sh -c 'trap \"seq 20; exit\" USR1; echo up; sleep 60 & wait')
+         docker logs -f $id | { read -r _; docker kill -s USR1 $id >/dev/null; wc -l; }",
+    );
+    assert_eq!(count, "20");
+}
 
 #[test]
 fn syslog_gets_every_line_and_holds_no_container_up() {
