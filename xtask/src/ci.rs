@@ -50,6 +50,7 @@ const LONG: &[&str] = &[
     "real_images::dockerd",
     "released::the_store_of_099d3b7",
     "server_network::a_bond",
+    "software::",
     "swarm::encryption::",
     "swarm::lone_machines",
     "swarm::rmachine_follows",

@@ -1,0 +1,74 @@
+//! A site of QEMU machines, as `rmachine create --cluster` leaves them.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::Result;
+use system_tests::{Cluster, Workstation};
+
+use super::{NODES, Site};
+
+/// Machines of the image under test.
+pub struct Machines {
+    /// For what only rmachine can do.
+    pub cluster: Cluster,
+    dir: tempfile::TempDir,
+}
+
+impl Machines {
+    /// Creates the cluster `site`, with further flags of `create`. A machine has 1 GiB unless they say otherwise.
+    pub fn new(flags: &[&str]) -> Result<Self> {
+        let cluster = Cluster { here: Workstation::new()?, name: "site" };
+        let create = ["create", "-d", "qemu", "--timeout", "300", "--cluster", cluster.name];
+        cluster.here.rmachine(&[&create, flags, &NODES].concat())?;
+        Self::of(cluster)
+    }
+
+    /// Takes over a cluster whose machines are [`NODES`].
+    pub fn of(cluster: Cluster) -> Result<Self> {
+        let site = Self { cluster, dir: tempfile::tempdir()? };
+        site.wait_until_ready()?;
+        Ok(site)
+    }
+}
+
+impl Site for Machines {
+    fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    fn client(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
+        command.current_dir(self.dir()).env("DOCKER_CONFIG", self.dir()).stdin(Stdio::null());
+        command
+    }
+
+    fn docker_env(&self, node: &str) -> Result<String> {
+        self.cluster.here.rmachine(&["env", "--shell", "sh", node])
+    }
+
+    fn address(&self, node: &str) -> Result<Ipv4Addr> {
+        Ok(self.sh(node, "docker info --format '{{.Swarm.NodeAddr}}'")?.parse()?)
+    }
+
+    fn endpoint(&self, node: &str, port: u16) -> Result<SocketAddr> {
+        Ok(self.cluster.here.rmachine(&["port", "add", node, &port.to_string()])?.trim().parse()?)
+    }
+
+    fn as_root(&self, node: &str, script: &str) -> Result<String> {
+        Ok(self.cluster.here.as_root(node, script)?.trim_end().to_owned())
+    }
+
+    fn power_off(&self, node: &str) -> Result<()> {
+        self.cluster.here.rmachine(&["kill", "-f", node]).map(drop)
+    }
+
+    fn power_on(&self, node: &str) -> Result<()> {
+        self.cluster.here.rmachine(&["start", node]).map(drop)
+    }
+
+    fn link(&self, node: &str, up: bool) -> Result<()> {
+        self.cluster.link(node, up)
+    }
+}

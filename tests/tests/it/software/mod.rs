@@ -1,0 +1,10 @@
+//! Other people's software on a cluster of three managers. Each story is written once, against a [`Site`], and runs on
+//! daemons in [`Namespaces`] and on [`Machines`].
+
+mod machines;
+mod namespaces;
+mod site;
+
+pub use machines::Machines;
+pub use namespaces::Namespaces;
+pub use site::{NODES, Site, TIMEOUT, example};

@@ -1,0 +1,72 @@
+//! What a story can do to a cluster, whatever its nodes are made of.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use system_tests::{eventually, ran};
+
+/// The host names of a new site's nodes.
+pub const NODES: [&str; 3] = ["node1", "node2", "node3"];
+/// Of each wait. Real programs start slowly on emulated machines.
+pub const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// A file or directory of `docs/examples`.
+#[must_use]
+pub fn example(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/examples").join(name)
+}
+
+/// A cluster, and the workstation of its operator and its clients. Nodes are named by their host names.
+pub trait Site: Sync {
+    /// The workstation's working directory.
+    fn dir(&self) -> &Path;
+
+    /// A program on the workstation, in [`Site::dir`], not started yet. It outlives any node.
+    fn client(&self, program: &str) -> Command;
+
+    /// Lines of shell that point `docker` at a node.
+    fn docker_env(&self, node: &str) -> Result<String>;
+
+    /// Where other nodes reach a node.
+    fn address(&self, node: &str) -> Result<Ipv4Addr>;
+
+    /// Where a [`Site::client`] reaches a TCP port of a node.
+    fn endpoint(&self, node: &str, port: u16) -> Result<SocketAddr>;
+
+    /// Runs a script on a node itself, and returns its output without the last line end.
+    fn as_root(&self, node: &str, script: &str) -> Result<String>;
+
+    /// Cuts a node's power.
+    fn power_off(&self, node: &str) -> Result<()>;
+
+    /// Boots a node after [`Site::power_off`].
+    fn power_on(&self, node: &str) -> Result<()>;
+
+    /// Cuts a node off from the other nodes, or connects it again.
+    fn link(&self, node: &str, up: bool) -> Result<()>;
+
+    /// Runs a script on the workstation, with `docker` pointed at a node. Returns its output without the last line end.
+    fn sh(&self, node: &str, script: &str) -> Result<String> {
+        let whole = format!("{}\n{script}", self.docker_env(node)?);
+        let mut command = self.client("timeout");
+        command.arg(TIMEOUT.as_secs().to_string()).args(["sh", "-ec", &whole]);
+        Ok(ran(&mut command)?.stdout_if_ok(script)?.trim_end().to_owned())
+    }
+
+    /// Repeats [`Site::sh`] until the script succeeds and prints this.
+    fn wait_for(&self, node: &str, script: &str, expected: &str) -> Result<()> {
+        eventually(&format!("`{script}` prints {expected:?}"), TIMEOUT, || {
+            let printed = self.sh(node, script)?;
+            ensure!(printed == expected, "{printed:?}");
+            Ok(())
+        })
+    }
+
+    /// Waits until all of [`NODES`] are ready.
+    fn wait_until_ready(&self) -> Result<()> {
+        self.wait_for(NODES[0], "docker node ls --format '{{.Status}}'", "Ready\nReady\nReady")
+    }
+}
