@@ -9,6 +9,7 @@ mod footprint;
 pub(crate) mod guest;
 mod kubernetes;
 mod mesh;
+mod network;
 mod parts;
 mod ports;
 mod shares;
