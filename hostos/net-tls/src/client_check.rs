@@ -12,7 +12,7 @@ use rustls::{
     },
 };
 
-use crate::{is_trusted_itself, version1::Version1};
+use crate::{Application, application, is_trusted_itself, version1::Version1};
 
 /// Whom a client's certificate must name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,6 +34,7 @@ pub struct ClientCheck {
     trusted: Vec<CertificateDer<'static>>,
     revoked: Vec<CertificateRevocationListDer<'static>>,
     allowed: AllowedNames,
+    accepts_applications: bool,
 }
 
 impl ClientCheck {
@@ -45,7 +46,13 @@ impl ClientCheck {
         revoked: Vec<CertificateRevocationListDer<'static>>,
         allowed: AllowedNames,
     ) -> Self {
-        Self { by_ca, trusted, revoked, allowed }
+        Self { by_ca, trusted, revoked, allowed, accepts_applications: false }
+    }
+
+    /// Whether it also accepts an [`Application`], which the server must then confine to its prefix.
+    #[must_use]
+    pub fn with_applications(self, accepts_applications: bool) -> Self {
+        Self { accepts_applications, ..self }
     }
 }
 
@@ -94,6 +101,11 @@ impl ClientCertVerifier for ClientCheck {
                 .verify(&self.trusted, &self.revoked, now)
                 .map(|()| ClientCertVerified::assertion())
                 .map_err(Error::from),
+            None if self.accepts_applications && Application::of(certificate).is_some() => {
+                application::verify(certificate, &self.trusted, &self.revoked, now)
+                    .map(|()| ClientCertVerified::assertion())
+                    .map_err(Error::from)
+            }
             None => self.by_ca.verify_client_cert(certificate, chain, now),
         };
         let verified = match by_ca {

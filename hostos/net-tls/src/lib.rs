@@ -5,6 +5,7 @@
 //! client configuration read from PEM files. Cryptography is ring's, and the versions are TLS 1.2 and 1.3 unless the caller
 //! restricts them. This crate opens no connection: see `net-transport`.
 
+mod application;
 mod client_check;
 mod error;
 mod files;
@@ -23,6 +24,7 @@ use rustls::{
 };
 use x509_parser::time::ASN1Time;
 
+pub use application::Application;
 pub use client_check::{AllowedNames, ClientCheck, common_name};
 pub use error::ConfigError;
 pub use files::{PEER_PROTOCOL, Tls, Trust, identity};

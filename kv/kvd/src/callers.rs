@@ -17,7 +17,7 @@ use rand::{Rng as _, distr::Alphanumeric};
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Status};
 
-use crate::{cert_rules::Restrictions, grpc::refused, server::Core};
+use crate::{applications::Scope, cert_rules::Restrictions, grpc::refused, server::Core};
 
 /// Headers that a token comes in: of gRPC clients, and of those of the gateway.
 const HEADERS: [&str; 2] = ["token", "authorization"];
@@ -59,8 +59,23 @@ impl Credentials {
 
     /// Refuses what one of the certificate's restrictions does not allow.
     fn within(&self, allows: impl Fn(&Restriction) -> Result<(), OpError>) -> Result<(), Status> {
-        let mut restrictions = self.restrictions.iter().flat_map(|all| all.0.iter());
+        let mut restrictions = self.restrictions.iter().flat_map(|all| all.keys.iter());
         restrictions.try_for_each(allows).map_err(refused)
+    }
+
+    fn application(&self) -> Option<&Scope> {
+        self.restrictions.as_ref()?.application.as_deref()
+    }
+
+    /// A random id for a lease of this caller.
+    pub(crate) fn new_lease_id(&self) -> i64 {
+        let random = (rand::random::<i64>() & i64::MAX) | 1;
+        self.application().map_or(random, |scope| scope.own_lease(random))
+    }
+
+    /// Refuses an application a lease that is not its own.
+    pub(crate) fn check_lease(&self, id: i64) -> Result<(), Status> {
+        self.application().map_or(Ok(()), |scope| scope.check_lease(id)).map_err(refused)
     }
 
     /// Refuses who is restricted by its certificate.
@@ -176,6 +191,9 @@ impl Core {
         credentials: &Credentials,
         op: op::Op,
     ) -> Result<reply::Reply, Status> {
+        if let Some(scope) = credentials.application() {
+            scope.check_leases(&op).map_err(refused)?;
+        }
         if credentials.restrictions.is_some() {
             // Which keys hang on a lease must not be old news.
             let view = self.view(!matches!(op, op::Op::LeaseRevoke(_))).await?;

@@ -24,7 +24,7 @@ use kv_core::{ClosedKeys, Restriction};
 use rustls::pki_types::CertificateDer;
 use serde::Deserialize;
 
-use crate::tls::common_name;
+use crate::{applications::Scope, tls::common_name};
 
 /// Stands for the certificate's common name in an exception.
 const COMMON_NAME: &str = "{common_name}";
@@ -64,12 +64,20 @@ struct Keys {
 
 /// What the certificate of a connection forbids. Goes along with its requests.
 #[derive(Debug, Clone)]
-pub(crate) struct Restrictions(pub(crate) Arc<[Restriction]>);
+pub(crate) struct Restrictions {
+    pub(crate) keys: Arc<[Restriction]>,
+    pub(crate) application: Option<Arc<Scope>>,
+}
 
 impl Restrictions {
+    /// The application that a request is from, if any.
+    pub(crate) fn application_of<B>(request: &http::Request<B>) -> Option<&Scope> {
+        request.extensions().get::<Self>()?.application.as_deref()
+    }
+
     /// Why a change of the cluster is refused.
     pub(crate) fn reason(&self) -> String {
-        self.0.first().map(|it| it.no_administration().to_string()).unwrap_or_default()
+        self.keys.first().map(|it| it.no_administration().to_string()).unwrap_or_default()
     }
 }
 
@@ -99,16 +107,18 @@ impl CertRules {
         Ok(Self(rules.into()))
     }
 
-    /// What these rules forbid the holder of a certificate; nothing if they do not name its unit.
+    /// What these rules, and its own prefix, forbid the holder of a certificate.
     pub(crate) fn restrict(&self, certificate: &CertificateDer<'_>) -> Option<Restrictions> {
-        if self.0.is_empty() {
+        let application = net_tls::Application::of(certificate).map(|it| Arc::new(Scope::new(it.prefix)));
+        if self.0.is_empty() && application.is_none() {
             return None;
         }
         let units = organizational_units(certificate);
         let name = common_name(certificate);
         let rules = self.0.iter().filter(|rule| units.contains(&rule.organizational_unit));
-        let restrictions: Arc<[Restriction]> = rules.map(|rule| rule.of(name.as_deref())).collect();
-        (!restrictions.is_empty()).then_some(Restrictions(restrictions))
+        let own = application.iter().map(|scope| scope.restriction());
+        let keys: Arc<[Restriction]> = own.chain(rules.map(|rule| rule.of(name.as_deref()))).collect();
+        (!keys.is_empty()).then_some(Restrictions { keys, application })
     }
 }
 
@@ -190,7 +200,7 @@ mod tests {
         let unit = DnType::OrganizationalUnitName;
         assert!(rules.restrict(&certificate(&[(DnType::CommonName, "worker")])).is_none());
         assert!(rules.restrict(&certificate(&[(unit.clone(), "manager")])).is_none());
-        let one = |names: &[_]| rules.restrict(&certificate(names)).expect("restricted").0[0].clone();
+        let one = |names: &[_]| rules.restrict(&certificate(names)).expect("restricted").keys[0].clone();
         let m1 = one(&[(unit.clone(), "worker"), (DnType::CommonName, "m1")]);
         assert_eq!(m1.who, "a certificate of the organisational unit `worker`");
         let open = vec![range("machines/m1", ""), range("machines/m1/*", "")];

@@ -27,6 +27,7 @@ use tonic::{Status, service::Routes};
 use tower_service::Service as _;
 
 use crate::{
+    cert_rules::Restrictions,
     serve::{self, Body},
     server::Core,
 };
@@ -56,6 +57,11 @@ impl Services {
         B: http_body::Body<Data = bytes::Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
+        if let Some(scope) = Restrictions::application_of(&request)
+            && let Err(error) = scope.check_call(request.uri().path())
+        {
+            return refused(error).into_http();
+        }
         if !request.uri().path().starts_with("/etcdserverpb.KV/") {
             return Box::pin(serve::grpc(self.routes.clone(), request)).await;
         }

@@ -31,7 +31,7 @@ use crate::{
     peer::PeerService,
     serve::{self, Body, Handler, ListenError, full, grpc, is_grpc},
     server::Core,
-    tls::PeerAddressCheck,
+    tls::{PeerAddressCheck, TlsFiles},
     v2,
 };
 
@@ -133,9 +133,10 @@ pub(crate) async fn listen(core: &Arc<Core>, tasks: &mut JoinSet<()>) -> Result<
         is_tls: false,
         serves,
     };
-    serve::listen_all(&config.listen_client, &config.client_tls, &port, tasks).await?;
+    let tls = TlsFiles { accepts_applications: true, ..config.client_tls.clone() };
+    serve::listen_all(&config.listen_client, &tls, &port, tasks).await?;
     let http = ClientPort { serves: Serves::Http, ..port };
-    serve::listen_all(&config.listen_client_http, &config.client_tls, &http, tasks).await?;
+    serve::listen_all(&config.listen_client_http, &tls, &http, tasks).await?;
     serve::listen_all(&config.listen_metrics, &config.client_tls, &MetricsPort(core.clone()), tasks).await
 }
 
@@ -202,6 +203,14 @@ async fn plain_or_api(
     if let Some(there) = elsewhere(&path) {
         return moved(&there, request.method());
     }
+    if let Some(gateway) = gateway.filter(|_| ["/v3/", "/v3beta/"].iter().any(|at| path.starts_with(at))) {
+        return gateway.answer(request).await;
+    }
+    if let Some(scope) = Restrictions::application_of(&request)
+        && let Err(error) = scope.check_path(&path)
+    {
+        return reply(StatusCode::FORBIDDEN, PLAIN, format!("{error}\n"));
+    }
     if let Some(answer) = plain(&core, request.method(), &path, request.uri().query().unwrap_or("")).await {
         return answer;
     }
@@ -211,9 +220,6 @@ async fn plain_or_api(
         && let Some(answer) = crate::profiles::answer(&path, request.uri().query().unwrap_or("")).await
     {
         return answer;
-    }
-    if let Some(gateway) = gateway.filter(|_| ["/v3/", "/v3beta/"].iter().any(|at| path.starts_with(at))) {
-        return gateway.answer(request).await;
     }
     let most = core.config.max_request_bytes.saturating_mul(2);
     let request = match whole(request, most, is_tls).await {

@@ -2,7 +2,7 @@
 //!
 //! [`run`] is the program. [`Server`] is one member: it owns the log, the state, the listeners and every task.
 //! - `flags`, `config`: its settings, checked; `bootstrap`: which cluster it bootstraps or joins
-//! - `cert_rules`: which keys are closed to holders of some certificates
+//! - `cert_rules`: which keys are closed to holders of some certificates; `applications`: certificates for one prefix
 //! - `grpc`: etcd's services, one file each; `callers`: who asks; `jwt`: signed tokens; `hub`: feeding watches; `lessor`: when leases end
 //! - `peer`: the wire between members; `serve`: one port for gRPC and HTTP, with or without TLS
 //! - `http`: what is no gRPC; `health`: what probes ask; `metrics`, `profiles`, `traces`; `gateway`: the JSON gateway; `v2`: keys and discovery of the first API
@@ -11,6 +11,7 @@
 //!
 //! The consensus is in `kv-raft`, the rules of the API in `kv-core`.
 
+mod applications;
 mod bootstrap;
 mod callers;
 mod cert_rules;

@@ -299,10 +299,12 @@ async fn serve_tls<H: Handler>(
                 return;
             };
             tokio::select! {
-                () = serve(Box::new(stream), handler) => {}
+                // A resumed session was not verified again, so no request is served before this check.
+                biased;
                 () = acceptor.distrusts(chain) => {
                     tracing::info!("connection closed: its certificate is not valid any more");
                 }
+                () = serve(Box::new(stream), handler) => {}
             }
         }
         // A probe that only connects.

@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use net_tls::ClientCheck;
+use net_tls::{Application, ClientCheck};
 use rustls::{
     RootCertStore, ServerConfig,
     pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime, pem::PemObject},
@@ -108,12 +108,19 @@ impl Acceptor {
         self.files.crl.is_some()
     }
 
-    /// Returns when files were read again by which the holder of this chain would not be let in.
+    /// Returns when files were read again by which the holder of this chain would not be let in, or when an application's
+    /// certificate expires.
     pub(crate) async fn distrusts(&self, chain: Option<Vec<CertificateDer<'static>>>) {
         let mut anew = self.anew.subscribe();
+        let application = chain.as_deref().and_then(|chain| Application::of(chain.first()?));
+        if application.is_some() {
+            // It may have been revoked during its handshake.
+            anew.mark_changed();
+        }
         while let Some((first, others)) = chain.as_deref().and_then(<[_]>::split_first) {
-            if anew.changed().await.is_err() {
-                break;
+            tokio::select! {
+                changed = anew.changed() => if changed.is_err() { break },
+                () = expiry(application.as_ref()) => return,
             }
             let verifier = self.loaded.lock().unwrap_or_else(PoisonError::into_inner).tls.verifier.clone();
             if verifier.is_some_and(|it| it.verify_client_cert(first, others, UnixTime::now()).is_err()) {
@@ -121,6 +128,17 @@ impl Acceptor {
             }
         }
         std::future::pending().await
+    }
+}
+
+/// Returns when an application's certificate has expired; never for other clients.
+async fn expiry(application: Option<&Application>) {
+    /// The clock may be set meanwhile.
+    const LONGEST_SLEEP_SECS: u64 = 3600;
+    let Some(application) = application else { return std::future::pending().await };
+    let end = u64::try_from(application.valid_until).unwrap_or(0);
+    while let Some(left) = end.checked_sub(UnixTime::now().as_secs()) {
+        tokio::time::sleep(Duration::from_secs(left.clamp(1, LONGEST_SLEEP_SECS))).await;
     }
 }
 
@@ -158,8 +176,9 @@ fn load(files: &TlsFiles) -> Result<Tls, TlsError> {
                 }
                 _ => TlsError::Pem { path: ca.clone(), what: "CA certificate" },
             })?;
+            let check = ClientCheck::new(verifier, trusted, lists, files.allowed.clone());
             let verifier: Arc<dyn ClientCertVerifier> =
-                Arc::new(ClientCheck::new(verifier, trusted, lists, files.allowed.clone()));
+                Arc::new(check.with_applications(files.accepts_applications));
             Some(verifier)
         }
         (None, false) => None,

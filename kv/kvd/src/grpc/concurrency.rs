@@ -75,7 +75,7 @@ impl Concurrency {
             return Ok(lease);
         }
         self.0.require_authenticated(credentials).await?;
-        let id = i64::from(rand::random::<u32>() >> 1) << 32 | i64::from(rand::random::<u32>()) | 1;
+        let id = credentials.new_lease_id();
         self.0.propose(op::Op::LeaseGrant(LeaseGrantRequest { id, ttl: OWN_LEASE })).await?;
         Ok(id)
     }

@@ -26,10 +26,12 @@ impl lease_server::Lease for Leases {
         &self,
         request: Request<LeaseGrantRequest>,
     ) -> Result<Response<LeaseGrantResponse>, Status> {
-        self.0.require_authenticated(&Credentials::by(&request)).await?;
+        let credentials = Credentials::by(&request);
+        self.0.require_authenticated(&credentials).await?;
         let mut request = request.into_inner();
+        credentials.check_lease(request.id)?;
         if request.id == 0 {
-            request.id = i64::from(rand::random::<u32>() >> 1) << 32 | i64::from(rand::random::<u32>()) | 1;
+            request.id = credentials.new_lease_id();
         }
         // As etcd: no lease shorter than one and a half elections.
         let least = (self.0.config.election.as_millis() * 3 / 2).div_ceil(1000) as i64;
@@ -63,6 +65,7 @@ impl lease_server::Lease for Leases {
             let (core, credentials) = (core.clone(), credentials.clone());
             async move {
                 let id = request?.id;
+                credentials.check_lease(id)?;
                 core.authorize_if_strict(&core.node.view(), &credentials, |rights| rights.lease(id)).await?;
                 // Were it from afterwards, it could be of a revision by which the lease had ended.
                 let header = core.header_now();
@@ -79,6 +82,7 @@ impl lease_server::Lease for Leases {
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         let credentials = Credentials::by(&request);
         let LeaseTimeToLiveRequest { id, keys } = request.into_inner();
+        credentials.check_lease(id)?;
         let view = self.0.view(false).await?;
         let header = Some(self.0.header(view.revision()));
         let Some(lease) = view.lease(id).map_err(storage)? else {

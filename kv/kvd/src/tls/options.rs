@@ -23,6 +23,8 @@ pub struct TlsFiles {
     pub require_client_cert: bool,
     /// A certificate's common name is the user.
     pub(crate) by_certificate: bool,
+    /// Only for a port that confines them to their prefixes.
+    pub(crate) accepts_applications: bool,
     pub(crate) allowed: AllowedNames,
     pub(crate) protocol: Protocol,
     /// Makes the certificate at the first start.

@@ -1,6 +1,8 @@
 //! What a worker's certificate may do in the store, by the rules that rmachine's clusters have: asked by etcdctl, by
 //! JSON, and at the members' port.
 
+mod applications;
+
 use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -64,7 +66,14 @@ impl Identity {
 
 /// A member with TLS everywhere and these rules; a worker, and a manager.
 fn start(dir: &Path) -> (Member, Layout, Identity, Identity) {
+    start_trusting(dir, "")
+}
+
+/// The same with further CAs, in PEM.
+fn start_trusting(dir: &Path, others: &str) -> (Member, Layout, Identity, Identity) {
     let authority = Authority::new(dir, "ca");
+    let own = std::fs::read_to_string(dir.join("ca.pem")).expect("read");
+    std::fs::write(dir.join("ca.pem"), own + others).expect("written");
     let worker = Identity::issue(&authority, "m1", "swarm-worker");
     let manager = Identity::issue(&authority, "m2", "swarm-manager");
     let rules = dir.join("rules.json");
