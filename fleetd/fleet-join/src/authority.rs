@@ -209,7 +209,7 @@ fn is_host_name(name: &str) -> bool {
     name.len() <= 253 && name.split('.').all(is_label)
 }
 
-fn params(
+pub(crate) fn params(
     common: &str,
     organization: &str,
     unit: Option<&str>,

@@ -14,6 +14,7 @@
 //! Tokens, authority and records are values to values: time and randomness come in. [`client`] is the
 //! part that speaks over a network, [`Identity`] the part that knows the files.
 
+mod application;
 mod authority;
 pub mod client;
 mod files;
@@ -26,6 +27,7 @@ mod seal;
 mod token;
 mod wire;
 
+pub use application::ApplicationPrefix;
 pub use authority::{Authority, Holder, MEMBER_LIFE, Pair, canonical_pem, digest_of};
 pub use client::{JoinError, JoinOrder, Joined, RenewOrder, join, leave, renew};
 pub use files::{Identity, IdentityError, Validity, write_durably};

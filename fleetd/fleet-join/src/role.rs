@@ -94,9 +94,13 @@ pub enum CertificateRole {
 }
 
 impl CertificateRole {
-    /// Reads it from a certificate (DER) whose signature was checked; nothing for one that cannot be read.
+    /// Reads it from a certificate (DER) whose signature was checked; nothing for one that cannot be read, or an
+    /// application's.
     #[must_use]
     pub fn of(certificate: &[u8]) -> Option<Self> {
+        if net_tls::Application::of(certificate).is_some() {
+            return None;
+        }
         let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
         let subject = certificate.subject();
         let units: Vec<&str> =

@@ -102,6 +102,11 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
          rmachine status --cluster demo
          rmachine cluster stop demo",
     ),
+    (
+        "cluster cert",
+        "rmachine cluster cert issue demo db --prefix /service/db/
+         rmachine cluster cert revoke demo db",
+    ),
     ("cluster backup", "rmachine cluster backup demo demo.db"),
     ("cluster restore", "rmachine cluster restore demo demo.db"),
     (

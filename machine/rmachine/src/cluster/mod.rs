@@ -2,6 +2,7 @@
 //! by `machine_core::cluster`.
 
 pub(crate) mod admissions;
+pub(crate) mod applications;
 pub(crate) mod authority;
 pub(crate) mod backup;
 pub(crate) mod daemons;

@@ -1,6 +1,7 @@
 //! `rmachine cluster`: clusters as wholes.
 
 mod backup;
+mod cert;
 pub(crate) mod join;
 mod leave;
 mod power;
@@ -39,6 +40,8 @@ enum Action {
     Show(Name),
     /// Print the cluster's join token
     Token(Token),
+    /// Manage certificates with which applications use the store
+    Cert(cert::Cert),
     /// Add existing machines to a cluster; local ones restart once
     Join(Join),
     /// Remove machines from their cluster; they keep running
@@ -136,6 +139,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Action::Ls(args) => list(context, args),
         Action::Show(args) => show(context, &args.name),
         Action::Token(args) => token(context, args),
+        Action::Cert(args) => cert::run(context, args),
         Action::Join(args) => {
             args.cluster_address.unwrap_or_default().check_count(args.machines.len())?;
             for machine in &args.machines {

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use crate::cluster;
+use crate::cluster::applications::Applications;
 use crate::cluster::health::{self, Reports};
 use crate::cluster::keys::MEMBER;
 use crate::cluster::kv::{Kv, KvMember};
@@ -115,6 +116,9 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     };
     if !fleet.is_null() {
         reports.add_indirect(context, &kv, &kept, &probed);
+        if let Some((member, _)) = kv.endpoints().next() {
+            problems.extend(Applications { context, cluster: name, member }.problems());
+        }
     }
     if !quorum.has_majority() && reports.has_expired_certificate {
         // Recovering would be the wrong advice.

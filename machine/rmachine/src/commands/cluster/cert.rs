@@ -1,0 +1,104 @@
+//! `rmachine cluster cert`: certificates with which applications use one prefix of a cluster's store.
+
+mod issue;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use machine_types::MachineName;
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use crate::cluster;
+use crate::cluster::applications::{Applications, Record, State};
+use crate::cluster::quorum::{no_majority, require_majority};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::table::align;
+
+const COLUMNS: [&str; 5] = ["Name", "Prefix", "Serial", "Expires", "State"];
+
+/// Words of `cluster cert`.
+#[derive(Debug, Args)]
+pub(super) struct Cert {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Print a new certificate that opens one prefix of the store
+    Issue(issue::Issue),
+    /// List the certificates of applications
+    Ls {
+        /// Name of the cluster
+        cluster: MachineName,
+        /// Print as json
+        #[arg(long, value_parser = ["json"])]
+        format: Option<String>,
+    },
+    /// Revoke certificates, and close their connections
+    Revoke {
+        /// Name of the cluster
+        cluster: MachineName,
+        /// An application, for all its certificates, or one serial number
+        #[arg(value_name = "NAME|SERIAL")]
+        which: String,
+    },
+}
+
+pub(super) fn run(context: &Context, Cert { action }: &Cert) -> Result<ExitCode, Failure> {
+    let (Action::Issue(issue::Issue { cluster, .. })
+    | Action::Ls { cluster, .. }
+    | Action::Revoke { cluster, .. }) = action;
+    crate::moved::follow_cluster(context, cluster);
+    let observation = require_majority(context, &cluster::load(context, cluster)?)?;
+    // A member that is cut off may have the newest revision too.
+    let leader = observation.statuses.iter().find(|(_, status)| Some(status.id) == observation.leader());
+    let member = leader.map(|(name, _)| name).or(observation.newest().map(|(name, _)| name));
+    let member = member.ok_or_else(|| no_majority(&observation.quorum))?;
+    let applications = Applications { context, cluster, member };
+    match action {
+        Action::Issue(args) => issue::issue(&applications, &observation, args)?,
+        Action::Ls { format, .. } => list(&applications, format.is_some())?,
+        Action::Revoke { which, .. } => revoke(&applications, which)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn list(applications: &Applications<'_>, as_json: bool) -> Result<(), Failure> {
+    let rows = applications.list()?.into_iter().map(|(Record { name, prefix, issued, .. }, state)| {
+        let expires = OffsetDateTime::from_unix_timestamp(issued.valid_until).ok();
+        let expires = expires.and_then(|at| at.format(&Rfc3339).ok()).unwrap_or_default();
+        vec![name, prefix, issued.serial, expires, state.as_str().to_owned()]
+    });
+    if as_json {
+        let objects: Vec<Value> = rows.map(|row| COLUMNS.into_iter().zip(row).collect()).collect();
+        say!("{:#}", json!(objects));
+    } else {
+        let mut lines = vec![COLUMNS.map(str::to_uppercase).to_vec()];
+        lines.extend(rows);
+        put!("{}", align(&lines));
+    }
+    Ok(())
+}
+
+fn revoke(applications: &Applications<'_>, which: &str) -> Result<(), Failure> {
+    let mut chosen = applications.list()?;
+    chosen.retain(|(record, _)| record.name == which || record.issued.serial.eq_ignore_ascii_case(which));
+    if chosen.is_empty() {
+        let cluster = applications.cluster;
+        return Err(Failure::new(format!(
+            "cluster `{cluster}` has no application or serial number `{which}`"
+        ))
+        .hint(format!("see `rmachine cluster cert ls {cluster}`")));
+    }
+    for (record, state) in chosen {
+        if state != State::Revoked {
+            applications.revoke(&record.issued)?;
+        }
+        eprintln!("certificate {} of `{}` is revoked", record.issued.serial, record.name);
+    }
+    Ok(())
+}
