@@ -20,6 +20,8 @@ use crate::machine::Machine;
 
 const RECORDS: &str = "/_coreos.com/fleet/join/application/";
 const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
+/// `status` must not wait long for a member that has just failed.
+const READ_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
 /// How long before an expiry `status` reports it, at most.
 const NOTICE: Duration = Duration::days(30);
 
@@ -79,7 +81,11 @@ impl Applications<'_> {
         let ca = machine_store::read(&self.context.store.cluster(self.cluster).join("ca.pem"))?;
         let (ca, now) = (String::from_utf8_lossy(&ca), OffsetDateTime::now_utc());
         let (mut stored, revoked) = self.call(async |client| {
-            Ok((client.get_prefix(RECORDS).await?.kvs, client.get_prefix(REVOKED).await?.kvs))
+            let read =
+                async { Ok((client.get_prefix(RECORDS).await?.kvs, client.get_prefix(REVOKED).await?.kvs)) };
+            tokio::time::timeout(READ_TIMEOUT, read)
+                .await
+                .map_err(|_| kv_client::Error::Timeout(READ_TIMEOUT))?
         })?;
         let revoked: BTreeSet<&[u8]> = revoked.iter().map(|pair| &pair.key[REVOKED.len()..]).collect();
         stored.sort_by_key(|pair| pair.create_revision);
