@@ -1,6 +1,7 @@
 //! Other people's software on a cluster of three managers. Each story is written once, against a [`Site`], and runs on
 //! daemons in [`Namespaces`] and on [`Machines`].
 
+pub mod database;
 mod machines;
 mod namespaces;
 mod site;

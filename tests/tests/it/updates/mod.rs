@@ -86,7 +86,7 @@ impl Source {
 }
 
 /// The directory of the release under test as another version, with a further kernel argument.
-fn variant(here: &Workstation, version: &str, argument: &str) -> Result<String> {
+pub(crate) fn variant(here: &Workstation, version: &str, argument: &str) -> Result<String> {
     variant_of(&Release::find()?, here, version, argument)
 }
 

@@ -1,0 +1,147 @@
+//! Constant synchronous writes, through the proxy and straight to each member, and the checks of what was committed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use system_tests::eventually;
+use test_kit::Daemon;
+
+use super::stack::{DIRECT_PORT, PROXY_PORT, client, query};
+use crate::software::{NODES, Site, TIMEOUT};
+
+/// Writers on the workstation.
+pub struct Load {
+    writers: Daemon,
+    /// The commit through the proxy at which the last [`Load::pause`] ended.
+    measured: usize,
+}
+
+/// What a load has seen.
+#[derive(Debug)]
+pub struct Report {
+    /// Committed, and all still there.
+    pub rows: usize,
+    /// The longest time without a commit through the proxy.
+    pub longest_pause: Duration,
+}
+
+/// An insert that a server acknowledged. Times are seconds of the workstation's monotonic clock.
+#[derive(Debug)]
+struct Commit {
+    row: String,
+    is_proxied: bool,
+    began: f64,
+    ended: f64,
+    /// Each promotion begins a higher one.
+    timeline: u32,
+    server: String,
+}
+
+impl Load {
+    /// Returns when the first rows are committed.
+    pub fn start(site: &dyn Site) -> Result<Self> {
+        let mut writers = client(site)?;
+        writers.arg("write");
+        for node in NODES {
+            writers.arg(format!("proxy={}", site.endpoint(node, PROXY_PORT)?));
+            writers.arg(format!("direct={}", site.endpoint(node, DIRECT_PORT)?));
+        }
+        let mut load = Self { writers: Daemon::spawn(&mut writers)?, measured: 0 };
+        load.pause()?;
+        Ok(load)
+    }
+
+    /// Waits for new commits through the proxy. Returns the longest time without one since the last call.
+    pub fn pause(&mut self) -> Result<Duration> {
+        let before = proxied(&self.commits()?).len();
+        eventually("rows are committed through the proxy", TIMEOUT, || {
+            ensure!(proxied(&self.commits()?).len() >= before + 10, "too few");
+            Ok(())
+        })?;
+        let times = proxied(&self.commits()?);
+        let pause = longest_gap(&times[self.measured..]);
+        self.measured = times.len() - 1;
+        Ok(pause)
+    }
+
+    /// Injects a fault, and waits until a newly promoted primary commits rows through the proxy.
+    pub(super) fn expect_promotion(&self, fault: impl FnOnce() -> Result<()>) -> Result<()> {
+        let timeline =
+            || anyhow::Ok(self.commits()?.iter().filter(|it| it.is_proxied).map(|it| it.timeline).max());
+        let before = timeline()?;
+        fault()?;
+        eventually("a member is promoted", TIMEOUT, || {
+            ensure!(timeline()? > before, "the timeline is still {before:?}");
+            Ok(())
+        })
+    }
+
+    /// Fails if a committed row is lost, or if two primaries committed at one time.
+    pub fn finish(mut self, site: &dyn Site) -> Result<Report> {
+        self.pause()?;
+        let commits = self.commits()?;
+        drop(self);
+        let stored = query(site, "select id from rows")?;
+        let stored: BTreeSet<&str> = stored.lines().collect();
+        let lost = Vec::from_iter(commits.iter().filter(|it| !stored.contains(it.row.as_str())));
+        ensure!(lost.is_empty(), "{} committed rows are lost, first {:?}", lost.len(), lost[0]);
+        ensure!(commits.iter().any(|it| !it.is_proxied), "no writer reached a member directly");
+        check_one_primary(&commits)?;
+        Ok(Report { rows: commits.len(), longest_pause: longest_gap(&proxied(&commits)) })
+    }
+
+    fn commits(&self) -> Result<Vec<Commit>> {
+        parse(&self.writers.log())
+    }
+}
+
+/// In the order of their acknowledgements.
+fn parse(log: &str) -> Result<Vec<Commit>> {
+    let mut commits = Vec::new();
+    for line in log.split_inclusive('\n').filter(|line| line.ends_with('\n')) {
+        let [row, kind, began, ended, timeline, server] = Vec::from_iter(line.split_whitespace())[..] else {
+            bail!("a writer failed: {line}");
+        };
+        commits.push(Commit {
+            row: row.into(),
+            is_proxied: kind == "proxy",
+            began: began.parse()?,
+            ended: ended.parse()?,
+            timeline: u32::from_str_radix(timeline, 16)?,
+            server: server.into(),
+        });
+    }
+    commits.sort_by(|a, b| a.ended.total_cmp(&b.ended));
+    Ok(commits)
+}
+
+/// A timeline has one server, which accepts no new write once a later timeline has committed one.
+fn check_one_primary(commits: &[Commit]) -> Result<()> {
+    let mut firsts = BTreeMap::new();
+    for commit in commits {
+        let first = firsts.entry(commit.timeline).or_insert(commit);
+        ensure!(first.server == commit.server, "two primaries: {first:?} and {commit:?}");
+        for (_, later) in firsts.range(commit.timeline + 1..) {
+            ensure!(commit.began < later.ended, "two primaries: {later:?} and {commit:?}");
+        }
+    }
+    Ok(())
+}
+
+fn proxied(commits: &[Commit]) -> Vec<f64> {
+    commits.iter().filter(|it| it.is_proxied).map(|it| it.ended).collect()
+}
+
+fn longest_gap(times: &[f64]) -> Duration {
+    Duration::from_secs_f64(times.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max))
+}
+
+#[test]
+fn a_second_primary_is_told_from_a_late_acknowledgement() -> Result<()> {
+    for (last, is_sound) in [("2 9 01 a", true), ("8 9 01 a", false), ("8 9 02 c", false)] {
+        let commits = parse(&format!("x proxy 0 1 01 a\ny proxy 5 6 02 b\nz direct {last}\n"))?;
+        ensure!(check_one_primary(&commits).is_ok() == is_sound, "{last}");
+    }
+    Ok(())
+}
