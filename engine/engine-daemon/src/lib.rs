@@ -86,9 +86,6 @@ pub use shutdown::{Ending, cannot_react};
 pub use swarm::SWARM_EVENT_TYPES;
 pub use update::Commit;
 
-/// As of `nice`.
-const LOWEST_PRIORITY: i32 = 19;
-
 /// How long an engine that just started serves before it makes networks that no client requested.
 const FIRST_CALLS: Duration = Duration::from_secs(1);
 
@@ -209,11 +206,8 @@ impl Daemon {
         Ok(entries.next().is_none() && self.runtime.list().unwrap_or_default().is_empty())
     }
 
-    /// On a thread of its own, behind all that serves.
+    /// Blocking. The DNS server, every shim and every container inherit this thread's priority.
     fn make_first_networks(&self) {
-        if let Err(error) = rustix::process::setpriority_process(None, LOWEST_PRIORITY) {
-            tracing::debug!(%error, "the networks are made with the usual priority");
-        }
         self.make_bridges();
         self.make_firewall();
         self.networks.set_up();

@@ -31,8 +31,6 @@ pub(crate) fn serve() -> io::Result<Served> {
     let guard = |subnet| PrivateLink::guard(subnet).map_err(io::Error::other);
     let guards = [guard(Subnet::new(INTERCEPTION.server, 24))?, guard(Subnet::new(SERVER6, 64))?];
     let server = DnsServer::intercept(INTERCEPTION, Arc::new(Workstation))?;
-    // At the first boot the engine starts us from its lowest priority, which suits the kernel modules loaded above.
-    let _ = rustix::process::setpriority_process(None, 0);
     Ok(Served { _server: server, _guards: guards })
 }
 
