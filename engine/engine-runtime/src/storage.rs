@@ -60,7 +60,8 @@ fn build(root: &Root, mounts: &[Mount], place: &Path) -> Result<SafeRoot, Runtim
     let target = sys::openat2(sys::CWD, place, libc::O_PATH | libc::O_DIRECTORY, 0, 0).map_err(at)?;
     sys::attach_mount(tree.as_fd(), target.as_fd()).map_err(at)?;
     let root = SafeRoot::from_fd(tree.try_clone().map_err(at)?);
-    for mount in mounts.iter().filter(|mount| mount.kind == MountKind::Bind) {
+    let ordered = engine_shim::mount_order(&root, mounts).into_iter().map(|index| &mounts[index]);
+    for mount in ordered.filter(|mount| mount.kind == MountKind::Bind) {
         let source = engine_shim::open_source(mount).map_err(refused)?;
         let target = root.make_mount_point(&mount.target, source.as_fd());
         let target = target.map_err(|source| failed(mount.target.clone().into(), source))?;

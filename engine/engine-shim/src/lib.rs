@@ -20,8 +20,10 @@ mod foreign;
 mod init;
 mod launch;
 mod log;
+mod mount_order;
 pub mod overlay;
 pub mod pod;
+mod process_group;
 mod program;
 mod rootfs;
 pub mod rootpath;
@@ -49,6 +51,7 @@ use crate::server::Server;
 use crate::spec::Spec;
 use crate::wire::{Kind, Reply};
 
+pub use mount_order::mount_order;
 pub use rootfs::{mount_root, open_source, propagation_flags};
 
 const IGNORED_SIGNALS: [i32; 4] = [libc::SIGPIPE, libc::SIGHUP, libc::SIGINT, libc::SIGTERM];

@@ -16,7 +16,7 @@ use crate::sys::{
     self, MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC, MOUNT_ATTR_NOSUID, MOUNT_ATTR_RDONLY, attach_mount,
     clone_tree, new_mount, set_mount_attributes,
 };
-use crate::{devices, user_mounts};
+use crate::{devices, mount_order, user_mounts};
 
 pub(crate) const HARDENED: u64 = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC;
 
@@ -97,7 +97,7 @@ fn open_subpath(mount: &Mount) -> Result<OwnedFd, Failure> {
 
 /// Builds the root on top of `place` (a directory of the shim's own) and makes
 /// it the current directory, ready for the pivot.
-pub(crate) fn build(spec: &Spec, base: Base, sources: Sources, place: &Path) -> Result<Built, Failure> {
+pub(crate) fn build(spec: &Spec, base: Base, mut sources: Sources, place: &Path) -> Result<Built, Failure> {
     let Base { tree, cgroups } = base;
     let place = sys::openat2(sys::CWD, place, libc::O_PATH | libc::O_DIRECTORY, 0, 0)
         .during(|| format!("opening {}", place.display()))?;
@@ -117,8 +117,9 @@ pub(crate) fn build(spec: &Spec, base: Base, sources: Sources, place: &Path) -> 
         dev = Some(own);
     }
     let mut readonly_tmpfs = Vec::new();
-    for (mount, source) in spec.mounts.iter().zip(sources.mounts) {
-        let tree = user_mounts::attach(&root, mount, source)?;
+    for index in mount_order(&root, &spec.mounts) {
+        let mount = &spec.mounts[index];
+        let tree = user_mounts::attach(&root, mount, sources.mounts[index].take())?;
         if mount.kind == MountKind::Tmpfs {
             if lexical(&mount.target) == "/dev" {
                 dev = Some(standard_target(&root, "dev")?);

@@ -16,7 +16,7 @@ use crate::sys;
 const INSIDE: u64 = sys::RESOLVE_IN_ROOT | sys::RESOLVE_NO_MAGICLINKS;
 /// How many missing entries and dangling links one path may lead through.
 const MAX_STEPS: u32 = 512;
-const NETWORK_FILES: [&str; 3] = ["/etc/hostname", "/etc/hosts", "/etc/resolv.conf"];
+pub(crate) const NETWORK_FILES: [&str; 3] = ["/etc/hostname", "/etc/hosts", "/etc/resolv.conf"];
 
 /// A directory that nothing resolved through it can leave.
 #[derive(Debug)]

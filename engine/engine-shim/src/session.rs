@@ -232,6 +232,9 @@ impl Session {
     /// Kills the process with those that it started; it leads their process group.
     pub(crate) fn kill_group(&mut self) -> io::Result<()> {
         self.linger = Linger::No;
+        if self.is_running() {
+            return crate::process_group::kill(self.pid);
+        }
         if self.has_group { sys::kill(-self.pid, libc::SIGKILL) } else { Ok(()) }
     }
 

@@ -14,6 +14,7 @@ mod process;
 mod rights;
 mod signal;
 mod terminal;
+mod trace;
 
 use std::ffi::{CStr, CString, OsStr, c_long};
 use std::io;
@@ -30,6 +31,7 @@ pub use process::*;
 pub use rights::*;
 pub use signal::*;
 pub use terminal::*;
+pub(crate) use trace::*;
 
 /// The current directory, for the `*at` calls.
 pub const CWD: BorrowedFd<'static> = {

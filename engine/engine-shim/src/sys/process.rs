@@ -79,6 +79,12 @@ pub fn kill(pid: i32, signal: i32) -> io::Result<()> {
     check(c_long::from(unsafe { libc::kill(pid, signal) })).map(drop)
 }
 
+/// `None` if there is no such process.
+pub(crate) fn process_group(pid: i32) -> Option<i32> {
+    // SAFETY: no pointers.
+    Some(unsafe { libc::getpgid(pid) }).filter(|group| *group >= 0)
+}
+
 /// Reaps one ended child: its pid and wait status, or `None` if none is waiting.
 pub fn reap() -> Option<(i32, i32)> {
     let mut status = 0;

@@ -102,6 +102,16 @@ fn exec_sync_returns_limited_output_and_leaves_no_process_after_its_timeout() {
 }
 
 #[test]
+fn a_probe_that_times_out_leaves_no_zombie_and_does_not_continue() {
+    let Some(node) = Node::start(&[]) else { return };
+    let id = node.launch(&node.pod(|_| {}), "exec sleep 300", |_| {});
+    let probe = "(sleep 77 & wait; : >/late) | (x=$(sleep 77; : >/late); : >/late); : >/late";
+    assert!(exec_sync(&node, &id, probe, 2).unwrap_err().is(Code::DeadlineExceeded));
+    let left = exec_sync(&node, &id, "ls /late; exec ps -o comm", 0).unwrap().stdout;
+    assert_eq!(String::from_utf8(left).unwrap().lines().count(), 3, "a heading, PID 1 and ps");
+}
+
+#[test]
 fn exec_carries_large_streams_and_ends_with_its_client() {
     let Some(node) = Node::start(&[]) else { return };
     let id = node.launch(&node.pod(|_| {}), SERVER, |_| {});

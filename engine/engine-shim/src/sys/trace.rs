@@ -1,0 +1,36 @@
+//! Running another process step by step.
+
+use std::ffi::c_long;
+use std::io;
+
+use super::check;
+
+/// Becomes the tracer of a process, which is killed if we exit.
+pub(crate) fn trace(pid: i32) -> io::Result<()> {
+    let options = c_long::from(libc::PTRACE_O_EXITKILL);
+    // SAFETY: this request takes no pointers.
+    check(unsafe { libc::ptrace(libc::PTRACE_SEIZE, pid, 0_usize, options) }).map(drop)
+}
+
+/// Continues a stopped tracee until it enters or leaves a system call. Delivers `signal`, unless that is 0.
+pub(crate) fn run_to_system_call(pid: i32, signal: i32) -> io::Result<()> {
+    // SAFETY: this request takes no pointers.
+    check(unsafe { libc::ptrace(libc::PTRACE_SYSCALL, pid, 0_usize, c_long::from(signal)) }).map(drop)
+}
+
+/// The signal that has stopped a tracee since the last call. Never reaps.
+pub(crate) fn stop_signal(pid: i32) -> io::Result<Option<i32>> {
+    let flags = libc::WSTOPPED | libc::WNOHANG;
+    // SAFETY: zeroes are a valid siginfo_t, and waitid either fills in the two fields or leaves them.
+    unsafe {
+        let mut info: libc::siginfo_t = std::mem::zeroed();
+        check(libc::waitid(libc::P_PID, pid.cast_unsigned(), &raw mut info, flags).into())?;
+        Ok((info.si_pid() != 0).then_some(info.si_status()))
+    }
+}
+
+/// If `pid` is a dead tracee, lets its parent see that.
+pub(crate) fn release_to_parent(pid: i32) {
+    // SAFETY: no pointers but null.
+    unsafe { libc::waitpid(pid, std::ptr::null_mut(), libc::WNOHANG) };
+}
