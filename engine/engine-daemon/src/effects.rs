@@ -3,6 +3,7 @@
 //! Waiters learn of an exit before anything is cleaned up. The clean-up holds the container's lifecycle lock, so
 //! that the next start or removal waits for it.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use engine_types::error::chain;
 use super::container::Container;
 use super::{BoxFuture, Daemon};
 
-/// How often containers with a memory limit are checked for OOM kills. Others report them when they end.
-const OOM_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The least time between two checks of a container with a memory limit for OOM kills. Others report them when they end.
+const OOM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs work on a task of its own: a client that hangs up must not leave it half done.
 pub(super) fn detached<T: Send + 'static>(
@@ -105,20 +106,31 @@ impl Daemon {
     /// Waits for the program's end on a task that ends with it.
     fn watch(self: &Arc<Self>, container: Arc<Container>, program: engine_runtime::Container) {
         self.start_health(&container);
-        let interval = if container.record().host.memory > 0 { OOM_POLL_INTERVAL } else { Duration::MAX };
+        let is_limited = container.record().host.memory > 0;
         let daemon = self.clone();
         tokio::spawn(async move {
-            let exit = loop {
-                match tokio::time::timeout(interval, program.wait()).await {
-                    Ok(exit) => break exit,
-                    Err(_) => daemon.emit_oom(&container, program.memory_shortages()),
-                }
+            let exit = tokio::select! {
+                exit = program.wait() => exit,
+                never = daemon.report_oom_kills(&container, &program), if is_limited => match never {},
             };
             if exit.oom_killed {
                 daemon.emit_oom(&container, program.memory_shortages().max(1));
             }
             daemon.program_ended(&container, exit_of(&exit)).await;
         });
+    }
+
+    async fn report_oom_kills(
+        &self,
+        container: &Container,
+        program: &engine_runtime::Container,
+    ) -> Infallible {
+        let events = program.cgroup().memory_events();
+        loop {
+            tokio::time::sleep(OOM_CHECK_INTERVAL).await;
+            events.changed().await;
+            self.emit_oom(container, program.memory_shortages());
+        }
     }
 
     /// Reports shortages of memory that were not reported yet.

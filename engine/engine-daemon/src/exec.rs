@@ -1,7 +1,6 @@
 //! Further processes in running containers.
 
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use engine_api::container::ExecConfig;
 use engine_core::record::Record;
@@ -164,13 +163,7 @@ impl Daemon {
         let daemon = self.clone();
         tokio::spawn(async move {
             let Some(program) = container.program() else { return };
-            let code = loop {
-                match program.exec_state(&session.id).await {
-                    Ok(Some(exit)) => break exit.code,
-                    Ok(None) => tokio::time::sleep(Duration::from_millis(250)).await,
-                    Err(_) => break 137,
-                }
-            };
+            let code = program.wait_for_exec(&session.id).await.map_or(137, |exit| exit.code);
             daemon.note_exec_end(&container, &session, code);
         });
     }

@@ -87,7 +87,10 @@ impl Process {
         let (reader, mut writer) = engine.split();
         let mut lines = BufReader::new(reader).lines();
         loop {
-            match timeout(LINGER, lines.next_line()).await {
+            let needs_timer = self.is_idle() || self.containers.values().any(|served| served.orphaned);
+            let next = lines.next_line();
+            let next = if needs_timer { timeout(LINGER, next).await } else { Ok(next.await) };
+            match next {
                 Ok(line) => {
                     let Some(line) = line? else { return Ok(()) };
                     let error = self.apply(&line).err().map(|error| error.to_string()).unwrap_or_default();

@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, watch};
 use crate::cgroup::CgroupSet;
 use crate::channel::{Channel, TIMEOUT};
 use crate::error::{At, RuntimeError};
-use crate::stream::{SessionStream, Streams};
+use crate::stream::{Chunk, SessionStream, Streams};
 use engine_types::limits::{Resources, Stats};
 
 /// A prepared or running container. Cheap to clone; all clones are the same.
@@ -124,6 +124,17 @@ impl Container {
         match self.call(&Request::ExecState { id: id.into() }).await? {
             Reply::State { exit, .. } => Ok(exit),
             other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Waits for the end of an exec session, without reading its output.
+    pub async fn wait_for_exec(&self, id: &str) -> Result<Exit, RuntimeError> {
+        let request = Request::Attach { exec: Some(id.into()), stdin: false, stdout: false, stderr: false };
+        let (mut stream, _) = self.stream(request).await?;
+        loop {
+            if let Chunk::Exit(exit) = stream.output.next().await.map_err(|source| self.gone(source))? {
+                return Ok(exit);
+            }
         }
     }
 

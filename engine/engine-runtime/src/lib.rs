@@ -32,7 +32,7 @@ mod spawner;
 mod storage;
 mod stream;
 
-pub use cgroup::{CgroupSet, Cgroups};
+pub use cgroup::{CgroupSet, Cgroups, EventFile};
 pub use container::Container;
 pub use engine_shim::pod::PodOptions;
 pub use engine_shim::rootpath::SafeRoot;

@@ -13,6 +13,7 @@
 
 mod bpf;
 mod create;
+mod events;
 mod layout;
 mod limits;
 mod pod;
@@ -29,6 +30,7 @@ use engine_types::limits::{Resources, Stats};
 use crate::error::{At, RuntimeError};
 use layout::{controller_dir, v1_dir};
 
+pub use events::EventFile;
 pub(crate) use layout::Layout;
 
 /// The hierarchies found here, and where containers go in them.
@@ -127,6 +129,12 @@ impl Cgroups {
 }
 
 impl CgroupSet {
+    /// Changes when the container reaches its memory limit, or a process is killed for it.
+    #[must_use]
+    pub fn memory_events(&self) -> EventFile {
+        EventFile::open(self.spec.v2.as_deref(), "memory.events")
+    }
+
     /// What the shim needs to know, for [`engine_shim::spec::Spec::cgroup`].
     #[must_use]
     pub fn spec(&self) -> Cgroup {
