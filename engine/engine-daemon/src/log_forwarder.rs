@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use engine_core::log_driver::{Address, Destination, JOURNAL_SOCKET};
 use engine_core::record::Record;
 use engine_core::timestamp::Nanos;
+use engine_data::log_watch::LogWatch;
 use engine_data::logfile::{Entry, Follower, parse_line};
 use engine_shim::spec::{Cgroup, Log, Spec};
 use engine_shim::sys;
@@ -27,8 +28,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// The engine starts its own program with this first argument, which must then call [`run`].
 pub const ARGUMENT: &str = "forward-log";
 const READY: &str = "ready";
-/// How often the log is looked at.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The least time between two reads of the log.
+const READ_INTERVAL: Duration = Duration::from_millis(25);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a server may take to accept a connection and, once the container has ended, a line.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -85,11 +86,12 @@ pub fn run() -> ExitCode {
     // Closes the pipe, which ends the answer.
     let _ = sys::dup_to(sys::standard(0), 1);
     engine_shim::status::leave_service(&job.cgroup);
-    let (main, container) = (std::thread::current(), job.container.clone());
+    let container = job.container.clone();
+    let (watch, waker) = LogWatch::new(&job.path);
     std::thread::spawn(move || {
         while !is_readable(&shim, -1) {}
         let _ = ENDED.set(sys::now());
-        main.unpark();
+        waker.wake();
         for _ in 0..ROUNDS_AFTER_END {
             let before = SENT.load(Ordering::Relaxed);
             std::thread::sleep(PATIENCE);
@@ -100,7 +102,7 @@ pub fn run() -> ExitCode {
         warn(&container, "its last lines were not sent to the log server; `docker logs` has them");
         std::process::exit(1);
     });
-    match forward(&job, log) {
+    match forward(&job, log, watch) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             warn(&job.container, &format!("could not read {}: {error}", job.path.display()));
@@ -125,7 +127,7 @@ fn prepare() -> io::Result<(Job, LogFile, OwnedFd)> {
     Ok((job, log, shim))
 }
 
-fn forward(job: &Job, mut log: LogFile) -> io::Result<()> {
+fn forward(job: &Job, mut log: LogFile, mut watch: LogWatch) -> io::Result<()> {
     let (mut entry, mut connection) = (Entry::default(), None);
     loop {
         // Check first, read then: what was written before the end or a rotation is not missed.
@@ -147,7 +149,7 @@ fn forward(job: &Job, mut log: LogFile) -> io::Result<()> {
         match next {
             Some(next) => log = next,
             None if ended => return Ok(()),
-            None => std::thread::park_timeout(POLL_INTERVAL),
+            None => watch.wait(READ_INTERVAL),
         }
     }
 }

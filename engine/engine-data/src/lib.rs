@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `engined.lock`, `format` | [`claim`] |
 //! | `engine-id` | [`identity`] |
-//! | `containers/ID/` | [`record_file`], [`logfile`] |
+//! | `containers/ID/` | [`record_file`], [`logfile`], [`log_watch`] |
 //! | `volumes/` | [`volumes`] |
 //! | `overlay2`, `image/overlay2/` | [`layout`] |
 //!
@@ -14,6 +14,7 @@ pub mod claim;
 pub mod durable;
 pub mod identity;
 pub mod layout;
+pub mod log_watch;
 pub mod logfile;
 pub mod record_file;
 mod volume_mounts;

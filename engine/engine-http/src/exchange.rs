@@ -260,6 +260,11 @@ pub struct StreamReply<'a> {
 impl StreamReply<'_> {
     /// Sends a piece and flushes it.
     pub async fn send(&mut self, piece: &[u8]) -> io::Result<()> {
+        self.send_messages(piece, &[]).await
+    }
+
+    /// The same, with a new chunk at each of these ascending offsets. Many of Docker's clients take a chunk for one message.
+    pub async fn send_messages(&mut self, piece: &[u8], offsets: &[usize]) -> io::Result<()> {
         if piece.is_empty() || self.ex.head.method == Method::HEAD {
             return Ok(());
         }
@@ -268,10 +273,17 @@ impl StreamReply<'_> {
         if !chunked {
             return write(writer, piece).await;
         }
-        let mut framed = BytesMut::with_capacity(piece.len() + 16);
-        framed.extend_from_slice(format!("{:x}\r\n", piece.len()).as_bytes());
-        framed.extend_from_slice(piece);
-        framed.extend_from_slice(b"\r\n");
+        let mut framed = BytesMut::with_capacity(piece.len() + 16 * (offsets.len() + 1));
+        let mut start = 0;
+        for end in offsets.iter().copied().chain([piece.len()]) {
+            // An empty chunk would end the reply.
+            if end > start {
+                framed.extend_from_slice(format!("{:x}\r\n", end - start).as_bytes());
+                framed.extend_from_slice(&piece[start..end]);
+                framed.extend_from_slice(b"\r\n");
+            }
+            start = end;
+        }
         write(writer, &framed).await
     }
 

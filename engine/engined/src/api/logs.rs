@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use engine_core::timestamp::{self, Nanos};
 use engine_daemon::{Container, Daemon};
+use engine_data::log_watch::LogWatch;
 use engine_data::logfile::{Entry, Follower, files, find_tail, parse_line};
 use engine_runtime::Streams;
 use http::StatusCode;
@@ -15,8 +16,8 @@ use super::call::{ApiError, ApiResult, Call};
 
 /// Frames are sent in pieces of about this size.
 const PIECE: usize = 256 * 1024;
-/// How often a followed file is looked at.
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// The least time between two reads of a followed file.
+const READ_INTERVAL: Duration = Duration::from_millis(25);
 
 /// What a client wants to see.
 #[derive(Debug, Clone, Default)]
@@ -71,17 +72,27 @@ pub(super) async fn logs(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiR
         _ => "",
     };
     let (pieces, mut coming) = mpsc::channel(4);
-    let (path, watched) = (container.log_path(), follow.then(|| container.clone()));
+    let path = container.log_path();
+    let (watch, waker) = LogWatch::new(&path);
+    let watched = follow.then(|| (container.clone(), watch));
+    let mut seen = container.view().state.clone();
     let mut reply = call.ex.stream(StatusCode::OK, content_type).await?;
     // Ends when the log does, or when the receiver is dropped.
-    let reading = tokio::task::spawn_blocking(move || read(&path, &wanted, watched.as_deref(), &pieces));
+    let reading = tokio::task::spawn_blocking(move || read(&path, &wanted, watched, &pieces));
     loop {
-        let piece: Option<Vec<u8>> = tokio::select! {
+        let piece: Option<Piece> = tokio::select! {
             piece = coming.recv() => piece,
+            state = container.wait_until(|now| now.exits != seen.exits || now.is_running() != seen.is_running()) => {
+                seen = state;
+                waker.wake();
+                continue;
+            }
             () = reply.closed() => return Ok(()),
         };
         match piece {
-            Some(piece) => reply.send(&piece).await?,
+            // Log shippers, such as rsyslog's imdocker, read only the first line of a chunk.
+            Some(piece) if follow => reply.send_messages(&piece.bytes, &piece.offsets).await?,
+            Some(piece) => reply.send(&piece.bytes).await?,
             None => break,
         }
     }
@@ -104,7 +115,7 @@ pub(super) async fn replay(
     let (pieces, mut coming) = mpsc::channel(4);
     let reading = tokio::task::spawn_blocking(move || read(&path, &wanted, None, &pieces));
     while let Some(piece) = coming.recv().await {
-        writer.write_all(&piece).await?;
+        writer.write_all(&piece.bytes).await?;
     }
     // A log that cannot be read replays nothing.
     let _ = reading.await;
@@ -115,15 +126,15 @@ pub(super) async fn replay(
 fn read(
     path: &Path,
     wanted: &Wanted,
-    watched: Option<&Container>,
-    out: &mpsc::Sender<Vec<u8>>,
+    watched: Option<(Arc<Container>, LogWatch)>,
+    out: &mpsc::Sender<Piece>,
 ) -> std::io::Result<()> {
     let files = files(path);
     let (first, offset) = match wanted.tail {
         Some(lines) => find_tail(&files, lines)?,
         None => (0, 0),
     };
-    let mut sink = Sink { wanted, out, piece: Vec::with_capacity(PIECE + 1024), entry: Entry::default() };
+    let mut sink = Sink { wanted, out, piece: Piece::new(), entry: Entry::default() };
     let mut last = None;
     for (index, file) in files.iter().enumerate().skip(first) {
         let Ok(mut follower) = Follower::open(file, if index == first { offset } else { 0 }) else {
@@ -134,7 +145,7 @@ fn read(
         }
         last = Some(follower);
     }
-    let Some(container) = watched else { return sink.flush().map(drop) };
+    let Some((container, mut watch)) = watched else { return sink.flush().map(drop) };
     loop {
         // Check first, read then: what was written before the end is not missed.
         let running = container.view().state.is_running();
@@ -154,14 +165,27 @@ fn read(
         if !running || out.is_closed() {
             return Ok(());
         }
-        std::thread::sleep(POLL_INTERVAL);
+        watch.wait(READ_INTERVAL);
+    }
+}
+
+/// Lines that are sent together.
+struct Piece {
+    bytes: Vec<u8>,
+    /// Where each begins.
+    offsets: Vec<usize>,
+}
+
+impl Piece {
+    fn new() -> Piece {
+        Piece { bytes: Vec::with_capacity(PIECE + 1024), offsets: Vec::new() }
     }
 }
 
 struct Sink<'a> {
     wanted: &'a Wanted,
-    out: &'a mpsc::Sender<Vec<u8>>,
-    piece: Vec<u8>,
+    out: &'a mpsc::Sender<Piece>,
+    piece: Piece,
     entry: Entry,
 }
 
@@ -176,7 +200,7 @@ impl Sink<'_> {
                 self.flush()?;
                 return Ok(false);
             }
-            if self.piece.len() >= PIECE && !self.flush()? {
+            if self.piece.bytes.len() >= PIECE && !self.flush()? {
                 return Ok(false);
             }
         }
@@ -206,22 +230,23 @@ impl Sink<'_> {
                 timestamp::parse(&entry.time).map_or_else(|| entry.time.clone(), timestamp::rfc3339_padded);
             prefix = format!("{time} {prefix}");
         }
+        self.piece.offsets.push(self.piece.bytes.len());
         if !wanted.tty {
             let length = u32::try_from(prefix.len() + entry.text.len()).unwrap_or(u32::MAX).to_be_bytes();
-            self.piece.extend_from_slice(&[if entry.stderr { 2 } else { 1 }, 0, 0, 0]);
-            self.piece.extend_from_slice(&length);
+            self.piece.bytes.extend_from_slice(&[if entry.stderr { 2 } else { 1 }, 0, 0, 0]);
+            self.piece.bytes.extend_from_slice(&length);
         }
-        self.piece.extend_from_slice(prefix.as_bytes());
-        self.piece.extend_from_slice(&entry.text);
+        self.piece.bytes.extend_from_slice(prefix.as_bytes());
+        self.piece.bytes.extend_from_slice(&entry.text);
         true
     }
 
     /// Sends what is there. False: the client is gone.
     fn flush(&mut self) -> std::io::Result<bool> {
-        if self.piece.is_empty() {
+        if self.piece.bytes.is_empty() {
             return Ok(true);
         }
-        let piece = std::mem::replace(&mut self.piece, Vec::with_capacity(PIECE + 1024));
+        let piece = std::mem::replace(&mut self.piece, Piece::new());
         Ok(self.out.blocking_send(piece).is_ok())
     }
 }

@@ -101,13 +101,15 @@ where
     let mut next = Some(first);
     while let Some(event) = next {
         let mut piece = event.0.clone();
+        let mut offsets = Vec::new();
         // What is ready goes out together.
         while piece.len() < 32 * 1024
             && let Ok(more) = events.try_recv()
         {
+            offsets.push(piece.len());
             piece.extend(&more.0);
         }
-        reply.send(&piece).await?;
+        reply.send_messages(&piece, &offsets).await?;
         next = tokio::select! {
             event = events.recv() => event,
             () = reply.closed(), if cancel => {

@@ -33,6 +33,7 @@ mod settings;
 mod shutdown;
 mod signals;
 mod storage;
+mod tools;
 mod version;
 mod volume_mounts;
 mod wire;
