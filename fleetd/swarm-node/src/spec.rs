@@ -44,6 +44,28 @@ pub fn new_swarm(request: &EntryRequest) -> Result<Swarm, ApiError> {
     })
 }
 
+/// The spec after `init --force-new-cluster`: what the request sets, and the stored values for the rest. The CA stays.
+///
+/// # Errors
+/// A setting is invalid.
+pub fn merge(request: &EntryRequest, stored: SwarmSpec) -> Result<SwarmSpec, ApiError> {
+    let mut spec = request.spec.clone();
+    spec.ca_config.force_rotate = stored.ca_config.force_rotate;
+    spec.encryption_config.auto_lock_managers |= request.auto_lock_managers;
+    default(&mut spec.labels, stored.labels);
+    default(&mut spec.orchestration, stored.orchestration);
+    default(&mut spec.raft.snapshot_interval, stored.raft.snapshot_interval);
+    default(&mut spec.raft.keep_old_snapshots, stored.raft.keep_old_snapshots);
+    default(&mut spec.raft.log_entries_for_slow_followers, stored.raft.log_entries_for_slow_followers);
+    default(&mut spec.raft.election_tick, stored.raft.election_tick);
+    default(&mut spec.raft.heartbeat_tick, stored.raft.heartbeat_tick);
+    default(&mut spec.dispatcher, stored.dispatcher);
+    default(&mut spec.ca_config.node_cert_expiry, stored.ca_config.node_cert_expiry);
+    default(&mut spec.task_defaults, stored.task_defaults);
+    default(&mut spec.encryption_config, stored.encryption_config);
+    complete(spec)
+}
+
 fn check_pools(pools: &[String], subnet_size: u32) -> Result<(), String> {
     if subnet_size > 29 || pools.is_empty() && subnet_size < 8 {
         return Err(format!("subnet size is out of range: {subnet_size}"));

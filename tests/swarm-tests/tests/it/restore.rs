@@ -15,6 +15,7 @@ fn a_worker_follows_a_manager_that_was_restored_from_a_backup() {
         "docker service ps kept -f desired-state=running --format '{{.CurrentState}}' | cut -d' ' -f1";
     manager.must(&format!("{CREATE} --name kept busybox sleep 1000"));
     manager.wait_for(tasks, "Running");
+    manager.must("docker swarm update --cert-expiry 5h");
     let dir = manager.dir().display();
     manager.stop_engine();
     manager.must(&format!("cp -a {dir}/root/swarm {dir}/backup"));
@@ -27,7 +28,8 @@ fn a_worker_follows_a_manager_that_was_restored_from_a_backup() {
     manager.stop_engine();
     manager.must(&format!("rm -r {dir}/root/swarm && cp -a {dir}/backup {dir}/root/swarm"));
     manager.start_engine();
-    manager.must("docker swarm init --force-new-cluster");
+    manager.must("docker swarm init --force-new-cluster --autolock --task-history-limit 2 | grep SWMKEY");
+    manager.wait_for("docker info | grep -c -e 'Retention Limit: 2' -e 'Expiry Duration: 5 hours'", "2");
     manager.must(&format!("{CREATE} --name new busybox sleep 4000"));
     worker.wait_for(running, "kept sleep 1000 new sleep 4000");
     manager.wait_for(tasks, "Running");

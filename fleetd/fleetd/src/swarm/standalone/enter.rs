@@ -83,6 +83,8 @@ impl Daemon {
             return Err(status(503, NOT_A_MANAGER));
         };
         let (id, authority) = (state.id.clone(), Authority::load(&state.credentials.issuer, key)?);
+        // Invalid settings are refused before anything changes.
+        spec::complete(request.spec.clone())?;
         if !request.advertise_addr.is_empty() {
             state.addresses = Addresses::resolve(request).await.map_err(bad_request)?;
             relocation::save_choice(&self.directories, request, state.addresses)?;
@@ -103,8 +105,12 @@ impl Daemon {
         for machine in others.keys() {
             node.expel(machine).await?;
         }
-        // Clients see a new version.
-        node.membership.cluster.save(&node.record().await?).await?;
+        let mut record = node.record().await?;
+        record.swarm.spec = spec::merge(request, record.swarm.spec.clone())?;
+        record.update_unlock_key(node.membership.data_key()?, false);
+        // Even without a change, so that clients see a new version.
+        node.membership.cluster.save(&record).await?;
+        running.follow_lock().await?;
         self.settle(slot).await.map(|()| id)
     }
 
