@@ -29,6 +29,7 @@ mod lookup;
 mod pins;
 mod platforms;
 mod pulled;
+mod read_ahead;
 mod recover;
 mod references;
 mod remove;

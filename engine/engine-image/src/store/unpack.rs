@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 
+use super::read_ahead::read_ahead;
 use super::{BlobWriter, Layer, LayerFacts, LayerHold, LayerWriter, Store, Writable};
 use crate::archive::{
     self, Compression, Entry, ExtractOptions, NoWatch, PackMode, Precision, Reader, Recorder, Watch, Writer,
@@ -38,16 +39,24 @@ impl Store {
         writer.finish(LayerFacts { split: Some(split), ..facts })
     }
 
-    fn unpack<W: Watch>(&self, writer: &LayerWriter, tar: impl BufRead, watch: W) -> Result<(W, LayerFacts)> {
+    fn unpack<W: Watch + Send>(
+        &self,
+        writer: &LayerWriter,
+        tar: impl BufRead,
+        watch: W,
+    ) -> Result<(W, LayerFacts)> {
         let directory = writer.path();
         let root = overlay::open_directory(directory).map_err(ImageError::file("open", directory))?;
-        let mut reader = Reader::new(HashedBuf::new(tar, self.clone()), watch);
         let options = ExtractOptions { layer: true, most_bytes: self.room(), ..ExtractOptions::default() };
-        let failed = ImageError::stream(NO_TAR);
-        let unpacked = archive::extract(root.as_fd(), &mut reader, &options)
-            .and_then(|done| Ok((done, reader.finish()?)));
-        let (extracted, (hashed, watch)) = unpacked.map_err(failed)?;
-        let (diff_id, tar_size) = hashed.finish();
+        let mut tar = Hashing::new(tar);
+        let read = |buffer: &mut [u8]| tar.read(buffer).inspect(|length| self.note_unpacked(*length as u64));
+        let unpacked = read_ahead(read, |stream| {
+            let mut reader = Reader::new(stream, watch);
+            let extracted = archive::extract(root.as_fd(), &mut reader, &options)?;
+            reader.finish().map(|(_, watch)| (extracted, watch))
+        });
+        let (extracted, watch) = unpacked.map_err(ImageError::stream(NO_TAR))?;
+        let (_, diff_id, tar_size) = tar.finish();
         Ok((watch, LayerFacts { diff_id, size: extracted.bytes, tar_size, blob: None, split: None }))
     }
 
@@ -270,50 +279,6 @@ struct SharedTee<'a, R>(&'a Mutex<Tee<R>>);
 impl<R: Read> Read for SharedTee<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).read(buffer)
-    }
-}
-
-/// Hashes what is consumed of a buffered stream, without copying it.
-struct HashedBuf<R> {
-    inner: R,
-    hasher: Hasher,
-    count: u64,
-    store: Store,
-}
-
-impl<R> HashedBuf<R> {
-    fn new(inner: R, store: Store) -> Self {
-        Self { inner, hasher: Hasher::new(), count: 0, store }
-    }
-
-    fn finish(self) -> (Digest, u64) {
-        (self.hasher.finish(), self.count)
-    }
-}
-
-impl<R: BufRead> BufRead for HashedBuf<R> {
-    fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        self.inner.fill_buf()
-    }
-
-    fn consume(&mut self, length: usize) {
-        // The buffer is not empty, so this reads nothing new.
-        if let Ok(buffer) = self.inner.fill_buf() {
-            self.hasher.update(&buffer[..length]);
-        }
-        self.count += length as u64;
-        self.store.note_unpacked(length as u64);
-        self.inner.consume(length);
-    }
-}
-
-impl<R: BufRead> Read for HashedBuf<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let available = self.fill_buf()?;
-        let length = available.len().min(buffer.len());
-        buffer[..length].copy_from_slice(&available[..length]);
-        self.consume(length);
-        Ok(length)
     }
 }
 
