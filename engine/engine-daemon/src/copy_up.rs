@@ -1,6 +1,6 @@
 //! What a mount takes from the image: the files for a new volume, the mode for a tmpfs.
 
-use std::io::BufReader;
+use std::io::{BufReader, BufWriter, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
@@ -96,14 +96,15 @@ fn part_of(volume: OwnedFd, subpath: &str) -> Option<OwnedFd> {
 }
 
 fn copy_tree(source: BorrowedFd<'_>, target: BorrowedFd<'_>) -> std::io::Result<()> {
+    const PIPE_CAPACITY: usize = 64 * 1024;
     let (reader, writer) = std::io::pipe()?;
     std::thread::scope(|scope| {
         let packer = scope.spawn(move || {
-            let mut out = Writer::new(writer);
+            let mut out = Writer::new(BufWriter::with_capacity(PIPE_CAPACITY, writer));
             pack(source, PackMode::Tree, &mut out)?;
-            out.finish().map(drop)
+            out.finish()?.flush()
         });
-        let mut tar = Reader::new(BufReader::new(reader), NoWatch);
+        let mut tar = Reader::new(BufReader::with_capacity(PIPE_CAPACITY, reader), NoWatch);
         let extracted = extract(target, &mut tar, &ExtractOptions::default());
         drop(tar);
         let packed = packer.join().map_err(|_| std::io::Error::other("the packer panicked"))?;

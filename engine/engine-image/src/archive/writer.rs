@@ -53,7 +53,7 @@ impl<W: Write> Writer<W> {
     /// Copies the content of the current entry; a source that ends early or changes is filled with zeros, as the
     /// header cannot be taken back.
     pub fn content(&mut self, source: &mut impl io::Read) -> io::Result<()> {
-        let mut buffer = vec![0; 256 * 1024];
+        let mut buffer = vec![0; self.left.min(256 * 1024) as usize];
         while self.left > 0 {
             let most = buffer.len().min(usize::try_from(self.left).unwrap_or(usize::MAX));
             let read = match source.read(&mut buffer[..most]) {
