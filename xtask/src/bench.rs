@@ -61,6 +61,8 @@ enum Name {
     Engine,
     /// Builds through buildx and compose, beside Debian 13's Docker with BuildKit
     Buildx,
+    /// Pulls, a compose project and a build of Debian's real programs, beside Debian 13's Docker
+    Projects,
 }
 
 /// Runs one benchmark, or measures all targets.
@@ -86,6 +88,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         Name::Ports => ports::run(args.json, &args.rest),
         Name::Engine => pass_on(engine()?, args),
         Name::Buildx => pass_on(buildx()?, args),
+        Name::Projects => pass_on(projects()?, args),
     }
 }
 
@@ -103,6 +106,17 @@ fn engine() -> Result<Command> {
 fn buildx() -> Result<Command> {
     let mut bench = program("engine-bench")?;
     bench.args(["--only=buildx", "--reference"]).arg(crate::current_docker::dockerd()?);
+    Ok(bench)
+}
+
+fn projects() -> Result<Command> {
+    let built = program("engine-bench")?;
+    let script = |name| Command::new(cargo::root().join("xtask/projects").join(name));
+    let inputs = cargo::output(script("prepare").arg(setup::references_dir()))?;
+    let mut bench = script("on-new-disk");
+    bench.arg(cargo::target_dir()).arg(built.get_program()).env("PATH", setup::path_with_references());
+    bench.args(["--only=pull,compose,install", "--inputs", inputs.trim()]);
+    bench.arg("--reference").arg(crate::current_docker::dockerd()?);
     Ok(bench)
 }
 

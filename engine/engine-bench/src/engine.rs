@@ -37,7 +37,7 @@ impl Engine {
         fs::write(dir.join("daemon.json"), "{}")?;
         let script = "exec \"$2\" \
             --data-root \"$1/root\" --exec-root \"$1/exec\" -p \"$1/pid\" -H \"unix://$1/sock\" \
-            --config-file \"$1/daemon.json\" --bip \"$3\"";
+            --config-file \"$1/daemon.json\" --bip \"$3\" --dns \"${3%/*}\"";
         Self::spawn(program, dir, script, subnet.as_ref())
     }
 
@@ -70,7 +70,7 @@ impl Engine {
         let beside = program.parent().filter(|parent| parent.ends_with("sbin"));
         let usual = std::env::var_os("PATH").unwrap_or_default();
         let own = beside.into_iter().flat_map(|sbin| [sbin.with_file_name("bin"), sbin.to_owned()]);
-        let child = Command::new("unshare")
+        let child = daemon("unshare")
             .env("PATH", std::env::join_paths(own.chain(std::env::split_paths(&usual)))?)
             .args(["-n", "-m", "--propagation", "private", "sh", "-c", &script, "sh"])
             .args([dir.as_os_str(), program.as_os_str(), more])
@@ -79,7 +79,7 @@ impl Engine {
             .stderr(log)
             .process_group(0)
             .spawn()
-            .context("could not run unshare; is util-linux there?")?;
+            .context("could not run setpriv; is util-linux there?")?;
         let mut engine = Self { dir: dir.to_owned(), child, network: None, ended: false };
         engine.await_ready(program)?;
         engine.network = Some(File::open(format!("/proc/{}/ns/net", engine.pid()))?);
@@ -157,6 +157,21 @@ impl Engine {
         client.call("DELETE", &format!("/containers/{id}?force=1&v=1"), Body::Nothing).map(drop)
     }
 
+    /// Waits for the files that ours deletes in the background, and for the disk, which would slow the next work.
+    pub(crate) fn settle(&self) -> Result<()> {
+        let is_deleting = |thread: fs::DirEntry| {
+            fs::read(thread.path().join("comm")).is_ok_and(|name| name == b"image-remove\n")
+        };
+        let end = Instant::now() + TIMEOUT;
+        while fs::read_dir(format!("/proc/{}/task", self.pid()))?.flatten().any(is_deleting) {
+            if Instant::now() > end {
+                bail!("the engine is still deleting files after {TIMEOUT:?}");
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        Ok(nix::unistd::syncfs(File::open(&self.dir)?)?)
+    }
+
     /// Removes what is left, ends the engine and waits for it.
     pub(crate) fn stop(&mut self) {
         if self.ended {
@@ -196,6 +211,13 @@ impl Drop for Engine {
     fn drop(&mut self) {
         self.stop();
     }
+}
+
+/// A program that gets SIGTERM when the thread that started it ends, so also when the benchmark is killed.
+pub(crate) fn daemon(program: &str) -> Command {
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "TERM", program]);
+    command
 }
 
 /// Runs `work` on a thread of its own within the network of a process.

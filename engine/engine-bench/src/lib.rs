@@ -7,6 +7,7 @@
 //! [`work`] has one file per kind of work, [`figures`] the arithmetic. Nothing here is asynchronous: what is
 //! measured is the engine, so the client does one thing at a time.
 
+mod docker;
 mod engine;
 mod figures;
 mod floor;
@@ -55,6 +56,9 @@ struct Args {
     /// Where the engines keep their data; on a disk, as fsync is part of the work
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// What xtask/projects/prepare created, for pull, compose and install
+    #[arg(long, value_name = "DIR")]
+    inputs: Option<PathBuf>,
 }
 
 /// The program.
@@ -92,7 +96,7 @@ fn compare(args: &Args) -> Result<Report> {
     };
     let reference = if args.alone { None } else { Some(args.reference.as_path()) };
     let mut pair = Pair::start(scratch.path(), &ours, reference, args.podman.as_deref())?;
-    let plan = work::Plan::new(args.quick, scratch.path());
+    let plan = work::Plan::new(args.quick, scratch.path(), args.inputs.clone());
     let mut report = Report::default();
     let is_wanted =
         |kind: &&work::Kind| args.only.contains(kind) || args.only.is_empty() && kind.is_default();

@@ -3,12 +3,12 @@
 use std::fs::{self, File};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::engine::Engine;
+use crate::engine::{Engine, daemon};
 
 /// Loopback, so that engines speak plain HTTP with it.
 pub(crate) const ADDRESS: &str = "127.0.0.1:5055";
@@ -28,7 +28,7 @@ impl Registry {
             ),
         )?;
         let log = File::create(dir.join("log"))?;
-        let child = Command::new("nsenter")
+        let child = daemon("nsenter")
             .arg(format!("--net={}", engine.network()))
             .args(["docker-registry", "serve"])
             .arg(&config)
@@ -36,7 +36,7 @@ impl Registry {
             .stdout(Stdio::null())
             .stderr(log)
             .spawn()
-            .context("could not run nsenter; is util-linux there?")?;
+            .context("could not run setpriv; is util-linux there?")?;
         let mut registry = Self(child);
         let end = Instant::now() + Duration::from_secs(30);
         while Instant::now() < end {

@@ -8,8 +8,7 @@ use anyhow::{Result, ensure};
 use system_tests::{Web, Workstation, debian_root, eventually, ran};
 use test_kit::Daemon;
 
-const PACKAGES: &str = "nginx postgresql-17 redis-server gunicorn python3-psycopg2 python3-redis \
-    libllvm19- locales- perl- libjson-perl- iproute2-";
+const PACKAGES: &str = include_str!("../../shop/packages.txt");
 /// An emulated machine imports only a few megabytes a second.
 const UNUSED: &str =
     "bitcode gconv perl* man ./var/cache ./var/lib/dpkg libapt* redis-benchmark redis-check-aof";

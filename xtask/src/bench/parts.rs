@@ -17,6 +17,7 @@ use crate::{cargo, image, setup};
 pub(super) enum Part {
     Engine,
     Buildx,
+    Projects,
     Ports,
     Network,
     Kv,
@@ -38,6 +39,7 @@ impl Part {
         let figures = match self {
             Self::Engine => by_name(&figures_of(super::engine()?, &["--only=life,many,image,logs,growth"])?),
             Self::Buildx => by_name(&figures_of(buildx()?, &[])?),
+            Self::Projects => by_name(&figures_of(super::projects()?, &[])?),
             Self::Ports => super::ports::for_targets()?,
             Self::Network => super::network::figures()?,
             Self::Kv => figures_of(program("kv-bench")?, &["--writes", "--kubernetes"])?,

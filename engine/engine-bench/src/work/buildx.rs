@@ -1,16 +1,13 @@
 //! Builds through today's client with buildx and compose, whose own time is part of the figures.
 
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-
-use anyhow::{Context as _, Result, ensure};
+use anyhow::Result;
 
 use super::Plan;
+use crate::docker::Client;
 use crate::engine::Engine;
 use crate::figures::{Aim, Report, Unit};
-use crate::images::{self, BUSYBOX};
-use crate::pair::{Pair, timed};
+use crate::images::BUSYBOX;
+use crate::pair::Pair;
 
 const STEPS: usize = 10;
 const FILES: usize = 20_000;
@@ -60,42 +57,4 @@ pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<(
     client.write("project/compose.yaml", &compose)?;
     let project = "compose -f project/compose.yaml build --no-cache";
     row("compose build, 5 services, no cache", aim(0.3), &mut |engine| client.time(engine, project))
-}
-
-/// Today's client, in a directory with its configuration and the projects.
-struct Client {
-    program: PathBuf,
-    directory: PathBuf,
-}
-
-impl Client {
-    fn new(directory: &Path) -> Result<Client> {
-        let link = images::find("docker-current")
-            .context("no docker-current in PATH; run `cargo xtask bench buildx`")?;
-        let program = link.canonicalize()?;
-        fs::create_dir_all(directory.join("config"))?;
-        std::os::unix::fs::symlink(
-            program.with_file_name("cli-plugins"),
-            directory.join("config/cli-plugins"),
-        )?;
-        Ok(Client { program, directory: directory.canonicalize()? })
-    }
-
-    fn write(&self, name: &str, text: &str) -> Result<()> {
-        let path = self.directory.join(name);
-        fs::create_dir_all(path.parent().unwrap_or(&self.directory))?;
-        fs::write(&path, text).with_context(|| format!("could not write {}", path.display()))
-    }
-
-    /// The milliseconds that `docker WORDS` takes.
-    fn time(&self, engine: &Engine, words: &str) -> Result<f64> {
-        let mut command = Command::new(&self.program);
-        command.args(words.split(' ')).current_dir(&self.directory).env_remove("DOCKER_BUILDKIT");
-        command.env("DOCKER_HOST", format!("unix://{}", engine.socket().display()));
-        // Inside a checkout, buildx would spend its time on `git status`.
-        command.env("DOCKER_CONFIG", self.directory.join("config")).env("BUILDX_GIT_INFO", "0");
-        let (took, output) = timed(|| Ok(command.output()?))?;
-        ensure!(output.status.success(), "docker {words}: {}", String::from_utf8_lossy(&output.stderr));
-        Ok(took)
-    }
 }

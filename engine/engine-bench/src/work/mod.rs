@@ -8,11 +8,12 @@ mod life;
 mod logs;
 mod many;
 mod network;
+mod projects;
 mod rest;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
 use crate::figures::{Aim, Report};
 use crate::images::Size;
@@ -41,11 +42,17 @@ pub(crate) enum Kind {
     Growth,
     /// Builds through today's buildx and compose, beside a dockerd of 23 or later; only if named
     Buildx,
+    /// Pulling a Debian image of 30,000 files; only if named
+    Pull,
+    /// A real project's `compose up` and `down`; only if named
+    Compose,
+    /// A build that runs apt and pip; only if named
+    Install,
 }
 
 impl Kind {
     /// In the order in which they are measured: memory at rest comes first.
-    pub(crate) const ALL: [Kind; 10] = [
+    pub(crate) const ALL: [Kind; 13] = [
         Kind::Idle,
         Kind::Life,
         Kind::Many,
@@ -56,10 +63,13 @@ impl Kind {
         Kind::Rest,
         Kind::Growth,
         Kind::Buildx,
+        Kind::Pull,
+        Kind::Compose,
+        Kind::Install,
     ];
 
     pub(crate) fn is_default(self) -> bool {
-        !matches!(self, Kind::Growth | Kind::Buildx)
+        !matches!(self, Kind::Growth | Kind::Buildx | Kind::Pull | Kind::Compose | Kind::Install)
     }
 
     pub(crate) fn title(self) -> &'static str {
@@ -69,6 +79,9 @@ impl Kind {
             Kind::Many => "many containers",
             Kind::Build => "builds",
             Kind::Buildx => "builds through buildx",
+            Kind::Pull => "a Debian image",
+            Kind::Compose => "a compose project",
+            Kind::Install => "a build with apt and pip",
             Kind::Image => "a large image",
             Kind::Logs => "logs",
             Kind::Network => "a published port",
@@ -85,6 +98,9 @@ impl Kind {
             Kind::Many => many::measure(pair, plan, report),
             Kind::Build => build::measure(pair, plan, report),
             Kind::Buildx => buildx::measure(pair, plan, report),
+            Kind::Pull => projects::pull(pair, plan, report),
+            Kind::Compose => projects::compose(pair, plan, report),
+            Kind::Install => projects::install(pair, plan, report),
             Kind::Image => image::measure(pair, plan, report),
             Kind::Logs => logs::measure(pair, plan, report),
             Kind::Network => network::measure(pair, plan, report),
@@ -97,10 +113,12 @@ impl Kind {
 /// How much of everything.
 pub(crate) struct Plan {
     pub(crate) scratch: PathBuf,
+    inputs: Option<PathBuf>,
     /// Rounds of short work.
     pub(crate) rounds: usize,
     /// Rounds of work that takes seconds.
     pub(crate) long_rounds: usize,
+    project_rounds: usize,
     pub(crate) uncached_builds: usize,
     pub(crate) containers: usize,
     pub(crate) image: Size,
@@ -110,17 +128,25 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn new(quick: bool, scratch: &Path) -> Self {
+    pub(crate) fn new(quick: bool, scratch: &Path, inputs: Option<PathBuf>) -> Self {
         let pick = |quickly, fully| if quick { quickly } else { fully };
         Self {
             scratch: scratch.to_owned(),
+            inputs,
             rounds: pick(8, 30),
             long_rounds: pick(1, 5),
+            project_rounds: pick(1, 3),
             uncached_builds: pick(3, 7),
             containers: 100,
             image: Size { layers: 10, files: pick(40, 120) },
             logs: pick(5, 20),
             flow_seconds: pick(1, 2),
         }
+    }
+
+    fn input(&self, name: &str) -> Result<PathBuf> {
+        let inputs = self.inputs.as_ref().context("--inputs is missing; run `cargo xtask bench projects`")?;
+        let path = inputs.join(name);
+        path.canonicalize().with_context(|| format!("could not find {}", path.display()))
     }
 }
