@@ -2,7 +2,7 @@
 //!
 //! A remembered connection keeps the translation it began with, as long as packets
 //! come. So a client which keeps sending would for ever reach the address a container
-//! had before, or none at all. (A TCP client gets no answer and connects again.)
+//! had before, or none at all. A TCP client would retransmit for a quarter of an hour.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -71,6 +71,11 @@ pub(crate) fn forget_unanswered(servers: &BTreeSet<IpAddr>) -> Result<(), NetErr
     forget_where(false, Protocol::Tcp, &mut |connection, is_answered| {
         !is_answered && servers.contains(&connection.server.ip())
     })
+}
+
+/// Forgets all TCP connections over IPv4 that were redirected to one of these servers.
+pub(crate) fn forget_served_by(servers: &BTreeSet<IpAddr>) -> Result<(), NetError> {
+    forget_where(false, Protocol::Tcp, &mut |connection, _| servers.contains(&connection.server.ip()))
 }
 
 /// `is_stale` also learns whether the server has answered.

@@ -1,7 +1,7 @@
 //! An overlay between two machines: the test's own namespace and the rig's world.
 
-use std::io::Write;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
+use std::io::{ErrorKind, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,7 +92,7 @@ fn a_virtual_ip_spreads_connections_over_both_machines() {
     here.update(&topology(&[2, 3])).unwrap();
     assert_eq!(spread(&one, VIP, 80), "222333");
     here.update(&topology(&[])).unwrap();
-    assert_eq!(one.request(VIP, 80).unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
+    assert_eq!(one.request(VIP, 80).unwrap_err().kind(), ErrorKind::ConnectionRefused);
 }
 
 #[test]
@@ -107,6 +107,30 @@ fn a_udp_client_follows_the_backends() {
         socket.send_to(&[0], (VIP, 80)).unwrap();
         socket.recv(&mut answer).unwrap();
         assert_eq!(answer, [backend]);
+    }
+}
+
+#[test]
+fn a_connection_stays_with_a_stopping_backend_and_is_reset_when_that_is_lost() {
+    let Some(rig) = rig() else { return };
+    let (mut here, [one, _, three]) = two_machines(&rig);
+    let listener = three.namespace.run(|| TcpListener::bind("0.0.0.0:81")).unwrap();
+    for remaining in [&[2][..], &[]] {
+        here.update(&topology(&[3])).unwrap();
+        let mut client = one.namespace.run(|| TcpStream::connect((VIP, 81))).unwrap();
+        client.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+
+        let mut next = topology(remaining);
+        next.peers.remove(&address(20));
+        here.update(&next).unwrap();
+        server.write_all(b"1").unwrap();
+        client.read_exact(&mut [0]).unwrap();
+
+        next.peers.remove(&three.address);
+        here.update(&next).unwrap();
+        let outcome = client.write_all(b"2").and_then(|()| client.read_exact(&mut [0]));
+        assert_eq!(outcome.unwrap_err().kind(), ErrorKind::ConnectionReset, "{remaining:?}");
     }
 }
 

@@ -163,10 +163,15 @@ impl Overlay {
         }
         // First, because a new MAC address costs the bridge its neighbour entries.
         self.set_addresses(new)?;
-        if let Some(tunnel) = &mut self.tunnel {
-            tunnel.set_peers(&self.namespace, &new.peers)?;
-        }
-        self.namespace.enter(|| set_rules(old.as_ref(), new))?;
+        let gone = match &mut self.tunnel {
+            Some(tunnel) => tunnel.set_peers(&self.namespace, &new.peers)?,
+            None => Vec::new(),
+        };
+        self.namespace.enter(|| {
+            set_rules(old.as_ref(), new)?;
+            reset_clients_of(&gone);
+            Ok(())
+        })?;
         self.applied = Some(new.clone());
         Ok(())
     }
@@ -225,6 +230,16 @@ fn set_rules(old: Option<&Topology>, new: &Topology) -> Result<(), NetError> {
         tracing::debug!(%error, "UDP flows keep their backends");
     }
     Ok(())
+}
+
+/// A task that is lost with its machine closes no connection. Once such a connection is forgotten, the client's next
+/// segment is balanced again, and whatever receives it answers with a reset.
+fn reset_clients_of(gone: &[Ipv4Addr]) {
+    if !gone.is_empty()
+        && let Err(error) = conntrack::forget_served_by(&gone.iter().copied().map(IpAddr::V4).collect())
+    {
+        tracing::debug!(%error, "clients of lost tasks wait for their own timeouts");
+    }
 }
 
 fn set_sysctls() -> Result<(), NetError> {

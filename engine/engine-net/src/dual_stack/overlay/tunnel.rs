@@ -86,15 +86,16 @@ impl Tunnel {
         Ok(Some(Self { index, bridge, peers }))
     }
 
+    /// Returns the addresses that it removed.
     pub(super) fn set_peers(
         &mut self,
         namespace: &Netns,
         desired: &BTreeMap<Ipv4Addr, IpAddr>,
-    ) -> Result<(), NetError> {
+    ) -> Result<Vec<Ipv4Addr>, NetError> {
         let mut socket = namespace.lock();
         let gone: Vec<_> =
             self.peers.keys().copied().filter(|address| !desired.contains_key(address)).collect();
-        for address in gone {
+        for &address in &gone {
             match socket.batch(&mut self.entries(address, None)) {
                 Err(error) if error.errno() != Some(libc::ENOENT) => return Err(error.into()),
                 _ => self.peers.remove(&address),
@@ -106,7 +107,7 @@ impl Tunnel {
             }
             self.peers.insert(address, Some(machine));
         }
-        Ok(())
+        Ok(gone)
     }
 
     /// Sets, or without a machine deletes: address to MAC, MAC to machine, and MAC to this port of the bridge.
