@@ -15,6 +15,7 @@ use std::time::Duration;
 use engine_net::dual_stack::{DnsServer, Names, Netns, Reverse};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use crate::directory::Directory;
@@ -67,7 +68,7 @@ impl Process {
         listener.set_nonblocking(true)?;
         let listener = UnixListener::from_std(listener)?;
         loop {
-            if let Ok(accepted) = timeout(SWEEP_INTERVAL, listener.accept()).await {
+            if let Ok(accepted) = self.wait(SWEEP_INTERVAL, listener.accept()).await {
                 // A broken connection means that the engine died, which is what this process is for.
                 let _ = self.follow(accepted?.0).await;
                 self.containers.values_mut().for_each(|served| served.orphaned = true);
@@ -87,10 +88,7 @@ impl Process {
         let (reader, mut writer) = engine.split();
         let mut lines = BufReader::new(reader).lines();
         loop {
-            let needs_timer = self.is_idle() || self.containers.values().any(|served| served.orphaned);
-            let next = lines.next_line();
-            let next = if needs_timer { timeout(LINGER, next).await } else { Ok(next.await) };
-            match next {
+            match self.wait(LINGER, lines.next_line()).await {
                 Ok(line) => {
                     let Some(line) = line? else { return Ok(()) };
                     let error = self.apply(&line).err().map(|error| error.to_string()).unwrap_or_default();
@@ -102,6 +100,15 @@ impl Process {
                 Err(_) => self.sweep(),
             }
         }
+    }
+
+    /// The limit applies only if there would be something to do then: to exit, or to sweep.
+    async fn wait<T>(&self, limit: Duration, event: impl Future<Output = T>) -> Result<T, Elapsed> {
+        if self.is_idle() || self.has_orphans() { timeout(limit, event).await } else { Ok(event.await) }
+    }
+
+    fn has_orphans(&self) -> bool {
+        self.containers.values().any(|served| served.orphaned)
     }
 
     fn is_idle(&self) -> bool {
@@ -135,7 +142,7 @@ impl Process {
 
     /// Forgets orphaned containers in whose namespace no process is left.
     fn sweep(&mut self) {
-        if !self.containers.values().any(|served| served.orphaned) {
+        if !self.has_orphans() {
             return;
         }
         let Ok(processes) = std::fs::read_dir("/proc") else { return };
