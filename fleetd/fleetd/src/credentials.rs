@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use crate::config::Config;
+use crate::file_watch::FileWatch;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -27,13 +28,19 @@ pub(crate) struct Credentials {
     files: [Vec<PathBuf>; 2],
     acted: [Vec<Stamp>; 2],
     authorities: Vec<String>,
+    watch: FileWatch,
 }
 
 impl Credentials {
     pub(crate) fn of(config: &Config) -> Self {
         let named = |at: usize| [&config.tls[at], &config.etcd_tls[at]].into_iter().flatten().cloned();
         let files = [named(0).collect(), named(1).chain(named(2)).collect()];
-        let mut credentials = Self { files, acted: [Vec::new(), Vec::new()], authorities: Vec::new() };
+        let mut credentials = Self {
+            files,
+            acted: [Vec::new(), Vec::new()],
+            authorities: Vec::new(),
+            watch: FileWatch::default(),
+        };
         credentials.take_note();
         credentials
     }
@@ -57,19 +64,22 @@ impl Credentials {
     /// Returns when other files took the place of those that were there, and are no longer being written.
     /// Files that vanish are no news: what they said goes on to hold. Cancel safe.
     pub(crate) async fn changed(&mut self) -> Change {
-        let mut before = self.stamps();
         loop {
+            self.watch.renew(self.files.iter().flatten());
+            let before = self.stamps();
+            let is_whole = before.iter().flatten().all(Option::is_some);
+            if !is_whole || before == self.acted {
+                self.watch.wait().await;
+                continue;
+            }
             tokio::time::sleep(POLL_INTERVAL).await;
-            let now = self.stamps();
-            let is_whole = now.iter().flatten().all(Option::is_some);
-            if is_whole && now != self.acted && now == before {
+            if self.stamps() == before {
                 let is_same_cluster =
                     self.authorities().iter().zip(&self.authorities).all(|(a, b)| share_a_root(a, b));
                 let change = if is_same_cluster { Change::Renewed } else { Change::Authority };
                 self.take_note();
                 return change;
             }
-            before = now;
         }
     }
 

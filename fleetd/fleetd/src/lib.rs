@@ -13,6 +13,7 @@ mod config;
 mod credentials;
 mod daemon;
 mod endpoints;
+mod file_watch;
 mod format;
 mod health;
 mod member;

@@ -12,6 +12,7 @@ use time::OffsetDateTime;
 
 use crate::api::Api;
 use crate::config::Config;
+use crate::signer::Signer;
 
 const FILE: &str = "crl.pem";
 const PAUSE: Duration = Duration::from_secs(2);
@@ -28,9 +29,8 @@ pub(crate) fn file_of(config: &Config) -> Option<PathBuf> {
 pub(crate) async fn keep(registry: Registry, api: Api, file: PathBuf) {
     loop {
         // Only a manager can sign it, or read the serial numbers.
-        if api.signer().signs()
-            && let Err(error) = follow(&registry, &api, &file).await
-        {
+        api.until_signer(Signer::signs).await;
+        if let Err(error) = follow(&registry, &api, &file).await {
             tracing::debug!(error = %format!("{error:#}"), "revocations are not known; trying again");
         }
         tokio::time::sleep(PAUSE).await;

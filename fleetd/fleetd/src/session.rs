@@ -19,6 +19,8 @@ use crate::{member, scheduler, swarm};
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The host of a swarm's node may have no unit manager at all.
+const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(8);
 
 /// The tasks end when it is dropped.
 pub(crate) struct Session {
@@ -121,9 +123,13 @@ async fn trim_heap() {
 }
 
 async fn watch_units(mut manager: Units, units_changed: Arc<Notify>) {
+    let mut delay = RETRY_DELAY;
     loop {
-        if manager.changed().await.is_err() {
-            tokio::time::sleep(RETRY_DELAY).await;
+        if manager.changed().await.is_ok() {
+            delay = RETRY_DELAY;
+        } else {
+            tokio::time::sleep(delay).await;
+            delay = LONGEST_RETRY_DELAY.min(delay * 2);
         }
         units_changed.notify_one();
     }

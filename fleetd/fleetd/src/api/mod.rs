@@ -76,7 +76,7 @@ pub(crate) struct Api {
     pub(crate) recorder: metrics_recorder::Recorder,
     autoscale_usage: fleet_autoscale::Usage,
     identity: Arc<RwLock<Option<Identity>>>,
-    signer: Arc<RwLock<Signer>>,
+    signer: watch::Sender<Signer>,
     pub(crate) member_life: time::Duration,
     node: Arc<OnceLock<Weak<crate::swarm::Node>>>,
     /// The address of the client, in the clone that serves a TLS connection.
@@ -92,7 +92,7 @@ impl Api {
         recorder: metrics_recorder::Recorder,
     ) -> Result<Self> {
         let identity = Arc::new(RwLock::new(Identity::load(config)?));
-        let signer = Arc::new(RwLock::new(signer_of(config)?));
+        let signer = watch::Sender::new(signer_of(config)?);
         let checks = Arc::new(Checks::new(config, &record.borrow().public_ip));
         Ok(Self {
             checks,
@@ -117,7 +117,7 @@ impl Api {
     /// Reads the certificates again; connections that are open keep the old ones.
     pub(crate) fn reload(&self, config: &Config) -> Result<()> {
         let (identity, signer) = (Identity::load(config)?, signer_of(config)?);
-        *self.signer.write().expect("no holder of this lock panics") = signer;
+        self.signer.send_replace(signer);
         *self.identity.write().expect("no holder of this lock panics") = identity;
         Ok(())
     }
@@ -127,14 +127,18 @@ impl Api {
     }
 
     pub(crate) fn signer(&self) -> Signer {
-        self.signer.read().expect("no holder of this lock panics").clone()
+        self.signer.borrow().clone()
     }
 
     /// Returns when the store lets this machine schedule. Another certificate may make a worker a manager.
     pub(crate) async fn until_not_a_worker(&self) {
-        while self.signer().is_worker() {
-            tokio::time::sleep(std::time::Duration::from_secs(5)).await;
-        }
+        self.until_signer(|signer| !signer.is_worker()).await;
+    }
+
+    /// Returns when the machine's certificates meet a condition, which may take a reload.
+    pub(crate) async fn until_signer(&self, condition: fn(&Signer) -> bool) {
+        // `self` holds the sender, so the channel cannot close.
+        let _ = self.signer.subscribe().wait_for(condition).await;
     }
 
     /// Notes in the store which certificate this machine holds, so that it can be revoked.

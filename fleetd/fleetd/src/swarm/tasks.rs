@@ -85,7 +85,12 @@ impl Node {
     }
 
     async fn until_removed(&self, lease: &LeaseView) {
-        while lease.borrow().is_some() || !self.was_removed().await {
+        let mut lease = lease.clone();
+        loop {
+            let is_lost = lease.wait_for(Option::is_none).await.is_ok();
+            if is_lost && self.was_removed().await {
+                return;
+            }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
