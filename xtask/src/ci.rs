@@ -72,6 +72,13 @@ const CRITEST_ON_A_MACHINE: &str = "critest::critest_passes_with_privileges";
 const E2E: [&str; 2] =
     ["suites::e2e_tests_of_nodes_volumes_and_the_network_pass", "suites::e2e_tests_of_network_policies_pass"];
 const SHOP: &str = "long::a_shop_runs_on_traefik_postgresql_and_a_webhook";
+/// The long tests that deploy the example with Traefik.
+const WEB_PLATFORM: [&str; 4] = [
+    "software::web::in_namespaces",
+    "software::web::on_machines",
+    "software::web::beside_dockerd",
+    "software::year::",
+];
 
 /// The tests that need arm64 machines or programs. Only `--arch arm64` runs them.
 const NEED_ARM64: &str = "(kind(test) and test(/(^|::)arm64::/))";
@@ -306,6 +313,10 @@ fn prepare_machines(args: &Args, progress: &mut Progress) -> Result<()> {
     if args.includes_long() && args.may_select("hardware") {
         progress.stage("newest QEMU", || crate::qemus::NEWEST.install())?;
         progress.stage("image with Linux 6.1", crate::new_kernel::older_series)?;
+    }
+    if args.includes_long() && (args.may_select("software") || args.selects_long(&WEB_PLATFORM)) {
+        progress.stage("Traefik", kube_suites::install_traefik)?;
+        progress.stage("Debian 13's dockerd", || crate::current_docker::dockerd().map(drop))?;
     }
     if args.includes_long() && args.may_select("metal") {
         image::build(&image::Args::metal(), progress)?;

@@ -1,4 +1,4 @@
-//! The programs that only the long tests of Kubernetes need, in their PATH: its end-to-end tests, and Traefik.
+//! The programs that only long tests need, in their PATH: Kubernetes' end-to-end tests, and Traefik.
 
 use std::fs;
 use std::os::unix::fs::symlink;

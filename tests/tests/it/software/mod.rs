@@ -5,6 +5,7 @@ pub mod database;
 mod machines;
 mod namespaces;
 mod site;
+pub mod web;
 
 pub use machines::Machines;
 pub use namespaces::Namespaces;
