@@ -16,18 +16,28 @@ use tokio::time::Instant;
 
 use crate::Node;
 
-/// When the leader was last heard of.
 #[derive(Default)]
-pub(crate) struct Contact(Mutex<Option<Instant>>);
+pub(crate) struct Contact {
+    /// When the leader was last heard of.
+    heard: Mutex<Option<Instant>>,
+    lapse: Mutex<Lapse>,
+}
+
+/// For how long this member has led without being sure of it.
+#[derive(Default)]
+struct Lapse {
+    total: Duration,
+    counted_at: Option<Instant>,
+}
 
 impl Contact {
     /// The leader has just said something that was listened to.
     pub(crate) fn heard(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
     fn last(&self) -> Option<Instant> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -50,6 +60,32 @@ impl Node {
     #[must_use]
     pub fn surely_leads(&self) -> bool {
         self.is_leader() && self.unconfirmed().is_some_and(|silence| silence < self.0.options.election)
+    }
+
+    /// Whether this member leads a cluster without other members.
+    #[must_use]
+    pub fn leads_alone(&self) -> bool {
+        let metrics = self.0.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.state.is_leader() && metrics.membership_config.nodes().map(|(id, _)| *id).eq([self.0.id])
+    }
+
+    /// A clock that stands still while this leader has lost its quorum. No lease can be renewed then, so none should
+    /// run out.
+    #[must_use]
+    pub fn lease_clock(&self) -> std::time::Instant {
+        let now = Instant::now();
+        (now - self.count_lapse(now)).into_std()
+    }
+
+    /// Brings the lapse up to date, and returns it. A leader does so before each heartbeat.
+    pub(crate) fn count_lapse(&self, now: Instant) -> Duration {
+        let overdue = self.unconfirmed().unwrap_or_default().saturating_sub(self.0.options.election);
+        let mut lapse = self.0.contact.lapse.lock().unwrap_or_else(PoisonError::into_inner);
+        let uncounted = lapse.counted_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
+        lapse.total += overdue.min(uncounted);
+        lapse.counted_at = lapse.counted_at.max(Some(now));
+        lapse.total
     }
 
     /// How long ago this leader said what a quorum of the voters has answered last.

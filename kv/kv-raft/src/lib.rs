@@ -4,7 +4,7 @@
 //! move, move leadership. Inside: `batch` puts many clients' operations into one log entry (one sync for all of
 //! them), `read` shares one quorum round between waiting readers, `log` and `machine` are openraft's storage on
 //! `kv-wal` and `kv-core` + `kv-store`, `reconcile` makes the voters follow the members table, `succession` replaces a
-//! leader whose process ended, `space` and `reclaim` deal with full disks.
+//! leader whose process ended, `timers` sends heartbeats and begins elections, `space` and `reclaim` deal with full disks.
 //! The wire between members is a [`Transport`] given from outside, as is the disk:
 //! simulations replace both.
 //!
@@ -21,6 +21,7 @@ mod batch;
 mod contact;
 mod entry;
 mod flush;
+mod follower;
 pub mod image;
 mod log;
 mod machine;
@@ -33,6 +34,7 @@ mod reconcile;
 mod space;
 mod statistics;
 mod succession;
+mod timers;
 pub mod timing;
 mod transfers;
 mod tuning;

@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// A call may take a millisecond longer for so many bytes, or a large entry would never arrive in time.
-const BYTES_PER_MILLISECOND: u64 = 5_000;
+const BYTES_PER_MILLISECOND: u64 = 500;
 
 /// A boxed future, as [`Transport`] returns it.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -95,13 +95,13 @@ impl Link {
         &self,
         kind: Kind,
         request: &Q,
-        option: &RPCOption,
+        timeout: Duration,
     ) -> Result<A, RPCError<TypeConfig>> {
         let unreachable = |error: io::Error| RPCError::Unreachable(Unreachable::new(&error));
         let Network { transport, space, .. } = &self.network;
         let trailer = if kind == Kind::Append { space.trailer() } else { Vec::new() };
         let payload = encode_with_trailer(request, &trailer).map_err(unreachable)?;
-        let limit = option.hard_ttl() + Duration::from_millis(payload.len() as u64 / BYTES_PER_MILLISECOND);
+        let limit = timeout + Duration::from_millis(payload.len() as u64 / BYTES_PER_MILLISECOND);
         let answer = transport.call(self.target, &self.peer(), kind, payload, limit).await;
         if kind == Kind::Append && answer.is_err() {
             space.follower_answered(self.target, None);
@@ -123,7 +123,11 @@ impl RaftNetworkV2<TypeConfig> for Link {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(Kind::Append, &rpc, &option).await
+        // The core's timeout is that of an election. It enforces it for heartbeats, which must fail here first to be
+        // counted. Entries get longer, because they wait for the follower's disk.
+        let timeout =
+            if rpc.entries.is_empty() { option.hard_ttl() * 19 / 20 } else { option.hard_ttl() * 2 };
+        self.call(Kind::Append, &rpc, timeout).await
     }
 
     async fn vote(
@@ -131,7 +135,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(Kind::Vote, &rpc, &option).await
+        self.call(Kind::Vote, &rpc, option.hard_ttl()).await
     }
 
     async fn pre_vote(
@@ -139,7 +143,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(Kind::PreVote, &rpc, &option).await
+        self.call(Kind::PreVote, &rpc, option.hard_ttl()).await
     }
 
     async fn full_snapshot(
@@ -171,6 +175,6 @@ impl RaftNetworkV2<TypeConfig> for Link {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(Kind::Transfer, &request, &option).await
+        self.call(Kind::Transfer, &request, option.hard_ttl()).await
     }
 }

@@ -18,7 +18,6 @@ use openraft::{
     Config, Raft, SnapshotPolicy,
     async_runtime::watch::WatchReceiver,
     errors::{Fatal, InitializeError},
-    raft::{AppendEntriesRequest, AppendEntriesResponse},
 };
 use serde::Serialize;
 use tokio::{
@@ -30,8 +29,9 @@ use crate::{
     Applied, Image, Kind, LogStore, Machine, Peer, Transport, TypeConfig,
     batch::{self, Batcher},
     contact::Contact,
-    entry::{decode, decode_with_trailer, encode, encode_with_trailer},
+    entry::{decode, encode},
     flush,
+    follower::Acknowledged,
     log::Writes,
     network::Network,
     read, reconcile,
@@ -122,6 +122,7 @@ pub(crate) struct Inner {
     pub(crate) reads: mpsc::Sender<oneshot::Sender<Result<u64, ErrorKind>>>,
     pub(crate) log: kv_wal::Reader,
     pub(crate) contact: Contact,
+    pub(crate) acknowledged: Acknowledged,
     /// Held while this member finds out whether the leader is gone.
     pub(crate) succession: tokio::sync::Mutex<()>,
     pub(crate) log_writes: Arc<Writes>,
@@ -175,6 +176,7 @@ impl Node {
             reads,
             log: on_disk,
             contact: Contact::default(),
+            acknowledged: Acknowledged::default(),
             succession: tokio::sync::Mutex::default(),
             log_writes,
             space,
@@ -188,7 +190,7 @@ impl Node {
             tasks.spawn(flush::run(node.clone()));
             tasks.spawn(reconcile::run(node.clone()));
             tasks.spawn(space::run(node.clone()));
-            tasks.spawn(crate::pace::rest_while_alone(node.clone()));
+            tasks.spawn(crate::timers::run(node.clone()));
         }
         node.lead_if_alone().await.map_err(|fatal| StartError::Stored(fatal.to_string()))?;
         Ok(node)
@@ -464,19 +466,6 @@ impl Node {
         }
     }
 
-    async fn append(&self, payload: &[u8]) -> io::Result<Bytes> {
-        let (request, trailer): (AppendEntriesRequest<TypeConfig>, _) = decode_with_trailer(payload)?;
-        if !request.entries.is_empty() && !self.can_append(payload.len()) {
-            return Err(io::Error::other("the member's disk is full"));
-        }
-        let answer = self.0.raft.append_entries(request).await.map_err(io::Error::other)?;
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            self.0.contact.heard();
-            self.0.space.leader_reported(trailer);
-        }
-        encode_with_trailer(&answer, &self.0.space.trailer())
-    }
-
     /// Begins to receive a state.
     ///
     /// # Errors
@@ -546,11 +535,12 @@ fn config(options: &Options) -> Result<Config, openraft::ConfigError> {
     let millis = |duration: Duration| duration.as_millis() as u64;
     Config {
         cluster_name: "kv".to_owned(),
-        heartbeat_interval: millis(options.heartbeat),
-        // A follower first lets the leader's lease run out, which is as long as the longest timeout, and then
-        // waits its own: together between one and one and a half elections.
-        election_timeout_min: millis(options.election) * 3 / 10,
-        election_timeout_max: millis(options.election) * 3 / 4,
+        // With `timers` in place of the tick, these are the timeouts of a heartbeat and of a vote request, and the
+        // leader's lease. Each must be shorter than the next.
+        enable_tick: false,
+        heartbeat_interval: millis(options.election).saturating_sub(2).max(millis(options.heartbeat)),
+        election_timeout_min: millis(options.election).saturating_sub(1),
+        election_timeout_max: millis(options.election),
         install_snapshot_timeout: 600_000,
         max_payload_entries: 64,
         snapshot_policy: SnapshotPolicy::Never,

@@ -2,16 +2,12 @@
 
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
 
 use crate::Node;
-
-/// An idle task still takes a turn this often.
-const LONGEST_REST: Duration = Duration::from_secs(5);
 
 /// Spaces the turns of a task whose work comes with applied entries. A new leader applies one too.
 pub struct Pace(watch::Receiver<u64>);
@@ -31,24 +27,9 @@ impl Pace {
     /// The same for a task that is idle for no longer than `limit`.
     pub async fn next_turn_within(&mut self, pause: Duration, limit: Duration) {
         if limit > pause {
-            let _ = timeout(LONGEST_REST.min(limit.saturating_sub(pause)), self.0.changed()).await;
+            let _ = timeout(limit.saturating_sub(pause), self.0.changed()).await;
         }
         sleep(pause).await;
         self.0.mark_unchanged();
-    }
-}
-
-/// Stops Raft's timer while this member leads and has no other: it has no heartbeat to send and no election to begin.
-pub(crate) async fn rest_while_alone(node: Node) {
-    let mut metrics = node.0.raft.server_metrics();
-    loop {
-        let is_alone = {
-            let now = metrics.borrow_watched();
-            now.state.is_leader() && now.membership_config.nodes().map(|(id, _)| *id).eq([node.id()])
-        };
-        node.0.raft.runtime_config().tick(!is_alone);
-        if metrics.changed().await.is_err() {
-            return;
-        }
     }
 }

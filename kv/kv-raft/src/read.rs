@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_api::ErrorKind;
 use openraft::{
-    ReadPolicy,
+    LinearizerOption, ReadPolicy,
     errors::{LinearizableReadError, RaftError},
 };
 use tokio::{
@@ -59,7 +59,9 @@ async fn here(node: &Node) -> Option<u64> {
     if !node.0.options.confirm_reads {
         return Some(node.0.machine.0.applied.borrow().saturating_sub(1));
     }
-    match node.0.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
+    // Its heartbeat may have to wait for the answer to an earlier one.
+    let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(node.0.options.election * 2);
+    match node.0.raft.get_read_log_id(option).await {
         Ok((id, _)) => Some(id.index()),
         Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => None,
         Err(error) => {

@@ -3,6 +3,8 @@
 //! A new leader gives every lease its whole time again (or what the last checkpoint left): a lease never ends early.
 //! So this needs no clock that members agree on. A lease whose time is over cannot be renewed any more, also while its
 //! end is still on its way through the log: a client that queries it then learns that it is gone once it is.
+//!
+//! Time does not count while the leader has no quorum, because it refuses renewals then.
 
 mod batch;
 
@@ -109,7 +111,7 @@ impl Lessor {
     /// A lease was granted: its time runs.
     pub(crate) fn granted(&self, id: i64, ttl: i64) {
         if self.node.is_leader() {
-            let now = Instant::now();
+            let now = self.node.lease_clock();
             let running = Running { ends: now + seconds(ttl), ttl, checkpointed: now };
             // There may have been another of this id.
             self.lock().running.insert(id, running);
@@ -118,7 +120,7 @@ impl Lessor {
 
     /// The leases there are, those that end first before others as far as this member knows.
     pub(crate) fn by_end(&self, leases: &[LeaseRecord]) -> Vec<i64> {
-        let now = Instant::now();
+        let now = self.node.lease_clock();
         let deadlines = self.lock();
         let left = |lease: &LeaseRecord| {
             let running = deadlines.running.get(&lease.id);
@@ -143,7 +145,7 @@ impl Lessor {
         let view = self.node.view();
         let renew = |id: &i64| {
             let lease = view.lease(*id).ok()?.filter(|lease| lease.remaining <= 0)?;
-            self.lock().renew(&lease, Instant::now()).then_some(lease.ttl)
+            self.lock().renew(&lease, self.node.lease_clock()).then_some(lease.ttl)
         };
         let ttls: Vec<Option<i64>> = ids.iter().map(renew).collect();
         self.renewed.fetch_add(ttls.iter().flatten().count() as u64, Ordering::Relaxed);
@@ -153,14 +155,14 @@ impl Lessor {
     async fn renew(&self, id: i64) -> Result<i64, ErrorKind> {
         self.prepare_to_renew().await?;
         let Some(lease) = self.lease(id)? else { return Ok(0) };
-        if self.lock().is_over(id, Instant::now()) {
+        if self.lock().is_over(id, self.node.lease_clock()) {
             return self.gone(id).await;
         }
         if lease.remaining > 0 {
             let checkpoint = LeaseCheckpoint { id, remaining_ttl: 0 };
             self.node.propose(Op { op: Some(op::Op::LeaseCheckpoint(checkpoint)) }).await?;
         }
-        if !self.lock().renew(&lease, Instant::now()) {
+        if !self.lock().renew(&lease, self.node.lease_clock()) {
             return self.gone(id).await;
         }
         self.renewed.fetch_add(1, Ordering::Relaxed);
@@ -201,7 +203,7 @@ impl Lessor {
         self.catch_up().await?;
         let Some(lease) = self.lease(id)? else { return Ok(-1) };
         // A lease that was granted just now runs from when it is first seen.
-        let now = Instant::now();
+        let now = self.node.lease_clock();
         let granted = if lease.remaining > 0 { lease.remaining } else { lease.ttl };
         let mut deadlines = self.lock();
         let running = deadlines.running.entry(id).or_insert_with(|| Running {
@@ -209,7 +211,7 @@ impl Lessor {
             ttl: lease.ttl,
             checkpointed: now,
         });
-        let left = running.ends.saturating_duration_since(Instant::now());
+        let left = running.ends.saturating_duration_since(self.node.lease_clock());
         Ok(left.as_secs() as i64)
     }
 
@@ -255,7 +257,7 @@ impl Lessor {
                 continue;
             }
             let Ok(leases) = self.node.view().leases() else { continue };
-            let (ended, checkpoints) = self.lock().turn(status.term, &leases, Instant::now());
+            let (ended, checkpoints) = self.lock().turn(status.term, &leases, self.node.lease_clock());
             for ids in ended.chunks(ENDED_AT_ONCE) {
                 let end = |id: &i64| self.node.propose(Op { op: Some(op::Op::LeaseExpire(*id)) });
                 if join_all(ids.iter().map(end)).await.iter().any(Result::is_err) {
@@ -271,7 +273,7 @@ impl Lessor {
             for checkpoint in checkpoints {
                 let _ = self.node.propose(Op { op: Some(op::Op::LeaseCheckpoint(checkpoint)) }).await;
             }
-            idle_for = self.lock().until_first_end(Instant::now());
+            idle_for = self.lock().until_next_turn(self.node.lease_clock());
         }
     }
 }
@@ -284,8 +286,10 @@ impl Deadlines {
         }
     }
 
-    fn until_first_end(&self, now: Instant) -> Duration {
-        self.running.values().map(|it| it.ends.saturating_duration_since(now)).min().unwrap_or(Duration::MAX)
+    /// Until the first lease ends, or needs a checkpoint.
+    fn until_next_turn(&self, now: Instant) -> Duration {
+        let first = self.running.values().map(|it| it.ends.min(it.checkpointed + CHECKPOINT_EVERY)).min();
+        first.map_or(Duration::MAX, |at| at.saturating_duration_since(now))
     }
 
     fn is_over(&self, id: i64, now: Instant) -> bool {
@@ -377,6 +381,7 @@ mod tests {
         let lease = LeaseRecord { id: 7, ttl: 1000, remaining: 0 };
         let start = Instant::now();
         deadlines.turn(1, &[lease], start);
+        assert_eq!(deadlines.until_next_turn(start), CHECKPOINT_EVERY);
         let (_, checkpoints) = deadlines.turn(1, &[lease], start + Duration::from_secs(300));
         assert_eq!(checkpoints, [LeaseCheckpoint { id: 7, remaining_ttl: 700 }]);
         let lease = LeaseRecord { remaining: 700, ..lease };

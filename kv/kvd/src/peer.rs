@@ -56,9 +56,11 @@ impl Wire {
         cluster_id: u64,
         member_id: u64,
         mut config: kv_client::Config,
+        election: Duration,
         peers: Arc<Peers>,
     ) -> Self {
-        config.connect_timeout = Duration::from_secs(1);
+        // As in etcd. It includes the TLS handshake.
+        config.connect_timeout = Duration::from_secs(1) + election;
         let lines = Lines::new(config.clone());
         Self {
             cluster_id,

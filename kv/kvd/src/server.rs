@@ -288,7 +288,7 @@ impl Server {
         let peer_port = PeerPort::new(answering_peers, &config);
         serve::listen_all(&config.listen_peer, &config.peer_tls, &peer_port, &mut tasks).await?;
         let client = dial::to_peers(&config).map_err(ServerError::Wire)?;
-        let wire = Arc::new(Wire::new(cluster_id, member_id, client, peers.clone()));
+        let wire = Arc::new(Wire::new(cluster_id, member_id, client, config.election, peers.clone()));
         let others = bootstrap::peers::others(&config, &identity, &machine.view());
         let may_begin = !is_new
             || identity.joined

@@ -48,6 +48,8 @@ struct Network {
     cut: BTreeSet<(u64, u64)>,
     /// Lost messages in a thousand.
     loss: u64,
+    /// What each message takes at least.
+    latency: Duration,
     votes: Votes,
 }
 
@@ -93,7 +95,7 @@ impl Wire {
         if network.cut.contains(&(from, to)) || network.rng.roll(1000) < lost {
             return None;
         }
-        Some(Duration::from_micros(200 + network.rng.roll(3000)))
+        Some(network.latency + Duration::from_micros(200 + network.rng.roll(3000)))
     }
 
     async fn travel(&self, from: u64, to: u64, limit: Duration) -> io::Result<()> {
@@ -124,20 +126,19 @@ impl Transport for Wire {
         payload: Bytes,
         limit: Duration,
     ) -> BoxFuture<'a, io::Result<Bytes>> {
-        Box::pin(async move {
+        let round_trip = async move {
             self.travel(self.from, to, limit).await?;
             let target = self.target(to)?;
             let vote = (kind == Kind::Vote).then(|| payload.clone());
-            let answer = tokio::time::timeout(limit, target.answer(kind, payload)).await;
-            let answer =
-                answer.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?.map_err(io::Error::other)?;
+            let answer = target.answer(kind, payload).await.map_err(io::Error::other)?;
             if let Some(request) = vote {
                 let mut network = self.network.lock().expect("no panics inside");
                 network.votes.overheard(to, &request, &answer);
             }
             self.travel(to, self.from, limit).await?;
             Ok(answer)
-        })
+        };
+        Box::pin(async move { tokio::time::timeout(limit, round_trip).await? })
     }
 
     fn send_image<'a>(
@@ -184,6 +185,7 @@ impl Cluster {
             nodes: BTreeMap::new(),
             cut: BTreeSet::new(),
             loss: 0,
+            latency: Duration::ZERO,
             votes: Votes::default(),
         };
         let stored = (1..=size).map(|id| (id, Stored::default())).collect();
@@ -301,6 +303,12 @@ impl Cluster {
         let mut network = self.network.lock().expect("no panics inside");
         network.cut.clear();
         network.loss = 0;
+        network.latency = Duration::ZERO;
+    }
+
+    /// From now on a call and its answer take this long together.
+    pub(crate) fn delay(&self, round_trip: Duration) {
+        self.network.lock().expect("no panics inside").latency = round_trip / 2;
     }
 
     pub(crate) fn lose(&self, in_a_thousand: u64) {

@@ -4,4 +4,5 @@ mod chaos;
 mod cluster;
 mod history;
 mod simulation;
+mod slow;
 mod suite;

@@ -57,7 +57,7 @@ fn options() -> Options {
     }
 }
 
-fn simulate<F: Future<Output = ()>>(work: F) {
+pub(crate) fn simulate<F: Future<Output = ()>>(work: F) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("a runtime").block_on(work);
 }
@@ -151,7 +151,7 @@ async fn settle(cluster: &mut Cluster, size: u64) -> Result<View, String> {
 async fn trouble(cluster: &Arc<tokio::sync::Mutex<Cluster>>, rng: &mut Rng, size: u64) {
     let victim = 1 + rng.roll(size);
     let mut cluster = cluster.lock().await;
-    match rng.roll(9) {
+    match rng.roll(10) {
         0 => cluster.isolate(&[victim], false),
         1 => cluster.isolate(&[victim], true),
         2 => cluster.lose(50 + rng.roll(200)),
@@ -172,6 +172,7 @@ async fn trouble(cluster: &Arc<tokio::sync::Mutex<Cluster>>, rng: &mut Rng, size
                 sleep(Duration::from_millis(rng.roll(300))).await;
             }
         }
+        8 => cluster.delay(Duration::from_millis(rng.roll(300))),
         _ => cluster.heal(),
     }
 }
@@ -220,7 +221,7 @@ fn clusters_in_trouble_never_lie() {
     assert!(seen > 0, "nothing was ever answered");
 }
 
-async fn ready(cluster: &Cluster) -> Node {
+pub(crate) async fn ready(cluster: &Cluster) -> Node {
     loop {
         sleep(Duration::from_millis(50)).await;
         if let Some(leader) = cluster.leader()

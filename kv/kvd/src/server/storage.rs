@@ -1,6 +1,6 @@
 //! What the storage flags mean for the log and the state.
 
-use std::{io, path::Path, sync::Arc};
+use std::{io, path::Path, sync::Arc, time::Duration};
 
 use kv_core::View;
 use kv_raft::{LogStore, Machine, Options, Tuning, image};
@@ -13,7 +13,7 @@ use crate::{Config, flags::StorageFlags};
 /// What the state keeps in memory of its file at most: enough for the tree's inner pages. The kernel caches the rest.
 const CACHE_BYTES: usize = 24 << 20;
 /// An idle cluster writes about once a second, and storing that costs more than the write.
-const QUIET_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
+const QUIET_INTERVAL: Duration = Duration::from_secs(5);
 /// Entries that are being applied must not be purged.
 const MIN_KEPT_ENTRIES: u64 = 100;
 
@@ -61,6 +61,8 @@ pub(super) fn options(config: &Config) -> Options {
     Options {
         heartbeat: config.heartbeat,
         election: config.election,
+        // As in etcd: long enough to outlast an election.
+        request_timeout: default.request_timeout.max(Duration::from_secs(5) + config.election * 2),
         flush_interval: positive(flags.backend_batch_interval).unwrap_or(default.flush_interval),
         kept_entries: positive(flags.snapshot_catchup_entries)
             .unwrap_or(default.kept_entries)

@@ -24,7 +24,7 @@ use crate::progress::Printer;
 /// An emulated machine stalls for longer than etcd's 100 ms now and then, and heartbeats are most of its idle load.
 /// The election timeout follows from this, and is part of how soon a lost machine's units run elsewhere.
 const HEARTBEAT_MS: u32 = 300;
-/// For busy machines that wait for a CPU: an answer that takes longer than a heartbeat counts as lost. With more, kv's
+/// For busy machines that wait for a CPU: an answer that outlasts the election timeout counts as lost. With more, kv's
 /// shortest lease would let fleet's scheduler outlast the machines' leases in an outage.
 const CROWDED_HEARTBEAT_MS: u32 = 500;
 /// From a machine's engine to its vote.

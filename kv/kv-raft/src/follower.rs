@@ -1,0 +1,73 @@
+//! Answers the leader's appends.
+//!
+//! openraft answers each one after all earlier entries are synced, even a heartbeat. A slow disk would then hold up
+//! reads and the renewal of leases too. So a heartbeat that asks for nothing beyond an earlier answer does not wait.
+
+use std::{
+    io,
+    sync::{Mutex, PoisonError},
+};
+
+use bytes::Bytes;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use tokio::sync::oneshot;
+
+use crate::{
+    Node, TypeConfig,
+    entry::{decode_with_trailer, encode_with_trailer},
+    types::{LogId, Vote},
+};
+
+/// A leader, and up to where this member has reported its log as synced. A leader never takes an entry back.
+#[derive(Default)]
+pub(crate) struct Acknowledged(Mutex<Option<(Vote, Option<LogId>)>>);
+
+impl Acknowledged {
+    fn covers(&self, vote: Vote, last: Option<LogId>) -> bool {
+        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        known.is_some_and(|(leader, synced)| leader == vote && last <= synced)
+    }
+
+    fn add(&self, vote: Vote, last: Option<LogId>) {
+        if !self.covers(vote, last) {
+            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((vote, last));
+        }
+    }
+}
+
+impl Node {
+    pub(crate) async fn append(&self, payload: &[u8]) -> io::Result<Bytes> {
+        let (request, trailer): (AppendEntriesRequest<TypeConfig>, _) = decode_with_trailer(payload)?;
+        if !request.entries.is_empty() && !self.can_append(payload.len()) {
+            return Err(io::Error::other("the member's disk is full"));
+        }
+        let vote = request.vote;
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let answer = tokio::select! {
+            // The core must get the request in either case: it renews the leader's lease, and commits entries.
+            biased;
+            answer = self.0.raft.append_entries(request) => answer.map_err(io::Error::other)?,
+            true = self.still_follows(vote), if self.0.acknowledged.covers(vote, last) => {
+                AppendEntriesResponse::Success
+            }
+        };
+        if matches!(answer, AppendEntriesResponse::Success) {
+            self.0.acknowledged.add(vote, last);
+        }
+        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+            self.0.contact.heard();
+            self.0.space.leader_reported(trailer);
+        }
+        encode_with_trailer(&answer, &self.0.space.trailer())
+    }
+
+    /// Whether the core has this vote, after it has handled everything that was sent to it before.
+    async fn still_follows(&self, vote: Vote) -> bool {
+        let (sender, follows) = oneshot::channel();
+        let request = self.0.raft.external_request(move |state| {
+            // The append may have been answered first.
+            let _ = sender.send(*state.vote_ref() == vote);
+        });
+        request.await.is_ok() && follows.await.unwrap_or(false)
+    }
+}

@@ -1,0 +1,120 @@
+//! When a member sends heartbeats, and when it stands for election.
+//!
+//! openraft's own timer is off. It ties the timeout of a call to the interval between calls, so that an answer which
+//! takes longer than one heartbeat counts as lost, and it wakes every member five times for each heartbeat. Here a
+//! leader wakes once for each heartbeat, a follower once for each election timeout, and a sole member never.
+//!
+//! Raft's safety does not depend on these timers. Leases do: a follower grants no vote, and does not stand, until it has
+//! heard nothing from its leader for an election timeout.
+
+use std::{ops::Range, time::Duration};
+
+use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _, errors::Fatal};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::{Node, TypeConfig, types::Vote};
+
+/// In election timeouts: how long a leader may be silent, or a vote may take.
+const SILENCE: Range<f64> = 1.05..1.5;
+/// After a start, and after a pre-vote that led to nothing.
+const RETRY: Range<f64> = 0.3..0.75;
+/// Without pre-vote, a candidate whose log is too short must leave the next term to a member that can win.
+const LOST: Range<f64> = 3.0..4.0;
+
+pub(crate) async fn run(node: Node) {
+    let mut metrics = node.0.raft.server_metrics();
+    let Ok(mut election) = ElectionTimer::start(&node).await else { return };
+    loop {
+        let leads = metrics.borrow_watched().state.is_leader();
+        let is_running = tokio::select! {
+            biased;
+            changed = metrics.changed() => changed.is_ok() && election.refresh().await.is_ok(),
+            () = sleep(node.0.options.heartbeat), if leads && !node.leads_alone() => {
+                node.count_lapse(Instant::now());
+                node.0.raft.trigger().heartbeat().await.is_ok()
+            }
+            () = sleep_until(election.due), if !leads => election.expire().await.is_ok(),
+        };
+        if !is_running {
+            return;
+        }
+    }
+}
+
+struct ElectionTimer<'n> {
+    node: &'n Node,
+    started: Instant,
+    vote: Vote,
+    /// Drawn for each vote.
+    timeout: Duration,
+    due: Instant,
+    /// The timer fired late, and runs once more.
+    is_extended: bool,
+}
+
+impl<'n> ElectionTimer<'n> {
+    async fn start(node: &'n Node) -> Result<Self, Fatal<TypeConfig>> {
+        let vote = node.0.raft.with_raft_state(|state| *state.vote_ref()).await?;
+        let started = Instant::now();
+        Ok(Self {
+            node,
+            started,
+            vote,
+            timeout: draw(node, SILENCE),
+            due: started + draw(node, RETRY),
+            is_extended: false,
+        })
+    }
+
+    /// Postpones the election if the member has voted, or heard from its leader.
+    async fn refresh(&mut self) -> Result<(), Fatal<TypeConfig>> {
+        // The core answers after it has synced a new vote, so that time does not count.
+        let state = self.node.0.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified()));
+        let (vote, renewed) = state.await?;
+        let heard = renewed.map(|at| Instant::now() - at.elapsed());
+        if vote != self.vote {
+            self.restart(vote);
+        } else if let Some(heard) = heard.filter(|at| vote.committed && *at > self.started) {
+            self.due = self.due.max(heard + self.timeout);
+        }
+        Ok(())
+    }
+
+    fn restart(&mut self, vote: Vote) {
+        let range = match vote.leader_id {
+            _ if vote.committed => SILENCE,
+            // Initial members stand as they start, usually before the others listen.
+            candidate if candidate.term <= 1 => RETRY,
+            candidate if candidate.node_id == self.node.id() && !self.uses_pre_vote() => LOST,
+            _ => SILENCE,
+        };
+        self.vote = vote;
+        self.timeout = draw(self.node, range);
+        self.due = Instant::now() + self.timeout;
+    }
+
+    /// Stands for election, unless that is postponed.
+    async fn expire(&mut self) -> Result<(), Fatal<TypeConfig>> {
+        let options = &self.node.0.options;
+        // If this process was not running, heartbeats may be waiting, or the leader was paused with it.
+        self.is_extended = !self.is_extended && self.due.elapsed() > options.heartbeat;
+        if self.is_extended {
+            self.due = Instant::now() + options.election / 2;
+            return Ok(());
+        }
+        self.refresh().await?;
+        if self.due > Instant::now() {
+            return Ok(());
+        }
+        self.due = Instant::now() + draw(self.node, RETRY);
+        self.node.0.raft.trigger().elect(self.uses_pre_vote()).await
+    }
+
+    fn uses_pre_vote(&self) -> bool {
+        self.node.0.machine.tuning().pre_vote
+    }
+}
+
+fn draw(node: &Node, elections: Range<f64>) -> Duration {
+    node.0.options.election.mul_f64(rand::random_range(elections))
+}

@@ -1,0 +1,140 @@
+//! Members that all live, on slow disks and a slow network, with the default timing: a heartbeat each 100 ms, and an
+//! election timeout of one second.
+
+use std::time::Duration;
+
+use kv_api::{
+    ErrorKind,
+    etcdserverpb::PutRequest,
+    internal::{Op, op},
+};
+use kv_raft::{Node, Options};
+use tokio::time::{advance, sleep, timeout};
+
+use crate::{
+    cluster::Cluster,
+    simulation::{ready, simulate},
+};
+
+async fn start() -> (Cluster, Node) {
+    let cluster = Cluster::start(3, 1, Options::default()).await;
+    ready(&cluster).await;
+    // Until the first purge of the log is done.
+    sleep(Duration::from_secs(2)).await;
+    let leader = ready(&cluster).await;
+    (cluster, leader)
+}
+
+fn slow_down(cluster: &Cluster, sync_ms: u64, round_trip_ms: u64) {
+    for id in 1..=3 {
+        cluster.slow_down(id, Duration::from_millis(sync_ms));
+    }
+    cluster.delay(Duration::from_millis(round_trip_ms));
+}
+
+async fn put(node: &Node) -> Result<(), ErrorKind> {
+    let request = PutRequest { key: "k".into(), ..Default::default() };
+    node.propose(Op { op: Some(op::Op::Put(request)) }).await.map(drop)
+}
+
+async fn assert_all_serve(cluster: &Cluster, case: &str) {
+    for node in cluster.nodes() {
+        let (written, read) = tokio::join!(put(&node), node.linearizable());
+        assert_eq!((written, read.map(drop)), (Ok(()), Ok(())), "{case}");
+        assert!(node.has_leader(), "{case}");
+    }
+}
+
+fn assert_leader_stays(sync_ms: u64, round_trip_ms: u64) {
+    simulate(async {
+        let case = format!("sync {sync_ms} ms, round trip {round_trip_ms} ms");
+        let (cluster, leader) = start().await;
+        let term = leader.term();
+        slow_down(&cluster, sync_ms, round_trip_ms);
+        let busy = leader.clone();
+        let writer = tokio::spawn(async move { while put(&busy).await.is_ok() {} });
+        for _ in 0..2 {
+            assert_all_serve(&cluster, &case).await;
+        }
+        assert!(!writer.is_finished(), "{case}");
+        assert_eq!(leader.term(), term, "{case}");
+    });
+}
+
+#[test]
+fn slow_disks_fail_no_request() {
+    for sync_ms in [150, 900, 1800] {
+        assert_leader_stays(sync_ms, 0);
+    }
+}
+
+#[test]
+fn a_slow_network_fails_no_request() {
+    for (sync_ms, round_trip_ms) in [(0, 150), (0, 700), (500, 500)] {
+        assert_leader_stays(sync_ms, round_trip_ms);
+    }
+}
+
+#[test]
+fn slow_members_elect_a_leader() {
+    for (sync_ms, round_trip_ms) in [(350, 0), (800, 0), (0, 700), (400, 400)] {
+        simulate(async {
+            let case = format!("sync {sync_ms} ms, round trip {round_trip_ms} ms");
+            let (mut cluster, leader) = start().await;
+            slow_down(&cluster, sync_ms, round_trip_ms);
+            cluster.kill(leader.id()).await;
+            timeout(Duration::from_secs(30), ready(&cluster)).await.expect(&case);
+            assert_all_serve(&cluster, &case).await;
+        });
+    }
+}
+
+#[test]
+fn stalled_disks_hold_up_only_writes() {
+    simulate(async {
+        let (cluster, leader) = start().await;
+        slow_down(&cluster, 20_000, 0);
+        assert_eq!(put(&leader).await, Err(ErrorKind::Timeout), "no disk has it");
+        assert!(leader.surely_leads());
+        for node in cluster.nodes() {
+            assert_eq!(node.linearizable().await.map(|view| view.revision()), Ok(1));
+        }
+    });
+}
+
+#[test]
+fn a_pause_of_all_members_causes_no_election() {
+    simulate(async {
+        let (cluster, leader) = start().await;
+        let term = leader.term();
+        for _ in 0..10 {
+            advance(Duration::from_secs(5)).await;
+            // The leader is the last to run again.
+            cluster.isolate(&[leader.id()], false);
+            sleep(Duration::from_millis(20)).await;
+            cluster.heal();
+            sleep(Duration::from_secs(1)).await;
+        }
+        assert_eq!(leader.term(), term);
+    });
+}
+
+#[test]
+fn leases_do_not_age_while_the_leader_has_no_quorum() {
+    simulate(async {
+        let (cluster, leader) = start().await;
+        let (term, before) = (leader.term(), leader.lease_clock());
+        for id in 1..=3 {
+            cluster.isolate(&[id], false);
+        }
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!(leader.term(), term);
+        let aged = leader.lease_clock() - before;
+        assert!((800..=1000).contains(&aged.as_millis()), "{aged:?}");
+        cluster.heal();
+        sleep(Duration::from_secs(5)).await;
+        let healed = leader.lease_clock();
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(leader.lease_clock() - healed, Duration::from_secs(3));
+    });
+}
