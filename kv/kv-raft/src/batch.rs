@@ -64,6 +64,8 @@ struct Queue {
     next: u64,
     /// The last entry had several operations.
     is_busy: bool,
+    /// `run` has no timer set, and must be woken to time an entry.
+    is_asleep: bool,
     closed: bool,
 }
 
@@ -104,6 +106,23 @@ impl Batcher {
     fn refuse(&self, number: u64, batch: Batch) {
         self.lock().refused.push((number, batch));
         self.more.notify_one();
+    }
+
+    /// Waits for work. While entries come and go, it also returns now and then for those that take too long.
+    async fn wait(&self) {
+        let last_entry = self.lock().next;
+        if tokio::time::timeout(POLL_INTERVAL, self.more.notified()).await.is_ok() {
+            return;
+        }
+        {
+            let mut queue = self.lock();
+            if queue.next != last_entry || !queue.in_flight.is_empty() || !queue.waiting.is_empty() {
+                return;
+            }
+            queue.is_asleep = true;
+        }
+        self.more.notified().await;
+        self.lock().is_asleep = false;
     }
 
     /// Lets the requests that have arrived join the next entry. It waits for none.
@@ -211,7 +230,7 @@ pub(crate) async fn propose(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
         let reply = queue.add(op);
         let is_alone = queue.waiting.len() == 1 && queue.in_flight.is_empty() && !queue.is_busy;
         let alone = if is_alone { queue.take() } else { None };
-        if alone.is_none() && queue.has_room() {
+        if queue.is_asleep || alone.is_none() && queue.has_room() {
             batcher.more.notify_one();
         }
         (reply, alone)
@@ -244,8 +263,7 @@ pub(crate) async fn run(node: Node) {
     let mut handed_over = JoinSet::new();
     let mut looked = Instant::now();
     loop {
-        let pause = if batcher.lock().in_flight.is_empty() { POLL_INTERVAL * 4 } else { POLL_INTERVAL };
-        let _ = tokio::time::timeout(pause, batcher.more.notified()).await;
+        batcher.wait().await;
         if looked.elapsed() >= POLL_INTERVAL {
             looked = Instant::now();
             batcher.give_up_after(node.0.options.request_timeout);

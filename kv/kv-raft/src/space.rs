@@ -19,9 +19,12 @@ use std::{
 use kv_api::{ErrorKind, internal::Op};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use prost::Message as _;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 
-use crate::{Node, reclaim};
+use crate::{Node, Pace, reclaim};
 
 /// No data is added that would leave less than this free, plus a share of the data: deleting it needs room too.
 pub(crate) const MIN_FREE: u64 = 4 << 20;
@@ -41,12 +44,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// With this much to spare the disk is looked at less often. Each write looks for itself.
 const PLENTY: u64 = 1 << 30;
 const PLENTY_INTERVAL: Duration = Duration::from_secs(1);
+/// Without writes only other programs fill the disk. With this much to spare it is then looked at still less often.
+const IDLE_SPARE: u64 = 256 << 20;
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a member knows of its own disk and of the others'.
 pub(crate) struct Space {
     id: u64,
     full: AtomicBool,
+    filled: Notify,
     stalled: AtomicBool,
     /// Bytes of operations that were admitted and are not answered yet.
     admitted: AtomicU64,
@@ -66,6 +73,7 @@ impl Space {
         Self {
             id,
             full: false.into(),
+            filled: Notify::new(),
             stalled: false.into(),
             admitted: 0.into(),
             others: Mutex::default(),
@@ -112,10 +120,13 @@ impl Space {
 
     pub(crate) fn set_full(&self, full: bool) {
         match (self.full.swap(full, Ordering::Relaxed), full) {
-            (false, true) => tracing::error!(
-                "the disk is nearly full: writes that add data are refused; free space on it, or delete keys, \
-                 compact and defragment"
-            ),
+            (false, true) => {
+                self.filled.notify_one();
+                tracing::error!(
+                    "the disk is nearly full: writes that add data are refused; free space on it, or delete keys, \
+                     compact and defragment"
+                );
+            }
             (true, false) => tracing::info!("the disk has room again"),
             _ => {}
         }
@@ -252,9 +263,14 @@ impl Node {
 /// Watches the disk for as long as the member runs.
 pub(crate) async fn run(node: Node) {
     let (mut next_reclaim, mut next_handover) = (Instant::now(), Instant::now());
-    let mut spare = 0;
+    let (mut pace, mut spare) = (Pace::new(&node), 0);
     loop {
-        sleep(if spare >= PLENTY { PLENTY_INTERVAL } else { POLL_INTERVAL }).await;
+        let pause = if spare >= PLENTY { PLENTY_INTERVAL } else { POLL_INTERVAL };
+        let limit = if spare >= IDLE_SPARE { IDLE_INTERVAL } else { pause };
+        tokio::select! {
+            () = pace.next_turn_within(pause, limit) => {}
+            () = node.0.space.filled.notified() => sleep(POLL_INTERVAL).await,
+        }
         spare = node.spare_bytes();
         let is_due = if node.is_disk_full() { Instant::now() >= next_reclaim } else { spare == 0 };
         if spare >= RESUME {

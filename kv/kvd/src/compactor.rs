@@ -27,9 +27,14 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut turned = Instant::now();
     let mut marks = Marks(VecDeque::from([(turned, core.node.view().revision())]));
     let mut full_at = turned;
+    let mut pace = kv_raft::Pace::new(&core.node);
     loop {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        if core.node.is_leader() {
+        let has_alarm = crate::space::has_stored_alarm(&core.node.view());
+        let limit = if has_alarm { Duration::ZERO } else { turn.saturating_sub(turned.elapsed()) };
+        pace.next_turn_within(Duration::from_secs(1), limit).await;
+        if !has_alarm {
+            full_at = Instant::now();
+        } else if core.node.is_leader() {
             clear_alarm(&core, &mut full_at).await;
         }
         if turned.elapsed() < turn {

@@ -65,9 +65,11 @@ pub(crate) async fn suspects(config: &Config, view: View, own_id: u64) -> Vec<u6
 pub(crate) async fn run(core: Arc<Core>) {
     let flags = &core.config.tuning;
     let (mut checked_at, mut compacted) = (Instant::now(), core.node.compacted());
+    let has_checks = flags.compact_hash_check_enabled || !flags.corrupt_check_time.is_zero();
+    let mut pace = kv_raft::Pace::new(&core.node);
     loop {
         core.corrupt.store(is_raised(&core.node.view()), Ordering::Relaxed);
-        sleep(POLL_INTERVAL).await;
+        pace.next_turn(POLL_INTERVAL, !has_checks).await;
         let is_due = |interval: Duration| !interval.is_zero() && checked_at.elapsed() >= interval;
         let after_compaction = flags.compact_hash_check_enabled
             && core.node.compacted() != compacted

@@ -162,14 +162,17 @@ pub(crate) async fn run(
         Hub { next, cluster_id, member_id: node.id(), progress_every, most_bytes, ..Hub::default() };
     let mut progress = interval((progress_every / 4).min(Duration::from_secs(1)));
     progress.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    // Nothing has happened since a tick that found nothing to do.
+    let mut is_idle = false;
     loop {
         let next = tokio::select! {
             changed = applied.changed() => changed.map_or(Next::End, |()| Next::Applied),
             message = requests.recv() => message.map_or(Next::End, Next::Request),
             () = sleep_until(feed_at), if !hub.behind.is_empty() => Next::Tick,
-            _ = progress.tick(), if !hub.watches.is_empty() => Next::Progress,
+            _ = progress.tick(), if !is_idle && !hub.watches.is_empty() => Next::Progress,
         };
         hub.raft_term = node.term();
+        is_idle = false;
         match next {
             // No client watches: a view would be made for nothing.
             Next::Applied if hub.watches.is_empty() => hub.next = hub.next.max(node.revision() + 1),
@@ -181,7 +184,9 @@ pub(crate) async fn run(
             }
             Next::Progress => {
                 hub.notify_progress();
-                metrics.watching.pending.store(hub.pending(), Ordering::Relaxed);
+                let pending = hub.pending();
+                metrics.watching.pending.store(pending, Ordering::Relaxed);
+                is_idle = pending == 0 && !hub.watches.values().any(|watch| watch.progress);
             }
             Next::End => return,
         }

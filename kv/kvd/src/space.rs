@@ -95,8 +95,9 @@ pub(crate) fn has_stored_alarm(view: &View) -> bool {
 /// Defragments a member whose disk is full, once after each compaction.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut defragmented_at = 0;
+    let mut pace = kv_raft::Pace::new(&core.node);
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        pace.next_turn(POLL_INTERVAL, core.node.compacted() <= defragmented_at).await;
         let compacted = core.node.compacted();
         let unused = core.node.stored_bytes().saturating_sub(core.node.live_bytes().unsigned_abs());
         if core.node.is_disk_full() && compacted > defragmented_at && unused >= MIN_UNUSED {

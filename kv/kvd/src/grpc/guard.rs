@@ -61,9 +61,9 @@ fn follows_leader(core: &Core) -> bool {
 
 /// Looks for the leader as long as the member runs.
 pub(crate) async fn look(core: Arc<Core>) {
-    let mut without = 0;
+    let (mut pace, mut without) = (kv_raft::Pace::new(&core.node), 0);
     loop {
-        tokio::time::sleep(core.config.election.max(Duration::from_millis(10))).await;
+        pace.next_turn(core.config.election.max(Duration::from_millis(10)), core.node.leads_alone()).await;
         without = if follows_leader(&core) { 0 } else { without + 1 };
         if without >= TIMEOUT {
             core.leaderless.0.send_modify(|times| *times += 1);
