@@ -108,10 +108,7 @@ impl Lines<'_> {
         let shown =
             |settings: &EndpointSettings| EndpointSettings { aliases: None, links: None, ..settings.clone() };
         let networks: BTreeMap<_, _> = record.networks.iter().map(|(name, it)| (name, shown(it))).collect();
-        let mut mounts: Vec<_> = record.mounts.iter().filter(|m| !m.hidden).map(Mounted::shown).collect();
-        for mount in mounts.iter_mut().filter(|m| m.kind == "volume") {
-            mount.source.clear();
-        }
+        let mounts: Vec<_> = record.mounts.iter().filter(|m| !m.hidden).map(Mounted::shown).collect();
         let host = HostConfig {
             annotations: record.host.annotations.as_ref().filter(|_| self.options.annotations),
             network_mode: &record.host.network_mode,

@@ -71,3 +71,13 @@ fn an_exec_session_whose_client_left_gets_its_exit_code() {
         "docker events --since 1 --until 0s -f event=exec_die --format {{.Actor.Attributes.exitCode}}";
     crate::killed::eventually("its end is reported", || engine.must(codes).lines().any(|code| code == "5"));
 }
+
+#[test]
+fn the_list_of_containers_has_the_paths_of_their_volumes() {
+    let Some(engine) = start() else { return };
+    engine.must("docker create -v data:/data busybox true");
+    let path = engine.must("docker volume inspect -f {{.Mountpoint}} data");
+    let curl = format!("curl -s --unix-socket {} http://localhost", engine.socket().display());
+    let list = engine.must(&format!("{curl}'/containers/json?all=1'"));
+    assert!(list.contains(&format!("\"Source\":\"{path}\"")), "{list}");
+}
