@@ -95,7 +95,10 @@ fn serve(config: Config, builder: &options::BuilderConfig, args: Vec<OsString>) 
         let daemon = Daemon::open(config, builder).await?;
         let cri = engine_cri::Cri::open(daemon.clone()).await;
         let own_socket = engine_swarm::Swarm::engine_socket(&daemon.config().exec_root).ok();
-        let recorder = metrics_recorder::Recorder::new(own_socket, daemon.config().data_root.clone());
+        let observed = daemon.clone();
+        let revision = move || observed.counters().events;
+        let recorder =
+            metrics_recorder::Recorder::in_engine(own_socket, daemon.config().data_root.clone(), revision);
         let api = Arc::new(api::Api::new(daemon.clone(), recorder.clone()));
         tracing::info!("Daemon has completed initialization");
         let metrics = Arc::new(api::MetricsPage::new(api.clone()));

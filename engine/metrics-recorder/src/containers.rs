@@ -38,6 +38,10 @@ pub(crate) struct Engine {
     socket: PathBuf,
     /// By id. A container is inspected once per run, and is still measured while the engine is down.
     known: Mutex<BTreeMap<String, Container>>,
+    /// Counts the engine's changes, if it runs in this process.
+    revision: Option<Box<dyn Fn() -> u64 + Send + Sync>>,
+    /// The revision of the last listing, and the number of containers in it.
+    listed: Mutex<Option<(u64, usize)>>,
 }
 
 #[derive(Deserialize)]
@@ -54,15 +58,24 @@ struct State {
 
 impl Engine {
     pub(crate) fn new(socket: PathBuf) -> Self {
-        Self { socket, known: Mutex::default() }
+        Self { socket, known: Mutex::default(), revision: None, listed: Mutex::default() }
+    }
+
+    pub(crate) fn with_revision(self, revision: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
+        Self { revision: Some(Box::new(revision)), ..self }
     }
 
     pub(crate) fn containers(&self) -> Vec<Container> {
         let deadline = Instant::now() + TIMEOUT;
         let mut known = lock(&self.known);
         known.retain(|id, container| cgroup_of(id, container.pid).is_some());
+        let revision = self.revision.as_ref().map(|read| read());
+        if revision.is_some_and(|revision| *lock(&self.listed) == Some((revision, known.len()))) {
+            return known.values().cloned().collect();
+        }
         match self.get::<Vec<ContainerSummary>>("/containers/json", deadline) {
             Ok(listed) => {
+                *lock(&self.listed) = revision.map(|revision| (revision, listed.len()));
                 let found =
                     listed.into_iter().filter_map(|it| self.locate(known.remove(&it.id), it, deadline));
                 *known = found.map(|container| (container.id.clone(), container)).collect();

@@ -19,11 +19,11 @@ mod units;
 mod usage;
 
 use std::path::PathBuf;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use metrics_api::{History, HistoryQuery, Probe, Reading};
-use tokio::time::MissedTickBehavior;
 
 use archive::Archive;
 use containers::Engine;
@@ -47,21 +47,32 @@ struct Inner {
 impl Recorder {
     /// Without an engine's socket no containers are measured. "Disk" is the filesystem of the data directory.
     pub fn new(engine_socket: Option<PathBuf>, data_directory: PathBuf) -> Self {
-        let (engine, epoch) = (engine_socket.map(Engine::new), Instant::now() + START_DELAY);
+        Self::of(engine_socket.map(Engine::new), data_directory)
+    }
+
+    /// The same in the engine's own process. It lists the containers again only when `revision` has changed.
+    pub fn in_engine(
+        socket: Option<PathBuf>,
+        data_directory: PathBuf,
+        revision: impl Fn() -> u64 + Send + Sync + 'static,
+    ) -> Self {
+        Self::of(socket.map(|socket| Engine::new(socket).with_revision(revision)), data_directory)
+    }
+
+    fn of(engine: Option<Engine>, data_directory: PathBuf) -> Self {
+        let epoch = Instant::now() + START_DELAY;
         Self(Arc::new(Inner { engine, data_directory, epoch, archive: Mutex::default() }))
     }
 
     /// Adds to the history until it is cancelled.
     pub async fn run(self) {
-        let mut ticks =
-            tokio::time::interval_at(self.0.epoch.into(), Duration::from_secs(archive::SAMPLE_SECONDS));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        loop {
-            ticks.tick().await;
-            let second = self.0.epoch.elapsed().as_secs();
-            let sample = self.blocking(Inner::sample).await;
-            lock(&self.0.archive).record(second, sample);
+        // A thread of its own wakes once for a sample; the runtime's timer and thread pool take seven wake-ups.
+        let (_running, cancelled) = mpsc::sync_channel(0);
+        let thread = std::thread::Builder::new().name("metrics".into());
+        if let Err(error) = thread.spawn(move || self.0.record_until(&cancelled)) {
+            tracing::error!(%error, "could not start recording metrics");
         }
+        std::future::pending().await
     }
 
     /// What [`Recorder::run`] has recorded.
@@ -90,6 +101,18 @@ impl Recorder {
 }
 
 impl Inner {
+    fn record_until(&self, cancelled: &mpsc::Receiver<()>) {
+        let mut due = self.epoch;
+        while cancelled.recv_timeout(due.saturating_duration_since(Instant::now()))
+            == Err(RecvTimeoutError::Timeout)
+        {
+            let second = self.epoch.elapsed().as_secs();
+            let sample = self.sample();
+            lock(&self.archive).record(second, sample);
+            due = self.epoch + Duration::from_secs((second + 1).next_multiple_of(archive::SAMPLE_SECONDS));
+        }
+    }
+
     fn containers(&self) -> Vec<containers::Container> {
         self.engine.as_ref().map(Engine::containers).unwrap_or_default()
     }
