@@ -3,7 +3,7 @@
 //!
 //! A client repeats `pre-reboot` until it gets 200, restarts, and repeats `steady-state` until it gets 200. For a
 //! machine of the cluster the first also checks the store's quorum and drains the machine; the second ends the drain
-//! and waits for its units. Both wait for its [`kubernetes`] node too.
+//! and waits for its units. Both wait for its swarm tasks and its [`kubernetes`] node too.
 //! A lock never expires: a machine that does not return must stop the others.
 //!
 //! | key | value |
@@ -22,23 +22,32 @@ mod quorum;
 mod restart;
 mod routes;
 mod stored;
+mod swarm;
 
 use fleet_registry::Registry;
 
 pub use hostos_api::update::PROTOCOL_HEADER;
 pub use routes::Request;
+pub use swarm::Slots;
 
 /// Answers requests from the store; it keeps nothing itself.
 pub struct Coordinator<'a> {
     registry: &'a Registry,
     now: u64,
+    slots: Option<Slots>,
 }
 
 impl<'a> Coordinator<'a> {
     /// A coordinator for one request at `now`, in seconds since 1970.
     #[must_use]
     pub fn new(registry: &'a Registry, now: u64) -> Self {
-        Self { registry, now }
+        Self { registry, now, slots: Some(Slots::default()) }
+    }
+
+    /// For a cluster that is a swarm. While its state is not known, no lock is granted or released.
+    #[must_use]
+    pub fn with_swarm(self, slots: Option<Slots>) -> Self {
+        Self { slots, ..self }
     }
 
     fn key(&self, name: &str) -> String {

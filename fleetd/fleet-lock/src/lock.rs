@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::restart::Restart;
 use crate::stored::Stored;
-use crate::{Coordinator, kubernetes, quorum};
+use crate::{Coordinator, Slots, kubernetes, quorum};
 
 /// airlock's value.
 #[derive(Serialize, Deserialize)]
@@ -58,11 +58,12 @@ impl Coordinator<'_> {
         let mut lock = self.read(&client.group).await?;
         lock.check_free(&client.id)?;
         let cluster = self.registry.snapshot().await?;
+        let slots = self.slots()?;
         // A time that a clock ahead of ours has written would lengthen the wait.
         let ahead = lock.restart_of(client).filter(|restart| restart.holder.since > self.now);
         let was_ahead = ahead.map(|restart| restart.holder.since = self.now).is_some();
         let known = lock.restart_of(client).cloned();
-        let restart = known.clone().unwrap_or_else(|| Restart::new(client, &cluster, self.now));
+        let restart = known.clone().unwrap_or_else(|| Restart::new(client, &cluster, slots, self.now));
         // On every request: another member may fail while this machine drains.
         if let Some(address) = &restart.address {
             let restarting: Vec<&str> =
@@ -79,6 +80,9 @@ impl Coordinator<'_> {
         if let Some(unit) = restart.moving_unit(&cluster, self.now) {
             return Err(Error::Draining(unit.clone()));
         }
+        if let Some(task) = restart.moving_task(slots, self.now) {
+            return Err(Error::Draining(task));
+        }
         let has_pods = restart.waits_for_drain(self.now)
             && kubernetes::is_drained(self.registry.client(), &client.id).await? == Some(false);
         if has_pods { Err(Error::Draining("a pod of Kubernetes".into())) } else { Ok(()) }
@@ -90,10 +94,11 @@ impl Coordinator<'_> {
         if let Some(restart) = lock.restart_of(client) {
             self.end_drain(restart).await?;
             let unit = restart.missing_unit(&self.registry.snapshot().await?, self.now).cloned();
+            let task = restart.missing_task(self.slots()?, self.now);
             let lacks_node = restart.drains
                 && restart.waits_for_return(self.now)
                 && kubernetes::is_drained(self.registry.client(), &client.id).await? == Some(true);
-            if let Some(unit) = unit.or_else(|| lacks_node.then(|| "its Kubernetes node".into())) {
+            if let Some(unit) = unit.or(task).or_else(|| lacks_node.then(|| "its Kubernetes node".into())) {
                 if restart.returned.is_none_or(|returned| returned > self.now) {
                     restart.returned = Some(self.now);
                     self.write(&lock).await?;
@@ -150,6 +155,10 @@ impl Coordinator<'_> {
 
     pub(crate) async fn restarts(&self) -> Result<Stored<Vec<Restart>>, Error> {
         Stored::read(self.registry.client(), self.key("restarts")).await
+    }
+
+    fn slots(&self) -> Result<&Slots, Error> {
+        self.slots.as_ref().ok_or(Error::Unhealthy("this manager has not read the swarm's tasks yet"))
     }
 
     async fn read(&self, group: &str) -> Result<Lock, Error> {

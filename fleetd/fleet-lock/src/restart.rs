@@ -4,6 +4,8 @@ use fleet_registry::Snapshot;
 use hostos_api::update::{Holder, LockClient};
 use serde::{Deserialize, Serialize};
 
+use crate::Slots;
+
 /// Seconds that units get to start elsewhere, and again to return. A broken unit must not stop all updates.
 const UNIT_TIMEOUT: u64 = 300;
 /// Seconds after which a unit without a place is taken to have none.
@@ -21,12 +23,14 @@ pub(crate) struct Restart {
     units: Vec<String>,
     /// The global ones among them, which stay.
     global_units: Vec<String>,
+    /// The slots whose swarm tasks ran on it. A server of 0.3.0 does not record them.
+    slots: Option<Vec<String>>,
     /// When it first reported that it is back.
     pub(crate) returned: Option<u64>,
 }
 
 impl Restart {
-    pub(crate) fn new(client: &LockClient, cluster: &Snapshot, now: u64) -> Self {
+    pub(crate) fn new(client: &LockClient, cluster: &Snapshot, slots: &Slots, now: u64) -> Self {
         let id = &client.id;
         let machine = cluster.machines.get(id);
         let name = machine.map(|machine| &machine.hostname).filter(|name| !name.is_empty()).unwrap_or(id);
@@ -43,6 +47,7 @@ impl Restart {
                 .filter(|unit| cluster.machine_of(unit).is_none())
                 .map(ToString::to_string)
                 .collect(),
+            slots: Some(slots.running_on(id)),
             returned: None,
         }
     }
@@ -71,6 +76,26 @@ impl Restart {
             !is_active(cluster, unit, place(cluster, unit).unwrap_or(&self.holder.client.id))
         };
         self.launched_units(cluster).find(is_missing).filter(|_| self.waits_for_return(now))
+    }
+
+    /// A swarm task that has not stopped yet, or whose replacement is still starting.
+    pub(crate) fn moving_task(&self, slots: &Slots, now: u64) -> Option<String> {
+        let mut own = self.own_slots(slots).into_iter();
+        own.find(|name| slots.is_moving(name, &self.holder.client.id)).filter(|_| self.waits_for_drain(now))
+    }
+
+    /// A swarm task that does not run again after the restart.
+    pub(crate) fn missing_task(&self, slots: &Slots, now: u64) -> Option<String> {
+        let mut own = self.own_slots(slots).into_iter();
+        own.find(|name| slots.is_missing(name)).filter(|_| self.waits_for_return(now))
+    }
+
+    fn own_slots(&self, slots: &Slots) -> Vec<String> {
+        match &self.slots {
+            Some(recorded) => recorded.clone(),
+            None if self.drains => slots.evicted_from(&self.holder.client.id),
+            None => Vec::new(),
+        }
     }
 
     /// Without those that a user has stopped or destroyed meanwhile.

@@ -1,11 +1,13 @@
 //! The restart lock against a real etcd. The tests play scheduler and agents by writing their keys.
 
-use fleet_lock::{Coordinator, Request};
+use fleet_lock::{Coordinator, Request, Slots};
 use fleet_registry::Registry;
 use fleet_testbed::Etcd;
 use http::{HeaderMap, Method};
 use kv_client::{Client, Config};
 use serde_json::{Value, json};
+use swarm_api::TaskState::{self, Pending, Running, Shutdown, Starting};
+use swarm_core::{State, TaskRecord};
 
 const SEMAPHORE: &str = "com.coreos.airlock/groups/default/v1/semaphore";
 const UNIT: &str = r#"{"options":[],"target":"launched"}"#;
@@ -16,6 +18,7 @@ struct Cluster {
     headers: HeaderMap,
     caller: Option<&'static str>,
     now: u64,
+    swarm: Option<State>,
     _etcd: Etcd,
 }
 
@@ -25,7 +28,7 @@ impl Cluster {
         let registry = Registry::new(Client::new(Config::new([etcd.endpoint()])).unwrap(), "/f");
         let mut headers = HeaderMap::new();
         headers.insert("fleet-lock-protocol", "true".parse().unwrap());
-        Some(Self { registry, headers, caller: None, now: 0, _etcd: etcd })
+        Some(Self { registry, headers, caller: None, now: 0, swarm: Some(State::default()), _etcd: etcd })
     }
 
     /// `200`, or the status and the kind of an error.
@@ -37,7 +40,9 @@ impl Cluster {
             body: body.as_bytes(),
             machine: self.caller,
         };
-        let (status, body) = Coordinator::new(&self.registry, self.now).answer(request).await;
+        let slots = self.swarm.as_ref().map(Slots::of);
+        let (status, body) =
+            Coordinator::new(&self.registry, self.now).with_swarm(slots).answer(request).await;
         let body: Value = serde_json::from_str(&body).unwrap();
         format!("{} {}", status.as_u16(), body["kind"].as_str().unwrap_or_default()).trim().to_owned()
     }
@@ -67,6 +72,22 @@ impl Cluster {
         for key in ["/f/schedule/a/web.service", "/f/state/a/web.service"] {
             self.registry.client().delete(key).await.unwrap();
         }
+    }
+
+    /// The tasks of a service's only slot, oldest first. All but the last were evicted.
+    fn set_tasks(&mut self, tasks: &[(Option<&str>, TaskState)]) {
+        let mut state = State::default();
+        state.services.insert(String::new(), Box::default());
+        state.nodes.extend(["a", "b"].map(|machine| (machine.to_owned(), Default::default())));
+        for (index, (machine, reached)) in tasks.iter().enumerate() {
+            let evicted = index + 1 < tasks.len();
+            let desired = if evicted { Shutdown } else { Running };
+            let mut task =
+                TaskRecord { machine: machine.map(str::to_owned), desired, evicted, ..Default::default() };
+            task.status.state = *reached;
+            state.tasks.insert(index.to_string(), Box::new(task));
+        }
+        self.swarm = Some(state);
     }
 
     async fn draining(&self) -> Vec<String> {
@@ -155,6 +176,40 @@ async fn a_restart_waits_for_a_kubernetes_node_to_drain_and_to_return_but_not_fo
     assert_eq!([cluster.unlock("b").await, cluster.lock("b").await], ["200", "423 draining"]);
     cluster.now = 300;
     assert_eq!(cluster.lock("b").await, "200");
+}
+
+#[tokio::test]
+async fn a_machine_restarts_once_its_swarm_tasks_run_elsewhere() {
+    let Some(mut cluster) = Cluster::start() else { return };
+    cluster.populate().await;
+    cluster.set_tasks(&[(Some("b"), Running)]);
+    assert_eq!(cluster.lock("b").await, "423 draining");
+    cluster.set_tasks(&[(Some("b"), Shutdown), (Some("a"), Starting)]);
+    assert_eq!(cluster.lock("b").await, "423 draining");
+    cluster.set_tasks(&[(Some("b"), Shutdown), (Some("a"), Running)]);
+    assert_eq!([cluster.lock("b").await, cluster.unlock("b").await], ["200"; 2]);
+}
+
+#[tokio::test]
+async fn the_next_machine_waits_for_a_swarm_task_that_could_not_move() {
+    let Some(mut cluster) = Cluster::start() else { return };
+    cluster.populate().await;
+    cluster.set_tasks(&[(Some("b"), Running)]);
+    cluster.lock("b").await;
+    cluster.set_tasks(&[(Some("b"), Shutdown), (None, Pending)]);
+    assert_eq!([cluster.lock("b").await, cluster.unlock("b").await], ["200", "423 resuming"]);
+    cluster.swarm = None;
+    assert_eq!(cluster.unlock("b").await, "503 unhealthy");
+
+    // As 0.3.0 writes it.
+    let (store, key) = (cluster.registry.client(), "/f/update/restarts");
+    let mut restarts: Value = serde_json::from_slice(&store.get(key).await.unwrap().unwrap().value).unwrap();
+    restarts[0].as_object_mut().unwrap().remove("slots").unwrap();
+    store.put(key, restarts.to_string()).await.unwrap();
+    cluster.set_tasks(&[(Some("b"), Shutdown), (Some("b"), Starting)]);
+    assert_eq!(cluster.unlock("b").await, "423 resuming");
+    cluster.now = 300;
+    assert_eq!(cluster.unlock("b").await, "200");
 }
 
 #[tokio::test]

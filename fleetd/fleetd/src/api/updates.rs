@@ -4,7 +4,7 @@ use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use fleet_join::CertificateRole;
-use fleet_lock::{Coordinator, PROTOCOL_HEADER};
+use fleet_lock::{Coordinator, PROTOCOL_HEADER, Slots};
 use http::{HeaderValue, Method, Request};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
@@ -39,7 +39,11 @@ impl Api {
         let body = body_of(request, LONGEST_BODY).await?;
         let request = fleet_lock::Request { method: &method, path, headers: &headers, body: &body, machine };
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let (status, answer) = Coordinator::new(&self.registry, now).answer(request).await;
+        let mut coordinator = Coordinator::new(&self.registry, now);
+        if let Some(node) = self.node().filter(|_| method == Method::POST) {
+            coordinator = coordinator.with_swarm(node.control.read(|state| Ok(Slots::of(state))).await.ok());
+        }
+        let (status, answer) = coordinator.answer(request).await;
         Ok(with_body(status, "application/json", Full::new(Bytes::from(answer)).boxed()))
     }
 }

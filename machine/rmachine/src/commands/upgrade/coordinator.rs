@@ -21,8 +21,10 @@ use crate::failure::{Failure, chain};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer than the server waits for units.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
+/// Each request makes the server read the whole cluster, while its machine starts tasks.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Coordinator {
     endpoints: Vec<String>,
     tls: Option<Tls>,
@@ -36,6 +38,20 @@ impl Coordinator {
             endpoints: machines.iter().filter_map(|machine| cluster::endpoint(machine, FLEET_PORT)).collect(),
             tls: Some(kv::tls(&context.store.cluster(name))?),
         })
+    }
+
+    /// The machines that have the job's image, if one of them answers within `limit`; otherwise all. An older release
+    /// waits for less: 0.3.0 does not wait for swarm tasks.
+    pub(super) fn newest(&self, job: &Job<'_>, limit: Duration) -> Self {
+        let cluster = job.machine.record.host_options.cluster.as_ref().filter(|_| !self.endpoints.is_empty());
+        let mut machines =
+            cluster.and_then(|name| cluster::machines(job.context, name).ok()).unwrap_or_default();
+        machines.retain(|machine| machine.driver.image().as_ref() == Some(&job.image.id));
+        let endpoints =
+            machines.iter().filter_map(|machine| cluster::endpoint(machine, FLEET_PORT)).collect();
+        let upgraded = Self { endpoints, tls: self.tls.clone() };
+        let answers = kv::eventually(job.context, limit, || upgraded.call(&Method::GET, "", &())).is_ok();
+        if answers && !upgraded.endpoints.is_empty() { upgraded } else { self.clone() }
     }
 
     /// Refuses a release that failed in this cluster, or lifts that for `--retry`.
@@ -62,6 +78,9 @@ impl Coordinator {
             LockRequest { client_params: LockClient { id: machine_id(job), group: DEFAULT_GROUP.into() } };
         let mut shown = String::new();
         kv::eventually(job.context, LOCK_TIMEOUT, || {
+            if !shown.is_empty() {
+                std::thread::sleep(POLL_INTERVAL);
+            }
             self.call(&Method::POST, path, &request).map(drop).inspect_err(|failure| {
                 if std::mem::replace(&mut shown, failure.message.clone()) != failure.message {
                     job.printer.step(&format!("waiting: {shown}"));

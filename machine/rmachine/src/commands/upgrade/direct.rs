@@ -1,11 +1,16 @@
 //! Upgrades a machine that gets its kernel from its driver. rmachine does what the updater of a disk does itself.
 
+use std::time::Duration;
+
 use hostos_api::update::{PRE_REBOOT, Rejection, STEADY_STATE};
 use machine_types::State;
 
 use super::coordinator::Coordinator;
 use super::{Job, STATE_TIMEOUT};
 use crate::failure::Failure;
+
+/// From a machine's engine to its fleetd.
+const FLEET_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn upgrade(job: &mut Job<'_>) -> Result<(), Failure> {
     let (old, new) = (job.machine.driver.image().unwrap_or_default(), &job.image.id);
@@ -14,17 +19,17 @@ pub(super) fn upgrade(job: &mut Job<'_>) -> Result<(), Failure> {
     if old == *new {
         job.printer.step(&format!("has image {new} already"));
         job.ensure_running()?;
-        return coordinator.wait_for(job, STEADY_STATE);
+        return coordinator.newest(job, FLEET_TIMEOUT).wait_for(job, STEADY_STATE);
     }
     coordinator.admit(job)?;
-    if let Err(failure) = coordinator.wait_for(job, PRE_REBOOT) {
+    if let Err(failure) = coordinator.newest(job, Duration::ZERO).wait_for(job, PRE_REBOOT) {
         coordinator.abandon(job);
         return Err(failure);
     }
     job.printer.step(&format!("changing from image {old} to {new}"));
     let Err(failure) = switch(job, new) else {
         job.printer.step(&format!("runs image {new}"));
-        return coordinator.wait_for(job, STEADY_STATE);
+        return coordinator.newest(job, FLEET_TIMEOUT).wait_for(job, STEADY_STATE);
     };
     let (name, reason) = (job.machine.record.name.to_string(), failure.message);
     job.printer.step(&format!("failed: {reason}"));
