@@ -17,6 +17,8 @@ use crate::session::Session;
 
 /// A node can leave a swarm that it does not reach.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
+/// For all attempts of a manager. One that leaves with its vote may take the quorum along.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longer than an election.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -40,7 +42,7 @@ pub(super) async fn withdraw(
     }
     tasks::remove_tasks(&directory.join("engine.sock")).await;
     if let Some(node) = node {
-        let next = timeout(NOTICE_TIMEOUT, notify(&node)).await;
+        let next = timeout(HANDOVER_TIMEOUT, notify(&node)).await;
         if next.unwrap_or_else(|_| leave::next(node.role(), Notice::TimedOut)) == Next::HandOver {
             sleep(HANDOVER).await;
         }
@@ -59,7 +61,8 @@ async fn notify(node: &Node) -> Next {
         {
             other_managers = managers.keys().filter(|manager| *manager != node.machine()).count();
         }
-        let outcome = membership.call_manager(Method::POST, &path, Bytes::new()).await;
+        let call = membership.call_manager(Method::POST, &path, Bytes::new());
+        let outcome = timeout(NOTICE_TIMEOUT, call).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
         let notice = if outcome.is_ok() { Notice::Accepted } else { Notice::Failed { other_managers } };
         match (leave::next(node.role(), notice), outcome) {
             (Next::Retry, Err(error)) => {

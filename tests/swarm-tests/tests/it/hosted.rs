@@ -84,3 +84,17 @@ fn a_cluster_with_a_plain_host_locks_and_rotates_its_keys() {
         node.wait_for("docker exec $(docker ps -q) cat /run/secrets/password", "hunter2");
     }
 }
+
+#[test]
+fn a_manager_that_leaves_waits_for_a_slow_successor() {
+    let Some(lab) = Lab::new() else { return };
+    let [first, second] = cluster(&lab);
+    once_accepted(&first, "docker node promote node2");
+    first.wait_for(VOTERS, "2");
+    second.must("systemctl stop fleet");
+    std::thread::scope(|scope| {
+        scope.spawn(|| second.must("sleep 14; systemctl start fleet"));
+        first.must("docker swarm leave --force");
+    });
+    second.wait_for(ROLES, "node1 Down\nnode2 Ready manager");
+}
