@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kv_client::pb::{RangeRequest, RequestOp};
 use kv_client::{Client, Txn, op, prefix_end};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 const JOIN: &str = "/_coreos.com/fleet/join/";
 const MEMBERS: &str = "/_coreos.com/fleet/join/member/";
@@ -16,6 +17,8 @@ const PUBLIC: &str = "/_rmachine/cluster/public/";
 const ROOTS: &str = "/_rmachine/cluster/public/roots";
 const MANAGERS: &str = "/_rmachine/cluster/public/manager/";
 const ROLES: &str = "/_rmachine/cluster/public/role/";
+const REPORTS: &str = "/_rmachine/cluster/report/";
+const NODES: &str = "/_rmachine/swarm/state/node/";
 /// etcd allows 128.
 const OPS_PER_TXN: usize = 100;
 
@@ -38,7 +41,7 @@ impl Admissions {
     /// As one member has them; it needs no quorum.
     pub(crate) async fn read(client: &Client) -> kv_client::Result<Self> {
         let mut keys = BTreeMap::new();
-        for prefix in [JOIN, SETTINGS, RECORD, PUBLIC] {
+        for prefix in [JOIN, SETTINGS, RECORD, PUBLIC, REPORTS, NODES] {
             let range_end = prefix_end(prefix.as_bytes());
             let request =
                 RangeRequest { key: prefix.into(), range_end, serializable: true, ..Default::default() };
@@ -72,6 +75,7 @@ impl Admissions {
         }
         let kept = self.0.iter().filter(|(key, _)| key.starts_with(JOIN) || key.starts_with(SETTINGS));
         writes.extend(kept.map(|(key, value)| (key.clone(), Some(value.clone()))));
+        writes.extend(self.present_roles(restored));
         let former_managers: Vec<String> =
             restored.below(MANAGERS).filter(|id| !present.contains(id)).map(str::to_owned).collect();
         for id in &former_managers {
@@ -80,6 +84,26 @@ impl Admissions {
         }
         writes.retain(|key, value| restored.0.get(key) != value.as_ref());
         Corrections { writes, former_managers, has_other_ca: has_same_ca == Some(false) }
+    }
+
+    /// The writes that keep promotions and demotions since the backup. They keep the nodes' reports too: a worker does not
+    /// repeat its own, and without it neither its role nor the CA can change.
+    fn present_roles(&self, restored: &Self) -> BTreeMap<String, Option<String>> {
+        let keep = |key: String| (key.clone(), self.0.get(&key).cloned());
+        let mut writes: BTreeMap<_, _> =
+            self.below(REPORTS).map(|id| keep(format!("{REPORTS}{id}"))).collect();
+        for id in self.below(ROLES) {
+            writes.extend([ROLES, MANAGERS].map(|prefix| keep(format!("{prefix}{id}"))));
+            let key = format!("{NODES}{id}");
+            let node = |keys: &Self| serde_json::from_str::<Value>(keys.0.get(&key)?).ok();
+            let Some(present) = node(self) else { continue };
+            let mut node = node(restored).unwrap_or_else(|| present.clone());
+            if let Some(role) = node.pointer_mut("/spec/Role") {
+                *role = present["spec"]["Role"].clone();
+            }
+            writes.insert(key, Some(node.to_string()));
+        }
+        writes
     }
 
     fn below(&self, prefix: &'static str) -> impl Iterator<Item = &str> {
@@ -150,6 +174,19 @@ mod tests {
         let mut expected = before.0;
         expected.extend(keys(&[(ROOTS, "", "OURS"), (MANAGERS, "a", "10.0.0.1")]).0);
         assert_eq!(after, expected);
+    }
+
+    #[test]
+    fn a_demotion_since_the_backup_stays() {
+        let node = |name: &str, role: &str| format!(r#"{{"spec":{{"Name":"{name}","Role":"{role}"}}}}"#);
+        let restored = keys(&[(MANAGERS, "a", "10.0.0.1"), (NODES, "a", &node("then", "manager"))]);
+        let before =
+            keys(&[(ROLES, "a", "worker"), (REPORTS, "a", "x"), (NODES, "a", &node("now", "worker"))]);
+        let writes = before.corrections(&restored, &["a".into()], CA).writes;
+        assert_eq!(
+            [MANAGERS, ROLES, REPORTS, NODES].map(|prefix| writes[&format!("{prefix}a")].as_deref()),
+            [None, Some("worker"), Some("x"), Some(&*node("then", "worker"))]
+        );
     }
 
     #[test]
