@@ -68,17 +68,32 @@ pub(crate) fn client_config(keys: &Path) -> Result<ClientConfig, Failure> {
         .map_err(tls)
 }
 
+/// The certificate that the server at `HOST:PORT` presents, if the CA in `keys` accepts it.
+pub(crate) fn server_certificate(at: &str, keys: &Path, limit: Duration) -> Option<CertificateDer<'static>> {
+    let mut stream = connect(host_and_port(at)?, client_config(keys).ok()?, Instant::now() + limit).ok()?;
+    stream.conn.complete_io(&mut stream.sock).ok()?;
+    stream.conn.peer_certificates()?.first().cloned()
+}
+
 fn request(
     (host, port): (&str, u16),
     config: ClientConfig,
     path: &str,
     deadline: Instant,
 ) -> io::Result<Vec<u8>> {
+    let stream = connect((host, port), config, deadline)?;
+    engine_client::blocking_get(stream, &format!("{host}:{port}"), path, MAX_RESPONSE)
+}
+
+fn connect(
+    (host, port): (&str, u16),
+    config: ClientConfig,
+    deadline: Instant,
+) -> io::Result<StreamOwned<ClientConnection, TcpConnection>> {
     let bare = host.trim_matches(['[', ']']);
     let name = ServerName::try_from(bare.to_owned()).map_err(io::Error::other)?;
     let tls = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
-    let stream = StreamOwned::new(tls, TcpConnection::connect(bare, port, deadline)?);
-    engine_client::blocking_get(stream, &format!("{host}:{port}"), path, MAX_RESPONSE)
+    Ok(StreamOwned::new(tls, TcpConnection::connect(bare, port, deadline)?))
 }
 
 #[cfg(test)]

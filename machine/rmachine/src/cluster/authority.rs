@@ -1,14 +1,16 @@
 //! Follows what `docker node demote` and `docker swarm ca --rotate` do to a cluster without rmachine.
 //!
 //! A new authority is copied over ssh, whose host keys are pinned. More than half of the cluster's machines must have
-//! it, so that a former manager cannot pass off its own.
+//! it, so that a former manager cannot pass off its own. A recovery trusts the one machine that the user names.
 //! A signature by the old key would prove nothing, because a former manager has that key.
 
 use std::fs::File;
+use std::path::Path;
 use std::time::Duration;
 
 use cluster_core::quorum::is_majority;
 use fleet_join::{Authority, Holder, canonical_pem};
+use machine_provision::Shell;
 use machine_store::write_atomic;
 use machine_types::{MachineName, State};
 use time::OffsetDateTime;
@@ -37,17 +39,29 @@ fn runs(machine: &&Machine) -> bool {
     machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running)
 }
 
-fn copy(context: &Context, cluster: &MachineName, machines: &[Machine]) -> Result<(), Failure> {
+/// Whether a machine has roots, and the workstation's is not among them. It needs no answer from kv.
+pub(crate) fn is_unknown_to(context: &Context, cluster: &MachineName, machine: &Shell) -> bool {
+    let own = std::fs::read_to_string(context.store.cluster(cluster).join("ca.pem")).unwrap_or_default();
+    let roots = machine.root("cat /var/lib/fleet/tls/ca.pem").unwrap_or_default();
+    canonical_pem(&roots).is_ok() && canonical_pem(&own).is_ok_and(|own| !roots.contains(own.trim()))
+}
+
+/// Locks the keys in a cluster's directory. It is not the cluster's lock, which some callers hold.
+pub(super) fn lock_keys(directory: &Path) -> Result<File, Failure> {
+    let lock = File::open(directory).and_then(|file| file.lock().map(|()| file));
+    lock.map_err(|error| Failure::because(format!("could not lock {}", directory.display()), &error))
+}
+
+/// Copies the authority that more than half of these machines have.
+pub(crate) fn copy(context: &Context, cluster: &MachineName, machines: &[Machine]) -> Result<(), Failure> {
     let failed = format!("could not copy the new certificate authority of cluster `{cluster}`");
     let authority = of_majority(machines).ok_or_else(|| {
         Failure::new(format!("{failed}: more than half of its machines must run and have it"))
     })?;
     let user = authority.issue("rmachine client", Holder::Admin, OffsetDateTime::now_utc());
-    let (ca, user) = (authority.pair(), user.map_err(|error| Failure::because(failed.clone(), &error))?);
+    let (ca, user) = (authority.pair(), user.map_err(|error| Failure::because(failed, &error))?);
     let directory = context.store.cluster(cluster);
-    // Not the cluster's lock, which some callers hold.
-    let lock = File::open(&directory).and_then(|file| file.lock().map(|()| file));
-    let _lock = lock.map_err(|error| Failure::because(failed, &error))?;
+    let _lock = lock_keys(&directory)?;
     // The root goes last: until then the next command starts again.
     for (name, text, mode) in [
         ("ca-key.pem", &ca.key, 0o600),

@@ -9,6 +9,10 @@ use crate::commands::ssh::target;
 use crate::failure::Failure;
 use crate::machine::Machine;
 
+/// Lets the machine's administrators read a new key, as our image does at each boot. `etcdctl` needs it.
+pub(super) const SHARE_KEY: &str =
+    "if test -g /var/lib/fleet/tls; then chmod g+r /var/lib/fleet/tls/key.pem; fi";
+
 /// A session that can run commands as root: by `sudo` on other systems, by root's login on ours if that is allowed.
 pub(crate) fn shell(machine: &Machine) -> Result<Shell, Failure> {
     let target = target(machine)?;
@@ -40,7 +44,9 @@ pub(crate) fn start(machine: &Machine, before: &str, after: &str) -> Result<(), 
     shell.root(before)?;
     write_member_files(&shell, &config)?;
     let units = "kv.service fleet.service";
-    shell.root(&format!("{after} && sync && systemctl enable {units} && systemctl restart {units}"))?;
+    shell.root(&format!(
+        "{after} && {SHARE_KEY} && sync && systemctl enable {units} && systemctl restart {units}"
+    ))?;
     Ok(())
 }
 

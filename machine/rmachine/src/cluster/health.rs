@@ -1,6 +1,6 @@
 //! What running machines report as wrong with themselves: fleetd's `/health`, and the engine's `/info`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use machine_core::cluster::Cluster;
@@ -21,6 +21,8 @@ const INFO_TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) struct Reports {
     /// Each with its remedy. Machines without a problem are left out.
     pub(crate) problems: BTreeMap<MachineName, Vec<String>>,
+    /// The machines that have responded.
+    pub(crate) answered: BTreeSet<MachineName>,
     /// Some machine cannot be queried for that reason, so its silence says nothing about the quorum.
     pub(crate) has_expired_certificate: bool,
 }
@@ -30,6 +32,7 @@ impl Reports {
     pub(crate) fn fetch(kv: &Kv) -> Self {
         let mut reports = Self::default();
         for (name, answer) in kv.healths() {
+            reports.answered.extend(answer.is_ok().then(|| name.clone()));
             let problems = match answer {
                 Ok(health) => problems_in(&health),
                 Err(error) => {

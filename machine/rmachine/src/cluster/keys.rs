@@ -11,7 +11,7 @@ use machine_types::MachineName;
 use time::OffsetDateTime;
 use uuid::Uuid;
 
-use super::roles;
+use super::{authority, daemons, roles};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::keys::{read_pair, write_pair};
@@ -47,6 +47,19 @@ pub(crate) fn cluster_keys(context: &Context, name: &MachineName) -> Result<(Pai
     Ok((ca, user))
 }
 
+/// Renews the workstation's certificate in a cluster's directory when less than a third of its life is left.
+pub(super) fn renew_client(dir: &Path) -> Result<(), Failure> {
+    let _lock = authority::lock_keys(dir)?;
+    let (cert, key, now) = (dir.join("cert.pem"), dir.join("key.pem"), OffsetDateTime::now_utc());
+    let ca = read_pair(&dir.join("ca.pem"), &dir.join("ca-key.pem"))?;
+    let Some((ca, user)) = ca.zip(read_pair(&cert, &key)?) else { return Ok(()) };
+    if !is_good(&user, &ca, &[], now) {
+        let user = load(&ca)?.issue("rmachine client", Holder::Admin, now).map_err(|error| pki(&error))?;
+        write_pair(&cert, &key, &plain(&user))?;
+    }
+    Ok(())
+}
+
 /// What a machine is called in its cluster. Unlike its engine's certificate, this one does not name the
 /// address that QEMU's own network gives to every machine, nor patterns: no two members may have a name in
 /// common.
@@ -65,30 +78,34 @@ pub(crate) fn member_names(machine: &Machine, address: Ipv4Addr) -> Vec<String> 
     names
 }
 
-/// A new certificate for a member, whatever the old one is worth; with the files of the machine that hold
-/// it. Its daemons read them again by themselves.
-pub(crate) fn renewed_member(
-    context: &Context,
-    machine: &Machine,
-) -> Result<Vec<(&'static str, String, u32)>, Failure> {
-    let Some(cluster) = &machine.record.host_options.cluster else { return Ok(Vec::new()) };
+/// Gives a member a new certificate, whatever the old one is worth. Its daemons read the files again by themselves.
+pub(crate) fn renew_member(context: &Context, machine: &Machine) -> Result<(), Failure> {
+    let Some(cluster) = &machine.record.host_options.cluster else { return Ok(()) };
     let name = &machine.record.name;
     // One on a bridge of the user's has no kv that rmachine manages.
-    let Some(kept) = super::find(context, cluster)? else { return Ok(Vec::new()) };
-    let Some(member) = kept.members.get(name) else { return Ok(Vec::new()) };
+    let Some(kept) = super::find(context, cluster)? else { return Ok(()) };
+    let Some(member) = kept.members.get(name) else { return Ok(()) };
     // With expired certificates, kv does not answer.
     let listed = super::quorum::observe(context, &kept).map(|seen| seen.members).unwrap_or_default();
     let is_manager = roles::is_manager(name, member, &listed) && !roles::reports_demotion(machine);
     let role = if is_manager { MemberRole::Manager } else { MemberRole::Worker };
-    let _lock = super::lock(context, cluster)?;
+    let shell = daemons::shell(machine)?;
+    if authority::is_unknown_to(context, cluster, &shell) {
+        authority::copy(context, cluster, &super::machines(context, cluster)?)?;
+    }
+    let lock = super::lock(context, cluster)?;
     let (ca, _) = cluster_keys(context, cluster)?;
     let names = member_names(machine, member.address);
     let pair = new_member_pair(&machine.place.dir, &ca, (machine.record.id, role), &names)?;
-    Ok(vec![
-        ("/var/lib/fleet/tls/identity.pem", format!("{}{}", pair.cert, pair.key), 0o600),
-        ("/var/lib/fleet/tls/cert.pem", pair.cert, 0o644),
-        ("/var/lib/fleet/tls/key.pem", pair.key, 0o600),
-    ])
+    drop(lock);
+    let identity = format!("{}{}", pair.cert, pair.key);
+    for (file, text, mode) in
+        [("identity.pem", identity, 0o600), ("cert.pem", pair.cert, 0o644), ("key.pem", pair.key, 0o600)]
+    {
+        shell.write(&format!("/var/lib/fleet/tls/{file}"), mode, text.as_bytes())?;
+    }
+    shell.root(&format!("{} && sync", daemons::SHARE_KEY))?;
+    Ok(())
 }
 
 /// A member's certificate under these names: the one in `dir` if it is good, else a new one.

@@ -368,6 +368,10 @@ pub(crate) fn retry<T>(
 }
 
 pub(crate) fn tls(dir: &Path) -> Result<Tls, Failure> {
+    // The present certificate may still work.
+    if let Err(failure) = super::keys::renew_client(dir) {
+        tracing::debug!(why = failure.message, "client not renewed");
+    }
     let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|file| dir.join(file));
     Tls::from_files(&ca, Some(&cert), Some(&key))
         .map_err(|error| Failure::because("the keys of the cluster are unusable", &error))

@@ -10,7 +10,7 @@ use machine_ssh::{CopyError, Session};
 use machine_types::State;
 use time::OffsetDateTime;
 
-use crate::cluster::keys::renewed_member;
+use crate::cluster::keys::renew_member;
 use crate::commands::confirm::ask;
 use crate::commands::create::{ignition, own_keys};
 use crate::commands::each;
@@ -112,10 +112,8 @@ pub(crate) fn renew(context: &Context, machine: &mut Machine, renew: bool) -> Re
         machine.drive(context, &Silent, RESTART_LIMIT, |driver, session| {
             driver.create(session, config.as_bytes())
         })?;
-        let of_member = if renew { renewed_member(context, machine)? } else { Vec::new() };
-        if !of_member.is_empty() {
-            let shell = crate::cluster::daemons::shell(machine)?;
-            of_member.iter().try_for_each(|(path, text, mode)| shell.write(path, *mode, text.as_bytes()))?;
+        if renew {
+            renew_member(context, machine)?;
         }
         return answers(context, machine);
     }
@@ -125,19 +123,19 @@ pub(crate) fn renew(context: &Context, machine: &mut Machine, renew: bool) -> Re
         0o600,
     )?;
     let settings = ignition::engine_settings(machine, extra.as_ref())?;
-    let mut files = vec![
+    let files = vec![
         ("/etc/docker/ca.pem", keys.ca.clone(), 0o644),
         ("/etc/docker/server-key.pem", keys.server.key.clone(), 0o600),
         ("/etc/docker/server.pem", keys.server.cert.clone(), 0o644),
     ];
-    if renew {
-        files.extend(renewed_member(context, machine)?);
-    }
     let target = target(machine)?;
     let runtime = runtime()?;
     let outcome = runtime.block_on(push(&target, files, settings));
     runtime.shutdown_background();
     outcome?;
+    if renew {
+        renew_member(context, machine)?;
+    }
     answers(context, machine)
 }
 
@@ -168,7 +166,7 @@ async fn push(
     for (path, contents, mode) in files {
         remote.write(path, contents.as_bytes(), mode).await.map_err(copy)?;
     }
-    let restart = session.output("systemctl restart docker.service");
+    let restart = session.output("sync; systemctl restart docker.service");
     let (exit, _, errors) = tokio::time::timeout(RESTART_LIMIT, restart)
         .await
         .map_err(|_| {

@@ -201,11 +201,12 @@ pub(crate) fn bring_up(
             crate::firewall::update_around(context, machine);
         }
     }
-    answers(context, machine)?;
+    // First, because no client accepts an engine whose certificate has expired.
     if certs::is_due(machine) {
         printer_step(observer, "renewing its certificate");
         certs::renew(context, machine, false)?;
     }
+    answers(context, machine)?;
     crate::socket::warn(crate::socket::restart(context, machine));
     if let Err(failure) = ports::launch(context, machine) {
         observer.notice(Event::Warning(failure.message));

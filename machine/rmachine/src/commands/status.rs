@@ -164,6 +164,11 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         problems.extend(errors.map(|error| format!("the kv of `{machine}` reports: {}", error.trim())));
         let release = updates.release(&id, own);
         let kernel = release.as_deref().and_then(Kernel::of);
+        let certificate_days = match own {
+            Some(own) if reports.answered.contains(machine) => days_left_in_use(context, name, own),
+            Some(own) if reported.is_empty() => days_left_as_issued(context, name, own),
+            _ => None,
+        };
         machines.push(json!({
             "Name": machine,
             "Id": id,
@@ -183,7 +188,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
             "KernelDays": kernel.as_ref().map(|kernel| kernel.days),
             "Update": updates.activity(&id),
             "Units": units.iter().filter(|unit| unit["machineID"] == *id).count(),
-            "CertificateDays": own.and_then(|machine| days_left(context, &kept.name, machine)),
+            "CertificateDays": certificate_days,
         }));
     }
     let runs = |machine: &Value| machine["State"] == "Running";
@@ -266,12 +271,23 @@ fn role(member: Option<&KvMember>, leader: Option<u64>) -> &'static str {
     }
 }
 
-fn days_left(context: &Context, cluster: &MachineName, machine: &Machine) -> Option<i64> {
+/// A machine renews its certificate by itself, so it is queried.
+fn days_left_in_use(context: &Context, cluster: &MachineName, machine: &Machine) -> Option<i64> {
+    let at = cluster::endpoint(machine, machine_core::ports::FLEET_PORT)?;
+    let cert =
+        crate::engine::server_certificate(&at, &context.store.cluster(cluster), Duration::from_secs(4))?;
+    let end = OffsetDateTime::from_unix_timestamp(fleet_join::Issued::of(&cert)?.valid_until).ok()?;
+    Some((end - OffsetDateTime::now_utc()).whole_days())
+}
+
+/// By the workstation's copy, unless the machine must have replaced that certificate by now.
+fn days_left_as_issued(context: &Context, cluster: &MachineName, machine: &Machine) -> Option<i64> {
     let text = |path: std::path::PathBuf| std::fs::read_to_string(path).ok();
     let ca = text(context.store.cluster(cluster).join("ca.pem"))?;
     let cert = text(machine.place.dir.join(MEMBER[0]))?;
     let read = Certificate::read(&cert, &ca).ok()?;
-    Some((read.not_after - OffsetDateTime::now_utc()).whole_days())
+    let now = OffsetDateTime::now_utc();
+    (read.signed_by_authority && !read.is_old(now)).then(|| (read.not_after - now).whole_days())
 }
 
 fn print(seen: &Value) {

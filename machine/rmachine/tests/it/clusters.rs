@@ -370,6 +370,28 @@ fn status_blames_an_expired_certificate_and_not_the_quorum() {
 }
 
 #[test]
+fn status_counts_the_days_of_the_certificate_that_a_machine_uses() {
+    let issued =
+        time::OffsetDateTime::now_utc() - machine_pki::CERTIFICATE_LIFE + time::Duration::hours(10 * 24 + 12);
+    let demo = Demo::with_certificates_of(&["a"], issued);
+    let status = demo.here.run(&["status", "--cluster", "demo", "--format", "json"]).out;
+    assert_eq!(serde_json::from_str::<Value>(&status).unwrap()["Machines"][0]["CertificateDays"], 10);
+}
+
+#[test]
+fn the_workstations_certificate_for_a_cluster_is_renewed_when_it_is_used() {
+    let (demo, now) = (Demo::new(&["a"]), time::OffsetDateTime::now_utc());
+    let text = |file| read(&demo.dir().join(file));
+    let ca = machine_pki::Pair { cert: text("ca.pem"), key: text("ca-key.pem") };
+    let old = machine_pki::client(&ca, "ada", now - machine_pki::CERTIFICATE_LIFE * 0.7).unwrap();
+    std::fs::write(demo.dir().join("cert.pem"), old.cert).unwrap();
+    std::fs::write(demo.dir().join("key.pem"), old.key).unwrap();
+    demo.here.run(&["status", "--cluster", "demo"]);
+    assert!(!machine_pki::Certificate::read(&text("cert.pem"), &ca.cert).unwrap().is_old(now));
+    assert!(machine_pki::key_matches(&text("cert.pem"), &text("key.pem")));
+}
+
+#[test]
 fn a_restore_is_refused_for_a_damaged_file_or_a_machine_that_is_off() {
     use sha2::Digest as _;
     let demo = Demo::new(&["a", "b!"]);

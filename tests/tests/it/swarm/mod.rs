@@ -22,6 +22,7 @@ services:
       restart_policy: { delay: 0s }
       update_config: { order: start-first, parallelism: 0, monitor: 1s }
 ";
+const KEY_IS_READABLE: &str = "test -r /var/lib/fleet/tls/key.pem";
 const REQUEST: &str = "curl -fsS -m 20 http://127.0.0.1:8080/hostname";
 
 #[test]
@@ -97,6 +98,15 @@ fn rmachine_follows_a_cluster_that_docker_changes() -> Result<()> {
         let output = std::process::Command::new("sh").args(["-c", &list]).output();
         output.is_ok_and(|it| it.stdout == b"a/host\nb/host\n")
     })?;
+    // The leader takes a machine that it sees first for a worker, and the client does not demote one of those.
+    eventually("both are managers", TIMEOUT, || {
+        on("b", "node ls -q -f role=manager").is_ok_and(|ids| ids.lines().count() == 2)
+    })?;
+    let keys = ["ca.pem", "ca-key.pem", "cert.pem", "key.pem"]
+        .map(|file| cluster.here.store().join("clusters/demo").join(file));
+    let first_keys = keys.iter().map(std::fs::read).collect::<Result<Vec<_>, _>>()?;
+    let forget_rotation =
+        || Ok(keys.iter().zip(&first_keys).try_for_each(|(file, key)| std::fs::write(file, key))?);
     eventually("a is demoted", TIMEOUT, || on("b", "node demote a").is_ok())?;
     eventually("a drops the store", TIMEOUT, || cluster.here.as_root("a", "test ! -e /var/lib/kv").is_ok())?;
     let root = on("b", "swarm ca --rotate --quiet").and_then(|_| on("b", "swarm ca"))?;
@@ -105,7 +115,7 @@ fn rmachine_follows_a_cluster_that_docker_changes() -> Result<()> {
         std::fs::read_to_string(cluster.here.store().join("clusters/demo/ca.pem"))?.trim() == root.trim()
     );
 
-    a_demoted_machine_stays_a_worker(&cluster, || until_voters(1))?;
+    a_demoted_machine_stays_a_worker(&cluster, || until_voters(1), forget_rotation)?;
 
     on("b", "node promote a")?;
     until_voters(2)?;
@@ -115,7 +125,11 @@ fn rmachine_follows_a_cluster_that_docker_changes() -> Result<()> {
 }
 
 /// `a` was demoted, which rmachine's record does not show, and `b` is the only manager.
-fn a_demoted_machine_stays_a_worker(cluster: &Cluster, until_healthy: impl Fn() -> Result<()>) -> Result<()> {
+fn a_demoted_machine_stays_a_worker(
+    cluster: &Cluster,
+    until_healthy: impl Fn() -> Result<()>,
+    forget_rotation: impl Fn() -> Result<()>,
+) -> Result<()> {
     let (here, dir) = (&cluster.here, tempfile::tempdir()?);
     let path = dir.path().to_string_lossy();
     here.rmachine(&["monitoring", "-o", &path])?;
@@ -125,7 +139,9 @@ fn a_demoted_machine_stays_a_worker(cluster: &Cluster, until_healthy: impl Fn() 
     let backup = format!("{path}/demo.db");
     here.rmachine(&["cluster", "backup", "demo", &backup])?;
     here.as_root("b", "systemctl stop fleet.service kv.service")?;
+    forget_rotation()?;
     here.rmachine(&["regenerate-certs", "-f", "a"])?;
+    here.rmachine(&["ssh", "a", KEY_IS_READABLE])?;
     here.as_root(
         "a",
         "sed -e /END/q /var/lib/fleet/tls/cert.pem | grep -v -e ----- | base64 -d | grep -q swarm-worker",
@@ -136,7 +152,9 @@ fn a_demoted_machine_stays_a_worker(cluster: &Cluster, until_healthy: impl Fn() 
     until_healthy()?;
 
     here.rmachine(&["kill", "-f", "b"])?;
+    forget_rotation()?;
     here.rmachine(&["cluster", "recover", "-f", "demo", "--from", "b"])?;
+    here.rmachine(&["ssh", "b", KEY_IS_READABLE])?;
     until_healthy()?;
     here.as_root("a", "systemctl is-active fleet.service").map(drop)
 }

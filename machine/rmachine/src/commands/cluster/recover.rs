@@ -37,7 +37,7 @@ const IS_SET_ASIDE: &str = "test -d /var/lib/kv-recovery/old";
 pub(super) const SET_ASIDE: &str = "systemctl stop kv.service && mkdir -p /var/lib/kv && if test -d /var/lib/kv-recovery/old; then rm -rf /var/lib/kv; \
     else mv /var/lib/kv /var/lib/kv-recovery/old; fi";
 pub(super) const SNAPSHOT: &str = "/var/lib/kv-recovery/snapshot.db";
-pub(super) const CLEAN_UP: &str = "sed -i -e /^ETCD_INITIAL_SNAPSHOT=/d -e /^ETCD_BUMP_REVISION=/d /etc/kv.env && rm -rf /var/lib/kv-recovery";
+pub(super) const CLEAN_UP: &str = "sed -i -e /^ETCD_INITIAL_SNAPSHOT=/d -e /^ETCD_BUMP_REVISION=/d /etc/kv.env && rm -rf /var/lib/kv-recovery && sync";
 
 /// Flags of `cluster recover`.
 #[derive(Debug, Args)]
@@ -125,6 +125,9 @@ fn restart(
     if machine.state(READY_LIMIT)? != State::Running {
         printer.step("starting");
         bring_up(context, &mut machine, &printer, READY_LIMIT)?;
+    }
+    if cluster::authority::is_unknown_to(context, name, &daemons::shell(&machine)?) {
+        cluster::authority::copy(context, name, std::slice::from_ref(&machine))?;
     }
     let copy = context.store.cluster(name).join(COPY);
     if let Err(failure) = eventually(context, ANSWER, || save(context, name, &machine, &copy)) {
