@@ -11,7 +11,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use hostos_api::Arch;
 use images::programs::{self, Profile};
 
@@ -61,11 +61,14 @@ const LONG: &[&str] = &[
 ];
 /// The contract tests that CI has no time for.
 const LONG_CONTRACTS: &str = "((package(dashboard-tests) and test(/^scale::/)) \
+                              or (package(swarm-tests) and test(a_slow_successor)) \
                               or (package(kube-tests) and test(/^(long|suites)::/)) \
                               or (package(engined) and test(cri::killed::at_any_moment)) \
                               or (package(rmachine) and test(moto::kubernetes::)))";
-/// The test that runs programs of the previous release.
+/// The tests that run daemons of the previous release.
 const ROLLING_UPGRADE: &str = "(package(upgrade-tests) and test(rolling::))";
+/// The stories that begin on machines of the previous release.
+const YEAR: [&str; 2] = ["software::year::with_small_services", "software::year::with_database_and_web"];
 /// The long tests of Kubernetes that need further programs.
 const CRITEST: &str = "suites::critest_passes";
 const CRITEST_ON_A_MACHINE: &str = "critest::critest_passes_with_privileges";
@@ -292,10 +295,6 @@ fn unit_tests(args: &Args, progress: &mut Progress) -> Result<()> {
 }
 
 fn rolling_upgrade(tests: &Binaries, progress: &mut Progress) -> Result<()> {
-    ensure!(
-        previous_release::is_in_history(),
-        "the rolling upgrade needs history: run `git fetch --unshallow`"
-    );
     progress.stage("previous release", previous_release::build)?;
     progress.stage("rolling upgrade", || tests.run(ROLLING_UPGRADE, &[]))
 }
@@ -313,6 +312,9 @@ fn prepare_machines(args: &Args, progress: &mut Progress) -> Result<()> {
     if args.includes_long() && (args.may_select("software") || args.selects_long(&WEB_PLATFORM)) {
         progress.stage("Traefik", kube_suites::install_traefik)?;
         progress.stage("Debian 13's dockerd", || crate::current_docker::dockerd().map(drop))?;
+    }
+    if args.selects_long(&YEAR) {
+        progress.stage("previous release", previous_release::build)?;
     }
     if args.includes_long() && args.may_select("metal") {
         image::build(&image::Args::metal(), progress)?;

@@ -73,7 +73,7 @@ enum Task {
     /// Compile and lint the unit tests, which `test` does behind the other tests
     #[command(hide = true)]
     LintRest,
-    /// Build the daemons that the rolling upgrade test starts from
+    /// Build the release that the tests of upgrades start from
     PreviousRelease,
 }
 

@@ -1,39 +1,54 @@
-//! Builds the store and the scheduler of the previous release from git's history, for the rolling upgrade test.
+//! Builds the previous release from git's history, for the tests that upgrade from it.
 
-use std::path::PathBuf;
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use images::programs::TARGET;
 
 use crate::cargo;
 
-const COMMIT: &str = "099d3b7";
+const COMMIT: &str = "b5a5d753";
 
-fn source() -> PathBuf {
+/// The directory where [`build`] leaves `rmachine`, the daemons, and `image/vm`.
+pub(crate) fn programs() -> PathBuf {
     cargo::target_dir().join("releases").join(COMMIT)
 }
 
-/// The directory where [`build`] leaves `kvd` and `fleetd`.
-pub(crate) fn programs() -> PathBuf {
-    source().join("target/debug")
-}
-
-/// False in a shallow clone and in a source archive.
-pub(crate) fn is_in_history() -> bool {
-    cargo::git(["cat-file", "-e", COMMIT]).output().is_ok_and(|output| output.status.success())
-}
-
-/// Builds them unless they are there.
+/// Builds them unless they are there. The release's own xtask does it, so they are as they were shipped.
 pub(crate) fn build() -> Result<()> {
-    if ["kvd", "fleetd"].iter().all(|name| programs().join(name).exists()) {
+    if programs().exists() {
         return Ok(());
     }
-    let source = source();
-    std::fs::create_dir_all(&source).with_context(|| format!("could not create {}", source.display()))?;
-    let archive = source.with_extension("tar");
+    let is_in_history = cargo::git(["cat-file", "-e", COMMIT]).output().is_ok_and(|it| it.status.success());
+    ensure!(is_in_history, "the upgrade from {COMMIT} needs history: run `git fetch --unshallow`");
+    let source = programs().with_extension("source");
+    fs::create_dir_all(&source).with_context(|| format!("could not create {}", source.display()))?;
+    let archive = source.join("source.tar");
     cargo::run(cargo::git(["archive", COMMIT, "--output"]).arg(&archive))?;
     cargo::run(Command::new("tar").arg("-xf").arg(&archive).current_dir(&source))?;
-    let mut build =
-        cargo::cargo(["build", "--quiet", "--locked", "--target-dir=target", "-pkvd", "-pfleetd"]);
-    cargo::run(build.current_dir(&source).env("CARGO_PROFILE_DEV_DEBUG", "0").env("CARGO_INCREMENTAL", "0"))
+    let target = source.join("target");
+    let mut build = cargo::cargo(["run", "--locked", "--package", "xtask", "--", "image"]);
+    cargo::run(build.current_dir(&source).env("CARGO_TARGET_DIR", &target))?;
+    collect(&target).with_context(|| format!("could not fill {}", programs().display()))?;
+    fs::remove_dir_all(&source).with_context(|| format!("could not remove {}", source.display()))
+}
+
+/// The directory appears whole or not at all.
+fn collect(target: &Path) -> std::io::Result<()> {
+    let staged = target.join("collected");
+    if staged.exists() {
+        fs::remove_dir_all(&staged)?;
+    }
+    fs::create_dir_all(staged.join("image"))?;
+    for program in ["rmachine", "hostbox", "engine-shim"] {
+        fs::copy(target.join(TARGET).join("release").join(program), staged.join(program))?;
+    }
+    for daemon in ["engined", "fleetd", "kvd"] {
+        symlink("hostbox", staged.join(daemon))?;
+    }
+    fs::rename(target.join("image/vm"), staged.join("image/vm"))?;
+    fs::rename(staged, programs())
 }

@@ -1,5 +1,7 @@
 //! Three machines go from the previous release to this build, one after another, under load.
 
+mod swarm;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -20,9 +22,7 @@ type Acknowledged = Arc<Mutex<BTreeMap<String, i64>>>;
 
 #[test]
 fn a_rolling_upgrade_loses_no_write_and_no_unit() {
-    let Some(previous) = std::env::var_os("PREVIOUS_RELEASE").map(PathBuf::from) else {
-        return must_run::skip("needs the previous release: `cargo xtask test --system rolling`");
-    };
+    let Some(previous) = previous_release() else { return };
     let Some(dir) = isolate() else { return };
     let boot = |programs: &Path, number: usize| {
         let store = store_member(programs, &dir.path().join(format!("n{number}")), number, 3);
@@ -70,6 +70,15 @@ fn a_rolling_upgrade_loses_no_write_and_no_unit() {
         }
     }
     println!("{} acknowledged writes are on every member", acknowledged.len());
+}
+
+/// The directory with its programs; `None` if the test must be skipped.
+fn previous_release() -> Option<PathBuf> {
+    let programs = std::env::var_os("PREVIOUS_RELEASE").map(PathBuf::from);
+    if programs.is_none() {
+        must_run::skip("needs the previous release: `cargo xtask test --system rolling`");
+    }
+    programs
 }
 
 fn client(member: usize) -> Client {
