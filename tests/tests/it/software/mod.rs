@@ -6,6 +6,7 @@ mod machines;
 mod namespaces;
 mod site;
 pub mod web;
+mod year;
 
 pub use machines::Machines;
 pub use namespaces::Namespaces;

@@ -1,0 +1,129 @@
+//! What happens to the cluster, each with the commands that the manual gives for it.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use serde_json::Value;
+use system_tests::{eventually, ran};
+
+use super::{CLUSTER, Workload, create, expiry};
+use crate::software::{Machines, NODES, Site as _, TIMEOUT};
+
+/// The first step takes no room on the workstation, the others take what it leaves.
+const FILL_DISK: &str = "fallocate -l $(df -k /var | awk 'NR == 2 { print $4 - 4096 }')K /var/filler
+    dd if=/dev/zero of=/var/filler2 bs=1M; dd if=/dev/zero of=/var/filler3 bs=1K; true";
+
+pub(super) fn upgrade(site: &Machines, _: &dyn Workload) -> Result<()> {
+    let replicas = || site.sh(NODES[0], "docker service ls --format '{{.Name}} {{.Replicas}}'");
+    let (old, before) = (column(site, "Release")?, replicas()?);
+    rmachine(site, &[&["upgrade", "--timeout=300"][..], &NODES].concat())?;
+    let after = replicas()?;
+    ensure!(after == before, "the upgrade did not wait for the tasks:\n{after}");
+    let new = column(site, "Release")?;
+    ensure!(new.iter().all(|release| !old.contains(release)), "{new:?}");
+    Ok(())
+}
+
+/// All but an engine's certificate are renewed without the operator.
+pub(super) fn expire_certificates(site: &Machines, _: &dyn Workload) -> Result<()> {
+    let here = &site.cluster.here;
+    NODES.iter().try_for_each(|node| expiry::of_member(site, node))?;
+    expiry::of_workstation(site)?;
+    until_certificates_last_90_days(site)?;
+
+    let node = NODES[1];
+    expiry::of_engine(site, node)?;
+    site.as_root(node, "systemctl restart docker")?;
+    let refusal = here.try_rmachine(&["env", "--shell=sh", node])?;
+    ensure!(refusal.stderr.contains("rmachine regenerate-certs"), "{refusal:?}");
+    rmachine(site, &["regenerate-certs", "-f", node])?;
+    here.rmachine(&["ssh", node, "etcdctl --dial-timeout=30s --command-timeout=30s member list"]).map(drop)
+}
+
+pub(super) fn rotate_ca(site: &Machines, workload: &dyn Workload) -> Result<()> {
+    let root =
+        || std::fs::read_to_string(site.cluster.here.store().join("clusters").join(CLUSTER).join("ca.pem"));
+    let old = root()?;
+    site.sh(NODES[0], "docker swarm ca --rotate --quiet")?;
+    until_certificates_last_90_days(site)?;
+    ensure!(root()? != old, "the workstation has the old CA");
+    workload.renew_certificates(site)
+}
+
+pub(super) fn replace_machine(site: &Machines, workload: &dyn Workload) -> Result<()> {
+    let node = NODES[2];
+    site.cluster.pull_the_plug(node)?;
+    rmachine(site, &["rm", "-y", node])?;
+    rmachine(site, &create(workload, &[node]))?;
+    workload.import_images(site, node)?;
+    site.wait_until_ready()
+}
+
+/// The disk of kv's leader, which then has to hand over.
+pub(super) fn fill_disk(site: &Machines, _: &dyn Workload) -> Result<()> {
+    let leader = status(site)?["Leader"].as_str().unwrap_or(NODES[0]).to_owned();
+    site.as_root(&leader, FILL_DISK)?;
+    eventually("the full disk is reported, and another member leads", TIMEOUT, || {
+        let status = status(site)?;
+        ensure!(status["Problems"].to_string().contains(&format!("`{leader}`: the disk of")), "{status}");
+        ensure!(status["Leader"].as_str().is_some_and(|now| now != leader), "{status}");
+        Ok(())
+    })?;
+    let other = if leader == NODES[0] { NODES[1] } else { NODES[0] };
+    let put = "ETCDCTL_ENDPOINTS=https://127.0.0.1:2379 etcdctl put /beside-a-full-disk yes";
+    eventually("the others write", TIMEOUT, || site.cluster.here.rmachine(&["ssh", other, put]).map(drop))?;
+    site.as_root(&leader, "rm -f /var/filler*").map(drop)
+}
+
+/// It lasts until an engine's certificate has expired.
+pub(super) fn cut_power(site: &Machines, _: &dyn Workload) -> Result<()> {
+    expiry::of_engine(site, NODES[2])?;
+    NODES.iter().try_for_each(|node| site.cluster.pull_the_plug(node))?;
+    eventually("the machines are off", TIMEOUT, || {
+        column(site, "State").is_ok_and(|it| it == ["Stopped"; 3])
+    })?;
+    rmachine(site, &["cluster", "start", "--timeout=300", CLUSTER])
+}
+
+/// Local machines are lost with it, and return with the copy of its storage path.
+pub(super) fn lose_workstation(site: &Machines, _: &dyn Workload) -> Result<()> {
+    let (store, backup) = (site.cluster.here.store(), site.dir().join("backup"));
+    rmachine(site, &["cluster", "stop", CLUSTER])?;
+    copy(store, &backup)?;
+    rmachine(site, &["cluster", "rm", "-f", CLUSTER])?;
+    std::fs::remove_dir_all(store)?;
+    copy(&backup, store)?;
+    rmachine(site, &["cluster", "start", "--timeout=300", CLUSTER])
+}
+
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    ran(Command::new("cp").args(["-a", "--sparse=always"]).args([from, to]))?.stdout_if_ok("cp").map(drop)
+}
+
+/// Those that machines get from their swarm do, unlike those from rmachine.
+fn until_certificates_last_90_days(site: &Machines) -> Result<()> {
+    eventually("all machines have new certificates", TIMEOUT, || {
+        let days = column(site, "CertificateDays")?;
+        ensure!(days.iter().all(|days| *days == 89 || *days == 90), "{days:?}");
+        Ok(())
+    })
+}
+
+/// Runs a command, and prints what the operator reads meanwhile.
+fn rmachine(site: &Machines, words: &[&str]) -> Result<()> {
+    let (outcome, line) = (site.cluster.here.try_rmachine(words)?, format!("rmachine {}", words.join(" ")));
+    eprint!("$ {line}\n{}", outcome.stderr);
+    outcome.stdout_if_ok(&line).map(drop)
+}
+
+fn status(site: &Machines) -> Result<Value> {
+    let outcome = site.cluster.here.try_rmachine(&["status", "--cluster", CLUSTER, "--format=json"])?;
+    ensure!(!outcome.stdout.is_empty(), "{outcome:?}");
+    Ok(serde_json::from_str(&outcome.stdout)?)
+}
+
+fn column(site: &Machines, name: &str) -> Result<[Value; 3]> {
+    let status = status(site)?;
+    Ok(std::array::from_fn(|index| status["Machines"][index][name].clone()))
+}

@@ -1,0 +1,95 @@
+//! A year in an hour: one cluster goes through the [`events`] of docs/guides/maintenance.md while it carries a workload.
+//! It begins as the previous release created it.
+
+mod events;
+mod expiry;
+mod small;
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Context as _, Result};
+use system_tests::{Cluster, Workstation, eventually, ran};
+
+use super::{Machines, NODES, TIMEOUT};
+
+const CLUSTER: &str = "site";
+
+#[test]
+fn with_small_services() -> Result<()> {
+    run(&small::Small)
+}
+
+/// What the cluster carries.
+trait Workload {
+    /// Flags of `create`.
+    fn size(&self) -> [&'static str; 2];
+
+    fn deploy(&self, site: &Machines) -> Result<()>;
+
+    /// Gives a new machine the images.
+    fn import_images(&self, site: &Machines, node: &str) -> Result<()>;
+
+    /// Gets what it needs from the cluster's present CA.
+    fn renew_certificates(&self, _site: &Machines) -> Result<()> {
+        Ok(())
+    }
+
+    /// Has clients work during an event, and waits until all is well again. Fails if an acknowledged write is lost.
+    fn survive(&self, site: &Machines, event: &dyn Fn() -> Result<()>) -> Result<()>;
+}
+
+type Event = fn(&Machines, &dyn Workload) -> Result<()>;
+
+const EVENTS: [(&str, Event); 7] = [
+    ("upgrade", events::upgrade),
+    ("expired certificates", events::expire_certificates),
+    ("rotated CA", events::rotate_ca),
+    ("replaced machine", events::replace_machine),
+    ("full disk", events::fill_disk),
+    ("power cut", events::cut_power),
+    ("lost workstation", events::lose_workstation),
+];
+
+fn run(workload: &dyn Workload) -> Result<()> {
+    let site = timed("previous release", || create_with_previous_release(workload))?;
+    timed("deployment", || workload.deploy(&site))?;
+    for (done, (name, event)) in EVENTS.into_iter().enumerate() {
+        timed(name, || {
+            site.cluster.kvctl(&["put", &format!("/year/{done}"), name])?;
+            workload.survive(&site, &|| event(&site, workload).and_then(|()| until_healthy(&site)))?;
+            let stored = site.cluster.kvctl(&["get", "--prefix", "--print-value-only", "/year/"])?;
+            anyhow::ensure!(stored.lines().eq(EVENTS[..=done].iter().map(|it| it.0)), "kv has {stored:?}");
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+fn create_with_previous_release(workload: &dyn Workload) -> Result<Machines> {
+    let previous = std::env::var_os("PREVIOUS_RELEASE").map(PathBuf::from);
+    let previous = previous.context("needs the previous release: `cargo xtask test --system year`")?;
+    let cluster = Cluster { here: Workstation::new()?, name: CLUSTER };
+    let mut rmachine = Command::new(previous.join("rmachine"));
+    rmachine.env("RMACHINE_IMAGE", previous.join("image/vm")).arg("-s").arg(cluster.here.store());
+    ran(rmachine.args(create(workload, &NODES)))?.stdout_if_ok("the previous rmachine's create")?;
+    Machines::of(cluster)
+}
+
+fn create<'a>(workload: &dyn Workload, nodes: &[&'a str]) -> Vec<&'a str> {
+    [&["create", "--cluster", CLUSTER, "--cpus=1", "--timeout=300"][..], &workload.size(), nodes].concat()
+}
+
+fn until_healthy(site: &Machines) -> Result<()> {
+    eventually("the cluster is healthy", TIMEOUT, || {
+        site.cluster.here.rmachine(&["status", "--cluster", CLUSTER]).map(drop)
+    })
+}
+
+fn timed<T>(name: &str, step: impl FnOnce() -> Result<T>) -> Result<T> {
+    let start = Instant::now();
+    let outcome = step();
+    println!("{name}: {} after {:.0?}", if outcome.is_ok() { "done" } else { "FAILED" }, start.elapsed());
+    outcome.with_context(|| format!("in the step `{name}`"))
+}
