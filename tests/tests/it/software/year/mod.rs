@@ -4,6 +4,7 @@
 mod events;
 mod expiry;
 mod small;
+mod stacks;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -19,6 +20,11 @@ const CLUSTER: &str = "site";
 #[test]
 fn with_small_services() -> Result<()> {
     run(&small::Small)
+}
+
+#[test]
+fn with_database_and_web() -> Result<()> {
+    run(&stacks::Stacks)
 }
 
 /// What the cluster carries.

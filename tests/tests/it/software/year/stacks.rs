@@ -1,0 +1,42 @@
+//! The stacks of the stories `database` and `web`, side by side.
+
+use anyhow::Result;
+
+use super::{CLUSTER, Workload};
+use crate::software::{Machines, NODES, database, web};
+
+pub(super) struct Stacks;
+
+impl Workload for Stacks {
+    fn size(&self) -> [&'static str; 2] {
+        ["--memory=1536M", "--disk=4G"]
+    }
+
+    /// The previous release's store accepts no application's certificate, so the database begins with a manager's.
+    fn deploy(&self, site: &Machines) -> Result<()> {
+        web::deploy(site)?;
+        database::deploy(site, &database::node_credentials(site)?)
+    }
+
+    fn import_images(&self, site: &Machines, node: &str) -> Result<()> {
+        web::import_images(site, node)?;
+        database::import_image(site, node)
+    }
+
+    fn renew_certificates(&self, site: &Machines) -> Result<()> {
+        let issue = ["cluster", "cert", "issue", CLUSTER, "db", "--prefix", database::PREFIX];
+        database::renew(site, &site.cluster.here.rmachine(&issue)?)
+    }
+
+    /// Visitors come to one node only, to spare the CPUs. So their requests fail while that node is down.
+    fn survive(&self, site: &Machines, event: &dyn Fn() -> Result<()>) -> Result<()> {
+        let writers = database::Load::start(site)?;
+        let visitors = web::Load::start(site, &[NODES[1]])?;
+        event()?;
+        let visits = visitors.finish()?;
+        database::check(site)?;
+        let writes = writers.finish(site)?;
+        println!("  database: {writes:.1?}\n  web: {visits:?}");
+        web::check(site)
+    }
+}
