@@ -11,6 +11,7 @@ use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -21,6 +22,7 @@ use machine_types::MachineName;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill};
 use nix::unistd::Pid;
+use workstation_os::Notifications;
 
 use crate::commands::ssh::output_as_root;
 use crate::context::Context;
@@ -34,7 +36,12 @@ const SIGNALS: [Signal; 2] = [Signal::SIGTERM, Signal::SIGHUP];
 /// In the machine's directory. It has the pid of the QEMU that is watched.
 const LOCK: &str = "watcher.lock";
 const TICK_MILLISECONDS: u16 = 500;
-const CHORE_INTERVAL: Duration = Duration::from_secs(2);
+/// Nothing announces a signal that only QEMU gets, room on the disk, or new name servers.
+const IDLE_MILLISECONDS: u16 = 5000;
+/// For so long after an event the watcher ticks: QEMU's signal follows its own, and name servers follow routes.
+const ALERT: Duration = Duration::from_secs(5);
+/// QEMU is queried this often even if nothing points to a full disk.
+const QUERY_INTERVAL: Duration = Duration::from_secs(60);
 const SYNC_LIMIT: Duration = Duration::from_secs(3);
 /// Free bytes with which a halted machine is resumed.
 const ROOM: u64 = 32 << 20;
@@ -106,13 +113,31 @@ pub(crate) fn run(context: &Context, args: &Watch) -> Result<ExitCode, Failure> 
         workstation_os::watch_exit(pid).map_err(|error| Failure::because("could not watch QEMU", &error))?;
     let Some(exit) = exit else { return Ok(ExitCode::SUCCESS) };
     // A chore that waits for the machine must not delay its shutdown. The thread ends with the process.
-    thread::spawn(move || do_chores(for_chores));
-    while !ends_within_a_tick(&exit) {
+    let (round, rounds) = sync_channel(1);
+    thread::spawn(move || do_chores(for_chores, &rounds));
+    // Without one of them its event is only noticed later.
+    let events: Vec<_> =
+        [Notifications::of_signals(&SIGNALS), Notifications::of_routes()].into_iter().flatten().collect();
+    let mut last_event = Instant::now();
+    loop {
+        let sources = [exit.as_fd()].into_iter().chain(events.iter().map(Notifications::as_fd));
+        let mut sources: Vec<_> = sources.map(|source| PollFd::new(source, PollFlags::POLLIN)).collect();
+        let pause = if last_event.elapsed() < ALERT { TICK_MILLISECONDS } else { IDLE_MILLISECONDS };
+        // An interruption is one more round.
+        let _ = poll(&mut sources, pause);
+        if sources[0].any() == Some(true) {
+            return Ok(ExitCode::SUCCESS);
+        }
+        if events.iter().any(Notifications::clear) {
+            last_event = Instant::now();
+        }
         if workstation_os::has_pending_signal(pid, &SIGNALS) {
             shut_down(&mut machine, pid, &exit);
+        } else {
+            // One round that waits is enough.
+            let _ = round.try_send(());
         }
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 fn shut_down(machine: &mut Machine, pid: i32, exit: &OwnedFd) {
@@ -133,17 +158,28 @@ fn shut_down(machine: &mut Machine, pid: i32, exit: &OwnedFd) {
     }
 }
 
-fn do_chores(mut machine: Machine) {
+fn do_chores(mut machine: Machine, rounds: &Receiver<()>) {
     let mut network = Follower::new(&machine);
-    loop {
-        thread::sleep(CHORE_INTERVAL);
-        if !machine.waits_for_space() {
+    let mut queried = Instant::now();
+    let mut is_halted = false;
+    for () in rounds {
+        let is_suspect = is_halted || !has_room() || has_written_within(queried.elapsed() + ALERT);
+        if is_suspect || queried.elapsed() >= QUERY_INTERVAL {
+            queried = Instant::now();
+            is_halted = machine.waits_for_space();
+        }
+        if !is_halted {
             network.update(&machine);
         } else if has_room() {
             // The next round is another chance.
             let _ = drive(&mut machine, |driver, session| driver.resume(session));
         }
     }
+}
+
+fn has_written_within(period: Duration) -> bool {
+    let written = fs::metadata(files::DISK).and_then(|disk| disk.modified());
+    written.is_ok_and(|time| time.elapsed().unwrap_or_default() <= period)
 }
 
 fn has_room() -> bool {

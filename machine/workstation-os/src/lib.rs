@@ -57,6 +57,21 @@ mod tests {
     }
 
     #[test]
+    fn a_socket_is_displaced_by_a_rename_above_it_and_by_its_removal() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name| dir.path().join(name);
+        fs::create_dir_all(path("a/b")).unwrap();
+        let _listener = UnixListener::bind(path("a/b/socket")).unwrap();
+        let displaced = Notifications::of_displacement(&path("a/b/socket")).unwrap();
+        fs::write(path("a/b/other"), "text").unwrap();
+        assert!(!displaced.clear());
+        fs::rename(path("a"), path("c")).unwrap();
+        assert!(displaced.clear());
+        fs::remove_file(path("c/b/socket")).unwrap();
+        assert!(displaced.clear());
+    }
+
+    #[test]
     fn a_process_that_has_ended_has_no_start_time_even_before_it_is_reaped() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let pid = i32::try_from(child.id()).unwrap();

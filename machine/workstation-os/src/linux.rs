@@ -10,8 +10,11 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
-use nix::sys::signal::Signal;
-use nix::sys::socket::{getsockopt, sockopt};
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::sys::socket::{
+    self, AddressFamily, NetlinkAddr, SockFlag, SockProtocol, SockType, getsockopt, sockopt,
+};
 use rustix::io::Errno;
 use rustix::process::{
     Pid, PidfdFlags, PidfdGetfdFlags, Resource, Rlimit, getrlimit, pidfd_getfd, pidfd_open, prlimit,
@@ -135,6 +138,54 @@ impl WriteWatch {
 }
 
 impl AsFd for WriteWatch {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+/// Readable after something happened, until it is cleared. It does not say what.
+#[derive(Debug)]
+pub struct Notifications(OwnedFd);
+
+impl Notifications {
+    /// A file is removed or replaced, or it or a directory above it is renamed.
+    pub fn of_displacement(path: &Path) -> io::Result<Self> {
+        let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
+        // The number of links is an attribute.
+        inotify.add_watch(path, AddWatchFlags::IN_ATTRIB | AddWatchFlags::IN_MOVE_SELF)?;
+        for dir in path.ancestors().skip(1) {
+            inotify.add_watch(dir, AddWatchFlags::IN_MOVE_SELF)?;
+        }
+        inotify.as_fd().try_clone_to_owned().map(Self)
+    }
+
+    /// The [`routes`] change.
+    pub fn of_routes() -> io::Result<Self> {
+        // Routes that go with their address are not reported themselves.
+        let groups = nix::libc::RTMGRP_IPV4_ROUTE | nix::libc::RTMGRP_IPV4_IFADDR;
+        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+        let events =
+            socket::socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
+        socket::bind(events.as_raw_fd(), &NetlinkAddr::new(0, groups.cast_unsigned()))?;
+        Ok(Self(events))
+    }
+
+    /// This process is sent one of these signals, which it has blocked.
+    pub fn of_signals(signals: &[Signal]) -> io::Result<Self> {
+        let mask: SigSet = signals.iter().copied().collect();
+        let events = SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
+        events.as_fd().try_clone_to_owned().map(Self)
+    }
+
+    /// Forgets what has happened so far, and returns whether anything has. Never blocks.
+    pub fn clear(&self) -> bool {
+        let mut buffer = [0_u8; 4096];
+        let reads = std::iter::repeat_with(|| rustix::io::read(&self.0, &mut buffer[..]));
+        reads.take_while(|read| matches!(read, Ok(1..) | Err(Errno::NOBUFS))).count() > 0
+    }
+}
+
+impl AsFd for Notifications {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }

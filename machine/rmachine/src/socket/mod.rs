@@ -4,6 +4,7 @@
 //! passes requests on to the engine and first shares what they bind.
 
 mod advice;
+mod chores;
 mod contexts;
 pub(crate) mod exposed;
 mod first_start;

@@ -26,7 +26,7 @@ use crate::machine::Machine;
 const SPARE: usize = 3;
 const MAX_IDLE: usize = 16;
 /// Less than the engine, and address translation at providers, keep a silent connection.
-const MAX_AGE: Duration = Duration::from_secs(240);
+pub(super) const MAX_AGE: Duration = Duration::from_secs(240);
 const CONNECT_LIMIT: Duration = Duration::from_secs(20);
 
 pub(super) struct Connection {
@@ -108,9 +108,14 @@ impl Pool {
         self.state().endpoint.is_some()
     }
 
+    /// Closes the connections that are too old, or dead.
+    pub(super) fn prune(&self) {
+        self.state().prune();
+    }
+
     /// Opens spare connections. An engine that is gone is looked for only when a client needs it.
     pub(super) async fn refill(&self) {
-        self.state().prune();
+        self.prune();
         for _ in 0..SPARE {
             if !self.is_connected() || self.state().idle.len() >= SPARE {
                 return;

@@ -91,6 +91,7 @@ async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request)
     let is_safe = matches!(request.method.as_str(), "GET" | "HEAD") && request.body.is_done();
     let mut repeat = is_safe.then(|| client.reader.buffer[..request.length].to_vec());
     server.start_machine_once().await;
+    server.requests.send_replace(());
     // Before anything is shared: a machine that is off is the first thing to report.
     let mut engine = if let Some(open) = server.pool.take() {
         open

@@ -8,19 +8,22 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
+use std::thread;
 use std::time::Duration;
 
 use clap::Args;
 use connection_limit::Limit;
 use machine_types::MachineName;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tokio::net::UnixListener;
-use tokio::sync::{Mutex, watch};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{Mutex, Notify, watch};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use workstation_os::Notifications;
 
 use super::pool::Pool;
 use super::shares::Shares;
-use super::{first_start, relay};
+use super::{chores, first_start, relay};
 use crate::commands::ssh;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -28,7 +31,6 @@ use crate::machine::Machine;
 
 const MAX_CLIENTS: usize = 4096;
 const TICK: Duration = Duration::from_secs(1);
-const COLLECT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Arguments of the hidden command that is the server.
 #[derive(Debug, Args)]
@@ -50,6 +52,8 @@ pub(super) struct Server {
     start_failure: OnceLock<String>,
     pub(super) pool: Pool,
     pub(super) shares: Shares,
+    /// Changes with each request.
+    pub(super) requests: watch::Sender<()>,
     is_retired: watch::Sender<bool>,
 }
 
@@ -67,6 +71,7 @@ pub(crate) fn run(context: &Context, args: &Serve) -> Result<ExitCode, Failure> 
         start_failure: OnceLock::new(),
         pool: Pool::new(context.clone(), args.name.clone()),
         shares: Shares::new(context.clone(), &machine),
+        requests: watch::Sender::new(()),
         is_retired: watch::Sender::new(false),
     });
     let (runtime, path) = (ssh::runtime()?, super::path(&machine.place.dir));
@@ -92,7 +97,10 @@ async fn serve(context: &Context, server: Arc<Server>, path: &Path) -> io::Resul
     let limit = Limit::new("docker clients", MAX_CLIENTS);
     let (mut clients, mut chores) = (JoinSet::new(), JoinSet::new());
     chores.spawn(keep_warm(server.clone()));
-    chores.spawn(collect(server.clone()));
+    chores.spawn(chores::collect_shares(server.clone()));
+    let displaced = watch_file(path)?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     let is_terminated = || context.cancel().is_cancelled();
     while !is_terminated() && fs::symlink_metadata(path).is_ok_and(|file| file.ino() == inode) {
         tokio::select! {
@@ -104,7 +112,9 @@ async fn serve(context: &Context, server: Arc<Server>, path: &Path) -> io::Resul
                 });
             }
             Some(_) = clients.join_next() => {}
-            () = sleep(TICK) => {}
+            () = displaced.notified() => {}
+            _ = terminate.recv() => return Ok(()),
+            _ = interrupt.recv() => return Ok(()),
         }
     }
     // The machine was removed or renamed, or another server took over. Requests under way go on.
@@ -114,6 +124,27 @@ async fn serve(context: &Context, server: Arc<Server>, path: &Path) -> io::Resul
         let _ = tokio::time::timeout(TICK, clients.join_next()).await;
     }
     Ok(())
+}
+
+/// Notifies whenever the socket file may no longer be ours. The thread ends with the process.
+fn watch_file(path: &Path) -> io::Result<Arc<Notify>> {
+    let events = Notifications::of_displacement(path);
+    let displaced = Arc::new(Notify::new());
+    let notifier = displaced.clone();
+    thread::Builder::new().name("socket-file".into()).spawn(move || {
+        loop {
+            if let Ok(events) = &events {
+                // An interruption is one more check.
+                let _ = poll(&mut [PollFd::new(events.as_fd(), PollFlags::POLLIN)], PollTimeout::NONE);
+                events.clear();
+            } else {
+                // Editors may have used up this user's watches.
+                thread::sleep(TICK);
+            }
+            notifier.notify_one();
+        }
+    })?;
+    Ok(displaced)
 }
 
 /// The socket that systemd passes as standard input.
@@ -148,22 +179,7 @@ async fn keep_warm(server: Arc<Server>) {
         let server = server.clone();
         tokio::task::spawn_blocking(move || server.shares.warm_up());
     }
-    loop {
-        server.pool.refill().await;
-        sleep(TICK).await;
-    }
-}
-
-async fn collect(server: Arc<Server>) {
-    while server.shares.are_possible() {
-        sleep(COLLECT_INTERVAL).await;
-        let server = server.clone();
-        if server.pool.is_connected()
-            && let Ok(Err(failure)) = tokio::task::spawn_blocking(move || server.shares.collect()).await
-        {
-            tracing::debug!(error = failure.message, "unused shares were not removed");
-        }
-    }
+    chores::keep_spare_connections(&server).await;
 }
 
 impl Server {

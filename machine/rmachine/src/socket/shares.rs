@@ -57,6 +57,12 @@ impl Shares {
         self.are_possible
     }
 
+    /// Whether the machine has any share on demand.
+    pub(super) fn exist(&self) -> bool {
+        Machine::load(&self.context, &self.name)
+            .is_ok_and(|machine| !directories::on_demand(&machine).is_empty())
+    }
+
     pub(super) fn warm_up(&self) {
         if self.are_possible {
             directories::warm_up(&self.context, &self.name);
@@ -169,13 +175,14 @@ impl Shares {
     }
 
     /// Removes the shares on demand that no container, running or not, no volume and no service has.
-    pub(super) fn collect(&self) -> Result<(), Failure> {
+    /// Returns `false` if some were too new to judge.
+    pub(super) fn collect(&self) -> Result<bool, Failure> {
         let now = Instant::now();
         self.recent().retain(|_, requested| now.saturating_duration_since(*requested) < GRACE);
         let machine = Machine::load(&self.context, &self.name)?;
         // The server before this one may have just shared something.
-        if self.started.elapsed() < GRACE || directories::on_demand(&machine).is_empty() {
-            return Ok(());
+        if self.started.elapsed() < GRACE {
+            return Ok(false);
         }
         let containers = query(&machine, "/containers/json?all=1")?;
         let volumes = query(&machine, "/volumes")?;
@@ -194,7 +201,7 @@ impl Shares {
                 directories::detach(&self.context, &mut machine, share.number, &Silent)?;
             }
         }
-        Ok(())
+        Ok(recent.is_empty())
     }
 
     fn recent(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Instant>> {

@@ -4,6 +4,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
+use hostos_api::Report;
 use hostos_api::workstation::{ADDRESS, NETWORK_PATH, Network, Settings};
 use ipnet::Ipv4Net;
 use machine_core::files;
@@ -72,8 +73,8 @@ fn further_servers(text: &str) -> Vec<IpAddr> {
 pub(crate) struct Follower {
     /// What the machine reads whenever it boots.
     at_boot: Network,
-    /// What it was last sent, and the length of its reports then. They grow when it reboots.
-    sent: Option<(Network, u64)>,
+    /// What it was last sent, and how often it had booted then.
+    sent: Option<(Network, usize)>,
     failed: Option<Instant>,
 }
 
@@ -84,22 +85,28 @@ impl Follower {
     }
 
     pub(crate) fn update(&mut self, machine: &Machine) {
-        let reports = fs::metadata(machine.place.dir.join(files::REPORT)).map_or(0, |file| file.len());
         let network = collect();
         let is_current = match &self.sent {
-            Some((sent, reports_then)) => *sent == network && *reports_then == reports,
+            Some((sent, boots_then)) => *sent == network && *boots_then == boots(machine),
             None => network == self.at_boot && !needs_detour(&network),
         };
         if is_current || self.failed.is_some_and(|at| at.elapsed() < RETRY_PAUSE) {
             return;
         }
+        let boots = boots(machine);
         if machine.state(LIMIT).is_ok_and(|state| state == State::Running) {
             match output_as_root(machine, &update_command(&network), LIMIT) {
-                Ok(_) => self.sent = Some((network, reports)),
+                Ok(_) => self.sent = Some((network, boots)),
                 Err(_) => self.failed = Some(Instant::now()),
             }
         }
     }
+}
+
+fn boots(machine: &Machine) -> usize {
+    let reports = fs::read(machine.place.dir.join(files::REPORT)).unwrap_or_default();
+    let is_ready = |line: &&str| matches!(Report::from_line(line), Some(Report::Ready { .. }));
+    String::from_utf8_lossy(&reports).lines().filter(is_ready).count()
 }
 
 /// The machine takes all of [`USER_NETWORK`] for its neighbours. Through the gateway it reaches the real hosts there.

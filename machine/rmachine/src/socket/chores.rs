@@ -1,0 +1,85 @@
+//! What the socket's server does between requests. Each chore follows a use, so an unused machine is left alone.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt as _;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use super::message::Response;
+use super::pool::{Connection, MAX_AGE};
+use super::server::Server;
+
+/// Most requests have returned their connection by then.
+const REFILL_DELAY: Duration = Duration::from_secs(1);
+const COLLECT_DELAY: Duration = Duration::from_secs(30);
+const SUBSCRIBE_LIMIT: Duration = Duration::from_secs(20);
+/// The events `destroy`, `remove` and `update`, after which a share may be unused.
+const REMOVALS: &[u8] =
+    b"GET /events?filters=%7B%22event%22%3A%5B%22destroy%22%2C%22remove%22%2C%22update%22%5D%7D \
+      HTTP/1.1\r\nHost: docker\r\n\r\n";
+
+/// Replaces the connections that requests have used up, and closes those that are too old.
+pub(super) async fn keep_spare_connections(server: &Server) {
+    let mut requests = server.requests.subscribe();
+    loop {
+        requests.mark_unchanged();
+        server.pool.refill().await;
+        if timeout(MAX_AGE, requests.changed()).await.is_err() {
+            server.pool.prune();
+            // The server has the sender.
+            let _ = requests.changed().await;
+        }
+        sleep(REFILL_DELAY).await;
+    }
+}
+
+/// Removes the shares that nothing uses any longer.
+pub(super) async fn collect_shares(server: Arc<Server>) {
+    let mut requests = server.requests.subscribe();
+    while server.shares.are_possible() {
+        sleep(COLLECT_DELAY).await;
+        requests.mark_unchanged();
+        let mut removals = None;
+        if server.pool.is_connected() && server.shares.exist() {
+            // First, so that none is missed.
+            removals = timeout(SUBSCRIBE_LIMIT, subscribe(&server)).await.ok().flatten();
+            let is_settled = collect(server.clone()).await;
+            if !is_settled || removals.is_none() {
+                continue;
+            }
+        }
+        tokio::select! {
+            _ = requests.changed() => {}
+            () = next_event(removals) => {}
+        }
+    }
+}
+
+/// Returns whether all remaining shares are in use.
+async fn collect(server: Arc<Server>) -> bool {
+    let collected = spawn_blocking(move || server.shares.collect()).await;
+    if let Ok(Err(failure)) = &collected {
+        tracing::debug!(error = failure.message, "unused shares were not removed");
+    }
+    matches!(collected, Ok(Ok(true)))
+}
+
+async fn subscribe(server: &Server) -> Option<Connection> {
+    let mut engine = server.pool.connect().await.ok()?;
+    engine.writer.write_all(REMOVALS).await.ok()?;
+    engine.writer.flush().await.ok()?;
+    let response = engine.reader.head(|bytes| Response::parse(bytes, "GET")).await.ok()?;
+    engine.reader.buffer.drain(..response.length);
+    Some(engine)
+}
+
+/// The end of the stream counts as an event.
+async fn next_event(events: Option<Connection>) {
+    let Some(mut events) = events else { return pending().await };
+    if events.reader.buffer.is_empty() {
+        let _ = events.reader.fill().await;
+    }
+}
