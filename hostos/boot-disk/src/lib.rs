@@ -22,6 +22,7 @@ mod layout;
 mod medium;
 mod qcow2;
 mod release;
+pub mod root_drive;
 pub mod testing;
 
 pub use disk::BootDisk;

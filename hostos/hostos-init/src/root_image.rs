@@ -18,6 +18,9 @@ use crate::space;
 
 const COPY: &str = "/var/lib/hostos/root.squashfs";
 
+/// About the size of a root.
+const RESERVE: u64 = 32 << 20;
+
 /// What is compared and copied at a time.
 const CHUNK: usize = 256 * 1024;
 
@@ -32,7 +35,7 @@ static COPYING: Mutex<()> = Mutex::new(());
 pub(crate) fn move_to_disk() -> io::Result<()> {
     let _copying = copying();
     let mounts = fs::read_to_string("/proc/self/mounts")?;
-    let Some(device) = root_device(&mounts) else { return Ok(()) };
+    let Some(device) = root_device(&mounts) else { return reserve_room() };
     let copy = Path::new(COPY);
     if !same(&device, copy) {
         goes_on()?;
@@ -45,6 +48,17 @@ pub(crate) fn move_to_disk() -> io::Result<()> {
         copy_to(&device, copy)?;
     }
     loopdev::change_backing(&device, &File::open(copy)?)
+}
+
+/// A root on a drive needs no copy, but a full disk needs its room. Unwritten blocks take none of the workstation's.
+fn reserve_room() -> io::Result<()> {
+    let path = Path::new(COPY);
+    if path.exists() || !space::is_room_for(RESERVE) {
+        return Ok(());
+    }
+    goes_on()?;
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    Ok(rustix::fs::fallocate(File::create(path)?, rustix::fs::FallocateFlags::empty(), 0, RESERVE)?)
 }
 
 /// Stops a copy that is under way: the disk cannot be unmounted while it is written.

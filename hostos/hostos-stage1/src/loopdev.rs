@@ -76,9 +76,14 @@ impl LoopDevice {
     /// Turns read-ahead off. A page of a program costs the unpacking of its block;
     /// reading ahead would have the next block unpacked as well, for nothing.
     pub fn read_nothing_ahead(&self) -> io::Result<()> {
-        let name = self.path.file_name().unwrap_or_default();
-        fs::write(Path::new("/sys/block").join(name).join("queue/read_ahead_kb"), "0")
+        read_nothing_ahead(&self.path)
     }
+}
+
+/// [`LoopDevice::read_nothing_ahead`] for any disk.
+pub fn read_nothing_ahead(device: &Path) -> io::Result<()> {
+    let name = device.file_name().unwrap_or_default();
+    fs::write(Path::new("/sys/block").join(name).join("queue/read_ahead_kb"), "0")
 }
 
 /// Puts `file` in the place of the file behind a read-only loop device that is in use. It must hold the

@@ -37,19 +37,17 @@ fn boot() -> Result<Infallible, Box<dyn Error>> {
             .map_err(|error| format!("cannot arm the watchdog: {error}"))?;
     }
     modules::load_list(Path::new("/modules"), Path::new("/modules/load")).map_err(explain_secure_boot)?;
-    let device = match Boot::parse(&std::fs::read_to_string("/proc/cmdline")?) {
-        Some(boot) => own_disk::attach_root(&boot, Path::new("/modules"))?,
-        None => loopdev::attach_read_only(Path::new(ROOT_IMAGE))
-            .map_err(|error| format!("cannot bind {ROOT_IMAGE} to a loop device: {error}"))?,
-    };
-    // Only slower without.
-    let _ = device.read_nothing_ahead();
-    let new = Path::new("/newroot");
-    let flags = MsFlags::MS_RDONLY | MsFlags::MS_NODEV;
-    mounts::mount_at(Some(&device.path), new, Some("squashfs"), flags, None).map_err(|error| {
-        format!("the root filesystem is damaged ({}); install or fetch the release again", error.source)
-    })?;
-    drop(device);
+    let (new, tree) = (Path::new("/newroot"), Path::new("/modules"));
+    match Boot::parse(&std::fs::read_to_string("/proc/cmdline")?) {
+        Some(boot) => mount_root(&own_disk::attach_root(&boot, tree)?.path, new)?,
+        // This initramfs has drivers instead of the root.
+        None if tree.join("load.devices").exists() => mount_root(&own_disk::find_root_drive(tree)?, new)?,
+        None => {
+            let device = loopdev::attach_read_only(Path::new(ROOT_IMAGE))
+                .map_err(|error| format!("cannot bind {ROOT_IMAGE} to a loop device: {error}"))?;
+            mount_root(&device.path, new)?;
+        }
+    }
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_PRIVATE | MsFlags::MS_REC, None::<&str>)?;
     root::switch_root(new).map_err(|error| format!("cannot move to the read-only root: {error}"))?;
     let program = CString::new(INIT)?;
@@ -59,6 +57,15 @@ fn boot() -> Result<Infallible, Box<dyn Error>> {
     }
     execv(&program, &args).map_err(|errno| format!("cannot run {INIT}: {errno}"))?;
     unreachable!("execv returns only with an error")
+}
+
+fn mount_root(device: &Path, at: &Path) -> Result<(), String> {
+    // Only slower without.
+    let _ = loopdev::read_nothing_ahead(device);
+    let flags = MsFlags::MS_RDONLY | MsFlags::MS_NODEV;
+    mounts::mount_at(Some(device), at, Some("squashfs"), flags, None).map_err(|error| {
+        format!("the root filesystem is damaged ({}); install or fetch the release again", error.source)
+    })
 }
 
 fn explain_secure_boot(error: modules::LoadModulesError) -> Box<dyn Error> {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use boot_disk::device::Device;
-use boot_disk::{BootDisk, DiskError, Extent};
+use boot_disk::{BootDisk, DiskError, Extent, root_drive};
 use nix::fcntl::PosixFadviseAdvice::POSIX_FADV_WILLNEED;
 use nix::fcntl::posix_fadvise;
 use update_core::Boot;
@@ -50,6 +50,19 @@ pub fn attach_root(boot: &Boot, tree: &Path) -> Result<LoopDevice, OwnDiskError>
             Ok(device)
         })
         .map_err(|error| OwnDiskError::Unusable(path, error))
+}
+
+/// The device of a local machine's [`root_drive`]. Loads drivers from the directory `tree` until it appears.
+pub fn find_root_drive(tree: &Path) -> Result<PathBuf, OwnDiskError> {
+    let class = Path::new("/sys/block");
+    let is_root = |name: &String| {
+        fs::read_to_string(class.join(name).join("serial")).is_ok_and(|serial| serial == root_drive::SERIAL)
+    };
+    let mut drivers = Drivers::in_tree(tree);
+    wait_for(|| {
+        drivers.load_missing();
+        disks(class).into_iter().find(is_root).map(|name| Path::new("/dev").join(name))
+    })
 }
 
 /// Starts a few large reads in place of the thousand scattered ones that a boot would wait for.

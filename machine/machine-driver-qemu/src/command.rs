@@ -4,6 +4,8 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use boot_disk::root_drive;
+use hostos_api::manifest::{DISK_INITRAMFS_FILE, ROOT_OFFSET};
 use hostos_api::{Arch, FW_CFG_CONFIG, FW_CFG_IDENTITY, PORT_NAME, STATE_DISK};
 use machine_core::driver::Place;
 use machine_core::emulator;
@@ -13,6 +15,16 @@ use crate::accel::Verdict;
 use crate::config::{Network, QemuConfig, QemuOptions, mac};
 use crate::directories::Transport;
 use crate::{boot, directories, files, kernel_arguments};
+
+/// Kernel arguments that make an idle machine cheaper for the workstation.
+const FRUGAL: [&str; 3] = [
+    // A large machine would fill 64 MiB with bounce buffers, which none of its devices needs.
+    "swiotlb=noforce",
+    // Two wake-ups a second. PID 1 compacts memory when there is a reason.
+    "sysctl.vm.compaction_proactiveness=0",
+    // The lockup detector wakes each CPU every four seconds, and mostly detects a busy workstation.
+    "nowatchdog",
+];
 
 /// The arguments for this machine.
 pub(crate) fn arguments(
@@ -29,6 +41,10 @@ pub(crate) fn arguments(
     args.pair("-name", format!("guest={},process=qemu-{}", place.name, place.name));
     args.pair("-uuid", place.id.to_string());
     args.pair("-machine", emulator::machine_type(options.arch));
+    if options.arch.is_amd64() {
+        // Linux uses it only to boot, and QEMU 10 then goes on emulating its 250 ticks a second.
+        args.pair("-machine", "hpet=off");
+    }
     args.pair("-accel", if accel.kvm { "kvm" } else { "tcg,thread=multi" });
     args.pair("-cpu", emulator::cpu(options.arch, accel.kvm));
     args.pair("-m", config.memory.to_string());
@@ -65,7 +81,23 @@ pub(crate) fn arguments(
     if boot::has_power_key(options) {
         args.pair("-device", "virtio-keyboard-pci");
     }
+    // Last, so that the state disk is the first disk, and other devices keep their addresses.
+    if options.boot.is_direct() && has_root_drive(image) {
+        let file = no_comma(&from_machine(place, &image.initramfs()).to_string_lossy());
+        args.pair(
+            "-drive",
+            format!("if=none,id=root,file={file},format=raw,offset={ROOT_OFFSET},readonly=on"),
+        );
+        args.pair("-device", format!("virtio-blk-pci,drive=root,serial={},num-queues=1", root_drive::SERIAL));
+    }
     args.0
+}
+
+fn has_root_drive(image: &Image) -> bool {
+    let manifest = &image.manifest;
+    let has_root = manifest.files.get(&manifest.initramfs).is_some_and(|file| file.size > ROOT_OFFSET);
+    let has_drivers = manifest.files.contains_key(DISK_INITRAMFS_FILE);
+    has_root && has_drivers && manifest.features.iter().any(|feature| feature == root_drive::FEATURE)
 }
 
 #[derive(Default)]
@@ -92,14 +124,16 @@ fn kernel(
     transport: Transport,
 ) {
     args.pair("-kernel", from_machine(place, &image.kernel()));
-    args.pair("-initrd", from_machine(place, &image.initramfs()));
-    let line = command_line(&image.manifest.cmdline, &config.cmdline, options.arch, accel, config.cpu > 1);
+    let initramfs =
+        if has_root_drive(image) { image.dir.join(DISK_INITRAMFS_FILE) } else { image.initramfs() };
+    args.pair("-initrd", from_machine(place, &initramfs));
+    let line = command_line(&image.manifest.cmdline, &config.cmdline, options.arch, accel);
     let line = directories::announce(kernel_arguments::apply(line, config), transport, &options.directories);
     args.pair("-append", line);
 }
 
 /// The release's words, what any machine of ours needs beside them, then the user's.
-fn command_line(release: &str, user: &str, arch: Arch, accel: &Verdict, is_smp: bool) -> String {
+fn command_line(release: &str, user: &str, arch: Arch, accel: &Verdict) -> String {
     let mut line = release.trim().to_owned();
     let mut need = |key: &str, word: &str| {
         let given = |words: &str| words.split_whitespace().any(|word| word.starts_with(key));
@@ -113,11 +147,13 @@ fn command_line(release: &str, user: &str, arch: Arch, accel: &Verdict, is_smp: 
     need("panic=", "panic=-1");
     if !accel.kvm && arch.is_amd64() {
         need("no_timer_check", "no_timer_check");
-        // Emulated CPUs share one counter, but cannot say so. Linux would read the HPET instead: a system call and
+        // Emulated CPUs share one counter, but cannot say so. Linux would read a device instead: a system call and
         // QEMU's global lock for each look at the clock.
-        if is_smp {
-            need("tsc=", "tsc=reliable");
-        }
+        // It would also compare the two twice a second.
+        need("tsc=", "tsc=reliable");
+    }
+    for word in FRUGAL {
+        need(word.split_inclusive('=').next().unwrap_or(word), word);
     }
     line.push(' ');
     line.push_str(user);
@@ -259,16 +295,17 @@ mod tests {
     fn the_kernel_gets_what_it_needs_once() {
         let tcg = Verdict { kvm: false, reason: String::new() };
         let kvm = Verdict { kvm: true, reason: String::new() };
+        let frugal = FRUGAL.join(" ");
         assert_eq!(
-            command_line("console=ttyS0 quiet", "", Arch::Amd64, &tcg, false),
-            "console=ttyS0 quiet panic=-1 no_timer_check"
+            command_line("console=ttyS0 quiet", "", Arch::Amd64, &tcg),
+            format!("console=ttyS0 quiet panic=-1 no_timer_check tsc=reliable {frugal}")
         );
         assert_eq!(
-            command_line("panic=5", "debug console=tty0", Arch::Amd64, &kvm, true),
-            "panic=5 debug console=tty0"
+            command_line("panic=5", "debug console=tty0", Arch::Amd64, &kvm),
+            format!("panic=5 {frugal} debug console=tty0")
         );
-        assert!(command_line("", "", Arch::Amd64, &tcg, true).ends_with(" tsc=reliable"));
-        assert_eq!(command_line("", "", Arch::Arm64, &tcg, true), "console=ttyAMA0 panic=-1");
+        assert!(!command_line("", "swiotlb=force", Arch::Amd64, &kvm).contains("noforce"));
+        assert_eq!(command_line("", "", Arch::Arm64, &tcg), format!("console=ttyAMA0 panic=-1 {frugal}"));
     }
 
     #[test]
