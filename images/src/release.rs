@@ -210,6 +210,7 @@ pub(crate) fn assemble(
             hostos_api::shares::FEATURE.to_owned(),
             kube_core::layout::IMAGE_FEATURE.to_owned(),
             boot_disk::root_drive::FEATURE.to_owned(),
+            sleep_core::FEATURE.to_owned(),
         ],
     };
     manifest.set_arch(arch);

@@ -49,6 +49,7 @@ const LONG: &[&str] = &[
     "pxe::",
     "real_images::dockerd",
     "released::the_store_of_099d3b7",
+    "sleep::long_",
     "server_network::a_bond",
     "software::",
     "swarm::encryption::",

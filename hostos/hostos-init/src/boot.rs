@@ -31,6 +31,7 @@ use crate::failure::{self, failure, give_up};
 use crate::login::Logins;
 use crate::network::Need;
 use crate::report::{self, Reporter};
+use crate::sleep::Sleep;
 use crate::state::State;
 use crate::state_disk::StateDisk;
 use crate::units::UnitEvent;
@@ -83,7 +84,6 @@ fn run(reporter: &Reporter) -> Result<RebootMode, Failure> {
                 tokio::join!(
                     logins.serve(remote.clone()),
                     accompany(&background, &logins, network, on_disk, expected, events, remote),
-                    space::watch(&background, on_disk)
                 )
             })
         })
@@ -233,7 +233,7 @@ fn refused(reporter: &Reporter, state: &State, error: &ConfigError) -> Failure {
     failure(Stage::Ignition, error, hint)
 }
 
-/// Beside the units: says when the machine is ready, keeps its addresses, waits for the power button.
+/// Beside the units: says when the machine is ready, keeps its addresses, lets it sleep, waits for the power button.
 async fn accompany(
     reporter: &Reporter,
     logins: &Logins,
@@ -243,6 +243,7 @@ async fn accompany(
     mut events: mpsc::UnboundedReceiver<UnitEvent>,
     remote: Remote,
 ) {
+    let sleep = Sleep::default();
     let mut presses = power::watch();
     let known = Cell::new(network.online().map(|online| online.address));
     let online = async {
@@ -255,7 +256,7 @@ async fn accompany(
             logins.greet().await;
         }
         // Time servers that cannot be reached yet would be queried ever less often.
-        clock::keep_right(network.ask_time_servers()).await;
+        clock::keep_right(network.ask_time_servers(), &sleep.woken).await;
     };
     let ready = async {
         let address = known.get().unwrap_or(Ipv4Addr::LOCALHOST.into());
@@ -268,15 +269,19 @@ async fn accompany(
         if let Ok(Err(error)) = task::spawn_blocking(load_idle_modules).await {
             reporter.warn(format!("{}: {DAMAGED}", error_causes::with_causes(&error)));
         }
-        // A machine with a boot disk reads its root from the slot.
-        if on_disk && own_disk::boot().is_none() {
-            free_root_memory().await;
-        }
+        let root = async {
+            // A machine with a boot disk reads its root from the slot.
+            if on_disk && own_disk::boot().is_none() {
+                free_root_memory().await;
+            }
+        };
+        tokio::join!(root, sleep.follow_use(reporter));
         std::future::pending::<()>().await;
     };
     tokio::select! {
         () = ready => {}
         () = online => {}
+        () = space::watch(reporter, on_disk, &sleep) => {}
         _ = presses.recv() => remote.shutdown(ShutdownAction::Poweroff, "power button"),
     }
     // The network is kept to the very end: units that stop may still need it.

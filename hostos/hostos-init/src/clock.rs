@@ -5,9 +5,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use hostos_timesync::{Config, SystemClock, floor, follow, keep_floor, set_once};
+use hostos_timesync::{Config, SystemClock, floor, follow_prompted, keep_floor, set_once};
 use nix::sys::time::TimeSpec;
 use nix::time::{ClockId, clock_settime};
+use tokio::sync::Notify;
 use x509_parser::pem::parse_x509_pem;
 
 /// How long a fetch waits for the right time. Without a time server in reach it goes on with what the
@@ -59,11 +60,19 @@ pub(crate) async fn set_before_fetch(network: &[String]) {
 }
 
 /// Keeps the clock right, for ever.
-pub(crate) async fn keep_right(network: impl Fn() -> Vec<String>) {
+pub(crate) async fn keep_right(network: impl Fn() -> Vec<String>, woken: &Notify) {
     // Files may have come with the config: they are read once it is applied, that is now.
     let config = Config::read();
     let servers = move || config.choose(&network());
-    follow(servers, SystemClock, floor(), Some(PathBuf::from(SYNCHRONIZED)), |_| keep_floor()).await;
+    follow_prompted(
+        servers,
+        SystemClock,
+        floor(),
+        Some(PathBuf::from(SYNCHRONIZED)),
+        |_| keep_floor(),
+        woken,
+    )
+    .await;
 }
 
 /// Remembers the time for the next boot, if it is known to be right.

@@ -26,6 +26,7 @@ mod recovery;
 mod report;
 mod root_image;
 mod settings;
+mod sleep;
 mod space;
 mod state;
 mod state_disk;

@@ -3,14 +3,19 @@
 //! Each check reads a few counters; the work is done only when they show that there is something to return.
 
 pub(crate) mod disk;
-mod memory;
+pub(crate) mod memory;
 
 use std::fs;
+
+/// The kernel needs about half a minute to report all free pages.
+const SWEEP_CHECKS: u32 = 4;
 
 /// The state between two checks.
 #[derive(Debug, Default)]
 pub(crate) struct Reclaimer {
     memory: memory::Watcher,
+    /// For so many more checks, fragments are returned too.
+    sweep_checks: u32,
 }
 
 impl Reclaimer {
@@ -21,10 +26,21 @@ impl Reclaimer {
         }
         let Some(sample) = memory::Sample::read() else { return };
         if let Some(cache) = self.memory.observe(sample) {
+            self.sweep_checks = SWEEP_CHECKS;
+            memory::report_single_pages(true);
             run("return memory", move || memory::release(cache)).await;
             self.memory.released(memory::Sample::read().unwrap_or(sample));
+        } else if self.sweep_checks > 0 {
+            self.sweep_checks = if self.memory.is_filling() { 0 } else { self.sweep_checks - 1 };
+            memory::report_single_pages(self.sweep_checks > 0);
         }
     }
+}
+
+/// For a machine that falls asleep. What it has written is on the disk afterwards.
+pub(crate) async fn everything() {
+    run("sync the state disk", disk::settle).await;
+    run("return memory", memory::release_all).await;
 }
 
 async fn run(what: &str, work: impl FnOnce() -> std::io::Result<()> + Send + 'static) {

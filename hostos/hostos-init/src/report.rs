@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ const PORT_EXPECTED: Duration = Duration::from_secs(20);
 /// Hands reports to the thread that writes them.
 #[derive(Clone)]
 pub(crate) struct Reporter {
-    queue: SyncSender<Report>,
+    queue: SyncSender<String>,
     waiting: Arc<Waiting>,
 }
 
@@ -59,8 +59,12 @@ impl Reporter {
     }
 
     pub(crate) fn send(&self, report: Report) {
+        self.send_line(report.to_line());
+    }
+
+    pub(crate) fn send_line(&self, line: String) {
         self.waiting.add(1);
-        if self.queue.try_send(report).is_err() {
+        if self.queue.try_send(line).is_err() {
             self.waiting.add(-1);
         }
     }
@@ -93,17 +97,11 @@ pub(crate) fn progress(step: &str) {
     console::say(&format!("[{:3}.{}] {step}", tenths / 10, tenths % 10));
 }
 
-fn write_reports(queue: &Receiver<Report>, waiting: &Waiting) {
+fn write_reports(queue: &Receiver<String>, waiting: &Waiting) {
     let mut port = None;
-    loop {
-        match queue.recv_timeout(Duration::from_secs(3600)) {
-            Ok(report) => {
-                write_line(&mut port, report.to_line().as_bytes());
-                waiting.add(-1);
-            }
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return,
-        }
+    for line in queue {
+        write_line(&mut port, line.as_bytes());
+        waiting.add(-1);
     }
 }
 

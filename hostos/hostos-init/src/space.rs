@@ -8,6 +8,7 @@ use nix::sys::statvfs::statvfs;
 use crate::reclaim::Reclaimer;
 use crate::report::Reporter;
 use crate::root_image;
+use crate::sleep::Sleep;
 
 const MIB: u64 = 1024 * 1024;
 const PAUSE: Duration = Duration::from_secs(10);
@@ -35,7 +36,7 @@ fn room() -> Option<(u64, u64)> {
 }
 
 /// Warns each time that /var fills up, and returns what is unused to the hypervisor. Never returns.
-pub(crate) async fn watch(reporter: &Reporter, on_disk: bool) {
+pub(crate) async fn watch(reporter: &Reporter, on_disk: bool, sleep: &Sleep) {
     let mut warned = false;
     let mut reclaimer = Reclaimer::default();
     loop {
@@ -46,6 +47,7 @@ pub(crate) async fn watch(reporter: &Reporter, on_disk: bool) {
             warned = is_full(free, size);
         }
         tokio::time::sleep(PAUSE).await;
+        sleep.awake().await;
         reclaimer.check().await;
     }
 }

@@ -4,7 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use tokio::time::{Instant, sleep};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
 use crate::clock::Clock;
@@ -65,17 +66,36 @@ pub async fn set_once(
 /// `after` is called each time it was compared.
 pub async fn follow(
     servers: impl Servers,
+    clock: impl Clock,
+    floor: SystemTime,
+    noted: Option<PathBuf>,
+    after: impl Fn(&Sample),
+) {
+    follow_prompted(servers, clock, floor, noted, after, &Notify::new()).await;
+}
+
+/// As [`follow`], and checks at once whether the machine stood still whenever `prompt` is notified.
+pub async fn follow_prompted(
+    servers: impl Servers,
     mut clock: impl Clock,
     floor: SystemTime,
     noted: Option<PathBuf>,
     after: impl Fn(&Sample),
+    prompt: &Notify,
 ) {
     let mut follower = Follower::default();
     let mut kisses = Kisses::default();
     let mut known = false;
     let (mut standstill, start) = (Standstill::default(), Instant::now());
     loop {
-        match first_answer(&servers.servers(), &clock, floor, &mut kisses).await {
+        catch_up(&mut clock, &mut standstill, start);
+        let names = servers.servers();
+        let answer = tokio::select! {
+            answer = first_answer(&names, &clock, floor, &mut kisses) => answer,
+            // The clock must not wait for servers that are out of reach.
+            () = prompt.notified() => Err(QueryError::Name("the query was interrupted".to_owned())),
+        };
+        match answer {
             Ok(sample) => {
                 let action = follower.answered(&sample);
                 change(&mut clock, &sample, action);
@@ -106,7 +126,8 @@ pub async fn follow(
             if catch_up(&mut clock, &mut standstill, start) {
                 break;
             }
-            sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now()))).await;
+            let left = end.saturating_duration_since(Instant::now());
+            let _ = timeout(POLL_INTERVAL.min(left), prompt.notified()).await;
         }
     }
 }

@@ -24,7 +24,7 @@ pub use query::{QueryError, Sample, query, query_name};
 pub use clock::{Clock, SystemClock};
 pub use config::{Config, FALLBACK};
 pub use floor::{floor, keep_floor};
-pub use follow::{Servers, follow, set_once};
+pub use follow::{Servers, follow, follow_prompted, set_once};
 pub use follower::{Action, Follower};
 pub use local::keep_zone;
 pub use query::{QueryError as AskError, query as ask, query_name as ask_name};

@@ -71,6 +71,9 @@ pub(crate) fn arguments(
         let (name, file) = (hostos_api::workstation::FW_CFG, machine_core::files::WORKSTATION);
         args.pair("-fw_cfg", format!("name={name},file={file}"));
     }
+    if place.dir.join(sleep_core::FILE).exists() {
+        args.pair("-fw_cfg", format!("name={},file={}", sleep_core::FW_CFG, sleep_core::FILE));
+    }
     args.pair("-drive", drive(config));
     // Without a boot order, UEFI firmware first starts its drivers for all other devices.
     let order = if options.boot == crate::boot::Boot::Uefi { ",bootindex=0" } else { "" };

@@ -397,7 +397,9 @@ impl Driver for QemuDriver {
 
     fn live(&self, place: &Place) -> Value {
         let mut watch = BootWatch::default();
-        watch.feed(&fs::read(place.dir.join(files::REPORT)).unwrap_or_default());
+        let reports = fs::read(place.dir.join(files::REPORT)).unwrap_or_default();
+        watch.feed(&reports);
+        let pid = Process::find(&place.dir, place.id).map(Process::pid);
         let stages: Vec<Value> =
             watch.stages().iter().map(|(stage, ms)| json!({ "stage": stage, "uptime_ms": ms })).collect();
         let mut boot = json!({ "Stages": stages, "Warnings": watch.warnings() });
@@ -405,8 +407,9 @@ impl Driver for QemuDriver {
             boot["Version"] = json!(version);
             boot["ReadyMs"] = json!(uptime_ms);
             boot["Addresses"] = json!(addresses);
+            boot["Asleep"] =
+                json!(pid.is_some() && sleep_core::is_asleep(&String::from_utf8_lossy(&reports)));
         }
-        let pid = Process::find(&place.dir, place.id).map(Process::pid);
         json!({ "Boot": boot, "Pid": pid })
     }
 

@@ -32,6 +32,7 @@ mod misuse;
 mod moved;
 mod ports;
 mod progress;
+mod sleep;
 mod socket;
 mod swarm;
 mod switch;

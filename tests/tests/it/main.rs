@@ -36,6 +36,7 @@ mod real_images;
 mod released;
 mod resume;
 mod server_network;
+mod sleep;
 pub mod software;
 mod sources;
 mod storage;

@@ -33,6 +33,7 @@ pub(crate) const PURE: &[&str] = &[
     "machine-types",
     "metrics-api",
     "shell-core",
+    "sleep-core",
     "swarm-api",
     "swarm-core",
     "unit-file",

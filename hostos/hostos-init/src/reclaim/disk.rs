@@ -33,6 +33,13 @@ pub(super) fn trim() -> io::Result<()> {
     hostos_stage1::trim::trim(Path::new(STATE)).map(drop)
 }
 
+/// Syncs and trims. Other filesystems are left out, since their server may be gone.
+pub(super) fn settle() -> io::Result<()> {
+    rustix::fs::syncfs(std::fs::File::open(STATE)?)?;
+    let is_due = observe(|watcher, now| watcher.observe(now) | std::mem::take(&mut watcher.pending));
+    if is_due { trim() } else { Ok(()) }
+}
+
 /// At shutdown, after a sync: what was removed just before would stay in the image of a stopped machine.
 pub(crate) fn finish() {
     if observe(|watcher, now| watcher.pending || watcher.has_freed(now))

@@ -1,4 +1,4 @@
-//! Helps the balloon's free page reporting, which returns only whole free blocks of 2 MiB.
+//! Helps the balloon's free page reporting, which normally returns only whole free blocks of 2 MiB.
 //!
 //! Two things keep memory from it: the page cache, which grows until memory is full, and fragmentation. Once the cache
 //! has stopped growing, its inactive part (what was read or written only once) is dropped, and memory is compacted.
@@ -82,6 +82,11 @@ impl Watcher {
         (self.quiet_checks >= QUIET_CHECKS && gain >= THRESHOLD).then_some(cache)
     }
 
+    /// Whether the last check saw the cache grow.
+    pub(super) fn is_filling(&self) -> bool {
+        self.quiet_checks == 0
+    }
+
     pub(super) fn released(&mut self, after: Sample) {
         *self = Self { floor: after, last_cache: after.inactive_cache, quiet_checks: 0 };
     }
@@ -92,6 +97,24 @@ pub(super) fn release(cache: u64) -> io::Result<()> {
     // It fails if it found less than that.
     let dropped = fs::write("/sys/fs/cgroup/memory.reclaim", cache.to_string());
     fs::write("/proc/sys/vm/compact_memory", "1").and(dropped)
+}
+
+/// Drops all caches but the code of running programs, and has every free page returned.
+pub(super) fn release_all() -> io::Result<()> {
+    report_single_pages(true);
+    // 4 keeps it out of the kernel's log; 3 is files, names and inodes.
+    ["4", "3"].iter().try_for_each(|what| fs::write("/proc/sys/vm/drop_caches", what))?;
+    fs::write("/proc/sys/vm/compact_memory", "1")
+}
+
+/// Whether fragments are returned too. A busy machine would need them again at once.
+pub(crate) fn report_single_pages(is_wanted: bool) {
+    let order = if is_wanted { 0 } else { REPORTED_ORDER };
+    if let Err(error) =
+        fs::write("/sys/module/page_reporting/parameters/page_reporting_order", order.to_string())
+    {
+        tracing::debug!(%error, "the size of reported blocks stays");
+    }
 }
 
 #[cfg(test)]

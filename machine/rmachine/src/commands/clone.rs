@@ -56,6 +56,9 @@ fn copy(context: &Context, name: &MachineName, new: &MachineName) -> Result<(), 
     printer.step(&format!("copying the disk of {name}"));
     copy_disk(context, &mut source, &printer, &draft.path().join(machine_core::files::DISK))?;
     crate::workstation::Sharing::of(&source.place.dir).save(draft.path())?;
+    if let Some(delay) = crate::sleep::recorded(&source.place.dir) {
+        crate::sleep::save(draft.path(), delay)?;
+    }
     let record = Record { id, driver, created: now(), ..source.record.clone() };
     settle(context, in_directory_of(record, new), draft, ignition::kept(&source)?.as_ref())?;
     printer.step(&format!("is a copy of {name}"));

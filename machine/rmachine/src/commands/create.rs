@@ -182,6 +182,7 @@ fn finish(
     if args.ssh_agent {
         crate::ports::agent::allow(&dir)?;
     }
+    args.sleep_after.map_or(Ok(()), |delay| crate::sleep::save(&dir, delay))?;
     // The disk has time for the keys while the machine starts.
     let (up, synced) = thread::scope(|scope| {
         let sync = scope.spawn(|| sync_keys(context, &dir));

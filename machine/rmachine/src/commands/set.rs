@@ -41,6 +41,9 @@ pub(crate) struct Set {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_parser = crate::cli::go_bool)]
     emulate: Option<bool>,
+    /// How long a local machine must be unused before it sleeps, or `never`
+    #[arg(long, value_name = "DURATION")]
+    sleep_after: Option<sleep_core::Delay>,
     /// Restart the machine now, so that it has the new values
     #[arg(long)]
     restart: bool,
@@ -60,6 +63,7 @@ impl Set {
             self.autostart.is_some(),
             self.ssh_agent.is_some(),
             self.emulate.is_some(),
+            self.sleep_after.is_some(),
             self.restart,
         ];
         !changes.contains(&true)
@@ -95,6 +99,7 @@ fn change(context: &Context, machine: &mut Machine, args: &Set) -> Result<bool, 
     if args.ssh_agent == Some(true) {
         crate::ports::agent::check(machine.kind)?;
     }
+    args.sleep_after.map_or(Ok(()), |delay| crate::sleep::check(context, machine, delay))?;
     let engine = args.engine.check(machine, args.force.answer())?;
     let emulation =
         args.emulate.map(|is_wanted| Change::for_running(context, machine, is_wanted)).transpose()?;
@@ -106,6 +111,9 @@ fn change(context: &Context, machine: &mut Machine, args: &Set) -> Result<bool, 
     }
     args.ssh_agent.map_or(Ok(()), |is_wanted| crate::ports::agent::set(context, machine, is_wanted))?;
     let mut waits_for_restart = args.resources.apply(context, machine)?;
+    if let Some(delay) = args.sleep_after {
+        waits_for_restart |= crate::sleep::set(machine, delay)?;
+    }
     if let Some(sharing) = args.workstation_settings {
         waits_for_restart |= sharing != Sharing::of(&machine.place.dir);
         sharing.save(&machine.place.dir)?;
@@ -128,6 +136,9 @@ fn print(machine: &Machine) -> Result<(), Failure> {
     }
     if let Some(socket) = crate::ports::agent::recorded(&machine.place.dir) {
         say!("ssh-agent: {}", socket.display());
+    }
+    if let Some(delay) = crate::sleep::recorded(&machine.place.dir) {
+        say!("sleep-after: {delay}");
     }
     if Sharing::of(&machine.place.dir) == Sharing::Off {
         say!("workstation-settings: off");

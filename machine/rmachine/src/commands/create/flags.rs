@@ -50,6 +50,10 @@ pub(crate) struct Create {
     /// user-mode emulators
     #[arg(long)]
     pub(super) emulate: bool,
+    /// How long a local machine must be unused before it sleeps, or `never`
+    /// [default: 5m]
+    #[arg(long, value_name = "DURATION")]
+    pub(super) sleep_after: Option<sleep_core::Delay>,
     /// Seconds that the machine may take until it is ready
     #[arg(long, visible_alias = "qemu-ready-timeout", default_value_t = READY_LIMIT.as_secs())]
     #[arg(value_name = "SECONDS")]

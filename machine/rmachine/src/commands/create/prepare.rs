@@ -108,6 +108,7 @@ pub(crate) fn prepare(
     record.driver = driver.data();
     let mut machine = Machine { record, kind, driver, place };
     cluster::check_network(context, args, &machine)?;
+    args.sleep_after.map_or(Ok(()), |delay| crate::sleep::check(context, &machine, delay))?;
     if !resumed {
         // The driver may check the free space there. A refused create leaves nothing else.
         context.store.make_dir(context.store.root())?;

@@ -1,0 +1,90 @@
+//! Puts an unused local machine to sleep, and wakes it. `sleep-core` decides, and has the reasons for the design.
+
+mod activity;
+
+use std::path::Path;
+use std::time::Instant;
+use std::{fs, io};
+
+use sleep_core::{Delay, Sleeper, Transition};
+use tokio::sync::{Notify, watch};
+
+use self::activity::{Activity, has_work};
+use crate::config::FIRMWARE;
+use crate::reclaim;
+use crate::report::Reporter;
+
+/// Whether the machine sleeps, for the tasks that depend on it.
+#[derive(Default)]
+pub(crate) struct Sleep {
+    is_asleep: watch::Sender<bool>,
+    /// For the clock: the workstation may have been suspended until a moment ago.
+    pub(crate) woken: Notify,
+}
+
+impl Sleep {
+    /// Resolves once the machine is awake.
+    pub(crate) async fn awake(&self) {
+        // The sender is ours.
+        let _ = self.is_asleep.subscribe().wait_for(|is_asleep| !is_asleep).await;
+    }
+
+    /// To be called once the machine has booted. Returns only if it is to stay awake.
+    pub(crate) async fn follow_use(&self, reporter: &Reporter) {
+        if let Err(error) = self.follow(reporter).await {
+            self.wake();
+            reporter.warn(format!("the machine will not sleep: {error}"));
+        }
+    }
+
+    async fn follow(&self, reporter: &Reporter) -> io::Result<()> {
+        if !Path::new(hostos_api::workstation::PATH).exists() {
+            return Ok(());
+        }
+        let Some(delay) = delay()?.duration() else { return Ok(()) };
+        let (mut sleeper, start) = (Sleeper::new(delay), Instant::now());
+        // It is closed at the first use, so that a busy machine does not pay for each packet.
+        let mut listening: Option<Activity> = None;
+        loop {
+            let was_used = match (&listening, sleeper.pause()) {
+                (Some(activity), None) => activity.next().await.map(|()| true)?,
+                (Some(activity), Some(pause)) => {
+                    tokio::time::timeout(pause, activity.next()).await.ok().transpose()?.is_some()
+                }
+                (None, pause) => {
+                    tokio::time::sleep(pause.unwrap_or_default()).await;
+                    if has_work() {
+                        continue;
+                    }
+                    listening = Some(Activity::listen()?);
+                    false
+                }
+            };
+            let is_used = was_used || has_work();
+            if is_used {
+                listening = None;
+            }
+            let Some(transition) = sleeper.observe(start.elapsed(), is_used) else { continue };
+            if transition == Transition::FallAsleep {
+                self.is_asleep.send_replace(true);
+                reclaim::everything().await;
+            } else {
+                self.wake();
+            }
+            reporter.send_line(format!("{}\n", transition.report()));
+        }
+    }
+
+    fn wake(&self) {
+        self.woken.notify_one();
+        self.is_asleep.send_replace(false);
+        reclaim::memory::report_single_pages(false);
+    }
+}
+
+fn delay() -> io::Result<Delay> {
+    match fs::read_to_string(Path::new(FIRMWARE).join(sleep_core::FW_CFG).join("raw")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Delay::default()),
+        text => text?.parse().map_err(|error| io::Error::other(format!("{}: {error}", sleep_core::FILE))),
+    }
+}

@@ -1,0 +1,99 @@
+//! The decision: asleep after a whole delay without use, awake at the first use.
+
+use std::time::Duration;
+
+/// A machine falls asleep up to two of these parts of its delay late.
+const CHECKS_PER_DELAY: u32 = 10;
+
+/// What PID 1 is to do, and to report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Transition {
+    /// Return memory, and stop the periodic checks.
+    FallAsleep,
+    /// Check the clock, and resume the periodic checks.
+    Wake,
+}
+
+/// The state between two observations. Times count from its creation, on a monotonic clock.
+#[derive(Debug)]
+pub struct Sleeper {
+    delay: Duration,
+    state: State,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// The work that was last seen may go on until just before the next observation.
+    Used,
+    UnusedSince(Duration),
+    Asleep,
+}
+
+impl Sleeper {
+    /// Of a machine that has just booted.
+    #[must_use]
+    pub fn new(delay: Duration) -> Self {
+        Self { delay, state: State::Used }
+    }
+
+    /// The time until the next observation. `None` while asleep: the next use prompts it.
+    #[must_use]
+    pub fn pause(&self) -> Option<Duration> {
+        (self.state != State::Asleep).then(|| self.delay / CHECKS_PER_DELAY)
+    }
+
+    /// `is_used`: there is work now, or a request came since the last observation.
+    pub fn observe(&mut self, now: Duration, is_used: bool) -> Option<Transition> {
+        let (state, transition) = match (self.state, is_used) {
+            (State::Asleep, true) => (State::Used, Some(Transition::Wake)),
+            (State::Used | State::UnusedSince(_), true) => (State::Used, None),
+            (State::Used, false) => (State::UnusedSince(now), None),
+            (State::UnusedSince(since), false) if now.saturating_sub(since) >= self.delay => {
+                (State::Asleep, Some(Transition::FallAsleep))
+            }
+            (State::UnusedSince(_) | State::Asleep, false) => (self.state, None),
+        };
+        self.state = state;
+        transition
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Second by second, with requests and the work that they start at random moments.
+    #[test]
+    fn in_random_histories_it_sleeps_neither_early_nor_late_nor_through_a_use() {
+        for seed in 0..200_u64 {
+            let mut bits = seed;
+            let mut below = |limit: u64| {
+                bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+                (bits >> 33) % limit
+            };
+            let delay = 10 * (1 + below(9));
+            let mut sleeper = Sleeper::new(Duration::from_secs(delay));
+            let (mut last_use, mut observed, mut has_request) = (0, 0, false);
+            let mut reports = String::new();
+            for now in 1..5000 {
+                if below(delay) == 0 {
+                    has_request = true;
+                    last_use = last_use.max(now + below(2) * below(2 * delay));
+                }
+                if sleeper.pause().map_or(has_request, |pause| now >= observed + pause.as_secs()) {
+                    let transition = sleeper.observe(Duration::from_secs(now), has_request || now < last_use);
+                    reports.extend(transition.map(|it| format!("{}\n", it.report())));
+                    (observed, has_request) = (now, false);
+                }
+                let unused = now.saturating_sub(last_use);
+                if crate::is_asleep(&reports) {
+                    assert!(unused >= delay, "seed {seed}: asleep at {now}");
+                } else {
+                    assert!(unused <= delay + delay / 5, "seed {seed}: awake at {now}");
+                }
+            }
+            assert!(reports.contains(Transition::Wake.report()), "seed {seed} never woke");
+        }
+    }
+}
