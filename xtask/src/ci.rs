@@ -77,7 +77,8 @@ const E2E: [&str; 2] =
     ["suites::e2e_tests_of_nodes_volumes_and_the_network_pass", "suites::e2e_tests_of_network_policies_pass"];
 const SHOP: &str = "long::a_shop_runs_on_traefik_postgresql_and_a_webhook";
 /// The long tests that deploy the example with Traefik.
-const WEB_PLATFORM: [&str; 3] = ["software::web::in_namespaces", "software::web::beside_dockerd", YEAR[1]];
+const WEB_PLATFORM: [&str; 4] =
+    ["software::web::in_namespaces", "software::web::on_machines", "software::web::beside_dockerd", YEAR[1]];
 
 /// The tests that need arm64 machines or programs. Only `--arch arm64` runs them.
 const NEED_ARM64: &str = "(kind(test) and test(/(^|::)arm64::/))";

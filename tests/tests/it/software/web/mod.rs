@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 
-use super::{NODES, Namespaces, Site};
+use super::{Machines, NODES, Namespaces, Site};
 pub use load::{Load, Report};
 use platform::{Platform, test_file};
 pub use platform::{check, deploy, import_images};
@@ -21,6 +21,11 @@ const STEPS: [(&str, Step); 3] =
 #[test]
 fn in_namespaces() -> Result<()> {
     loses_no_request(&Namespaces::new()?)
+}
+
+#[test]
+fn on_machines() -> Result<()> {
+    loses_no_request(&Machines::new(&[])?)
 }
 
 #[test]
