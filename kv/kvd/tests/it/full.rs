@@ -146,6 +146,18 @@ fn members_with_full_disks_stay_up_and_recover() {
         let full = leader.expect("found");
         let (second, third) = ((full + 1) % 3, (full + 2) % 3);
 
+        eventually("its own clients write through another member", TIMEOUT, || {
+            fill(&layouts[full].data);
+            let is_refused = || put(&members[full]) == Err(Some(ErrorKind::NoSpace));
+            let write = async {
+                let endpoints = [full, second].map(|at| members[at].client.clone());
+                let client = Client::new(Config::new(endpoints)).expect("plain URLs");
+                client.prefer_first();
+                client.put("k", "v").await
+            };
+            is_refused() && block_on(write).is_ok() && is_refused()
+        });
+
         // The others go on, with more than its log can hold.
         fill(&layouts[full].data);
         for number in 0..20 {
