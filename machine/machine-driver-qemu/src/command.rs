@@ -84,14 +84,17 @@ pub(crate) fn arguments(
     if boot::has_power_key(options) {
         args.pair("-device", "virtio-keyboard-pci");
     }
-    // Last, so that the state disk is the first disk, and other devices keep their addresses.
+    // In the last free slot, so that other devices keep their addresses, and disks of the user their names.
     if options.boot.is_direct() && has_root_drive(image) {
         let file = no_comma(&from_machine(place, &image.initramfs()).to_string_lossy());
         args.pair(
             "-drive",
             format!("if=none,id=root,file={file},format=raw,offset={ROOT_OFFSET},readonly=on"),
         );
-        args.pair("-device", format!("virtio-blk-pci,drive=root,serial={},num-queues=1", root_drive::SERIAL));
+        args.pair(
+            "-device",
+            format!("virtio-blk-pci,drive=root,serial={},addr=1e,num-queues=1", root_drive::SERIAL),
+        );
     }
     args.0
 }
