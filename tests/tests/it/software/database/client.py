@@ -17,6 +17,8 @@ import psycopg2
 from psycopg2.extensions import POLL_OK, POLL_READ, connection
 
 INTERVAL = 0.3
+# A writer that waits for a lost server would lengthen the pause that it measures.
+TIMEOUT = 5 if "write" in sys.argv else 20
 INSERT = """insert into rows values (%s)
 returning left(pg_walfile_name(pg_current_wal_insert_lsn()), 8) || ' ' || rtrim(pg_read_file('/etc/hostname'), e'\n')"""
 
@@ -25,7 +27,7 @@ def wait(session: connection) -> None:
     """Gives up on a silent server. Cancelling instead would commit without the standbys."""
     while (state := session.poll()) != POLL_OK:
         readers, writers = ([session], []) if state == POLL_READ else ([], [session])
-        if not any(select.select(readers, writers, [], 5)):
+        if not any(select.select(readers, writers, [], TIMEOUT)):
             raise TimeoutError("the server does not answer")
 
 

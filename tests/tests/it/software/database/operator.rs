@@ -31,6 +31,11 @@ pub(super) trait Operator {
 
 /// Makes a node's member the leader of the store.
 pub(super) fn move_leader(site: &dyn Site, port: u16, node: &str) -> Result<()> {
+    eventually("the store's leader moves", TIMEOUT, || try_to_move_leader(site, port, node))
+}
+
+/// Fails during an election, which busy emulated machines may hold at any time.
+fn try_to_move_leader(site: &dyn Site, port: u16, node: &str) -> Result<()> {
     let status = site.as_root(node, &format!("{} endpoint status -w json", etcdctl(&loopback(port))))?;
     let status = &serde_json::from_str::<Value>(&status)?[0]["Status"];
     let id = status["header"]["member_id"].as_u64().context("the status has no member id")?;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use system_tests::{debian_root, ran};
+use system_tests::{Web, debian_root, ran};
 use test_kit::Wait;
 
 use crate::software::{NODES, Site, TIMEOUT, example};
@@ -23,8 +23,8 @@ const PACKAGES: &str =
 /// An emulated machine imports only a few megabytes a second.
 const UNUSED: &str = "llvmjit* bitcode gconv perl* man apt* libapt* libdb-* libsqlite* sqv test tests pydoc_data ./var/cache \
     ./var/lib/dpkg ./var/lib/postgresql/17";
-/// Each attempt costs the primary a login.
-const WAIT: Wait = Wait::up_to(TIMEOUT).every_ms(2000);
+/// The first wait covers `initdb` and two copies of its data. Each attempt costs the primary a login.
+const WAIT: Wait = Wait::up_to(TIMEOUT.saturating_mul(2)).every_ms(2000);
 
 /// Deploys the stack `db` with the output of `cluster cert issue`, and waits until it has all its members.
 pub fn deploy(site: &dyn Site, credentials: &str) -> Result<()> {
@@ -40,9 +40,20 @@ pub fn deploy(site: &dyn Site, credentials: &str) -> Result<()> {
 
 /// Gives a node the stack's image.
 pub fn import_image(site: &dyn Site, node: &str) -> Result<()> {
-    let unused = Vec::from_iter(UNUSED.split(' ').map(|it| format!("'--exclude={it}'"))).join(" ");
-    let archive = format!("tar --numeric-owner {unused} -cC '{}' .", root()?.display());
-    site.sh(node, &format!("{archive} | docker import - localhost/database:17")).map(drop)
+    let mut tar = Command::new("tar");
+    tar.args(UNUSED.split(' ').map(|pattern| format!("--exclude={pattern}")));
+    let packed = tar.args(["--numeric-owner", "-c", "."]).current_dir(root()?).output()?;
+    ensure!(packed.status.success(), "tar: {}", String::from_utf8_lossy(&packed.stderr));
+    let import =
+        |source: &str| site.sh(node, &format!("docker import {source} localhost/database:17")).map(drop);
+    if site.docker_env(node)?.contains("DOCKER_TLS_VERIFY") {
+        // TLS is slow on an emulated machine.
+        let web = Web::serve_files([("/image.tar".to_owned(), packed.stdout)].into())?;
+        return import(&web.from_machine("/image.tar"));
+    }
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(&file, packed.stdout)?;
+    import(&file.path().to_string_lossy())
 }
 
 /// Replaces the certificate, and waits until every member has the new one.
