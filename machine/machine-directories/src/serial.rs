@@ -78,6 +78,7 @@ fn begin(share: &Share, writer: Arc<Mutex<UnixStream>>) -> io::Result<Server> {
     })?;
     let export = Export::new(0, &share.source.canonicalize()?, share.mount.read_only, &share.hidden);
     server.session().tree.add(export)?;
+    server.session().wake_watcher();
     Ok(server)
 }
 

@@ -68,7 +68,9 @@ impl Server {
     /// # Errors
     /// The number is taken, or the source cannot be opened, leads through a symbolic link or is another kind of file.
     pub fn add(&self, number: u32, source: &Path, read_only: bool, hidden: &[PathBuf]) -> io::Result<()> {
-        Ok(self.session().tree.add(Export::new(number, source, read_only, hidden))?)
+        let mut session = self.session();
+        session.wake_watcher();
+        Ok(session.tree.add(Export::new(number, source, read_only, hidden))?)
     }
 
     /// Ends a share, also for the files that are open in it.
@@ -136,13 +138,13 @@ fn watch(
     ring: impl Fn(&Server),
 ) {
     let mut ticked = Instant::now();
+    let mut timeout: Option<u16> = None;
     loop {
         let fds = [woken.as_fd()].into_iter().chain(events.map(OwnedFd::as_fd));
-        let _ = poll(
-            &mut fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect::<Vec<_>>(),
-            TICK_MILLISECONDS,
-        );
-        thread::sleep(PAUSE);
+        let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+        if poll(&mut fds, timeout) != Ok(0) {
+            thread::sleep(PAUSE);
+        }
         let _ = woken.read(&mut [0; 4096]);
         let Some(server) = session.upgrade().map(Server) else { return };
         let is_tick = ticked.elapsed() >= Duration::from_millis(TICK_MILLISECONDS.into());
@@ -153,6 +155,7 @@ fn watch(
         if must_ring {
             ring(&server);
         }
+        timeout = server.session().needs_ticks().then_some(TICK_MILLISECONDS);
         // Outside the lock.
         let removed = std::mem::take(&mut server.session().removed);
         drop(removed);

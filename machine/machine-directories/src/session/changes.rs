@@ -279,6 +279,15 @@ impl Session {
         times.any(|since| since <= time)
     }
 
+    /// Without a share or a waiting change, the watching thread sleeps until it is woken.
+    pub(crate) fn needs_ticks(&self) -> bool {
+        !self.tree.sources.is_empty() || self.queue.is_busy()
+    }
+
+    pub(crate) fn wake_watcher(&self) {
+        self.queue.wake();
+    }
+
     /// Whether the machine is to be notified that changes wait.
     pub(crate) fn must_ring(&mut self, is_tick: bool) -> bool {
         self.read_events();
