@@ -1,5 +1,8 @@
 //! Decides when to poll for the next request instead of sleeping. Waking a thread takes about as long as most requests, and a
 //! guest that waits that long halts its CPU, which must then be woken too.
+//!
+//! That holds only while a CPU is free. On a busy workstation a thread that polls waits for a whole time slice of another
+//! program, whereas one that is woken runs at once.
 
 use std::time::{Duration, Instant};
 
@@ -7,12 +10,16 @@ use std::time::{Duration, Instant};
 const WINDOW: Duration = Duration::from_micros(750);
 /// Requests in quick succession that begin a burst. Reading one file takes fewer.
 const THRESHOLD: u32 = 8;
+/// After polling has lost the CPU, it is suspended for so many times the loss.
+const PENALTY: u32 = 50;
+const LONGEST_SUSPENSION: Duration = Duration::from_secs(1);
 
 /// The requests since the last pause.
 #[derive(Default)]
 pub(crate) struct Burst {
     count: u32,
     ends: Option<Instant>,
+    suspended_until: Option<Instant>,
 }
 
 impl Burst {
@@ -21,8 +28,32 @@ impl Burst {
         self.ends = Some(answered + WINDOW);
     }
 
+    /// The polling thread has offered its CPU to others, and got it back.
+    pub(crate) fn yielded(&mut self, offered: Instant, returned: Instant) {
+        let lost = returned - offered;
+        if lost > WINDOW {
+            self.suspended_until = Some(returned + LONGEST_SUSPENSION.min(lost * PENALTY));
+        }
+    }
+
     pub(crate) fn lasts(&self, now: Instant) -> bool {
-        self.count == THRESHOLD && self.ends > Some(now)
+        self.count == THRESHOLD && self.ends > Some(now) && self.suspended_until <= Some(now)
+    }
+}
+
+#[test]
+fn polling_is_suspended_when_it_loses_the_cpu() {
+    let milliseconds = Duration::from_millis;
+    for (lost, suspension) in [(0, 0), (3, 150), (60_000, 1000)] {
+        let (mut burst, offered) = (Burst::default(), Instant::now());
+        let returned = offered + milliseconds(lost);
+        burst.yielded(offered, returned);
+        let resumed = (0..2000).find(|passed| {
+            let now = returned + milliseconds(*passed);
+            (0..THRESHOLD).for_each(|_| burst.served(now, now));
+            burst.lasts(now)
+        });
+        assert_eq!(resumed, Some(suspension));
     }
 }
 

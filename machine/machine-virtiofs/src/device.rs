@@ -1,10 +1,8 @@
 //! The event loop of the device: QEMU's messages, the guest's requests, and replies that took long.
 
-use std::io::{self, IoSlice, IoSliceMut, PipeReader, PipeWriter, Read as _, Write as _};
+use std::io::{self, IoSlice, IoSliceMut, Read as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
-use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -17,6 +15,7 @@ use crate::burst::Burst;
 use crate::memory::Memory;
 use crate::message::{self, Message, invalid};
 use crate::ring::{Chain, Ring};
+use crate::workers::Workers;
 
 const INDIRECT_DESCRIPTORS: u64 = 1 << 28;
 const EVENT_INDEX: u64 = 1 << 29;
@@ -52,15 +51,11 @@ pub(crate) struct Device<H> {
     forgets_due: Option<Instant>,
     /// None with one CPU, which the guest needs.
     burst: Option<Burst>,
-    deferred: usize,
-    finished: (Sender<Finished>, Receiver<Finished>),
-    /// Carries one byte for each of `finished`.
-    wake: (Arc<PipeWriter>, PipeReader),
+    deferred: Workers<Finished>,
 }
 
 impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
     pub(crate) fn new(handle: H) -> io::Result<Self> {
-        let (reader, writer) = io::pipe()?;
         Ok(Self {
             handle,
             memory: Memory::default(),
@@ -68,9 +63,7 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
             busy: [false; RINGS],
             forgets_due: None,
             burst: thread::available_parallelism().is_ok_and(|cpus| cpus.get() > 1).then(Burst::default),
-            deferred: 0,
-            finished: channel(),
-            wake: (Arc::new(writer), reader),
+            deferred: Workers::new()?,
         })
     }
 
@@ -82,12 +75,8 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
             }
             for index in 0..RINGS {
                 if std::mem::take(&mut self.busy[index]) {
-                    let arrived = Instant::now();
                     let result = self.serve_ring(index);
                     self.stop_if_broken(index, result);
-                    if let Some(burst) = &mut self.burst {
-                        burst.served(arrived, Instant::now());
-                    }
                 }
             }
             if has_message {
@@ -102,15 +91,10 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
         let kicks =
             || self.rings.iter().enumerate().filter_map(|(index, ring)| Some((index, ring.kick.as_ref()?)));
         let fds =
-            [qemu.as_fd(), self.wake.1.as_fd()].into_iter().chain(kicks().map(|(_, kick)| kick.as_fd()));
+            [qemu.as_fd(), self.deferred.as_fd()].into_iter().chain(kicks().map(|(_, kick)| kick.as_fd()));
         let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         let timeout = match self.forgets_due {
             _ if self.busy.contains(&true) => PollTimeout::ZERO,
-            _ if self.burst.as_ref().is_some_and(|burst| burst.lasts(Instant::now())) => {
-                // QEMU's thread that interrupts the guest may be waiting for this CPU.
-                thread::yield_now();
-                PollTimeout::ZERO
-            }
             Some(due) => {
                 PollTimeout::from(due.saturating_duration_since(Instant::now()).as_millis() as u16 + 1)
             }
@@ -140,44 +124,37 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
 
     fn serve_ring(&mut self, index: usize) -> io::Result<()> {
         for _ in 0..BATCH {
-            let Some(chain) = self.rings[index].pop(&self.memory)? else { return Ok(()) };
+            let arrived = Instant::now();
+            let burst = self.burst.as_mut().filter(|burst| index != FORGETS && burst.lasts(arrived));
+            let Some(chain) = self.rings[index].pop(&self.memory)? else {
+                let Some(burst) = burst else { return Ok(()) };
+                // QEMU's thread that interrupts the guest may be waiting for this CPU.
+                thread::yield_now();
+                burst.yielded(arrived, Instant::now());
+                break;
+            };
             let written = match chain.request.lend(&chain.reply, &self.memory, &mut self.handle)? {
                 Reply::Written(written) => written,
-                Reply::Deferred(work) if self.deferred >= MAX_DEFERRED => {
+                Reply::Deferred(work) if self.deferred.running() >= MAX_DEFERRED => {
                     chain.reply.write(&self.memory, &work())?
                 }
                 Reply::Deferred(work) => {
-                    self.defer(index, chain, work)?;
+                    self.deferred.start(move || Finished { ring: index, chain, bytes: work() })?;
                     continue;
                 }
             };
             self.rings[index].complete(&self.memory, chain.head, written)?;
+            if let Some(burst) = &mut self.burst {
+                burst.served(arrived, Instant::now());
+            }
         }
         self.busy[index] = true;
         Ok(())
     }
 
-    fn defer(
-        &mut self,
-        ring: usize,
-        chain: Chain,
-        work: Box<dyn FnOnce() -> Vec<u8> + Send>,
-    ) -> io::Result<()> {
-        let (finished, wake) = (self.finished.0.clone(), Arc::clone(&self.wake.0));
-        thread::Builder::new().name("deferred".into()).spawn(move || {
-            // Both fail only after the device has ended.
-            let _ = finished.send(Finished { ring, chain, bytes: work() });
-            let _ = (&*wake).write_all(&[0]);
-        })?;
-        self.deferred += 1;
-        Ok(())
-    }
-
     /// Waits for one deferred reply, and passes it on.
     fn finish_one(&mut self) -> io::Result<()> {
-        self.wake.1.read_exact(&mut [0])?;
-        let Finished { ring, chain, bytes } = self.finished.1.recv().map_err(io::Error::other)?;
-        self.deferred -= 1;
+        let Finished { ring, chain, bytes } = self.deferred.take()?;
         let written = chain.reply.write(&self.memory, &bytes);
         let result = written.and_then(|written| self.rings[ring].complete(&self.memory, chain.head, written));
         self.stop_if_broken(ring, result);
@@ -217,7 +194,7 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
             message::GET_VRING_BASE => {
                 let index = ring_index(&message)?;
                 // The machine pauses or reboots: nothing may be written to its memory afterwards.
-                while self.deferred > 0 {
+                while self.deferred.running() > 0 {
                     self.finish_one()?;
                 }
                 self.stop(index);

@@ -14,6 +14,7 @@ mod message;
 mod ring;
 #[cfg(test)]
 mod tests;
+mod workers;
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::unix::net::UnixStream;

@@ -1,0 +1,90 @@
+//! Threads for slow work. A database syncs for each transaction, and starting a thread can take as long as the disk
+//! does, so a few are kept.
+
+use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread;
+
+const MAX_IDLE: usize = 4;
+
+struct Job<T> {
+    work: Box<dyn FnOnce() -> T + Send>,
+    /// The thread's only sender, which it returns with the result. It ends when that is dropped.
+    worker: Sender<Self>,
+}
+
+/// Its descriptor is readable while a result waits.
+pub(crate) struct Workers<T> {
+    running: usize,
+    idle: Vec<Sender<Job<T>>>,
+    results: (Sender<(T, Sender<Job<T>>)>, Receiver<(T, Sender<Job<T>>)>),
+    /// Carries one byte for each result.
+    wake: (Arc<PipeWriter>, PipeReader),
+}
+
+impl<T: Send + 'static> Workers<T> {
+    pub(crate) fn new() -> io::Result<Self> {
+        let (reader, writer) = io::pipe()?;
+        Ok(Self { running: 0, idle: Vec::new(), results: channel(), wake: (Arc::new(writer), reader) })
+    }
+
+    /// The number of results that are still to be taken.
+    pub(crate) fn running(&self) -> usize {
+        self.running
+    }
+
+    /// No work waits for other work.
+    pub(crate) fn start(&mut self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<()> {
+        let worker = self.idle.pop().map_or_else(|| self.spawn(), Ok)?;
+        let job = Job { work: Box::new(work), worker: worker.clone() };
+        worker.send(job).map_err(|_| io::Error::other("a worker thread has ended"))?;
+        self.running += 1;
+        Ok(())
+    }
+
+    /// Waits for the next result.
+    pub(crate) fn take(&mut self) -> io::Result<T> {
+        self.wake.1.read_exact(&mut [0])?;
+        let (result, worker) = self.results.1.recv().map_err(io::Error::other)?;
+        self.running -= 1;
+        if self.idle.len() < MAX_IDLE {
+            self.idle.push(worker);
+        }
+        Ok(result)
+    }
+
+    fn spawn(&self) -> io::Result<Sender<Job<T>>> {
+        let (worker, jobs) = channel();
+        let (results, wake) = (self.results.0.clone(), Arc::clone(&self.wake.0));
+        thread::Builder::new().name("deferred".into()).spawn(move || {
+            for Job { work, worker } in jobs {
+                // Both fail only after the device has ended.
+                let _ = results.send((work(), worker));
+                let _ = (&*wake).write_all(&[0]);
+            }
+        })?;
+        Ok(worker)
+    }
+}
+
+impl<T> AsFd for Workers<T> {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.wake.1.as_fd()
+    }
+}
+
+#[test]
+fn a_thread_is_used_again_but_only_once_it_is_free() -> io::Result<()> {
+    let (mut workers, id) = (Workers::new()?, || thread::current().id());
+    workers.start(id)?;
+    let first = workers.take()?;
+    let (release, released) = channel();
+    workers.start(move || released.recv().map(|()| id()).expect("released"))?;
+    workers.start(id)?;
+    assert_ne!(workers.take()?, first);
+    release.send(()).expect("it waits");
+    assert_eq!((workers.take()?, workers.running()), (first, 0));
+    Ok(())
+}
