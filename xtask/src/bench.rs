@@ -11,6 +11,7 @@ mod kubernetes;
 mod mesh;
 mod network;
 mod parts;
+mod peer;
 mod ports;
 mod shares;
 mod shell;
@@ -45,12 +46,14 @@ pub(crate) struct Args {
 enum Name {
     /// Guest time until every API answers, beside guest time to PID 1
     Boot,
-    /// Size of the image and memory of a machine, against their limits
+    /// Size of the image and memory of a machine
     Footprint,
     /// `rmachine create` beside a bare boot of the same kernel, and beside a Debian guest with docker.io
     Create,
     /// Shared directories beside QEMU's virtiofsd and 9p
     Shares,
+    /// A workstation's machine beside a Debian guest with dockerd and virtiofsd
+    Peer,
     /// The key-value store beside etcd
     Kv,
     /// Forwarded ports beside QEMU's own forwarding
@@ -83,6 +86,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
             footprint::run(&release, args.json)
         }
         Name::Shares => shares::run(args.json, &args.rest),
+        Name::Peer => peer::run(args.json, &args.rest),
         Name::Kv => pass_on(program("kv-bench")?, args),
         Name::Fleet => pass_on(program("fleet-sim")?, args),
         Name::Ports => ports::run(args.json, &args.rest),

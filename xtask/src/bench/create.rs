@@ -5,7 +5,7 @@
 //! start to the first report of PID 1. All use TCG, in turn, so that a busy host slows all.
 
 mod commands;
-mod debian;
+pub(super) mod debian;
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::net::UnixStream;
@@ -141,8 +141,8 @@ pub(super) fn median(values: &[f64]) -> f64 {
     values[values.len() / 2]
 }
 
-/// Ends the QEMU it holds, whatever happens.
-struct Ended(Child);
+/// Ends the process it holds, whatever happens.
+pub(super) struct Ended(pub(super) Child);
 
 impl Drop for Ended {
     fn drop(&mut self) {

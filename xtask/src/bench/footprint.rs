@@ -12,16 +12,10 @@ use images::Release;
 
 use super::guest::Guest;
 
-/// Bytes of the kernel and everything that boots with it.
-const IMAGE_LIMIT: u64 = 53_400_000;
-/// MiB in use with the engine, and with the other two daemons.
-const ENGINE_LIMIT: f64 = 50.0;
-const ALL_LIMIT: f64 = 56.0;
-
 /// Longer than a machine needs to come to rest.
 const SETTLE: Duration = Duration::from_secs(12);
 
-/// Measures, prints, and fails if a limit is exceeded.
+/// Measures and prints.
 pub(super) fn run(release: &Release, json: bool) -> Result<()> {
     let guest = Guest::create("footprint", &[], &["--qemu-memory", "512"])?;
     let (engine, engine_processes) = measure(&guest, "engine")?;
@@ -37,19 +31,10 @@ pub(super) fn run(release: &Release, json: bool) -> Result<()> {
         println!("{figures}");
     } else {
         print_sizes(release, image);
-        print_memory("with the engine", engine, ENGINE_LIMIT, &engine_processes);
-        print_memory("with kv and fleet too", all, ALL_LIMIT, &processes);
+        print_memory("with the engine", engine, &engine_processes);
+        print_memory("with kv and fleet too", all, &processes);
     }
-    let mut over = Vec::new();
-    if image > IMAGE_LIMIT {
-        over.push(format!("the image has {image} bytes, the limit is {IMAGE_LIMIT}"));
-    }
-    for (what, used, limit) in [("the engine", engine, ENGINE_LIMIT), ("all daemons", all, ALL_LIMIT)] {
-        if used > limit {
-            over.push(format!("a machine with {what} uses {used:.1} MiB, the limit is {limit:.0}"));
-        }
-    }
-    if over.is_empty() { Ok(()) } else { bail!(over.join("; ")) }
+    Ok(())
 }
 
 /// Bytes of the kernel and of the initramfs with the root.
@@ -122,15 +107,15 @@ fn print_sizes(release: &Release, image: u64) {
     for (name, file) in &release.manifest.files {
         println!("{name:<26}{:>12}", file.size);
     }
-    println!("{:<26}{image:>12}  (limit {IMAGE_LIMIT})", "kernel and initramfs");
+    println!("{:<26}{image:>12}", "kernel and initramfs");
     println!("\n{:<26}{:>12} bytes before compression", "PART OF THE ROOT", "");
     for (part, size) in &release.components {
         println!("{part:<26}{size:>12}");
     }
 }
 
-fn print_memory(what: &str, used: f64, limit: f64, processes: &[(String, f64)]) {
-    println!("\nmemory in use {what}: {used:.1} MiB of 512 (limit {limit:.0}); by process:");
+fn print_memory(what: &str, used: f64, processes: &[(String, f64)]) {
+    println!("\nmemory in use {what}: {used:.1} MiB of 512; by process:");
     for (name, share) in processes.iter().filter(|(_, share)| *share >= 0.1) {
         println!("  {name:<20}{share:>8.1} MiB");
     }

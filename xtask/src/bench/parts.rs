@@ -27,6 +27,7 @@ pub(super) enum Part {
     Socket,
     Machine,
     Shares,
+    Peer,
     Shell,
     Demo,
 }
@@ -49,6 +50,7 @@ impl Part {
             Self::Socket => super::socket::figures()?,
             Self::Machine => machine()?,
             Self::Shares => super::shares::for_targets()?,
+            Self::Peer => super::peer::for_targets()?,
             Self::Shell => super::shell::figures()?,
             Self::Demo => demo()?,
         };

@@ -17,14 +17,17 @@ use crate::{cargo, image, setup};
 
 const ROUNDS: usize = 7;
 /// The first rows of [`WORK`]. 9p takes several times as long for them as virtiofsd, so it runs them only once.
-const SMALL_FILES: usize = 6;
+const SMALL_FILES: usize = 8;
 const SERVERS: [&str; 3] = ["ours", "virtiofsd", "9p"];
 
 /// Each row with its command, in the order in which they run. The caches are empty at each `cold`. The last two
 /// have no target: they show the transport without the page cache, which 9p never uses for `read` and `write`.
-const WORK: [(&str, &str); 10] = [
+/// Nor have those of busybox. Unlike the image's `find` it requests no birth times, which only our server supplies.
+const WORK: [(&str, &str); 12] = [
     ("list", "cold; begin; find tree -size +9k"),
     ("list again", "begin; find tree -size +9k"),
+    ("list, busybox", "cold; begin; /tmp/busybox find tree -size +9k"),
+    ("again, busybox", "begin; /tmp/busybox find tree -size +9k"),
     ("read all", "cold; begin; find tree -type f | xargs cat >/dev/null"),
     ("read again", "begin; find tree -type f | xargs cat >/dev/null"),
     ("unpack a tar", "mkdir new; begin; tar -xf /tmp/tree.tar -C new"),
@@ -78,7 +81,8 @@ fn measure(release: &Path) -> Result<Value> {
     )?;
     guest.ssh(
         "mkdir -p /mnt/virtiofsd /mnt/9p && mount -t virtiofs virtiofsd /mnt/virtiofsd && modprobe -a 9pnet_virtio 9p && \
-         mount -t 9p -o trans=virtio,version=9p2000.L,msize=512000,cache=mmap plan9 /mnt/9p && cp /mnt/ours/tree.tar /tmp",
+         mount -t 9p -o trans=virtio,version=9p2000.L,msize=512000,cache=mmap plan9 /mnt/9p && \
+         cp /mnt/ours/tree.tar /mnt/ours/busybox /tmp",
     )?;
     let mut times: BTreeMap<(&str, &str), Vec<f64>> = BTreeMap::new();
     // A shared computer changes its speed within a minute, so the turns are short: one row, and the one that depends on it.
@@ -127,6 +131,7 @@ fn create_files(files: &Path) -> Result<()> {
         }
         fs::write(dir.join("large"), vec![b'x'; 64 << 20])?;
     }
+    fs::copy("/bin/busybox", files.join("ours/busybox"))?;
     cargo::run(Command::new("tar").args(["-cf", "tree.tar", "tree"]).current_dir(files.join("ours")))
 }
 

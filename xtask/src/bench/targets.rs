@@ -24,7 +24,8 @@ struct Row {
     figure: Vec<String>,
     /// What `figure` is divided by.
     of: Option<Vec<String>>,
-    bound: Bound,
+    /// Without one, the figure is only reported.
+    bound: Option<Bound>,
 }
 
 #[derive(Clone, Copy, Deserialize, Serialize)]
@@ -77,8 +78,9 @@ impl Row {
     fn line(&self, figures: fn(Part) -> Value) -> String {
         let today = self.today(figures);
         let (bound, is_met) = match self.bound {
-            Bound::AtMost(most) => (format!("<= {most}"), today.map(|today| today <= most)),
-            Bound::AtLeast(least) => (format!(">= {least}"), today.map(|today| today >= least)),
+            None => return format!("{:<56}{:>8}", self.what, show(today)),
+            Some(Bound::AtMost(most)) => (format!("<= {most}"), today.map(|today| today <= most)),
+            Some(Bound::AtLeast(least)) => (format!(">= {least}"), today.map(|today| today >= least)),
         };
         let verdict = is_met.map_or("not run", |is_met| if is_met { "met" } else { "MISSED" });
         format!("{:<56}{:>8}{bound:>10}  {verdict}", self.what, show(today))
@@ -99,14 +101,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_figure_is_met_missed_or_not_run() {
+    fn a_figure_is_met_missed_not_run_or_only_reported() {
         let text = Table::read().unwrap().text(|part| match part {
-            Part::Machine => json!({ "start_uefi_s": 8, "start_kernel_s": 5, "create_s": 1 }),
+            Part::Machine => json!({ "ls_500_ms": 55, "ls_50_ms": 5, "image_mb": 52.5, "create_s": 1 }),
             Part::Mesh => json!({ "failing_s": 2, "minutes": 1 }),
             _ => Value::Null,
         });
         let line = |start| text.lines().find(|line| line.starts_with(start)).unwrap();
-        assert!(line("ready from a UEFI disk").ends_with("1.60    <= 1.5  MISSED"), "{text}");
+        assert!(line("`rmachine ls`").ends_with("11.0     <= 10  MISSED"), "{text}");
+        assert!(line("image (").ends_with(" 52.5"), "{text}");
         assert!(line("requests fail").ends_with("2.00      <= 2  met"), "{text}");
         assert!(line("`rmachine create`").ends_with("not run"), "{text}");
         assert!(line("demo").ends_with("-      <= 9  not run"), "{text}");

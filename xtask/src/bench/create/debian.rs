@@ -132,9 +132,10 @@ fn configure(root: &Path) -> Result<()> {
     // Sought among all clouds, cloud-init would wait much longer.
     write("etc/cloud/cloud.cfg.d/90-source.cfg", "datasource_list: [ NoCloud, None ]\n")?;
     write("etc/fstab", "/dev/vda / ext4 defaults 0 1\n")?;
+    // Without `--tls=false`, dockerd delays its start by 15 seconds to show a warning.
     write(
         "etc/systemd/system/docker.service.d/tcp.conf",
-        "[Service]\nExecStart=\nExecStart=/usr/sbin/dockerd -H fd:// -H tcp://0.0.0.0:2375\n",
+        "[Service]\nExecStart=\nExecStart=/usr/sbin/dockerd -H fd:// -H tcp://0.0.0.0:2375 --tls=false\n",
     )
 }
 
@@ -161,7 +162,7 @@ fn answers(port: u16) -> bool {
         && answer.ends_with(b"200")
 }
 
-fn free_port() -> Result<u16> {
+pub(crate) fn free_port() -> Result<u16> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("no port is free")?;
     Ok(listener.local_addr().context("no port is free")?.port())
 }

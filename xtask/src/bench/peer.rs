@@ -1,0 +1,209 @@
+//! What a workstation's user waits and pays for, on our machine and on a Debian guest of the same size and QEMU, in turn.
+//!
+//! Emulation distorts what a guest's CPU does. So each time comes with the workstation's share: the CPU time of clients,
+//! helpers, file servers and QEMU, without the thread that runs the guest.
+
+mod debian;
+mod machine;
+mod ours;
+mod usage;
+
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use anyhow::{Context, Result, bail};
+use machine::{Home, Machine};
+use serde_json::{Value, json};
+use usage::Cpu;
+
+use crate::{cargo, image, setup};
+
+const INPUTS: &str = include_str!("peer/inputs.sh");
+const PROJECTS: &str = include_str!("peer/projects.sh");
+
+/// The work in a share, and its rounds. What a user repeats runs with the machine's caches empty, and once more.
+const WORK: [(&str, u32); 4] = [("npm", 1), ("git", 2), ("pytest", 2), ("pgbench", 2)];
+/// A machine takes so long to return the memory that it has freed.
+const SETTLE: Duration = Duration::from_secs(60);
+/// The interval of the shop's health checks, so that each runs once.
+const IDLE: Duration = Duration::from_secs(60);
+
+/// Prints the table. `shares` or `shop` leaves out the other one.
+pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
+    let figures = match rest {
+        [] => for_targets()?,
+        [word] if word == "shares" => measure(&[Bench::shares])?,
+        [word] if word == "shop" => measure(&[Bench::shop])?,
+        _ => bail!("the benchmark takes one argument: `shares` or `shop`, to measure only that"),
+    };
+    if json {
+        println!("{figures}");
+        return Ok(());
+    }
+    println!("{:<40}{:>9}{:>9}{:>8}", "", "ours", "peer", "ratio");
+    for (name, row) in figures.as_object().into_iter().flatten() {
+        let [ours, peer, ratio] = ["ours", "peer", "ratio"].map(|key| row[key].as_f64().unwrap_or(f64::NAN));
+        println!("{name:<40}{ours:>9.2}{peer:>9.2}{ratio:>8.2}");
+    }
+    Ok(())
+}
+
+pub(super) fn for_targets() -> Result<Value> {
+    measure(&[Bench::shares, Bench::shop])
+}
+
+/// With `RMACHINE_IMAGE`, the programs are measured as they were last built.
+fn measure(steps: &[fn(&mut Bench) -> Result<()>]) -> Result<Value> {
+    if std::env::var_os("RMACHINE_IMAGE").is_none() {
+        setup::run(&setup::Args { references: true })?;
+        image::run(&image::Args::default())?;
+    }
+    let (inputs, dir) = (inputs()?, cargo::target_dir().join("bench/peer"));
+    // Only a run that failed leaves it.
+    let _ = fs::remove_dir_all(&dir);
+    let ours = ours::Ours::new(Home::create(dir.join("ours"), &inputs)?)?;
+    let peer = debian::Debian::new(Home::create(dir.join("debian"), &inputs)?)?;
+    let mut bench = Bench { machines: [Box::new(ours), Box::new(peer)], figures: json!({}) };
+    bench.create()?;
+    steps.iter().try_for_each(|step| step(&mut bench))?;
+    drop(bench.machines);
+    fs::remove_dir_all(&dir).with_context(|| format!("could not remove {}", dir.display()))?;
+    Ok(bench.figures)
+}
+
+/// The directory of disks, images and projects. It is cached until the scripts change.
+fn inputs() -> Result<PathBuf> {
+    let dir = setup::references_dir().join("peer");
+    let version = BuildHasherDefault::<DefaultHasher>::new().hash_one([INPUTS, PROJECTS]).to_string();
+    if fs::read_to_string(dir.join("version")).is_ok_and(|cached| cached == version) {
+        return Ok(dir);
+    }
+    eprintln!("    building the Debian guest and the projects (some minutes, once)");
+    // Missing is what we want.
+    let _ = fs::remove_dir_all(&dir);
+    fs::create_dir_all(&dir).with_context(|| format!("could not create {}", dir.display()))?;
+    let mut script = Command::new("bash");
+    script.arg(cargo::root().join("xtask/src/bench/peer/inputs.sh"));
+    script.arg(cargo::root()).arg(setup::references_dir().join("debian-roots"));
+    cargo::output(script.current_dir(&dir).env("PATH", setup::path_with_references()))
+        .context("could not build the inputs, which needs root and a Debian mirror")?;
+    fs::write(dir.join("version"), version)?;
+    Ok(dir)
+}
+
+struct Bench {
+    /// Ours and the peer.
+    machines: [Box<dyn Machine>; 2],
+    figures: Value,
+}
+
+impl Bench {
+    fn create(&mut self) -> Result<()> {
+        self.in_turn("create", 1, |machine| {
+            let began = Instant::now();
+            machine.create()?;
+            machine.home().sh("docker import inputs/busybox.tar box; docker run --rm box /busybox true")?;
+            Ok(began.elapsed())
+        })
+    }
+
+    /// The times are taken inside the container, so that they do not include the engine's.
+    fn shares(&mut self) -> Result<()> {
+        // Git's index must know the copies and be a second newer, or the first round would read them all.
+        self.prepare(
+            r#"cp -a inputs/projects share
+            cp "$CHECKOUT/xtask/src/bench/peer/projects.sh" share/projects
+            sync --file-system share; sleep 1
+            git -C share/projects/git status
+            docker import inputs/tools.tar tools
+            disk=$(docker run --rm --network none box /busybox ls /sys/block | grep ^vd | tail -n 1)
+            docker volume create -o type=ext4 -o device=/dev/$disk -o o=ro tools
+            docker run -d --name tools --network none -v tools:/usr:ro,nocopy -v ~/share/projects:/mnt tools sleep 1d"#,
+        )?;
+        let call = |function: &str| format!("docker exec tools bash -c '. /mnt/projects.sh; {function}'");
+        self.prepare(&call("start_postgres"))?;
+        for (work, rounds) in WORK {
+            self.in_turn(work, rounds, |machine| {
+                let printed = machine.home().sh(&call(&format!("timed {work}")))?;
+                let time = printed.trim().parse().with_context(|| format!("unexpected output: {printed}"))?;
+                Ok(Duration::from_micros(time))
+            })?;
+        }
+        self.prepare("docker rm -f tools")
+    }
+
+    /// The morning after the shop was built: the first command, and then the idle project.
+    fn shop(&mut self) -> Result<()> {
+        self.at_once(|machine| machine.import_shop())?;
+        self.prepare(
+            r#"cp -r "$CHECKOUT/tests/shop" share; cd share/shop; chmod -R a+rX .; docker compose create"#,
+        )?;
+        self.machines.iter_mut().try_for_each(|machine| machine.stop())?;
+        self.in_turn("start", 1, |machine| {
+            let began = Instant::now();
+            machine.start()?;
+            machine.home().sh("docker ps")?;
+            Ok(began.elapsed())
+        })?;
+        self.prepare("cd share/shop; docker compose up --wait")?;
+        thread::sleep(SETTLE);
+        self.idle();
+        self.prepare("test $(docker ps -q --filter health=healthy | wc -l) = 4")
+    }
+
+    fn idle(&mut self) {
+        let dirs = self.machines.each_ref().map(|machine| machine.home().dir.clone());
+        let before = dirs.each_ref().map(|dir| (dir, Cpu::of(dir)));
+        thread::sleep(IDLE);
+        let used = before.map(|(dir, before)| Cpu::of(dir).since(before));
+        let percent = |seconds: f64| 100.0 * seconds / IDLE.as_secs_f64();
+        self.record("idle CPU, %", used.map(|cpu| percent(cpu.all)));
+        self.record("idle CPU, workstation's share, %", used.map(|cpu| percent(cpu.all - cpu.guest)));
+        let memory = dirs.map(|dir| usage::memory(&dir));
+        eprintln!("    MiB by process: {memory:.0?}");
+        self.record("idle memory, MiB", memory.map(|processes| processes.iter().map(|(_, mib)| mib).sum()));
+    }
+
+    /// Records the means of the time that `work` returns, and of the workstation's share.
+    fn in_turn(
+        &mut self,
+        name: &str,
+        rounds: u32,
+        work: impl Fn(&mut dyn Machine) -> Result<Duration>,
+    ) -> Result<()> {
+        let (mut times, mut shares) = ([0.0; 2], [0.0; 2]);
+        for _ in 0..rounds {
+            for (side, machine) in self.machines.iter_mut().enumerate() {
+                let before = Cpu::of(&machine.home().dir);
+                times[side] += work(machine.as_mut())?.as_secs_f64();
+                let used = Cpu::of(&machine.home().dir).since(before);
+                shares[side] += used.all - used.guest;
+            }
+        }
+        self.record(&format!("{name}, s"), times.map(|sum| sum / f64::from(rounds)));
+        self.record(&format!("{name}, workstation's share, s"), shares.map(|sum| sum / f64::from(rounds)));
+        Ok(())
+    }
+
+    /// Runs a script that is not measured. Its output is shown only if it fails.
+    fn prepare(&self, script: &str) -> Result<()> {
+        self.at_once(|machine| machine.home().sh(&format!("exec 2>&1; {script}")).map(drop))
+    }
+
+    fn at_once(&self, work: impl Fn(&dyn Machine) -> Result<()> + Sync) -> Result<()> {
+        let [ours, peer] = &self.machines;
+        thread::scope(|scope| {
+            let other = scope.spawn(|| work(peer.as_ref()));
+            work(ours.as_ref()).context("on our machine")?;
+            other.join().expect("no work panics").context("on the peer")
+        })
+    }
+
+    fn record(&mut self, name: &str, [ours, peer]: [f64; 2]) {
+        eprintln!("    {name}: ours {ours:.2}, peer {peer:.2}");
+        self.figures[name] = json!({ "ours": ours, "peer": peer, "ratio": ours / peer });
+    }
+}

@@ -1,0 +1,55 @@
+//! Our machine, as the README creates and uses it.
+
+use std::os::unix::fs::symlink;
+
+use anyhow::Result;
+
+use super::machine::{Home, Machine};
+use crate::image;
+
+pub(super) struct Ours(Home);
+
+impl Ours {
+    pub(super) fn new(home: Home) -> Result<Self> {
+        symlink(image::rmachine(), home.dir.join("rmachine"))?;
+        Ok(Self(home))
+    }
+}
+
+impl Machine for Ours {
+    fn home(&self) -> &Home {
+        &self.0
+    }
+
+    fn create(&mut self) -> Result<()> {
+        self.0
+            .sh("rmachine create --qemu-accel tcg --qemu-program ~/qemu dev 2>&1; rmachine use dev 2>&1")
+            .map(drop)
+    }
+
+    fn stop(&mut self) -> Result<()> {
+        self.0.sh("rmachine stop dev 2>&1").map(drop)
+    }
+
+    /// After a login the first request does this by itself, but not after `rmachine stop`.
+    fn start(&mut self) -> Result<()> {
+        self.0.sh("rmachine start dev 2>&1").map(drop)
+    }
+
+    /// From a share, because TLS is slow on an emulated machine.
+    fn import_shop(&self) -> Result<()> {
+        let script = r#"exec 2>&1; inputs=$(realpath inputs)
+            rmachine mount "$inputs:/mnt/inputs:ro" dev
+            rmachine ssh dev 'docker import - debian-shop </mnt/inputs/shop.tar' </dev/null
+            rmachine mount -u "$inputs" dev"#;
+        self.0.sh(script).map(drop)
+    }
+}
+
+impl Drop for Ours {
+    fn drop(&mut self) {
+        if let Err(error) = self.0.sh("rmachine rm -f dev 2>&1") {
+            eprintln!("the machine could not be removed: {error:#}");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! What a machine costs the workstation, read from `/proc`. A machine's processes are those that run in its directory
+//! or name it in their arguments.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Seconds of CPU time. Only the difference of two has a meaning.
+#[derive(Clone, Copy)]
+pub(super) struct Cpu {
+    /// Of the machine's processes, and of the commands that this program has waited for.
+    pub(super) all: f64,
+    /// The part of it in QEMU's threads that run the guest.
+    pub(super) guest: f64,
+}
+
+/// Positions in `stat`, after the name, of a user time that is followed by a system time.
+const OWN: usize = 11;
+const CHILDREN: usize = 13;
+
+impl Cpu {
+    pub(super) fn of(machine: &Path) -> Self {
+        let mut cpu = Self { all: seconds(Path::new("/proc/self"), CHILDREN), guest: 0.0 };
+        for process in processes(machine) {
+            cpu.all += seconds(&process, OWN) + seconds(&process, CHILDREN);
+            let guests = entries(&process.join("task")).filter(|it| read(it, "comm").starts_with("CPU "));
+            cpu.guest += guests.map(|thread| seconds(&thread, OWN)).sum::<f64>();
+        }
+        cpu
+    }
+
+    pub(super) fn since(self, earlier: Self) -> Self {
+        Self { all: self.all - earlier.all, guest: self.guest - earlier.guest }
+    }
+}
+
+/// Each process with its resident MiB. Pages that several have mapped, as the guest's are, count once.
+pub(super) fn memory(machine: &Path) -> Vec<(String, f64)> {
+    let resident = |process: PathBuf| {
+        let rollup = read(&process, "smaps_rollup");
+        let kib: f64 = rollup.split_whitespace().skip_while(|word| *word != "Pss:").nth(1)?.parse().ok()?;
+        Some((read(&process, "comm").trim().to_owned(), kib / 1024.0))
+    };
+    processes(machine).filter_map(resident).collect()
+}
+
+fn processes(machine: &Path) -> impl Iterator<Item = PathBuf> {
+    entries(Path::new("/proc")).filter(move |process| {
+        process.join("cwd").read_link().is_ok_and(|dir| dir.starts_with(machine))
+            || read(process, "cmdline").contains(&*machine.to_string_lossy())
+    })
+}
+
+fn seconds(process: &Path, position: usize) -> f64 {
+    let stat = read(process, "stat");
+    let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields).split(' ');
+    fields.skip(position).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / 100.0
+}
+
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+/// Empty if the process has ended.
+fn read(process: &Path, file: &str) -> String {
+    fs::read_to_string(process.join(file)).unwrap_or_default()
+}
