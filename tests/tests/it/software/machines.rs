@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::Result;
-use system_tests::{Cluster, Workstation};
+use system_tests::{Cluster, Web, Workstation};
 
 use super::{NODES, Site};
 
@@ -58,6 +58,12 @@ impl Site for Machines {
 
     fn as_root(&self, node: &str, script: &str) -> Result<String> {
         Ok(self.cluster.here.as_root(node, script)?.trim_end().to_owned())
+    }
+
+    /// Over plain HTTP, since TLS is slow on an emulated machine.
+    fn import(&self, node: &str, archive: &Path, image: &str) -> Result<()> {
+        let web = Web::serve_files([("/image.tar".to_owned(), std::fs::read(archive)?)].into())?;
+        self.sh(node, &format!("docker import {} {image}", web.from_machine("/image.tar"))).map(drop)
     }
 
     fn power_off(&self, node: &str) -> Result<()> {

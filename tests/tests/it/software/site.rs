@@ -56,6 +56,11 @@ pub trait Site: Sync {
         Ok(ran(&mut command)?.stdout_if_ok(script)?.trim_end().to_owned())
     }
 
+    /// Gives a node an image from the archive of its files.
+    fn import(&self, node: &str, archive: &Path, image: &str) -> Result<()> {
+        self.sh(node, &format!("docker import '{}' {image}", archive.display())).map(drop)
+    }
+
     /// Repeats [`Site::sh`] until the script succeeds and prints this.
     fn wait_for(&self, node: &str, script: &str, expected: &str) -> Result<()> {
         eventually(&format!("`{script}` prints {expected:?}"), TIMEOUT, || {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use system_tests::{Web, debian_root, ran};
+use system_tests::{debian_root, ran};
 use test_kit::Wait;
 
 use crate::software::{NODES, Site, TIMEOUT, example};
@@ -42,18 +42,10 @@ pub fn deploy(site: &dyn Site, credentials: &str) -> Result<()> {
 pub fn import_image(site: &dyn Site, node: &str) -> Result<()> {
     let mut tar = Command::new("tar");
     tar.args(UNUSED.split(' ').map(|pattern| format!("--exclude={pattern}")));
-    let packed = tar.args(["--numeric-owner", "-c", "."]).current_dir(root()?).output()?;
-    ensure!(packed.status.success(), "tar: {}", String::from_utf8_lossy(&packed.stderr));
-    let import =
-        |source: &str| site.sh(node, &format!("docker import {source} localhost/database:17")).map(drop);
-    if site.docker_env(node)?.contains("DOCKER_TLS_VERIFY") {
-        // TLS is slow on an emulated machine.
-        let web = Web::serve_files([("/image.tar".to_owned(), packed.stdout)].into())?;
-        return import(&web.from_machine("/image.tar"));
-    }
-    let file = tempfile::NamedTempFile::new()?;
-    std::fs::write(&file, packed.stdout)?;
-    import(&file.path().to_string_lossy())
+    let archive = tempfile::NamedTempFile::new()?;
+    tar.args(["--numeric-owner", "-cf"]).arg(archive.path()).arg(".").current_dir(root()?);
+    ran(&mut tar)?.stdout_if_ok("tar")?;
+    site.import(node, archive.path(), "localhost/database:17")
 }
 
 /// Replaces the certificate, and waits until every member has the new one.

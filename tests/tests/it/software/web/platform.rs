@@ -33,7 +33,8 @@ pub fn check(site: &dyn Site) -> Result<()> {
 /// Gives a node the images that [`deploy`] has packed.
 pub fn import_images(site: &dyn Site, node: &str) -> Result<()> {
     for name in ["debian", "traefik"].into_iter().chain((node == DATA_NODE).then_some("prometheus")) {
-        site.sh(node, &format!("docker import web-platform/{name}.tar localhost:1/web-{name}"))?;
+        let archive = site.dir().join(format!("web-platform/{name}.tar"));
+        site.import(node, &archive, &format!("localhost:1/web-{name}"))?;
     }
     Ok(())
 }
