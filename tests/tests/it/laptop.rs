@@ -111,8 +111,9 @@ fn shortages(here: &Workstation) -> Result<()> {
     here.sh("rm .rmachine/filler")?;
     says(here, "cat written", "3000000")?;
 
-    here.sh("! cat /dev/zero > .rmachine/filler")?;
-    here.sh("docker exec db sh -c 'yes | head -c 4000000 > /g'; docker exec --detach db sync")?;
+    here.sh("docker exec db sh -c 'yes | head -c 4000000 > /g'; ! cat /dev/zero > .rmachine/filler")?;
+    // Any write may halt the machine from here on, so no request is waited for.
+    let _sync = Background(here.as_user("sh").args(["-c", "docker exec db sync"]).spawn()?);
     says(here, "rmachine ls", "this workstation's disk is full")?;
     fails_with(here, "rmachine stop dev", "cannot shut down: this workstation's disk is full")?;
     here.sh("rm .rmachine/filler; rmachine restart dev; docker start db")?;
