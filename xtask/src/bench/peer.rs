@@ -119,8 +119,7 @@ impl Bench {
             sync --file-system share; sleep 1
             git -C share/projects/git status
             docker import inputs/tools.tar tools
-            disk=$(docker run --rm --network none box /busybox ls /sys/block | grep ^vd | tail -n 1)
-            docker volume create -o type=ext4 -o device=/dev/$disk -o o=ro tools
+            docker volume create -o type=ext4 -o device=/dev/vdb -o o=ro tools
             docker run -d --name tools --network none -v tools:/usr:ro,nocopy -v ~/share/projects:/mnt tools sleep 1d"#,
         )?;
         let call = |function: &str| format!("docker exec tools bash -c '. /mnt/projects.sh; {function}'");

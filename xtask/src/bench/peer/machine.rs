@@ -14,7 +14,7 @@ use crate::{cargo, fetch, setup};
 /// For any script, on a busy computer too.
 const SCRIPT_TIMEOUT: &str = "10m";
 
-/// Both machines run on this QEMU. It names its threads, and has the tools as its last disk.
+/// Both machines run on this QEMU. It names its threads, and has the tools as its second disk.
 const QEMU: &str = r#"#!/bin/sh
 case "$*" in *vhost-user-fs-pci,*) ;; *) exec qemu-system-x86_64 "$@" ;; esac
 exec qemu-system-x86_64 "$@" -name debug-threads=on -device virtio-blk-pci,drive=tools \
