@@ -199,6 +199,8 @@ impl Handler for Connection {
         _session: &mut Session,
     ) -> Result<(), Self::Error> {
         let limit = self.login.as_ref().and_then(|login| login.settings.number("MaxSessions"));
+        // russh does not call `channel_close` for a channel that we closed first.
+        self.sessions.retain(|_, session| !session.control.as_ref().is_some_and(mpsc::Sender::is_closed));
         if self.sessions.len() >= limit.unwrap_or(SESSIONS) {
             reply.reject(ChannelOpenFailure::ResourceShortage).await;
             return Ok(());

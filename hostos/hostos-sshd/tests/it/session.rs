@@ -75,3 +75,19 @@ fn a_terminal_has_the_settings_of_the_clients_own() {
         assert!(settings.contains(wanted), "{wanted}: {settings}");
     }
 }
+
+#[test]
+fn ended_sessions_do_not_count_against_the_limit_of_a_shared_connection() {
+    let Some(server) = Server::start_with("MaxSessions 4\n") else { return };
+    let socket = format!("ControlPath={}", server.path("shared").display());
+    let mut master = server.ssh(&["-M", "-o", &socket]);
+    master.arg("echo; cat").stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut master = master.spawn().expect("ssh starts");
+    master.stdout.as_mut().expect("it is piped").read_exact(&mut [0]).expect("it logs in");
+    for _ in 0..12 {
+        // A client that is refused would otherwise connect by itself.
+        assert_eq!(stdout(server.ssh(&["-o", &socket, "-o", "ProxyCommand=false"]).arg("echo ok")), "ok\n");
+    }
+    master.kill().expect("it runs");
+    master.wait().expect("it ends");
+}
