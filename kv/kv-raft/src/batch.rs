@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use kv_api::{
     ErrorKind,
-    internal::{Batch, BatchReply, Op, Reply},
+    internal::{Batch, BatchReply, Op, Reply, op},
 };
 use kv_core::LogEntry;
 use openraft::{errors::ClientWriteError, raft::ClientWriteResult};
@@ -246,6 +246,25 @@ pub(crate) async fn propose(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
     reply.await.unwrap_or(Err(ErrorKind::Stopped))
 }
 
+impl Node {
+    /// Commits what this member decided as the leader of `term`. Unlike [`Node::propose`], it never passes the
+    /// operations on: a later leader may know better, for example that a lease was renewed.
+    ///
+    /// # Errors
+    /// `NotLeader` if that term is over, and those of [`Node::propose`].
+    pub async fn propose_as_leader(&self, term: u64, ops: Vec<Op>) -> Result<(), ErrorKind> {
+        let mut admitted = Vec::new();
+        for op in &ops {
+            kv_core::check_op(op)?;
+            admitted.push(self.admit(op).await?);
+        }
+        if self.term() != term {
+            return Err(ErrorKind::NotLeader);
+        }
+        write_here(self, &batch(self, ops)).await.map(drop)
+    }
+}
+
 fn batch(node: &Node, ops: Vec<Op>) -> Batch {
     Batch { time_ms: (node.0.options.clock)(), ops }
 }
@@ -393,6 +412,10 @@ pub(crate) async fn answer(node: &Node, payload: Bytes) -> Result<Bytes, String>
         let checked = async {
             let op = op?;
             kv_core::check_op(&op)?;
+            // A deposed leader of an earlier release passes these on.
+            if matches!(op.op, Some(op::Op::LeaseExpire(_))) {
+                return Err(ErrorKind::NotLeader);
+            }
             admitted.push(node.admit(&op).await?);
             Ok(op)
         };

@@ -19,7 +19,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use kv_api::{
     ErrorKind,
     internal::{LeaseCheckpoint, Op, op},
@@ -259,8 +258,8 @@ impl Lessor {
             let Ok(leases) = self.node.view().leases() else { continue };
             let (ended, checkpoints) = self.lock().turn(status.term, &leases, self.node.lease_clock());
             for ids in ended.chunks(ENDED_AT_ONCE) {
-                let end = |id: &i64| self.node.propose(Op { op: Some(op::Op::LeaseExpire(*id)) });
-                if join_all(ids.iter().map(end)).await.iter().any(Result::is_err) {
+                let ends = ids.iter().map(|id| Op { op: Some(op::Op::LeaseExpire(*id)) }).collect();
+                if self.node.propose_as_leader(status.term, ends).await.is_err() {
                     break;
                 }
                 self.expired.fetch_add(ids.len() as u64, Ordering::Relaxed);
@@ -271,7 +270,9 @@ impl Lessor {
                 }
             }
             for checkpoint in checkpoints {
-                let _ = self.node.propose(Op { op: Some(op::Op::LeaseCheckpoint(checkpoint)) }).await;
+                let ops = vec![Op { op: Some(op::Op::LeaseCheckpoint(checkpoint)) }];
+                // Without it the lease only lasts longer after an election.
+                let _ = self.node.propose_as_leader(status.term, ops).await;
             }
             idle_for = self.lock().until_next_turn(self.node.lease_clock());
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kv_api::{
     ErrorKind,
-    etcdserverpb::PutRequest,
+    etcdserverpb::{LeaseGrantRequest, PutRequest},
     internal::{Op, op},
 };
 use kv_raft::{Node, Options};
@@ -136,5 +136,28 @@ fn leases_do_not_age_while_the_leader_has_no_quorum() {
         let healed = leader.lease_clock();
         sleep(Duration::from_secs(3)).await;
         assert_eq!(leader.lease_clock() - healed, Duration::from_secs(3));
+    });
+}
+
+#[test]
+fn a_deposed_leader_ends_no_lease() {
+    simulate(async {
+        let (cluster, old) = start().await;
+        let grant = op::Op::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 5 });
+        old.propose(Op { op: Some(grant) }).await.expect("granted");
+        let term = old.term();
+        let expire = || Op { op: Some(op::Op::LeaseExpire(7)) };
+        cluster.isolate(&[old.id()], false);
+        sleep(Duration::from_secs(10)).await;
+        let heal = async {
+            sleep(Duration::from_secs(1)).await;
+            cluster.heal();
+            sleep(Duration::from_secs(5)).await;
+        };
+        let (ended, ()) = tokio::join!(old.propose_as_leader(term, vec![expire()]), heal);
+        assert!(ended.is_err() && !old.is_leader());
+        // As earlier releases do.
+        old.propose(expire()).await.expect("the new leader replies");
+        assert!(old.linearizable().await.expect("a quorum").lease(7).expect("read").is_some());
     });
 }
