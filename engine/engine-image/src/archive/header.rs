@@ -86,8 +86,6 @@ pub(super) fn parse(block: &[u8; BLOCK]) -> io::Result<Entry> {
         b'6' => Kind::Fifo,
         other => Kind::Other(other),
     };
-    // Before POSIX a directory was a file whose name ends in a slash.
-    let kind = if kind == Kind::File && flag != b'S' && path.ends_with(b"/") { Kind::Folder } else { kind };
     let mut entry = Entry::new(path, kind, (number(&block[100..108])? & 0o7777) as u32);
     entry.uid = id(number(&block[108..116])?)?;
     entry.gid = id(number(&block[116..124])?)?;

@@ -96,6 +96,11 @@ impl<R: BufRead, W: Watch> Reader<R, W> {
         for (key, value) in &extensions.records {
             apply(&mut entry, key, value, &mut sparse)?;
         }
+        // Before POSIX a directory was a file whose name ends in a slash. The name in the block may be only a part.
+        let is_sparse = block[156] == b'S' || sparse.is_sparse();
+        if entry.kind == Kind::File && !is_sparse && entry.path.ends_with(b"/") {
+            entry.kind = Kind::Folder;
+        }
         let has_content = matches!(entry.kind, Kind::File | Kind::Other(_));
         let stored = if has_content { entry.size } else { 0 };
         self.left = stored;
@@ -472,4 +477,23 @@ fn read_full(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
 /// In Docker's words, which programs look for.
 fn cut_off() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "unexpected EOF")
+}
+
+#[test]
+fn only_the_whole_name_makes_a_file_a_directory() {
+    let member = |flag: u8, content: &str| {
+        let mut entry = Entry::new(b"d/".to_vec(), Kind::File, 0o644);
+        entry.size = content.len() as u64;
+        let mut bytes = [&header::encode(&entry, flag).block, content.as_bytes()].concat();
+        bytes.resize(bytes.len().next_multiple_of(BLOCK), 0);
+        bytes
+    };
+    for name in [member(b'x', "13 path=d/ü\n"), member(b'L', "d/ü\0")] {
+        let archive = [name, member(b'0', "text"), member(b'0', "")].concat();
+        let mut reader = Reader::new(archive.as_slice(), NoWatch);
+        let file = reader.next_entry().expect("valid").expect("an entry");
+        assert_eq!((file.kind, file.path.as_slice()), (Kind::File, "d/ü".as_bytes()));
+        assert_eq!(reader.content_bytes(4).expect("valid"), b"text");
+        assert_eq!(reader.next_entry().expect("valid").expect("an entry").kind, Kind::Folder);
+    }
 }
