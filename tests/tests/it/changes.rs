@@ -26,7 +26,11 @@ fn a_machine_grows_goes_back_in_time_and_moves_to_another_workstation() -> Resul
     let sum = here.as_root("web", "sha256sum /var/data")?;
 
     // A snapshot of a machine that runs, and more of everything from its next start on.
+    let shared = tempfile::tempdir()?;
+    let shared = shared.path().to_string_lossy();
+    here.rmachine(&["mount", &format!("{shared}:/mnt/early"), "web"])?;
     here.rmachine(&["snapshot", "web", "--name", "early"])?;
+    here.rmachine(&["mount", "-u", &shared, "web"])?;
     here.as_root("web", "echo second > /var/note && sync")?;
     here.rmachine(&["set", "web", "--memory", "768M", "--cpus", "2", "--disk", "9G", "--restart"])?;
     let size =
@@ -65,7 +69,8 @@ fn a_machine_grows_goes_back_in_time_and_moves_to_another_workstation() -> Resul
     ensure!(engine_id(&here, "site")?.trim().ends_with(" site"));
     let old = here.try_rmachine(&["env", "web"])?;
     ensure!(old.code != Some(0) && old.stderr.contains("rmachine env site"), "{old:?}");
-    here.rmachine(&["restore", "--restart", "site", "early"])?;
+    let restored = here.try_rmachine(&["restore", "--restart", "site", "early"])?;
+    ensure!(restored.code == Some(0) && restored.stderr.contains("files at /mnt/early"), "{restored:?}");
     ensure!(facts(&here, "site")?[..2] == ["first", "site"], "{:?}", facts(&here, "site")?);
     ensure!(here.rmachine(&["snapshots", "site"])?.contains("before-restore"));
 

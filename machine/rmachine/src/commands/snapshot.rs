@@ -1,5 +1,7 @@
 //! `rmachine snapshot` and `restore`: what is on a machine's disk, kept and brought back.
 
+mod shares;
+
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -131,7 +133,10 @@ fn make(context: &Context, args: &Make) -> Result<ExitCode, Failure> {
     let running = machine.state(STATE_LIMIT)? != State::Stopped;
     let snapshot = Snapshot { name: wanted.clone(), created: now(), running, size: 0 };
     printer.step("copying its disk");
-    all.make(&snapshot, |to| copy_disk(context, &mut machine, &printer, to))?;
+    all.make(&snapshot, |to| {
+        shares::record(&machine, to)?;
+        copy_disk(context, &mut machine, &printer, to)
+    })?;
     printer.step(&format!("snapshot {wanted} is made"));
     eprintln!("hint: restore it with `rmachine restore {name} {wanted}`");
     Ok(ExitCode::SUCCESS)
@@ -215,8 +220,10 @@ pub(crate) fn restore(context: &Context, args: &Restore) -> Result<ExitCode, Fai
     }
     let old = Snapshot { name: BEFORE_RESTORE.into(), created: now(), running: false, size: 0 };
     let from = all.disk(&args.snapshot);
+    shares::warn_of_missing(&machine, &from);
     printer.step("copying the snapshot's disk");
     all.make(&old, |old| {
+        shares::record(&machine, old)?;
         machine
             .drive(context, &printer, READY_LIMIT, |driver, session| driver.replace_disk(session, &from, old))
     })?;

@@ -1,0 +1,36 @@
+//! The shares that a snapshot's containers may bind. A restore names those that are gone, but does not share them again:
+//! the user may have removed them on purpose.
+
+use std::path::Path;
+
+use machine_core::directory::Directory;
+
+use crate::failure::Failure;
+use crate::machine::Machine;
+
+/// Beside the snapshot's disk. Those of 0.3.0 and earlier have none.
+const FILE: &str = "shares.json";
+
+pub(super) fn record(machine: &Machine, disk: &Path) -> Result<(), Failure> {
+    let shares =
+        serde_json::to_vec(&machine.driver.directories()).expect("the machine's record has them too");
+    Ok(machine_store::write_atomic(&disk.with_file_name(FILE), &shares, 0o600)?)
+}
+
+pub(super) fn warn_of_missing(machine: &Machine, disk: &Path) {
+    let recorded = std::fs::read(disk.with_file_name(FILE)).unwrap_or_default();
+    let mut missing: Vec<Directory> = serde_json::from_slice(&recorded).unwrap_or_default();
+    let present = machine.driver.directories();
+    missing.retain(|old| !present.iter().any(|share| share.includes(old, &[])));
+    for share in &missing {
+        eprintln!(
+            "warning: {} is no longer shared, so the snapshot's containers will not find its files at {}",
+            share.source.display(),
+            share.target
+        );
+    }
+    if !missing.is_empty() {
+        let name = &machine.record.name;
+        eprintln!("hint: run `rmachine mount DIRECTORY:TARGET {name}`, and restart those containers");
+    }
+}
