@@ -70,7 +70,8 @@ fn a_machine_grows_goes_back_in_time_and_moves_to_another_workstation() -> Resul
     let old = here.try_rmachine(&["env", "web"])?;
     ensure!(old.code != Some(0) && old.stderr.contains("rmachine env site"), "{old:?}");
     let restored = here.try_rmachine(&["restore", "--restart", "site", "early"])?;
-    ensure!(restored.code == Some(0) && restored.stderr.contains("files at /mnt/early"), "{restored:?}");
+    let remedy = format!("rmachine mount '{shared}:/mnt/early' site");
+    ensure!(restored.code == Some(0) && restored.stderr.contains(&remedy), "{restored:?}");
     ensure!(facts(&here, "site")?[..2] == ["first", "site"], "{:?}", facts(&here, "site")?);
     ensure!(here.rmachine(&["snapshots", "site"])?.contains("before-restore"));
 

@@ -22,15 +22,14 @@ pub(super) fn warn_of_missing(machine: &Machine, disk: &Path) {
     let mut missing: Vec<Directory> = serde_json::from_slice(&recorded).unwrap_or_default();
     let present = machine.driver.directories();
     missing.retain(|old| !present.iter().any(|share| share.includes(old, &[])));
-    for share in &missing {
+    for Directory { source, target, read_only, .. } in missing {
+        let source = source.display();
+        let mode = if read_only { ":ro" } else { "" };
+        let quoted = format!("{source}:{target}{mode}").replace('\'', r"'\''");
         eprintln!(
-            "warning: {} is no longer shared, so the snapshot's containers will not find its files at {}",
-            share.source.display(),
-            share.target
+            "warning: {source} is no longer shared, so the snapshot's containers will not find its files at {target}\n\
+             hint: run `rmachine mount '{quoted}' {}`, and restart those containers",
+            machine.record.name
         );
-    }
-    if !missing.is_empty() {
-        let name = &machine.record.name;
-        eprintln!("hint: run `rmachine mount DIRECTORY:TARGET {name}`, and restart those containers");
     }
 }
