@@ -320,8 +320,12 @@ pub fn ran(command: &mut Command) -> Result<Outcome> {
 /// # Errors
 /// It is not so within the limit.
 pub fn eventually<O: Observation>(what: &str, limit: Duration, is_so: impl FnMut() -> O) -> Result<()> {
-    let outcome = Wait::up_to(limit).backing_off_ms(100, 1000, 4).try_until(what, is_so);
-    outcome.inspect_err(|_| HAS_TIMED_OUT.store(true, Ordering::Relaxed))?;
+    poll(Wait::up_to(limit).backing_off_ms(100, 1000, 4), what, is_so)
+}
+
+/// [`eventually`] at other intervals.
+pub fn poll<O: Observation>(wait: Wait, what: &str, is_so: impl FnMut() -> O) -> Result<()> {
+    wait.try_until(what, is_so).inspect_err(|_| HAS_TIMED_OUT.store(true, Ordering::Relaxed))?;
     Ok(())
 }
 

@@ -44,6 +44,11 @@ impl Site for Machines {
         command
     }
 
+    /// Three emulated machines may have to share two cores.
+    fn slowdown(&self) -> u32 {
+        6
+    }
+
     fn docker_env(&self, node: &str) -> Result<String> {
         self.cluster.here.rmachine(&["env", "--shell", "sh", node])
     }

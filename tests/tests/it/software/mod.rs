@@ -10,4 +10,4 @@ mod year;
 
 pub use machines::Machines;
 pub use namespaces::Namespaces;
-pub use site::{NODES, Site, TIMEOUT, example};
+pub use site::{NODES, Site, TIMEOUT, until};

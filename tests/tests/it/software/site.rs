@@ -6,16 +6,21 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use system_tests::{eventually, ran};
+use system_tests::{poll, ran};
+use test_kit::{Observation, Wait};
 
 /// The host names of a new site's nodes.
 pub const NODES: [&str; 3] = ["node1", "node2", "node3"];
 /// Of each wait. Real programs start slowly on emulated machines.
-pub const TIMEOUT: Duration = Duration::from_secs(300);
+pub const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Waits for a condition. Polls get rare, because they take CPU time from the programs that are starting.
+pub fn until<O: Observation>(what: &str, holds: impl FnMut() -> O) -> Result<()> {
+    poll(Wait::up_to(TIMEOUT).backing_off_ms(100, 6000, 3), what, holds)
+}
 
 /// A file or directory of `docs/examples`.
-#[must_use]
-pub fn example(name: &str) -> PathBuf {
+fn example(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/examples").join(name)
 }
 
@@ -26,6 +31,11 @@ pub trait Site: Sync {
 
     /// A program on the workstation, in [`Site::dir`], not started yet. It outlives any node.
     fn client(&self, program: &str) -> Command;
+
+    /// By how much clients and health checks are slowed down, so that the nodes keep up with them.
+    fn slowdown(&self) -> u32 {
+        1
+    }
 
     /// Lines of shell that point `docker` at a node.
     fn docker_env(&self, node: &str) -> Result<String>;
@@ -56,6 +66,14 @@ pub trait Site: Sync {
         Ok(ran(&mut command)?.stdout_if_ok(script)?.trim_end().to_owned())
     }
 
+    /// Copies a directory of `docs/examples` to the workstation, with its health checks slowed down.
+    fn copy_example(&self, name: &str) -> Result<()> {
+        ran(self.client("cp").arg("-r").arg(example(name)).arg("."))?.stdout_if_ok("cp")?;
+        let file = self.dir().join(name).join("stack.yml");
+        let interval = format!("interval: {}s", 5 * self.slowdown());
+        Ok(std::fs::write(&file, std::fs::read_to_string(&file)?.replace("interval: 5s", &interval))?)
+    }
+
     /// Gives a node an image from the archive of its files.
     fn import(&self, node: &str, archive: &Path, image: &str) -> Result<()> {
         self.sh(node, &format!("docker import '{}' {image}", archive.display())).map(drop)
@@ -63,7 +81,7 @@ pub trait Site: Sync {
 
     /// Repeats [`Site::sh`] until the script succeeds and prints this.
     fn wait_for(&self, node: &str, script: &str, expected: &str) -> Result<()> {
-        eventually(&format!("`{script}` prints {expected:?}"), TIMEOUT, || {
+        until(&format!("`{script}` prints {expected:?}"), || {
             let printed = self.sh(node, script)?;
             ensure!(printed == expected, "{printed:?}");
             Ok(())

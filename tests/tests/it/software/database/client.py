@@ -16,9 +16,10 @@ from collections.abc import Iterator
 import psycopg2
 from psycopg2.extensions import POLL_OK, POLL_READ, connection
 
-INTERVAL = 0.3
+SLOWDOWN = int(os.environ["SLOWDOWN"])
+INTERVAL = 0.3 * SLOWDOWN
 # A writer that waits for a lost server would lengthen the pause that it measures.
-TIMEOUT = 5 if "write" in sys.argv else 20
+TIMEOUT = max(5, 2 * SLOWDOWN) if "write" in sys.argv else 20
 INSERT = """insert into rows values (%s)
 returning left(pg_walfile_name(pg_current_wal_insert_lsn()), 8) || ' ' || rtrim(pg_read_file('/etc/hostname'), e'\n')"""
 
@@ -60,7 +61,7 @@ def write(kind: str, address: str) -> None:
             while True:
                 insert(session, kind)
                 time.sleep(INTERVAL)
-        time.sleep(1)
+        time.sleep(SLOWDOWN)
 
 
 def main() -> None:

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use system_tests::eventually;
 use test_kit::Daemon;
 
 use super::stack::{DIRECT_PORT, PROXY_PORT, client, query};
-use crate::software::{NODES, Site, TIMEOUT};
+use crate::software::{NODES, Site, until};
 
 /// Writers on the workstation.
 pub struct Load {
@@ -55,7 +54,7 @@ impl Load {
     /// Waits for new commits through the proxy. Returns the longest time without one since the last call.
     pub fn pause(&mut self) -> Result<Duration> {
         let before = proxied(&self.commits()?).len();
-        eventually("rows are committed through the proxy", TIMEOUT, || {
+        until("rows are committed through the proxy", || {
             ensure!(proxied(&self.commits()?).len() >= before + 10, "too few");
             Ok(())
         })?;
@@ -71,7 +70,7 @@ impl Load {
             || anyhow::Ok(self.commits()?.iter().filter(|it| it.is_proxied).map(|it| it.timeline).max());
         let before = timeline()?;
         fault()?;
-        eventually("a member is promoted", TIMEOUT, || {
+        until("a member is promoted", || {
             ensure!(timeline()? > before, "the timeline is still {before:?}");
             Ok(())
         })

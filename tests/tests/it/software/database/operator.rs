@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
-use system_tests::{debian_root, eventually};
+use system_tests::debian_root;
 
 use super::stack::endpoints;
-use crate::software::{Machines, NODES, Namespaces, Site, TIMEOUT};
+use crate::software::{Machines, NODES, Namespaces, Site, until};
 
 const KVD_PORT: u16 = 2379;
 const ETCD_PORT: u16 = 3379;
@@ -31,7 +31,7 @@ pub(super) trait Operator {
 
 /// Makes a node's member the leader of the store.
 pub(super) fn move_leader(site: &dyn Site, port: u16, node: &str) -> Result<()> {
-    eventually("the store's leader moves", TIMEOUT, || try_to_move_leader(site, port, node))
+    until("the store's leader moves", || try_to_move_leader(site, port, node))
 }
 
 /// Fails during an election, which busy emulated machines may hold at any time.
@@ -129,7 +129,7 @@ impl<'a> InNamespaces<'a> {
 
     fn wait_for_store(&self) -> Result<()> {
         let read = format!("{} get ready", etcdctl(&loopback(self.store_port())));
-        eventually("the store serves", TIMEOUT, || self.on_all(&read))
+        until("the store serves", || self.on_all(&read))
     }
 }
 

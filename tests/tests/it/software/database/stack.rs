@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use system_tests::{debian_root, ran};
 use test_kit::Wait;
 
-use crate::software::{NODES, Site, TIMEOUT, example};
+use crate::software::{NODES, Site, TIMEOUT};
 
 /// Where Patroni keeps its keys.
 pub const PREFIX: &str = "/service/db/";
@@ -24,7 +24,7 @@ const PACKAGES: &str =
 const UNUSED: &str = "llvmjit* bitcode gconv perl* man apt* libapt* libdb-* libsqlite* sqv test tests pydoc_data ./var/cache \
     ./var/lib/dpkg ./var/lib/postgresql/17";
 /// The first wait covers `initdb` and two copies of its data. Each attempt costs the primary a login.
-const WAIT: Wait = Wait::up_to(TIMEOUT.saturating_mul(2)).every_ms(2000);
+const WAIT: Wait = Wait::up_to(TIMEOUT).backing_off_ms(2000, 8000, 4);
 
 /// Deploys the stack `db` with the output of `cluster cert issue`, and waits until it has all its members.
 pub fn deploy(site: &dyn Site, credentials: &str) -> Result<()> {
@@ -32,6 +32,7 @@ pub fn deploy(site: &dyn Site, credentials: &str) -> Result<()> {
         let imports = NODES.map(|node| scope.spawn(move || import_image(site, node)));
         imports.into_iter().try_for_each(|import| import.join().expect("an import does not panic"))
     })?;
+    site.copy_example("database")?;
     site.sh(NODES[0], &format!("echo '{PASSWORD}' | docker secret create db-password -"))?;
     deploy_with(site, credentials)?;
     check(site)?;
@@ -104,6 +105,7 @@ pub(super) fn client(site: &dyn Site) -> Result<Command> {
     command
         .arg(root()?)
         .args(["/usr/bin/python3", "-IBc", include_str!("client.py")])
+        .env("SLOWDOWN", site.slowdown().to_string())
         .env("PGPASSWORD", PASSWORD);
     Ok(command)
 }
@@ -124,8 +126,7 @@ fn deploy_with(site: &dyn Site, credentials: &str) -> Result<()> {
     std::fs::write(site.dir().join("direct.yml"), include_str!("direct.yml"))?;
     let script = format!(
         "docker secret create {secret} - <{secret}
-        STORE_SECRET={secret} docker stack deploy --resolve-image never -c '{}' -c direct.yml db",
-        example("database/stack.yml").display()
+        STORE_SECRET={secret} docker stack deploy --resolve-image never -c database/stack.yml -c direct.yml db"
     );
     site.sh(NODES[0], &script).map(drop)
 }

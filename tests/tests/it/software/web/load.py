@@ -5,6 +5,7 @@ Prints `ready`, runs until its input ends, and prints its counts as JSON. Each f
 
 import http.client
 import json
+import os
 import socket
 import ssl
 import sys
@@ -16,8 +17,9 @@ from functools import partial
 
 import websocket
 
-PAUSE = 0.5
-TIMEOUT = 15
+SLOWDOWN = int(os.environ["SLOWDOWN"])
+PAUSE = 0.5 * SLOWDOWN
+TIMEOUT = max(15, 5 * SLOWDOWN)
 CLOSED = (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError, websocket.WebSocketConnectionClosedException)
 
 tls = ssl.create_default_context(cafile=sys.argv[1])

@@ -31,11 +31,12 @@ pub struct Report {
 }
 
 impl Load {
-    /// Sends about ten requests and ten messages a second to each of these nodes.
+    /// Sends about ten requests and ten messages a second to each of these nodes, less the site's slowdown.
     pub fn start(site: &dyn Site, nodes: &[&str]) -> Result<Self> {
         let program = installed("wsdump").context("python3-websocket is not among the references")?;
         let mut command = site.client("/usr/bin/python3");
         command.env("PYTHONPATH", program.with_file_name("../lib/python3/dist-packages"));
+        command.env("SLOWDOWN", site.slowdown().to_string());
         command.arg("-B").arg(super::test_file("load.py")).arg("web-platform/cert.pem");
         for node in nodes {
             command.arg(site.endpoint(node, 443)?.to_string());

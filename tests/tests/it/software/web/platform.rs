@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
-use system_tests::{debian_root, eventually};
+use system_tests::debian_root;
 
-use crate::software::{NODES, Site, TIMEOUT, example};
+use crate::software::{NODES, Site, until};
 
 /// The node with the volumes. The operator's commands go there too.
 const DATA_NODE: &str = NODES[0];
@@ -65,7 +65,7 @@ impl<'a> Platform<'a> {
     }
 
     pub(super) fn install(&self) -> Result<()> {
-        self.site.sh(DATA_NODE, &format!("cp -r '{}' .", example("web-platform").display()))?;
+        self.site.copy_example("web-platform")?;
         let root = debian_root("web", &PACKAGES)?;
         self.sh(&format!("sh -e '{}' '{}'", test_file("images.sh").display(), root.display()))?;
         std::thread::scope(|scope| {
@@ -92,7 +92,7 @@ impl<'a> Platform<'a> {
     pub(super) fn until_serving(&self) -> Result<()> {
         self.until_settled()?;
         NODES.iter().try_for_each(|node| {
-            eventually(&format!("{node} serves"), TIMEOUT, || {
+            until(&format!("{node} serves"), || {
                 let visit = || anyhow::Ok(self.request(node, "POST", "/api/visits")?.parse::<u64>()?);
                 ensure!(visit()? < visit()?, "Redis does not count");
                 ensure!(self.request(node, "GET", "/")?.contains("visitor"), "the page is another one");
@@ -103,7 +103,7 @@ impl<'a> Platform<'a> {
 
     /// Waits until each service has as many running tasks as it should: none is starting or stopping.
     pub(super) fn until_settled(&self) -> Result<()> {
-        eventually("the services have their tasks", TIMEOUT, || {
+        until("the services have their tasks", || {
             let counts = self.sh("docker stack services --format '{{.Replicas}}' web")?;
             let pairs = counts.lines().filter_map(|line| line.split_once('/'));
             let complete = pairs.filter(|(running, desired)| running == desired && *desired != "0");
@@ -130,7 +130,7 @@ impl<'a> Platform<'a> {
         };
         let query = "docker exec $(docker ps -qf name=web_prometheus) \
                      wget -qO- http://127.0.0.1:9090/api/v1/targets?state=active";
-        eventually("Prometheus scrapes its targets", TIMEOUT, || {
+        until("Prometheus scrapes its targets", || {
             let reply: Value = serde_json::from_str(&self.sh(query)?)?;
             let targets = reply["data"]["activeTargets"].as_array().into_iter().flatten();
             let mut found: Vec<_> = targets.map(describe).collect();

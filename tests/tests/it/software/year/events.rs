@@ -5,10 +5,10 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
-use system_tests::{eventually, ran};
+use system_tests::ran;
 
 use super::{CLUSTER, Workload, create, expiry};
-use crate::software::{Machines, NODES, Site as _, TIMEOUT};
+use crate::software::{Machines, NODES, Site as _, until};
 
 /// The first step takes no room on the workstation, the others take what it leaves.
 const FILL_DISK: &str = "fallocate -l $(df -k /var | awk 'NR == 2 { print $4 - 4096 }')K /var/filler
@@ -64,7 +64,7 @@ pub(super) fn replace_machine(site: &Machines, workload: &dyn Workload) -> Resul
 pub(super) fn fill_disk(site: &Machines, _: &dyn Workload) -> Result<()> {
     let leader = status(site)?["Leader"].as_str().unwrap_or(NODES[0]).to_owned();
     site.as_root(&leader, FILL_DISK)?;
-    eventually("the full disk is reported, and another member leads", TIMEOUT, || {
+    until("the full disk is reported, and another member leads", || {
         let status = status(site)?;
         ensure!(status["Problems"].to_string().contains(&format!("`{leader}`: the disk of")), "{status}");
         ensure!(status["Leader"].as_str().is_some_and(|now| now != leader), "{status}");
@@ -72,7 +72,7 @@ pub(super) fn fill_disk(site: &Machines, _: &dyn Workload) -> Result<()> {
     })?;
     let other = if leader == NODES[0] { NODES[1] } else { NODES[0] };
     let put = "ETCDCTL_ENDPOINTS=https://127.0.0.1:2379 etcdctl put /beside-a-full-disk yes";
-    eventually("the others write", TIMEOUT, || site.cluster.here.rmachine(&["ssh", other, put]).map(drop))?;
+    until("the others write", || site.cluster.here.rmachine(&["ssh", other, put]).map(drop))?;
     site.as_root(&leader, "rm -f /var/filler*").map(drop)
 }
 
@@ -80,9 +80,7 @@ pub(super) fn fill_disk(site: &Machines, _: &dyn Workload) -> Result<()> {
 pub(super) fn cut_power(site: &Machines, _: &dyn Workload) -> Result<()> {
     expiry::of_engine(site, NODES[2])?;
     NODES.iter().try_for_each(|node| site.cluster.pull_the_plug(node))?;
-    eventually("the machines are off", TIMEOUT, || {
-        column(site, "State").is_ok_and(|it| it == ["Stopped"; 3])
-    })?;
+    until("the machines are off", || column(site, "State").is_ok_and(|it| it == ["Stopped"; 3]))?;
     rmachine(site, &["cluster", "start", "--timeout=300", CLUSTER])
 }
 
@@ -103,7 +101,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 
 /// Those that machines get from their swarm do, unlike those from rmachine.
 fn until_certificates_last_90_days(site: &Machines) -> Result<()> {
-    eventually("all machines have new certificates", TIMEOUT, || {
+    until("all machines have new certificates", || {
         let days = column(site, "CertificateDays")?;
         ensure!(days.iter().all(|days| *days == 89 || *days == 90), "{days:?}");
         Ok(())

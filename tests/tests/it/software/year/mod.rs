@@ -11,9 +11,9 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result};
-use system_tests::{Cluster, Workstation, eventually, ran};
+use system_tests::{Cluster, Workstation, ran};
 
-use super::{Machines, NODES, TIMEOUT};
+use super::{Machines, NODES, until};
 
 const CLUSTER: &str = "site";
 
@@ -88,7 +88,7 @@ fn create<'a>(workload: &dyn Workload, nodes: &[&'a str]) -> Vec<&'a str> {
 }
 
 fn until_healthy(site: &Machines) -> Result<()> {
-    eventually("the cluster is healthy", TIMEOUT, || {
+    until("the cluster is healthy", || {
         site.cluster.here.rmachine(&["status", "--cluster", CLUSTER]).map(drop)
     })
 }
