@@ -1,99 +1,133 @@
-//! What a user can rely on in one item, as one line for each fact. An addition that breaks nobody only adds lines.
+//! What a user can rely on in one item, as one line for each fact. An addition that breaks no caller only adds lines.
 
-use quote::ToTokens;
 use syn::punctuated::Punctuated;
-use syn::visit_mut::{self, VisitMut};
 use syn::{
-    Attribute, Fields, FnArg, ImplItem, Item, ItemImpl, Signature, Token, TraitItem, Type, Visibility,
+    Attribute, Fields, FnArg, ImplItem, Item, ItemEnum, ItemImpl, ItemTrait, Path, ReturnType, Signature,
+    Token, TraitItem, TypeParamBound,
 };
 
-/// The visibility and name of an item that has them; a `use` has no name of its own.
-pub(crate) fn head(item: &Item) -> Option<(&Visibility, String)> {
-    let (visibility, name) = match item {
-        Item::Const(it) => (&it.vis, &it.ident),
-        Item::Enum(it) => (&it.vis, &it.ident),
-        Item::Fn(it) => (&it.vis, &it.sig.ident),
-        Item::Mod(it) => (&it.vis, &it.ident),
-        Item::Static(it) => (&it.vis, &it.ident),
-        Item::Struct(it) => (&it.vis, &it.ident),
-        Item::Trait(it) => (&it.vis, &it.ident),
-        Item::Type(it) => (&it.vis, &it.ident),
-        Item::Use(it) => return Some((&it.vis, String::new())),
-        _ => return None,
-    };
-    Some((visibility, name.to_string()))
+use crate::modules::is_public;
+use crate::spelling::{PRIVATE, Spelling, text};
+
+pub(crate) fn item(item: &Item, spelling: Spelling<'_>) -> Vec<String> {
+    match item {
+        Item::Const(it) => vec![format!("const {}", spelling.of_type(&it.ty))],
+        Item::Static(it) => vec![format!("static {}", spelling.of_type(&it.ty))],
+        Item::Fn(it) => vec![format!("fn{}", signature(&it.sig, spelling))],
+        Item::Type(it) => {
+            vec![format!("type{} = {}", spelling.of_generics(&it.generics), spelling.of_type(&it.ty))]
+        }
+        Item::Macro(_) => vec!["macro".to_owned()],
+        Item::Struct(it) => {
+            let head = vec![format!("struct{}", spelling.of_generics(&it.generics))];
+            [head, derives(&it.attrs, spelling), fields(&it.fields, &it.attrs, None, spelling)].concat()
+        }
+        Item::Enum(it) => enumeration(it, spelling),
+        Item::Trait(it) => contract(it, spelling),
+        _ => Vec::new(),
+    }
 }
 
-/// Each line continues the item's path. `beside` are the items of its crate.
-pub(crate) fn item<'a>(item: &Item, beside: impl Iterator<Item = &'a Item>) -> Vec<String> {
-    let mut lines = match item {
-        Item::Const(it) => return vec![format!(": {}", of_type(&it.ty))],
-        Item::Static(it) => return vec![format!(": {}", of_type(&it.ty))],
-        Item::Fn(it) => return vec![signature(&it.sig)],
-        Item::Type(it) => return vec![format!(" = {}", of_type(&it.ty))],
-        Item::Struct(it) => [derives(&it.attrs), fields(&it.fields, &it.attrs, false)].concat(),
-        Item::Enum(it) => {
-            let mut lines = derives(&it.attrs);
-            for variant in &it.variants {
-                let facts = fields(&variant.fields, &variant.attrs, true).into_iter();
-                lines.extend(facts.map(|fact| format!("::{}{fact}", variant.ident)));
-            }
-            let names = it.variants.iter().map(|variant| variant.ident.to_string());
-            lines.extend(is_exhaustive(&it.attrs).then(|| list(" is one of", names)));
-            lines
-        }
-        Item::Trait(it) => {
-            let methods =
-                it.items.iter().filter_map(|item| if let TraitItem::Fn(it) = item { Some(it) } else { None });
-            let required =
-                methods.clone().filter(|it| it.default.is_none()).map(|it| it.sig.ident.to_string());
-            methods.map(|it| method(&it.sig)).chain([list(" requires", required)]).collect()
-        }
-        _ => Vec::new(),
+pub(crate) fn implementation(block: &ItemImpl, spelling: Spelling<'_>) -> Vec<String> {
+    let member = |item: &ImplItem| match item {
+        ImplItem::Fn(it) => Some(method(&it.sig, spelling)),
+        ImplItem::Const(it) => Some(format!("const {}: {}", it.ident, spelling.of_type(&it.ty))),
+        ImplItem::Type(it) => Some(format!(", {} = {}", it.ident, spelling.of_type(&it.ty))),
+        _ => None,
     };
-    let name = head(item).map(|(_, name)| name).unwrap_or_default();
-    let blocks = beside.filter_map(|item| if let Item::Impl(block) = item { Some(block) } else { None });
-    let is_own = |block: &&ItemImpl| matches!(&*block.self_ty, Type::Path(it) if it.path.segments.last().is_some_and(|last| last.ident == name));
-    lines.extend(blocks.filter(is_own).flat_map(implemented));
+    // The outline has left the public members, and the types of a trait.
+    let members = block.items.iter().filter_map(member);
+    let Some((_, path, _)) = &block.trait_ else { return members.collect() };
+    let name = spelling.of_path(path).replace("Deserialize<'de>", "Deserialize");
+    if name == "Drop" || name.contains(PRIVATE) {
+        return Vec::new();
+    }
+    vec![format!("impl {name}{}", members.collect::<String>())]
+}
+
+fn enumeration(item: &ItemEnum, spelling: Spelling<'_>) -> Vec<String> {
+    let mut lines = derives(&item.attrs, spelling);
+    lines.push(format!("enum{}", spelling.of_generics(&item.generics)));
+    for variant in &item.variants {
+        lines.extend(fields(&variant.fields, &variant.attrs, Some(&variant.ident.to_string()), spelling));
+    }
+    if !has(&item.attrs, "non_exhaustive") {
+        lines.push(list("is one of", item.variants.iter().map(|variant| variant.ident.to_string())));
+    }
     lines
 }
 
-fn implemented(block: &ItemImpl) -> Vec<String> {
-    if let Some((_, path, _)) = &block.trait_ {
-        return vec![format!(" impl {}", of_type(&syn::parse_quote!(#path)))];
-    }
-    let line = |item: &ImplItem| match item {
-        ImplItem::Fn(it) if is_public(&it.vis) => Some(method(&it.sig)),
-        ImplItem::Const(it) if is_public(&it.vis) => Some(format!("::{}: {}", it.ident, of_type(&it.ty))),
-        _ => None,
+/// What a trait offers its callers, and requires of its implementations.
+fn contract(item: &ItemTrait, spelling: Spelling<'_>) -> Vec<String> {
+    let mut lines = vec![format!("trait{}", spelling.of_generics(&item.generics))];
+    let bound = |bound: &TypeParamBound| match bound {
+        TypeParamBound::Trait(it) => spelling.of_path(&it.path),
+        other => text(other),
     };
-    block.items.iter().filter_map(line).collect()
+    let mut required: Vec<String> = item.supertraits.iter().map(bound).collect();
+    for member in &item.items {
+        let (name, has_default, line) = match member {
+            TraitItem::Fn(it) => (&it.sig.ident, it.default.is_some(), method(&it.sig, spelling)),
+            TraitItem::Const(it) => {
+                (&it.ident, it.default.is_some(), format!("const {}: {}", it.ident, spelling.of_type(&it.ty)))
+            }
+            TraitItem::Type(it) => {
+                (&it.ident, false, list(&format!("type {}", it.ident), it.bounds.iter().map(bound)))
+            }
+            _ => continue,
+        };
+        lines.push(line);
+        required.extend((!has_default).then(|| name.to_string()));
+    }
+    lines.push(list("requires", required.into_iter()));
+    lines
 }
 
 /// A literal or a pattern may name all fields, if all are public and none may be added.
-fn fields(fields: &Fields, attributes: &[Attribute], all_public: bool) -> Vec<String> {
-    let public =
-        || fields.iter().zip(fields.members()).filter(|(field, _)| all_public || is_public(&field.vis));
-    let mut lines: Vec<String> =
-        public().map(|(it, name)| format!(".{}: {}", text(&name), of_type(&it.ty))).collect();
-    if public().count() == fields.len() && is_exhaustive(attributes) {
-        lines.push(list("", public().map(|(_, name)| text(&name))));
+fn fields(
+    fields: &Fields,
+    attributes: &[Attribute],
+    variant: Option<&str>,
+    spelling: Spelling<'_>,
+) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut public = Vec::new();
+    for (field, name) in fields.iter().zip(fields.members()) {
+        if variant.is_some() || is_public(&field.vis) {
+            lines.push(format!(
+                "{}.{}: {}",
+                variant.unwrap_or_default(),
+                text(&name),
+                spelling.of_type(&field.ty)
+            ));
+            public.push(text(&name));
+        }
+        if has(&field.attrs, "from") {
+            lines.push(format!("impl From<{}>", spelling.of_type(&field.ty)));
+        }
+    }
+    if public.len() == fields.len() && !has(attributes, "non_exhaustive") {
+        lines.push(list(variant.unwrap_or("has only"), public.into_iter()));
     }
     lines
 }
 
-fn derives(attributes: &[Attribute]) -> Vec<String> {
+fn derives(attributes: &[Attribute], spelling: Spelling<'_>) -> Vec<String> {
     let lists = attributes.iter().filter(|attribute| attribute.path().is_ident("derive"));
-    let traits = lists.flat_map(|list| list.parse_args_with(Punctuated::<Type, Token![,]>::parse_terminated));
-    traits.flatten().map(|name| format!(" impl {}", of_type(&name))).collect()
+    let paths = lists.flat_map(|list| list.parse_args_with(Punctuated::<Path, Token![,]>::parse_terminated));
+    let mut lines = Vec::new();
+    for path in paths.flatten() {
+        if path.segments.last().is_some_and(|last| last.ident == "Error") {
+            lines.extend(["impl Error".to_owned(), "impl Display".to_owned()]);
+        } else {
+            lines.push(format!("impl {}", spelling.of_path(&path)));
+        }
+    }
+    lines
 }
 
-fn is_public(visibility: &Visibility) -> bool {
-    matches!(visibility, Visibility::Public(_))
-}
-
-fn is_exhaustive(attributes: &[Attribute]) -> bool {
-    !attributes.iter().any(|attribute| attribute.path().is_ident("non_exhaustive"))
+fn has(attributes: &[Attribute], name: &str) -> bool {
+    attributes.iter().any(|attribute| attribute.path().is_ident(name))
 }
 
 fn list(lead: &str, names: impl Iterator<Item = String>) -> String {
@@ -102,43 +136,21 @@ fn list(lead: &str, names: impl Iterator<Item = String>) -> String {
     format!("{lead} {{{}}}", names.join(", "))
 }
 
-fn method(of: &Signature) -> String {
-    format!("::{}{}", of.ident, signature(of))
+fn method(of: &Signature, spelling: Spelling<'_>) -> String {
+    format!("fn {}{}", of.ident, signature(of, spelling))
 }
 
-fn signature(of: &Signature) -> String {
-    let mut of = of.clone();
-    LastSegments.visit_signature_mut(&mut of);
-    let types = of.inputs.iter().map(|input| match input {
-        FnArg::Receiver(receiver) => text(&receiver.ty),
-        FnArg::Typed(typed) => text(&typed.ty),
+fn signature(of: &Signature, spelling: Spelling<'_>) -> String {
+    let inputs = of.inputs.iter().map(|input| match input {
+        FnArg::Receiver(receiver) => spelling.of_type(&receiver.ty).replace("Self", "self"),
+        FnArg::Typed(typed) => spelling.of_type(&typed.ty),
     });
-    let (generics, types) = (text(&of.generics), types.collect::<Vec<_>>().join(","));
-    format!("{generics}({types}){}{}", text(&of.output), if of.asyncness.is_some() { " async" } else { "" })
-}
-
-fn of_type(of: &Type) -> String {
-    let mut of = of.clone();
-    LastSegments.visit_type_mut(&mut of);
-    text(&of)
-}
-
-/// With spaces only between words.
-fn text(of: &dyn ToTokens) -> String {
-    let is_word = |c: char| c.is_alphanumeric() || c == '_';
-    of.to_token_stream().to_string().split(' ').fold(String::new(), |text, token| {
-        let space = if text.ends_with(is_word) && token.starts_with(is_word) { " " } else { "" };
-        text + space + token
-    })
-}
-
-/// Makes `std::path::PathBuf` and an imported `PathBuf` the same.
-struct LastSegments;
-
-impl VisitMut for LastSegments {
-    fn visit_path_mut(&mut self, path: &mut syn::Path) {
-        path.leading_colon = None;
-        path.segments = path.segments.last().cloned().into_iter().collect();
-        visit_mut::visit_path_mut(self, path);
+    let mut line =
+        format!("{}({})", spelling.of_generics(&of.generics), inputs.collect::<Vec<_>>().join(","));
+    if let ReturnType::Type(_, output) = &of.output {
+        line += &format!("->{}", spelling.of_type(output));
     }
+    line.extend(of.asyncness.map(|_| " async"));
+    line.extend(of.unsafety.map(|_| " unsafe"));
+    line
 }

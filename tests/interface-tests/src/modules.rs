@@ -1,172 +1,199 @@
-//! Reads crates as trees of modules, and follows `use` to where an item is defined.
+//! Finds the library crates of a workspace, and reads them as trees of modules.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 
-use syn::{Item, UseTree, Visibility};
+use proc_macro2::TokenStream;
+use syn::{Item, ItemImpl, ItemMacro, ItemMod, UseTree, Visibility};
 
-use crate::describe;
+use crate::outline::outline;
+use crate::{Interface, macros};
 
-/// A module's path, beginning with its crate.
-type Module = Vec<String>;
-/// Re-exports of re-exports end long before this.
-const DEPTH: usize = 8;
+/// An index into [`Sources::modules`].
+pub(crate) type ModuleId = usize;
+/// An index into [`Sources::items`].
+pub(crate) type ItemId = usize;
 
-/// The library crates of a workspace, parsed when they are first needed.
+/// The top-level directories, and the ends of names, of the crates that only developers run.
+const DEVELOPMENT_AREAS: [&str; 4] = ["images", "target", "tests", "xtask"];
+const DEVELOPMENT_SUFFIXES: [&str; 3] = ["-bench", "-sim", "-testbed"];
+
+/// The declarations in some library crates.
 #[derive(Default)]
 pub struct Sources {
-    unread: RefCell<BTreeMap<String, PathBuf>>,
-    modules: RefCell<BTreeMap<Module, Rc<Vec<Item>>>>,
+    pub(crate) crates: BTreeMap<String, ModuleId>,
+    pub(crate) modules: Vec<Module>,
+    pub(crate) items: Vec<(ModuleId, Item)>,
+    pub(crate) impls: Vec<(ModuleId, ItemImpl)>,
+    /// Of the crate that is being read.
+    macro_definitions: Vec<(ModuleId, ItemMacro)>,
+    macro_calls: Vec<(ModuleId, syn::Macro)>,
 }
 
-/// What a name stands for.
-enum Found {
-    Module(Module),
-    /// With its crate.
-    Item(String, Box<Item>),
-    /// In another project's crate, or made by a macro.
-    Unknown,
+pub(crate) struct Module {
+    pub(crate) crate_name: String,
+    pub(crate) parent: Option<ModuleId>,
+    /// Glob imports have the name `*`.
+    pub(crate) names: BTreeMap<String, Vec<(Visibility, Declaration)>>,
+    /// Where the files of its modules are.
+    dir: PathBuf,
+}
+
+pub(crate) enum Declaration {
+    Module(ModuleId),
+    Item(ItemId),
+    Import(Vec<String>),
 }
 
 impl Sources {
-    /// Of the crates in `AREA/NAME` below `root`.
+    /// Of the crates that ship, at any depth below `root`. A crate's directory has its name.
     #[must_use]
     pub fn of_workspace(root: &Path) -> Self {
-        let entries = |dir: &Path| dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
-        let libraries = entries(root).flat_map(|area| entries(&area)).filter_map(|dir| {
-            let name = dir.file_name()?.to_str()?.replace('-', "_");
-            Some((name, dir.join("src/lib.rs"))).filter(|(_, file)| file.is_file())
-        });
-        Self { unread: RefCell::new(libraries.collect()), ..Self::default() }
+        let mut sources = Self::default();
+        let mut unvisited = subdirectories(root);
+        unvisited.retain(|dir| !DEVELOPMENT_AREAS.iter().any(|area| dir.ends_with(area)));
+        while let Some(dir) = unvisited.pop() {
+            let name = dir.file_name().unwrap_or_default().to_string_lossy();
+            let library = dir.join("src/lib.rs");
+            if !dir.join("Cargo.toml").is_file() {
+                unvisited.extend(subdirectories(&dir));
+            } else if library.is_file() && !DEVELOPMENT_SUFFIXES.iter().any(|end| name.ends_with(end)) {
+                sources.add_crate(&name, read(&library), dir.join("src"));
+            }
+        }
+        sources
     }
 
     /// Of crates that are one text each.
     #[must_use]
     pub fn of_texts(crates: &[(&str, &str)]) -> Self {
-        let sources = Self::default();
+        let mut sources = Self::default();
         for (name, text) in crates {
-            sources.add(vec![(*name).to_owned()], syn::parse_file(text).expect("Rust").items, Path::new(""));
+            sources.add_crate(name, syn::parse_str(text).and_then(parse).expect("Rust"), PathBuf::new());
         }
         sources
     }
 
-    /// One line for each thing that a user of the crate can rely on.
+    /// The lines of the [`Interface`] that are about one crate.
     #[must_use]
     pub fn public_items(&self, name: &str) -> BTreeSet<String> {
-        let (name, mut lines) = (name.replace('-', "_"), BTreeSet::new());
-        self.list(std::slice::from_ref(&name), &name, &mut lines);
-        lines
+        let prefix = format!("{}::", name.replace('-', "_"));
+        Interface::of(self).lines().filter(|line| line.starts_with(&prefix)).map(str::to_owned).collect()
     }
 
-    fn list(&self, module: &[String], path: &str, lines: &mut BTreeSet<String>) {
-        for (name, found) in self.names(module, None, DEPTH) {
-            let path = format!("{path}::{name}");
-            match found {
-                Found::Module(inner) if module.starts_with(&inner) => drop(lines.insert(path)),
-                Found::Module(inner) => self.list(&inner, &path, lines),
-                Found::Item(owner, item) => {
-                    let modules = self.modules.borrow();
-                    let beside =
-                        modules.iter().filter(|(module, _)| module[0] == owner).flat_map(|(_, it)| it.iter());
-                    lines.extend(
-                        describe::item(&item, beside).into_iter().map(|fact| format!("{path}{fact}")),
+    fn add_crate(&mut self, name: &str, items: Vec<Item>, dir: PathBuf) {
+        let crate_name = name.replace('-', "_");
+        let root = self.modules.len();
+        assert!(self.crates.insert(crate_name.clone(), root).is_none(), "two crates are named {name}");
+        self.modules.push(Module { crate_name, parent: None, names: BTreeMap::new(), dir });
+        self.add_items(root, items);
+        while let Some((module, call)) = self.macro_calls.pop() {
+            self.add_items(module, self.expand(module, &call).unwrap_or_default());
+        }
+        self.macro_definitions.clear();
+    }
+
+    /// `None` for a macro of another crate.
+    fn expand(&self, module: ModuleId, call: &syn::Macro) -> Option<Vec<Item>> {
+        let name = &call.path.segments.last()?.ident;
+        let candidates = self.macro_definitions.iter().filter(|(_, it)| it.ident.as_ref() == Some(name));
+        let (_, definition) = candidates.max_by_key(|(home, _)| *home == module)?;
+        let items = macros::expand(&definition.mac.tokens, &call.tokens).and_then(|it| parse(it).ok());
+        if items.is_none() {
+            eprintln!("could not expand {name}! in {}", self.modules[module].dir.display());
+        }
+        items
+    }
+
+    fn add_items(&mut self, module: ModuleId, items: Vec<Item>) {
+        for item in items {
+            match item {
+                Item::Mod(inner) => self.add_module(module, inner),
+                Item::Impl(block) => self.impls.push((module, block)),
+                Item::Macro(item) => self.add_macro(module, item),
+                Item::Use(import) => {
+                    for (name, path) in imports(&import.tree, &[]) {
+                        self.declare(module, name, import.vis.clone(), Declaration::Import(path));
+                    }
+                }
+                item => {
+                    let Some((visibility, name)) = head(&item) else { continue };
+                    self.declare(
+                        module,
+                        name.to_string(),
+                        visibility.clone(),
+                        Declaration::Item(self.items.len()),
                     );
+                    self.items.push((module, item));
                 }
-                Found::Unknown => drop(lines.insert(path)),
             }
         }
     }
 
-    /// The public names of a module, or the one that is `wanted`, whatever its visibility.
-    fn names(&self, module: &[String], wanted: Option<&str>, depth: usize) -> Vec<(String, Found)> {
-        let mut names = Vec::new();
-        let counts = |name: &str| wanted.is_none_or(|wanted| wanted == name);
-        for item in self.items(module).iter().filter(|_| depth > 0) {
-            let Some((visibility, name)) = describe::head(item) else { continue };
-            let is_public = matches!(visibility, Visibility::Public(_));
-            if wanted.is_none() && !is_public {
-                continue;
-            }
-            if let Item::Use(import) = item {
-                for (name, path) in imports(&import.tree, &[]) {
-                    if name == "*" {
-                        // Looking up a glob's own path through all other globs would never end.
-                        let depth_of_path = usize::from(is_public && depth > 1);
-                        if let Found::Module(from) = self.resolve(module, &path, depth_of_path) {
-                            names.extend(self.names(&from, wanted, depth - 1));
-                        }
-                    } else if counts(&name) {
-                        names.push((name, self.resolve(module, &path, depth - 1)));
-                    }
-                }
-            } else if counts(&name) && matches!(item, Item::Mod(_)) {
-                names.push((name.clone(), Found::Module([module, &[name]].concat())));
-            } else if counts(&name) {
-                names.push((name, Found::Item(module[0].clone(), Box::new(item.clone()))));
-            }
-        }
-        names
+    fn add_module(&mut self, parent: ModuleId, declared: ItemMod) {
+        let name = declared.ident.to_string();
+        let dir = self.modules[parent].dir.join(name.trim_start_matches("r#"));
+        let file = [dir.with_extension("rs"), dir.join("mod.rs")].into_iter().find(|file| file.is_file());
+        let items = declared.content.map(|(_, items)| items).or_else(|| Some(read(&file?)));
+        let module = self.modules.len();
+        let crate_name = self.modules[parent].crate_name.clone();
+        self.modules.push(Module { crate_name, parent: Some(parent), names: BTreeMap::new(), dir });
+        self.declare(parent, name, declared.vis, Declaration::Module(module));
+        self.add_items(module, items.unwrap_or_default());
     }
 
-    fn resolve(&self, from: &[String], path: &[String], depth: usize) -> Found {
-        let mut found = Found::Module(from.to_vec());
-        for (index, part) in path.iter().enumerate() {
-            let Found::Module(module) = found else { return Found::Unknown };
-            found = match part.as_str() {
-                "self" => Found::Module(module),
-                "crate" => Found::Module(module[..1].to_vec()),
-                "super" => Found::Module(module[..module.len() - 1].to_vec()),
-                _ => {
-                    // A function may have the name of its module.
-                    let is_last = index + 1 == path.len();
-                    let mut names = self.names(&module, Some(part), depth);
-                    names.sort_by_key(|(_, found)| matches!(found, Found::Module(_)) != is_last);
-                    let other_crate = || vec![part.clone()];
-                    match names.pop() {
-                        Some((_, found)) => found,
-                        None if index == 0 && depth > 0 && !self.items(&other_crate()).is_empty() => {
-                            Found::Module(other_crate())
-                        }
-                        None => Found::Unknown,
-                    }
-                }
-            };
+    fn add_macro(&mut self, module: ModuleId, item: ItemMacro) {
+        let Some(name) = &item.ident else { return self.macro_calls.push((module, item.mac)) };
+        if item.attrs.iter().any(|attribute| attribute.path().is_ident("macro_export")) {
+            let root = self.root(module);
+            self.declare(root, name.to_string(), syn::parse_quote!(pub), Declaration::Item(self.items.len()));
+            self.items.push((root, item.clone().into()));
         }
-        found
+        self.macro_definitions.push((module, item));
     }
 
-    fn items(&self, module: &[String]) -> Rc<Vec<Item>> {
-        let unread = self.unread.borrow_mut().remove(&module[0]);
-        if let Some(file) = unread {
-            self.add(module[..1].to_vec(), parse(&file), file.parent().expect("it is in src"));
-        }
-        self.modules.borrow().get(module).cloned().unwrap_or_default()
+    fn declare(&mut self, module: ModuleId, name: String, visibility: Visibility, declaration: Declaration) {
+        self.modules[module].names.entry(name).or_default().push((visibility, declaration));
     }
 
-    /// `dir` has the files of its modules.
-    fn add(&self, module: Module, items: Vec<Item>, dir: &Path) {
-        for item in &items {
-            let Item::Mod(inner) = item else { continue };
-            let dir = dir.join(inner.ident.to_string());
-            let file = [dir.with_extension("rs"), dir.join("mod.rs")].into_iter().find(|file| file.is_file());
-            let content = inner.content.clone().map(|(_, items)| items).or_else(|| Some(parse(&file?)));
-            if inner.ident != "tests" {
-                self.add(
-                    [&module[..], &[inner.ident.to_string()]].concat(),
-                    content.unwrap_or_default(),
-                    &dir,
-                );
-            }
-        }
-        self.modules.borrow_mut().insert(module, Rc::new(items));
+    pub(crate) fn root(&self, module: ModuleId) -> ModuleId {
+        self.modules[module].parent.map_or(module, |parent| self.root(parent))
     }
 }
 
-fn parse(file: &Path) -> Vec<Item> {
-    let text = std::fs::read_to_string(file).expect("a source file");
-    syn::parse_file(&text).unwrap_or_else(|error| panic!("{}: {error}", file.display())).items
+/// Without hidden ones and links.
+fn subdirectories(dir: &Path) -> Vec<PathBuf> {
+    let entries = dir.read_dir().unwrap_or_else(|error| panic!("{}: {error}", dir.display())).flatten();
+    let visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+    visible.filter(|entry| entry.file_type().is_ok_and(|it| it.is_dir())).map(|entry| entry.path()).collect()
+}
+
+fn read(file: &Path) -> Vec<Item> {
+    let text = fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+    let tokens = text.parse::<TokenStream>().map_err(syn::Error::from);
+    tokens.and_then(parse).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
+}
+
+fn parse(tokens: TokenStream) -> syn::Result<Vec<Item>> {
+    Ok(syn::parse2::<syn::File>(outline(tokens))?.items)
+}
+
+pub(crate) fn head(item: &Item) -> Option<(&Visibility, &syn::Ident)> {
+    Some(match item {
+        Item::Const(it) => (&it.vis, &it.ident),
+        Item::Enum(it) => (&it.vis, &it.ident),
+        Item::Fn(it) => (&it.vis, &it.sig.ident),
+        Item::Static(it) => (&it.vis, &it.ident),
+        Item::Struct(it) => (&it.vis, &it.ident),
+        Item::Trait(it) => (&it.vis, &it.ident),
+        Item::Type(it) => (&it.vis, &it.ident),
+        _ => return None,
+    })
+}
+
+pub(crate) fn is_public(visibility: &Visibility) -> bool {
+    matches!(visibility, Visibility::Public(_))
 }
 
 /// Each name that a `use` declares, or `*`, with its path.
