@@ -321,7 +321,8 @@ impl Driver for ServerDriver {
             ))
             .hint("delete it at the provider, then run this command again"));
         }
-        (self.server_id, self.record.get_mut().provider_id) = (None, None);
+        self.server_id = None;
+        self.record.get_mut().provider_id = None;
         Ok(())
     }
 

@@ -87,8 +87,10 @@ impl ServerRecord {
 
     pub(crate) fn update(&mut self, server: Server) {
         self.set_addresses(&server);
-        (self.ssh_user, self.ssh_port) = (server.ssh_user, server.ssh_port);
-        (self.engine_port, self.provider_id) = (Some(server.engine_port), Some(server.id));
+        self.ssh_user = server.ssh_user;
+        self.ssh_port = server.ssh_port;
+        self.engine_port = Some(server.engine_port);
+        self.provider_id = Some(server.id);
     }
 
     pub(crate) fn engine(&self) -> Option<SocketAddr> {

@@ -132,7 +132,8 @@ impl Cluster {
         if let Some(member) = self.members.get_mut(name) {
             return Ok(match (member.complete, bootstrapped, member.founder) {
                 (true, ..) => {
-                    (member.founder, member.complete) = (false, false);
+                    member.founder = false;
+                    member.complete = false;
                     // The last one of a cluster has no member to join.
                     if self.is_bootstrapped() {
                         Entry::Replace
@@ -234,7 +235,8 @@ impl Cluster {
             self.members.iter().filter(leaves).map(|(name, _)| name.clone()).collect();
         self.members.retain(|name, _| !left.contains(name));
         if let Some(member) = self.members.get_mut(survivor) {
-            (member.founder, member.complete) = (true, true);
+            member.founder = true;
+            member.complete = true;
         }
         self.token = token;
         self.discovery.clear();
@@ -276,12 +278,16 @@ impl Cluster {
 
     /// The former name of [`Self::initial_members`].
     #[must_use]
+    #[deprecated(note = "use `initial_members`")]
+    #[doc(hidden)]
     pub fn founders(&self, listed: &[Ipv4Addr]) -> Vec<(String, Ipv4Addr)> {
         self.initial_members(listed)
     }
 
     /// The former name of [`Self::is_bootstrapped`].
     #[must_use]
+    #[deprecated(note = "use `is_bootstrapped`")]
+    #[doc(hidden)]
     pub fn is_founded(&self) -> bool {
         self.is_bootstrapped()
     }

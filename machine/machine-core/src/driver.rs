@@ -254,6 +254,8 @@ pub struct MachineDir {
 }
 
 /// The former name of [`MachineDir`].
+#[deprecated(note = "use `MachineDir`")]
+#[doc(hidden)]
 pub type Place = MachineDir;
 
 impl MachineDir {

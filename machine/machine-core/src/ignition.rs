@@ -62,7 +62,8 @@ pub enum Keys<'a> {
 pub fn config(identity: &Identity<'_>) -> Value {
     let mut engine = daemon_json(identity.driver, identity.engine, identity.engine_port);
     if let Keys::OnBoard { cert, key, .. } = identity.keys {
-        (engine["tlscert"], engine["tlskey"]) = (json!(cert), json!(key));
+        engine["tlscert"] = json!(cert);
+        engine["tlskey"] = json!(key);
     }
     let mut files = vec![
         file("/etc/hostname", 0o644, &format!("{}\n", identity.name.host_name())),

@@ -26,6 +26,7 @@ pub struct MachinePort {
 
 /// Where a port of a machine leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct Published {
     /// The only address of the machine where it is open; nothing for all.
     pub only_at: Option<IpAddr>,
@@ -34,12 +35,13 @@ pub struct Published {
 }
 
 /// All ports of a machine that lead to containers.
+#[doc(hidden)]
 pub type PublishedPorts = BTreeMap<MachinePort, Published>;
 
 /// A port, and the only address of the machine where it is open; nothing for all.
 pub type Binding = (MachinePort, Option<IpAddr>);
 
-/// The names of the containers behind ports. Unlike [`PublishedPorts`] it has a port once for each address.
+/// The names of the containers behind ports. It has a port once for each address.
 pub type Bindings = BTreeMap<Binding, String>;
 
 impl MachinePort {
@@ -70,13 +72,15 @@ impl fmt::Display for MachinePort {
     }
 }
 
-/// What the containers of `GET /containers/json` publish.
+/// [`bindings_of_list`] with one address for each port.
+#[deprecated(note = "use `bindings_of_list`")]
+#[doc(hidden)]
 #[must_use]
 pub fn of_list(containers: &Value) -> PublishedPorts {
     by_port(bindings_of_list(containers))
 }
 
-/// [`of_list`] with all addresses.
+/// What the containers of `GET /containers/json` publish.
 #[must_use]
 pub fn bindings_of_list(containers: &Value) -> Bindings {
     let mut all = Bindings::new();
@@ -96,14 +100,16 @@ pub fn bindings_of_list(containers: &Value) -> Bindings {
     all
 }
 
-/// What the container of `GET /containers/ID/json` is about to publish, as far as its numbers are known before it
-/// runs.
+/// [`bindings_of_request`] with one address for each port.
+#[deprecated(note = "use `bindings_of_request`")]
+#[doc(hidden)]
 #[must_use]
 pub fn of_request(container: &Value) -> PublishedPorts {
     by_port(bindings_of_request(container))
 }
 
-/// [`of_request`] with all addresses.
+/// What the container of `GET /containers/ID/json` is about to publish, as far as its numbers are known before it
+/// runs.
 #[must_use]
 pub fn bindings_of_request(container: &Value) -> Bindings {
     let mut all = Bindings::new();
@@ -120,13 +126,15 @@ pub fn bindings_of_request(container: &Value) -> Bindings {
     all
 }
 
-/// What the services of `GET /_node/ports` publish through the routing mesh.
+/// [`bindings_of_ingress`] with one address for each port.
+#[deprecated(note = "use `bindings_of_ingress`")]
+#[doc(hidden)]
 #[must_use]
 pub fn of_ingress(ports: &Value) -> PublishedPorts {
     by_port(bindings_of_ingress(ports))
 }
 
-/// [`of_ingress`] as bindings.
+/// What the services of `GET /_node/ports` publish through the routing mesh.
 #[must_use]
 pub fn bindings_of_ingress(ports: &Value) -> Bindings {
     let mut all = Bindings::new();
@@ -189,6 +197,8 @@ fn first_name(names: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
+    #![expect(deprecated, reason = "the deprecated functions must keep working")]
+
     use serde_json::json;
 
     use super::*;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use hostos_api::Arch;
-use machine_core::driver::{DriverError, Place};
+use machine_core::driver::{DriverError, MachineDir};
 use machine_core::emulator;
 
 use crate::config::{Network, QemuConfig};
@@ -52,7 +52,7 @@ pub(crate) fn check_shape(config: &QemuConfig) -> Result<(), DriverError> {
 }
 
 /// Whether the disk has room for a start.
-pub(crate) fn check_room(place: &Place) -> Result<(), DriverError> {
+pub(crate) fn check_room(place: &MachineDir) -> Result<(), DriverError> {
     let Ok(stat) = nix::sys::statvfs::statvfs(&place.store) else { return Ok(()) };
     let free = stat.blocks_available().saturating_mul(stat.fragment_size());
     if free >= ROOM {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use boot_disk::root_drive;
 use hostos_api::manifest::{DISK_INITRAMFS_FILE, ROOT_OFFSET};
 use hostos_api::{Arch, FW_CFG_CONFIG, FW_CFG_IDENTITY, PORT_NAME, STATE_DISK};
-use machine_core::driver::Place;
+use machine_core::driver::MachineDir;
 use machine_core::emulator;
 use machine_store::Image;
 
@@ -30,7 +30,7 @@ const FRUGAL: [&str; 3] = [
 pub(crate) fn arguments(
     config: &QemuConfig,
     options: &QemuOptions,
-    place: &Place,
+    place: &MachineDir,
     image: &Image,
     accel: &Verdict,
     transport: Transport,
@@ -124,7 +124,7 @@ fn kernel(
     args: &mut Arguments,
     config: &QemuConfig,
     options: &QemuOptions,
-    place: &Place,
+    place: &MachineDir,
     image: &Image,
     accel: &Verdict,
     transport: Transport,
@@ -191,7 +191,7 @@ fn control(args: &mut Arguments, accel: &Verdict, transport: Transport) {
     args.pair("-device", format!("virtserialport,chardev=report,name={PORT_NAME}"));
 }
 
-fn network(args: &mut Arguments, config: &QemuConfig, place: &Place) {
+fn network(args: &mut Arguments, config: &QemuConfig, place: &MachineDir) {
     args.pair("-netdev", format!("user,id=net0,hostname={}", place.name));
     args.pair("-device", format!("virtio-net-pci,netdev=net0,mac={},romfile=", config.mac));
     let second = match config.network {
@@ -226,7 +226,7 @@ fn no_comma(word: &str) -> String {
 }
 
 /// A path of the store as seen from the machine's directory, or the path itself.
-fn from_machine(place: &Place, path: &Path) -> PathBuf {
+fn from_machine(place: &MachineDir, path: &Path) -> PathBuf {
     match path.strip_prefix(&place.store) {
         Ok(inside) => {
             let up = place.relative_dir().components().count();
@@ -242,8 +242,8 @@ mod tests {
 
     use super::*;
 
-    fn place(store: &str) -> Place {
-        Place {
+    fn place(store: &str) -> MachineDir {
+        MachineDir {
             store: store.into(),
             dir: Path::new(store).join("machines/w1"),
             name: "w1".parse().expect("a name"),

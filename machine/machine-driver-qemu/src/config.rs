@@ -241,7 +241,8 @@ impl QemuConfig {
             let found = self.forwards.iter().find(|forward| forward.guest_port == guest_port);
             found.map_or(0, |forward| forward.host_port)
         };
-        (self.ssh_port, self.engine_port) = (host_port(SSH_PORT), host_port(ENGINE_PORT));
+        self.ssh_port = host_port(SSH_PORT);
+        self.engine_port = host_port(ENGINE_PORT);
     }
 }
 

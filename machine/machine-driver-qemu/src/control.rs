@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use machine_core::boot::{BootWatch, Phase};
-use machine_core::driver::{DriverError, Event, Place, Session};
+use machine_core::driver::{DriverError, Event, MachineDir, Session};
 use serde_json::json;
 
 use crate::files;
@@ -55,7 +55,11 @@ impl From<QmpError> for IdentityError {
 }
 
 /// Whether it is the QEMU of this machine.
-pub(crate) fn check_identity(qmp: &mut Qmp, place: &Place, limit: Duration) -> Result<(), IdentityError> {
+pub(crate) fn check_identity(
+    qmp: &mut Qmp,
+    place: &MachineDir,
+    limit: Duration,
+) -> Result<(), IdentityError> {
     let answer = qmp.execute("query-uuid", json!({}), limit)?;
     let uuid = answer["UUID"].as_str().unwrap_or_default();
     if uuid.eq_ignore_ascii_case(&place.id.to_string()) {
@@ -66,7 +70,7 @@ pub(crate) fn check_identity(qmp: &mut Qmp, place: &Place, limit: Duration) -> R
 }
 
 /// The error for another machine's QEMU.
-pub(crate) fn foreign(place: &Place, uuid: &str) -> DriverError {
+pub(crate) fn foreign(place: &MachineDir, uuid: &str) -> DriverError {
     DriverError::failed(format!(
         "the QEMU that listens in {} is another machine: it has UUID {uuid}, not {}",
         place.dir.display(),
@@ -76,11 +80,11 @@ pub(crate) fn foreign(place: &Place, uuid: &str) -> DriverError {
 }
 
 /// The machine's QEMU, if one runs. It is certain to be this machine's.
-pub(crate) fn connect(place: &Place, socket: &str) -> Result<Option<Qmp>, DriverError> {
+pub(crate) fn connect(place: &MachineDir, socket: &str) -> Result<Option<Qmp>, DriverError> {
     connect_within(place, socket, QMP_TIMEOUT)
 }
 
-fn connect_within(place: &Place, socket: &str, limit: Duration) -> Result<Option<Qmp>, DriverError> {
+fn connect_within(place: &MachineDir, socket: &str, limit: Duration) -> Result<Option<Qmp>, DriverError> {
     let silent = |error: QmpError| {
         DriverError::failed(format!("QEMU of machine `{}` does not answer", place.name))
             .source(error)
@@ -139,14 +143,14 @@ pub(crate) fn power_down(qmp: &mut Qmp, session: &Session<'_>, is_key: bool) -> 
     Ok(false)
 }
 
-fn is_stopping(place: &Place) -> bool {
+fn is_stopping(place: &MachineDir) -> bool {
     let mut watch = BootWatch::default();
     watch.feed(&std::fs::read(place.dir.join(files::REPORT)).unwrap_or_default());
     matches!(watch.phase(), Phase::Stopping(_))
 }
 
 /// Turns the machine off, by asking QEMU or, if it does not respond, by a signal to what is certain to be it.
-pub(crate) fn end(place: &Place) -> Result<(), DriverError> {
+pub(crate) fn end(place: &MachineDir) -> Result<(), DriverError> {
     let process = Process::find(&place.dir, place.id);
     // An unresponsive one that we know by its pid is not waited for long.
     let limit = if process.is_some() { UNRESPONSIVE_TIMEOUT } else { QMP_TIMEOUT };

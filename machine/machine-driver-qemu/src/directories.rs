@@ -11,7 +11,7 @@ use hostos_api::shares;
 use machine_core::directory::{
     CHANNEL_SOCKET, DEVICE_SOCKET, Directory, FIRST_ON_DEMAND, SERVER_SOCKET, check_apart,
 };
-use machine_core::driver::{DriverError, Event, Place, Session};
+use machine_core::driver::{DriverError, Event, MachineDir, Session};
 use machine_store::Image;
 use serde_json::json;
 use workstation_os::SocketDir;
@@ -124,7 +124,7 @@ pub(crate) fn number(others: &[Directory], directory: Directory) -> Directory {
 }
 
 /// Gives a running machine another port.
-pub(crate) fn plug_in(qmp: &mut Qmp, place: &Place, directory: &Directory) -> Result<(), DriverError> {
+pub(crate) fn plug_in(qmp: &mut Qmp, place: &MachineDir, directory: &Directory) -> Result<(), DriverError> {
     let failed = |error: QmpError| {
         DriverError::failed(format!("could not plug a port into machine `{}`", place.name)).source(error)
     };
@@ -149,7 +149,7 @@ pub(crate) fn plug_in(qmp: &mut Qmp, place: &Place, directory: &Directory) -> Re
 }
 
 /// Takes a port from a running machine. Not being there is fine: its directory may have been gone at the start.
-pub(crate) fn unplug(qmp: &mut Qmp, place: &Place, number: u32) -> Result<(), DriverError> {
+pub(crate) fn unplug(qmp: &mut Qmp, place: &MachineDir, number: u32) -> Result<(), DriverError> {
     let deadline = Instant::now() + LIMIT;
     for command in ["device_del", "chardev-remove"] {
         loop {

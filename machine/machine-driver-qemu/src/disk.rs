@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use boot_disk::MemoryDisk;
-use machine_core::driver::{DriverError, Event, Place, Session};
+use machine_core::driver::{DriverError, Event, MachineDir, Session};
 use machine_store::{StoreError, copy_file, write_unsynced};
 use serde_json::{Value, json};
 
@@ -34,14 +34,14 @@ const LET_GO: Duration = Duration::from_secs(10);
 
 /// The size that a disk must grow to, if it is smaller than its machine's is to be. One that cannot be read is reported
 /// by QEMU.
-pub(crate) fn growth(place: &Place, config: &QemuConfig) -> Option<u64> {
+pub(crate) fn growth(place: &MachineDir, config: &QemuConfig) -> Option<u64> {
     let wanted = (config.disk_size * 1_000_000).next_multiple_of(512);
     let now = DiskHeader::read(&place.dir.join(files::DISK)).ok()?.size;
     (now < wanted).then_some(wanted)
 }
 
 /// Lets the disk of a machine grow that has not begun to run. The machine makes its filesystem as large.
-pub(crate) fn grow(qmp: &mut Qmp, place: &Place, size: u64) -> Result<(), DriverError> {
+pub(crate) fn grow(qmp: &mut Qmp, place: &MachineDir, size: u64) -> Result<(), DriverError> {
     let grown = qmp.execute("block_resize", json!({ "device": DRIVE, "size": size }), QMP_TIMEOUT);
     grown.map(drop).map_err(|error| {
         DriverError::failed(format!("the disk of machine `{}` did not grow", place.name)).source(error)
@@ -94,12 +94,12 @@ fn copy_plain(session: &Session<'_>, from: &Path, to: &Path) -> Result<(), Drive
     })
 }
 
-fn written(place: &Place, error: StoreError) -> DriverError {
+fn written(place: &MachineDir, error: StoreError) -> DriverError {
     DriverError::failed(format!("the disk of machine `{}` was not copied", place.name)).source(error)
 }
 
 /// QEMU closes its sockets before the disk.
-fn wait_until_free(place: &Place) -> Result<(), DriverError> {
+fn wait_until_free(place: &MachineDir) -> Result<(), DriverError> {
     match Process::find(&place.dir, place.id) {
         Some(process) if !process.wait(LET_GO, &|| false) => {
             Err(DriverError::failed(format!("QEMU of machine `{}` still has the disk open", place.name))
@@ -172,7 +172,8 @@ fn follow(session: &Session<'_>, qmp: &mut Qmp) -> Result<(), DriverError> {
                 .notice(Event::Step(format!("{} % copied", offset.saturating_mul(100) / size.max(1))));
         }
         if now != offset {
-            (moved, offset) = (Instant::now(), now);
+            moved = Instant::now();
+            offset = now;
         } else if moved.elapsed() > STUCK {
             return Err(failed(&format!("it stood still for {} s", STUCK.as_secs())));
         }

@@ -11,7 +11,9 @@ use ext4_format::{FormatError, Options};
 use hostos_api::{Arch, STATE_DISK};
 use machine_core::boot::{BootWatch, Phase, last_lines};
 use machine_core::directory::Directory;
-use machine_core::driver::{Driver, DriverError, ErrorKind, Event, Forward, Place, Session, SshEndpoint};
+use machine_core::driver::{
+    Driver, DriverError, ErrorKind, Event, Forward, MachineDir, Session, SshEndpoint,
+};
 use machine_core::resources::{Change, Resources};
 use machine_store::{Image, Store, write_unsynced};
 use machine_types::{MachineName, State};
@@ -80,7 +82,7 @@ impl QemuDriver {
         &self.options
     }
 
-    fn find_image(&self, place: &Place, id: &str) -> Result<Image, DriverError> {
+    fn find_image(&self, place: &MachineDir, id: &str) -> Result<Image, DriverError> {
         let store = Store::at(&place.store)
             .map_err(|error| DriverError::failed("the store is not readable").source(error))?;
         let image = Image::find(&store, id).map_err(|error| {
@@ -94,7 +96,7 @@ impl QemuDriver {
         Ok(image)
     }
 
-    fn new_disk(&self, place: &Place) -> Result<Vec<u8>, DriverError> {
+    fn new_disk(&self, place: &MachineDir) -> Result<Vec<u8>, DriverError> {
         let failed = DriverError::failed("could not create the machine's disk");
         if self.options.boot.is_direct() {
             state_disk(self.config.disk_size * 1_000_000).map_err(|error| failed.source(error))
@@ -161,7 +163,7 @@ impl QemuDriver {
     /// Returns once QEMU has set the machine up and detached itself.
     fn run_qemu(
         &self,
-        place: &Place,
+        place: &MachineDir,
         arguments: &[OsString],
         transport: Transport,
     ) -> Result<(), DriverError> {
@@ -375,7 +377,7 @@ impl Driver for QemuDriver {
         end(session.place)
     }
 
-    fn state(&self, place: &Place, limit: Duration) -> Result<State, DriverError> {
+    fn state(&self, place: &MachineDir, limit: Duration) -> Result<State, DriverError> {
         let deadline = Instant::now() + limit;
         let left = || deadline.saturating_duration_since(Instant::now());
         let mut qmp = match Qmp::connect(&place.dir, files::QUERY, limit) {
@@ -395,7 +397,7 @@ impl Driver for QemuDriver {
         }
     }
 
-    fn live(&self, place: &Place) -> Value {
+    fn live(&self, place: &MachineDir) -> Value {
         let mut watch = BootWatch::default();
         let reports = fs::read(place.dir.join(files::REPORT)).unwrap_or_default();
         watch.feed(&reports);
@@ -578,7 +580,7 @@ fn state_disk(size: u64) -> Result<Vec<u8>, FormatError> {
 }
 
 /// What the machine is doing, from what QEMU knows and what the guest reported.
-fn combine(status: &str, place: &Place) -> State {
+fn combine(status: &str, place: &MachineDir) -> State {
     match status {
         "paused" | "suspended" | "prelaunch" => return State::Paused,
         "guest-panicked" | "internal-error" | "io-error" => return State::Error,

@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use machine_core::directory::{DEVICE_SOCKET, SERVER_LOG, SERVER_SOCKET};
-use machine_core::driver::{DriverError, Place};
+use machine_core::driver::{DriverError, MachineDir};
 use serde_json::{Value, json};
 
 use crate::control::QMP_TIMEOUT;
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub(crate) struct FileServer(Child);
 
 /// Starts `command`. Its socket listens from now on, so no client has to wait for it to appear.
-pub(crate) fn start(command: &[OsString], place: &Place) -> Result<FileServer, DriverError> {
+pub(crate) fn start(command: &[OsString], place: &MachineDir) -> Result<FileServer, DriverError> {
     let spawn = || {
         let (program, arguments) = command.split_first().ok_or(io::ErrorKind::NotFound)?;
         // Missing is what we want.
@@ -46,7 +46,7 @@ pub(crate) fn start(command: &[OsString], place: &Place) -> Result<FileServer, D
 
 impl FileServer {
     /// Runs QEMU until it detaches, which it does only once this server has connected.
-    pub(crate) fn accompany(mut self, qemu: &mut Command, place: &Place) -> io::Result<ExitStatus> {
+    pub(crate) fn accompany(mut self, qemu: &mut Command, place: &MachineDir) -> io::Result<ExitStatus> {
         let mut run = || -> io::Result<ExitStatus> {
             let mut qemu = qemu.spawn()?;
             loop {
@@ -88,7 +88,7 @@ pub(crate) fn is_connected(qmp: &mut Qmp) -> Result<Option<bool>, DriverError> {
 }
 
 /// Whether the machine has a virtiofs device. If its server has ended, another takes over.
-pub(crate) fn ensure(command: &[OsString], qmp: &mut Qmp, place: &Place) -> Result<bool, DriverError> {
+pub(crate) fn ensure(command: &[OsString], qmp: &mut Qmp, place: &MachineDir) -> Result<bool, DriverError> {
     match is_connected(qmp)? {
         Some(false) => {}
         connected => return Ok(connected.is_some()),
@@ -108,7 +108,7 @@ pub(crate) fn ensure(command: &[OsString], qmp: &mut Qmp, place: &Place) -> Resu
     result.map(|()| true)
 }
 
-fn wait_for_connection(qmp: &mut Qmp, place: &Place) -> Result<(), DriverError> {
+fn wait_for_connection(qmp: &mut Qmp, place: &MachineDir) -> Result<(), DriverError> {
     let start = Instant::now();
     while is_connected(qmp)? == Some(false) {
         if start.elapsed() > CONNECT_TIMEOUT {
@@ -130,7 +130,7 @@ fn execute(qmp: &mut Qmp, command: &str) -> Result<Value, DriverError> {
 }
 
 /// The path of a socket may be longer than the kernel takes.
-fn with_short_path<T>(place: &Place, name: &str, call: fn(String) -> io::Result<T>) -> io::Result<T> {
+fn with_short_path<T>(place: &MachineDir, name: &str, call: fn(String) -> io::Result<T>) -> io::Result<T> {
     let dir = workstation_os::SocketDir::open(&place.dir)?;
     call(dir.path(name))
 }

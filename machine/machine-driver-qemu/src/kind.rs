@@ -119,9 +119,11 @@ impl Hypervisor for Kind {
             }
         }
         if let Attachment::Switch(socket) = attachment {
-            (config.network, config.network_switch) = (Network::Cluster, socket);
+            config.network = Network::Cluster;
+            config.network_switch = socket;
         } else if config.network == Network::Cluster {
-            (config.network, config.network_switch) = (Network::User, String::new());
+            config.network = Network::User;
+            config.network_switch = String::new();
         }
         Ok(driver.with_config(config).data())
     }

@@ -1,6 +1,6 @@
 //! Halting a machine's processors, and letting it go on.
 
-use machine_core::driver::{DriverError, Place};
+use machine_core::driver::{DriverError, MachineDir};
 use serde_json::json;
 
 use crate::control::{QMP_TIMEOUT, connect};
@@ -11,19 +11,19 @@ use crate::qmp::{Qmp, QmpError};
 const STANDING: [&str; 4] = ["paused", "prelaunch", "suspended", "io-error"];
 
 /// Halts a machine.
-pub(crate) fn pause(place: &Place) -> Result<(), DriverError> {
+pub(crate) fn pause(place: &MachineDir) -> Result<(), DriverError> {
     let mut qmp = connect(place, files::CONTROL)?.ok_or_else(|| not_running(place))?;
     execute(&mut qmp, place, "stop")
 }
 
 /// Lets a machine go on.
-pub(crate) fn resume(place: &Place) -> Result<(), DriverError> {
+pub(crate) fn resume(place: &MachineDir) -> Result<(), DriverError> {
     let mut qmp = connect(place, files::CONTROL)?.ok_or_else(|| not_running(place))?;
     go_on(&mut qmp, place)
 }
 
 /// Lets a machine go on if it stands still: it was paused, an interrupted start left it so, or its disk could not grow.
-pub(crate) fn go_on(qmp: &mut Qmp, place: &Place) -> Result<(), DriverError> {
+pub(crate) fn go_on(qmp: &mut Qmp, place: &MachineDir) -> Result<(), DriverError> {
     let status = qmp.execute("query-status", json!({}), QMP_TIMEOUT).map_err(|error| failed(place, error))?;
     if STANDING.contains(&status["status"].as_str().unwrap_or_default()) {
         execute(qmp, place, "cont")?;
@@ -32,7 +32,7 @@ pub(crate) fn go_on(qmp: &mut Qmp, place: &Place) -> Result<(), DriverError> {
 }
 
 /// By default QEMU halts a machine for `ENOSPC` only; the guest gets every other error of its disk.
-pub(crate) fn waits_for_space(place: &Place) -> bool {
+pub(crate) fn waits_for_space(place: &MachineDir) -> bool {
     let Ok(Some(mut qmp)) = connect(place, files::QUERY) else { return false };
     has_no_space(&mut qmp)
 }
@@ -41,15 +41,15 @@ pub(crate) fn has_no_space(qmp: &mut Qmp) -> bool {
     qmp.execute("query-status", json!({}), QMP_TIMEOUT).is_ok_and(|status| status["status"] == "io-error")
 }
 
-fn execute(qmp: &mut Qmp, place: &Place, command: &str) -> Result<(), DriverError> {
+fn execute(qmp: &mut Qmp, place: &MachineDir, command: &str) -> Result<(), DriverError> {
     qmp.execute(command, json!({}), QMP_TIMEOUT).map(drop).map_err(|error| failed(place, error))
 }
 
-fn failed(place: &Place, error: QmpError) -> DriverError {
+fn failed(place: &MachineDir, error: QmpError) -> DriverError {
     DriverError::failed(format!("machine `{}` could not be paused or resumed", place.name)).source(error)
 }
 
-fn not_running(place: &Place) -> DriverError {
+fn not_running(place: &MachineDir) -> DriverError {
     DriverError::failed(format!("machine `{}` is not running", place.name))
         .hint(format!("start it with `rmachine start {}`", place.name))
 }

@@ -48,7 +48,9 @@ pub(crate) fn change(
 /// The machine starts: what waited becomes what is.
 pub(crate) fn begin(config: &mut QemuConfig, options: &mut QemuOptions) {
     if let Some(Next { memory, cpu, disk_size }) = options.next.take() {
-        (config.memory, config.cpu, config.disk_size) = (memory, cpu, disk_size);
+        config.memory = memory;
+        config.cpu = cpu;
+        config.disk_size = disk_size;
     }
 }
 

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use machine_core::driver::{DriverError, Forward, Place, Protocol};
+use machine_core::driver::{DriverError, Forward, MachineDir, Protocol};
 
 use crate::config::PortRange;
 use crate::control::connect;
@@ -16,7 +16,7 @@ use crate::{backlog, files, forward};
 /// The QEMU that a machine has now. The machine's next start brings another one.
 #[derive(Debug)]
 pub struct RunningQemu {
-    place: Place,
+    place: MachineDir,
     process: OwnedFd,
     /// Held for its lock. Each start makes this file anew.
     _claim: File,
@@ -24,7 +24,7 @@ pub struct RunningQemu {
 
 impl RunningQemu {
     /// The machine's QEMU, for one companion alone. Nothing if none runs, or if it has its companion already.
-    pub fn claim(place: &Place) -> Result<Option<Self>, DriverError> {
+    pub fn claim(place: &MachineDir) -> Result<Option<Self>, DriverError> {
         let failed = |error: std::io::Error| {
             DriverError::failed(format!("could not watch QEMU of machine `{}`", place.name)).source(error)
         };
@@ -65,7 +65,7 @@ impl AsFd for RunningQemu {
 #[derive(Debug)]
 pub struct Ports {
     qmp: Qmp,
-    place: Place,
+    place: MachineDir,
 }
 
 impl Ports {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use machine_core::boot::panic_sentence;
 use machine_core::contract;
-use machine_core::driver::{Cancel, Driver, DriverError, ErrorKind, Event, Observer, Place, Session};
+use machine_core::driver::{Cancel, Driver, DriverError, ErrorKind, Event, MachineDir, Observer, Session};
 use machine_driver_qemu::{QemuConfig, QemuDriver};
 use machine_store::{Image, Store};
 use uuid::Uuid;
@@ -29,7 +29,7 @@ impl Observer for Quiet {
 /// A store with one machine to be. Nothing runs any more when it is gone.
 struct Stage {
     _dir: tempfile::TempDir,
-    place: Place,
+    place: MachineDir,
     image: String,
 }
 
@@ -48,8 +48,12 @@ impl Stage {
         let store = Store::at(dir.path()).expect("a store");
         let image = Image::add(&store, &source).expect("an image").id;
         let name = "m1".parse().expect("a name");
-        let place =
-            Place { store: store.root().to_owned(), dir: store.machine(&name), name, id: Uuid::new_v4() };
+        let place = MachineDir {
+            store: store.root().to_owned(),
+            dir: store.machine(&name),
+            name,
+            id: Uuid::new_v4(),
+        };
         store.make_dir(&place.dir).expect("the machine's directory");
         Some(Self { _dir: dir, place, image })
     }

@@ -135,7 +135,8 @@ fn write_engine_files(shell: &Shell, ignition: &[u8], session: &Session<'_>) -> 
             let of_host = shell.root(&format!("test ! -e {path} || cat {path}"))?;
             let (merged, warnings) = settings::merge(&file.contents, &of_host);
             warnings.into_iter().for_each(warn);
-            (file.path, file.contents) = (settings::OWN_FILE.into(), merged);
+            file.path = settings::OWN_FILE.into();
+            file.contents = merged;
         } else if is_first
             && shell.root(&format!(
                 "test ! -e {path} || test -e {copy} || {{ cp -p {path} {copy} && echo kept; }}"

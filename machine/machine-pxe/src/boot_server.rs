@@ -87,6 +87,8 @@ impl BootServer {
 
     /// The same, serving the release's directory as `/assets/release` for `hostos install`.
     #[must_use]
+    #[deprecated(note = "it serves only amd64: use `of_releases`")]
+    #[doc(hidden)]
     pub fn with_release_dir(mut self, dir: PathBuf) -> Self {
         self.releases.dirs.insert(Arch::Amd64, dir);
         self

@@ -38,6 +38,10 @@ pub use inventory::{Approval, Inventory, Known, Progress};
 pub use mac::Mac;
 pub use releases::{Release, read_loader};
 
-// Names of earlier releases.
+#[deprecated(note = "use `BootServer`")]
 #[doc(hidden)]
-pub use {BootServer as Site, Inventory as Book};
+pub type Site = BootServer;
+
+#[deprecated(note = "use `Inventory`")]
+#[doc(hidden)]
+pub type Book = Inventory;

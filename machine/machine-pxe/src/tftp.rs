@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 // Names of earlier releases.
+#[deprecated(note = "use `ReadRequest`")]
 #[doc(hidden)]
-pub use ReadRequest as Wish;
+pub type Wish = ReadRequest;
 
 const READ: u16 = 1;
 const DATA: u16 = 3;

@@ -238,6 +238,8 @@ impl Store {
 
     /// The former name of [`Self::is_unrecorded`].
     #[must_use]
+    #[deprecated(note = "use `is_unrecorded`")]
+    #[doc(hidden)]
     pub fn is_barely_begun(&self, name: &MachineName) -> bool {
         self.is_unrecorded(name)
     }
