@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args, Parser};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 
 use crate::commands::Command;
 
@@ -22,7 +24,7 @@ pub(crate) struct Cli {
 }
 
 /// Flags that stand before the command.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 pub(crate) struct Global {
     /// Write debug logs to stderr
     #[arg(long, short = 'D', env = "MACHINE_DEBUG", value_parser = go_bool)]
@@ -55,6 +57,18 @@ pub(crate) struct Global {
     /// Print version
     #[arg(long, short = 'v', short_alias = 'V', action = ArgAction::Version)]
     pub(crate) version: Option<bool>,
+}
+
+impl Global {
+    /// The store and the keys that these flags select.
+    pub(crate) fn context(self) -> Result<Context, Failure> {
+        let mut context = Context::new(self.storage_path)?;
+        context.certs.ca = self.tls_ca_cert.unwrap_or(context.certs.ca);
+        context.certs.ca_key = self.tls_ca_key.unwrap_or(context.certs.ca_key);
+        context.certs.client = self.tls_client_cert.unwrap_or(context.certs.client);
+        context.certs.client_key = self.tls_client_key.unwrap_or(context.certs.client_key);
+        Ok(context)
+    }
 }
 
 /// What docker-machine takes for yes and no in the environment; empty counts as not set.

@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use hostos_api::Arch;
 use hostos_api::manifest::{Flavor, MANIFEST_FILE, Manifest, SIGNATURE_FILE};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::tasks::runtime;
 use machine_release::{PublicKey, ReleaseError};
 use machine_store::Image;
-
-use crate::commands::ssh::runtime;
-use crate::context::Context;
-use crate::failure::Failure;
 
 /// Images are of the same release as this program, where there is a choice.
 const VERSION: &str = env!("CARGO_PKG_VERSION");

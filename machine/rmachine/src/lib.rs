@@ -1,44 +1,24 @@
-//! The command line that makes machines and keeps them: docker-machine's habits, none of its pains.
+//! The command line that creates and manages machines, compatible with docker-machine's.
 //!
-//! Here are commands and what they print. How a machine is made is the drivers' knowledge, where it
-//! is kept the store's. There is no daemon: each command looks at what is and ends.
+//! Here are the commands, their flags and what they print. They call `machine-control` for one machine,
+//! `machine-workstation` for its socket, ports and shares, and `machine-cluster` for clusters. There is no daemon: each
+//! command reads the present state, acts and ends.
 
 #[macro_use]
 extern crate quiet_stdout;
 
-mod autostart;
 mod cli;
-mod cluster;
 mod colour;
 mod commands;
-mod context;
-mod diagnosis;
-mod directories;
-mod discovery;
-mod drivers;
-mod emulation;
-mod engine;
-mod failure;
-mod firewall;
+mod driver_flags;
 mod guide;
-mod identity;
 mod image;
-mod interrupt;
 mod kernel_age;
-mod keys;
-mod kubernetes;
-mod machine;
+mod kubernetes_flags;
 mod misuse;
-mod moved;
-mod ports;
-mod progress;
-mod sleep;
-mod socket;
+mod start;
 mod swarm;
-mod switch;
 mod table;
-mod watcher;
-mod workstation;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -54,7 +34,7 @@ pub fn command() -> clap::Command {
 /// Runs `rmachine` with these arguments, the first being the program's name.
 #[must_use]
 pub fn run(mut args: Vec<OsString>) -> ExitCode {
-    let mut command = match drivers::flags::adapt(command(), &mut args) {
+    let mut command = match driver_flags::adapt(command(), &mut args) {
         Ok(command) => command,
         Err(failure) => return failure.print(),
     };

@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use kv_client::{Client, Config, Txn, compare, op};
+use machine_cluster::authority::reach_manager;
+use machine_cluster::{cluster, discovery, kv};
+use machine_control::context::Context;
+use machine_control::engine;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::tasks::runtime;
 use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT};
 use machine_types::{MachineName, State, SwarmOptions};
+use machine_workstation::ports;
 
-use crate::cluster::authority::reach_manager;
 use crate::commands::config::{self, Reach};
-use crate::commands::ssh::runtime;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::Machine;
-use crate::{cluster, discovery, engine, ports};
 
 /// Where managers read the endpoint's settings.
 const SETTINGS: &str = "/_rmachine/cluster/endpoint/";
@@ -168,8 +170,8 @@ fn store_settings(context: &Context, machine: &Machine, replace: bool) -> Result
         let txn = Txn::new()
             .when((!replace).then(|| compare::absent(key.clone())))
             .then([op::put(key, value.to_owned())]);
-        let config = Config::new([format!("https://{address}")])
-            .with_tls(cluster::kv::tls(&context.store.cluster(name))?);
+        let config =
+            Config::new([format!("https://{address}")]).with_tls(kv::tls(&context.store.cluster(name))?);
         runtime()?.block_on(async {
             Client::new(config).map_err(|it| failed(&it))?.txn(txn).await.map_err(|it| failed(&it))
         })?;

@@ -4,10 +4,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 
 use crate::commands::ls::{Detail, list};
-use crate::context::Context;
-use crate::failure::Failure;
 
 /// Flags of `active`.
 #[derive(Debug, Args)]

@@ -3,20 +3,21 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::keys::sync_keys;
+use machine_control::machine::{Machine, READY_LIMIT, known, locked, refuse_unfinished};
+use machine_control::progress::Printer;
+use machine_control::{identity, ignition};
 use machine_core::driver::{Event, Observer as _};
 use machine_store::Draft;
 use machine_types::{MachineName, Record};
+use machine_workstation::{settings, sleep};
 use uuid::Uuid;
 
-use crate::commands::create::{ignition, sync_keys};
-use crate::commands::power::{locked, start_all};
-use crate::commands::rename::{in_directory_of, refuse_taken, refuse_unfinished};
+use crate::commands::power::start_all;
+use crate::commands::rename::{in_directory_of, refuse_taken};
 use crate::commands::snapshot::{copy_disk, now, refuse_member};
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::identity;
-use crate::machine::{Machine, READY_LIMIT, known};
-use crate::progress::Printer;
 
 /// Words of `clone`.
 #[derive(Debug, Args)]
@@ -55,9 +56,9 @@ fn copy(context: &Context, name: &MachineName, new: &MachineName) -> Result<(), 
     let draft = Draft::begin(&context.store.machine(new))?;
     printer.step(&format!("copying the disk of {name}"));
     copy_disk(context, &mut source, &printer, &draft.path().join(machine_core::files::DISK))?;
-    crate::workstation::Sharing::of(&source.place.dir).save(draft.path())?;
-    if let Some(delay) = crate::sleep::recorded(&source.place.dir) {
-        crate::sleep::save(draft.path(), delay)?;
+    settings::Sharing::of(&source.place.dir).save(draft.path())?;
+    if let Some(delay) = sleep::recorded(&source.place.dir) {
+        sleep::save(draft.path(), delay)?;
     }
     let record = Record { id, driver, created: now(), ..source.record.clone() };
     settle(context, in_directory_of(record, new), draft, ignition::kept(&source)?.as_ref())?;

@@ -2,25 +2,23 @@
 
 mod backup;
 mod cert;
-pub(crate) mod join;
-mod leave;
 mod power;
-mod recover;
-mod restore;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use machine_cluster::kv::Kv;
+use machine_cluster::quorum::require_majority;
+use machine_cluster::{cluster, detached, join, keys, kubernetes, leave, recover, restore, routing};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_types::MachineName;
 
-use crate::cluster;
-use crate::cluster::kv::Kv;
-use crate::cluster::quorum::require_majority;
-use crate::commands::confirm::Force;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::kubernetes;
+use crate::commands::force::Force;
+use crate::kubernetes_flags;
+use crate::start::bring_up;
 use crate::table::align;
 
 /// Words of `cluster`.
@@ -53,11 +51,11 @@ enum Action {
     /// Shut down all machines of a cluster
     Stop(Name),
     /// Recover a cluster that lost its quorum, from one machine's data
-    Recover(recover::Recover),
+    Recover(Recover),
     /// Save the keys, units and services of a cluster to a file
     Backup(backup::Backup),
     /// Restore a cluster from a backup
-    Restore(restore::Restore),
+    Restore(Restore),
     /// Remove a cluster whose machines are gone, or with -f its machines too
     Rm(Remove),
 }
@@ -101,7 +99,7 @@ struct Join {
     /// cluster's switch: public, private or an IPv4 address
     /// [default: public; for Kubernetes behind NAT, private]
     #[arg(long, value_name = "ADDRESS")]
-    cluster_address: Option<cluster::routing::PeerAddress>,
+    cluster_address: Option<routing::PeerAddress>,
 }
 
 #[derive(Debug, Args)]
@@ -112,7 +110,7 @@ struct Kubernetes {
     #[arg(long, default_value_t = kubernetes::setup::STEP_TIMEOUT.as_secs(), value_name = "SECONDS")]
     timeout: u64,
     #[command(flatten)]
-    flags: kubernetes::Flags,
+    flags: kubernetes_flags::Flags,
 }
 
 #[derive(Debug, Args)]
@@ -120,6 +118,27 @@ struct Leave {
     /// Names of machines
     #[arg(required = true, value_name = "MACHINE")]
     machines: Vec<MachineName>,
+    #[command(flatten)]
+    force: Force,
+}
+
+#[derive(Debug, Args)]
+struct Recover {
+    /// Name of the cluster
+    name: MachineName,
+    /// Machine whose data the cluster continues with
+    #[arg(long, value_name = "MACHINE")]
+    from: MachineName,
+    #[command(flatten)]
+    force: Force,
+}
+
+#[derive(Debug, Args)]
+struct Restore {
+    /// Name of the cluster
+    name: MachineName,
+    /// File from `cluster backup`, or from `kvctl snapshot save`
+    file: PathBuf,
     #[command(flatten)]
     force: Force,
 }
@@ -143,7 +162,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Action::Join(args) => {
             args.cluster_address.unwrap_or_default().check_count(args.machines.len())?;
             for machine in &args.machines {
-                join::join(context, &args.name, machine, args.cluster_address)?;
+                join::join(context, &args.name, machine, args.cluster_address, bring_up)?;
             }
             kubernetes::setup::add_nodes(context, &args.name, &args.machines)?;
             Ok(ExitCode::SUCCESS)
@@ -157,9 +176,11 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Action::Leave(args) => leave::leave(context, &args.machines, args.force.answer()),
         Action::Start(args) => power::start(context, args),
         Action::Stop(args) => power::stop(context, &args.name),
-        Action::Recover(args) => recover::recover(context, args),
+        Action::Recover(args) => {
+            recover::recover(context, &args.name, &args.from, args.force.answer(), bring_up)
+        }
         Action::Backup(args) => backup::backup(context, args),
-        Action::Restore(args) => restore::restore(context, args),
+        Action::Restore(args) => restore::restore(context, &args.name, &args.file, args.force.answer()),
         Action::Rm(args) => remove(context, args),
     }
 }
@@ -170,7 +191,7 @@ fn create(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
         return Err(Failure::new(format!("cluster `{name}` already exists"))
             .hint(format!("add machines with `rmachine create --cluster {name} …`")));
     }
-    cluster::keys::cluster_keys(context, name)?;
+    keys::cluster_keys(context, name)?;
     cluster::save(context, &cluster::new(name))?;
     eprintln!("hint: create its machines with `rmachine create --cluster {name} …`");
     Ok(ExitCode::SUCCESS)
@@ -216,7 +237,7 @@ fn remove(context: &Context, args: &Remove) -> Result<ExitCode, Failure> {
     let name = &args.name;
     let mut machines: Vec<MachineName> =
         cluster::machines(context, name)?.into_iter().map(|machine| machine.record.name).collect();
-    machines.extend(cluster::detached::machines(context, name)?);
+    machines.extend(detached::machines(context, name)?);
     let dir = context.store.cluster(name);
     if machines.is_empty() && !machine_store::is_there(&dir)? {
         cluster::load(context, name)?;

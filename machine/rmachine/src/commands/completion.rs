@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::Shell;
-
-use crate::failure::Failure;
+use machine_control::failure::Failure;
 
 /// Flags of `completion`.
 #[derive(Debug, Args)]

@@ -4,13 +4,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use machine_cluster::moved;
+use machine_control::context::Context;
+use machine_control::engine;
+use machine_control::failure::Failure;
+use machine_control::keys::renew_client_copy;
+use machine_control::machine::{Machine, name_or_default};
 use machine_types::MachineName;
-
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::keys::renew_client_copy;
-use crate::machine::{Machine, name_or_default};
-use crate::{engine, ports};
+use machine_workstation::ports;
 
 /// For the engine to answer.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -51,7 +52,7 @@ pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Fail
 
 /// The same for any URL that takes the machine's client certificate.
 pub(crate) fn reach_at(context: &Context, machine: &Machine, url: String) -> Result<Reach, Failure> {
-    crate::moved::follow(context, machine)?;
+    moved::follow(context, machine)?;
     renew_client_copy(context, &machine.place.dir);
     // Also of an engine that is not ours: what is printed next goes into `eval`.
     engine::get(&url, &machine.place.dir, "/_ping", LIMIT)

@@ -12,17 +12,16 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use machine_control::context::Context;
+use machine_control::drivers;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, name_or_default, paused};
 use machine_core::files;
 use machine_types::State;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use crate::commands::pause::paused;
 use crate::commands::ssh::RawTerminal;
-use crate::context::Context;
-use crate::drivers;
-use crate::failure::Failure;
-use crate::machine::{Machine, name_or_default};
 
 /// Ctrl-], as in telnet and `virsh console`.
 const ESCAPE: u8 = 0x1d;

@@ -1,13 +1,10 @@
 //! `rmachine create`: from nothing, or from where an interrupted create stopped, to a machine whose
 //! engine answers over TLS. Everything is checked before anything is written; what fails later is undone.
 
-pub(crate) mod cluster;
-mod daemon_json;
 pub(crate) mod engine;
 mod flags;
-pub(crate) mod ignition;
 mod kubernetes;
-pub(crate) mod member;
+mod membership;
 mod mounts;
 pub(crate) mod prepare;
 mod resources;
@@ -15,32 +12,30 @@ mod undo;
 mod workers;
 mod workstation;
 
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 pub(crate) use flags::Create;
+use machine_cluster::plan::{self, Plan};
+use machine_cluster::{join, member, moved};
+use machine_control::context::Context;
+use machine_control::emulation::Change;
+use machine_control::failure::Failure;
+use machine_control::keys::{own_keys, sync_keys};
+use machine_control::machine::Machine;
+use machine_control::progress::Printer;
+use machine_control::tasks::each;
+use machine_control::{drivers, ignition};
 pub(crate) use machine_core::size;
 use machine_types::Progress;
+use machine_workstation::{ports, sleep};
 use prepare::Prepared;
 
-use crate::commands::certs::certificate_names;
-use crate::commands::cluster::join;
-use crate::commands::each;
-use crate::commands::power::bring_up;
-use crate::context::Context;
-use crate::emulation::Change;
-use crate::failure::Failure;
-use crate::keys::{MachineKeys, machine_keys, sync_store_keys};
-use crate::machine::Machine;
-use crate::progress::Printer;
-
-/// Files of a machine's directory that are larger are no keys.
-const LARGEST_KEY: u64 = 64 * 1024;
+use crate::start::bring_up;
 
 pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure> {
-    let kind = crate::drivers::find(&args.driver)?;
+    let kind = drivers::find(&args.driver)?;
     let names = args.check(kind)?;
     crate::swarm::check(&args.swarm_options())?;
     workers::check(context, args, &names)?;
@@ -59,7 +54,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
         .transpose()?;
     engine::check(kind, args, extra.as_ref())?;
     if let Some(cluster) = args.cluster_name() {
-        crate::moved::follow_cluster(context, &cluster);
+        moved::follow_cluster(context, &cluster);
     }
     // In one order, so that two creates never wait for each other.
     let mut sorted = names.clone();
@@ -70,7 +65,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     for name in all.iter().filter(|name| !names.contains(name)) {
         eprintln!("({name}) is finished already, and left as it is");
     }
-    cluster::check(context, args, &names)?;
+    membership::check(context, args, &names)?;
     let prepare = |name| prepare::prepare(context, kind, args, name);
     let prepared = names.iter().map(prepare).collect::<Result<Vec<_>, _>>()?;
     kubernetes::check(context, args, request.as_ref(), &prepared)?;
@@ -78,8 +73,8 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
         Change::new(context, &it.machine, true)?;
     }
     let on_switch = prepared.iter().any(|it| it.machine.switch().is_some());
-    let plan = if on_switch { cluster::plan(context, args, &names)? } else { None };
-    let routed = prepared.iter().find_map(|it| cluster::to_join_after_boot(args, &it.machine));
+    let plan = if on_switch { membership::plan(context, args, &names)? } else { None };
+    let routed = prepared.iter().find_map(|it| membership::to_join_after_boot(args, &it.machine));
     let prepared: Vec<_> = names.iter().zip(prepared.into_iter().map(|it| Mutex::new(Some(it)))).collect();
     let plan = plan.as_ref();
     let made = each(&prepared, |(name, prepared)| {
@@ -91,7 +86,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
         made
     });
     if let (Some(plan), Err(_)) = (plan, &made) {
-        cluster::withdraw(context, plan);
+        plan::withdraw(context, plan);
     }
     if let (Some(cluster), Ok(_)) = (plan.map(|plan| &plan.name).or(routed.as_ref()), &made) {
         member::wait_for_fleet(context, cluster, &names)?;
@@ -107,7 +102,7 @@ fn one(
     args: &Create,
     prepared: Prepared,
     extra: Option<&hostos_config::Config>,
-    plan: Option<&cluster::Plan>,
+    plan: Option<&Plan>,
 ) -> Result<(), Failure> {
     let (mut machine, printer) = prepared.begin(context)?;
     match finish(context, args, &mut machine, extra, plan, &printer) {
@@ -144,7 +139,7 @@ fn finish(
     args: &Create,
     machine: &mut Machine,
     extra: Option<&hostos_config::Config>,
-    plan: Option<&cluster::Plan>,
+    plan: Option<&Plan>,
     printer: &Printer,
 ) -> Result<(), Failure> {
     if machine.driver.has_own_engine() {
@@ -180,9 +175,9 @@ fn finish(
     machine.drive(context, printer, limit, |driver, session| driver.create(session, config.as_bytes()))?;
     let dir = machine.place.dir.clone();
     if args.ssh_agent {
-        crate::ports::agent::allow(&dir)?;
+        ports::agent::allow(&dir)?;
     }
-    args.sleep_after.map_or(Ok(()), |delay| crate::sleep::save(&dir, delay))?;
+    args.sleep_after.map_or(Ok(()), |delay| sleep::save(&dir, delay))?;
     // The disk has time for the keys while the machine starts.
     let (up, synced) = thread::scope(|scope| {
         let sync = scope.spawn(|| sync_keys(context, &dir));
@@ -194,25 +189,15 @@ fn finish(
     if args.emulate {
         printer.step(&Change::new(context, machine, true)?.apply(machine)?);
     }
-    if let Some(cluster) = cluster::to_join_after_boot(args, machine) {
+    if let Some(cluster) = membership::to_join_after_boot(args, machine) {
         let is_node = kubernetes::is_wanted(context, args)?;
-        join::join_new(context, &cluster, machine, args.cluster_address, is_node, printer)?;
+        join::join_new(context, &cluster, machine, args.cluster_address, is_node, printer, bring_up)?;
     }
     save_progress(context, machine, Progress::Done)?;
     if let Some(plan) = plan {
         member::wait_until_voting(context, plan, machine, printer)?;
     }
     crate::swarm::apply_flags(context, machine)
-}
-
-/// A machine counts as made once its keys, and those it trusts, outlive a crash.
-pub(crate) fn sync_keys(context: &Context, dir: &Path) -> Result<(), Failure> {
-    machine_store::sync_files(dir, LARGEST_KEY)?;
-    sync_store_keys(context)
-}
-
-pub(crate) fn own_keys(context: &Context, machine: &Machine) -> Result<MachineKeys, Failure> {
-    machine_keys(context, &machine.place, &certificate_names(machine), machine.driver.has_own_ssh())
 }
 
 fn save_progress(context: &Context, machine: &mut Machine, progress: Progress) -> Result<(), Failure> {

@@ -12,13 +12,12 @@ use std::time::Duration;
 
 use clap::Args;
 use dashboard::Loopback;
+use inventory::Inventory;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::tasks::runtime;
 use machine_types::MachineName;
 use tokio::sync::watch;
-
-use crate::commands::ssh::runtime;
-use crate::context::Context;
-use crate::failure::Failure;
-use inventory::Inventory;
 use workstation::Machines;
 
 const IDLE_MINUTES: u64 = 30;

@@ -1,22 +1,22 @@
 //! `rmachine df`: what the store takes of this workstation's disk, and what fills the disks of running machines.
 
-use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::ExitCode;
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use clap::{Args, ValueEnum};
+use machine_control::context::Context;
+use machine_control::engine;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
 use machine_core::files;
 use machine_store::{Image, Snapshots};
 use machine_types::{MachineName, State};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::Machine;
 use crate::table::align;
 
 const STATE_LIMIT: Duration = Duration::from_secs(5);
@@ -146,7 +146,7 @@ fn of_engine(context: &Context, name: &MachineName) -> Result<Option<EngineUsage
     let (State::Running, Some(url)) = (machine.state(STATE_LIMIT)?, machine.driver.engine_url()) else {
         return Ok(None);
     };
-    let body = crate::engine::get(&url, &machine.place.dir, "/system/df", ENGINE_LIMIT)?;
+    let body = engine::get(&url, &machine.place.dir, "/system/df", ENGINE_LIMIT)?;
     let used =
         serde_json::from_slice(&body).map_err(|error| Failure::because("the engine sent no JSON", &error))?;
     Ok(Some(summarize(&used)))

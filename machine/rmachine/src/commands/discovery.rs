@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use kv_discovery::{Service, Source};
-
-use crate::commands::ssh::runtime;
-use crate::context::Context;
-use crate::discovery::{ADDRESS_FILE, entries, own_service, source};
-use crate::failure::{Failure, chain};
+use machine_cluster::discovery::{ADDRESS_FILE, entries, own_service, source};
+use machine_control::context::Context;
+use machine_control::failure::{Failure, chain};
+use machine_control::tasks::runtime;
 
 /// Words of `discovery`.
 #[derive(Debug, Args)]

@@ -9,12 +9,12 @@ mod verdicts;
 use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use serde_json::json;
+use verdicts::{Level, Verdict};
 
 use crate::colour::red;
-use crate::context::Context;
-use crate::failure::Failure;
-use verdicts::{Level, Verdict};
 
 /// Flags of `doctor`.
 #[derive(Debug, Args)]

@@ -5,18 +5,20 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Args, FromArgMatches, Subcommand};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::keys::own_keys;
+use machine_control::machine::Machine;
+use machine_control::progress::Printer;
+use machine_control::{drivers, ignition};
 use machine_core::contract::{self, Subject};
 use machine_core::driver::Cancel;
 use machine_types::Progress;
 use uuid::Uuid;
 
+use crate::commands::create::Create;
 use crate::commands::create::prepare::prepare;
-use crate::commands::create::{Create, ignition, own_keys};
-use crate::context::Context;
-use crate::drivers;
-use crate::failure::Failure;
-use crate::machine::Machine;
-use crate::progress::Printer;
+use crate::driver_flags;
 
 /// Arguments of `driver`.
 #[derive(Debug, Args)]
@@ -59,7 +61,7 @@ fn list() {
 fn create_args(driver: &str, flags: &[OsString]) -> Result<Create, Failure> {
     let name = format!("check-{:08x}", Uuid::new_v4().as_fields().0);
     let mut args = [&["rmachine", "create", "-d", driver, &name].map(OsString::from), flags].concat();
-    let matches = drivers::flags::adapt(crate::command(), &mut args)?.try_get_matches_from(args);
+    let matches = driver_flags::adapt(crate::command(), &mut args)?.try_get_matches_from(args);
     matches
         .and_then(|all| {
             Create::from_arg_matches(all.subcommand_matches("create").expect("it was named above"))

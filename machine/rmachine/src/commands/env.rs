@@ -4,15 +4,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use machine_cluster::quorum::{no_majority, observe};
+use machine_cluster::{authority, cluster};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, name_or_default};
 use machine_core::ports::{FLEET_PORT, KV_PORT};
 use machine_types::{MachineName, State};
 
-use crate::cluster;
-use crate::cluster::quorum::{no_majority, observe};
 use crate::commands::config::reach;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::{Machine, name_or_default};
 
 /// Flags of `env`.
 #[derive(Debug, Args)]
@@ -64,7 +64,7 @@ pub(crate) fn cluster_variables(
     let runs =
         |machine: &&Machine| machine.state(Duration::from_secs(2)).is_ok_and(|state| state == State::Running);
     let running: Vec<&Machine> = machines.iter().filter(runs).collect();
-    let manager = cluster::authority::reach_manager(context, cluster);
+    let manager = authority::reach_manager(context, cluster);
     let wanted =
         |machine: &&&Machine| first.or(manager.as_ref()).is_none_or(|first| machine.record.name == *first);
     let fleet = running.iter().filter(wanted).find_map(|machine| cluster::endpoint(machine, FLEET_PORT));

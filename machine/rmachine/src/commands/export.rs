@@ -10,20 +10,17 @@ use std::time::Duration;
 
 use clap::Args;
 use hostos_api::manifest::MANIFEST_FILE;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, known, locked, refuse_unfinished};
+use machine_control::progress::Printer;
+use machine_control::{identity, ignition};
 use machine_core::files;
 use machine_store::{Archive, ArchiveError, Draft, Image};
 use machine_types::{EngineOptions, MachineName, State};
 use serde::{Deserialize, Serialize};
 
-use crate::commands::create::ignition;
-use crate::commands::power::locked;
-use crate::commands::rename::refuse_unfinished;
 use crate::commands::snapshot::{copy_disk, now, refuse_member};
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::identity;
-use crate::machine::{Machine, known};
-use crate::progress::Printer;
 
 /// The newest layout that this version reads. Format 1 is the same, but for amd64 only: release 0.2.0 reads that.
 pub(crate) const FORMAT: u32 = 2;

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_control::confirm::ask;
+use machine_control::context::Context;
+use machine_control::drivers;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
 use machine_driver::{Inventory, Resource};
 use uuid::Uuid;
 
-use crate::commands::confirm::ask;
-use crate::context::Context;
-use crate::drivers::flags::DriverFlags;
-use crate::failure::Failure;
-use crate::machine::Machine;
+use crate::driver_flags::DriverFlags;
 
 /// Flags of `gc`.
 #[derive(Debug, Args)]
@@ -38,9 +39,7 @@ pub(crate) struct Gc {
 
 pub(crate) fn run(context: &Context, args: &Gc) -> Result<ExitCode, Failure> {
     let failures = match &args.driver {
-        Some(name) => {
-            search(context, args, crate::drivers::find(name)?.inventory(&args.driver_flags.0)?.as_ref())?
-        }
+        Some(name) => search(context, args, drivers::find(name)?.inventory(&args.driver_flags.0)?.as_ref())?,
         None => retry_removals(context, args)?,
     };
     Failure::join(failures).map_or(Ok(ExitCode::SUCCESS), Err)

@@ -9,10 +9,10 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use hostos_api::Arch;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_store::Image;
 
-use crate::context::Context;
-use crate::failure::Failure;
 use crate::image;
 use crate::table::align;
 

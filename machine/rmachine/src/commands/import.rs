@@ -7,23 +7,22 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, READY_LIMIT};
+use machine_control::progress::Printer;
+use machine_control::{drivers, identity, ignition};
 use machine_core::files;
 use machine_store::{Draft, Image, check_room, read_archive, write_sparse};
 use machine_types::{CONFIG_VERSION, HostOptions, MachineName, Progress, Record};
 use uuid::Uuid;
 
 use crate::commands::clone::settle;
-use crate::commands::create::ignition;
 use crate::commands::create::prepare::auth_options;
 use crate::commands::export::{DESCRIPTION, Description, FORMAT, IMAGE};
 use crate::commands::power::start_all;
 use crate::commands::rename::refuse_taken;
 use crate::commands::snapshot::now;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::identity;
-use crate::machine::{Machine, READY_LIMIT};
-use crate::progress::Printer;
 
 /// Words of `import`.
 #[derive(Debug, Args)]
@@ -150,7 +149,7 @@ impl StartedImport {
         };
         fs::remove_dir_all(&release).map_err(|error| Failure::because("could not clean up", &error))?;
         let id = Uuid::new_v4();
-        let (driver_name, hypervisor) = crate::drivers::importer()?;
+        let (driver_name, hypervisor) = drivers::importer()?;
         let driver = hypervisor.import(&name, id, &image.id, description.driver, &disk)?;
         let extra = draft.path().join(ignition::EXTRA);
         let extra = extra.exists().then(|| ignition::read(&extra)).transpose()?;

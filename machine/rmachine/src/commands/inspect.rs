@@ -5,11 +5,10 @@ use std::process::ExitCode;
 
 use clap::Args;
 use go_template::{Missing, Template};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, name_or_default};
 use serde_json::{Value, json};
-
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::{Machine, name_or_default};
 
 /// Flags of `inspect`.
 #[derive(Debug, Args)]

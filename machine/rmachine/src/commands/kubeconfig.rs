@@ -3,12 +3,11 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_cluster::cluster;
+use machine_cluster::kubernetes::{self, kubectl};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_types::MachineName;
-
-use crate::cluster;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::kubernetes::{self, kubectl};
 
 /// Flags of `kubeconfig`.
 #[derive(Debug, Args)]

@@ -7,11 +7,10 @@ use std::thread;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, name_or_default};
 use machine_core::files;
-
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::{Machine, name_or_default};
 
 /// Flags of `logs`.
 #[derive(Debug, Args)]

@@ -10,18 +10,19 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use filter::Filters;
 use go_template::{Missing, Template};
+use machine_cluster::cluster;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::{certificate, diagnosis};
 use machine_pxe::Progress;
 use machine_types::{HostOptions, MachineName, State};
+use machine_workstation::{ports, socket};
 use serde_json::{Value, json};
 
-use crate::commands::certs;
 use crate::commands::power::lost_its_switch;
 use crate::commands::pxe;
 use crate::commands::show::engine_version;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::Machine;
-use crate::ports;
 use crate::table::align;
 
 /// Flags of `ls`.
@@ -128,7 +129,7 @@ pub(crate) fn run(context: &Context, args: &Ls) -> Result<ExitCode, Failure> {
 /// Machines that boot from the network, as the clusters' books of them say.
 fn bare_machines(context: &Context) -> Result<Vec<Item>, Failure> {
     let mut items = Vec::new();
-    for cluster in crate::cluster::all(context)? {
+    for cluster in cluster::all(context)? {
         for known in pxe::known(context, &cluster.name) {
             let name = known.name.clone().unwrap_or_else(|| known.mac.to_string().replace(':', "-"));
             let Ok(name) = name.parse() else { continue };
@@ -213,12 +214,12 @@ fn query_machine(
                 item.error = reason.into();
             }
             if item.error.is_empty() {
-                item.error = crate::diagnosis::problem(&machine, item.state).unwrap_or_default();
+                item.error = diagnosis::problem(&machine, item.state).unwrap_or_default();
             }
             if item.state == State::Running {
                 item.url = machine.driver.engine_url().unwrap_or_default();
                 item.active_host = (!docker_host.is_empty() && item.url == docker_host)
-                    || crate::socket::is_selected(&machine.place.dir);
+                    || socket::is_selected(&machine.place.dir);
                 item.active_swarm =
                     crate::swarm::url(context, &machine).is_some_and(|url| url == docker_host);
                 if item.error.is_empty() && lost_its_switch(context, &machine) {
@@ -226,7 +227,7 @@ fn query_machine(
                         format!("its cluster's switch is gone: `rmachine start {name}` reconnects it");
                 }
                 if let Some(days) =
-                    certs::days_left(&machine).filter(|days| *days < SOON && item.error.is_empty())
+                    certificate::days_left(&machine).filter(|days| *days < SOON && item.error.is_empty())
                 {
                     let when = if days < 0 { "has ended".to_owned() } else { format!("ends in {days} days") };
                     item.error = format!(

@@ -2,12 +2,12 @@
 //! completion follow from the row.
 
 pub(crate) mod active;
+mod background;
 pub(crate) mod certs;
 pub(crate) mod clone;
 pub(crate) mod cluster;
 pub(crate) mod completion;
 pub(crate) mod config;
-pub(crate) mod confirm;
 pub(crate) mod console;
 pub(crate) mod create;
 pub(crate) mod dashboard;
@@ -17,6 +17,7 @@ pub(crate) mod doctor;
 pub(crate) mod driver;
 pub(crate) mod env;
 pub(crate) mod export;
+pub(crate) mod force;
 pub(crate) mod gc;
 pub(crate) mod image;
 pub(crate) mod import;
@@ -46,11 +47,14 @@ pub(crate) mod upgrade;
 pub(crate) mod use_machine;
 
 use std::process::ExitCode;
-use std::thread;
+
+use machine_cluster::kubernetes::forwarder;
+use machine_cluster::switch;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_workstation::{autostart, directories, ports, socket, watcher};
 
 use crate::cli::Cli;
-use crate::context::Context;
-use crate::failure::Failure;
 
 /// From rows of `Name(Arguments) => function`, the enum that clap parses and its dispatch.
 macro_rules! commands {
@@ -61,7 +65,7 @@ macro_rules! commands {
         }
 
         pub(crate) fn dispatch(cli: Cli) -> Result<ExitCode, Failure> {
-            let context = Context::new(&cli.global)?;
+            let context = cli.global.context()?;
             match &cli.command {
                 $(Command::$name(args) => {
                     let run: fn(&Context, &$args) -> Result<ExitCode, Failure> = $run;
@@ -77,7 +81,9 @@ commands! {
     Active(active::Active) => active::run,
     /// Start the machines that `set --autostart` marked
     #[command(hide = true)]
-    Autostart(crate::autostart::Autostart) => crate::autostart::run,
+    Autostart(background::Autostart) => |context, args| {
+        if args.stop { power::stop_all(context, &autostart::running(context)) } else { autostart::start(context) }
+    },
     /// Create a copy of a machine, with its data
     Clone(clone::Clone) => clone::run,
     /// Manage clusters: machines that share a network and services
@@ -129,7 +135,7 @@ commands! {
     Kubeconfig(kubeconfig::Kubeconfig) => kubeconfig::run,
     /// Be the port that leads to the API servers of a cluster
     #[command(hide = true)]
-    KubernetesForwarder(crate::kubernetes::forwarder::Forwarder) => crate::kubernetes::forwarder::run,
+    KubernetesForwarder(background::Forwarder) => |context, args| forwarder::run(context, &args.name),
     /// Read and write the key-value store of a cluster
     #[command(disable_help_flag = true)]
     Kvctl(tools::Tool) => |context, args| tools::run(context, "kvctl", args),
@@ -143,7 +149,7 @@ commands! {
     Mount(mount::Mount) => mount::run,
     /// Be the switch of a cluster
     #[command(hide = true)]
-    NetworkSwitch(crate::switch::Switch) => crate::switch::run,
+    NetworkSwitch(background::Switch) => |context, args| switch::run(context, args.cluster.as_ref()),
     /// Pause machines; they keep their memory
     #[command(visible_alias = "suspend")]
     Pause(pause::Pause) => pause::pause,
@@ -151,7 +157,7 @@ commands! {
     Port(port::Port) => port::run,
     /// Be the process that opens what containers on a machine publish
     #[command(hide = true)]
-    PortCompanion(crate::ports::Companion) => crate::ports::run,
+    PortCompanion(background::Companion) => |context, args| ports::run(context, &args.name),
     /// Copy keys and settings to machines again
     Provision(show::Many) => certs::provision,
     /// Remove unused host images and trim the disks of machines
@@ -182,10 +188,12 @@ commands! {
     Snapshots(snapshot::List) => snapshot::list,
     /// Serve a directory to a machine
     #[command(hide = true)]
-    ServeDirectory(crate::directories::Serve) => crate::directories::run,
+    ServeDirectory(background::ServeDirectory) => |context, args| {
+        directories::run(context, &args.machine, args.number)
+    },
     /// Serve the socket of `use`
     #[command(hide = true)]
-    ServeSocket(crate::socket::Serve) => crate::socket::run,
+    ServeSocket(background::ServeSocket) => |context, args| socket::run(context, &args.name, args.at_login),
     /// Log in to a machine, or run a command on it
     Ssh(ssh::Ssh) => ssh::run,
     /// Print entries for ~/.ssh/config, for OpenSSH and editors
@@ -212,26 +220,5 @@ commands! {
     Version(show::Optional) => show::version,
     /// Be the process that shuts a machine down with the workstation
     #[command(hide = true)]
-    WatchMachine(crate::watcher::Watch) => crate::watcher::run,
-}
-
-/// Does the same to all these machines at once, and joins what failed.
-pub(crate) fn each<N: Sync>(
-    names: &[N],
-    work: impl Fn(&N) -> Result<(), Failure> + Sync,
-) -> Result<ExitCode, Failure> {
-    let results: Vec<Result<(), Failure>> = match names {
-        [name] => vec![work(name)],
-        names => thread::scope(|scope| {
-            let running: Vec<_> = names.iter().map(|name| scope.spawn(|| work(name))).collect();
-            let join = |thread: thread::ScopedJoinHandle<'_, _>| {
-                thread.join().unwrap_or_else(|_| Err(Failure::new("a bug in rmachine: a thread panicked")))
-            };
-            running.into_iter().map(join).collect()
-        }),
-    };
-    match Failure::join(results.into_iter().filter_map(Result::err).collect()) {
-        Some(failure) => Err(failure),
-        None => Ok(ExitCode::SUCCESS),
-    }
+    WatchMachine(background::Watch) => |context, args| watcher::run(context, &args.name),
 }

@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use fleet_join::{Authority, Holder, Pair};
+use machine_cluster::{cluster, keys, quorum, roles};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_core::ports::{FLEET_PORT, KV_PORT};
 use machine_monitoring::Target;
 use machine_store::{is_there, write_atomic};
 use machine_types::MachineName;
 use time::OffsetDateTime;
 
-use crate::cluster;
 use crate::commands::tools::only_cluster;
-use crate::context::Context;
-use crate::failure::Failure;
 
 /// Arguments of this command.
 #[derive(Debug, clap::Args)]
@@ -84,7 +84,7 @@ fn targets(context: &Context, name: &MachineName) -> Result<Vec<Target>, Failure
             Failure::new(format!("cluster `{name}` has no machine that this workstation can reach"))
                 .hint(format!("add one with `rmachine create --cluster {name} NAME`"))
         })?;
-    let listed = cluster::quorum::observe(context, &kept).map(|seen| seen.members).unwrap_or_default();
+    let listed = quorum::observe(context, &kept).map(|seen| seen.members).unwrap_or_default();
     let mut targets = Vec::new();
     for (name, member) in &kept.members {
         let endpoint =
@@ -95,7 +95,7 @@ fn targets(context: &Context, name: &MachineName) -> Result<Vec<Target>, Failure
             // It booted from the cluster's own network, and has no port on this workstation.
             None => Target { forward_to: Some(name.host_name()), ..target("fleet", gateway.clone()) },
         });
-        if cluster::roles::is_manager(name, member, &listed) {
+        if roles::is_manager(name, member, &listed) {
             targets.extend(endpoint(KV_PORT).map(|address| target("etcd", address)));
         }
     }
@@ -105,7 +105,7 @@ fn targets(context: &Context, name: &MachineName) -> Result<Vec<Target>, Failure
 /// The authority's certificate, and a new read-only pair.
 fn credentials(context: &Context, name: &MachineName) -> Result<(String, Pair), Failure> {
     let _lock = cluster::lock(context, name)?;
-    let (ca, _) = cluster::keys::cluster_keys(context, name)?;
+    let (ca, _) = keys::cluster_keys(context, name)?;
     let pair = Authority::load(&ca.cert, &ca.key)
         .and_then(|authority| authority.issue("prometheus", Holder::ReadOnly, OffsetDateTime::now_utc()))
         .map_err(|error| Failure::because("could not create a certificate for Prometheus", &error))?;

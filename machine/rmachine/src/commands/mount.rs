@@ -7,17 +7,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use machine_control::confirm::Answer;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, known, locked};
+use machine_control::progress::Printer;
 use machine_core::directory::{Directory, Wanted, check_source, check_target, normalize};
 use machine_types::State;
+use machine_workstation::directories::{self, Attached};
+use machine_workstation::socket::{self, exposed};
 
-use crate::commands::confirm::Answer;
-use crate::commands::power::locked;
-use crate::context::Context;
-use crate::directories::{self, Attached};
-use crate::failure::Failure;
-use crate::machine::{Machine, known};
-use crate::progress::Printer;
-use crate::socket::exposed;
 use crate::table::align;
 
 const STATE_LIMIT: Duration = Duration::from_secs(5);
@@ -92,13 +91,13 @@ fn mount(context: &Context, dir: &str, name: &str) -> Result<(), Failure> {
     let wanted = resolve(context, dir, machine.driver.login_user())?;
     let printer = Printer::new(&name);
     let (source, target) = (wanted.source.display().to_string(), wanted.target.clone());
-    if !wanted.read_only && crate::socket::can_share(&machine) {
+    if !wanted.read_only && socket::can_share(&machine) {
         exposed::add(context, &wanted.source)?;
     }
     printer.step(&match directories::attach(context, &mut machine, wanted, &printer)? {
         Attached::Already => format!("sees {source} already"),
         Attached::AtNextStart => format!("will see {source} from its next start on"),
-        Attached::Mounted => format!("sees {source} as {target}"),
+        _ => format!("sees {source} as {target}"),
     });
     Ok(())
 }
@@ -140,7 +139,7 @@ fn list(context: &Context, name: &str, format: &str) -> Result<(), Failure> {
         directories::State::Mounted => "mounted".to_owned(),
         directories::State::Refused(reason) => reason,
         directories::State::Connected => "waiting".to_owned(),
-        directories::State::Off => "not served".to_owned(),
+        _ => "not served".to_owned(),
     };
     match format {
         "json" => {

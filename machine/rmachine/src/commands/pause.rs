@@ -4,16 +4,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use machine_cluster::quorum::confirm_stop;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{READY_LIMIT, all_known, locked};
+use machine_control::progress::Printer;
+use machine_control::tasks::each;
 use machine_types::{MachineName, State};
 
-use crate::cluster::quorum::confirm_stop;
-use crate::commands::confirm::Force;
-use crate::commands::each;
-use crate::commands::power::{already, locked};
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::{READY_LIMIT, all_known};
-use crate::progress::Printer;
+use crate::commands::force::Force;
+use crate::commands::power::already;
 
 /// Flags of `pause`.
 #[derive(Debug, Args)]
@@ -58,12 +58,6 @@ pub(crate) fn resume(context: &Context, names: &[String]) -> Result<ExitCode, Fa
         printer.step("running");
         Ok(())
     })
-}
-
-/// The error of every command that needs an answer of the machine itself.
-pub(crate) fn paused(name: &MachineName) -> Failure {
-    Failure::new(format!("machine `{name}` is paused"))
-        .hint(format!("resume it with `rmachine resume {name}`"))
 }
 
 fn not_running(name: &MachineName) -> Failure {

@@ -5,16 +5,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, READY_LIMIT, known, locked, name_or_default};
+use machine_control::progress::Printer;
 use machine_core::driver::{Forward, Protocol};
 use machine_core::published::MachinePort;
+use machine_workstation::ports::{ContainerPort, OWN, Request, call_companion, here};
 use serde_json::{Value, json};
 
-use crate::commands::power::locked;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::{Machine, READY_LIMIT, known, name_or_default};
-use crate::ports::{ContainerPort, OWN, Request, call_companion, here};
-use crate::progress::Printer;
 use crate::table::align;
 
 /// What to do with ports.
@@ -413,11 +412,8 @@ mod tests {
 
     #[test]
     fn ports_are_listed_with_their_containers() {
-        let port = |text: &str, container: &str, note: &str| ContainerPort {
-            forward: parse(text).expect("a port"),
-            container: container.into(),
-            note: note.into(),
-            inner: false,
+        let port = |text: &str, container: &str, note: &str| {
+            ContainerPort::new(parse(text).expect("a port"), container.into(), note.into())
         };
         let kept = open(&["21000:22", "9090:80", "0.0.0.0:53:53"]);
         let published = [

@@ -1,30 +1,27 @@
 //! Turning machines on and off: start, stop, restart, kill.
 
 use std::process::ExitCode;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
-use machine_core::driver::{Event, Observer};
+use machine_cluster::quorum::{confirm_stop, in_turns};
+use machine_cluster::{moved, switch};
+use machine_control::confirm::Answer;
+use machine_control::context::Context;
+use machine_control::failure::{self, Failure};
+use machine_control::machine::{Machine, READY_LIMIT, all_known, locked};
+use machine_control::progress::{Printer, Silent};
+use machine_control::tasks::each;
+use machine_control::{address, diagnosis, drivers};
 use machine_types::{MachineName, State};
+use machine_workstation::socket;
 
-use crate::cluster::quorum::{confirm_stop, in_turns};
-use crate::commands::confirm::{Answer, Force};
-use crate::commands::{certs, each};
-use crate::context::Context;
-use crate::directories;
-use crate::engine;
-use crate::failure::Failure;
-use crate::keys::renew_client_copy;
-use crate::machine::{Machine, READY_LIMIT, all_known};
-use crate::progress::{Printer, Silent};
-use crate::{moved, ports, switch};
+use crate::commands::force::Force;
+use crate::start::{bring_up, tie_to_login};
 
 const STATE_LIMIT: Duration = Duration::from_secs(10);
 /// A machine that does not answer is what kill is for.
 const KILL_LIMIT: Duration = Duration::from_secs(1);
-/// From ready to an answer over TLS.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 /// Flags of `start`.
 #[derive(Debug, Args)]
@@ -75,8 +72,8 @@ pub(crate) fn start_all(
         let url = machine.driver.engine_url();
         if machine.state(STATE_LIMIT)? == State::Running {
             // A machine at a provider runs on while the workstation restarts.
-            crate::socket::warn(crate::socket::ensure(context, &machine));
-            if moved::has_moved(&machine) {
+            failure::warn(socket::ensure(context, &machine));
+            if address::has_moved(&machine) {
                 moved::certify(context, &mut machine)?;
                 note_new_url(&machine, url.as_deref());
                 return Ok(());
@@ -87,11 +84,11 @@ pub(crate) fn start_all(
             printer.step("stopping: the switch of its cluster is gone, and it must be reconnected");
             machine.drive(context, &printer, limit, |driver, session| driver.stop(session))?;
         }
-        if let Some(problem) = crate::diagnosis::lost_disk(&machine) {
+        if let Some(problem) = diagnosis::lost_disk(&machine) {
             return Err(Failure::new(format!("machine `{name}` cannot start, {problem}")));
         }
         // After the store was restored from a copy, the machine may run on with the disk that it had before.
-        if crate::drivers::kill_orphans(&machine.place.dir) > 0 {
+        if drivers::kill_orphans(&machine.place.dir) > 0 {
             printer.step("ended a process of it that the store no longer knew");
         }
         printer.step("starting");
@@ -131,7 +128,7 @@ pub(crate) fn restart_all(
         tie_to_login(&machine);
         switch::ensure_for(context, &machine)?;
         if machine.state(STATE_LIMIT)? != State::Stopped {
-            crate::workstation::refresh(context, &machine, &Silent)?;
+            crate::start::refresh_settings(context, &machine, &Silent)?;
             machine.drive(context, &printer, limit, |driver, session| driver.restart(session))?;
         }
         bring_up(context, &mut machine, &printer, limit)?;
@@ -177,71 +174,6 @@ pub(crate) fn kill(context: &Context, args: &Stop) -> Result<ExitCode, Failure> 
     })
 }
 
-/// Starts a machine and comes back when its engine answered over TLS.
-pub(crate) fn bring_up(
-    context: &Context,
-    machine: &mut Machine,
-    observer: &dyn Observer,
-    limit: Duration,
-) -> Result<(), Failure> {
-    tie_to_login(machine);
-    switch::ensure_for(context, machine)?;
-    crate::workstation::refresh(context, machine, observer)?;
-    ports::adopt_hypervisors();
-    machine.drive(context, observer, limit, |driver, session| driver.start(session))?;
-    directories::ensure_all(context, machine, observer)?;
-    machine.drive(context, observer, limit, |driver, session| driver.wait_ready(session))?;
-    directories::report_missing(machine, observer);
-    renew_client_copy(context, &machine.place.dir);
-    if certs::lacks_names(machine) {
-        // Its address was not known when its first certificate was made.
-        printer_step(observer, "giving it a certificate for its address");
-        certs::renew(context, machine, true)?;
-        if machine.record.is_complete() {
-            crate::firewall::update_around(context, machine);
-        }
-    }
-    // First, because no client accepts an engine whose certificate has expired.
-    if certs::is_due(machine) {
-        printer_step(observer, "renewing its certificate");
-        certs::renew(context, machine, false)?;
-    }
-    answers(context, machine)?;
-    crate::socket::warn(crate::socket::restart(context, machine));
-    if let Err(failure) = ports::launch(context, machine) {
-        observer.notice(Event::Warning(failure.message));
-    }
-    if let Some(cluster) = crate::kubernetes::cluster_of(machine)
-        && let Err(failure) = crate::kubernetes::forwarder::ensure(context, cluster)
-    {
-        observer.notice(Event::Warning(failure.message));
-    }
-    Ok(())
-}
-
-fn tie_to_login(machine: &Machine) {
-    if machine.kind.hypervisor().is_some() {
-        crate::autostart::session::enter();
-    }
-}
-
-/// Waits until the engine answers over TLS. A machine that is ready has it listen at once or soon.
-pub(crate) fn answers(context: &Context, machine: &Machine) -> Result<(), Failure> {
-    let (false, Some(url)) = (machine.driver.has_own_engine(), machine.driver.engine_url()) else {
-        return Ok(());
-    };
-    let start = Instant::now();
-    loop {
-        let left = ANSWER_LIMIT.saturating_sub(start.elapsed());
-        match engine::get(&url, &machine.place.dir, "/_ping", left.max(Duration::from_secs(1))) {
-            Ok(_) => return Ok(()),
-            Err(failure) if start.elapsed() >= ANSWER_LIMIT => return Err(failure),
-            Err(_) => context.cancel().check()?,
-        }
-        thread::sleep(Duration::from_millis(50));
-    }
-}
-
 /// Warns a user whose shell still points to where the engine was.
 fn note_new_url(machine: &Machine, old: Option<&str>) {
     let new = machine.driver.engine_url();
@@ -251,20 +183,6 @@ fn note_new_url(machine: &Machine, old: Option<&str>) {
         let name = &machine.record.name;
         eprintln!("hint: its engine moved to {new}: run `eval $(rmachine env {name})` again");
     }
-}
-
-fn printer_step(observer: &dyn Observer, text: &str) {
-    observer.notice(Event::Step(text.to_owned()));
-}
-
-pub(crate) fn locked(
-    context: &Context,
-    name: &MachineName,
-) -> Result<(Machine, machine_store::Lock), Failure> {
-    // An unknown name is reported before anything is waited for or made.
-    context.store.load(name)?;
-    let lock = context.lock(name)?;
-    Ok((Machine::load(context, name)?, lock))
 }
 
 pub(crate) fn already(name: &MachineName, state: &str) -> Failure {

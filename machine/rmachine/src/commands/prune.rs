@@ -6,17 +6,17 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use machine_control::confirm::ask;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::ssh::output_as_root;
 use machine_core::files;
 use machine_store::Image;
 use machine_types::{MachineName, State};
 
-use super::confirm::ask;
 use super::df::{allocated, human, with_disks};
-use super::ssh::output_as_root;
-use crate::context::Context;
-use crate::failure::Failure;
 use crate::image;
-use crate::machine::Machine;
 
 const STATE_LIMIT: Duration = Duration::from_secs(5);
 const TRIM_LIMIT: Duration = Duration::from_secs(300);

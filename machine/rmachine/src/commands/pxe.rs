@@ -13,14 +13,14 @@ use std::sync::atomic::AtomicBool;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
+use machine_cluster::cluster;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_pxe::{Inventory, Known, Mac};
 use machine_types::MachineName;
 pub(crate) use progress::{sentence, state};
 
-use crate::cluster;
 use crate::commands::tools::only_cluster;
-use crate::context::Context;
-use crate::failure::Failure;
 
 /// Words of `pxe`.
 #[derive(Debug, Args)]

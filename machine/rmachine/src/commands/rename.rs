@@ -4,16 +4,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use machine_cluster::keys::renew;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, known, refuse_unfinished};
+use machine_control::progress::Printer;
+use machine_control::ssh::run_as_root;
+use machine_control::{identity, ignition};
 use machine_types::{MachineName, Record, State};
-
-use crate::commands::certs::renew;
-use crate::commands::create::ignition;
-use crate::commands::ssh::run_as_root;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::identity;
-use crate::machine::{Machine, known};
-use crate::progress::Printer;
+use machine_workstation::socket;
 
 /// Words of `rename`.
 #[derive(Debug, Args)]
@@ -47,7 +46,7 @@ pub(crate) fn run(context: &Context, args: &Rename) -> Result<ExitCode, Failure>
     }
     let printer = Printer::new(new);
     let mut machine = take_name(context, new)?;
-    crate::socket::follow_rename(context, &old, &machine);
+    socket::follow_rename(context, &old, &machine);
     printer.step(&format!("was called {old}"));
     if machine.state(STATE_LIMIT)? == State::Running {
         apply_name(context, &mut machine, &printer);
@@ -76,16 +75,6 @@ fn check(context: &Context, machine: &Machine, new: &MachineName) -> Result<(), 
     refuse_unfinished(machine)?;
     refuse_taken(context, new)?;
     identity::require(context, machine)
-}
-
-/// Whether there is a whole machine to work with.
-pub(crate) fn refuse_unfinished(machine: &Machine) -> Result<(), Failure> {
-    let name = &machine.record.name;
-    if machine.record.is_complete() {
-        return Ok(());
-    }
-    Err(Failure::new(format!("machine `{name}` is not finished"))
-        .hint(format!("finish it with the same `rmachine create`, or `rmachine rm {name}`")))
 }
 
 /// Whether another machine may get this name.

@@ -3,19 +3,20 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_cluster::keys::MEMBER;
+use machine_cluster::membership::{Departure, plan_departures};
+use machine_cluster::{cluster, daemons, firewall, kubernetes, switch};
+use machine_control::confirm::{Answer, ask};
+use machine_control::context::Context;
+use machine_control::drivers;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::tasks::each;
 use machine_core::cluster::Cluster;
 use machine_driver::Scope;
 use machine_store::StoreError;
 use machine_types::MachineName;
-
-use crate::cluster::keys::MEMBER;
-use crate::cluster::membership::{Departure, plan_departures};
-use crate::commands::confirm::{Answer, ask};
-use crate::commands::each;
-use crate::context::Context;
-use crate::drivers;
-use crate::failure::Failure;
-use crate::machine::Machine;
+use machine_workstation::{autostart, socket};
 
 /// Flags of `rm`.
 #[derive(Debug, Args)]
@@ -70,9 +71,7 @@ impl Removal {
     }
 
     fn perform(mut self, context: &Context) -> Result<ExitCode, Failure> {
-        self.departures
-            .iter()
-            .try_for_each(|it| crate::kubernetes::departure::drain(context, it, self.force))?;
+        self.departures.iter().try_for_each(|it| kubernetes::departure::drain(context, it, self.force))?;
         let departing =
             self.departures.iter().flat_map(|it| it.machines().iter().map(move |name| (it, name)));
         let stay = |(departure, name): (&Departure, &MachineName)| {
@@ -89,11 +88,11 @@ impl Removal {
                 self.errors.push(Failure::new(still).hint(hint));
             }
         }
-        self.departures.iter().for_each(|departure| crate::firewall::update(context, departure.cluster()));
+        self.departures.iter().for_each(|departure| firewall::update(context, departure.cluster()));
         let removed = each(&self.machines, |name| remove(context, name, self.force));
         self.errors.extend(removed.err());
-        crate::switch::end_unused(context);
-        if let Err(failure) = crate::autostart::remove_unused_entry(context) {
+        switch::end_unused(context);
+        if let Err(failure) = autostart::remove_unused_entry(context) {
             eprintln!("warning: {}", failure.message);
         }
         Failure::join(self.errors).map_or(Ok(ExitCode::SUCCESS), Err)
@@ -145,7 +144,7 @@ fn removable(
 
 /// All clusters; with `force` one that cannot be read is no reason to stop.
 fn clusters(context: &Context, force: bool) -> Result<Vec<Cluster>, Failure> {
-    crate::cluster::all(context).or_else(|failure| {
+    cluster::all(context).or_else(|failure| {
         if !force {
             return Err(failure);
         }
@@ -173,7 +172,7 @@ fn remove(context: &Context, name: &MachineName, force: bool) -> Result<(), Fail
             eprintln!("hint: `{name}` may still exist at its provider; `rmachine gc` tries again");
         }
     }
-    crate::socket::forget(context, name);
+    socket::forget(context, name);
     context.store.remove(name)?;
     eprintln!("Successfully removed {name}");
     Ok(())
@@ -195,8 +194,8 @@ fn remove_resources(context: &Context, name: &MachineName) -> Result<(), Failure
     };
     // The host outlives its record, and must not keep the cluster's keys.
     if machine.kind.info().scope == Scope::Daemons && dir.join(MEMBER[0]).exists() {
-        crate::kubernetes::departure::uninstall(&machine);
-        crate::cluster::daemons::stop(&machine);
+        kubernetes::departure::uninstall(&machine);
+        daemons::stop(&machine);
     }
     machine.remove_resources(context.cancel())
 }

@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, ValueHint};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::ssh::{ssh_failure, target};
+use machine_control::tasks::runtime;
 use machine_ssh::{CopyError, Session, Target};
 use machine_types::MachineName;
-
-use crate::commands::ssh::{runtime, ssh_failure, target};
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::Machine;
 
 /// Flags of `scp`.
 #[derive(Debug, Args)]

@@ -7,15 +7,15 @@ mod resources;
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_control::context::Context;
+use machine_control::emulation::Change;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, READY_LIMIT, locked, name_or_default};
+use machine_workstation::settings::Sharing;
+use machine_workstation::{autostart, ports, sleep};
 
-use crate::autostart;
-use crate::commands::confirm::Force;
-use crate::commands::power::{locked, restart_all};
-use crate::context::Context;
-use crate::emulation::Change;
-use crate::failure::Failure;
-use crate::machine::{Machine, READY_LIMIT, name_or_default};
-use crate::workstation::Sharing;
+use crate::commands::force::Force;
+use crate::commands::power::restart_all;
 
 /// Flags of `set`.
 #[derive(Debug, Args)]
@@ -97,9 +97,9 @@ fn change(context: &Context, machine: &mut Machine, args: &Set) -> Result<bool, 
     args.workstation_settings.map_or(Ok(()), |sharing| sharing.check(machine.kind))?;
     args.autostart.map_or(Ok(()), |enabled| autostart::check(context, machine, enabled))?;
     if args.ssh_agent == Some(true) {
-        crate::ports::agent::check(machine.kind)?;
+        ports::agent::check(machine.kind)?;
     }
-    args.sleep_after.map_or(Ok(()), |delay| crate::sleep::check(context, machine, delay))?;
+    args.sleep_after.map_or(Ok(()), |delay| sleep::check(context, machine, delay))?;
     let engine = args.engine.check(machine, args.force.answer())?;
     let emulation =
         args.emulate.map(|is_wanted| Change::for_running(context, machine, is_wanted)).transpose()?;
@@ -109,10 +109,10 @@ fn change(context: &Context, machine: &mut Machine, args: &Set) -> Result<bool, 
     if let Some(change) = emulation {
         eprintln!("{} {}", machine.record.name, change.apply(machine)?);
     }
-    args.ssh_agent.map_or(Ok(()), |is_wanted| crate::ports::agent::set(context, machine, is_wanted))?;
+    args.ssh_agent.map_or(Ok(()), |is_wanted| ports::agent::set(context, machine, is_wanted))?;
     let mut waits_for_restart = args.resources.apply(context, machine)?;
     if let Some(delay) = args.sleep_after {
-        waits_for_restart |= crate::sleep::set(machine, delay)?;
+        waits_for_restart |= sleep::set(machine, delay)?;
     }
     if let Some(sharing) = args.workstation_settings {
         waits_for_restart |= sharing != Sharing::of(&machine.place.dir);
@@ -134,10 +134,10 @@ fn print(machine: &Machine) -> Result<(), Failure> {
     for line in engine {
         say!("{line}");
     }
-    if let Some(socket) = crate::ports::agent::recorded(&machine.place.dir) {
+    if let Some(socket) = ports::agent::recorded(&machine.place.dir) {
         say!("ssh-agent: {}", socket.display());
     }
-    if let Some(delay) = crate::sleep::recorded(&machine.place.dir) {
+    if let Some(delay) = sleep::recorded(&machine.place.dir) {
         say!("sleep-after: {delay}");
     }
     if Sharing::of(&machine.place.dir) == Sharing::Off {

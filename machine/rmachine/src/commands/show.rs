@@ -5,13 +5,13 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::Args;
+use machine_cluster::moved;
+use machine_control::context::Context;
+use machine_control::engine;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, known, name_or_default, names_or_default};
+use machine_control::tasks::each;
 use machine_types::{MachineName, State};
-
-use crate::commands::each;
-use crate::context::Context;
-use crate::engine;
-use crate::failure::Failure;
-use crate::machine::{Machine, known, name_or_default, names_or_default};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -72,7 +72,7 @@ pub(crate) fn version(context: &Context, args: &Optional) -> Result<ExitCode, Fa
     };
     let machine = Machine::load(context, &known(name)?)?;
     let url = machine.url()?;
-    crate::moved::follow(context, &machine)?;
+    moved::follow(context, &machine)?;
     say!("{}", engine_version(&url, &machine.place.dir, LIMIT)?);
     Ok(ExitCode::SUCCESS)
 }

@@ -7,21 +7,19 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, READY_LIMIT, known, locked, name_or_default, refuse_unfinished};
+use machine_control::progress::Printer;
+use machine_control::ssh::output_as_root;
+use machine_control::{identity, ignition};
 use machine_store::{Snapshot, Snapshots};
 use machine_types::{MachineName, State};
 use serde_json::json;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::commands::create::ignition;
-use crate::commands::power::{bring_up, locked};
-use crate::commands::rename::refuse_unfinished;
-use crate::commands::ssh::output_as_root;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::identity;
-use crate::machine::{Machine, READY_LIMIT, known, name_or_default};
-use crate::progress::Printer;
+use crate::start::bring_up;
 use crate::table::align;
 
 /// The snapshot that a restore makes of what it replaces.

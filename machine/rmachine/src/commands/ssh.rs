@@ -1,29 +1,25 @@
 //! `rmachine ssh`: a shell or a command on a machine. Its exit code is ours.
 
 use std::io::IsTerminal;
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::join_all;
-use machine_core::driver::SshEndpoint;
-use machine_ssh::{Endpoint, HostKey, Pty, Session, SshError, Target};
-use machine_types::{MachineName, State};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, name_or_default};
+use machine_control::ssh::{ssh_failure, target};
+use machine_control::tasks::runtime;
+use machine_ssh::{Endpoint, Pty, Session, Target};
+use machine_types::MachineName;
+use machine_workstation::ports;
 use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
+use options::Options;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use crate::commands::pause::paused;
-use crate::context::Context;
-use crate::engine::socket_address;
-use crate::failure::Failure;
-use crate::machine::{Machine, name_or_default};
-
 mod options;
-
-use options::Options;
 
 /// Flags of `ssh`: words after the name are ssh's options, and then the command.
 #[derive(Debug, Args)]
@@ -35,8 +31,6 @@ pub(crate) struct Ssh {
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
-
-const CONNECT: Duration = Duration::from_secs(20);
 
 pub(crate) fn run(context: &Context, args: &Ssh) -> Result<ExitCode, Failure> {
     let (user, name) = match args.name.as_deref().map(|name| name.split_once('@').unwrap_or(("", name))) {
@@ -79,129 +73,10 @@ fn connect(
     Ok(ExitCode::from(exit?))
 }
 
-/// Where and how to log in to a machine that runs.
-pub(crate) fn target(machine: &Machine) -> Result<Target, Failure> {
-    let name = &machine.record.name;
-    match machine.state(Duration::from_secs(5))? {
-        State::Stopped => {
-            return Err(Failure::compat(format!(
-                "Error: Cannot run SSH command: Host \"{name}\" is not running"
-            ))
-            .hint(format!("start it with `rmachine start {name}`")));
-        }
-        State::Paused => return Err(paused(name)),
-        State::Error if machine.waits_for_space() => return Err(crate::diagnosis::no_space(machine)),
-        _ => {}
-    }
-    let endpoint = endpoint(machine)?;
-    let dir = &machine.place.dir;
-    let text = |path: &Path| {
-        let bytes = machine_store::read(path)?;
-        Ok::<_, Failure>(String::from_utf8_lossy(&bytes).into_owned())
-    };
-    let (foreign, known_hosts) = (foreign_key(machine)?, dir.join("known_hosts"));
-    let mut target = Target {
-        address: socket_address(&endpoint.host, endpoint.port)?,
-        user: endpoint.user,
-        private_key: text(&key_path(machine)?)?,
-        host_key: None,
-        limit: CONNECT,
-    };
-    if foreign.is_some() && !machine_store::is_there(&known_hosts)? {
-        pin(name, &target, &known_hosts)?;
-    }
-    let host_key = HostKey::from_known_hosts(&text(&known_hosts)?)
-        .map_err(|error| Failure::because(format!("{} is unusable", known_hosts.display()), &error))?;
-    target.host_key = Some(host_key);
-    Ok(target)
-}
-
-/// Where a machine's ssh server is, or was when it last ran.
-pub(crate) fn endpoint(machine: &Machine) -> Result<SshEndpoint, Failure> {
-    let name = &machine.record.name;
-    let unknown = || Failure::new(format!("machine `{name}` has no ssh server that rmachine knows of"));
-    machine.driver.ssh().ok_or_else(unknown)
-}
-
-/// The file of the key to log in with.
-pub(crate) fn key_path(machine: &Machine) -> Result<PathBuf, Failure> {
-    Ok(foreign_key(machine)?.unwrap_or_else(|| machine.place.dir.join("id_ed25519")))
-}
-
-/// docker-machine believes any host key. So does the first connection here, and later ones insist on the same.
-fn pin(name: &MachineName, target: &Target, known_hosts: &Path) -> Result<(), Failure> {
-    let runtime = runtime()?;
-    let seen = runtime.block_on(async {
-        let session = Session::connect(target).await.map_err(|error| ssh_failure(&error))?;
-        let seen = session.host_key();
-        session.close().await;
-        Ok::<_, Failure>(seen)
-    });
-    runtime.shutdown_background();
-    let key = seen?.ok_or_else(|| Failure::new(format!("machine `{name}` showed no ssh host key")))?;
-    let line = key
-        .to_known_hosts(&[name.to_string(), "*".into()])
-        .map_err(|error| Failure::because("could not pin the ssh host key", &error))?;
-    Ok(machine_store::write_atomic(known_hosts, line.as_bytes(), 0o600)?)
-}
-
-/// The key of a machine that docker-machine made.
-fn foreign_key(machine: &Machine) -> Result<Option<PathBuf>, Failure> {
-    if machine_store::is_there(&machine.place.dir.join("id_ed25519"))? {
-        return Ok(None);
-    }
-    let kept = machine.record.driver["SSHKeyPath"].as_str().filter(|path| path.ends_with("id_rsa"));
-    Ok(kept.map(|path| machine.place.store.join(path)))
-}
-
-/// Runs a command on a machine as root; anything but 0 is a failure with what it said.
-pub(crate) fn run_as_root(machine: &Machine, command: &str) -> Result<(), Failure> {
-    output_as_root(machine, command, CONNECT).map(drop)
-}
-
-/// The same within `limit`, and answers what the command printed.
-pub(crate) fn output_as_root(machine: &Machine, command: &str, limit: Duration) -> Result<String, Failure> {
-    let mut target = target(machine)?;
-    target.limit = limit.min(CONNECT);
-    let runtime = runtime()?;
-    let outcome = runtime.block_on(async {
-        let session = Session::connect_as_root(&target).await.map_err(|error| ssh_failure(&error))?;
-        tokio::time::timeout(limit, session.output(command))
-            .await
-            .map_err(|_| Failure::new(format!("`{command}` did not end within {} s", limit.as_secs())))?
-            .map_err(|error| ssh_failure(&error))
-    });
-    runtime.shutdown_background();
-    let (exit, printed, stderr) = outcome?;
-    if exit.code() == 0 {
-        return Ok(String::from_utf8_lossy(&printed).into_owned());
-    }
-    Err(Failure::new(format!("`{command}` failed: {}", String::from_utf8_lossy(&stderr).trim())))
-}
-
-pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::because("could not start", &error))
-}
-
-pub(crate) fn ssh_failure(error: &SshError) -> Failure {
-    let hint = match error {
-        SshError::Connect { .. } | SshError::TimedOut { .. } => {
-            "see how it is doing with `rmachine logs NAME`"
-        }
-        SshError::HostKey(_) => "another program may have taken its port: see `rmachine inspect NAME`",
-        _ => "",
-    };
-    // 255, as ssh itself: everything else is the remote command's.
-    Failure::because("ssh failed", error).hint(hint).code(255)
-}
-
 async fn run_session(target: &Target, options: &Options, command: Option<&str>) -> Result<u8, Failure> {
     let session = Session::connect(target).await.map_err(|error| ssh_failure(&error))?;
     if options.agent {
-        match crate::ports::agent::of_environment() {
+        match ports::agent::of_environment() {
             Ok(socket) => session.forward_agent(socket),
             // As with OpenSSH, the command runs without it.
             Err(failure) => eprintln!("warning: {}", failure.message),

@@ -6,15 +6,14 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, all_known};
+use machine_control::{ssh, tasks};
 use machine_types::MachineName;
 use tokio::io::{AsyncWriteExt as _, copy, stdin, stdout};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use crate::commands::ssh;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::{Machine, all_known};
 
 /// Flags of `ssh-config`.
 #[derive(Debug, Args)]
@@ -109,7 +108,7 @@ fn escape(path: &Path) -> Result<String, Failure> {
 /// Connects standard input and output to the machine's ssh server.
 pub(crate) fn proxy(context: &Context, args: &Proxy) -> Result<ExitCode, Failure> {
     let target = ssh::target(&Machine::load(context, &args.name)?)?;
-    let runtime = ssh::runtime()?;
+    let runtime = tasks::runtime()?;
     let relayed = runtime.block_on(async {
         let mut stream = timeout(target.limit, TcpStream::connect(target.address)).await??;
         stream.set_nodelay(true)?;

@@ -5,26 +5,27 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use machine_cluster::applications::Applications;
+use machine_cluster::health::{self, Reports};
+use machine_cluster::keys::MEMBER;
+use machine_cluster::kv::{Kv, KvMember};
+use machine_cluster::liveness::{self, absence, is_there};
+use machine_cluster::quorum::{Observation, machine_of, observe_through};
+use machine_cluster::{authority, cluster, kubernetes, moved, switch};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, name_or_default};
+use machine_control::{diagnosis, engine};
 use machine_pki::Certificate;
 use machine_types::{MachineName, State};
+use machine_workstation::ports;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
-use crate::cluster;
-use crate::cluster::applications::Applications;
-use crate::cluster::health::{self, Reports};
-use crate::cluster::keys::MEMBER;
-use crate::cluster::kv::{Kv, KvMember};
-use crate::cluster::liveness;
-use crate::cluster::quorum::{Observation, machine_of, observe_through};
 use crate::colour::red;
 use crate::commands::upgrade::status::Updates;
-use crate::context::Context;
-use crate::failure::Failure;
 use crate::kernel_age::{self, Kernel};
-use crate::machine::{Machine, name_or_default};
 use crate::table::align;
-use crate::{diagnosis, ports, switch};
 
 /// Flags of `status`.
 #[derive(Debug, Args)]
@@ -66,7 +67,7 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
         ports::warnings(&machine).iter().for_each(|warning| eprintln!("warning: {warning}"));
         return Ok(ExitCode::SUCCESS);
     };
-    crate::moved::follow_cluster(context, name);
+    moved::follow_cluster(context, name);
     let seen = look(context, name)?;
     match args.format.as_deref() {
         None => print(&seen),
@@ -95,12 +96,12 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     kv.retain(|machine| !probed.get(machine).is_some_and(|it| it.is_unreachable));
     let mut observation = observe_through(&kv, &kept)?;
     let is_silent = observation.statuses.is_empty() && kv.endpoints().next().is_some();
-    if is_silent && cluster::authority::reach_manager(context, name).is_some() {
+    if is_silent && authority::reach_manager(context, name).is_some() {
         kv = Kv::of(context, name)?;
         observation = observe_through(&kv, &kept)?;
     }
     let leader = observation.leader();
-    let Observation { quorum, members, statuses, unobserved } = observation;
+    let Observation { quorum, members, statuses, unobserved, .. } = observation;
     let mut reports = Reports::fetch(&kv);
     // All other machines would hold a request until they have a leader.
     kv.retain(|machine| statuses.get(machine).is_some_and(|status| Some(status.leader) == leader));
@@ -117,7 +118,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     if !fleet.is_null() {
         reports.add_indirect(context, &kv, &kept, &probed);
         if let Some((member, _)) = kv.endpoints().next() {
-            problems.extend(Applications { context, cluster: name, member }.problems());
+            problems.extend(Applications::new(context, name, member).problems());
         }
     }
     if !quorum.has_majority() && reports.has_expired_certificate {
@@ -203,7 +204,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     problems.extend(alarms.iter().map(|alarm| format!("alarm {alarm}")));
     let failed = units.iter().filter(|unit| unit["systemdActiveState"] == "failed");
     problems.extend(failed.map(|unit| format!("unit {} failed", unit["name"].as_str().unwrap_or_default())));
-    let kubernetes = crate::kubernetes::status::look(context, &kept, quorum.has_majority(), &mut problems);
+    let kubernetes = kubernetes::status::look(context, &kept, quorum.has_majority(), &mut problems);
     let leading = members.iter().find(|member| Some(member.id) == leader).map(|member| member.name.clone());
     let mut seen = json!({
         "Name": name,
@@ -220,35 +221,6 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         seen["Kubernetes"] = kubernetes;
     }
     Ok(seen)
-}
-
-/// Whether a machine has a record, or is being made right now.
-pub(crate) fn is_there(context: &Context, machine: &MachineName) -> bool {
-    context.store.exists(machine) || context.store.is_announced(machine)
-}
-
-/// Why a machine of a cluster is not there, and what to type.
-pub(crate) fn absence(
-    cluster: &MachineName,
-    machine: &MachineName,
-    is_there: bool,
-    state: Option<State>,
-) -> Option<String> {
-    match state {
-        _ if !is_there => Some(format!(
-            "`{machine}` has no machine here: `rmachine create --cluster {cluster} {machine}` creates it, `rmachine rm \
-             {machine}` removes it from the cluster"
-        )),
-        Some(State::Stopped) => {
-            Some(format!("`{machine}` is stopped: `rmachine start {machine}`, or `rmachine rm {machine}`"))
-        }
-        Some(State::Paused) => Some(format!("`{machine}` is paused: `rmachine resume {machine}`")),
-        Some(State::Error) => Some(format!(
-            "`{machine}` is not finished, or failed: see `rmachine ls`; `rmachine create --cluster {cluster} {machine}` \
-             finishes it"
-        )),
-        _ => None,
-    }
 }
 
 /// What the store says of a member whose machine is not in the cluster.
@@ -274,8 +246,7 @@ fn role(member: Option<&KvMember>, leader: Option<u64>) -> &'static str {
 /// A machine renews its certificate by itself, so it is queried.
 fn days_left_in_use(context: &Context, cluster: &MachineName, machine: &Machine) -> Option<i64> {
     let at = cluster::endpoint(machine, machine_core::ports::FLEET_PORT)?;
-    let cert =
-        crate::engine::server_certificate(&at, &context.store.cluster(cluster), Duration::from_secs(4))?;
+    let cert = engine::server_certificate(&at, &context.store.cluster(cluster), Duration::from_secs(4))?;
     let end = OffsetDateTime::from_unix_timestamp(fleet_join::Issued::of(&cert)?.valid_until).ok()?;
     Some((end - OffsetDateTime::now_utc()).whole_days())
 }
@@ -334,7 +305,7 @@ fn print(seen: &Value) {
         say!("");
         put!("{}", align(&lines));
     }
-    crate::kubernetes::status::print(&seen["Kubernetes"]);
+    print_kubernetes(&seen["Kubernetes"]);
     for machine in seen["Machines"].as_array().into_iter().flatten().filter(|it| it["Update"].is_string()) {
         say!("update: {}: {}", text(&machine["Name"]), text(&machine["Update"]));
     }
@@ -352,6 +323,24 @@ fn print(seen: &Value) {
             }
         }
         kernels.iter().for_each(|(kernel, names)| eprintln!("{}: {kernel}", names.join(", ")));
+    }
+}
+
+fn print_kubernetes(seen: &Value) {
+    let Some(version) = seen["Version"].as_str() else { return };
+    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    say!(
+        "\nKubernetes {version}{}",
+        if seen["Encrypted"] == true { ", encrypted between nodes" } else { "" }
+    );
+    let mut lines = vec![["NODE", "STATUS", "VERSION", "PODS"].map(str::to_owned).to_vec()];
+    let nodes = seen["Nodes"].as_array().into_iter().flatten();
+    lines.extend(nodes.map(|node| ["Name", "State", "Version", "Pods"].map(|key| text(&node[key])).to_vec()));
+    if lines.len() > 1 {
+        put!("{}", align(&lines));
+    }
+    for note in seen["Notes"].as_array().into_iter().flatten() {
+        say!("note: {}", text(note));
     }
 }
 

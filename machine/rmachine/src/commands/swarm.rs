@@ -4,12 +4,12 @@ use std::os::unix::process::CommandExt as _;
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_cluster::discovery;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
 
 use super::tools;
-use crate::context::Context;
-use crate::discovery;
-use crate::failure::Failure;
-use crate::machine::Machine;
 
 const SERVICE_VARIABLE: &str = "SWARM_TOKEN_SERVICE";
 

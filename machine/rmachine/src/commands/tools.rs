@@ -12,12 +12,12 @@ use std::process::{Command, ExitCode};
 
 use clap::Args;
 use command_guide::complete::{COMMAND, Position};
+use machine_cluster::{cluster, moved};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_types::MachineName;
 
-use crate::cluster;
 use crate::commands::env::cluster_variables;
-use crate::context::Context;
-use crate::failure::Failure;
 
 /// Words of these commands.
 #[derive(Debug, Args)]
@@ -39,7 +39,7 @@ pub(crate) fn run(context: &Context, program: &str, args: &Tool) -> Result<ExitC
         return help(program, words);
     }
     let name = only_cluster(context, args.cluster.as_ref())?;
-    crate::moved::follow_cluster(context, &name);
+    moved::follow_cluster(context, &name);
     if program == "fleetctl"
         && let Some(words) = fleet_ssh::parse(words)
     {

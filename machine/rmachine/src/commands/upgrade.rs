@@ -17,19 +17,19 @@ use std::time::Duration;
 use clap::Args;
 use hostos_api::Arch;
 use hostos_api::update::ReleaseId;
+use machine_cluster::{cluster, quorum};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, READY_LIMIT, all_known, locked};
+use machine_control::progress::Printer;
+use machine_control::tasks::each;
 use machine_store::Image;
 use machine_types::{MachineName, State};
 
-use crate::cluster::{self, quorum};
-use crate::commands::confirm::Force;
-use crate::commands::each;
+use crate::commands::force::Force;
 use crate::commands::image::disk::release_of;
-use crate::commands::power::{bring_up, locked};
-use crate::context::Context;
-use crate::failure::Failure;
 use crate::image;
-use crate::machine::{Machine, READY_LIMIT, all_known};
-use crate::progress::Printer;
+use crate::start::bring_up;
 
 const STATE_TIMEOUT: Duration = Duration::from_secs(10);
 

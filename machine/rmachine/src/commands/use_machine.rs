@@ -4,14 +4,13 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_cluster::kubernetes::{self, kubectl};
+use machine_control::context::{Context, variable};
+use machine_control::failure::{self, Failure};
+use machine_control::machine::{locked, name_or_default};
+use machine_workstation::{autostart, socket};
 
 use crate::commands::config::reach;
-use crate::commands::power::locked;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::kubernetes::{self, kubectl};
-use crate::machine::name_or_default;
-use crate::socket::{self, variable};
 
 /// Flags of `use`.
 #[derive(Debug, Args)]
@@ -26,8 +25,8 @@ pub(crate) struct Use {
 pub(crate) fn run(context: &Context, args: &Use) -> Result<ExitCode, Failure> {
     if args.unset {
         report(&socket::unselect()?);
-        socket::warn(crate::autostart::socket_entry::remove(context.store.root()));
-        socket::warn(kubectl::unselect());
+        failure::warn(autostart::socket_entry::remove(context.store.root()));
+        failure::warn(kubectl::unselect());
         return Ok(ExitCode::SUCCESS);
     }
     let name = name_or_default(context, args.name.as_ref())?;
@@ -36,7 +35,7 @@ pub(crate) fn run(context: &Context, args: &Use) -> Result<ExitCode, Failure> {
     socket::select(context, &machine)?;
     report(&socket::context_name(&name));
     if let Some(cluster) = kubernetes::cluster_of(&machine) {
-        socket::warn(kubectl::select(context, cluster));
+        failure::warn(kubectl::select(context, cluster));
     }
     if !socket::can_share(&machine) {
         let driver = &machine.record.driver_name;

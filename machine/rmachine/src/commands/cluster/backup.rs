@@ -4,13 +4,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_cluster::quorum::{no_majority, observe};
+use machine_cluster::{backup, cluster, kubernetes, moved};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
 use machine_types::MachineName;
-
-use crate::cluster;
-use crate::cluster::quorum::{no_majority, observe};
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::Machine;
 
 /// Flags of `cluster backup`.
 #[derive(Debug, Args)]
@@ -22,15 +21,15 @@ pub(super) struct Backup {
 }
 
 pub(super) fn backup(context: &Context, Backup { name, file }: &Backup) -> Result<ExitCode, Failure> {
-    crate::moved::follow_cluster(context, name);
+    moved::follow_cluster(context, name);
     let observation = observe(context, &cluster::load(context, name)?)?;
     let (source, revision) = observation.newest().ok_or_else(|| no_majority(&observation.quorum))?;
     if !observation.quorum.has_majority() {
         eprintln!("warning: {}: the backup may lack the latest writes", observation.quorum);
     }
-    cluster::backup::save(context, name, &Machine::load(context, source)?, file)?;
+    backup::save(context, name, &Machine::load(context, source)?, file)?;
     eprintln!("saved revision {revision} of cluster `{name}` to {}", file.display());
-    crate::kubernetes::backup::save(context, name, file)?;
+    kubernetes::backup::save(context, name, file)?;
     eprintln!(
         "hint: keep a copy of {} too: swarm secrets can be read only with its CA key",
         context.store.cluster(name).display()

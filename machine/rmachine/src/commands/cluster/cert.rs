@@ -5,16 +5,16 @@ mod issue;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use machine_cluster::applications::{Applications, Record, State};
+use machine_cluster::quorum::{no_majority, require_majority};
+use machine_cluster::{cluster, moved};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_types::MachineName;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::cluster;
-use crate::cluster::applications::{Applications, Record, State};
-use crate::cluster::quorum::{no_majority, require_majority};
-use crate::context::Context;
-use crate::failure::Failure;
 use crate::table::align;
 
 const COLUMNS: [&str; 5] = ["Name", "Prefix", "Serial", "Expires", "State"];
@@ -52,13 +52,13 @@ pub(super) fn run(context: &Context, Cert { action }: &Cert) -> Result<ExitCode,
     let (Action::Issue(issue::Issue { cluster, .. })
     | Action::Ls { cluster, .. }
     | Action::Revoke { cluster, .. }) = action;
-    crate::moved::follow_cluster(context, cluster);
+    moved::follow_cluster(context, cluster);
     let observation = require_majority(context, &cluster::load(context, cluster)?)?;
     // A member that is cut off may have the newest revision too.
     let leader = observation.statuses.iter().find(|(_, status)| Some(status.id) == observation.leader());
     let member = leader.map(|(name, _)| name).or(observation.newest().map(|(name, _)| name));
     let member = member.ok_or_else(|| no_majority(&observation.quorum))?;
-    let applications = Applications { context, cluster, member };
+    let applications = Applications::new(context, cluster, member);
     match action {
         Action::Issue(args) => issue::issue(&applications, &observation, args)?,
         Action::Ls { format, .. } => list(&applications, format.is_some())?,

@@ -4,13 +4,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use machine_cluster::cluster;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, READY_LIMIT};
 use machine_types::{MachineName, State};
 
-use crate::cluster;
 use crate::commands::power::{is_cut_off, start_all, stop_all};
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::{Machine, READY_LIMIT};
 
 const STATE_LIMIT: Duration = Duration::from_secs(10);
 

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use command_guide::complete::{Candidate, Position};
+use machine_cluster::cluster;
+use machine_control::context::Context;
 use machine_store::Image;
 use machine_types::{MachineName, State};
 
-use crate::cli::Global;
 use crate::commands::ls::{self, Detail};
 use crate::commands::tools;
-use crate::context::Context;
 
 /// A machine that has not reported its state by then is offered for whatever it may be.
 const STATE_LIMIT: Duration = Duration::from_millis(50);
@@ -51,7 +51,7 @@ pub(super) fn at(position: &Position<'_>) -> Option<Vec<Candidate>> {
 /// The store that the command line is about.
 fn context(position: &Position<'_>) -> Option<Context> {
     let storage_path = flag(position, "storage_path").map(Into::into);
-    Context::new(&Global { storage_path, ..Global::default() }).ok()
+    Context::new(storage_path).ok()
 }
 
 fn flag<'a>(position: &Position<'a>, id: &str) -> Option<&'a str> {
@@ -71,7 +71,7 @@ fn machines(context: &Context, position: &Position<'_>, fits: impl Fn(State) -> 
 }
 
 fn clusters(context: &Context) -> Vec<Candidate> {
-    let all = crate::cluster::all(context).unwrap_or_default();
+    let all = cluster::all(context).unwrap_or_default();
     all.into_iter().map(|it| (it.name.to_string(), format!("{} members", it.members.len()))).collect()
 }
 

@@ -5,15 +5,16 @@ use std::convert::Infallible;
 
 use engine_options::{Config as EngineConfig, by_flag, nearest_flag, nearest_key};
 use hostos_config::Config;
+use machine_control::daemon_json as users_daemon_json;
+use machine_control::failure::Failure;
 use machine_core::ignition::{FIXED, daemon_json, merge_settings};
 use machine_core::ports::ENGINE_PORT;
 use machine_driver::{DriverKind, Scope};
 use machine_types::EngineOptions;
+use machine_workstation::settings::without_password;
 use serde_json::Value;
 
-use super::{Create, daemon_json as users_daemon_json};
-use crate::failure::Failure;
-use crate::workstation::without_password;
+use super::Create;
 
 /// Refuses what the engine would.
 pub(super) fn check(kind: &dyn DriverKind, args: &Create, extra: Option<&Config>) -> Result<(), Failure> {

@@ -4,14 +4,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use machine_cluster::routing::PeerAddress;
+use machine_control::drivers;
+use machine_control::failure::Failure;
+use machine_control::machine::READY_LIMIT;
 use machine_driver::{Arch, DriverKind};
 use machine_types::{EngineOptions, MachineName, NameError, SwarmOptions};
+use machine_workstation::{ports, settings};
 
 use super::resources::Resources;
-use crate::cluster::routing::PeerAddress;
-use crate::drivers::flags::DriverFlags;
-use crate::failure::Failure;
-use crate::machine::READY_LIMIT;
+use crate::driver_flags::DriverFlags;
+use crate::kubernetes_flags;
 
 /// Flags of `create`.
 #[derive(Debug, Args)]
@@ -21,7 +24,7 @@ pub(crate) struct Create {
     pub(super) names: Vec<String>,
     /// What creates the machine: see `rmachine driver ls`; with --help, list
     /// only its flags
-    #[arg(long, short, default_value = crate::drivers::default_name(), env = "MACHINE_DRIVER")]
+    #[arg(long, short, default_value = drivers::default_name(), env = "MACHINE_DRIVER")]
     pub(crate) driver: String,
     /// CPU architecture: amd64 or arm64 [default: this workstation's, or that
     /// of the image or the server]
@@ -42,7 +45,7 @@ pub(crate) struct Create {
     /// Whether a local machine gets this workstation's proxy settings, CAs and
     /// registry certificates when it starts [default: on]
     #[arg(long, value_name = "on|off", hide_possible_values = true)]
-    pub(super) workstation_settings: Option<crate::workstation::Sharing>,
+    pub(super) workstation_settings: Option<settings::Sharing>,
     /// Let containers use your ssh agent, at /run/host-services/ssh-auth.sock
     #[arg(long)]
     pub(super) ssh_agent: bool,
@@ -83,7 +86,7 @@ pub(crate) struct Create {
     #[arg(long, help_heading = "Kubernetes")]
     pub(super) kubernetes: bool,
     #[command(flatten)]
-    pub(super) kubernetes_flags: crate::kubernetes::Flags,
+    pub(super) kubernetes_flags: kubernetes_flags::Flags,
     #[command(flatten)]
     engine: Engine,
     #[command(flatten)]
@@ -222,7 +225,7 @@ impl Create {
                 .hint("copy the files with `rmachine scp -r`"));
         }
         if self.ssh_agent {
-            crate::ports::agent::check(kind)?;
+            ports::agent::check(kind)?;
         }
         let names: std::collections::BTreeSet<_> = self.names.iter().collect();
         if names.len() < self.names.len() {

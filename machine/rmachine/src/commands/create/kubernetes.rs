@@ -6,19 +6,20 @@ use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use hostos_api::Arch;
+use machine_cluster::cluster;
+use machine_cluster::kubernetes::{Request, capacity, installed, setup};
+use machine_control::context::Context;
+use machine_control::failure::{self, Failure};
+use machine_control::machine::locked;
 use machine_core::resources::Change;
 use machine_driver::{DriverKind, Scope, Sizing};
 use machine_kubernetes::setup::DEFAULT_MEMORY;
 use machine_types::MachineName;
+use machine_workstation::socket;
 
 use super::Create;
 use super::prepare::Prepared;
-use crate::commands::power::locked;
 use crate::commands::use_machine;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::kubernetes::{Request, capacity, installed, setup};
-use crate::{cluster, socket};
 
 /// What the flags ask for, if that is Kubernetes.
 pub(super) fn request(
@@ -155,7 +156,7 @@ pub(super) fn finish(
             );
         }
         Err(failure) => {
-            socket::warn(Err(failure));
+            failure::warn(Err(failure));
             eprintln!("hint: to build images for its pods, run `eval $(rmachine env {first})`");
         }
     }

@@ -1,11 +1,11 @@
 //! `create --mount`: directories of this workstation that a new machine sees, or the one that its user chose for all.
 
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_core::directory::Directory;
 
 use super::Create;
 use crate::commands::mount::resolve;
-use crate::context::Context;
-use crate::failure::Failure;
 
 /// The directory that every new machine sees for which none is named: a user's consent, given once.
 const DEFAULT: &str = "RMACHINE_MOUNT";

@@ -1,20 +1,23 @@
 //! Everything about a create that can be found out without writing: what exists, what the driver says.
 
+use machine_cluster::{cluster, switch};
+use machine_control::context::Context;
+use machine_control::drivers;
+use machine_control::failure::Failure;
+use machine_control::machine::{self, Machine};
+use machine_control::progress::Printer;
 use machine_core::driver::Session;
 use machine_core::files;
 use machine_driver::{CreateRequest, DriverKind};
 use machine_store::StoreError;
 use machine_types::{AuthOptions, CONFIG_VERSION, HostOptions, MachineName, Progress, Record};
+use machine_workstation::sleep;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use uuid::Uuid;
 
 use super::workstation::ThisWorkstation;
-use super::{Create, cluster, undo};
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::Machine;
-use crate::progress::Printer;
+use super::{Create, membership, undo};
 
 /// A machine that can be made, and of which nothing is there yet, or an unfinished one.
 pub(crate) struct Prepared {
@@ -33,7 +36,7 @@ pub(super) fn left_to_create(
     names: &[MachineName],
 ) -> Result<Vec<MachineName>, Failure> {
     let (mut finished, mut unfinished) = (Vec::new(), false);
-    let cluster = args.cluster_name().map(|name| crate::cluster::find(context, &name)).transpose()?.flatten();
+    let cluster = args.cluster_name().map(|name| cluster::find(context, &name)).transpose()?.flatten();
     for name in names {
         if !context.store.has(name)? || context.store.is_unrecorded(name) {
             // A cluster remembers whom it waits for.
@@ -92,23 +95,23 @@ pub(crate) fn prepare(
     let interrupted = interrupted_create(context, args, name)?;
     let resumed = interrupted.is_some();
     let mut record = interrupted.unwrap_or_else(|| new_record(context, args, name));
-    let place = crate::machine::directory(&context.store, name, record.id);
+    let place = machine::directory(&context.store, name, record.id);
     let request = CreateRequest {
         machine: &place,
         flags: &args.driver_flags.0,
         index: args.names.iter().position(|other| other == name.as_str()).unwrap_or_default(),
         count: args.names.len(),
         size: super::kubernetes::size(context, kind, args, name)?,
-        switch: args.cluster_name().as_ref().map(crate::switch::socket),
+        switch: args.cluster_name().as_ref().map(switch::socket),
         workstation: &ThisWorkstation { context, args },
     };
     let driver =
         if resumed { kind.resume(&request, record.driver.clone()) } else { kind.configure(&request) }?;
     let login_key = kind.login_key(request.flags)?;
     record.driver = driver.data();
-    let mut machine = Machine { record, kind, driver, place };
-    cluster::check_network(context, args, &machine)?;
-    args.sleep_after.map_or(Ok(()), |delay| crate::sleep::check(context, &machine, delay))?;
+    let mut machine = Machine::new(record, kind, driver, place);
+    membership::check_network(context, args, &machine)?;
+    args.sleep_after.map_or(Ok(()), |delay| sleep::check(context, &machine, delay))?;
     if !resumed {
         // The driver may check the free space there. A refused create leaves nothing else.
         context.store.make_dir(context.store.root())?;
@@ -192,7 +195,7 @@ impl Prepared {
         } else {
             context.store.remove(name)?;
             // A machine of that name whose directory was deleted by hand must not run beside the new one.
-            crate::drivers::kill_orphans(&machine.place.dir);
+            drivers::kill_orphans(&machine.place.dir);
         }
         context.store.save(&machine.record)?;
         let path = machine.place.dir.join(files::LOGIN_KEY);

@@ -1,11 +1,11 @@
 //! `--memory`, `--cpus`, `--disk`: the flags that users try first.
 
 use clap::Args;
+use machine_control::failure::Failure;
 use machine_core::resources::Change;
 use machine_driver::{DriverInfo, Sizing};
 
 use super::size;
-use crate::failure::Failure;
 
 /// What a machine of this workstation gets; the driver's own flags say the same.
 #[derive(Debug, Args)]

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::ssh;
 use machine_core::driver::Cancel;
 use machine_core::files;
-
-use crate::commands::ssh;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::Machine;
 
 /// Lines of a unit's log that are shown.
 const LINES: usize = 8;

@@ -4,18 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine_client::{Client, Request};
+use machine_cluster::kv::eventually;
+use machine_cluster::{cluster, health, quorum, roles};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::progress::Printer;
+use machine_control::{engine, tasks};
 use machine_types::MachineName;
 use net_transport::Remote;
 use net_transport::tls::Tls;
 use serde_json::Value;
 
 use super::Create;
-use crate::cluster::kv::eventually;
-use crate::cluster::{self, health, quorum, roles};
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::Machine;
-use crate::progress::Printer;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// For the cluster to accept a demotion, and again for the machine to follow it.
@@ -79,7 +80,7 @@ fn request_demotion(manager: &Machine, worker: &Machine) -> Result<(), Failure> 
     let info = health::engine_info(worker);
     let id = info["Swarm"]["NodeID"].as_str().filter(|id| !id.is_empty());
     let id = id.ok_or_else(|| Failure::new("its engine is not in the swarm"))?;
-    let tls = Tls::from_rustls(Arc::new(crate::engine::client_config(&manager.place.dir)?));
+    let tls = Tls::from_rustls(Arc::new(engine::client_config(&manager.place.dir)?));
     let url = manager.url()?.replacen("tcp://", "https://", 1);
     let update = async {
         let engine =
@@ -91,7 +92,7 @@ fn request_demotion(manager: &Machine, worker: &Machine) -> Result<(), Failure> 
         request.set_json(node["Spec"].to_string());
         engine.call(&request).await.map(drop)
     };
-    let updated = crate::commands::ssh::runtime()?.block_on(update);
+    let updated = tasks::runtime()?.block_on(update);
     updated
         .map_err(|error| Failure::because(format!("the request to `{}` failed", manager.record.name), &error))
 }

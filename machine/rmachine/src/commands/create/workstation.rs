@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use boot_disk::{Format, ImageOptions, Release, write_image};
+use machine_control::context::{Context, is_docker_machine};
+use machine_control::failure::Failure;
 use machine_core::directory::Directory;
 use machine_core::driver::{DriverError, ErrorKind};
 use machine_driver::{Arch, Workstation};
 
 use super::{Create, mounts};
-use crate::context::{Context, is_docker_machine};
-use crate::failure::Failure;
 use crate::image;
 
 pub(super) struct ThisWorkstation<'a> {

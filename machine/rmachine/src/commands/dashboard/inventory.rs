@@ -6,6 +6,11 @@ use std::time::{Duration, SystemTime};
 
 use dashboard::{Cluster, Endpoint, Topology};
 use kv_client::{Client, Config, Tls};
+use machine_cluster::{cluster, kv};
+use machine_control::context::Context;
+use machine_control::engine;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
 use machine_core::files;
 use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT};
 use machine_types::MachineName;
@@ -13,10 +18,6 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::probe;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::Machine;
-use crate::{cluster, engine};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -141,7 +142,7 @@ impl<'a> Inventory<'a> {
         if config.endpoints.is_empty() {
             return Ok(None);
         }
-        let tls = cluster::kv::tls(&self.context.store.cluster(&record.name))?;
+        let tls = kv::tls(&self.context.store.cluster(&record.name))?;
         let fleet = managers
             .filter_map(|(_, it)| Some(Endpoint::new(it.fleet.as_ref()?, Some(tls.clone()))))
             .collect();

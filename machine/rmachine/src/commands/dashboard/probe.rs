@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use dashboard::{Health, PowerAction, Probe, Status};
 use hostos_api::Report;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::{diagnosis, engine};
 use machine_core::files;
 use machine_store::Store;
 use machine_types::{MachineName, State};
-
-use crate::failure::Failure;
-use crate::machine::Machine;
-use crate::{diagnosis, engine};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -5,11 +5,11 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
 use dashboard::{Health, KubernetesProblem, PortAccess, PowerAction, Status, Workstation};
+use machine_cluster::kubernetes;
+use machine_control::context::Context;
+use machine_control::machine::Machine;
 use machine_core::driver::Protocol;
-
-use crate::context::Context;
-use crate::machine::Machine;
-use crate::{kubernetes, ports};
+use machine_workstation::ports;
 
 pub(super) struct Machines(pub(super) Context);
 

@@ -11,16 +11,17 @@ use std::time::{Duration, Instant};
 
 use hostos_api::Arch;
 use ipnet::Ipv4Net;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::{diagnosis, engine, tasks};
 use machine_store::Store;
 use machine_types::{MachineName, State};
+use machine_workstation::{ports, settings, socket};
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::distribution::Distribution;
-use crate::failure::Failure;
-use crate::machine::Machine;
-use crate::{diagnosis, engine, ports};
 
 pub(super) const QEMU: &str = Arch::NATIVE.qemu_program();
 const KVM: &str = "/dev/kvm";
@@ -127,7 +128,7 @@ pub(super) fn gather(store: &Store) -> Facts {
     Facts {
         distribution: Distribution::parse(&fs::read_to_string("/etc/os-release").unwrap_or_default()),
         is_docker_a_snap: is_docker_a_snap().unwrap_or_default(),
-        routes: crate::workstation::network::routes(),
+        routes: settings::network::routes(),
         qemu: qemu(),
         foreign_qemus: foreign_qemus.into_iter().map(|(arch, answer)| (arch, answer())).collect(),
         kvm: kvm().unwrap_or_else(|| Kvm::Unusable(timed_out())),
@@ -157,7 +158,7 @@ fn spawn<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
 fn run(program: &str, args: &[&str]) -> Answer {
     let mut command = tokio::process::Command::new(program);
     command.args(args).stdin(Stdio::null()).kill_on_drop(true);
-    let output = match crate::commands::ssh::runtime() {
+    let output = match tasks::runtime() {
         Ok(runtime) => runtime.block_on(async { tokio::time::timeout(STEP_LIMIT, command.output()).await }),
         Err(failure) => return Answer::Failed(failure.message),
     };
@@ -218,7 +219,7 @@ fn stored(store: &Store) -> Result<Stored, String> {
 fn machine(store: &Store, name: &MachineName) -> Result<MachineFacts, Failure> {
     let machine = Machine::in_store(store, store.load(name)?)?;
     let state = machine.state(STEP_LIMIT)?;
-    let (url, socket) = (machine.driver.engine_url(), crate::socket::path(&machine.place.dir));
+    let (url, socket) = (machine.driver.engine_url(), socket::path(&machine.place.dir));
     let runs = state == State::Running;
     Ok(MachineFacts {
         state,
@@ -226,7 +227,7 @@ fn machine(store: &Store, name: &MachineName) -> Result<MachineFacts, Failure> {
         arch: machine.driver.arch(),
         emulation_reason: machine.driver.emulation_reason().filter(|_| runs),
         engine: url.as_ref().filter(|_| runs).map(|url| clock_offset(url, &machine.place.dir)),
-        urls: url.into_iter().chain([crate::socket::url(&socket)]).collect(),
+        urls: url.into_iter().chain([socket::url(&socket)]).collect(),
         problem: diagnosis::problem(&machine, state),
         serves_socket: runs && UnixStream::connect(&socket).is_ok(),
         port_warnings: if runs { ports::warnings(&machine) } else { Vec::new() },

@@ -6,10 +6,10 @@ mod tests;
 use hostos_api::Arch;
 use machine_core::emulator;
 use machine_types::{MachineName, State};
+use machine_workstation::settings::network::{USER_NETWORK, overlaps};
 use serde::Serialize;
 
 use super::facts::{Answer, Facts, Kvm, MachineFacts, QEMU, TIMED_OUT};
-use crate::workstation::network::{USER_NETWORK, overlaps};
 
 const QEMU_FOR_CLUSTERS: (u32, u32) = (7, 2);
 /// Seconds; more than the error of a clock that nothing synchronizes for a day.

@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use boot_disk::{Format, ImageOptions, Release};
 use clap::Args;
 use hostos_api::Arch;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::ignition;
+use machine_core::size;
 use machine_store::Image;
 
-use crate::context::Context;
-use crate::failure::Failure;
 use crate::image;
-use machine_core::size;
 
 /// Flags of `image disk`.
 #[derive(Debug, Args)]
@@ -99,5 +100,5 @@ fn read_config(path: &Path, files_dir: Option<&Path>) -> Result<Vec<u8>, Failure
     let name = path.display().to_string();
     let text =
         text_input::read(path).map_err(|error| Failure::because(format!("could not read {name}"), &error))?;
-    Ok(crate::commands::create::ignition::check(&text, path, files_dir)?.to_ignition(text).into_bytes())
+    Ok(ignition::check(&text, path, files_dir)?.to_ignition(text).into_bytes())
 }

@@ -7,13 +7,13 @@ use boot_disk::{Format, ImageOptions, Release};
 use clap::Args;
 use hostos_api::Arch;
 use hostos_api::manifest::Manifest;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_release::SigningKey;
 use machine_release::publish::{PublishError, Publisher};
 use update_core::Version;
 
 use super::disk::{self, release_of};
-use crate::context::Context;
-use crate::failure::Failure;
 use crate::image;
 
 /// In the store: `NAME.pem` and `NAME.pub` for the key that signs and for its spare.
@@ -72,12 +72,6 @@ struct Addition {
     disk: bool,
 }
 
-impl From<PublishError> for Failure {
-    fn from(error: PublishError) -> Self {
-        Self::because("could not publish", &error)
-    }
-}
-
 pub(super) fn run(context: &Context, args: &Publish) -> Result<(), Failure> {
     let release =
         (args.withdraw.is_none() && !args.renew).then(|| release(context, &args.addition)).transpose()?;
@@ -86,9 +80,10 @@ pub(super) fn run(context: &Context, args: &Publish) -> Result<(), Failure> {
         paths => paths.iter().map(|path| read_key(path)).collect::<Result<_, _>>()?,
     };
     let mut publisher =
-        Publisher::open(&args.dir, &args.channel, UNIX_EPOCH.elapsed().unwrap_or_default().as_secs())?;
+        Publisher::open(&args.dir, &args.channel, UNIX_EPOCH.elapsed().unwrap_or_default().as_secs())
+            .map_err(not_published)?;
     if let Some((release, arch)) = &release {
-        let entry = publisher.add(release, &keys[0])?;
+        let entry = publisher.add(release, &keys[0]).map_err(not_published)?;
         entry.barrier |= args.addition.barrier;
         if let Some(hours) = args.addition.rollout_hours {
             entry.rollout_seconds = u64::from(hours) * 3600;
@@ -99,16 +94,16 @@ pub(super) fn run(context: &Context, args: &Publish) -> Result<(), Failure> {
         }
     }
     if let Some(version) = &args.withdraw {
-        publisher.withdraw(version)?;
+        publisher.withdraw(version).map_err(not_published)?;
     }
     if let Some(version) = &args.minimum_version {
-        publisher.set_minimum(version)?;
+        publisher.set_minimum(version).map_err(not_published)?;
     }
     let offered: Vec<_> = publisher
         .releases()
         .map(|(arch, entry)| (arch.release_directory(entry.flavor), entry.id()))
         .collect();
-    publisher.commit(&keys, args.valid_days.map(|days| u64::from(days) * 86_400))?;
+    publisher.commit(&keys, args.valid_days.map(|days| u64::from(days) * 86_400)).map_err(not_published)?;
     for (directory, id) in offered {
         say!("{} {directory} {id}", args.channel);
     }
@@ -132,7 +127,10 @@ fn release(context: &Context, args: &Addition) -> Result<(Release, Arch), Failur
     let cmdline = format!("{} rmachine.version={version}", image.manifest.cmdline);
     let manifest = Manifest { version: version.to_string(), cmdline, ..image.manifest };
     let text = serde_json::to_string_pretty(&manifest).expect("a manifest is plain JSON") + "\n";
-    Ok((Release::new(&image.dir, text.into_bytes()).map_err(PublishError::Release)?, arch))
+    Ok((
+        Release::new(&image.dir, text.into_bytes()).map_err(PublishError::Release).map_err(not_published)?,
+        arch,
+    ))
 }
 
 /// The directory of the store's keys, made on first use. A private half that was moved away is not made again.
@@ -163,4 +161,8 @@ fn read_key(path: &Path) -> Result<SigningKey, Failure> {
     };
     SigningKey::parse(&text_input::read(path).map_err(|error| unusable(&error))?)
         .map_err(|error| unusable(&error))
+}
+
+fn not_published(error: PublishError) -> Failure {
+    Failure::because("could not publish", &error)
 }

@@ -7,15 +7,15 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use machine_cluster::cluster;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{all_known, known};
+use machine_control::progress::Printer;
+use machine_control::tasks::each;
 use machine_types::MachineName;
 
-use crate::cluster;
 use crate::commands::config::{Reach, reach};
-use crate::commands::each;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::{all_known, known};
-use crate::progress::Printer;
 
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(60);
 

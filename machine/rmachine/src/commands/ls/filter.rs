@@ -1,9 +1,9 @@
 //! `--filter key=value`: equal keys are alternatives, different keys must all hold.
 
+use machine_control::failure::Failure;
 use regex::Regex;
 
 use super::{Item, master};
-use crate::failure::Failure;
 
 /// All filters of one call.
 #[derive(Debug, Default)]

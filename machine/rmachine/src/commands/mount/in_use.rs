@@ -1,13 +1,12 @@
 //! Asks before `mount -u` takes a directory from running containers.
 
+use machine_control::confirm::{Answer, or_refuse};
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
 use machine_core::binds::{is_used, mounted_by};
 use machine_core::directory::Directory;
+use machine_workstation::socket;
 use serde_json::Value;
-
-use crate::commands::confirm::{Answer, or_refuse};
-use crate::failure::Failure;
-use crate::machine::Machine;
-use crate::socket;
 
 pub(super) fn confirm(machine: &Machine, share: &Directory, answer: Answer) -> Result<(), Failure> {
     // A machine that is off, or whose engine is, must still be able to lose a directory.

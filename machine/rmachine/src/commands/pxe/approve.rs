@@ -2,15 +2,15 @@
 
 use std::process::ExitCode;
 
+use machine_cluster::cluster;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_pxe::{Approval, Inventory, Known, Mac, Progress};
 use machine_types::MachineName;
 
 use super::progress::silent_for;
 use super::{Approve, inventory_file, now, update};
-use crate::cluster;
 use crate::commands::tools::only_cluster;
-use crate::context::Context;
-use crate::failure::Failure;
 
 /// Seconds in which a machine that waits asks again, with some to spare.
 const TURN: u64 = 30;

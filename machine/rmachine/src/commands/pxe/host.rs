@@ -5,18 +5,17 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use machine_cluster::kv::Kv;
+use machine_cluster::{authority, cluster, keys};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::keys::login_keys;
 use machine_core::cluster::{JOIN_UNIT, Part, Proof, config};
 use machine_core::ignition::{self, Identity, Keys};
 use machine_core::ports::ENGINE_PORT;
 use machine_pxe::{Host, Known};
 use machine_types::{EngineOptions, MachineName};
 use serde_json::Value;
-
-use crate::cluster::kv::Kv;
-use crate::cluster::{self, keys};
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::keys::login_keys;
 
 /// From its config to its joining, on the slowest of machines.
 const INVITED: Duration = Duration::from_secs(15 * 60);
@@ -59,7 +58,7 @@ impl ClusterHost {
         let dir = self.context.store.cluster(&self.cluster).join("pxe").join(name.as_str());
         let login = login_keys(&self.context, &dir, &name)?;
         // The root may have been rotated since the server started.
-        cluster::authority::reach_manager(&self.context, &self.cluster);
+        authority::reach_manager(&self.context, &self.cluster);
         let ca = {
             let _lock = cluster::lock(&self.context, &self.cluster)?;
             keys::cluster_keys(&self.context, &self.cluster)?.0

@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_pxe::{Approval, Known, Progress};
 use machine_types::{MachineName, State};
 
 use super::{known, now};
-use crate::context::Context;
-use crate::failure::Failure;
 use crate::table::align;
 
 /// Seconds. Firmware that wants to boot asks every few seconds.

@@ -11,6 +11,10 @@ use std::thread;
 use std::time::Duration;
 
 use hostos_api::Arch;
+use machine_cluster::kv::Kv;
+use machine_cluster::{cluster, routing, switch};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_core::cluster::Cluster;
 use machine_pxe::groups::Groups;
 use machine_pxe::{BootServer, Config, Inventory, Progress, Release, sockets, wire};
@@ -18,11 +22,8 @@ use machine_types::MachineName;
 
 use super::host::ClusterHost;
 use super::{Serve, inventory_file, now, sentence};
-use crate::cluster::{self, kv::Kv};
 use crate::commands::tools::only_cluster;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::{image, switch};
+use crate::image;
 
 /// Where Debian's `ipxe` and QEMU keep iPXE.
 const LOADERS: [&str; 3] = ["/usr/lib/ipxe", "/boot", "/usr/share/ipxe"];
@@ -39,7 +40,7 @@ pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Resul
         reaches_clients(&kept, address)?;
     }
     let releases = releases(context, args)?;
-    crate::cluster::routing::require_switch(&kept)?;
+    routing::require_switch(&kept)?;
     let server = args.listen.unwrap_or(in_network(&kept, HOST));
     let port = if args.listen.is_some() && args.http_port != 80 {
         format!(":{}", args.http_port)

@@ -3,15 +3,17 @@
 //! It takes the same steps as real hardware. If no `pxe serve` runs, this command serves too.
 
 use std::fs::{self, File};
-use std::io;
 use std::path::Path;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use clap::Args;
 use hostos_api::Arch;
+use machine_cluster::{cluster, switch};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_core::emulator;
 use machine_core::size::mebibytes;
 use machine_pxe::dhcp::ARM64_LOADER;
@@ -20,9 +22,6 @@ use machine_types::MachineName;
 
 use super::{Cluster, Serve, approve, forget, inventory_file, known, now, serve, update};
 use crate::commands::tools::only_cluster;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::switch;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -80,7 +79,7 @@ pub(super) fn run(context: &Context, args: &Try) -> Result<ExitCode, Failure> {
             };
             serve::serve(context, &args, &stop)
         });
-        let marker = context.store.cluster(&cluster).join(crate::cluster::PXE);
+        let marker = context.store.cluster(&cluster).join(cluster::PXE);
         while !marker.exists() && !server.is_finished() {
             thread::sleep(POLL_INTERVAL);
         }

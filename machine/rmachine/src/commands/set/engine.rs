@@ -5,16 +5,15 @@ use std::time::Duration;
 
 use clap::Args;
 use engine_options::{Kind, by_flag};
+use machine_control::confirm::Answer;
+use machine_control::failure::Failure;
+use machine_control::ignition;
+use machine_control::machine::{Machine, paused};
 use machine_types::{EngineOptions, State};
+use machine_workstation::settings::without_password;
 
 use super::engine_files::Plan;
-use crate::commands::confirm::Answer;
 use crate::commands::create::engine::{check_options, refuse_overridden, variable};
-use crate::commands::create::ignition;
-use crate::commands::pause::paused;
-use crate::failure::Failure;
-use crate::machine::Machine;
-use crate::workstation::without_password;
 
 pub(super) const STATE_LIMIT: Duration = Duration::from_secs(10);
 

@@ -4,18 +4,17 @@
 use std::time::Duration;
 
 use hostos_config::Config;
+use machine_control::confirm::{Answer, or_refuse};
+use machine_control::context::Context;
+use machine_control::engine::{self, answers};
+use machine_control::failure::Failure;
+use machine_control::ignition::engine_settings_with;
+use machine_control::machine::Machine;
+use machine_control::ssh::shell;
 use machine_core::ignition::{FIXED, engine_environment, settings_mode};
 use machine_provision::Shell;
 use machine_types::EngineOptions;
 use serde_json::{Map, Value};
-
-use crate::cluster::daemons::shell;
-use crate::commands::confirm::{Answer, or_refuse};
-use crate::commands::create::ignition::engine_settings_with;
-use crate::commands::power::answers;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::Machine;
 
 /// Prints the engine's unit and its settings file: on a host that we provisioned, or on our image.
 const LOCATE: &str = "if test -e /etc/systemd/system/rmachine-engine.service; then echo rmachine-engine.service; \
@@ -192,7 +191,7 @@ fn disruption(before: &Value, after: &Value) -> Option<String> {
 
 fn runs_containers(machine: &Machine) -> bool {
     let url = machine.driver.engine_url().unwrap_or_default();
-    let listed = crate::engine::get(&url, &machine.place.dir, "/containers/json", QUERY_LIMIT);
+    let listed = engine::get(&url, &machine.place.dir, "/containers/json", QUERY_LIMIT);
     !listed.is_ok_and(|body| body.trim_ascii() == b"[]")
 }
 

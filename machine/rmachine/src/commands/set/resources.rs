@@ -1,14 +1,14 @@
 //! Memory, CPUs and disk of a local machine, from its next start on.
 
 use clap::Args;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, READY_LIMIT};
+use machine_control::progress::Silent;
 use machine_core::driver::Session;
 use machine_core::resources::{Capacity, Change, Resources, mebibytes, megabytes};
 
 use crate::commands::create::size;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::{Machine, READY_LIMIT};
-use crate::progress::Silent;
 
 #[derive(Debug, Args)]
 pub(super) struct ResourceFlags {

@@ -3,10 +3,9 @@
 
 use std::path::Path;
 
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
 use machine_core::directory::Directory;
-
-use crate::failure::Failure;
-use crate::machine::Machine;
 
 /// Beside the snapshot's disk. Those of 0.3.0 and earlier have none.
 const FILE: &str = "shares.json";

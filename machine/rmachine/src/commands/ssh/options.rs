@@ -3,9 +3,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use machine_control::failure::Failure;
 use machine_ssh::Endpoint;
-
-use crate::failure::Failure;
 
 /// What the options ask for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,14 +3,13 @@
 
 use std::process::ExitCode;
 
+use machine_cluster::cluster;
+use machine_cluster::kv::Kv;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_core::cluster::Member;
 use machine_types::MachineName;
 use serde_json::Value;
-
-use crate::cluster;
-use crate::cluster::kv::Kv;
-use crate::context::Context;
-use crate::failure::Failure;
 
 /// fleetctl's flags before the command whose value is a word of its own.
 const WITH_VALUE: [&str; 13] = [

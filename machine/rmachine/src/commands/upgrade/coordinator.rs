@@ -8,15 +8,15 @@ use hostos_api::update::{
 };
 use http::{HeaderValue, Method, Request};
 use kv_client::Tls;
+use machine_cluster::{cluster, kv};
+use machine_control::context::Context;
+use machine_control::failure::{Failure, chain};
+use machine_control::tasks::runtime;
 use machine_core::ports::FLEET_PORT;
 use machine_types::MachineName;
 use serde::Serialize;
 
 use super::Job;
-use crate::cluster::{self, kv};
-use crate::commands::ssh::runtime;
-use crate::context::Context;
-use crate::failure::{Failure, chain};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer than the server waits for units.

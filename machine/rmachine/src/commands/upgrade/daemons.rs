@@ -3,13 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::progress::Printer;
+use machine_control::ssh::shell;
 use machine_provision::{find_hostbox, has_daemons, host_arch, hostbox_for};
-
-use crate::cluster::daemons::shell;
-use crate::context::Context;
-use crate::failure::Failure;
-use crate::machine::Machine;
-use crate::progress::Printer;
 
 /// The program to install, if this is such a host.
 pub(super) fn program_for(machine: &Machine) -> Result<Option<PathBuf>, Failure> {

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use hostos_api::update::{PRE_REBOOT, Rejection, STEADY_STATE};
+use machine_control::failure::Failure;
 use machine_types::State;
 
 use super::coordinator::Coordinator;
 use super::{Job, STATE_TIMEOUT};
-use crate::failure::Failure;
 
 /// From a machine's engine to its fleetd.
 const FLEET_TIMEOUT: Duration = Duration::from_secs(60);

@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 use boot_disk::Release;
 use hostos_api::manifest::MANIFEST_FILE;
 use hostos_api::update::Status;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::ssh::{output_as_root, run_as_root, ssh_failure, target};
+use machine_control::tasks::runtime;
 use machine_ssh::Session;
 
 use super::Job;
-use crate::commands::ssh::{output_as_root, run_as_root, runtime, ssh_failure, target};
-use crate::failure::Failure;
-use crate::machine::Machine;
 
 const UPLOAD: &str = "/var/lib/hostos/update/upload";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(15);

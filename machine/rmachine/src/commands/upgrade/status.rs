@@ -3,9 +3,8 @@
 use std::time::UNIX_EPOCH;
 
 use hostos_api::update::{BASE_PATH, Overview};
-
-use crate::cluster::kv::Kv;
-use crate::machine::Machine;
+use machine_cluster::kv::Kv;
+use machine_control::machine::Machine;
 
 /// Minutes after which a restart is no longer an ordinary one.
 const OVERDUE: u64 = 15;

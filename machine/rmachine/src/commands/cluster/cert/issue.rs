@@ -9,18 +9,17 @@ use clap::Args;
 use fleet_join::{ApplicationPrefix, Authority, Issued, Pair};
 use http::Method;
 use kv_client::fetch::fetch;
+use machine_cluster::applications::{Applications, Record, State};
+use machine_cluster::kv::Kv;
+use machine_cluster::quorum::Observation;
+use machine_control::failure::{Failure, chain};
+use machine_control::tasks::runtime;
 use machine_types::MachineName;
 use net_tls::{ServerCheck, Tls};
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use time::OffsetDateTime;
-
-use crate::cluster::applications::{Applications, Record, State};
-use crate::cluster::kv::Kv;
-use crate::cluster::quorum::Observation;
-use crate::commands::ssh::runtime;
-use crate::failure::{Failure, chain};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 const FILES: [&str; 4] = ["endpoints", "cert.pem", "ca.pem", "key.pem"];
@@ -69,8 +68,7 @@ pub(super) fn issue(
         .map_err(|error| Failure::because("could not create the certificate", error.as_ref()))?;
     probe(applications, observation, &tls)?;
     let endpoints = applications.endpoints()?.join(",") + "\n";
-    let record =
-        Record { name: args.name.clone(), prefix: args.prefix.to_string(), issued, certificate: pair.cert };
+    let record = Record::new(args.name.clone(), args.prefix.to_string(), issued, pair.cert);
     warn_of_shared_keys(&applications.list()?, &record);
     if let Some(dir) = &args.output {
         std::fs::create_dir_all(dir)

@@ -1,0 +1,207 @@
+//! The record of the certificates that applications were issued, from which they are listed and revoked.
+//!
+//! It is in kv beside the machines' certificates: workers cannot read it, a restore does not set it back, and every
+//! manager's fleetd turns the revocations into its member's CRL. It holds no private key.
+
+use std::collections::BTreeSet;
+
+use fleet_join::Issued;
+use kv_client::Client;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::tasks::runtime;
+use machine_pki::Certificate;
+use machine_types::MachineName;
+use serde::{Deserialize, Serialize};
+use time::{Duration, OffsetDateTime};
+
+use crate::backup;
+
+const RECORDS: &str = "/_coreos.com/fleet/join/application/";
+const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
+/// `status` must not wait long for a member that has just failed.
+const READ_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
+/// How long before an expiry `status` reports it, at most.
+const NOTICE: Duration = Duration::days(30);
+
+/// One certificate, stored under its serial number.
+#[derive(Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Record {
+    pub name: String,
+    pub prefix: String,
+    #[serde(flatten)]
+    pub issued: Issued,
+    /// In PEM.
+    pub certificate: String,
+}
+
+impl Record {
+    /// For the application `name`, which may use the keys below `prefix`.
+    pub fn new(name: String, prefix: String, issued: Issued, certificate: String) -> Self {
+        Self { name, prefix, issued, certificate }
+    }
+}
+
+/// Whether the members accept a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum State {
+    Valid,
+    Expiring,
+    Expired,
+    OtherCa,
+    Revoked,
+}
+
+impl State {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Valid => "valid",
+            Self::Expiring => "about to expire",
+            Self::Expired => "expired",
+            Self::OtherCa => "from a former CA",
+            Self::Revoked => "revoked",
+        }
+    }
+
+    fn of(certificate: &str, ca: &str, now: OffsetDateTime) -> Self {
+        let certificate = Certificate::read(certificate, ca).ok().filter(|it| it.signed_by_authority);
+        let Some(Certificate { not_before, not_after, .. }) = certificate else { return Self::OtherCa };
+        match not_after - now {
+            left if left.is_negative() => Self::Expired,
+            left if left < NOTICE.min((not_after - not_before) / 3) => Self::Expiring,
+            _ => Self::Valid,
+        }
+    }
+}
+
+/// The record of one cluster, through the member on one of its machines.
+pub struct Applications<'a> {
+    pub context: &'a Context,
+    pub cluster: &'a MachineName,
+    pub(crate) member: &'a MachineName,
+}
+
+impl<'a> Applications<'a> {
+    /// `member` is the machine whose kv is queried.
+    pub fn new(context: &'a Context, cluster: &'a MachineName, member: &'a MachineName) -> Self {
+        Self { context, cluster, member }
+    }
+
+    /// By name; of one name, the oldest first.
+    pub fn list(&self) -> Result<Vec<(Record, State)>, Failure> {
+        let ca = machine_store::read(&self.context.store.cluster(self.cluster).join("ca.pem"))?;
+        let (ca, now) = (String::from_utf8_lossy(&ca), OffsetDateTime::now_utc());
+        let (mut stored, revoked) = self.call(async |client| {
+            let read =
+                async { Ok((client.get_prefix(RECORDS).await?.kvs, client.get_prefix(REVOKED).await?.kvs)) };
+            tokio::time::timeout(READ_TIMEOUT, read)
+                .await
+                .map_err(|_| kv_client::Error::Timeout(READ_TIMEOUT))?
+        })?;
+        let revoked: BTreeSet<&[u8]> = revoked.iter().map(|pair| &pair.key[REVOKED.len()..]).collect();
+        stored.sort_by_key(|pair| pair.create_revision);
+        let mut listed = Vec::new();
+        for pair in stored {
+            let record: Record = serde_json::from_slice(&pair.value).map_err(|error| {
+                Failure::because(format!("the key {} is damaged", pair.key.escape_ascii()), &error)
+            })?;
+            let is_revoked = revoked.contains(record.issued.serial.as_bytes());
+            let state = if is_revoked { State::Revoked } else { State::of(&record.certificate, &ca, now) };
+            listed.push((record, state));
+        }
+        listed.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
+        Ok(listed)
+    }
+
+    pub fn add(&self, record: &Record) -> Result<(), Failure> {
+        self.put(format!("{RECORDS}{}", record.issued.serial), record)
+    }
+
+    pub fn revoke(&self, issued: &Issued) -> Result<(), Failure> {
+        self.put(format!("{REVOKED}{}", issued.serial), issued)
+    }
+
+    /// For `status`, which reports a store that does not answer by itself.
+    pub fn problems(&self) -> Vec<String> {
+        problems(self.cluster, &self.list().unwrap_or_default())
+    }
+
+    /// Where applications reach the voting members.
+    pub fn endpoints(&self) -> Result<Vec<String>, Failure> {
+        let voters =
+            self.call(async |client| client.members().await)?.into_iter().filter(|it| !it.is_learner);
+        Ok(Vec::from_iter(voters.flat_map(|member| member.client_ur_ls).collect::<BTreeSet<_>>()))
+    }
+
+    fn put(&self, key: String, value: &impl Serialize) -> Result<(), Failure> {
+        let value = serde_json::to_vec(value).expect("a record is plain JSON");
+        self.call(async |client| client.put(key, value).await.map(drop))
+    }
+
+    fn call<T>(&self, work: impl AsyncFnOnce(&Client) -> kv_client::Result<T>) -> Result<T, Failure> {
+        let machine = Machine::load(self.context, self.member)?;
+        runtime()?.block_on(async {
+            let result = work(&backup::client(self.context, self.cluster, &machine)?).await;
+            result.map_err(|error| Failure::because(format!("the kv of `{}` failed", self.member), &error))
+        })
+    }
+}
+
+/// One line for each application that needs a new certificate.
+fn problems(cluster: &MachineName, listed: &[(Record, State)]) -> Vec<String> {
+    let applications = listed.chunk_by(|(a, _), (b, _)| a.name == b.name);
+    let lacking = applications.filter(|all| all.iter().all(|(_, state)| *state != State::Valid));
+    let newest = lacking.filter_map(|all| all.iter().rfind(|(_, state)| *state != State::Revoked));
+    let problem = |(Record { name, prefix, .. }, state): &(Record, State)| {
+        format!(
+            "the certificate of application `{name}` is {}: `rmachine cluster cert issue {cluster} {name} --prefix {prefix}`, \
+             or `rmachine cluster cert revoke {cluster} {name}`",
+            state.as_str()
+        )
+    };
+    newest.map(problem).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_join::Authority;
+
+    use super::*;
+
+    #[test]
+    fn the_state_follows_the_time_and_the_ca() {
+        let now = OffsetDateTime::now_utc();
+        let [ca, rotated] = ["a", "b"].map(|name| Authority::create(name, now).expect("a CA"));
+        let prefix = "/a/".parse().expect("a prefix");
+        for (life, age, trusted, expected) in [
+            (365, 334, &ca, State::Valid),
+            (365, 336, &ca, State::Expiring),
+            (365, 366, &ca, State::Expired),
+            (7, 1, &ca, State::Valid),
+            (7, 1, &rotated, State::OtherCa),
+        ] {
+            let pair = ca.issue_to_application("a", &prefix, now, Duration::days(life)).expect("signed");
+            assert_eq!(State::of(&pair.cert, &trusted.pair().cert, now + Duration::days(age)), expected);
+        }
+    }
+
+    #[test]
+    fn only_an_application_without_a_successor_is_a_problem() {
+        let listed = [
+            ("due", State::Expired),
+            ("due", State::Expiring),
+            ("gone", State::Revoked),
+            ("renewed", State::OtherCa),
+            ("renewed", State::Valid),
+        ]
+        .map(|(name, state)| {
+            let issued = Issued { serial: String::new(), valid_until: 0 };
+            (Record { name: name.into(), prefix: "/a/".into(), issued, certificate: String::new() }, state)
+        });
+        let found = problems(&"demo".parse().expect("a name"), &listed);
+        assert!(found.len() == 1 && found[0].contains("`due` is about to expire"), "{found:?}");
+    }
+}

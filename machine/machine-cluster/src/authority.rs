@@ -1,0 +1,92 @@
+//! Follows what `docker node demote` and `docker swarm ca --rotate` do to a cluster without rmachine.
+//!
+//! A new authority is copied over ssh, whose host keys are pinned. More than half of the cluster's machines must have
+//! it, so that a former manager cannot pass off its own. A recovery trusts the one machine that the user names.
+//! A signature by the old key would prove nothing, because a former manager has that key.
+
+use std::fs::File;
+use std::path::Path;
+use std::time::Duration;
+
+use cluster_core::quorum::is_majority;
+use fleet_join::{Authority, Holder, canonical_pem};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::ssh::shell;
+use machine_provision::Shell;
+use machine_store::write_atomic;
+use machine_types::{MachineName, State};
+use time::OffsetDateTime;
+
+use crate::cluster;
+use crate::kv::Kv;
+
+const STATE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The first machine whose member of the store answers. If it has a new authority, that is copied first.
+pub fn reach_manager(context: &Context, cluster: &MachineName) -> Option<MachineName> {
+    let (kv, machines) = (Kv::of(context, cluster).ok()?, cluster::machines(context, cluster).ok()?);
+    let answers = |name: &MachineName| match kv.status(name) {
+        Err(failure) if failure.message.contains("UnknownIssuer") => {
+            copy(context, cluster, &machines).inspect_err(|it| eprintln!("warning: {}", it.message)).is_ok()
+        }
+        status => status.is_ok(),
+    };
+    machines.iter().filter(runs).map(|machine| machine.record.name.clone()).find(answers)
+}
+
+fn runs(machine: &&Machine) -> bool {
+    machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running)
+}
+
+/// Whether a machine has roots, and the workstation's is not among them. It needs no answer from kv.
+pub(crate) fn is_unknown_to(context: &Context, cluster: &MachineName, machine: &Shell) -> bool {
+    let own = std::fs::read_to_string(context.store.cluster(cluster).join("ca.pem")).unwrap_or_default();
+    let roots = machine.root("cat /var/lib/fleet/tls/ca.pem").unwrap_or_default();
+    canonical_pem(&roots).is_ok() && canonical_pem(&own).is_ok_and(|own| !roots.contains(own.trim()))
+}
+
+/// Locks the keys in a cluster's directory. It is not the cluster's lock, which some callers hold.
+pub(crate) fn lock_keys(directory: &Path) -> Result<File, Failure> {
+    let lock = File::open(directory).and_then(|file| file.lock().map(|()| file));
+    lock.map_err(|error| Failure::because(format!("could not lock {}", directory.display()), &error))
+}
+
+/// Copies the authority that more than half of these machines have.
+pub(crate) fn copy(context: &Context, cluster: &MachineName, machines: &[Machine]) -> Result<(), Failure> {
+    let failed = format!("could not copy the new certificate authority of cluster `{cluster}`");
+    let authority = of_majority(machines).ok_or_else(|| {
+        Failure::new(format!("{failed}: more than half of its machines must run and have it"))
+    })?;
+    let user = authority.issue("rmachine client", Holder::Admin, OffsetDateTime::now_utc());
+    let (ca, user) = (authority.pair(), user.map_err(|error| Failure::because(failed, &error))?);
+    let directory = context.store.cluster(cluster);
+    let _lock = lock_keys(&directory)?;
+    // The root goes last: until then the next command starts again.
+    for (name, text, mode) in [
+        ("ca-key.pem", &ca.key, 0o600),
+        ("key.pem", &user.key, 0o600),
+        ("cert.pem", &user.cert, 0o644),
+        ("ca.pem", &ca.cert, 0o644),
+    ] {
+        write_atomic(&directory.join(name), text.as_bytes(), mode)?;
+    }
+    eprintln!("note: cluster `{cluster}` has a new certificate authority; it was copied to the store");
+    Ok(())
+}
+
+fn of_majority(machines: &[Machine]) -> Option<Authority> {
+    let read = |machine| {
+        let shell = shell(machine).ok()?;
+        let root = canonical_pem(&shell.root("cat /var/lib/fleet/tls/ca.pem").ok()?).ok()?;
+        Some((root, shell))
+    };
+    let roots: Vec<_> = machines.iter().filter(runs).filter_map(read).collect();
+    let has_majority =
+        |root| is_majority(roots.iter().filter(|(other, _)| other == root).count(), machines.len());
+    let mut holders = roots.iter().filter(|(root, _)| has_majority(root));
+    holders.find_map(|(root, shell)| {
+        Authority::load(root, &shell.root("cat /var/lib/fleet/tls/ca-key.pem").ok()?).ok()
+    })
+}

@@ -1,0 +1,137 @@
+//! The record of a cluster in the storage path, and its machines. `machine_core::cluster` decides what is in it.
+
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_core::cluster::{CLUSTER_VERSION, Cluster};
+use machine_store::Lock;
+use machine_types::MachineName;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use uuid::Uuid;
+
+const FILE: &str = "cluster.json";
+/// Addresses that the switch must give.
+pub(crate) const RESERVED: &str = "reserved";
+/// While it exists, the switch leaves the requests of firmware to the boot server.
+pub const PXE: &str = "pxe.address";
+/// Joining machines wait for each other.
+const LOCK_LIMIT: Duration = Duration::from_secs(30);
+
+pub fn lock(context: &Context, name: &MachineName) -> Result<Lock, Failure> {
+    Ok(context.store.lock_cluster(name, LOCK_LIMIT)?)
+}
+
+/// The cluster of this name, if there is one.
+pub fn find(context: &Context, name: &MachineName) -> Result<Option<Cluster>, Failure> {
+    let path = file(context, name);
+    if !machine_store::is_there(&path)? {
+        return Ok(None);
+    }
+    let bytes = machine_store::read(&path)?;
+    reject_newer(context, name)?;
+    serde_json::from_slice(&bytes).map(Some).map_err(|error| {
+        Failure::because(format!("{} is damaged", path.display()), &error)
+            .hint(format!("remove the cluster with `rmachine cluster rm -f {name}`"))
+    })
+}
+
+/// Fails if a newer release wrote the cluster's record, whose other fields may then differ.
+pub fn reject_newer(context: &Context, name: &MachineName) -> Result<(), Failure> {
+    let bytes = std::fs::read(file(context, name)).unwrap_or_default();
+    let record: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    if record["version"].as_u64() > Some(CLUSTER_VERSION.into()) {
+        return Err(Failure::new(format!("cluster `{name}` was created by a newer rmachine"))
+            .hint("use that version, or a newer one"));
+    }
+    Ok(())
+}
+
+/// The cluster of this name, or a failure that says so.
+pub fn load(context: &Context, name: &MachineName) -> Result<Cluster, Failure> {
+    find(context, name)?.ok_or_else(|| {
+        Failure::new(format!("there is no cluster `{name}`"))
+            .hint("see `rmachine cluster ls`, or create one with `rmachine create --cluster NAME …`")
+    })
+}
+
+/// A new cluster, not saved yet.
+pub fn new(name: &MachineName) -> Cluster {
+    let now = OffsetDateTime::now_utc().format(&Rfc3339).expect("the present has a date");
+    Cluster::new(name.clone(), now, Uuid::new_v4().simple().to_string(), default_network(name))
+}
+
+/// Writes what is kept. The caller holds the lock.
+pub fn save(context: &Context, cluster: &Cluster) -> Result<(), Failure> {
+    let dir = context.store.cluster(&cluster.name);
+    context.store.make_dir(&dir)?;
+    let mut text = serde_json::to_vec_pretty(cluster).expect("a cluster is plain JSON");
+    text.push(b'\n');
+    machine_store::write_atomic(&dir.join(RESERVED), reserved(cluster).as_bytes(), 0o600)?;
+    Ok(machine_store::write_atomic(&file(context, &cluster.name), &text, 0o600)?)
+}
+
+/// All clusters, by name.
+pub fn all(context: &Context) -> Result<Vec<Cluster>, Failure> {
+    let dir = context.store.root().join("clusters");
+    if !machine_store::is_there(&dir)? {
+        return Ok(Vec::new());
+    }
+    let entries = std::fs::read_dir(&dir)
+        .map_err(|error| Failure::because(format!("could not read {}", dir.display()), &error))?;
+    let mut names: Vec<MachineName> =
+        entries.flatten().filter_map(|entry| entry.file_name().to_string_lossy().parse().ok()).collect();
+    names.sort();
+    names.iter().filter_map(|name| find(context, name).transpose()).collect()
+}
+
+/// Its machines that are in the store.
+pub fn machines(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {
+    let mut machines = Vec::new();
+    for machine in context.store.names()? {
+        // One that cannot be loaded is reported by `ls`.
+        let Ok(machine) = Machine::load(context, &machine) else { continue };
+        if machine.record.host_options.cluster.as_ref() == Some(name) {
+            machines.push(machine);
+        }
+    }
+    Ok(machines)
+}
+
+/// Where a port of a machine is reached from here.
+pub fn endpoint(machine: &Machine, port: u16) -> Option<String> {
+    let forwards = machine.driver.forwards();
+    if forwards.is_empty() {
+        let address = machine.driver.address()?;
+        let is_ipv6 = address.parse::<std::net::Ipv6Addr>().is_ok();
+        return Some(if is_ipv6 { format!("[{address}]:{port}") } else { format!("{address}:{port}") });
+    }
+    let found = forwards.iter().find(|forward| forward.guest_port == port && forward.host_port != 0)?;
+    Some(format!("{}:{}", found.host_address, found.host_port))
+}
+
+/// Each cluster has its own wire, so equal networks do no harm; different ones are easier to read.
+pub(crate) fn default_network(name: &MachineName) -> Ipv4Addr {
+    let hash = name.as_str().bytes().fold(7_u8, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte));
+    Ipv4Addr::new(10, 66, hash, 0)
+}
+
+/// As the switch reads it.
+fn reserved(cluster: &Cluster) -> String {
+    let line = |member: &machine_core::cluster::Member| {
+        let mac = match &member.mac {
+            Some(mac) => mac.clone(),
+            None => machine_core::cluster::mac(member.machine?, 1),
+        };
+        Some(format!("{mac} {}\n", member.address.octets()[3]))
+    };
+    cluster.members.values().filter_map(line).collect()
+}
+
+fn file(context: &Context, name: &MachineName) -> PathBuf {
+    context.store.cluster(name).join(FILE)
+}

@@ -1,0 +1,40 @@
+//! Machines that a recovery took off a cluster. The user did not release them, so `cluster rm` still counts them.
+//!
+//! Each is an empty file in the cluster's `detached/`, named by the machine's id: a new machine of the same name is safe.
+
+use std::path::PathBuf;
+
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_types::MachineName;
+use uuid::Uuid;
+
+use crate::cluster;
+
+/// Records machines, before they leave the cluster's record.
+pub(crate) fn add(context: &Context, cluster: &MachineName, ids: &[Uuid]) -> Result<(), Failure> {
+    let dir = directory(context, cluster);
+    context.store.make_dir(&dir)?;
+    Ok(ids.iter().try_for_each(|id| machine_store::write_atomic(&dir.join(id.to_string()), b"", 0o600))?)
+}
+
+/// Those that still exist and have not joined a cluster since.
+pub fn machines(context: &Context, cluster: &MachineName) -> Result<Vec<MachineName>, Failure> {
+    let (mut names, dir) = (context.store.names()?, directory(context, cluster));
+    names.retain(|name| {
+        let record = context.store.load(name);
+        record.is_ok_and(|it| it.host_options.cluster.is_none() && dir.join(it.id.to_string()).exists())
+    });
+    Ok(names)
+}
+
+/// The files by which clusters count this machine.
+pub(crate) fn marks(context: &Context, id: Uuid) -> Result<Vec<PathBuf>, Failure> {
+    let paths =
+        cluster::all(context)?.into_iter().map(|it| directory(context, &it.name).join(id.to_string()));
+    Ok(paths.filter(|path| path.exists()).collect())
+}
+
+fn directory(context: &Context, cluster: &MachineName) -> PathBuf {
+    context.store.cluster(cluster).join("detached")
+}

@@ -1,0 +1,129 @@
+//! Keeps the ports of a routed cluster open between its members only, where drivers manage a firewall.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, READY_LIMIT};
+use machine_control::progress::Printer;
+use machine_control::tasks::each;
+use machine_core::cluster::Cluster;
+use machine_core::driver::{Event, Observer, Session};
+use machine_types::MachineName;
+
+use crate::cluster;
+
+/// Another command's requests may be retried for minutes.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Admits a machine that the cluster's record has just got. Only a failure of its own firewall is an error.
+pub(crate) fn join(context: &Context, machine: &Machine, printer: &Printer) -> Result<(), Failure> {
+    let Some(name) = &machine.record.host_options.cluster else { return Ok(()) };
+    let kept = cluster::load(context, name)?;
+    if let Some(own) = kept.members.get(&machine.record.name).filter(|_| kept.is_routed()) {
+        let all: Vec<_> = kept.members.values().map(|member| member.address).collect();
+        if let Some(warning) = overlay_warning(own.address, &all) {
+            printer.notice(Event::Warning(warning.to_owned()));
+        }
+    }
+    update_all(context, name, Some(&machine.record.name))
+}
+
+/// A swarm encrypts its overlays if its first member has a public address, and filters plain ones by their source.
+fn overlay_warning(own: Ipv4Addr, members: &[Ipv4Addr]) -> Option<&'static str> {
+    members.iter().any(|other| other.is_private() != own.is_private()).then_some(
+        "the cluster mixes private and public addresses, so its overlay traffic may be unencrypted or dropped: see the warnings of `docker info` on each member",
+    )
+}
+
+/// Closes the ports of a machine that the cluster's record has just lost, and the others' ports to it. Only warns.
+pub(crate) fn leave(context: &Context, machine: &Machine) {
+    let Some(name) = &machine.record.host_options.cluster else { return };
+    if machine.driver.manages_firewall() {
+        set_peers(context, machine, &[]).unwrap_or_else(|failure| warn(&machine.record.name, &failure));
+    }
+    update(context, name);
+}
+
+/// Updates the firewalls of the machine's cluster, if it has one.
+pub fn update_around(context: &Context, machine: &Machine) {
+    machine.record.host_options.cluster.iter().for_each(|cluster| update(context, cluster));
+}
+
+/// Brings every member's firewall in line with the cluster's record and this workstation's address. Only warns.
+pub fn update(context: &Context, cluster: &MachineName) {
+    update_all(context, cluster, None).unwrap_or_else(|failure| warn(cluster, &failure));
+}
+
+fn update_all(context: &Context, name: &MachineName, required: Option<&MachineName>) -> Result<(), Failure> {
+    let members = |kept: &Cluster| -> Vec<Machine> {
+        kept.members.keys().filter_map(|member| Machine::load(context, member).ok()).collect()
+    };
+    let routed = || Ok::<_, Failure>(cluster::find(context, name)?.filter(Cluster::is_routed));
+    if !routed()?.is_some_and(|kept| members(&kept).iter().any(|it| it.driver.manages_firewall())) {
+        return Ok(());
+    }
+    // The record is read again under the lock, so that the last of several commands writes the newest list.
+    let _lock = context.store.lock_firewalls(name, LOCK_TIMEOUT, &|| context.cancel().is_cancelled())?;
+    let Some(kept) = routed()? else { return Ok(()) };
+    let machines = members(&kept);
+    let guarded = machines.iter().filter(|it| it.driver.manages_firewall());
+    let plans: Vec<_> = guarded.map(|it| (&it.record.name, sources(&kept, it, &machines))).collect();
+    let updated = each(&plans, |(name, sources)| {
+        match Machine::load(context, name).and_then(|machine| set_peers(context, &machine, sources)) {
+            Err(failure) if required != Some(*name) => warn(name, &failure),
+            result => result?,
+        }
+        Ok(())
+    });
+    updated.map(drop)
+}
+
+/// The addresses from which `machine` sees the members: behind NAT, a packet to a private address comes from a private
+/// one, and a packet to a public address from a public one.
+fn sources(cluster: &Cluster, machine: &Machine, members: &[Machine]) -> Vec<IpAddr> {
+    let own = cluster.members.get(&machine.record.name).map(|member| member.address.to_string());
+    let is_private = own == machine.driver.private_address();
+    let neighbours = members.iter().filter(|it| it.record.driver_name == machine.record.driver_name);
+    let seen = neighbours
+        .filter_map(|it| if is_private { it.driver.private_address() } else { it.driver.address() });
+    // A public address that a member has lost may be a stranger's by now.
+    let has_lost = |it: &Machine, address: String| {
+        let known = [it.driver.address(), it.driver.private_address()];
+        it.driver.manages_firewall() && known[0] != known[1] && !known.contains(&Some(address))
+    };
+    let current = cluster.members.iter().filter(|(name, member)| {
+        !members.iter().any(|it| it.record.name == **name && has_lost(it, member.address.to_string()))
+    });
+    let listed = current.map(|(_, member)| IpAddr::from(member.address));
+    let all: BTreeSet<IpAddr> = listed.chain(seen.filter_map(|address| address.parse().ok())).collect();
+    all.into_iter().collect()
+}
+
+fn set_peers(context: &Context, machine: &Machine, peers: &[IpAddr]) -> Result<(), Failure> {
+    let observer = &Printer::new(&machine.record.name);
+    let session =
+        Session { place: &machine.place, observer, cancel: context.cancel(), ready_limit: READY_LIMIT };
+    Ok(machine.driver.set_cluster_peers(&session, peers)?)
+}
+
+fn warn(name: &MachineName, failure: &Failure) {
+    eprintln!("warning: the firewall of `{name}` is not updated: {}", failure.message);
+    eprintln!("hint: `rmachine provision MEMBER` updates the firewalls of a member's cluster");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mixed_addresses_get_a_warning() {
+        let (private, public) = (Ipv4Addr::new(10, 0, 0, 2), Ipv4Addr::new(192, 0, 2, 1));
+        assert!(
+            overlay_warning(private, &[private]).is_none() && overlay_warning(public, &[public]).is_none()
+        );
+        assert!(overlay_warning(private, &[public, private]).is_some());
+    }
+}

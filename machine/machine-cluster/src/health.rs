@@ -1,0 +1,124 @@
+//! What running machines report as wrong with themselves: fleetd's `/health`, and the engine's `/info`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use machine_control::context::Context;
+use machine_control::engine;
+use machine_control::machine::Machine;
+use machine_core::cluster::Cluster;
+use machine_types::{MachineName, State};
+use serde_json::Value;
+
+use crate::kv::Kv;
+use crate::liveness::Liveness;
+
+/// A manager without a quorum takes two seconds.
+const INFO_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// What the fleetd of each machine reports.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Reports {
+    /// Each with its remedy. Machines without a problem are left out.
+    pub problems: BTreeMap<MachineName, Vec<String>>,
+    /// The machines that have responded.
+    pub answered: BTreeSet<MachineName>,
+    /// Some machine cannot be queried for that reason, so its silence says nothing about the quorum.
+    pub has_expired_certificate: bool,
+}
+
+impl Reports {
+    /// Queries all machines at once. It needs no quorum.
+    pub fn fetch(kv: &Kv) -> Self {
+        let mut reports = Self::default();
+        for (name, answer) in kv.healths() {
+            reports.answered.extend(answer.is_ok().then(|| name.clone()));
+            let problems = match answer {
+                Ok(health) => problems_in(&health),
+                Err(error) => {
+                    let expiry = expiry(&name, &error);
+                    reports.has_expired_certificate |= expiry.is_some();
+                    Vec::from_iter(expiry)
+                }
+            };
+            reports.problems.extend((!problems.is_empty()).then_some((name, problems)));
+        }
+        reports
+    }
+
+    /// Adds what the engines of running machines report, and the fleetd of bare machines, which only the fleet
+    /// reaches. For a store that has a leader.
+    pub fn add_indirect(
+        &mut self,
+        context: &Context,
+        kv: &Kv,
+        cluster: &Cluster,
+        probed: &BTreeMap<MachineName, Liveness>,
+    ) {
+        let query = &|name: &MachineName| {
+            let mut problems = of_engine(&Machine::load(context, name).ok()?);
+            // One slow request: the store has a leader, and this machine's fleetd reports no lag.
+            problems.retain(|it| !it.contains("does not have a leader"));
+            problems.retain(|it| !it.starts_with("This node does not reach the swarm's store (no answer"));
+            Some((name.clone(), problems))
+        };
+        let running = probed.iter().filter(|(_, it)| it.state == Some(State::Running)).map(|(name, _)| name);
+        let silent = running.filter(|name| !self.problems.contains_key(*name));
+        let mut found: Vec<_> = std::thread::scope(|scope| {
+            let queries: Vec<_> = silent.map(|name| scope.spawn(move || query(name))).collect();
+            queries.into_iter().filter_map(|query| query.join().ok()?).collect()
+        });
+        let bare =
+            cluster.members.iter().filter(|(name, member)| member.worker && !probed.contains_key(*name));
+        found.extend(bare.filter_map(|(name, member)| {
+            let health = kv.health_of(member.machine?).ok()?;
+            Some((name.clone(), problems_in(&health)))
+        }));
+        self.problems.extend(found.into_iter().filter(|(_, problems)| !problems.is_empty()));
+    }
+}
+
+/// What one running machine's fleetd reports, or else its engine.
+pub fn of_machine(context: &Context, machine: &Machine) -> Vec<String> {
+    let (name, cluster) = (&machine.record.name, machine.record.host_options.cluster.as_ref());
+    let of_fleet = cluster.and_then(|cluster| Kv::of(context, cluster).ok()).and_then(|mut kv| {
+        kv.retain(|other| other == name);
+        Reports::fetch(&kv).problems.remove(name)
+    });
+    of_fleet.unwrap_or_else(|| of_engine(machine))
+}
+
+/// Errors of the store are left out: each member reports its own.
+fn problems_in(health: &Value) -> Vec<String> {
+    let problems = health["problems"].as_array().into_iter().flatten().filter(|it| it["kind"] != "store");
+    problems.filter_map(|it| Some(format!("{}; {}", it["cause"].as_str()?, it["remedy"].as_str()?))).collect()
+}
+
+fn expiry(name: &MachineName, error: &str) -> Option<String> {
+    // An alert is the machine's verdict on our certificate.
+    let whose = if error.contains("alert") { "this workstation's certificate" } else { "its certificate" };
+    let remedy = format!("if the clocks are right, `rmachine regenerate-certs {name}` issues another");
+    error.to_lowercase().contains("expired").then(|| format!("{whose} for the cluster has expired; {remedy}"))
+}
+
+/// Null if the engine does not answer.
+pub fn engine_info(machine: &Machine) -> Value {
+    let info = machine.url().and_then(|url| engine::get(&url, &machine.place.dir, "/info", INFO_TIMEOUT));
+    info.ok().and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default()
+}
+
+/// The error of a machine's swarm node, and the warning of a full disk. Nothing if its engine does not answer.
+fn of_engine(machine: &Machine) -> Vec<String> {
+    let info = engine_info(machine);
+    let warnings = info["Warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let disks =
+        warnings.filter_map(|it| it.strip_prefix("WARNING: ")).filter(|it| it.starts_with("The disk of "));
+    info["Swarm"]["Error"]
+        .as_str()
+        .filter(|it| !it.is_empty())
+        .into_iter()
+        .chain(disks)
+        .map(str::to_owned)
+        .collect()
+}

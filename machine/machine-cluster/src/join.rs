@@ -1,0 +1,198 @@
+//! `rmachine cluster join`: a running machine becomes a member. It gets over ssh what machines on a switch find in their
+//! Ignition config. New machines of a routed cluster join in this way too.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, READY_LIMIT, locked};
+use machine_control::progress::Printer;
+use machine_core::cluster::Entry;
+use machine_core::driver::Observer;
+use machine_driver::Attachment;
+use machine_types::{MachineName, State};
+
+use crate::kv::Kv;
+use crate::leave::detach;
+use crate::member::{register, wait_until_voting};
+use crate::membership::deregister;
+use crate::plan::Plan;
+use crate::quorum::require_majority;
+use crate::routing::{self, PeerAddress};
+use crate::{cluster, daemons, firewall, keys, kubernetes, moved, switch};
+
+/// The store accepts one learner at a time, so machines queue.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(1800);
+
+/// Starts a machine with everything around it, and waits so long for its engine. The program provides it.
+pub type Start = fn(&Context, &mut Machine, &dyn Observer, Duration) -> Result<(), Failure>;
+
+/// Adds an existing machine to an existing cluster.
+pub fn join(
+    context: &Context,
+    cluster: &MachineName,
+    name: &MachineName,
+    address: Option<PeerAddress>,
+    start: Start,
+) -> Result<(), Failure> {
+    moved::follow_cluster(context, cluster);
+    let (mut machine, _lock) = locked(context, name)?;
+    if let Some(other) = machine.record.host_options.cluster.as_ref().filter(|other| *other != cluster) {
+        return Err(Failure::new(format!("machine `{name}` is in cluster `{other}`"))
+            .hint(format!("take it off with `rmachine cluster leave {name}` first")));
+    }
+    let record = cluster::load(context, cluster)?;
+    let on_switch = routing::joins_on_switch(&record, &machine);
+    routing::check(&record, &machine, on_switch)?;
+    let is_node = kubernetes::installed(context, cluster)?.is_some();
+    if is_node {
+        let hint = format!("change it with `rmachine set {name} --memory 2G --disk 20G --restart`");
+        kubernetes::setup::check_machine(context, &machine, &hint)?;
+    }
+    let printer = Printer::new(name);
+    if on_switch {
+        return add(context, cluster, &mut machine, None, &printer, start);
+    }
+    start(context, &mut machine, &printer, READY_LIMIT)?;
+    let address = choose_address(context, &machine, address, is_node)?;
+    add(context, cluster, &mut machine, Some(address), &printer, start)
+}
+
+/// Adds a machine that `create` has just started to a routed cluster, which is created if need be.
+pub fn join_new(
+    context: &Context,
+    cluster: &MachineName,
+    machine: &mut Machine,
+    address: Option<PeerAddress>,
+    is_node: bool,
+    printer: &Printer,
+    start: Start,
+) -> Result<(), Failure> {
+    let member = cluster::find(context, cluster)?.and_then(|mut it| it.members.remove(&machine.record.name));
+    if member.is_some_and(|member| member.complete && member.machine == Some(machine.record.id)) {
+        // An interrupted create got this far.
+        return Ok(());
+    }
+    let address = choose_address(context, machine, address, is_node)?;
+    add(context, cluster, machine, Some(address), printer, start)
+}
+
+/// `is_node` says that the machine is to run Kubernetes.
+fn choose_address(
+    context: &Context,
+    machine: &Machine,
+    flag: Option<PeerAddress>,
+    is_node: bool,
+) -> Result<Ipv4Addr, Failure> {
+    if is_node {
+        kubernetes::setup::node_address(context, machine, flag)
+    } else {
+        flag.unwrap_or_default().of(machine)
+    }
+}
+
+/// Without an `address`, the machine gets one on the switch. After a failure it runs alone, as before.
+fn add(
+    context: &Context,
+    cluster: &MachineName,
+    machine: &mut Machine,
+    address: Option<Ipv4Addr>,
+    printer: &Printer,
+    start: Start,
+) -> Result<(), Failure> {
+    let name = &machine.record.name.clone();
+    let _turn = context.store.lock_joins(cluster, QUEUE_TIMEOUT, &|| context.cancel().is_cancelled())?;
+    let entry = admit(context, cluster, machine, address)?;
+    let attachment =
+        if address.is_some() { Attachment::Lan } else { Attachment::Switch(switch::socket(cluster)) };
+    become_member(context, machine, cluster, entry, attachment, printer, start).map_err(|failure| {
+        if address.is_some() {
+            daemons::stop(machine);
+        }
+        if let Err(left) = deregister(context, cluster, name).and_then(|()| detach(context, name)) {
+            eprintln!("warning: `{name}` is still a member of cluster `{cluster}`: {}", left.message);
+        }
+        failure.within(&format!("`{name}` did not join cluster `{cluster}`"))
+    })
+}
+
+/// Records that the machine joins, after all checks.
+fn admit(
+    context: &Context,
+    cluster: &MachineName,
+    machine: &Machine,
+    address: Option<Ipv4Addr>,
+) -> Result<Entry, Failure> {
+    let name = &machine.record.name;
+    let _lock = cluster::lock(context, cluster)?;
+    let mut record = cluster::find(context, cluster)?.unwrap_or_else(|| cluster::new(cluster));
+    routing::check(&record, machine, address.is_none())?;
+    if record.others(name).next().is_some() {
+        let members = require_majority(context, &record)?.members;
+        let voters = members.iter().filter(|member| !member.is_learner);
+        record.note_voters(&voters.flat_map(|member| member.peer_urls.clone()).collect::<Vec<_>>());
+    }
+    // Joining begins with an empty store: a member that serves must not lose its data.
+    if machine.record.is_complete() && record.members.get(name).is_some_and(|member| member.complete) {
+        return Err(Failure::new(format!("machine `{name}` is a member of cluster `{cluster}` already")));
+    }
+    if let Some((other, member)) = record.others(name).find(|(_, member)| Some(member.address) == address) {
+        return Err(Failure::new(format!("member `{other}` has the address {} already", member.address))
+            .hint("name another with `--cluster-address`"));
+    }
+    let entry = match address {
+        Some(address) => record.admit_at(name, address),
+        None => record.admit(name, &[]),
+    };
+    let entry = entry.map_err(|error| Failure::because(format!("`{name}` does not join"), &error))?;
+    keys::cluster_keys(context, cluster)?;
+    cluster::save(context, &record)?;
+    Ok(entry)
+}
+
+fn become_member(
+    context: &Context,
+    machine: &mut Machine,
+    cluster: &MachineName,
+    entry: Entry,
+    attachment: Attachment,
+    printer: &Printer,
+    start: Start,
+) -> Result<(), Failure> {
+    machine.record.host_options.cluster = Some(cluster.clone());
+    let needs_restart = attach(context, machine, attachment)? || machine.switch().is_some();
+    firewall::join(context, machine, printer)?;
+    let plan = Plan::of_one(cluster, &machine.record.name, entry);
+    register(context, &plan, machine, printer)?;
+    if entry == Entry::Found {
+        printer.step(&format!("bootstrapping cluster {cluster}"));
+    } else {
+        // It may have been in this cluster before.
+        Kv::of(context, cluster)?.readmit_machine(machine.record.id)?;
+    }
+    if needs_restart {
+        if machine.state(READY_LIMIT)? != State::Stopped {
+            printer.step("restarting with the cluster's network");
+            machine.drive(context, printer, READY_LIMIT, |driver, session| driver.stop(session))?;
+        }
+        start(context, machine, printer, READY_LIMIT)?;
+    }
+    daemons::start(machine, "systemctl stop kv.service; rm -rf /var/lib/kv", "true")?;
+    wait_until_voting(context, &plan, machine, printer)
+}
+
+/// Saves the record with this attachment, and returns whether a local machine's network changes at its next start.
+pub(crate) fn attach(
+    context: &Context,
+    machine: &mut Machine,
+    attachment: Attachment,
+) -> Result<bool, Failure> {
+    let before = machine.record.driver.clone();
+    if let Some(hypervisor) = machine.kind.hypervisor() {
+        machine.record.driver = hypervisor.attach(before.clone(), attachment)?;
+        machine.driver = machine.kind.load(&machine.place, machine.record.driver.clone())?;
+    }
+    context.store.save(&machine.record)?;
+    Ok(machine.record.driver != before)
+}

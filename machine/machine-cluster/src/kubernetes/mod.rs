@@ -1,0 +1,91 @@
+//! Kubernetes on a cluster: which machines run it, and how they are reached. The work is `machine-kubernetes`'s.
+
+pub mod backup;
+pub mod capacity;
+pub mod departure;
+pub mod forwarder;
+pub mod kubectl;
+pub mod setup;
+pub mod status;
+
+use machine_control::context::Context;
+use machine_control::failure::{self, Failure};
+use machine_control::machine::Machine;
+use machine_control::progress::Printer;
+use machine_control::ssh;
+use machine_core::files;
+use machine_kubernetes::{Directory, Manager, Record};
+use machine_types::MachineName;
+
+use crate::cluster;
+
+/// What the flags and variables ask for.
+#[derive(Default)]
+pub struct Request {
+    /// What can be settled without the machines.
+    pub software: machine_kubernetes::Request,
+    encryption: Option<bool>,
+}
+
+impl Request {
+    /// Without `encryption`, the machines' locations decide.
+    pub fn new(software: machine_kubernetes::Request, encryption: Option<bool>) -> Self {
+        Self { software, encryption }
+    }
+}
+
+fn directory(context: &Context, cluster: &MachineName) -> Directory {
+    Directory::of(&context.store.cluster(cluster))
+}
+
+/// The record of a cluster that has Kubernetes.
+pub fn installed(context: &Context, cluster: &MachineName) -> Result<Option<Record>, Failure> {
+    Ok(directory(context, cluster).record()?.filter(|record| record.installed))
+}
+
+/// As [`installed`], or a failure that says how to get it.
+fn require(context: &Context, cluster: &MachineName) -> Result<Record, Failure> {
+    cluster::load(context, cluster)?;
+    installed(context, cluster)?.ok_or_else(|| {
+        Failure::new(format!("cluster `{cluster}` has no Kubernetes"))
+            .hint(format!("add it with `rmachine cluster kubernetes {cluster}`"))
+    })
+}
+
+fn update(context: &Context, cluster: &MachineName, change: &dyn Fn(&mut Record)) -> Result<(), Failure> {
+    let _lock = cluster::lock(context, cluster)?;
+    Ok(directory(context, cluster).update(change)?)
+}
+
+/// The cluster whose Kubernetes a machine runs.
+pub fn cluster_of(machine: &Machine) -> Option<&MachineName> {
+    machine
+        .record
+        .host_options
+        .cluster
+        .as_ref()
+        .filter(|_| machine.place.dir.join(files::KUBERNETES).exists())
+}
+
+/// The finished machines that have a member of the cluster's kv, and thus Kubernetes' control plane.
+fn control_plane(context: &Context, cluster: &MachineName) -> Result<Vec<Machine>, Failure> {
+    let members = cluster::find(context, cluster)?.into_iter().flat_map(|kept| kept.members);
+    let names = members.filter(|(_, member)| member.complete && !member.worker);
+    Ok(names.filter_map(|(name, _)| Machine::load(context, &name).ok()).collect())
+}
+
+/// Fails for a machine that does not run.
+fn manager(machine: &Machine) -> Result<Manager, Failure> {
+    let name = &machine.record.name;
+    Ok(Manager {
+        name: name.to_string(),
+        target: ssh::target(machine)?,
+        is_local: machine.kind.hypervisor().is_some(),
+        observer: Box::new(Printer::new(name)),
+    })
+}
+
+/// Removes the secrets and kubectl's context of a cluster whose machines are gone. Only warns.
+pub fn forget(context: &Context, cluster: &MachineName) {
+    directory(context, cluster).remove().into_iter().for_each(|error| failure::warn(Err(error.into())));
+}

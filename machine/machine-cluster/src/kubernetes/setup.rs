@@ -1,0 +1,270 @@
+//! Brings Kubernetes to a cluster, to another version, and to machines that come later.
+//!
+//! A failure undoes nothing: the machines are of use without Kubernetes, and the next try continues.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use hostos_api::Arch;
+use machine_control::context::Context;
+use machine_control::failure::{self, Failure};
+use machine_control::machine::{Machine, READY_LIMIT, locked};
+use machine_control::progress::{Printer, Silent};
+use machine_core::driver::{Forward, Protocol};
+use machine_core::files;
+use machine_kubernetes::setup::{self, Survey};
+use machine_kubernetes::{
+    API_PORT, IMAGE_FEATURE, Manager, Network, Programs, Settings, Version, encryption,
+};
+use machine_store::Image;
+use machine_types::MachineName;
+use machine_workstation::ports;
+
+use super::{Request, control_plane, directory, forwarder, installed, kubectl, manager, status, update};
+use crate::routing::PeerAddress;
+use crate::{cluster, firewall, moved, quorum};
+
+/// For any node to get further. Emulated machines that share few CPUs need minutes.
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(600);
+/// For another command that installs Kubernetes, or adds a machine.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1800);
+
+/// What was checked before anything changes.
+pub struct Plan {
+    pub settings: Settings,
+    managers: Vec<Manager>,
+    pub survey: Survey,
+}
+
+/// Checks a request against a cluster as it is, which need not exist yet.
+pub fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<Plan, Failure> {
+    let current = installed(context, name)?.map(|record| record.settings);
+    let mut settings = request.software.settings(name.as_str(), current.as_ref())?;
+    let routed = cluster::find(context, name)?.filter(|kept| kept.is_routed());
+    if current.is_none() {
+        // Providers drop packets from addresses that are not a machine's own.
+        settings.always_tunnel = routed.is_some();
+    }
+    let mut managers = Vec::new();
+    for machine in control_plane(context, name)? {
+        match manager(&machine) {
+            Ok(manager) => {
+                let member = routed.as_ref().and_then(|kept| kept.members.get(&machine.record.name));
+                if let Some(member) = member.filter(|_| current.is_none()) {
+                    node_address(context, &machine, Some(PeerAddress::Fixed(member.address)))?;
+                }
+                managers.push(manager);
+            }
+            // It follows the others when it is back.
+            Err(_) if current.as_ref() == Some(&settings) => {}
+            Err(failure) => {
+                let message = format!("Kubernetes needs all machines of cluster `{name}` for this");
+                return Err(failure.within(&message).code(3));
+            }
+        }
+    }
+    let survey = setup::survey(&managers, settings.version, context.cancel())?;
+    encryption::choose(&mut settings, request.encryption, current.is_none(), &survey.cannot_encrypt)?;
+    Ok(Plan { settings, managers, survey })
+}
+
+/// The cluster address of a running machine that is to be a node. kubelet needs it on an interface, which a public
+/// address behind NAT, as on EC2, is not.
+pub(crate) fn node_address(
+    context: &Context,
+    machine: &Machine,
+    chosen: Option<PeerAddress>,
+) -> Result<Ipv4Addr, Failure> {
+    let own = setup::addresses(&manager(machine)?, context.cancel())?;
+    let first = chosen.unwrap_or_default().of(machine)?;
+    let private = PeerAddress::Private.of(machine).ok().filter(|_| chosen.is_none());
+    [first].into_iter().chain(private).find(|address| own.contains(address)).ok_or_else(|| {
+        let name = &machine.record.name;
+        Failure::new(format!("Kubernetes cannot use {first} for `{name}`: no interface of the machine has that address"))
+            .hint("let it join with `--cluster-address private`, or with an address of its own; a member must first `rmachine cluster leave`")
+            .code(3)
+    })
+}
+
+/// Refuses a local machine that is too small, or whose image is too old. Others are inspected once they run.
+pub fn check_machine(context: &Context, machine: &Machine, hint: &str) -> Result<(), Failure> {
+    let name = &machine.record.name;
+    if let Ok((_, next)) = machine.driver.resources() {
+        setup::check_resources(name.as_str(), next, hint)?;
+    }
+    // A machine with a boot disk may have updated itself.
+    let Some(id) = machine.driver.image().filter(|_| !machine.record.driver["Boot"].is_string()) else {
+        return Ok(());
+    };
+    if Image::find(&context.store, &id)?.manifest.features.iter().any(|it| it == IMAGE_FEATURE) {
+        return Ok(());
+    }
+    Err(Failure::new(format!("the image {id} of `{name}` is too old for Kubernetes"))
+        .hint("use a newer one: see `rmachine image ls`, and for a machine that exists, `rmachine upgrade`")
+        .code(3))
+}
+
+/// Installs Kubernetes or changes its settings, waits until it is ready, and points kubectl to it.
+pub fn install(
+    context: &Context,
+    name: &MachineName,
+    request: &Request,
+    limit: Duration,
+) -> Result<(), Failure> {
+    let kept = cluster::load(context, name)?;
+    moved::follow_cluster(context, name);
+    let (cancel, printer) = (context.cancel(), Printer::new(name));
+    let _turn = context.store.lock_joins(name, LOCK_TIMEOUT, &|| cancel.is_cancelled())?;
+    let mut plan = plan(context, name, request)?;
+    if plan.managers.is_empty() {
+        return Err(Failure::new(format!("no machine of cluster `{name}` runs")).hint(format!(
+            "start it with `rmachine cluster start {name}`, or add some with `rmachine create --cluster {name} --kubernetes NAME …`"
+        )));
+    }
+    let quorum = quorum::require_majority(context, &kept)?.quorum;
+    // `docker node demote` may have made some of them workers, which take their settings from the others.
+    let voting = || quorum.voters.iter().filter_map(|voter| voter.machine.as_ref());
+    let votes = |manager: &Manager| voting().any(|name| name.as_str() == manager.name);
+    plan.managers.sort_by_key(|manager| !votes(manager));
+    let voters = &plan.managers[..plan.managers.partition_point(votes).max(1)];
+    let version = plan.settings.version;
+    let programs = fetch(context, request, version, plan.survey.lacking.clone())?;
+    apply(context, name, &plan, voters, &programs, limit).map_err(|failure| {
+        let again = format!(
+            "the machines are kept; `rmachine cluster kubernetes {name}` with the same flags continues"
+        );
+        let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
+        failure.hint(hint)
+    })?;
+    if plan.settings.network == Network::Cni {
+        printer
+            .step(&format!("Kubernetes {version} runs; its nodes are Ready once a CNI plugin is installed"));
+    } else {
+        printer.step(&format!("Kubernetes {version} is ready"));
+    }
+    status::unencrypted(&kept, &plan.settings).iter().for_each(|warning| eprintln!("warning: {warning}"));
+    failure::warn(kubectl::select(context, name));
+    kubectl::report_missing(programs.iter().find(|it| it.kubectl().is_some()));
+    Ok(())
+}
+
+/// Warns if a cluster has more local managers than this workstation has CPUs. Other problems are left to [`install`].
+pub fn warn_if_crowded(context: &Context, name: &MachineName) {
+    let Ok(seen) = cluster::load(context, name).and_then(|kept| quorum::observe(context, &kept)) else {
+        return;
+    };
+    let managers = seen.statuses.keys().filter_map(|machine| Machine::load(context, machine).ok());
+    let local = managers.filter(|machine| machine.kind.hypervisor().is_some()).count();
+    super::capacity::check_cpus(
+        local,
+        "keep one manager, and make the others workers with `docker node demote`",
+    );
+}
+
+/// The programs of each of these architectures.
+pub fn fetch(
+    context: &Context,
+    request: &Request,
+    version: Version,
+    arches: BTreeSet<Arch>,
+) -> Result<Vec<Programs>, Failure> {
+    let one = |arch| Ok(request.software.programs(version, Some(arch), &context.store, context.cancel())?);
+    arches.into_iter().map(one).collect()
+}
+
+/// Those of `arches` that no manager of the cluster has, the `added` ones apart.
+pub fn new_architectures(
+    context: &Context,
+    name: &MachineName,
+    added: &[MachineName],
+    mut arches: BTreeSet<Arch>,
+) -> Result<BTreeSet<Arch>, Failure> {
+    for machine in control_plane(context, name)?.iter().filter(|it| !added.contains(&it.record.name)) {
+        arches.remove(&machine.driver.arch());
+    }
+    Ok(arches)
+}
+
+fn apply(
+    context: &Context,
+    name: &MachineName,
+    Plan { settings, managers, .. }: &Plan,
+    voters: &[Manager],
+    programs: &[Programs],
+    limit: Duration,
+) -> Result<(), Failure> {
+    let (directory, cancel) = (directory(context, name), context.cancel());
+    if !directory.exists() {
+        let _lock = cluster::lock(context, name)?;
+        directory.create(settings, None)?;
+    }
+    open_ports(context, name)?;
+    setup::upload(managers, programs, settings.version, cancel)?;
+    setup::install(voters, &directory.installation(settings)?, cancel)?;
+    update(context, name, &|record| (record.settings, record.installed) = (settings.clone(), true))?;
+    setup::wait_for_nodes(managers, settings, limit, cancel)?;
+    let client = directory.client(forwarder::ensure_anywhere(context, name)?)?;
+    Ok(setup::wait_for_service_account(&client, limit, cancel)?)
+}
+
+/// Waits for machines that have just joined a cluster with Kubernetes. They take it from the others by themselves,
+/// unless they are the first of their architecture.
+pub fn add_nodes(context: &Context, name: &MachineName, added: &[MachineName]) -> Result<(), Failure> {
+    let Some(record) = installed(context, name)? else { return Ok(()) };
+    let (new, old): (Vec<_>, Vec<_>) =
+        control_plane(context, name)?.into_iter().partition(|machine| added.contains(&machine.record.name));
+    if !old.iter().any(|machine| super::cluster_of(machine).is_some()) {
+        eprintln!("warning: no machine of cluster `{name}` has its Kubernetes any more");
+        eprintln!("hint: `rmachine cluster kubernetes {name}` installs it again");
+        return Ok(());
+    }
+    let managers = new.iter().map(manager).collect::<Result<Vec<_>, _>>()?;
+    let version = record.settings.version;
+    let lacking = setup::survey(&managers, version, context.cancel())?.lacking;
+    let programs =
+        fetch(context, &Request::default(), version, new_architectures(context, name, added, lacking)?)?;
+    setup::upload(&managers, &programs, version, context.cancel())?;
+    open_ports(context, name)?;
+    Ok(setup::wait_for_nodes(&managers, &record.settings, STEP_TIMEOUT, context.cancel())?)
+}
+
+/// Waits until the programs have restarted on kv's new data; until then API servers answer from the old. Only warns.
+pub(crate) fn await_restored(context: &Context, name: &MachineName) {
+    let wait = || {
+        let Some(record) = installed(context, name)? else { return Ok(()) };
+        let machines = control_plane(context, name)?;
+        let nodes = machines.iter().filter(|machine| super::cluster_of(machine).is_some());
+        let managers: Vec<Manager> = nodes.filter_map(|machine| manager(machine).ok()).collect();
+        if managers.is_empty() {
+            return Ok(());
+        }
+        setup::wait_for_nodes(&managers, &record.settings, STEP_TIMEOUT, context.cancel())?;
+        let client = directory(context, name).client(forwarder::ensure(context, name)?)?;
+        Ok(setup::wait_for_service_account(&client, STEP_TIMEOUT, context.cancel())?)
+    };
+    failure::warn(wait());
+}
+
+/// Marks the machines of the control plane, and opens the ways to their API servers.
+fn open_ports(context: &Context, name: &MachineName) -> Result<(), Failure> {
+    for machine in control_plane(context, name)? {
+        machine_store::write_atomic(&machine.place.dir.join(files::KUBERNETES), b"", 0o600)?;
+        let lacks_forward = |machine: &Machine| {
+            machine.kind.hypervisor().is_some()
+                && machine.driver.forwards().iter().all(|it| it.guest_port != API_PORT)
+        };
+        if lacks_forward(&machine) {
+            let (mut machine, _lock) = locked(context, &machine.record.name)?;
+            let host_address = Ipv4Addr::LOCALHOST.into();
+            let forward =
+                Forward { protocol: Protocol::Tcp, host_address, host_port: 0, guest_port: API_PORT };
+            machine.drive(context, &Silent, READY_LIMIT, |driver, session| {
+                driver.add_forward(session, forward).map(drop)
+            })?;
+        }
+        failure::warn(ports::call_companion(context, &machine, ports::Request::Look).map(drop));
+    }
+    firewall::update(context, name);
+    Ok(())
+}

@@ -1,0 +1,81 @@
+//! Kubernetes' part of `rmachine status --cluster`.
+
+use std::time::Duration;
+
+use engine_node_api::encryption::is_public;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_core::cluster::Cluster;
+use machine_kubernetes::health::{self, Health};
+use machine_kubernetes::{Network, Settings, setup};
+use machine_types::{MachineName, State};
+use serde_json::{Value, json};
+
+use super::{control_plane, directory, forwarder, manager};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+const STATE_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_FINDINGS: usize = 12;
+
+/// What the API reports.
+pub fn observe(context: &Context, name: &MachineName, network: Network) -> Result<Health, Failure> {
+    let client = directory(context, name).client(forwarder::ensure(context, name)?)?;
+    Ok(health::observe(&client, network, TIMEOUT)?)
+}
+
+/// `None` for a cluster without Kubernetes. Without a quorum it is not queried, since all its problems follow from that.
+pub fn look(
+    context: &Context,
+    kept: &Cluster,
+    has_quorum: bool,
+    problems: &mut Vec<String>,
+) -> Option<Value> {
+    let name = &kept.name;
+    let record =
+        directory(context, name).record().map_err(|error| problems.push(Failure::from(error).message));
+    let record = record.ok()??;
+    let network = record.settings.network;
+    let mut health = Health::default();
+    if !record.installed {
+        problems
+            .push(format!("Kubernetes is not installed yet: `rmachine cluster kubernetes {name}` continues"));
+    } else if has_quorum {
+        let mut machines = control_plane(context, name).unwrap_or_default();
+        machines.retain(|machine| machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running));
+        let managers: Vec<_> = machines.iter().filter_map(|machine| manager(machine).ok()).collect();
+        let observed = std::thread::scope(|scope| {
+            let observing = scope.spawn(|| observe(context, name, network));
+            problems.extend(setup::problems(&managers, TIMEOUT));
+            observing.join()
+        });
+        match observed {
+            Ok(Ok(observed)) => health = observed,
+            Ok(Err(failure)) => problems.push(failure.message),
+            Err(panic) => std::panic::resume_unwind(panic),
+        }
+    }
+    problems.extend(health.findings.iter().take(MAX_FINDINGS).map(ToString::to_string));
+    if health.findings.len() > MAX_FINDINGS {
+        let more = health.findings.len() - MAX_FINDINGS;
+        problems.push(format!("{more} more nodes or pods need attention: see `kubectl get pods -A`"));
+    }
+    health.notes.extend(unencrypted(kept, &record.settings));
+    let node = |it: &health::NodeState| json!({"Name": it.name, "State": it.state, "Version": it.version, "Pods": it.pods});
+    let nodes: Vec<Value> = health.nodes.iter().map(node).collect();
+    Some(json!({
+        "Version": record.settings.version, "Network": network, "Encrypted": record.settings.is_encrypted(),
+        "Nodes": nodes, "Notes": health.notes,
+    }))
+}
+
+/// The warning for a cluster whose pods talk across the internet.
+pub(super) fn unencrypted(kept: &Cluster, settings: &Settings) -> Option<String> {
+    let has_public = kept.members.len() > 1 && kept.members.values().any(|it| is_public(it.address.into()));
+    (has_public && settings.network == Network::Builtin && !settings.is_encrypted()).then(|| {
+        format!(
+            "traffic between pods is not encrypted, and the machines reach each other at public addresses: run \
+             `rmachine cluster kubernetes {} --kubernetes-encryption on`",
+            kept.name
+        )
+    })
+}

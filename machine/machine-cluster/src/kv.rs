@@ -1,0 +1,393 @@
+//! rmachine's own requests to a cluster's members: over etcd's JSON gateway and fleet's API,
+//! with the cluster's client certificate.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use cluster_core::members::Change;
+pub use cluster_core::members::Member as KvMember;
+use fleet_client::Request;
+use http::Method;
+use kv_client::Tls;
+use kv_client::fetch::fetch;
+use machine_control::context::Context;
+use machine_control::failure::{Failure, chain};
+use machine_control::{machine, tasks};
+use machine_core::ports::{FLEET_PORT, KV_PORT};
+use machine_types::MachineName;
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
+use uuid::Uuid;
+
+use crate::cluster::{endpoint, machines};
+use crate::keys;
+
+/// One question to one member. A machine that is down may take the connection and say nothing.
+const READ_TIMEOUT: Duration = Duration::from_secs(4);
+/// A change is through only when most members have it; asking again too soon would be another change.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
+/// After this a read goes to the next fleetd as well: one may be waiting for a member that just died.
+const HEDGE_DELAY: Duration = Duration::from_millis(300);
+
+/// A client for the members of one cluster.
+pub struct Kv {
+    name: MachineName,
+    tls: Tls,
+    runtime: Runtime,
+    /// Name of each machine with where its kv and its fleetd are.
+    machines: Vec<(MachineName, Option<String>, Option<String>)>,
+}
+
+/// What one member says of itself.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct KvStatus {
+    pub id: u64,
+    pub leader: u64,
+    pub revision: u64,
+    /// Why it refuses writes, for example.
+    pub errors: Vec<String>,
+}
+
+impl KvStatus {
+    fn read(answer: &Value) -> Self {
+        Self {
+            id: id(&answer["header"]["member_id"]),
+            leader: id(&answer["leader"]),
+            revision: id(&answer["header"]["revision"]),
+            errors: serde_json::from_value(answer["errors"].clone()).unwrap_or_default(),
+        }
+    }
+}
+
+impl Kv {
+    /// To all machines of a cluster that are in the store.
+    pub fn of(context: &Context, name: &MachineName) -> Result<Self, Failure> {
+        let found = machines(context, name)?;
+        let at = |machine: &machine::Machine| {
+            (machine.record.name.clone(), endpoint(machine, KV_PORT), endpoint(machine, FLEET_PORT))
+        };
+        let dir = context.store.cluster(name);
+        Ok(Self {
+            name: name.clone(),
+            tls: tls(&dir)?,
+            runtime: tasks::runtime()?,
+            machines: found.iter().map(at).collect(),
+        })
+    }
+
+    /// Sends later requests only to the machines for which `keep` holds.
+    pub fn retain(&mut self, keep: impl Fn(&MachineName) -> bool) {
+        self.machines.retain(|(name, ..)| keep(name));
+    }
+
+    /// The kv endpoints, by machine.
+    pub fn endpoints(&self) -> impl Iterator<Item = (&MachineName, &str)> {
+        self.machines.iter().filter_map(|(name, kv, _)| Some((name, kv.as_deref()?)))
+    }
+
+    /// The member list, from the first one that answers.
+    pub fn members(&self) -> Result<Vec<KvMember>, Failure> {
+        let answer = self.any("/v3/cluster/member/list", &json!({ "linearizable": true }))?;
+        let members = answer["members"].as_array().map(Vec::as_slice).unwrap_or_default();
+        Ok(members.iter().map(member).collect())
+    }
+
+    /// The member list of this machine's kv, possibly stale: it answers without a majority too.
+    pub(crate) fn members_seen_by(&self, machine: &MachineName) -> Result<Vec<KvMember>, Failure> {
+        let answer =
+            self.call(self.endpoint(machine)?, "/v3/cluster/member/list", &json!({ "linearizable": false }))?;
+        let members = answer["members"].as_array().map(Vec::as_slice).unwrap_or_default();
+        Ok(members.iter().map(member).collect())
+    }
+
+    /// Changes the members, as `plan` decides from their list.
+    pub(crate) fn change_members(
+        &self,
+        plan: impl FnOnce(&[KvMember]) -> Vec<Change>,
+    ) -> Result<(), Failure> {
+        for change in plan(&self.members()?) {
+            let (verb, request) = match change {
+                Change::AddLearner(url) => ("add", json!({ "peerURLs": [url], "isLearner": true })),
+                Change::Promote(id) => ("promote", json!({ "ID": id.to_string() })),
+                Change::Remove(id) => ("remove", json!({ "ID": id.to_string() })),
+                other => return Err(Failure::new(format!("{other:?} is not a supported change of members"))),
+            };
+            self.any(&format!("/v3/cluster/member/{verb}"), &request)?;
+        }
+        Ok(())
+    }
+
+    /// What one machine's kv says.
+    pub fn status(&self, machine: &MachineName) -> Result<KvStatus, Failure> {
+        Ok(KvStatus::read(&self.call(self.endpoint(machine)?, "/v3/maintenance/status", &json!({}))?))
+    }
+
+    fn endpoint(&self, machine: &MachineName) -> Result<&str, Failure> {
+        let found = self.endpoints().find(|(name, _)| *name == machine).map(|(_, at)| at);
+        found.ok_or_else(|| Failure::new(format!("machine `{machine}` has no kv that is reached")))
+    }
+
+    /// What the kv of each machine says that answers, asked all at once.
+    pub fn statuses(&self) -> BTreeMap<MachineName, KvStatus> {
+        let urls = self.endpoints().map(|(name, at)| (name, format!("https://{at}/v3/maintenance/status")));
+        let answers = self.call_each(urls, Some("{}")).into_iter();
+        answers.filter_map(|(name, answer)| Some((name, KvStatus::read(&answer.ok()?)))).collect()
+    }
+
+    /// The health that each machine's fleetd reports, or why it does not answer.
+    pub(crate) fn healths(&self) -> Vec<(MachineName, Result<Value, String>)> {
+        let (urls, target) = (self.machines.iter(), Request::health(None).target);
+        let urls = urls.filter_map(|(name, _, at)| Some((name, format!("https://{}{target}", at.as_ref()?))));
+        self.call_each(urls, None)
+    }
+
+    /// Calls all at once: a POST with a body, else a GET.
+    fn call_each<'a>(
+        &self,
+        urls: impl Iterator<Item = (&'a MachineName, String)>,
+        body: Option<&str>,
+    ) -> Vec<(MachineName, Result<Value, String>)> {
+        let calls = urls.map(|(name, url)| async move {
+            let method = if body.is_some() { Method::POST } else { Method::GET };
+            let answer =
+                match fetch(method, &url, body.map(str::to_owned), Some(&self.tls), READ_TIMEOUT).await {
+                    Ok((200, _, text)) => serde_json::from_str(&text).map_err(|error| error.to_string()),
+                    Ok((status, ..)) => Err(format!("it answers {status}")),
+                    Err(error) => Err(chain(&error)),
+                };
+            (name.clone(), answer)
+        });
+        self.runtime.block_on(futures_util::future::join_all(calls))
+    }
+
+    /// Alarms that are raised, as words.
+    pub fn alarms(&self) -> Result<Vec<String>, Failure> {
+        let answer = self.any("/v3/maintenance/alarm", &json!({ "action": "GET" }))?;
+        let alarms = answer["alarms"].as_array().map(Vec::as_slice).unwrap_or_default();
+        Ok(alarms.iter().filter_map(|alarm| Some(alarm["alarm"].as_str()?.to_owned())).collect())
+    }
+
+    /// A GET of a path below the prefix of fleet's API, from the first fleetd that answers.
+    pub fn fleet(&self, path: &str) -> Result<Value, Failure> {
+        Ok(self.call_fleet(Request::get(path))?)
+    }
+
+    /// The health of one machine, through the first fleetd that answers.
+    pub(crate) fn health_of(&self, id: Uuid) -> Result<Value, Failure> {
+        Ok(self.call_fleet(Request::health(Some(&id.simple().to_string())))?)
+    }
+
+    /// Lets the units of a machine move to others.
+    pub(crate) fn drain_machine(&self, id: Uuid) -> Result<(), Failure> {
+        self.change_fleet(Request::drain(&id.simple().to_string(), true))
+    }
+
+    /// Undoes [`Self::drain_machine`].
+    pub(crate) fn undrain_machine(&self, id: Uuid) -> Result<(), Failure> {
+        self.change_fleet(Request::drain(&id.simple().to_string(), false))
+    }
+
+    /// Takes a machine out of the fleet: its certificates are good no more.
+    pub(crate) fn remove_machine(&self, id: Uuid) -> Result<(), Failure> {
+        self.change_fleet(Request::remove_machine(&id.simple().to_string(), true))
+    }
+
+    /// Lets a machine into the fleet that was taken out of it once.
+    pub(crate) fn readmit_machine(&self, id: Uuid) -> Result<(), Failure> {
+        self.change_fleet(Request::new(Method::PUT, &format!("/machines/{}", id.simple())))
+    }
+
+    /// What the fleet does not know of needs no change.
+    fn change_fleet(&self, request: Request) -> Result<(), Failure> {
+        match self.call_fleet(request) {
+            Ok(_) | Err(RequestError::Unknown { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// A POST of an empty object to fleet's API.
+    pub fn post_to_fleet(&self, path: &str) -> Result<Value, Failure> {
+        Ok(self.call_fleet(Request::new(Method::POST, path).with_body("{}"))?)
+    }
+
+    /// A token that lets this machine in, once, as a worker of these names.
+    pub fn invite(&self, id: Uuid, names: &[String], good_for: Duration) -> Result<String, Failure> {
+        let request = json!({
+            "machineID": id.simple().to_string(),
+            "role": "worker",
+            "names": names,
+            "validSeconds": good_for.as_secs(),
+        });
+        let answer =
+            self.call_fleet(Request::new(Method::POST, "/join/invitations").with_body(request.to_string()))?;
+        let token = answer["token"].as_str().map(str::to_owned);
+        token.ok_or_else(|| Failure::new("the fleet gave no invitation"))
+    }
+
+    fn call_fleet(&self, request: Request) -> Result<Value, RequestError> {
+        let Request { method, target: path, body, .. } = request;
+        let body = Some(String::from_utf8_lossy(&body).into_owned());
+        let mut last = RequestError::NoFleet { cluster: self.name.clone() };
+        let mut untried = self.machines.iter().filter_map(|(_, _, fleet)| fleet.as_deref());
+        let delay = if method == Method::GET { HEDGE_DELAY } else { CHANGE_TIMEOUT };
+        self.runtime.block_on(async {
+            let mut pending = JoinSet::new();
+            loop {
+                if let Some(at) = untried.next() {
+                    let (url, method, body, tls) =
+                        (format!("https://{at}{path}"), method.clone(), body.clone(), self.tls.clone());
+                    pending.spawn(
+                        async move { (fetch(method, &url, body, Some(&tls), READ_TIMEOUT).await, url) },
+                    );
+                }
+                let Ok(joined) = tokio::time::timeout(delay, pending.join_next()).await else { continue };
+                let Some(Ok((response, url))) = joined else { return Err(last) };
+                match response {
+                    Ok((200, _, text)) => {
+                        return serde_json::from_str(&text)
+                            .map_err(|source| RequestError::NoJson { url, source });
+                    }
+                    Ok((204, ..)) => return Ok(Value::Null),
+                    // 405: a fleetd of an older image.
+                    Ok((404 | 405, ..)) => return Err(RequestError::Unknown { path: path.clone() }),
+                    Ok((status, _, text)) => last = RequestError::answered(url, status, &text),
+                    Err(error) => last = error.into(),
+                }
+            }
+        })
+    }
+
+    /// Tries one member after the other. What a voter refuses, no other would grant.
+    fn any(&self, path: &str, request: &Value) -> Result<Value, RequestError> {
+        let mut last = RequestError::NoneRuns { cluster: self.name.clone() };
+        for (_, at) in self.endpoints() {
+            match self.call(at, path, request) {
+                Ok(answer) => return Ok(answer),
+                Err(RequestError::Refused(reason)) if !reason.contains("not supported for learner") => {
+                    return Err(RequestError::Refused(reason));
+                }
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
+    }
+
+    fn call(&self, at: &str, path: &str, request: &Value) -> Result<Value, RequestError> {
+        let url = format!("https://{at}{path}");
+        let changes = ["add", "remove", "promote"].iter().any(|verb| path.ends_with(verb));
+        let limit = if changes { CHANGE_TIMEOUT } else { READ_TIMEOUT };
+        let pending = fetch(Method::POST, &url, Some(request.to_string()), Some(&self.tls), limit);
+        let (status, _, text) = self.runtime.block_on(pending)?;
+        let answer: Value = serde_json::from_str(&text).unwrap_or_default();
+        match status {
+            200 => Ok(answer),
+            400 | 404 | 409 | 429 => {
+                Err(RequestError::Refused(answer["message"].as_str().unwrap_or(&text).trim().to_owned()))
+            }
+            _ => Err(RequestError::answered(url, status, &text)),
+        }
+    }
+}
+
+/// Why a request to the members failed.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    /// A member rejected the request.
+    #[error("{0}")]
+    Refused(String),
+    /// There is no such thing.
+    #[error("the fleet does not know {path}")]
+    Unknown { path: String },
+    #[error("{url} answered {status}: {body}")]
+    Answered { url: String, status: u16, body: String },
+    #[error("{url} gave no JSON")]
+    NoJson {
+        url: String,
+        #[source]
+        source: serde_json::Error,
+    },
+    #[error("{0}")]
+    Unreached(String),
+    #[error("no machine of cluster `{cluster}` runs")]
+    NoneRuns { cluster: MachineName },
+    #[error("cluster `{cluster}` has no machine whose fleetd is reached")]
+    NoFleet { cluster: MachineName },
+}
+
+impl RequestError {
+    fn answered(url: String, status: u16, text: &str) -> Self {
+        Self::Answered { url, status, body: text.trim().to_owned() }
+    }
+}
+
+impl From<kv_client::fetch::FetchError> for RequestError {
+    fn from(error: kv_client::fetch::FetchError) -> Self {
+        Self::Unreached(chain(&error))
+    }
+}
+
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Self {
+        let failure = Self::new(chain(&error));
+        match error {
+            RequestError::NoneRuns { .. } => failure.hint("start its machines with `rmachine start`"),
+            _ => failure,
+        }
+    }
+}
+
+/// Tries again until it works or `limit` is over; returns the last error. Ctrl-C ends it.
+pub fn eventually<T>(
+    context: &Context,
+    limit: Duration,
+    mut attempt: impl FnMut() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let mut cancelled = Ok(());
+    let outcome = retry(limit, || {
+        cancelled = context.cancel().check();
+        if cancelled.is_err() { Ok(None) } else { attempt().map(Some) }
+    })?;
+    cancelled?;
+    outcome.ok_or_else(|| Failure::new("interrupted"))
+}
+
+/// As [`eventually`] for cleaning up, which Ctrl-C must not end.
+pub fn retry<T>(limit: Duration, mut attempt: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+    let start = Instant::now();
+    loop {
+        match attempt() {
+            Ok(value) => return Ok(value),
+            Err(failure) if start.elapsed() >= limit => return Err(failure),
+            Err(failure) => tracing::debug!(failure.message, "trying again"),
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+pub fn tls(dir: &Path) -> Result<Tls, Failure> {
+    // The present certificate may still work.
+    if let Err(failure) = keys::renew_client(dir) {
+        tracing::debug!(why = failure.message, "client not renewed");
+    }
+    let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|file| dir.join(file));
+    Tls::from_files(&ca, Some(&cert), Some(&key))
+        .map_err(|error| Failure::because("the keys of the cluster are unusable", &error))
+}
+
+fn member(value: &Value) -> KvMember {
+    let urls = value["peerURLs"].as_array().map(Vec::as_slice).unwrap_or_default();
+    KvMember::new(
+        id(&value["ID"]),
+        value["name"].as_str().unwrap_or_default().to_owned(),
+        urls.iter().filter_map(|url| Some(url.as_str()?.to_owned())).collect(),
+        value["isLearner"].as_bool().unwrap_or(false),
+    )
+}
+
+/// 64-bit numbers are strings in protobuf's JSON.
+fn id(value: &Value) -> u64 {
+    value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or(0)
+}

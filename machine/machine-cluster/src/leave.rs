@@ -1,0 +1,92 @@
+//! `rmachine cluster leave`: a machine goes on alone, and what it ran moves to others first.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use machine_control::confirm::Answer;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_driver::Attachment;
+use machine_types::MachineName;
+
+use crate::keys::MEMBER;
+use crate::kv::{Kv, eventually};
+use crate::membership::{Departure, plan_departures};
+use crate::{cluster, daemons, detached, firewall, join, kubernetes};
+
+/// For units to move away from a machine that leaves.
+const MOVE_LIMIT: Duration = Duration::from_secs(15);
+
+/// Takes machines off their clusters; they keep running.
+pub fn leave(context: &Context, machines: &[MachineName], answer: Answer) -> Result<ExitCode, Failure> {
+    let mut marks = BTreeSet::new();
+    for name in machines {
+        let record = Machine::load(context, name)?.record;
+        let own_marks = detached::marks(context, record.id)?;
+        if record.host_options.cluster.is_none() && own_marks.is_empty() {
+            return Err(Failure::new(format!("machine `{name}` is in no cluster")));
+        }
+        marks.extend(own_marks);
+    }
+    let departures = plan_departures(context, cluster::all(context)?, machines, answer)?;
+    departures.iter().try_for_each(|it| kubernetes::departure::drain(context, it, answer == Answer::Yes))?;
+    marks.into_iter().try_for_each(remove_file)?;
+    for departure in departures {
+        for name in departure.machines() {
+            leave_one(context, &departure, name)?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn leave_one(context: &Context, departure: &Departure, name: &MachineName) -> Result<(), Failure> {
+    let _lock = context.lock(name)?;
+    if departure.has_others()
+        && let Err(failure) = drain(context, departure.cluster(), name)
+    {
+        eprintln!("warning: the units of `{name}` stop without moving first: {}", failure.message);
+    }
+    departure.depart(context, name)?;
+    daemons::stop(&detach(context, name)?);
+    Ok(())
+}
+
+/// Keeps of a machine what it needs alone. It runs on as it is until its next start.
+pub(crate) fn detach(context: &Context, name: &MachineName) -> Result<Machine, Failure> {
+    let mut machine = Machine::load(context, name)?;
+    // Its certificate was revoked: should the machine join again, it needs another.
+    MEMBER.iter().try_for_each(|file| remove_file(machine.place.dir.join(file)))?;
+    kubernetes::departure::release(context, &mut machine)?;
+    firewall::leave(context, &machine);
+    machine.record.host_options.cluster = None;
+    join::attach(context, &mut machine, Attachment::Detached)?;
+    Ok(machine)
+}
+
+fn remove_file(path: PathBuf) -> Result<(), Failure> {
+    std::fs::remove_file(&path)
+        .or_else(|error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+        .map_err(|error| Failure::because(format!("could not remove {}", path.display()), &error))
+}
+
+/// Waits until a machine's units have moved to others, if there are any.
+fn drain(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
+    let kept = cluster::load(context, cluster)?;
+    let id = kept.members.get(name).and_then(|member| member.machine);
+    let (Some(id), true) = (id, kept.others(name).next().is_some()) else { return Ok(()) };
+    let kv = Kv::of(context, cluster)?;
+    kv.drain_machine(id)?;
+    eventually(context, MOVE_LIMIT, || {
+        let units = kv.fleet("/units")?;
+        let here = id.simple().to_string();
+        let left = units["units"].as_array().into_iter().flatten().filter(|unit| unit["machineID"] == *here);
+        let names: Vec<&str> = left.filter_map(|unit| unit["name"].as_str()).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new(format!("{} cannot move within {} s", names.join(", "), MOVE_LIMIT.as_secs())))
+    })
+}

@@ -1,0 +1,42 @@
+//! Clusters as the workstation manages them. The rules are in `machine_core::cluster` and `cluster-core`; here they are
+//! applied to machines.
+//!
+//! | subject | modules |
+//! | --- | --- |
+//! | the record, and a client of the members | [`cluster`], [`kv`] |
+//! | adding machines | [`plan`], [`member`], [`join`], [`discovery`] |
+//! | removing machines | [`membership`], [`leave`] |
+//! | state | [`quorum`], [`health`], [`liveness`], [`roles`] |
+//! | certificates | [`keys`], [`authority`], [`applications`] |
+//! | network | [`switch`], [`routing`], [`firewall`], [`moved`] |
+//! | disasters | [`backup`], [`restore`], [`recover`], [`detached`] |
+//! | Kubernetes on a cluster | [`kubernetes`] |
+//!
+//! It is a part of the program `rmachine`: it reports to the user on stderr, and starts that program's hidden commands.
+
+mod admissions;
+pub mod applications;
+pub mod authority;
+pub mod backup;
+pub mod cluster;
+pub mod daemons;
+pub mod detached;
+pub mod discovery;
+pub mod firewall;
+pub mod health;
+pub mod join;
+pub mod keys;
+pub mod kubernetes;
+pub mod kv;
+pub mod leave;
+pub mod liveness;
+pub mod member;
+pub mod membership;
+pub mod moved;
+pub mod plan;
+pub mod quorum;
+pub mod recover;
+pub mod restore;
+pub mod roles;
+pub mod routing;
+pub mod switch;

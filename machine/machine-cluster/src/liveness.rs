@@ -1,0 +1,78 @@
+//! Finds the machines of a cluster that cannot respond, so that a report does not wait for their daemons.
+
+use std::collections::BTreeMap;
+use std::net::TcpStream;
+use std::thread;
+use std::time::Duration;
+
+use machine_control::context::Context;
+use machine_control::machine::Machine;
+use machine_core::cluster::Cluster;
+use machine_core::ports::KV_PORT;
+use machine_types::{MachineName, State};
+
+use crate::cluster;
+
+const STATE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Allows for one lost SYN. The kernel accepts a connection however busy the daemon is.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// For the state of a machine that accepted no connection.
+const SHORT_STATE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// What is known of a machine without its daemons.
+#[non_exhaustive]
+pub struct Liveness {
+    pub machine: Machine,
+    pub state: Option<State>,
+    /// A request to it could only fail, perhaps after a timeout.
+    pub is_unreachable: bool,
+}
+
+/// Probes all machines at once. Those that are not in the store are left out.
+pub fn probe(context: &Context, cluster: &Cluster) -> BTreeMap<MachineName, Liveness> {
+    let probe_one = &|name: &MachineName| {
+        let machine = Machine::load(context, name).ok()?;
+        // A forwarded port accepts or refuses at once, whatever the machine does.
+        let remote = cluster::endpoint(&machine, KV_PORT).filter(|_| machine.driver.forwards().is_empty());
+        let remote = remote.and_then(|address| address.parse().ok());
+        let is_down =
+            remote.is_some_and(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_err());
+        let state = machine.state(if is_down { SHORT_STATE_TIMEOUT } else { STATE_TIMEOUT }).ok();
+        let is_unreachable = is_down || matches!(state, Some(State::Paused | State::Timeout));
+        Some((name.clone(), Liveness { machine, state, is_unreachable }))
+    };
+    thread::scope(|scope| {
+        let probes: Vec<_> =
+            cluster.members.keys().map(|name| scope.spawn(move || probe_one(name))).collect();
+        probes.into_iter().filter_map(|probe| probe.join().ok()?).collect()
+    })
+}
+
+/// Whether a machine has a record, or is being made right now.
+pub fn is_there(context: &Context, machine: &MachineName) -> bool {
+    context.store.exists(machine) || context.store.is_announced(machine)
+}
+
+/// Why a machine of a cluster is not there, and what to type.
+pub fn absence(
+    cluster: &MachineName,
+    machine: &MachineName,
+    is_there: bool,
+    state: Option<State>,
+) -> Option<String> {
+    match state {
+        _ if !is_there => Some(format!(
+            "`{machine}` has no machine here: `rmachine create --cluster {cluster} {machine}` creates it, `rmachine rm \
+             {machine}` removes it from the cluster"
+        )),
+        Some(State::Stopped) => {
+            Some(format!("`{machine}` is stopped: `rmachine start {machine}`, or `rmachine rm {machine}`"))
+        }
+        Some(State::Paused) => Some(format!("`{machine}` is paused: `rmachine resume {machine}`")),
+        Some(State::Error) => Some(format!(
+            "`{machine}` is not finished, or failed: see `rmachine ls`; `rmachine create --cluster {cluster} {machine}` \
+             finishes it"
+        )),
+        _ => None,
+    }
+}

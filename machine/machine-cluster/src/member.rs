@@ -1,0 +1,200 @@
+//! Makes a machine a member of its cluster, as planned: known to the others, then voting, then seen by the fleet.
+//!
+//! A remote machine joins after it has booted, over ssh: only then is its address known, and the cluster's key
+//! stays out of the provider's user data.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use cluster_core::members;
+use fleet_join::MemberRole;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::ignition::MEMBER_CONFIG;
+use machine_control::machine::Machine;
+use machine_control::progress::Printer;
+use machine_core::cluster::{Authority, Bootstrap, Entry, Part, Proof, config};
+use machine_core::driver::Observer;
+use machine_types::MachineName;
+
+use crate::kv::{Kv, eventually};
+use crate::liveness::{absence, is_there};
+use crate::plan::Plan;
+use crate::{cluster, health, keys};
+
+/// An emulated machine stalls for longer than etcd's 100 ms now and then, and heartbeats are most of its idle load.
+/// The election timeout follows from this, and is part of how soon a lost machine's units run elsewhere.
+const HEARTBEAT_MS: u32 = 300;
+/// For busy machines that wait for a CPU: an answer that outlasts the election timeout counts as lost. With more, kv's
+/// shortest lease would let fleet's scheduler outlast the machines' leases in an outage.
+const CROWDED_HEARTBEAT_MS: u32 = 500;
+/// From a machine's engine to its vote.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
+/// From a machine's registration until it reports no problem.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// For another machine of the cluster to say whether it runs.
+const STATE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Makes a machine known to the others, and writes its member config.
+pub fn register(context: &Context, plan: &Plan, machine: &Machine, printer: &Printer) -> Result<(), Failure> {
+    let name = &machine.record.name;
+    let entry = plan.entries[name];
+    let (address, former) = {
+        let _lock = cluster::lock(context, &plan.name)?;
+        let mut cluster = cluster::load(context, &plan.name)?;
+        let member = cluster.members.get_mut(name).ok_or_else(|| vanished(name, &plan.name))?;
+        let former = member.machine.replace(machine.record.id).filter(|id| *id != machine.record.id);
+        let address = member.address;
+        cluster::save(context, &cluster)?;
+        (address, former)
+    };
+    if entry != Entry::Found {
+        printer.step(&format!("joining cluster {}", plan.name));
+        add_learner(context, &plan.name, name, address)?;
+        // What was on the disk of its old self opens nothing any more.
+        if let Some(former) = former {
+            Kv::of(context, &plan.name)?.remove_machine(former)?;
+        }
+    }
+    let _lock = cluster::lock(context, &plan.name)?;
+    let cluster = cluster::load(context, &plan.name)?;
+    let others: Vec<(String, Ipv4Addr)> =
+        cluster.others(name).map(|(name, member)| (name.to_string(), member.address)).collect();
+    let bootstrap = match (entry, &plan.service) {
+        (Entry::Found, Some(url)) => Bootstrap::Discovery(url.clone()),
+        (Entry::Found, None) => Bootstrap::Founders(cluster.initial_members(&plan.listed)),
+        _ => Bootstrap::Existing(others),
+    };
+    let (ca, _) = keys::cluster_keys(context, &plan.name)?;
+    let names = keys::member_names(machine, address);
+    let holder = (machine.record.id, MemberRole::Manager);
+    let pair = keys::member_pair(&machine.place.dir, &ca, holder, &names)?;
+    let addresses: Vec<Ipv4Addr> = cluster
+        .members
+        .iter()
+        .filter(|(other, member)| *other != name && !member.worker)
+        .map(|(_, member)| member.address)
+        .collect();
+    let part = config(&Part {
+        name,
+        address,
+        bootstrap: Some(&bootstrap),
+        token: &cluster.token,
+        heartbeat_ms: if plan.is_crowded { CROWDED_HEARTBEAT_MS } else { HEARTBEAT_MS },
+        metadata: &machine.record.host_options.engine_options.labels,
+        others: &addresses,
+        ca: &ca.cert,
+        proof: Proof::Made { cert: &pair.cert, key: &pair.key },
+        authority: Some(Authority { key: &ca.key, revoked: &keys::no_revocations(&ca)? }),
+    });
+    let path = machine.place.dir.join(MEMBER_CONFIG);
+    Ok(machine_store::write_unsynced(&path, part.to_string().as_bytes(), 0o600)?)
+}
+
+/// Removes the machine's former member from the store, and adds the new one. One learner at a
+/// time is etcd's rule, so this waits for others that are on their way.
+fn add_learner(
+    context: &Context,
+    cluster: &MachineName,
+    name: &MachineName,
+    address: Ipv4Addr,
+) -> Result<(), Failure> {
+    let url = format!("https://{address}:2380");
+    eventually(context, JOIN_TIMEOUT, || {
+        Kv::of(context, cluster)?.change_members(|all| members::add_machine(all, name.as_str(), &url))
+    })
+    .map_err(|failure| failure.within(&format!("cluster `{cluster}` does not take in `{name}`")))
+}
+
+/// Waits until a machine's kv serves and votes.
+pub fn wait_until_voting(
+    context: &Context,
+    plan: &Plan,
+    machine: &Machine,
+    printer: &Printer,
+) -> Result<(), Failure> {
+    let name = &machine.record.name;
+    let late = |failure: Failure| {
+        let hint = format!(
+            "look at `rmachine ssh {name} journalctl -u kv.service`; all initial members of a cluster must be created"
+        );
+        Failure::new(format!("the kv of `{name}` does not serve: {}", failure.message)).hint(hint)
+    };
+    let status = eventually(context, JOIN_TIMEOUT, || {
+        if let Some(failure) = plan.lost_majority() {
+            return Ok(Err(failure));
+        }
+        let status = Kv::of(context, &plan.name)?.status(name)?;
+        if status.leader == 0 { Err(Failure::new("it knows no leader")) } else { Ok(Ok(status)) }
+    })
+    .map_err(late)??;
+    if plan.entries[name] != Entry::Found {
+        promote(context, &plan.name, status.id).map_err(late)?;
+        printer.step("voting in the cluster's kv");
+    }
+    let _lock = cluster::lock(context, &plan.name)?;
+    let mut cluster = cluster::load(context, &plan.name)?;
+    let member = cluster.members.get_mut(name).ok_or_else(|| vanished(name, &plan.name))?;
+    member.complete = true;
+    cluster::save(context, &cluster)
+}
+
+/// Lets a learner vote as soon as it has learned enough.
+pub(crate) fn promote(context: &Context, cluster: &MachineName, id: u64) -> Result<(), Failure> {
+    eventually(context, JOIN_TIMEOUT, || {
+        Kv::of(context, cluster)?.change_members(|all| members::promote(all, id))
+    })
+}
+
+/// Waits until the fleet has the machines of this command, and says how the cluster is.
+pub fn wait_for_fleet(
+    context: &Context,
+    cluster: &MachineName,
+    names: &[MachineName],
+) -> Result<(), Failure> {
+    let printer = Printer::new(cluster);
+    let kept = cluster::load(context, cluster)?;
+    let own = kept.members.iter().filter(|(name, _)| names.contains(name));
+    let own: Vec<(&MachineName, String)> =
+        own.filter_map(|(name, member)| Some((name, member.machine?.simple().to_string()))).collect();
+    let seen = eventually(context, JOIN_TIMEOUT, || {
+        let machines = Kv::of(context, cluster)?.fleet("/machines")?;
+        let machines = machines["machines"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let is_seen = |id: &String| machines.iter().any(|machine| machine["id"] == *id);
+        match own.iter().find(|(_, id)| !is_seen(id)) {
+            Some((name, _)) => Err(Failure::new(format!("the fleet does not see `{name}`"))),
+            None => Ok(machines.len()),
+        }
+    })?;
+    // A machine registers a moment before its agents have caught up with the store.
+    let settled = eventually(context, SETTLE_TIMEOUT, || {
+        for (name, _) in &own {
+            let machine = Machine::load(context, name)?;
+            if let Some(problem) = health::of_machine(context, &machine).pop() {
+                return Err(Failure::new(format!("`{name}`: {problem}")));
+            }
+        }
+        Ok(())
+    });
+    if let Err(failure) = settled {
+        context.cancel().check()?;
+        eprintln!("warning: {}", failure.message);
+    }
+    let members = Kv::of(context, cluster)?.members()?;
+    let voting = members.iter().filter(|member| !member.is_learner).count();
+    printer.notice(machine_core::driver::Event::Step(format!(
+        "{voting} kv members, {seen} machines in the fleet"
+    )));
+    for (name, _) in kept.members.iter().filter(|(name, it)| !names.contains(name) && !it.worker) {
+        let state = Machine::load(context, name).and_then(|machine| machine.state(STATE_TIMEOUT)).ok();
+        if let Some(problem) = absence(cluster, name, is_there(context, name), state) {
+            eprintln!("warning: {problem}");
+        }
+    }
+    eprintln!("hint: look at the cluster with `rmachine status --cluster {cluster}`");
+    Ok(())
+}
+
+fn vanished(name: &MachineName, cluster: &MachineName) -> Failure {
+    Failure::new(format!("machine `{name}` was removed from cluster `{cluster}` meanwhile"))
+}

@@ -1,0 +1,148 @@
+//! Takes machines off their clusters: off the store, the fleet and the record, in this order.
+
+use std::time::Duration;
+
+use cluster_core::members;
+use machine_control::confirm::{self, Answer};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_core::cluster::Cluster;
+use machine_types::MachineName;
+
+use crate::kv::{Kv, retry};
+use crate::quorum::observe;
+use crate::{cluster, kubernetes, moved};
+
+/// A store that just lost its leader refuses for a moment.
+const SETTLE: Duration = Duration::from_secs(15);
+
+/// Takes a machine off the store and the fleet of its cluster, and then off the record. Who is a member, the store
+/// says: a record may be wrong after an interrupted command.
+pub(crate) fn deregister(
+    context: &Context,
+    cluster: &MachineName,
+    name: &MachineName,
+) -> Result<(), Failure> {
+    let _lock = cluster::lock(context, cluster)?;
+    let Some(mut kept) = cluster::find(context, cluster)? else { return Ok(()) };
+    let Some(member) = kept.members.get(name).cloned() else { return Ok(()) };
+    let others = kept.members.keys().any(|other| other != name);
+    // Without a store that serves there is none to leave: the cluster is still being made, or was never.
+    if others && (kept.is_bootstrapped() || !observe(context, &kept)?.statuses.is_empty()) {
+        let url = member.peer_url();
+        retry(SETTLE, || {
+            let kv = Kv::of(context, cluster)?;
+            kv.change_members(|all| members::remove_machine(all, name.as_str(), &url))?;
+            // Last, for from then on the others do not talk to it.
+            member.machine.map_or(Ok(()), |id| kv.remove_machine(id))
+        })?;
+    }
+    forget(context, &mut kept, name)
+}
+
+fn forget(context: &Context, kept: &mut Cluster, name: &MachineName) -> Result<(), Failure> {
+    kept.members.remove(name);
+    if kept.members.is_empty() {
+        kubernetes::forget(context, &kept.name);
+    }
+    cluster::save(context, kept)
+}
+
+/// What has to be done in a cluster before machines of it are removed.
+pub struct Departure {
+    cluster: MachineName,
+    /// In the order in which the store lets them go.
+    machines: Vec<MachineName>,
+    /// Whether the store cannot or need not be asked: it has no majority, or all of it goes.
+    silently: bool,
+}
+
+/// Finds out which clusters these machines leave, and asks if others lose the majority by that. Changes nothing.
+pub fn plan_departures(
+    context: &Context,
+    clusters: Vec<Cluster>,
+    names: &[MachineName],
+    answer: Answer,
+) -> Result<Vec<Departure>, Failure> {
+    let mut departures = Vec::new();
+    for kept in clusters {
+        let leaving: Vec<MachineName> =
+            kept.members.keys().filter(|name| names.contains(name)).cloned().collect();
+        if leaving.is_empty() {
+            continue;
+        }
+        if leaving.len() == kept.members.len() {
+            departures.push(Departure { cluster: kept.name, machines: leaving, silently: true });
+            continue;
+        }
+        moved::follow_cluster(context, &kept.name);
+        let quorum = match observe(context, &kept) {
+            Ok(seen) => seen.quorum,
+            // What is left of a broken cluster must not keep its machines.
+            Err(failure) if answer == Answer::Yes => {
+                eprintln!(
+                    "warning: the kv of cluster `{}` cannot be reached: {}",
+                    kept.name, failure.message
+                );
+                departures.push(Departure { cluster: kept.name, machines: leaving, silently: true });
+                continue;
+            }
+            Err(failure) => return Err(failure),
+        };
+        let all_voters_go = quorum
+            .voters
+            .iter()
+            .all(|voter| voter.machine.as_ref().is_some_and(|machine| leaving.contains(machine)));
+        if !all_voters_go && quorum.removing_ends_it(&leaving) {
+            let words: Vec<&str> = leaving.iter().map(MachineName::as_str).collect();
+            let words = words.join(" ");
+            let refusal = if quorum.has_majority() {
+                Failure::new(format!("without {words} the kv of cluster `{}` has no majority", kept.name)).hint(
+                    format!(
+                        "start the others first with `rmachine cluster start {}`, or `rmachine rm -f {words}`",
+                        kept.name
+                    ),
+                )
+            } else {
+                Failure::new(format!("{quorum}: {words} cannot leave it")).hint(format!(
+                    "{}; `rmachine rm -f {words}` removes the machines anyway",
+                    quorum.advice()
+                ))
+            };
+            confirm::or_refuse(answer, refusal)?;
+        }
+        departures.push(Departure {
+            cluster: kept.name,
+            machines: quorum.removal_order(&leaving),
+            silently: all_voters_go || !quorum.has_majority(),
+        });
+    }
+    Ok(departures)
+}
+
+impl Departure {
+    pub fn cluster(&self) -> &MachineName {
+        &self.cluster
+    }
+
+    pub fn machines(&self) -> &[MachineName] {
+        &self.machines
+    }
+
+    /// Whether a store stays that serves others.
+    pub(crate) fn has_others(&self) -> bool {
+        !self.silently
+    }
+
+    /// Takes one of the machines off the cluster.
+    pub fn depart(&self, context: &Context, name: &MachineName) -> Result<(), Failure> {
+        if !self.silently {
+            return deregister(context, &self.cluster, name);
+        }
+        let _lock = cluster::lock(context, &self.cluster)?;
+        match cluster::find(context, &self.cluster)? {
+            Some(mut kept) => forget(context, &mut kept, name),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Follows addresses that changed outside rmachine: a machine's, after its provider stopped and started it, and this
+//! workstation's, which a cluster's firewall must admit.
+
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use machine_control::address::{can_move, has_moved};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, locked};
+use machine_control::progress::Printer;
+use machine_control::tasks::each;
+use machine_core::ports::{ENGINE_PORT, FLEET_PORT};
+use machine_types::{MachineName, State};
+
+use crate::{cluster, firewall, keys};
+
+const STATE_TIMEOUT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Gives a running machine a certificate for its new address. The caller holds its lock.
+pub fn certify(context: &Context, machine: &mut Machine) -> Result<(), Failure> {
+    let address = machine.driver.address().unwrap_or_default();
+    Printer::new(&machine.record.name)
+        .step(&format!("giving it a certificate for its new address {address}"));
+    machine.record.driver = machine.driver.data();
+    context.store.save(&machine.record)?;
+    firewall::update_around(context, machine);
+    keys::renew(context, machine, true)
+}
+
+/// Renews the certificate of a machine whose state was just read, if it has moved.
+pub fn follow(context: &Context, machine: &Machine) -> Result<(), Failure> {
+    if !has_moved(machine) {
+        return Ok(());
+    }
+    let (mut machine, _lock) = locked(context, &machine.record.name)?;
+    // Another command may have been faster.
+    if machine.state(STATE_TIMEOUT)? == State::Running && has_moved(&machine) {
+        certify(context, &mut machine)?;
+    }
+    Ok(())
+}
+
+/// Makes a cluster's members reachable from here again. The caller holds no lock. Only warns.
+pub fn follow_cluster(context: &Context, name: &MachineName) {
+    let machines = cluster::machines(context, name).unwrap_or_default();
+    let names: Vec<MachineName> = machines.into_iter().filter(can_move).map(|it| it.record.name).collect();
+    let is_shut_out = AtomicBool::new(false);
+    let followed = each(&names, |name| {
+        let machine = Machine::load(context, name)?;
+        let is_reached = connect(&machine, FLEET_PORT).is_ok() && !has_moved(&machine);
+        if is_reached || !machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running) {
+            return Ok(());
+        }
+        // A firewall drops packets, while a daemon that is down refuses them.
+        if machine.driver.manages_firewall()
+            && connect(&machine, ENGINE_PORT).is_ok()
+            && connect(&machine, FLEET_PORT) == Err(ErrorKind::TimedOut)
+        {
+            is_shut_out.store(true, Ordering::Relaxed);
+        }
+        follow(context, &machine)
+    });
+    if let Err(failure) = followed {
+        eprintln!("warning: {}", failure.message);
+    }
+    if is_shut_out.into_inner() {
+        Printer::new(name).step("admitting this workstation's address in the members' firewalls");
+        firewall::update(context, name);
+    }
+}
+
+fn connect(machine: &Machine, port: u16) -> Result<(), ErrorKind> {
+    let address =
+        machine.driver.address().and_then(|address| address.parse().ok()).ok_or(ErrorKind::NotFound)?;
+    TcpStream::connect_timeout(&SocketAddr::new(address, port), CONNECT_TIMEOUT)
+        .map(drop)
+        .map_err(|it| it.kind())
+}

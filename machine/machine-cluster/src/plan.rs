@@ -1,0 +1,177 @@
+//! Which machines of a `create` bootstrap their cluster, and which join it. `member` applies the plan.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::{Mutex, PoisonError};
+
+use kv_discovery::Source;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_core::cluster::{Cluster, Entry};
+use machine_store::Lock;
+use machine_types::MachineName;
+
+use crate::kubernetes::capacity;
+use crate::membership::deregister;
+use crate::quorum::{Observation, require_majority};
+use crate::{cluster, discovery, keys};
+
+/// What was decided for the machines of one `create`.
+pub struct Plan {
+    pub name: MachineName,
+    pub(crate) entries: BTreeMap<MachineName, Entry>,
+    /// Addresses of initial members that a list names.
+    pub(crate) listed: Vec<Ipv4Addr>,
+    /// The service that initial members register at, as they reach it.
+    pub(crate) service: Option<String>,
+    /// Whether they run more of Kubernetes' control planes than this workstation has CPUs.
+    pub(crate) is_crowded: bool,
+    /// Others must not take these machines for abandoned while they have no record yet.
+    _announced: Vec<Lock>,
+    /// Whether the cluster begins with this command.
+    is_new: bool,
+    /// Initial members that must serve before any of them can, or 0 if others decide on that.
+    needed: usize,
+    /// Machines of this command that failed so far.
+    failed: Mutex<BTreeSet<MachineName>>,
+}
+
+impl Plan {
+    /// Notifies the other machines of this command that this one will not come.
+    pub fn note_failure(&self, name: &MachineName) {
+        self.failed.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone());
+    }
+
+    /// Why waiting for the store is in vain: too few of its initial members are left.
+    pub(crate) fn lost_majority(&self) -> Option<Failure> {
+        let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let left = self.entries.len() - failed.len();
+        (left < self.needed).then(|| {
+            let names: Vec<&str> = failed.iter().map(MachineName::as_str).collect();
+            Failure::new(format!(
+                "{} failed, and too few machines are left to found the cluster",
+                names.join(", ")
+            ))
+        })
+    }
+
+    /// For a machine that comes by itself.
+    pub(crate) fn of_one(cluster: &MachineName, machine: &MachineName, entry: Entry) -> Self {
+        let entries = BTreeMap::from([(machine.clone(), entry)]);
+        Self {
+            name: cluster.clone(),
+            entries,
+            listed: Vec::new(),
+            service: None,
+            is_crowded: false,
+            _announced: Vec::new(),
+            is_new: false,
+            needed: 0,
+            failed: Mutex::default(),
+        }
+    }
+}
+
+/// What the store of a cluster says that has members besides these; it must be able to take in others.
+pub fn majority(
+    context: &Context,
+    cluster: &Cluster,
+    names: &[MachineName],
+) -> Result<Option<Observation>, Failure> {
+    let has_others = cluster.members.iter().any(|(other, member)| member.complete && !names.contains(other));
+    has_others.then(|| require_majority(context, cluster).map_err(|failure| failure.code(3))).transpose()
+}
+
+/// Decides which machines on a switch bootstrap the cluster and which join it, and saves that after all checks.
+/// `control_planes` is how many of them will run that of Kubernetes.
+pub fn decide(
+    context: &Context,
+    name: MachineName,
+    names: &[MachineName],
+    discovery_url: Option<&str>,
+    control_planes: usize,
+) -> Result<Plan, Failure> {
+    let _lock = cluster::lock(context, &name)?;
+    let known = cluster::find(context, &name)?;
+    let is_new = known.is_none();
+    let mut cluster = known.unwrap_or_else(|| cluster::new(&name));
+    forget_failed_members(context, &mut cluster, names);
+    if let Some(seen) = majority(context, &cluster, names)? {
+        let voters = seen.members.iter().filter(|member| !member.is_learner);
+        cluster.note_voters(&voters.flat_map(|member| member.peer_urls.clone()).collect::<Vec<_>>());
+    }
+    let bootstrapped = cluster.is_bootstrapped();
+    let (mut listed, mut token) = (Vec::new(), None);
+    if let Some(url) = discovery_url.filter(|_| !bootstrapped) {
+        match discovery::source(context, url)? {
+            Source::Token { service, id } => token = Some((service, id)),
+            Source::Nodes(entries) => listed = discovery::addresses(&entries)?,
+            file @ Source::File(_) => listed = discovery::addresses(&discovery::entries(&file)?)?,
+            Source::Etcd { .. } => {
+                return Err(Failure::new("a cluster cannot be bootstrapped through etcd:// yet")
+                    .hint("use token://, file:/// or nodes://")
+                    .code(3));
+            }
+        }
+        url.clone_into(&mut cluster.discovery);
+        if let Some(first) = listed.first() {
+            let [a, b, c, _] = first.octets();
+            cluster.network = Ipv4Addr::new(a, b, c, 0);
+        }
+    }
+    let mut entries = BTreeMap::new();
+    let mut announced = Vec::new();
+    for machine in names {
+        announced.extend(context.store.announce(machine)?);
+        let entry = cluster
+            .admit(machine, &listed)
+            .map_err(|error| Failure::because("no machine was created", &error).code(3))?;
+        entries.insert(machine.clone(), entry);
+    }
+    let service = token.map(|(service, id)| discovery::prepare(&service, &id, names.len())).transpose()?;
+    let all_initial = entries.values().all(|entry| *entry == Entry::Found);
+    let initial = cluster.initial_members(&listed).len();
+    keys::cluster_keys(context, &name)?;
+    cluster::save(context, &cluster)?;
+    Ok(Plan {
+        // Initial members that come through a service, or by another command, are not known here.
+        needed: if all_initial && service.is_none() && initial == names.len() {
+            cluster_core::quorum::majority(initial)
+        } else {
+            0
+        },
+        name,
+        entries,
+        listed,
+        service,
+        is_crowded: capacity::scarce_cpus(control_planes).is_some(),
+        _announced: announced,
+        is_new,
+        failed: Mutex::default(),
+    })
+}
+
+/// Takes machines off the cluster that this command did not make after all, and the cluster too if it began with them.
+pub fn withdraw(context: &Context, plan: &Plan) {
+    let missing = plan.entries.keys().filter(|name| !context.store.exists(name));
+    for name in missing {
+        if let Err(failure) = deregister(context, &plan.name, name) {
+            eprintln!("warning: `{name}` is still a member of cluster `{}`: {}", plan.name, failure.message);
+            eprintln!("hint: `rmachine rm {name}` takes it off");
+        }
+    }
+    let Ok(Some(cluster)) = cluster::find(context, &plan.name) else { return };
+    if plan.is_new && cluster.members.is_empty() {
+        // Best effort: an empty cluster does no harm.
+        let _ = std::fs::remove_dir_all(context.store.cluster(&plan.name));
+    }
+}
+
+/// Initial members whose create failed and is not being repeated: the cluster must not wait for them.
+fn forget_failed_members(context: &Context, cluster: &mut Cluster, names: &[MachineName]) {
+    if !cluster.is_bootstrapped() {
+        cluster.members.retain(|name, _| {
+            names.contains(name) || context.store.exists(name) || context.store.is_announced(name)
+        });
+    }
+}

@@ -1,0 +1,232 @@
+//! Finds out whether the store of a cluster has a majority, and asks before a command takes it away. The rules are
+//! in `machine_core::quorum`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use machine_control::confirm::{self, Answer};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::tasks::each;
+use machine_core::cluster::Cluster;
+use machine_core::quorum::{Quorum, Voter};
+use machine_types::MachineName;
+
+use crate::kv::{Kv, KvMember, KvStatus, eventually};
+use crate::{authority, cluster};
+
+/// From a machine's start to its vote.
+const SERVE_LIMIT: Duration = Duration::from_secs(180);
+
+/// What the members of a store say, each for itself.
+#[non_exhaustive]
+pub struct Observation {
+    pub quorum: Quorum,
+    /// As the most advanced member knows them; empty when none answers.
+    pub members: Vec<KvMember>,
+    pub statuses: BTreeMap<MachineName, KvStatus>,
+    /// Members that the workstation has no way to query. They count as serving while the store has a leader.
+    pub unobserved: Vec<u64>,
+}
+
+impl Observation {
+    /// The machine whose member has the highest revision, and that revision.
+    pub fn newest(&self) -> Option<(&MachineName, u64)> {
+        let is_learner = |id| self.members.iter().any(|member| member.id == id && member.is_learner);
+        let voters = self.statuses.iter().filter(|(_, status)| !is_learner(status.id));
+        voters.map(|(name, status)| (name, status.revision)).max_by_key(|(_, revision)| *revision)
+    }
+
+    /// The id of the member that leads by its own report and by that of a majority. Followers go on naming a dead leader
+    /// until the next election, and a leader that is cut off goes on naming itself.
+    pub fn leader(&self) -> Option<u64> {
+        let is_voter = |id| self.members.iter().any(|member| member.id == id && !member.is_learner);
+        let votes = |id| self.statuses.values().filter(|it| it.leader == id && is_voter(it.id)).count();
+        let claims =
+            self.statuses.values().filter(|it| it.leader == it.id || self.unobserved.contains(&it.leader));
+        claims
+            .map(|status| status.leader)
+            .find(|id| votes(*id) + self.unobserved.len() >= self.quorum.needed())
+    }
+}
+
+/// Queries all members of a cluster at once. Works without a majority, and does not wait for machines that are off.
+pub fn observe(context: &Context, kept: &Cluster) -> Result<Observation, Failure> {
+    let observation = observe_through(&Kv::of(context, &kept.name)?, kept)?;
+    if observation.statuses.is_empty() && authority::reach_manager(context, &kept.name).is_some() {
+        return observe_through(&Kv::of(context, &kept.name)?, kept);
+    }
+    Ok(observation)
+}
+
+/// As [`observe`], with the machines of this client only.
+pub fn observe_through(kv: &Kv, kept: &Cluster) -> Result<Observation, Failure> {
+    let statuses = kv.statuses();
+    let mut newest_first = Vec::from_iter(&statuses);
+    newest_first.sort_by_key(|(_, status)| std::cmp::Reverse(status.revision));
+    // A learner gives no list.
+    let lists = newest_first.into_iter().map(|(name, _)| kv.members_seen_by(name));
+    let mut members = Ok(Vec::new());
+    for list in lists {
+        members = list;
+        if members.is_ok() {
+            break;
+        }
+    }
+    let members = members?;
+    let has_leader = statuses.values().any(|status| status.leader != 0);
+    let unobserved: Vec<u64> = members.iter().filter(|it| is_unobserved(kept, it)).map(|it| it.id).collect();
+    let serves =
+        |id: u64| statuses.values().any(|status| status.id == id) || has_leader && unobserved.contains(&id);
+    let voters = if members.is_empty() {
+        // No member answers: the record is all there is.
+        let voting = kept.members.iter().filter(|(_, member)| member.complete && !member.worker);
+        voting.map(|(name, _)| Voter { machine: Some(name.clone()), serves: false }).collect()
+    } else {
+        let voting = members.iter().filter(|member| !member.is_learner);
+        voting.map(|member| Voter { machine: machine_of(kept, member), serves: serves(member.id) }).collect()
+    };
+    Ok(Observation { quorum: Quorum { cluster: kept.name.clone(), voters }, members, statuses, unobserved })
+}
+
+/// A bare machine that was promoted, or a host that `docker swarm join` made a manager and that has one port for all.
+fn is_unobserved(kept: &Cluster, member: &KvMember) -> bool {
+    match machine_of(kept, member) {
+        Some(machine) => kept.members[&machine].worker,
+        None => !member.name.is_empty() && !member.peer_urls.iter().any(|url| url.ends_with(":2380")),
+    }
+}
+
+/// The machine that a member of the store runs on, if it is still in the cluster.
+pub fn machine_of(kept: &Cluster, member: &KvMember) -> Option<MachineName> {
+    let found = kept.members.iter().find(|(_, it)| member.peer_urls.contains(&it.peer_url()));
+    found.map(|(name, _)| name.clone())
+}
+
+/// Refuses what needs the store of a cluster while that has no majority.
+pub fn require_majority(context: &Context, kept: &Cluster) -> Result<Observation, Failure> {
+    let seen = observe(context, kept)?;
+    if seen.quorum.has_majority() { Ok(seen) } else { Err(no_majority(&seen.quorum)) }
+}
+
+/// How many members run, how many must, and what to type.
+pub fn no_majority(quorum: &Quorum) -> Failure {
+    Failure::new(quorum.to_string()).hint(quorum.advice())
+}
+
+/// Does `work` to machines, which stops each for a while. Machines of one cluster take turns, so that its store goes
+/// on; where one alone ends the majority for those that stay, the user is asked first.
+pub fn in_turns(
+    context: &Context,
+    names: &[MachineName],
+    answer: Answer,
+    verb: &str,
+    work: impl Fn(&MachineName) -> Result<(), Failure> + Sync,
+) -> Result<std::process::ExitCode, Failure> {
+    let mut turns: Vec<(Option<MachineName>, Vec<MachineName>)> = Vec::new();
+    for (cluster, machines) in by_cluster(context, names)? {
+        let quorum = match &cluster {
+            Some(kept) => observe(context, kept)?.quorum,
+            None => {
+                turns.extend(machines.into_iter().map(|name| (None, vec![name])));
+                continue;
+            }
+        };
+        let harmless = machines.iter().all(|name| !quorum.stopping_ends_it(std::slice::from_ref(name)));
+        if harmless && quorum.has_majority() && machines.len() > 1 {
+            turns.push((Some(quorum.cluster.clone()), quorum.removal_order(&machines)));
+            continue;
+        }
+        if quorum.stopping_ends_it(&machines) {
+            confirm_loss_of_majority(&quorum, &machines, answer, verb)?;
+        }
+        turns.extend(machines.into_iter().map(|name| (None, vec![name])));
+    }
+    each(&turns, |(cluster, names)| {
+        for (at, name) in names.iter().enumerate() {
+            work(name)?;
+            if let (Some(cluster), true) = (cluster, at + 1 < names.len()) {
+                serves_again(context, cluster, name)?;
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Asks before machines are turned off without which others lose the majority.
+pub fn confirm_stop(
+    context: &Context,
+    names: &[MachineName],
+    answer: Answer,
+    verb: &str,
+) -> Result<(), Failure> {
+    for (cluster, machines) in by_cluster(context, names)? {
+        let Some(kept) = cluster else { continue };
+        let quorum = observe(context, &kept)?.quorum;
+        if quorum.stopping_ends_it(&machines) {
+            confirm_loss_of_majority(&quorum, &machines, answer, verb)?;
+        }
+    }
+    Ok(())
+}
+
+fn confirm_loss_of_majority(
+    quorum: &Quorum,
+    machines: &[MachineName],
+    answer: Answer,
+    verb: &str,
+) -> Result<(), Failure> {
+    let names: Vec<&str> = machines.iter().map(MachineName::as_str).collect();
+    let (serving, voters, needed) = (quorum.serving(), quorum.voters.len(), quorum.needed());
+    let what = format!(
+        "without {} the kv of cluster `{}` has no majority: {serving} of {voters} members run now, {needed} must",
+        names.join(", "),
+        quorum.cluster
+    );
+    let hint = format!(
+        "`rmachine {verb} -f {}` does it anyway; `rmachine cluster stop {}` stops the whole cluster",
+        names.join(" "),
+        quorum.cluster
+    );
+    confirm::or_refuse(answer, Failure::new(what).hint(hint))
+}
+
+/// The machines by the cluster whose store they may be members of; none for all others.
+fn by_cluster(
+    context: &Context,
+    names: &[MachineName],
+) -> Result<Vec<(Option<Cluster>, Vec<MachineName>)>, Failure> {
+    let mut groups: BTreeMap<Option<MachineName>, Vec<MachineName>> = BTreeMap::new();
+    for name in names {
+        let cluster = context.store.load(name)?.host_options.cluster;
+        groups.entry(cluster).or_default().push(name.clone());
+    }
+    let find = |(cluster, names): (Option<MachineName>, Vec<MachineName>)| {
+        let kept = cluster.map(|cluster| cluster::find(context, &cluster)).transpose()?.flatten();
+        // On a bridge of the user's there is a name, but no store of ours; a sole member has no majority to lose.
+        Ok((kept.filter(|kept| kept.members.len() > 1), names))
+    };
+    groups.into_iter().map(find).collect()
+}
+
+/// Waits until a machine that was away takes part in its store again.
+fn serves_again(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
+    let kept = cluster::load(context, cluster)?;
+    let is_own = |member: &KvMember| machine_of(&kept, member).as_ref() == Some(name);
+    if observe(context, &kept).is_ok_and(|seen| !seen.members.is_empty() && !seen.members.iter().any(is_own))
+    {
+        // It was demoted to a worker.
+        return Ok(());
+    }
+    eventually(context, SERVE_LIMIT, || {
+        let status = Kv::of(context, cluster)?.status(name)?;
+        if status.leader == 0 { Err(Failure::new("it knows no leader")) } else { Ok(()) }
+    })
+    .map_err(|failure| {
+        failure
+            .within(&format!(
+                "the kv of `{name}` does not serve again, so the machines after it are left alone"
+            ))
+            .hint(format!("look at `rmachine status --cluster {cluster}`"))
+    })
+}

@@ -1,0 +1,285 @@
+//! `rmachine cluster restore`: sets a cluster's store back to a backup. All members bootstrap a new store from the file,
+//! at a revision above every earlier one, so that each client reads everything again.
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use machine_control::confirm::{self, Answer};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, locked};
+use machine_control::progress::Printer;
+use machine_control::ssh;
+use machine_control::tasks::runtime;
+use machine_core::cluster::Cluster;
+use machine_types::{MachineName, State};
+use sha2::{Digest as _, Sha256};
+use uuid::Uuid;
+
+use crate::admissions::Admissions;
+use crate::daemons::run_as_root;
+use crate::kv::{Kv, eventually};
+use crate::member::wait_for_fleet;
+use crate::quorum::{Observation, machine_of, observe};
+use crate::recover::{CLEAN_UP, REVISION_BUMP, SET_ASIDE, SNAPSHOT, begin_with_snapshot};
+use crate::{backup, cluster, kubernetes, moved, roles};
+
+const STATE_TIMEOUT: Duration = Duration::from_secs(10);
+/// For the members to read the backup and elect a leader.
+const SERVE_TIMEOUT: Duration = Duration::from_secs(600);
+const FLEET_TIMEOUT: Duration = Duration::from_secs(60);
+/// The data that the last restore replaced, in the cluster's directory.
+const COPY: &str = "before-restore.db";
+/// The same until the restore has ended: it may be restoring [`COPY`], and have to be repeated.
+const NEW_COPY: &str = "restoring.db";
+/// The data that a repeated restore replaced. The cluster may have been used since the first attempt.
+const RETRY_COPY: &str = "before-retry.db";
+/// The [`Admissions`] before the restore. It exists while a restore is unfinished.
+const PENDING: &str = "restoring.json";
+/// For a store of which no copy could be made.
+const KEEP_OLD: &str =
+    "rm -rf /var/lib/kv.before-restore && mv /var/lib/kv-recovery/old /var/lib/kv.before-restore";
+
+/// All managers must run. It can be repeated.
+pub fn restore(
+    context: &Context,
+    name: &MachineName,
+    backup: &Path,
+    answer: Answer,
+) -> Result<ExitCode, Failure> {
+    let file = backup.display();
+    let kept = cluster::load(context, name)?;
+    let snapshot = read_snapshot(backup)?;
+    let kubernetes = kubernetes::backup::check(context, name, backup)?;
+    moved::follow_cluster(context, name);
+    let observation = observe(context, &kept)?;
+    let (mut machines, mut locks) = (Vec::new(), Vec::new());
+    let demoted = if observation.members.is_empty() { roles::demoted(context, &kept) } else { Vec::new() };
+    for member in members(&kept, &observation, &demoted)? {
+        let absent = || {
+            Failure::new(format!("`{member}` has a member of the store, and does not run"))
+                .hint(format!("`rmachine start {member}`; if it is lost: `rmachine rm -f {member}`"))
+        };
+        if !context.store.has(&member)? {
+            return Err(absent());
+        }
+        let (machine, lock) = locked(context, &member)?;
+        if machine.state(STATE_TIMEOUT)? != State::Running {
+            return Err(absent());
+        }
+        machines.push(machine);
+        locks.push(lock);
+    }
+    let question =
+        Failure::new(format!("the keys, units and services of cluster `{name}` are set back to {file}"));
+    let hint = format!("to go ahead: `rmachine cluster restore {name} {file} -f`");
+    confirm::or_refuse(answer, question.hint(hint))?;
+    replace(context, &kept, &observation, &machines, &snapshot).map_err(|failure| {
+        let again = format!("`rmachine cluster restore {name} {file}` can be repeated");
+        let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
+        failure.within(&format!("cluster `{name}` is not restored")).hint(hint)
+    })?;
+    drop(locks);
+    kubernetes::setup::await_restored(context, name);
+    kubernetes.map_or(Ok(()), |saved| kubernetes::backup::adopt(context, name, saved))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// A snapshot ends with the SHA-256 of all before it.
+fn read_snapshot(file: &Path) -> Result<Vec<u8>, Failure> {
+    let bytes = machine_store::read(file)?;
+    match bytes.split_last_chunk::<32>() {
+        Some((body, checksum)) if !body.is_empty() && Sha256::digest(body)[..] == checksum[..] => Ok(bytes),
+        _ => Err(Failure::new(format!("{} is not a backup of a store, or is damaged", file.display()))
+            .hint("use a file from `rmachine cluster backup` or `kvctl snapshot save`")),
+    }
+}
+
+/// The machines that have a member: as the store lists them, or as the record does if no member answers.
+fn members(
+    kept: &Cluster,
+    observation: &Observation,
+    demoted: &[MachineName],
+) -> Result<Vec<MachineName>, Failure> {
+    let mut names = Vec::new();
+    for member in &observation.members {
+        if observation.unobserved.contains(&member.id) {
+            let name = &member.name;
+            return Err(Failure::new(format!(
+                "manager `{name}` is not reached by rmachine, and would keep the old data"
+            ))
+            .hint("make it a worker first with `docker node demote`"));
+        }
+        names.extend(machine_of(kept, member));
+    }
+    if observation.members.is_empty() {
+        names.extend(
+            kept.members.iter().filter(|(_, it)| it.complete && !it.worker).map(|(name, _)| name.clone()),
+        );
+        names.retain(|name| !demoted.contains(name));
+    }
+    if names.is_empty() {
+        return Err(Failure::new(format!("cluster `{}` has no machines", kept.name))
+            .hint(format!("create them first with `rmachine create --cluster {} NAME …`", kept.name)));
+    }
+    names.sort();
+    Ok(names)
+}
+
+fn replace(
+    context: &Context,
+    kept: &Cluster,
+    observation: &Observation,
+    machines: &[Machine],
+    snapshot: &[u8],
+) -> Result<(), Failure> {
+    let (name, dir) = (&kept.name, context.store.cluster(&kept.name));
+    let printer = Printer::new(name);
+    let before = save_present(context, name, observation)?;
+    for machine in machines {
+        ssh::shell(machine)?.write(SNAPSHOT, 0o600, snapshot)?;
+    }
+    printer.step("replacing the store");
+    let settings = settings(kept, machines, &new_token(context, name, machines)?);
+    let bump = observation.newest().map_or(0, |(_, revision)| revision) + REVISION_BUMP;
+    for machine in machines {
+        let own = format!("echo ETCD_NAME={} >> /etc/kv.env", machine.record.name);
+        run_as_root(
+            machine,
+            &format!("{SET_ASIDE} && {settings} && {own} && {} && sync", begin_with_snapshot(bump)),
+        )?;
+    }
+    machines.iter().try_for_each(|machine| run_as_root(machine, "systemctl start kv.service"))?;
+    eventually(context, SERVE_TIMEOUT, || {
+        let statuses = Kv::of(context, name)?.statuses();
+        let mut names = machines.iter().map(|machine| &machine.record.name);
+        match names.find(|name| statuses.get(*name).is_none_or(|status| status.leader == 0)) {
+            Some(late) => Err(Failure::new(format!("the kv of `{late}` does not serve"))
+                .hint(format!("look at `rmachine ssh {late} journalctl -u kv.service`"))),
+            None => Ok(()),
+        }
+    })?;
+    printer.step("the backup is in the store");
+    correct(context, kept, machines, &before)?;
+    let has_copy = machine_store::is_there(&dir.join(NEW_COPY))?;
+    for machine in machines {
+        let keep = if has_copy { "true" } else { KEEP_OLD };
+        run_as_root(machine, &format!("{keep}; {CLEAN_UP}"))?;
+    }
+    let failed =
+        |error: std::io::Error| Failure::because(format!("could not tidy {}", dir.display()), &error);
+    if has_copy {
+        std::fs::rename(dir.join(NEW_COPY), dir.join(COPY)).map_err(failed)?;
+    }
+    std::fs::remove_file(dir.join(PENDING)).map_err(failed)?;
+    wait_for_fleet(context, name, &Vec::from_iter(machines.iter().map(|it| it.record.name.clone())))?;
+    if has_copy {
+        eprintln!("hint: the replaced data is kept in {}", dir.join(COPY).display());
+    } else {
+        eprintln!(
+            "warning: no member answered before: remove again what was removed since the backup, and rotate the tokens"
+        );
+        eprintln!("hint: the replaced data is kept in /var/lib/kv.before-restore on each machine");
+    }
+    Ok(())
+}
+
+/// Copies what is about to be replaced. The admissions are those before the first attempt.
+fn save_present(
+    context: &Context,
+    name: &MachineName,
+    observation: &Observation,
+) -> Result<Admissions, Failure> {
+    let dir = context.store.cluster(name);
+    let pending = dir.join(PENDING);
+    if machine_store::is_there(&pending)? {
+        if let Some((source, _)) = observation.newest() {
+            backup::save(context, name, &Machine::load(context, source)?, &dir.join(RETRY_COPY))?;
+        }
+        return serde_json::from_slice(&machine_store::read(&pending)?)
+            .map_err(|error| Failure::because(format!("{} is damaged", pending.display()), &error));
+    }
+    let mut admissions = Admissions::default();
+    if let Some((source, _)) = observation.newest() {
+        let machine = Machine::load(context, source)?;
+        backup::save(context, name, &machine, &dir.join(NEW_COPY))?;
+        admissions = with_client(context, name, &machine, async |client| Admissions::read(client).await)?;
+    }
+    let text = serde_json::to_vec(&admissions).expect("a map of texts is plain JSON");
+    machine_store::write_atomic(&pending, &text, 0o600)?;
+    Ok(admissions)
+}
+
+/// A member of the old store must never meet the new one.
+fn new_token(context: &Context, name: &MachineName, machines: &[Machine]) -> Result<String, Failure> {
+    let _lock = cluster::lock(context, name)?;
+    let mut kept = cluster::load(context, name)?;
+    kept.token = Uuid::new_v4().simple().to_string();
+    kept.discovery.clear();
+    for (name, member) in &mut kept.members {
+        member.founder = machines.iter().any(|machine| machine.record.name == *name);
+        member.complete |= member.founder;
+    }
+    cluster::save(context, &kept)?;
+    Ok(kept.token)
+}
+
+/// The command that makes these machines the initial members. All other settings stay.
+fn settings(kept: &Cluster, machines: &[Machine], token: &str) -> String {
+    let member = |machine: &Machine| {
+        let name = &machine.record.name;
+        format!("{name}={}", kept.members[name].peer_url())
+    };
+    let members = machines.iter().map(member).collect::<Vec<_>>().join(",");
+    format!(
+        "sed -i -e /^ETCD_INITIAL_CLUSTER/d -e /^ETCD_DISCOVERY=/d -e /^ETCD_NAME=/d /etc/kv.env && \
+         echo ETCD_INITIAL_CLUSTER={members} >> /etc/kv.env && echo ETCD_INITIAL_CLUSTER_STATE=new >> /etc/kv.env && \
+         echo ETCD_INITIAL_CLUSTER_TOKEN={token} >> /etc/kv.env"
+    )
+}
+
+/// Makes the restored store fit the present machines.
+fn correct(
+    context: &Context,
+    kept: &Cluster,
+    machines: &[Machine],
+    before: &Admissions,
+) -> Result<(), Failure> {
+    let name = &kept.name;
+    let ca = machine_store::read(&context.store.cluster(name).join("ca.pem"))?;
+    let ids = kept.members.values().filter_map(|member| Some(member.machine?.simple().to_string()));
+    let ids: Vec<String> = ids.collect();
+    let corrections = with_client(context, name, &machines[0], async |client| {
+        let corrections =
+            before.corrections(&Admissions::read(client).await?, &ids, &String::from_utf8_lossy(&ca));
+        corrections.write(client).await.map(|()| corrections)
+    })?;
+    if corrections.has_other_ca {
+        eprintln!(
+            "warning: the backup was taken under another CA: unless that was an earlier CA of this swarm, its secrets \
+             and configs cannot be read and must be created again"
+        );
+    }
+    // A manager enters itself in the swarm at its start. Units and containers keep running.
+    machines.iter().try_for_each(|machine| run_as_root(machine, "systemctl restart fleet.service"))?;
+    for id in corrections.former_managers.iter().filter_map(|id| id.parse().ok()) {
+        if let Err(failure) = eventually(context, FLEET_TIMEOUT, || Kv::of(context, name)?.remove_machine(id))
+        {
+            eprintln!("warning: the certificate of a former machine is still valid: {}", failure.message);
+        }
+    }
+    Ok(())
+}
+
+fn with_client<T>(
+    context: &Context,
+    cluster: &MachineName,
+    machine: &Machine,
+    work: impl AsyncFnOnce(&kv_client::Client) -> kv_client::Result<T>,
+) -> Result<T, Failure> {
+    runtime()?.block_on(async {
+        let done = work(&backup::client(context, cluster, machine)?).await;
+        done.map_err(|error| Failure::because(format!("the kv of `{}` failed", machine.record.name), &error))
+    })
+}

@@ -1,0 +1,98 @@
+//! How the members of a cluster reach each other: all through a switch on this workstation, or all at their own
+//! addresses (a routed cluster). The switch has no uplink, so the two cannot be mixed.
+
+use std::net::Ipv4Addr;
+use std::str::FromStr;
+
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_core::cluster::Cluster;
+use machine_driver::{LocalNetwork, Scope};
+
+const USE_A_BRIDGE: &str =
+    "create the local machines on a bridge or tap network that the other members reach";
+
+/// The value of `--cluster-address`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PeerAddress {
+    #[default]
+    Public,
+    Private,
+    Fixed(Ipv4Addr),
+}
+
+impl FromStr for PeerAddress {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "public" => Ok(Self::Public),
+            "private" => Ok(Self::Private),
+            _ => text.parse().map(Self::Fixed).map_err(|_| "use public, private or an IPv4 address"),
+        }
+    }
+}
+
+impl PeerAddress {
+    pub fn check_count(self, machines: usize) -> Result<(), Failure> {
+        if matches!(self, Self::Fixed(_)) && machines > 1 {
+            return Err(Failure::new("several machines cannot share one cluster address")
+                .hint("use `public` or `private`, or add one machine at a time"));
+        }
+        Ok(())
+    }
+
+    /// The address of a running machine.
+    pub(crate) fn of(self, machine: &Machine) -> Result<Ipv4Addr, Failure> {
+        let (kind, address) = match (self, machine.kind.hypervisor()) {
+            (Self::Fixed(address), _) => return Ok(address),
+            (_, Some(local)) => ("bridged", local.lan_address(&machine.place).map(|it| it.to_string())),
+            (Self::Public, None) => ("public", machine.driver.address()),
+            (Self::Private, None) => ("private", machine.driver.private_address()),
+        };
+        address.and_then(|address| address.parse().ok()).ok_or_else(|| {
+            Failure::new(format!("the driver knows no {kind} IPv4 address of `{}`", machine.record.name))
+                .hint("name the address with `--cluster-address`")
+        })
+    }
+}
+
+/// Whether an existing machine joins this cluster through its switch.
+pub(crate) fn joins_on_switch(cluster: &Cluster, machine: &Machine) -> bool {
+    match machine.local_network() {
+        None => false,
+        Some(LocalNetwork::Lan) => !cluster.is_routed() && !cluster.members.is_empty(),
+        Some(LocalNetwork::Isolated | LocalNetwork::Switch) => true,
+    }
+}
+
+/// Fails unless the machine and the cluster's members can reach each other.
+pub fn check(cluster: &Cluster, machine: &Machine, on_switch: bool) -> Result<(), Failure> {
+    let (name, driver) = (&machine.record.name, machine.kind.info());
+    if on_switch {
+        return require_switch(cluster);
+    }
+    if driver.scope == Scope::Record {
+        return Err(Failure::new(format!("machines of the driver `{}` cannot be in a cluster", driver.name))
+            .hint("a member needs rmachine's daemons: use a driver that installs them"));
+    }
+    if machine.local_network() == Some(LocalNetwork::Isolated) {
+        return Err(Failure::new(format!("no other machine could reach `{name}` on that network"))
+            .hint("leave out the network flag, or choose a bridge or tap"));
+    }
+    if !cluster.is_routed() && !cluster.members.is_empty() {
+        let message = format!("cluster `{}` is on a local switch, which `{name}` cannot reach", cluster.name);
+        return Err(Failure::new(message).hint(USE_A_BRIDGE));
+    }
+    Ok(())
+}
+
+pub fn require_switch(cluster: &Cluster) -> Result<(), Failure> {
+    if cluster.is_routed() {
+        let message =
+            format!("cluster `{}` has no switch: its members use their own addresses", cluster.name);
+        return Err(Failure::new(message).hint(USE_A_BRIDGE));
+    }
+    Ok(())
+}

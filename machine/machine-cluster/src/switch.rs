@@ -1,0 +1,169 @@
+//! The Ethernet of a cluster: a process of this program's own, detached, that lives as long as
+//! machines are connected to it. Machines outside clusters may share one too: its cluster is `None` here.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use machine_control::context::Context;
+use machine_control::failure::{Failure, chain};
+use machine_control::machine::Machine;
+use machine_control::tasks;
+use machine_driver::{LocalNetwork, SHARED_SWITCH};
+use machine_switch::{Network, Options, ServeError};
+use machine_types::MachineName;
+use machine_workstation::autostart;
+use workstation_os::connect_in;
+
+use crate::cluster;
+
+const SOCKET: &str = "switch.sock";
+const LEASES: &str = "leases";
+const LOG: &str = "switch.log";
+/// Time for a restarting machine to come back before the switch ends.
+const IDLE: Duration = Duration::from_secs(60);
+const START_LIMIT: Duration = Duration::from_secs(10);
+/// A boot server may keep a switch that has no machines.
+const END_LIMIT: Duration = Duration::from_millis(500);
+/// Beside 10.66.0.0/16, which clusters divide.
+const SHARED_NETWORK: std::net::Ipv4Addr = std::net::Ipv4Addr::new(10, 67, 0, 0);
+
+/// Socket of a cluster's switch, relative to the store.
+pub fn socket(cluster: &MachineName) -> String {
+    format!("clusters/{cluster}/{SOCKET}")
+}
+
+/// Starts the switch that a machine is attached to, unless it runs.
+pub fn ensure_for(context: &Context, machine: &Machine) -> Result<(), Failure> {
+    if is_missing_for(context, machine) { ensure(context, machine.switch()) } else { Ok(()) }
+}
+
+/// Whether a machine is attached to a switch that does not run.
+pub fn is_missing_for(context: &Context, machine: &Machine) -> bool {
+    machine.local_network() == Some(LocalNetwork::Switch) && !listens(&dir(context, machine.switch()))
+}
+
+/// Starts the switch unless it runs.
+pub fn ensure(context: &Context, cluster: Option<&MachineName>) -> Result<(), Failure> {
+    let owner = cluster.map_or("the shared network".to_owned(), |name| format!("cluster `{name}`"));
+    let dir = dir(context, cluster);
+    context.store.make_dir(&dir)?;
+    let failed =
+        |error: std::io::Error| Failure::because(format!("could not start the switch of {owner}"), &error);
+    let start = Instant::now();
+    let mut child = None;
+    while !listens(&dir) {
+        context.cancel().check()?;
+        if start.elapsed() >= START_LIMIT {
+            let log = std::fs::read_to_string(dir.join(LOG)).unwrap_or_default();
+            return Err(Failure::new(format!(
+                "the switch of {owner} did not start within {} s: {}",
+                START_LIMIT.as_secs(),
+                log.trim()
+            )));
+        }
+        if child.is_none() {
+            let mut options = File::options();
+            let log = options.create(true).append(true).mode(0o600).open(dir.join(LOG)).map_err(failed)?;
+            autostart::session::enter();
+            let program = std::env::current_exe().map_err(failed)?;
+            let mut command = Command::new(program);
+            command
+                .arg("-s")
+                .arg(context.store.root())
+                .arg("network-switch")
+                .args(cluster.map(MachineName::as_str));
+            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+            child = Some(command.spawn().map_err(failed)?);
+        }
+        thread::sleep(Duration::from_millis(10));
+    }
+    Ok(())
+}
+
+/// Ends the switches whose last machine was removed. One that misses this ends after [`IDLE`].
+pub fn end_unused(context: &Context) {
+    let clusters = cluster::all(context).unwrap_or_default();
+    for cluster in clusters.iter().map(|it| Some(&it.name)).chain([None]) {
+        let dir = dir(context, cluster);
+        let is_attached = |name: &MachineName| {
+            Machine::load(context, name)
+                .is_ok_and(|it| it.local_network() == Some(LocalNetwork::Switch) && it.switch() == cluster)
+        };
+        if !dir.join(SOCKET).exists() || context.store.names().unwrap_or_default().iter().any(is_attached) {
+            continue;
+        }
+        let start = Instant::now();
+        let sent = connect_in(&dir, SOCKET)
+            .and_then(|mut stream| stream.write_all(&machine_switch::DISMISS.to_be_bytes()));
+        while sent.is_ok() && dir.join(SOCKET).exists() && start.elapsed() < END_LIMIT {
+            thread::sleep(Duration::from_millis(5));
+        }
+    }
+}
+
+/// Whether the switch of a cluster runs. A QEMU that lost it does not connect to its successor.
+pub fn is_there(context: &Context, cluster: &MachineName) -> bool {
+    listens(&dir(context, Some(cluster)))
+}
+
+/// Runs the switch until no machine is connected any more.
+pub fn run(context: &Context, cluster: Option<&MachineName>) -> Result<ExitCode, Failure> {
+    // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but
+    // then a user started us by hand.
+    let _ = nix::unistd::setsid();
+    let dir = dir(context, cluster);
+    let base = match cluster {
+        Some(name) => cluster::find(context, name)?.map_or(cluster::default_network(name), |it| it.network),
+        None => {
+            free_addresses(context, &dir);
+            SHARED_NETWORK
+        }
+    };
+    // Relative names: a socket's path may be longer than the kernel takes, and the store may move.
+    std::env::set_current_dir(&dir)
+        .map_err(|error| Failure::because(format!("could not enter {}", dir.display()), &error))?;
+    let options = Options {
+        socket: PathBuf::from(SOCKET),
+        leases: PathBuf::from(LEASES),
+        firmware: PathBuf::from(cluster::PXE),
+        reserved: PathBuf::from(cluster::RESERVED),
+        network: Network { base },
+        idle: IDLE,
+    };
+    match tasks::runtime()?.block_on(machine_switch::serve(options)) {
+        Ok(()) | Err(ServeError::Taken(_)) => Ok(ExitCode::SUCCESS),
+        Err(error) => Err(Failure::new(chain(&error))),
+    }
+}
+
+/// Drops the leases of machines that were removed; nothing if any record cannot be read.
+fn free_addresses(context: &Context, dir: &Path) -> Option<()> {
+    let leases = std::fs::read_to_string(dir.join(LEASES)).ok().filter(|_| !listens(dir))?;
+    let mac = |name| Some(machine_core::cluster::mac(Machine::load(context, name).ok()?.place.id, 1));
+    let names = context.store.names().ok()?;
+    let macs: Vec<String> = names.iter().map(mac).collect::<Option<_>>()?;
+    let kept: String =
+        leases.split_inclusive('\n').filter(|line| macs.iter().any(|mac| line.starts_with(mac))).collect();
+    fleet_join::write_durably(&dir.join(LEASES), kept.as_bytes(), 0o600).ok()
+}
+
+fn dir(context: &Context, cluster: Option<&MachineName>) -> PathBuf {
+    context.store.root().join(cluster.map_or(SHARED_SWITCH.to_owned(), socket)).with_file_name("")
+}
+
+fn listens(dir: &Path) -> bool {
+    connect_in(dir, SOCKET).is_ok()
+}
+
+/// A port of a cluster's switch, which is started if it does not run.
+pub fn connect(context: &Context, cluster: &MachineName) -> Result<UnixStream, Failure> {
+    ensure(context, Some(cluster))?;
+    connect_in(&dir(context, Some(cluster)), SOCKET)
+        .map_err(|error| Failure::because(format!("the switch of cluster `{cluster}` is gone"), &error))
+}

@@ -1,0 +1,80 @@
+//! Starts what must run beside a local machine's QEMU from its first moment: the watcher and the file server. Both are
+//! hidden commands of this program; their code, and the reason for [`Shield`], are in `machine-workstation`.
+
+use std::ffi::OsString;
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use machine_core::driver::MachineDir;
+use nix::sys::signal::{SigSet, SigmaskHow, Signal};
+
+use crate::failure::Failure;
+use crate::machine::Machine;
+
+/// systemd sends both to the processes of a session.
+pub const SIGNALS: [Signal; 2] = [Signal::SIGTERM, Signal::SIGHUP];
+/// In the machine's directory. It has the pid of the QEMU that is watched.
+const LOCK: &str = "watcher.lock";
+
+/// While it exists, the processes that this thread starts have the [`SIGNALS`] blocked.
+pub struct Shield(SigSet);
+
+impl Shield {
+    pub fn raise() -> Self {
+        Self(SigSet::from_iter(SIGNALS).thread_swap_mask(SigmaskHow::SIG_BLOCK).expect("the mask is valid"))
+    }
+}
+
+impl Drop for Shield {
+    fn drop(&mut self) {
+        self.0.thread_set_mask().expect("the mask is valid");
+    }
+}
+
+/// Starts the watcher of a machine that runs and has none.
+pub(crate) fn ensure_watcher(machine: &Machine, _shield: &Shield) -> Result<(), Failure> {
+    let Some(pid) = hypervisor_pid(machine) else { return Ok(()) };
+    let name = &machine.record.name;
+    let failed = |error: io::Error| {
+        Failure::because(format!("`{name}` will not be shut down with this workstation"), &error)
+    };
+    let lock = open_lock(&machine.place.dir.join(LOCK), pid).map_err(failed)?;
+    match lock.try_lock() {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => return Ok(()),
+        Err(TryLockError::Error(error)) => return Err(failed(error)),
+    }
+    let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+    command.arg("-s").arg(&machine.place.store).args(["watch-machine", name.as_str()]);
+    // It has no log, since it must work on a full disk.
+    command.current_dir(&machine.place.dir).stdin(lock).stdout(Stdio::null()).stderr(Stdio::null());
+    command.spawn().map(drop).map_err(failed)
+}
+
+/// Each run of the machine gets a new file, because the watcher of the last run may not have ended yet.
+fn open_lock(path: &Path, pid: i32) -> io::Result<File> {
+    let pid = pid.to_string();
+    if !fs::read_to_string(path).is_ok_and(|watched| watched == pid) {
+        machine_store::write_atomic(path, pid.as_bytes(), 0o600).map_err(io::Error::other)?;
+    }
+    File::options().write(true).open(path)
+}
+
+/// `None` unless the machine runs on this workstation.
+pub fn hypervisor_pid(machine: &Machine) -> Option<i32> {
+    machine.driver.live(&machine.place)["Pid"].as_i64()?.try_into().ok()
+}
+
+/// The command by which a driver starts the file server of a virtiofs device.
+pub fn server_command(place: &MachineDir) -> Vec<OsString> {
+    let Ok(program) = std::env::current_exe() else { return Vec::new() };
+    vec![
+        program.into(),
+        "-s".into(),
+        place.store.clone().into(),
+        "serve-directory".into(),
+        place.name.as_str().into(),
+    ]
+}

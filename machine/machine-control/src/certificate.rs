@@ -1,0 +1,122 @@
+//! The certificate of a machine's engine: when it must be replaced, and how it gets to a running machine. That is over
+//! ssh, so it works with an expired certificate too.
+
+use std::time::Duration;
+
+use machine_pki::Certificate;
+use machine_ssh::{CopyError, Session};
+use time::OffsetDateTime;
+
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::ignition;
+use crate::keys::{own_keys, server_pair, store_keys};
+use crate::machine::Machine;
+use crate::progress::Silent;
+use crate::ssh::{ssh_failure, target};
+use crate::tasks::runtime;
+
+const RESTART_LIMIT: Duration = Duration::from_secs(60);
+
+/// Whether the machine's certificate should be replaced: less than a third of its life is left.
+pub fn is_due(machine: &Machine) -> bool {
+    let read = |file: &str| std::fs::read_to_string(machine.place.dir.join(file)).unwrap_or_default();
+    !machine.driver.has_own_engine()
+        && Certificate::read(&read("server.pem"), &read("ca.pem"))
+            .is_ok_and(|cert| cert.is_old(OffsetDateTime::now_utc()))
+}
+
+/// Days until the engine's certificate ends, if rmachine made it.
+pub fn days_left(machine: &Machine) -> Option<i64> {
+    if machine.driver.has_own_engine() {
+        return None;
+    }
+    let read = |file: &str| std::fs::read_to_string(machine.place.dir.join(file)).ok();
+    let cert = Certificate::read(&read("server.pem")?, &read("ca.pem")?).ok()?;
+    Some((cert.not_after - OffsetDateTime::now_utc()).whole_days())
+}
+
+/// Whether the machine's certificate is without a name or address that the machine has by now.
+pub fn lacks_names(machine: &Machine) -> bool {
+    let read = |file: &str| std::fs::read_to_string(machine.place.dir.join(file)).unwrap_or_default();
+    !machine.driver.has_own_engine()
+        && Certificate::read(&read("server.pem"), &read("ca.pem"))
+            .is_ok_and(|cert| !cert.covers(&certificate_names(machine)))
+}
+
+/// Brings keys and settings into the machine, new ones if they are due or with `renew` in any case.
+pub fn install(context: &Context, machine: &mut Machine, renew: bool) -> Result<(), Failure> {
+    if renew {
+        let (ca, _) = store_keys(context)?;
+        server_pair(&machine.place.dir, &ca, &certificate_names(machine), true)?;
+    }
+    let keys = own_keys(context, machine)?;
+    let extra = ignition::kept(machine)?;
+    let config = ignition::whole(machine, &keys, extra.as_ref())?;
+    if machine.driver.has_own_ssh() {
+        // Such a host is provisioned by what created it.
+        machine.drive(context, &Silent, RESTART_LIMIT, |driver, session| {
+            driver.create(session, config.as_bytes())
+        })?;
+        return Ok(());
+    }
+    machine_store::write_atomic(
+        &machine.place.dir.join(machine_core::files::CONFIG),
+        config.as_bytes(),
+        0o600,
+    )?;
+    let settings = ignition::engine_settings(machine, extra.as_ref())?;
+    let files = vec![
+        ("/etc/docker/ca.pem", keys.ca.clone(), 0o644),
+        ("/etc/docker/server-key.pem", keys.server.key.clone(), 0o600),
+        ("/etc/docker/server.pem", keys.server.cert.clone(), 0o644),
+    ];
+    let target = target(machine)?;
+    let runtime = runtime()?;
+    let outcome = runtime.block_on(push(&target, files, settings));
+    runtime.shutdown_background();
+    outcome
+}
+
+pub(crate) fn certificate_names(machine: &Machine) -> Vec<String> {
+    let mut names = vec![machine.record.name.host_name()];
+    names.extend(machine.driver.certificate_names());
+    names.extend(machine.record.host_options.auth_options.server_cert_sans.iter().cloned());
+    names
+}
+
+async fn push(
+    target: &machine_ssh::Target,
+    mut files: Vec<(&str, String, u32)>,
+    mut settings: serde_json::Value,
+) -> Result<(), Failure> {
+    use hostos_config::engine_settings::{DELIVERED, PATH, parse};
+    let session = Session::connect_as_root(target).await.map_err(|error| ssh_failure(&error))?;
+    // Most machines have no such file, and then the output is empty.
+    let (_, delivered, _) =
+        session.output(&format!("cat {DELIVERED}")).await.map_err(|error| ssh_failure(&error))?;
+    let delivered =
+        parse(&delivered).map_err(|why| Failure::new(format!("{DELIVERED} on the machine: {why}")))?;
+    machine_core::ignition::merge_settings(&mut settings, &delivered);
+    let settings = format!("{settings:#}\n");
+    files.push((PATH, settings.clone(), machine_core::ignition::settings_mode(&settings)));
+    let copy = |error: CopyError| Failure::because("could not copy the keys to the machine", &error);
+    let remote = session.files().await.map_err(copy)?;
+    for (path, contents, mode) in files {
+        remote.write(path, contents.as_bytes(), mode).await.map_err(copy)?;
+    }
+    let restart = session.output("sync; systemctl restart docker.service");
+    let (exit, _, errors) = tokio::time::timeout(RESTART_LIMIT, restart)
+        .await
+        .map_err(|_| {
+            Failure::new(format!("the engine did not restart within {} s", RESTART_LIMIT.as_secs()))
+        })?
+        .map_err(|error| ssh_failure(&error))?;
+    if exit.code() != 0 {
+        let stderr = String::from_utf8_lossy(&errors).trim().to_owned();
+        return Err(Failure::new(format!("the engine did not restart: {stderr}"))
+            .hint("see `rmachine ssh NAME journalctl -u docker.service`"));
+    }
+    session.close().await;
+    Ok(())
+}

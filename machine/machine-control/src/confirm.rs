@@ -1,0 +1,39 @@
+//! Questions before something that may be regretted.
+
+use std::io::{BufRead, IsTerminal, Write};
+
+use crate::failure::Failure;
+
+/// Whether flags answered the question already.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Answer {
+    /// By `-f` or `-y`.
+    Yes,
+    /// Not yet.
+    Open,
+}
+
+/// Asks on the terminal, or wherever standard input comes from. Anything but a word with `y` is a no.
+pub fn ask(question: &str) -> Result<bool, Failure> {
+    eprint!("{question} (y/n): ");
+    let mut answer = String::new();
+    let read = std::io::stderr().flush().and_then(|()| std::io::stdin().lock().read_line(&mut answer));
+    read.map_err(|error| Failure::because("could not ask", &error))?;
+    Ok(answer.to_lowercase().starts_with('y'))
+}
+
+/// Goes on if flags or the user at the terminal say so. Otherwise `refusal` is the error, whose hint names the flag.
+pub fn or_refuse(answer: Answer, refusal: Failure) -> Result<(), Failure> {
+    if answer == Answer::Yes {
+        eprintln!("warning: {}", refusal.message);
+        return Ok(());
+    }
+    if std::io::stdin().is_terminal() {
+        eprintln!("WARNING: {}", refusal.message);
+        if ask("Are you sure?")? {
+            return Ok(());
+        }
+    }
+    Err(refusal)
+}

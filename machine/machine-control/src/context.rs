@@ -1,0 +1,128 @@
+//! What every command needs: the store, where the keys are, the switch for giving up.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use machine_core::driver::Cancel;
+use machine_store::{Lock, Store};
+use machine_types::MachineName;
+
+use crate::failure::Failure;
+use crate::interrupt;
+
+/// How long a command waits for another one that works on the same machine.
+const LOCK_LIMIT: Duration = Duration::from_secs(10);
+
+/// What every command needs.
+pub struct Context {
+    pub store: Store,
+    pub certs: Certs,
+    cancel: OnceLock<Cancel>,
+}
+
+/// Files of the authority and the client.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Certs {
+    pub ca: PathBuf,
+    pub ca_key: PathBuf,
+    pub client: PathBuf,
+    pub client_key: PathBuf,
+}
+
+impl Context {
+    /// Without a `storage_path`, the environment decides. Nothing is created yet.
+    pub fn new(storage_path: Option<PathBuf>) -> Result<Self, Failure> {
+        let store = Store::at(&store_path(storage_path)?)?.on_wait(report_wait);
+        let dir = store.certs();
+        let certs = Certs {
+            ca: dir.join("ca.pem"),
+            ca_key: dir.join("ca-key.pem"),
+            client: dir.join("cert.pem"),
+            client_key: dir.join("key.pem"),
+        };
+        Ok(Self { store, certs, cancel: OnceLock::new() })
+    }
+
+    /// The same for another thread, with the same switch.
+    pub fn again(&self) -> Result<Self, Failure> {
+        let cancel = OnceLock::from(self.cancel().clone());
+        Ok(Self { store: self.store.clone(), certs: self.certs.clone(), cancel })
+    }
+
+    /// The same for a task that is never interrupted, and leaves Ctrl-C as it is.
+    pub fn uninterrupted(&self) -> Self {
+        Self {
+            store: self.store.clone(),
+            certs: self.certs.clone(),
+            cancel: OnceLock::from(Cancel::default()),
+        }
+    }
+
+    /// The switch; from its first use on Ctrl-C throws it instead of ending the program.
+    pub fn cancel(&self) -> &Cancel {
+        self.cancel.get_or_init(|| {
+            let cancel = Cancel::default();
+            interrupt::watch(&cancel);
+            cancel
+        })
+    }
+
+    pub fn lock(&self, name: &MachineName) -> Result<Lock, Failure> {
+        let cancel = self.cancel();
+        Ok(self.store.lock_machine(name, LOCK_LIMIT, &|| cancel.is_cancelled())?)
+    }
+
+    /// A file as the store's records name it: relative if it is inside.
+    pub fn relative(&self, path: &Path) -> String {
+        path.strip_prefix(self.store.root()).unwrap_or(path).display().to_string()
+    }
+}
+
+fn report_wait(what: &str) {
+    eprintln!("waiting for another rmachine that works on {what}");
+}
+
+fn store_path(given: Option<PathBuf>) -> Result<PathBuf, Failure> {
+    let from_env = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    given
+        .or_else(|| from_env("RMACHINE_STORAGE_PATH"))
+        .or_else(|| from_env("MACHINE_STORAGE_PATH"))
+        .or_else(|| from_env("HOME").map(|home| home.join(default_directory(std::env::args_os().next()))))
+        .ok_or_else(|| {
+            Failure::new("there is no home directory to keep machines in")
+                .hint("choose a directory with `--storage-path` or RMACHINE_STORAGE_PATH")
+        })
+}
+
+/// Where programs look that call this one by docker-machine's name, such as GitLab's runner.
+fn default_directory(program: Option<OsString>) -> &'static str {
+    if is_docker_machine(program) { ".docker/machine" } else { ".rmachine" }
+}
+
+pub fn is_docker_machine(program: Option<OsString>) -> bool {
+    program.map(PathBuf::from).unwrap_or_default().file_stem().is_some_and(|name| name == "docker-machine")
+}
+
+/// An empty variable counts as unset, as for Docker.
+pub fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_directory_is_docker_machines_under_its_name() {
+        for (program, directory) in [
+            (Some("/usr/local/bin/docker-machine"), ".docker/machine"),
+            (Some("rmachine"), ".rmachine"),
+            (None, ".rmachine"),
+        ] {
+            assert_eq!(default_directory(program.map(OsString::from)), directory);
+        }
+    }
+}

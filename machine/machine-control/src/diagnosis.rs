@@ -1,0 +1,106 @@
+//! What is wrong with a machine although its state looks ordinary: one sentence for `ls`, `status` and `start`.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use machine_core::files;
+use machine_types::State;
+
+use crate::address;
+use crate::failure::Failure;
+use crate::machine::Machine;
+use crate::ssh::output_as_root;
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The machine's own threshold: less than a twentieth is free, and less than this.
+const FULL_KIB: u64 = 256 << 10;
+
+/// The problem and the way out, if there is a problem.
+pub fn problem(machine: &Machine, state: State) -> Option<String> {
+    match state {
+        State::Running if address::has_moved(machine) => Some(format!(
+            "its address has changed: `rmachine env {}` gives it a certificate for the new one",
+            machine.record.name
+        )),
+        State::Running => full_disk(machine),
+        State::Stopped => lost_disk(machine).or_else(|| orphan(machine)),
+        State::Error if machine.waits_for_space() => {
+            let failure = no_space(machine);
+            Some(format!("{}: {}", failure.message, failure.hint))
+        }
+        _ => None,
+    }
+}
+
+/// For a machine that [waits for space](Machine::waits_for_space).
+pub(crate) fn no_space(machine: &Machine) -> Failure {
+    Failure::new("the machine is halted because this workstation's disk is full")
+        .hint(format!("free some space for {}, and it continues by itself", machine.place.store.display()))
+}
+
+/// The cause and the remedy, if a local machine has run out of memory since its start.
+pub fn out_of_memory(machine: &Machine) -> Option<(String, String)> {
+    let console = fs::read(machine.place.dir.join(files::SERIAL)).ok()?;
+    let console = String::from_utf8_lossy(&console);
+    let victim = last_victim(&console)?.escape_debug();
+    let (name, memory) = (&machine.record.name, machine.driver.resources().ok()?.0.memory);
+    Some((
+        format!("`{name}` ran out of its {memory} MiB of memory, and killed `{victim}`"),
+        format!("give it more with `rmachine set {name} --memory {}M --restart`", memory.saturating_mul(2)),
+    ))
+}
+
+/// For a container that exceeds its own limit, the kernel writes "Memory cgroup out of memory" instead.
+fn last_victim(console: &str) -> Option<&str> {
+    let (_, rest) = console.rsplit_once("Out of memory: Killed process ")?;
+    Some(rest.lines().next()?.split_once('(')?.1.split_once(") ")?.0)
+}
+
+/// For a machine that ran on this workstation and whose disk is not there any more.
+pub fn lost_disk(machine: &Machine) -> Option<String> {
+    let (name, dir) = (&machine.record.name, &machine.place.dir);
+    if dir.join(files::DISK).exists() || !dir.join(files::REPORT).exists() {
+        return None;
+    }
+    let advice = match &machine.record.host_options.cluster {
+        Some(cluster) => {
+            format!("`rmachine rm {name}`, then `rmachine create --cluster {cluster} {name}` replaces it")
+        }
+        None => format!("put {} back from a backup, or `rmachine rm {name}`", files::DISK),
+    };
+    Some(format!("its disk is gone: {advice}"))
+}
+
+/// A machine reports that its disk filled up, but not that there is room again: so one that did is queried.
+fn full_disk(machine: &Machine) -> Option<String> {
+    if !fs::read_to_string(machine.place.dir.join(files::REPORT)).ok()?.contains("the state disk is full") {
+        return None;
+    }
+    let table = output_as_root(machine, "df -Pk /var", TIMEOUT).ok()?;
+    let column = |at| table.lines().last()?.split_whitespace().nth(at)?.parse::<u64>().ok();
+    (column(3)? < (column(1)? / 20).min(FULL_KIB)).then(|| {
+        format!(
+            "its disk is full: remove images, or `rmachine set {} --disk SIZE --restart`",
+            machine.record.name
+        )
+    })
+}
+
+/// After the store was replaced by a copy, the machine may run on with its deleted disk.
+fn orphan(machine: &Machine) -> Option<String> {
+    /// Of the processes that were started with a disk; read once for a whole list.
+    static DELETED: LazyLock<Vec<(i32, PathBuf)>> =
+        LazyLock::new(|| workstation_os::deleted_open_files(files::DISK.as_bytes()));
+    let disk = machine.place.dir.canonicalize().ok()?.join(files::DISK);
+    DELETED.iter().any(|(_, file)| *file == disk).then(|| format!("it still runs on a disk that was deleted: `rmachine start {}` ends that and boots the stored one", machine.record.name))
+}
+
+#[test]
+fn a_container_that_exceeds_its_own_limit_is_not_the_machines_fault() {
+    let own = "[9.1] Memory cgroup out of memory: Killed process 7 (java) total-vm:9kB\r\n";
+    assert_eq!(last_victim(own), None);
+    let both = format!("[8.0] Out of memory: Killed process 6 (npm ci) total-vm:9kB\r\n{own}");
+    assert_eq!(last_victim(&both), Some("npm ci"));
+}

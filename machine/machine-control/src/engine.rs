@@ -1,0 +1,132 @@
+//! rmachine's own requests to an engine, over TLS with the machine's client certificate.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use blocking_http::TcpConnection;
+use net_transport::tls::ServerCheck;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::machine::Machine;
+
+/// From ready to an answer over TLS.
+const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE: u64 = 4 << 20;
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Asks the engine at `tcp://HOST:PORT` for `path` and returns the body of its answer.
+pub fn get(url: &str, keys: &Path, path: &str, limit: Duration) -> Result<Vec<u8>, Failure> {
+    let failed = |error: &dyn std::error::Error| {
+        let failure = Failure::because(format!("the engine at {url} does not answer over TLS"), error);
+        // A clock that is wrong looks like a certificate that is.
+        if ["NotValidYet", "not valid yet", "CertificateExpired"]
+            .iter()
+            .any(|sign| failure.message.contains(sign))
+        {
+            failure.hint("compare the clocks: `date` here and on the machine; if they agree, `rmachine regenerate-certs NAME`")
+        } else {
+            failure
+        }
+    };
+    let address =
+        host_and_port(url).ok_or_else(|| Failure::new(format!("`{url}` has no numeric address and port")))?;
+    request(address, client_config(keys)?, path, Instant::now() + limit).map_err(|error| failed(&error))
+}
+
+/// An IPv6 address keeps its brackets.
+pub fn host_and_port(url: &str) -> Option<(&str, u16)> {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let (host, port) = rest.trim_end_matches('/').rsplit_once(':').filter(|(host, _)| !host.is_empty())?;
+    Some((host, port.parse().ok()?))
+}
+
+/// Resolves a name or an address.
+pub fn socket_address(host: &str, port: u16) -> Result<SocketAddr, Failure> {
+    let failed = || format!("could not resolve `{host}`");
+    let found = hostos_names::lookup(host, Instant::now() + LOOKUP_TIMEOUT);
+    let found = found.map_err(|error| Failure::because(failed(), &error))?;
+    Ok(SocketAddr::new(*found.first().ok_or_else(|| Failure::new(failed()))?, port))
+}
+
+/// TLS towards an engine, with the keys in this directory.
+pub fn client_config(keys: &Path) -> Result<ClientConfig, Failure> {
+    let read = |file: &str, error: rustls::pki_types::pem::Error| {
+        Failure::because(format!("{} is unusable", keys.join(file).display()), &error)
+    };
+    let ca = CertificateDer::from_pem_file(keys.join("ca.pem")).map_err(|error| read("ca.pem", error))?;
+    let cert =
+        CertificateDer::from_pem_file(keys.join("cert.pem")).map_err(|error| read("cert.pem", error))?;
+    let key = PrivateKeyDer::from_pem_file(keys.join("key.pem")).map_err(|error| read("key.pem", error))?;
+    let tls = |error: rustls::Error| Failure::because("the keys do not work for TLS", &error);
+    let mut roots = RootCertStore::empty();
+    roots.add(ca).map_err(tls)?;
+    net_transport::tls::client(ServerCheck::Roots(Arc::new(roots)))
+        .with_client_auth_cert(vec![cert], key)
+        .map_err(tls)
+}
+
+/// The certificate that the server at `HOST:PORT` presents, if the CA in `keys` accepts it.
+pub fn server_certificate(at: &str, keys: &Path, limit: Duration) -> Option<CertificateDer<'static>> {
+    let mut stream = connect(host_and_port(at)?, client_config(keys).ok()?, Instant::now() + limit).ok()?;
+    stream.conn.complete_io(&mut stream.sock).ok()?;
+    stream.conn.peer_certificates()?.first().cloned()
+}
+
+fn request(
+    (host, port): (&str, u16),
+    config: ClientConfig,
+    path: &str,
+    deadline: Instant,
+) -> io::Result<Vec<u8>> {
+    let stream = connect((host, port), config, deadline)?;
+    engine_client::blocking_get(stream, &format!("{host}:{port}"), path, MAX_RESPONSE)
+}
+
+fn connect(
+    (host, port): (&str, u16),
+    config: ClientConfig,
+    deadline: Instant,
+) -> io::Result<StreamOwned<ClientConnection, TcpConnection>> {
+    let bare = host.trim_matches(['[', ']']);
+    let name = ServerName::try_from(bare.to_owned()).map_err(io::Error::other)?;
+    let tls = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
+    Ok(StreamOwned::new(tls, TcpConnection::connect(bare, port, deadline)?))
+}
+
+/// Waits until the engine answers over TLS. A machine that is ready has it listen at once or soon.
+pub fn answers(context: &Context, machine: &Machine) -> Result<(), Failure> {
+    let (false, Some(url)) = (machine.driver.has_own_engine(), machine.driver.engine_url()) else {
+        return Ok(());
+    };
+    let start = Instant::now();
+    loop {
+        let left = ANSWER_LIMIT.saturating_sub(start.elapsed());
+        match get(&url, &machine.place.dir, "/_ping", left.max(Duration::from_secs(1))) {
+            Ok(_) => return Ok(()),
+            Err(failure) if start.elapsed() >= ANSWER_LIMIT => return Err(failure),
+            Err(_) => context.cancel().check()?,
+        }
+        thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_taken_apart() {
+        assert_eq!(socket_address("2001:db8::1", 22).unwrap().to_string(), "[2001:db8::1]:22");
+        assert_eq!(host_and_port("tcp://host:2376/"), Some(("host", 2376)));
+        for bad in ["none", "tcp://host", "tcp://:1", "tcp://host:x"] {
+            assert_eq!(host_and_port(bad), None, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! A machine's identity, applied to a disk that was another machine's, or had another name: on its next boot the machine takes
+//! name, id, keys and certificates from a second config in its firmware.
+
+use hostos_api::manifest::NEW_IDENTITY;
+use hostos_config::Config;
+use machine_core::files;
+use machine_core::ignition::data_url;
+use machine_store::Image;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::ignition;
+use crate::keys::own_keys;
+use crate::machine::Machine;
+
+/// Files of a machine's config that say who it is. All others may have been changed on the machine since.
+const OWN: [&str; 6] = [
+    "/etc/hostname",
+    "/etc/machine-id",
+    "/etc/docker/ca.pem",
+    "/etc/docker/server.pem",
+    "/etc/docker/server-key.pem",
+    "/etc/ssh/ssh_host_ed25519_key",
+];
+/// Where the engine keeps its own id.
+const ENGINE_ID: &str = "/var/lib/docker/engine-id";
+
+/// Whether the image of a machine can do this; older ones cannot.
+pub fn require(context: &Context, machine: &Machine) -> Result<(), Failure> {
+    let Some(id) = machine.driver.image() else { return Ok(()) };
+    let image = Image::find(&context.store, &id)?;
+    if image.manifest.features.iter().any(|feature| feature == NEW_IDENTITY) {
+        return Ok(());
+    }
+    let name = &machine.record.name;
+    Err(Failure::new(format!(
+        "the image {id} of machine `{name}` is too old to take another name and other keys"
+    ))
+    .hint(format!("change it to a newer one first: `rmachine upgrade {name}`")))
+}
+
+/// Writes the machine's configs with its present name and keys, which are made if they are missing; `extra` is the user's
+/// part. With `new` the disk was another machine's, and the engine on it gets an id of its own as well.
+pub fn write(context: &Context, machine: &Machine, extra: Option<&Config>, new: bool) -> Result<(), Failure> {
+    let keys = own_keys(context, machine)?;
+    let config = ignition::whole(machine, &keys, extra)?;
+    let mut identity = only_identity(&config);
+    let path = machine.place.dir.join(files::IDENTITY);
+    let engine =
+        if new { Some(engine_id()) } else { kept_engine_id(&std::fs::read(&path).unwrap_or_default()) };
+    if let (Some(engine), Some(files)) = (engine, identity["storage"]["files"].as_array_mut()) {
+        files.push(engine);
+    }
+    for (file, text) in [(files::CONFIG, config), (files::IDENTITY, identity.to_string())] {
+        machine_store::write_atomic(&machine.place.dir.join(file), text.as_bytes(), 0o600)?;
+    }
+    Ok(())
+}
+
+fn engine_id() -> Value {
+    json!({
+        "path": ENGINE_ID, "mode": 0o644, "overwrite": true,
+        "contents": { "source": data_url(&format!("{}\n", Uuid::new_v4())) },
+    })
+}
+
+/// What an earlier identity says of the engine: the machine may not have seen it yet.
+fn kept_engine_id(identity: &[u8]) -> Option<Value> {
+    let identity: Value = serde_json::from_slice(identity).ok()?;
+    identity["storage"]["files"].as_array()?.iter().find(|file| file["path"] == ENGINE_ID).cloned()
+}
+
+/// What of a machine's config says who it is.
+fn only_identity(config: &str) -> Value {
+    let config: Value = serde_json::from_str(config).expect("it was made as JSON");
+    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let is_own = |file: &Value| OWN.iter().any(|path| file["path"] == *path);
+    let files: Vec<Value> = list(&config["storage"]["files"]).into_iter().filter(is_own).collect();
+    let users =
+        list(&config["passwd"]["users"]).into_iter().filter(|user| user["sshAuthorizedKeys"].is_array());
+    let users: Vec<Value> = users
+        .map(|user| json!({ "name": user["name"], "sshAuthorizedKeys": user["sshAuthorizedKeys"] }))
+        .collect();
+    json!({
+        "ignition": { "version": config["ignition"]["version"] },
+        "passwd": { "users": users },
+        "storage": { "files": files },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_identity_touches_nothing_but_names_and_keys() {
+        let config = json!({
+            "ignition": { "version": "3.3.0" },
+            "passwd": { "users": [
+                { "name": "core", "sshAuthorizedKeys": ["a"], "groups": ["x"], "passwordHash": "y" }, { "name": "b" },
+            ] },
+            "storage": { "files": [{ "path": "/etc/hostname" }, { "path": "/etc/motd" }], "links": [{}] },
+            "systemd": { "units": [{}] },
+        });
+        let identity = only_identity(&config.to_string());
+        assert_eq!(identity["storage"], json!({ "files": [{ "path": "/etc/hostname" }] }));
+        assert_eq!(identity["passwd"]["users"], json!([{ "name": "core", "sshAuthorizedKeys": ["a"] }]));
+        assert!(identity["systemd"].is_null());
+        assert_eq!(kept_engine_id(identity.to_string().as_bytes()), None);
+        let engine = engine_id();
+        let of_a_copy = json!({ "storage": { "files": [engine] } });
+        assert_eq!(kept_engine_id(of_a_copy.to_string().as_bytes()), Some(engine));
+    }
+}

@@ -1,0 +1,25 @@
+//! One stored machine, as every command sees it. Begin with [`context::Context`], the storage path;
+//! [`machine::Machine`], a record with its driver; and [`failure::Failure`], the error that a user reads.
+//! [`drivers`] is the table of drivers. Clusters, and a machine's ports and shares, are in the crates above this one.
+//!
+//! It is a part of the program `rmachine`: it reports to the user on stderr, and starts that program's hidden commands.
+
+pub mod address;
+pub mod background;
+pub mod certificate;
+pub mod confirm;
+pub mod context;
+pub mod daemon_json;
+pub mod diagnosis;
+pub mod drivers;
+pub mod emulation;
+pub mod engine;
+pub mod failure;
+pub mod identity;
+pub mod ignition;
+mod interrupt;
+pub mod keys;
+pub mod machine;
+pub mod progress;
+pub mod ssh;
+pub mod tasks;

@@ -1,0 +1,223 @@
+//! A machine of the store together with its driver.
+
+use std::time::Duration;
+
+use machine_core::driver::{Cancel, Driver, DriverError, MachineDir, Observer, Session};
+use machine_driver::{DriverKind, LocalNetwork};
+use machine_store::Store;
+use machine_types::{MachineName, Record, State};
+use uuid::Uuid;
+
+use crate::background::{self, Shield};
+use crate::context::Context;
+use crate::failure::{self, Failure};
+use crate::progress::Printer;
+use crate::{address, diagnosis, drivers};
+
+/// The machine that commands mean when no name is given.
+const DEFAULT: &str = "default";
+/// More names than these do not help in a hint.
+const MOST_NAMED: usize = 8;
+/// What a command allows a start, unless it has a flag for it.
+pub const READY_LIMIT: Duration = Duration::from_secs(120);
+
+/// A machine of the store together with its driver.
+#[non_exhaustive]
+pub struct Machine {
+    pub record: Record,
+    pub kind: &'static dyn DriverKind,
+    pub driver: Box<dyn Driver>,
+    pub place: MachineDir,
+}
+
+impl Machine {
+    /// A machine whose record may not be stored yet.
+    pub fn new(
+        record: Record,
+        kind: &'static dyn DriverKind,
+        driver: Box<dyn Driver>,
+        place: MachineDir,
+    ) -> Self {
+        Self { record, kind, driver, place }
+    }
+
+    pub fn load(context: &Context, name: &MachineName) -> Result<Self, Failure> {
+        Self::of(context, context.store.load(name)?)
+    }
+
+    pub fn of(context: &Context, record: Record) -> Result<Self, Failure> {
+        Self::in_store(&context.store, record)
+    }
+
+    pub fn in_store(store: &Store, record: Record) -> Result<Self, Failure> {
+        let kind = drivers::find(&record.driver_name)?;
+        let place = directory(store, &record.name, record.id);
+        let driver = kind.load(&place, record.driver.clone())?;
+        Ok(Self { record, kind, driver, place })
+    }
+
+    /// How other machines reach it, if it runs on this workstation.
+    pub fn local_network(&self) -> Option<LocalNetwork> {
+        Some(self.kind.hypervisor()?.network(&self.record.driver))
+    }
+
+    /// The cluster whose switch it is attached to.
+    pub fn switch(&self) -> Option<&MachineName> {
+        self.record
+            .host_options
+            .cluster
+            .as_ref()
+            .filter(|_| self.local_network() == Some(LocalNetwork::Switch))
+    }
+
+    /// Whether ports that its containers publish are forwarded from this workstation.
+    pub fn forwards_published_ports(&self) -> bool {
+        self.kind.hypervisor().is_some_and(|it| it.forwards_published_ports(&self.record.driver))
+    }
+
+    /// Whether it is halted because this workstation's disk is full.
+    pub fn waits_for_space(&self) -> bool {
+        self.kind.hypervisor().is_some_and(|it| it.waits_for_space(&self.place))
+    }
+
+    /// Fails if its resources could not be removed.
+    pub fn check_removal(&self) -> Result<(), Failure> {
+        let (observer, cancel) = (&Printer::new(&self.record.name), &Cancel::default());
+        Ok(self.driver.check_removal(&Session {
+            place: &self.place,
+            observer,
+            cancel,
+            ready_limit: READY_LIMIT,
+        })?)
+    }
+
+    /// Removes everything of the machine outside its directory.
+    pub fn remove_resources(&mut self, cancel: &Cancel) -> Result<(), Failure> {
+        let observer = &Printer::new(&self.record.name);
+        Ok(self.driver.remove(&Session { place: &self.place, observer, cancel, ready_limit: READY_LIMIT })?)
+    }
+
+    /// Calls the driver, and keeps what it changed of itself, whether it succeeded or not.
+    pub fn drive(
+        &mut self,
+        context: &Context,
+        observer: &dyn Observer,
+        ready_limit: Duration,
+        call: impl FnOnce(&mut dyn Driver, &Session<'_>) -> Result<(), DriverError>,
+    ) -> Result<(), Failure> {
+        let session = Session { place: &self.place, observer, cancel: context.cancel(), ready_limit };
+        self.driver.set_file_server(background::server_command(&self.place));
+        let shield = self.kind.hypervisor().map(|_| Shield::raise());
+        let result = call(self.driver.as_mut(), &session);
+        let data = self.driver.data();
+        let mut saved = Ok(());
+        if data != self.record.driver {
+            self.record.driver = data;
+            saved = context.store.save(&self.record);
+        }
+        if let Some(shield) = shield {
+            failure::warn(background::ensure_watcher(self, &shield));
+        }
+        saved?;
+        Ok(result?)
+    }
+
+    pub fn state(&self, limit: Duration) -> Result<State, Failure> {
+        let addresses = || (self.driver.address(), self.driver.private_address());
+        let before = addresses();
+        let state = self.driver.state(&self.place, limit)?;
+        if addresses() != before {
+            address::remember(self);
+        }
+        // Off and never finished: nothing of it is any use until create or rm has been here again.
+        if !self.record.is_complete() && state == State::Stopped {
+            return Ok(State::Error);
+        }
+        Ok(state)
+    }
+
+    /// The URL of its engine while it runs.
+    pub fn url(&self) -> Result<String, Failure> {
+        match self.state(Duration::from_secs(5))? {
+            State::Running | State::Starting => {}
+            State::Paused => return Err(paused(&self.record.name)),
+            State::Error if self.waits_for_space() => return Err(diagnosis::no_space(self)),
+            _ => {
+                let hint = format!("start it with `rmachine start {}`", self.record.name);
+                return Err(Failure::compat("Host is not running").hint(hint));
+            }
+        }
+        self.driver
+            .engine_url()
+            .ok_or_else(|| Failure::new(format!("machine `{}` has no engine yet", self.record.name)))
+    }
+}
+
+/// Where a machine of this name and id is stored.
+pub fn directory(store: &Store, name: &MachineName, id: Uuid) -> MachineDir {
+    MachineDir { store: store.root().to_owned(), dir: store.machine(name), name: name.clone(), id }
+}
+
+/// A word of the command line as the name of a machine that may be there.
+pub fn known(word: &str) -> Result<MachineName, Failure> {
+    // No machine can have such a name, so there is none.
+    word.parse().map_err(|_| machine_store::StoreError::NoMachine(word.to_owned()).into())
+}
+
+/// The names given, or the default machine if there is one.
+pub fn names_or_default(context: &Context, names: &[String]) -> Result<Vec<MachineName>, Failure> {
+    if !names.is_empty() {
+        return names.iter().map(|name| known(name)).collect();
+    }
+    let default: MachineName = DEFAULT.parse().expect("it is a name");
+    if context.store.has(&default)? {
+        Ok(vec![default])
+    } else {
+        let names: Vec<String> = context.store.names()?.iter().map(ToString::to_string).collect();
+        let hint = match names.len() {
+            0 => "there is no machine yet; create one with `rmachine create NAME`".to_owned(),
+            1..=MOST_NAMED => format!("name one: {}", names.join(", ")),
+            _ => "see the names with `rmachine ls`".to_owned(),
+        };
+        Err(Failure::compat("Error: No machine name(s) specified and no \"default\" machine exists")
+            .hint(hint))
+    }
+}
+
+/// As [`names_or_default`], for commands that change machines: none is touched unless the records of all can be read.
+pub fn all_known(context: &Context, names: &[String]) -> Result<Vec<MachineName>, Failure> {
+    let unknown = |name: &String| known(name).and_then(|name| Ok(context.store.load(&name)?)).err();
+    match Failure::join(names.iter().filter_map(unknown).collect()) {
+        Some(failure) => Err(failure),
+        None => names_or_default(context, names),
+    }
+}
+
+/// The name given, or the default machine if there is one.
+pub fn name_or_default(context: &Context, name: Option<&String>) -> Result<MachineName, Failure> {
+    Ok(names_or_default(context, name.map_or(&[], std::slice::from_ref))?.remove(0))
+}
+
+/// Takes the lock of a machine, and loads it.
+pub fn locked(context: &Context, name: &MachineName) -> Result<(Machine, machine_store::Lock), Failure> {
+    // An unknown name is reported before anything is waited for or made.
+    context.store.load(name)?;
+    let lock = context.lock(name)?;
+    Ok((Machine::load(context, name)?, lock))
+}
+
+/// Whether there is a whole machine to work with.
+pub fn refuse_unfinished(machine: &Machine) -> Result<(), Failure> {
+    let name = &machine.record.name;
+    if machine.record.is_complete() {
+        return Ok(());
+    }
+    Err(Failure::new(format!("machine `{name}` is not finished"))
+        .hint(format!("finish it with the same `rmachine create`, or `rmachine rm {name}`")))
+}
+
+/// The error of every command that needs an answer of the machine itself.
+pub fn paused(name: &MachineName) -> Failure {
+    Failure::new(format!("machine `{name}` is paused"))
+        .hint(format!("resume it with `rmachine resume {name}`"))
+}

@@ -1,0 +1,35 @@
+//! Commands are synchronous. They work on several machines in threads, and create a runtime where a client needs one.
+
+use std::process::ExitCode;
+use std::thread;
+
+use crate::failure::Failure;
+
+/// Does the same to all these machines at once, and joins what failed.
+pub fn each<N: Sync>(
+    names: &[N],
+    work: impl Fn(&N) -> Result<(), Failure> + Sync,
+) -> Result<ExitCode, Failure> {
+    let results: Vec<Result<(), Failure>> = match names {
+        [name] => vec![work(name)],
+        names => thread::scope(|scope| {
+            let running: Vec<_> = names.iter().map(|name| scope.spawn(|| work(name))).collect();
+            let join = |thread: thread::ScopedJoinHandle<'_, _>| {
+                thread.join().unwrap_or_else(|_| Err(Failure::new("a bug in rmachine: a thread panicked")))
+            };
+            running.into_iter().map(join).collect()
+        }),
+    };
+    match Failure::join(results.into_iter().filter_map(Result::err).collect()) {
+        Some(failure) => Err(failure),
+        None => Ok(ExitCode::SUCCESS),
+    }
+}
+
+/// A runtime on the calling thread.
+pub fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::because("could not start", &error))
+}

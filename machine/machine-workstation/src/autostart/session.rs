@@ -1,0 +1,77 @@
+//! Ties local machines to the user's login, where systemd manages it.
+//!
+//! A command that starts machines first moves itself into a scope of the user's manager. Unlike a service, a scope
+//! keeps the groups and variables of the shell. It outlives the terminal or editor, and is stopped after the user's last
+//! session; the `watcher` turns that into a shutdown. Every background process belongs there: one that stays in
+//! a session keeps the user logged in.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Once;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+const LIMIT: Duration = Duration::from_secs(20);
+const MANAGER: [&str; 3] =
+    ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
+
+static ENTERED: Once = Once::new();
+
+/// Moves this process into a scope of its own, once.
+pub fn enter() {
+    ENTERED.call_once(|| {
+        // The caller's thread may have a runtime already.
+        if let Ok(Err(error)) = thread::spawn(enter_scope).join() {
+            tracing::debug!(%error, "machines are not tied to the login");
+        }
+    });
+}
+
+/// For a background process, which is in its scope or service already.
+pub(crate) fn stay() {
+    ENTERED.call_once(|| {});
+}
+
+fn enter_scope() -> io::Result<()> {
+    let pid = std::process::id();
+    // A scope outlives its first process, whose number may be used again.
+    let scope =
+        format!("rmachine-{pid}-{}.scope", workstation_os::start_time(pid.cast_signed()).unwrap_or_default());
+    let pid = pid.to_string();
+    let call: [&[&str]; 7] = [
+        &["call"],
+        &MANAGER,
+        &["StartTransientUnit", "ssa(sv)a(sa(sv))", &scope, "fail", "3"],
+        &["Description", "s", "Machines of rmachine"],
+        &["CollectMode", "s", "inactive-or-failed"],
+        &["PIDs", "au", "1", &pid],
+        &["0"],
+    ];
+    call_manager("busctl", &call.concat())?;
+    // The call has only queued a job.
+    let start = Instant::now();
+    while !workstation_os::is_in_control_group(&scope) {
+        if start.elapsed() > LIMIT / 4 {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        thread::sleep(Duration::from_millis(2));
+    }
+    Ok(())
+}
+
+/// Runs one of systemd's clients with `--user`.
+pub(super) fn call_manager(program: &str, arguments: &[&str]) -> io::Result<()> {
+    if !std::env::var_os("XDG_RUNTIME_DIR")
+        .is_some_and(|dir| Path::new(&dir).join("systemd/private").exists())
+    {
+        return Err(io::Error::other("this login has no systemd"));
+    }
+    let mut command = tokio::process::Command::new(program);
+    command.arg("--user").args(arguments).stdin(Stdio::null()).kill_on_drop(true);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let output = runtime.block_on(async { tokio::time::timeout(LIMIT, command.output()).await })??;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim()))
+}

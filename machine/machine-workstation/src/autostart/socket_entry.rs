@@ -1,0 +1,123 @@
+//! The files that make a login serve the socket of the machine in use: a socket unit with its service, or without
+//! systemd an XDG autostart entry. A user has one set, as Docker has one current context.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use machine_control::failure::Failure;
+use machine_types::MachineName;
+
+use super::entry::{Entry, desktop_entry, enable, printable, unit_command, write};
+use super::{remove_file, session};
+
+const NAME: &str = "rmachine-docker";
+
+/// Writes them for the next login, and returns the configuration directory that has them.
+pub(crate) fn install(store: &Path, name: &MachineName, socket: &Path) -> Result<PathBuf, Failure> {
+    let entry = Entry::of(store)?;
+    install_for(&entry, name, socket)?;
+    Ok(entry.config)
+}
+
+fn install_for(entry: &Entry, name: &MachineName, socket: &Path) -> Result<(), Failure> {
+    let (program, store) = (printable(&entry.program)?, printable(&entry.store)?);
+    let (head, arguments) = (head(socket), format!("serve-socket --at-login {name}"));
+    let [link, socket_unit, service, desktop] = paths(&entry.config);
+    remove_from(&entry.config)?;
+    if !entry.has_systemd {
+        return write(&desktop, &format!("{head}{}", desktop_entry(program, store, &arguments)));
+    }
+    let escaped = |path: &Path| printable(path).map(|text| text.replace('%', "%%"));
+    let (record, socket) = (escaped(&socket.with_file_name("config.json"))?, escaped(socket)?);
+    let head = format!("{head}[Unit]\nDescription=Docker socket of the machine {name}\n");
+    let command = unit_command(program, store);
+    let service_text = format!(
+        "{head}
+[Service]
+ExecStart={command} {arguments}
+StandardInput=socket
+StandardOutput=journal
+"
+    );
+    let socket_text = format!(
+        "{head}ConditionPathExists={record}
+
+[Socket]
+ListenStream={socket}
+SocketMode=0600
+
+[Install]
+WantedBy=sockets.target
+"
+    );
+    write(&service, &service_text)?;
+    write(&socket_unit, &socket_text)?;
+    enable(&socket_unit, &link)
+}
+
+/// Removes this user's, whichever machine they are for.
+pub fn remove(store: &Path) -> Result<(), Failure> {
+    // Without a home directory there are none.
+    Entry::of(store).map_or(Ok(()), |entry| remove_from(&entry.config))
+}
+
+/// Removes those in `config` if they are for this socket, which is going away. Returns whether they were.
+pub(crate) fn withdraw(config: &Path, socket: &Path) -> Result<bool, Failure> {
+    if !serves(config, socket) {
+        return Ok(false);
+    }
+    if let Err(error) = session::call_manager("systemctl", &["stop", &format!("{NAME}.socket")]) {
+        tracing::debug!(%error, "the socket unit was not stopped");
+    }
+    remove_from(config).map(|()| true)
+}
+
+fn serves(config: &Path, socket: &Path) -> bool {
+    paths(config)
+        .iter()
+        .filter_map(|path| fs::read_to_string(path).ok())
+        .any(|it| it.starts_with(&head(socket)))
+}
+
+fn remove_from(config: &Path) -> Result<(), Failure> {
+    paths(config).iter().try_for_each(|path| remove_file(path))
+}
+
+fn head(socket: &Path) -> String {
+    format!("# Written by `rmachine use` for {}; `rmachine use --unset` removes it.\n", socket.display())
+}
+
+fn paths(config: &Path) -> [PathBuf; 4] {
+    [
+        format!("systemd/user/sockets.target.wants/{NAME}.socket"),
+        format!("systemd/user/{NAME}.socket"),
+        format!("systemd/user/{NAME}.service"),
+        format!("autostart/{NAME}.desktop"),
+    ]
+    .map(|path| config.join(path))
+}
+
+#[test]
+fn the_last_machine_that_was_selected_has_the_entry() {
+    let home = tempfile::tempdir().unwrap();
+    let install = |name: &str, has_systemd| {
+        let entry = Entry {
+            config: home.path().into(),
+            store: "/100%".into(),
+            program: "/bin/r".into(),
+            has_systemd,
+        };
+        let socket = PathBuf::from(format!("/100%/machines/{name}/docker.sock"));
+        install_for(&entry, &name.parse().unwrap(), &socket).unwrap();
+        assert!(serves(home.path(), &socket));
+        socket
+    };
+    let first = install("a", false);
+    install("b", true);
+    assert!(!withdraw(home.path(), &first).unwrap());
+    let [enabled, _, service, desktop] =
+        paths(home.path()).map(|it| fs::read_to_string(it).unwrap_or_default());
+    assert!(enabled.contains("\nListenStream=/100%%/machines/b/docker.sock\n"), "{enabled}");
+    assert!(service.contains(r#"ExecStart="/bin/r" -s "/100%%" serve-socket --at-login b"#), "{service}");
+    assert_eq!(desktop, "");
+}

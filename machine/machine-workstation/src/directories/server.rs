@@ -1,0 +1,231 @@
+//! The process behind a machine's virtiofs device. The driver starts it with QEMU, in
+//! the machine's directory, and it ends with QEMU.
+//!
+//! It serves what the machine's record lists and nothing else: a command changes the record, then asks it to read that
+//! again. Only the workstation's user can reach its socket.
+
+use std::io::{self, BufReader, Write as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use hostos_api::shares::{Bind, Order, line, messages};
+use machine_control::context::Context;
+use machine_control::failure::{Failure, chain};
+use machine_control::machine::Machine;
+use machine_core::directory::{CHANNEL_SOCKET, DEVICE_SOCKET, Directory};
+use machine_directories::{Handled, Server};
+use machine_store::Store;
+use machine_types::MachineName;
+use machine_virtiofs::Reply;
+
+use super::channel::Channel;
+use super::client::{REPLY_LIMIT, Request};
+use super::{MOUNT_LIMIT, State, closed};
+
+/// For QEMU, which starts at the same time, to listen.
+const CONNECT_LIMIT: Duration = Duration::from_secs(30);
+const CONNECT_INTERVAL: Duration = Duration::from_millis(2);
+/// For the machine to unmount a share, which is not served any more in any case.
+const UNMOUNT_LIMIT: Duration = Duration::from_secs(3);
+/// For the machine to notice earlier changes of files.
+const SETTLE_LIMIT: Duration = Duration::from_secs(2);
+/// Requests that are answered at the same time; further ones wait.
+const MAX_CLIENTS: usize = 32;
+
+/// Is the server, until QEMU ends.
+pub(super) fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
+    let failed =
+        |error: io::Error| Failure::because(format!("the file server of machine `{name}` failed"), &error);
+    let listener = UnixListener::from(io::stdin().as_fd().try_clone_to_owned().map_err(failed)?);
+    listener.local_addr().map_err(|_| Failure::new("this command is started by `rmachine start`"))?;
+    machine_directories::prepare_process();
+    let channel = Arc::new(Channel::default());
+    let doorbell = Arc::clone(&channel);
+    let files = Server::new(move || doorbell.send(Order::Changed)).map_err(failed)?;
+    // A machine may still have cached the entries of a server that was killed.
+    let next_id = (uuid::Uuid::new_v4().as_u128() as u32) >> 1;
+    let table = Mutex::new(Table { next_id, ..Table::default() });
+    let shares = Arc::new(Shares { name: name.clone(), files: files.clone(), channel, table });
+    if let Err(failure) = shares.sync(context.store.root(), 0) {
+        eprintln!("{}", failure.message);
+    }
+    let qemu = connect_to_qemu().map_err(failed)?;
+    shares.channel.connect(UnixStream::connect(CHANNEL_SOCKET).map_err(failed)?).map_err(failed)?;
+    thread::Builder::new().spawn(move || shares.accept(&listener)).map_err(failed)?;
+    machine_virtiofs::serve(&qemu, |request, reply| match files.handle(request, reply) {
+        Handled::Done(written) => Reply::Written(written),
+        Handled::Later(work) => Reply::Deferred(work),
+    })
+    .map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn connect_to_qemu() -> io::Result<UnixStream> {
+    let start = Instant::now();
+    loop {
+        match UnixStream::connect(DEVICE_SOCKET) {
+            Err(_) if start.elapsed() < CONNECT_LIMIT => thread::sleep(CONNECT_INTERVAL),
+            result => return result,
+        }
+    }
+}
+
+struct Shares {
+    name: MachineName,
+    files: Server,
+    channel: Arc<Channel>,
+    table: Mutex<Table>,
+}
+
+#[derive(Default)]
+struct Table {
+    entries: Vec<Entry>,
+    /// What the record lists, each with the entry through which the machine sees it, or why there is none.
+    listed: Vec<(Directory, Result<u32, String>)>,
+    next_id: u32,
+}
+
+/// An entry of the device's root.
+struct Entry {
+    id: u32,
+    share: Directory,
+    is_directory: bool,
+}
+
+impl Entry {
+    /// An entry follows its path, but a mount cannot turn from a file into a directory.
+    fn has_changed_kind(&self) -> bool {
+        self.share.source.symlink_metadata().is_ok_and(|found| found.is_dir() != self.is_directory)
+    }
+
+    fn serves(&self, share: &Directory) -> bool {
+        (&self.share.source, &self.share.target, self.share.read_only)
+            == (&share.source, &share.target, share.read_only)
+    }
+}
+
+impl Table {
+    fn entry_of(&self, number: u32) -> Option<Result<u32, String>> {
+        self.listed.iter().find(|(share, _)| share.number == number).map(|(_, entry)| entry.clone())
+    }
+}
+
+impl Shares {
+    fn accept(&self, listener: &UnixListener) {
+        thread::scope(|scope| {
+            let mut clients: Vec<thread::ScopedJoinHandle<'_, ()>> = Vec::new();
+            for stream in listener.incoming() {
+                clients.retain(|client| !client.is_finished());
+                if clients.len() >= MAX_CLIENTS {
+                    // Every answer has a time limit.
+                    let _ = clients.remove(0).join();
+                }
+                // A client that has gone needs no reply.
+                let answer =
+                    |stream| thread::Builder::new().spawn_scoped(scope, move || drop(self.answer(stream)));
+                match stream.and_then(answer) {
+                    Ok(client) => clients.push(client),
+                    // Out of descriptors or threads, for now.
+                    Err(_) => thread::sleep(Duration::from_millis(100)),
+                }
+            }
+        });
+    }
+
+    fn answer(&self, mut stream: UnixStream) -> io::Result<()> {
+        stream.set_read_timeout(Some(REPLY_LIMIT))?;
+        let Some(request) = messages(BufReader::new(&stream)).next() else { return Ok(()) };
+        let state = match request {
+            Request::State { number } => self.state(number, Duration::ZERO),
+            Request::Sync { store, number } => match self.sync(&store, number) {
+                Ok(()) => {
+                    let state = self.state(number, MOUNT_LIMIT);
+                    // A container that starts next must not see what the machine has cached of older files.
+                    let _ = self.files.settle(SETTLE_LIMIT);
+                    state
+                }
+                Err(failure) => State::Refused(failure.message),
+            },
+            Request::Prepare => {
+                self.channel.send(Order::Prepare);
+                State::Connected
+            }
+        };
+        stream.write_all(&line(&state))
+    }
+
+    fn state(&self, number: u32, limit: Duration) -> State {
+        let entry = self.table().entry_of(number);
+        match entry {
+            Some(Ok(entry)) => self.channel.wait(entry, limit),
+            Some(Err(reason)) => State::Refused(reason),
+            None => {
+                self.channel.wait(0, limit.min(UNMOUNT_LIMIT));
+                State::Off
+            }
+        }
+    }
+
+    /// Serves what the record lists, and has the machine try the share `number` again if it failed.
+    fn sync(&self, store: &Path, number: u32) -> Result<(), Failure> {
+        let mut table = self.table();
+        let store =
+            store.canonicalize().map_err(|error| Failure::because("the store is not readable", &error))?;
+        let (closed, store) = (closed(&store), Store::at(&store)?);
+        let mut listed = Machine::in_store(&store, store.load(&self.name)?)?.driver.directories();
+        listed.sort_by(|a, b| Path::new(&a.target).cmp(Path::new(&b.target)));
+        // Containers go on using a share that a wider one has replaced.
+        table.entries.retain(|entry| {
+            let is_allowed = |share: &Directory| entry.serves(share) || share.includes(&entry.share, &closed);
+            let stays = !entry.has_changed_kind() && listed.iter().any(is_allowed);
+            if !stays {
+                self.files.remove(entry.id);
+            }
+            stays
+        });
+        table.listed.clear();
+        let mut binds = Vec::new();
+        // The shares around the current one that have a bind, with their entries.
+        let (mut around, mut ids) = (Vec::<Directory>::new(), Vec::new());
+        for share in listed {
+            while around.last().is_some_and(|outer| !Path::new(&share.target).starts_with(&outer.target)) {
+                around.pop();
+                ids.pop();
+            }
+            let entry = match ids.last() {
+                Some(outer) if share.is_redundant(&around, &closed) => Ok(*outer),
+                _ => self.serve(&mut table, &share, &closed).inspect(|id| {
+                    binds.push(Bind::new(*id, share.target.clone(), share.read_only));
+                    around.push(share.clone());
+                    ids.push(*id);
+                }),
+            };
+            table.listed.push((share, entry));
+        }
+        self.channel.order(binds, table.entry_of(number).and_then(Result::ok));
+        Ok(())
+    }
+
+    /// The entry of a share, which is added if there is none.
+    fn serve(&self, table: &mut Table, share: &Directory, closed: &[PathBuf]) -> Result<u32, String> {
+        if let Some(entry) = table.entries.iter().find(|entry| entry.serves(share)) {
+            return Ok(entry.id);
+        }
+        let id = table.next_id;
+        let failed = |error: io::Error| chain(&error);
+        let is_directory = share.source.symlink_metadata().map_err(failed)?.is_dir();
+        self.files.add(id, &share.source, share.read_only, closed).map_err(failed)?;
+        table.next_id += 1;
+        table.entries.push(Entry { id, share: share.clone(), is_directory });
+        Ok(id)
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,225 @@
+//! The companion of a running machine: keeps the ports of this workstation in step with what its containers publish
+//! and with `rmachine port add`. It ends with the machine's QEMU. If it ends before, QEMU keeps the ports that it
+//! listens on itself, and the next companion takes them over.
+//! It follows the engine's events, and relays connections itself only where QEMU cannot serve them.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::os::fd::AsFd as _;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use machine_control::context::Context;
+use machine_control::failure::{Failure, chain};
+use machine_control::machine::Machine;
+use machine_control::ssh;
+use machine_core::driver::{Forward, MachineDir};
+use machine_core::files;
+use machine_core::published::Bindings;
+use machine_driver::{DriverKind, RunningMachine};
+use machine_store::Store;
+use machine_types::{MachineName, Record};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
+
+use super::engine::{Change, Engine, follow};
+use super::services::{self, ApiServer};
+use super::table::Table;
+use super::tunnel::Login;
+use super::watch::engine_starts;
+use super::{OWN, Request, SOCKET, agent};
+
+/// For a command to say what it wants, and to take the answer.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// For an engine to report for the first time what is published.
+const SETTLE: Duration = Duration::from_secs(3);
+
+/// Is the companion of a machine, unless it has one.
+pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
+    // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but
+    // then a user started us by hand.
+    let _ = nix::unistd::setsid();
+    let machine = Machine::load(context, name)?;
+    let dir = &machine.place.dir;
+    // Relative names: a socket's path may be longer than the kernel takes, and the store may move.
+    std::env::set_current_dir(dir)
+        .map_err(|error| Failure::because(format!("could not enter {}", dir.display()), &error))?;
+    let place = MachineDir { dir: ".".into(), ..machine.place.clone() };
+    let claimed = machine.kind.hypervisor().map(|it| it.claim(&place, machine.record.driver.clone()));
+    let Some(vm) = claimed.transpose()?.flatten() else { return Ok(ExitCode::SUCCESS) };
+    connection_limit::raise_descriptor_limit();
+    let url = machine.forwards_published_ports().then(|| machine.driver.engine_url().unwrap_or_default());
+    let target = ssh::target(&machine)?;
+    let recorded = machine.driver.forwards();
+    let mut companion = State {
+        store: context.store.clone(),
+        api_server: watch::Sender::new(None),
+        services: Bindings::new(),
+        table: Table::new(vm.ports()?.as_mut(), &recorded, Login::new(target.clone()))?,
+        vm,
+        kind: machine.kind,
+        place,
+        recorded,
+        engine: None,
+        running: url.is_none().then(Bindings::new),
+        starting: BTreeMap::new(),
+    };
+    // Connections are relayed on the worker, also while this thread waits for QEMU.
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    runtime
+        .map_err(|error| Failure::because("could not start", &error))?
+        .block_on(companion.serve(url, target))
+}
+
+struct State {
+    vm: Box<dyn RunningMachine>,
+    kind: &'static dyn DriverKind,
+    place: MachineDir,
+    /// The forwards in the machine's record.
+    recorded: Vec<Forward>,
+    engine: Option<Engine>,
+    /// What running containers publish, once the engine has reported it.
+    running: Option<Bindings>,
+    /// What containers that are just starting will publish, by their ids.
+    starting: BTreeMap<String, Bindings>,
+    table: Table,
+    store: Store,
+    /// Of a machine that runs Kubernetes.
+    api_server: watch::Sender<Option<ApiServer>>,
+    /// What Kubernetes' Services publish, if this is the machine that serves them here.
+    services: Bindings,
+}
+
+impl State {
+    /// Without `url` the engine is not followed.
+    async fn serve(&mut self, url: Option<String>, target: machine_ssh::Target) -> Result<ExitCode, Failure> {
+        let failed = |error: io::Error| Failure::because("could not watch over ports", &error);
+        let process = self.vm.as_fd().try_clone_to_owned().map_err(failed)?;
+        let mut starts = engine_starts(process, Path::new(files::REPORT)).map_err(failed)?;
+        match std::fs::remove_file(SOCKET) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
+            _ => {}
+        }
+        let listener = UnixListener::bind(SOCKET).map_err(failed)?;
+        let (sender, mut changes) = mpsc::channel(64);
+        let (check_agent, agent_checks) = mpsc::channel(1);
+        let agent = agent::serve(target, starts.clone(), agent_checks);
+        // Commands wait for an answer until there is something to say.
+        let deadline = sleep(SETTLE);
+        let mut is_settled = url.is_none();
+        let (ports, mut service_ports) = watch::channel(Bindings::new());
+        let services = services::follow(url.is_some(), self.api_server.subscribe(), ports);
+        let follower = async move {
+            match url {
+                Some(url) => follow(url, Path::new("."), starts, sender).await,
+                None => while starts.changed().await.is_ok() {},
+            }
+        };
+        tokio::pin!(follower, agent, services, deadline);
+        self.update().await;
+        loop {
+            tokio::select! {
+                () = &mut follower => return Ok(ExitCode::SUCCESS),
+                () = &mut agent => return Ok(ExitCode::SUCCESS),
+                () = &mut services => return Ok(ExitCode::SUCCESS),
+                Ok(()) = service_ports.changed() => {
+                    self.services = service_ports.borrow().clone();
+                    self.services.retain(|(port, only_at), _| only_at.is_some() || !OWN.contains(&port.port));
+                    self.update().await;
+                }
+                () = &mut deadline, if !is_settled => is_settled = true,
+                Some(change) = changes.recv() => {
+                    is_settled = true;
+                    self.take(change).await;
+                    // Compose starts many at once.
+                    while let Ok(change) = changes.try_recv() {
+                        self.take(change).await;
+                    }
+                    self.update().await;
+                }
+                Ok((stream, _)) = listener.accept(), if is_settled => {
+                    // If one is pending, it will see the change too.
+                    let _ = check_agent.try_send(());
+                    // The command may be gone; then the answer is not needed.
+                    let _ = self.answer(stream).await;
+                }
+            }
+        }
+    }
+
+    async fn answer(&mut self, mut stream: UnixStream) -> io::Result<()> {
+        let mut words = Vec::new();
+        timeout(REQUEST_TIMEOUT, stream.read_to_end(&mut words)).await??;
+        let request: Request = serde_json::from_slice(&words)?;
+        match request {
+            Request::Known => {}
+            Request::Look => self.refresh().await,
+            Request::Open(port) => drop(self.table.closed.remove(&port)),
+            Request::Close(port) => drop(self.table.closed.insert(port)),
+        }
+        if !matches!(request, Request::Known) {
+            self.update().await;
+        }
+        let ports = self.table.list();
+        timeout(REQUEST_TIMEOUT, stream.write_all(&serde_json::to_vec(&ports)?)).await?
+    }
+
+    async fn take(&mut self, change: Change) {
+        match change {
+            Change::Connected(engine) => {
+                self.engine = Some(engine);
+                self.starting.clear();
+                self.refresh().await;
+            }
+            Change::Starting(id) => {
+                let Some(engine) = &self.engine else { return };
+                // It may be gone already.
+                let ports = engine.requested(&id).await.unwrap_or_default();
+                if !ports.is_empty() {
+                    self.starting.insert(id, ports);
+                }
+            }
+            Change::Other(id) => {
+                self.starting.remove(&id);
+                self.refresh().await;
+            }
+        }
+    }
+
+    /// Asks the engine what is published. While it does not answer, its containers run on.
+    async fn refresh(&mut self) {
+        let Some(engine) = &self.engine else { return };
+        match engine.published().await {
+            Ok(ports) => self.running = Some(ports),
+            Err(error) => tracing::debug!(error = chain(&error), "the engine does not list its containers"),
+        }
+    }
+
+    async fn update(&mut self) {
+        // While the record cannot be read, its last forwards hold.
+        if let Some((recorded, cluster)) = self.read_record() {
+            let server = cluster.and_then(|name| ApiServer::of(self.store.cluster(&name), &recorded));
+            self.api_server.send_if_modified(|old| std::mem::replace(old, server) != *old);
+            self.recorded = recorded;
+        }
+        let mut published = self.running.clone().unwrap_or_default();
+        for (binding, container) in self.starting.values().flatten().chain(&self.services) {
+            published.entry(*binding).or_insert_with(|| container.clone());
+        }
+        let is_complete = self.running.is_some();
+        if let Err(error) =
+            self.table.reconcile(self.vm.as_ref(), &self.recorded, published, is_complete).await
+        {
+            eprintln!("{}", chain(&error));
+        }
+    }
+
+    /// The machine's forwards and its cluster.
+    fn read_record(&self) -> Option<(Vec<Forward>, Option<MachineName>)> {
+        let record: Record = serde_json::from_slice(&std::fs::read("config.json").ok()?).ok()?;
+        Some((self.kind.load(&self.place, record.driver).ok()?.forwards(), record.host_options.cluster))
+    }
+}

@@ -1,0 +1,201 @@
+//! Ports that containers publish are open on this workstation too, for as long as the containers run. A companion
+//! process of each machine does it: it listens to the machine's engine and ends with the machine.
+//!
+//! Here is what commands need of it; the companion itself is in `companion`.
+
+pub mod agent;
+mod companion;
+mod engine;
+mod front;
+mod listener;
+mod services;
+mod table;
+mod tunnel;
+mod watch;
+
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, SocketAddr};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+pub use companion::run;
+pub(crate) use front::probe;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_core::driver::Forward;
+use machine_core::files;
+use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT, SSH_PORT};
+use machine_core::published::MachinePort;
+use machine_types::{MachineName, State};
+use serde::{Deserialize, Serialize};
+use table::CLOSED;
+use workstation_os::connect_in;
+
+use crate::autostart;
+
+/// Ports of a machine that rmachine itself goes through.
+pub const OWN: [u16; 4] = [SSH_PORT, ENGINE_PORT, KV_PORT, FLEET_PORT];
+
+const SOCKET: &str = "ports.sock";
+/// From the start of a companion until it answers.
+const START_LIMIT: Duration = Duration::from_secs(5);
+/// For an answer, which may need one of the engine.
+const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+/// For one that only adds to what a command says anyway.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// What a companion can be asked. Each answer lists all ports.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Request {
+    /// Say what is known.
+    Known,
+    /// Look at the engine and at QEMU first.
+    Look,
+    /// Open a port that was closed.
+    Open(MachinePort),
+    /// Close a port until its container is started again.
+    Close(MachinePort),
+}
+
+/// A port that a container publishes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct ContainerPort {
+    /// Where it is; its port here is 0 while it is closed.
+    #[serde(flatten)]
+    pub forward: Forward,
+    /// Name of the container.
+    pub container: String,
+    /// Why it is closed or has another number, or empty.
+    pub note: String,
+    /// Published on one address of the machine only, so that nothing but the companion reaches it.
+    pub inner: bool,
+}
+
+impl ContainerPort {
+    /// One that is published on all addresses of the machine.
+    pub fn new(forward: Forward, container: String, note: String) -> Self {
+        Self { forward, container, note, inner: false }
+    }
+
+    pub fn port(&self) -> MachinePort {
+        MachinePort { protocol: self.forward.protocol, port: self.forward.guest_port }
+    }
+}
+
+/// Keeps the QEMUs that this process starts among its descendants, although they daemonize. Where only ancestors may
+/// trace a process, that lets it raise the backlog of their ports.
+pub fn adopt_hypervisors() {
+    // Otherwise ssh and the engine keep QEMU's backlog there.
+    let _ = workstation_os::adopt_descendants();
+}
+
+/// The address of a forward on this workstation.
+pub fn here(forward: &Forward) -> SocketAddr {
+    SocketAddr::new(forward.host_address, forward.host_port)
+}
+
+/// Whether a forward has another number here than on the machine.
+pub(crate) fn is_moved(forward: &Forward) -> bool {
+    forward.host_port != forward.guest_port
+}
+
+/// Starts the companion of a machine that was just started.
+pub fn launch(context: &Context, machine: &Machine) -> Result<(), Failure> {
+    if !is_wanted(machine) {
+        return Ok(());
+    }
+    let name = &machine.record.name;
+    let failed = |error: io::Error| {
+        Failure::because(format!("ports that containers on `{name}` publish are not opened here"), &error)
+    };
+    let mut options = File::options();
+    let log = options.create(true).append(true).mode(0o600).open(machine.place.dir.join(files::PORTS_LOG));
+    autostart::session::enter();
+    let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+    command.arg("-s").arg(context.store.root()).args(["port-companion", name.as_str()]);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.map_err(failed)?);
+    command.spawn().map(drop).map_err(failed)
+}
+
+/// Starts the companion of a running machine if it has none, as after a crash.
+pub fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure> {
+    if is_wanted(machine) && connect_in(&machine.place.dir, SOCKET).is_err() {
+        launch(context, machine)
+    } else {
+        Ok(())
+    }
+}
+
+/// Asks the companion. No machine without one has such ports.
+pub fn call_companion(
+    context: &Context,
+    machine: &Machine,
+    request: Request,
+) -> Result<Vec<ContainerPort>, Failure> {
+    if !is_wanted(machine) || machine.state(START_LIMIT)? == State::Stopped {
+        return Ok(Vec::new());
+    }
+    ensure(context, machine)?;
+    let start = Instant::now();
+    loop {
+        match request_from(&machine.place.dir, request, ANSWER_LIMIT) {
+            Ok(ports) => return Ok(ports),
+            Err(error) if start.elapsed() >= START_LIMIT => {
+                let name = &machine.record.name;
+                let message = format!("the ports that containers on `{name}` publish are not known");
+                return Err(
+                    Failure::because(message, &error).hint(format!("see `rmachine logs --log ports {name}`"))
+                );
+            }
+            Err(_) => context.cancel().check()?,
+        }
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// What a user should know of a machine's ports, without a wait: those that are closed or have another number.
+pub fn warnings(machine: &Machine) -> Vec<String> {
+    let ports = known(machine);
+    // Who closed a port knows it.
+    let unexpected = ports.iter().filter(|port| !port.note.is_empty() && port.note != CLOSED);
+    unexpected.map(|port| warning(&machine.record.name, port)).collect()
+}
+
+/// The published ports as the companion knows them, without a wait.
+pub fn known(machine: &Machine) -> Vec<ContainerPort> {
+    if !is_wanted(machine) {
+        return Vec::new();
+    }
+    request_from(&machine.place.dir, Request::Known, SHORT_TIMEOUT).unwrap_or_default()
+}
+
+fn warning(machine: &MachineName, port: &ContainerPort) -> String {
+    let place = match port.forward.host_port {
+        0 => "closed here".to_owned(),
+        _ => format!("open at {}", here(&port.forward)),
+    };
+    format!("port {} of `{}` on `{machine}` is {place}: {}", port.port(), port.container, port.note)
+}
+
+fn is_wanted(machine: &Machine) -> bool {
+    machine.kind.hypervisor().is_some()
+}
+
+fn request_from(dir: &Path, request: Request, limit: Duration) -> io::Result<Vec<ContainerPort>> {
+    let mut stream = connect_in(dir, SOCKET)?;
+    stream.set_read_timeout(Some(limit))?;
+    stream.set_write_timeout(Some(limit))?;
+    stream.write_all(&serde_json::to_vec(&request)?)?;
+    stream.shutdown(Shutdown::Write)?;
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer)?;
+    Ok(serde_json::from_slice(&answer)?)
+}

@@ -1,0 +1,315 @@
+//! The ports that a companion keeps open, and how each gets into the machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use machine_control::failure::chain;
+use machine_core::driver::{DriverError, Forward, Protocol};
+use machine_core::published::{Binding, Bindings, MachinePort};
+use machine_driver::{PortTable, RunningMachine};
+
+use super::front::{BACKEND, Front, LOCALHOST, probe};
+use super::tunnel::Login;
+use super::{ContainerPort, OWN, here, is_moved};
+
+pub(super) const CLOSED: &str = "closed by `rmachine port rm` until the container starts again";
+
+pub(super) struct Table {
+    login: Arc<Login>,
+    published: BTreeMap<Binding, Opened>,
+    /// The forwards of `rmachine port add`.
+    added: Vec<(Forward, Front)>,
+    /// Closed by the user, for as long as they are published.
+    pub(super) closed: BTreeSet<MachinePort>,
+    /// Opened by a former companion, until it is known what is still published.
+    left: Vec<Forward>,
+}
+
+/// A published port on this workstation.
+struct Opened {
+    container: String,
+    way: Way,
+    front: Front,
+    /// Why it is not under its own number, or empty.
+    note: String,
+}
+
+enum Way {
+    /// Through QEMU's forwarding.
+    Hypervisor(Forward),
+    /// Through ssh.
+    Ssh(Forward),
+    /// The user opened one that does as well.
+    Users(Forward),
+    /// There is none.
+    Closed,
+}
+
+impl Table {
+    pub(super) fn new(
+        ports: &mut dyn PortTable,
+        recorded: &[Forward],
+        login: Login,
+    ) -> Result<Self, DriverError> {
+        let mut left = ports.all()?;
+        left.retain(|forward| !recorded.contains(forward));
+        let (published, added, closed) = Default::default();
+        Ok(Self { login: Arc::new(login), published, added, closed, left })
+    }
+
+    pub(super) fn list(&self) -> Vec<ContainerPort> {
+        self.published.iter().map(|(binding, opened)| opened.shown(*binding)).collect()
+    }
+
+    /// Closes what is not wanted any more, and opens what is new. Unless `is_complete`, more may be published.
+    pub(super) async fn reconcile(
+        &mut self,
+        vm: &dyn RunningMachine,
+        recorded: &[Forward],
+        wanted: Bindings,
+        is_complete: bool,
+    ) -> Result<(), DriverError> {
+        self.closed.retain(|closed| wanted.keys().any(|(port, _)| port == closed));
+        let added = added_by_user(recorded);
+        if wanted.is_empty() && added.is_empty() && self.is_empty() {
+            return Ok(());
+        }
+        // QEMU answers within a millisecond. One that does not would carry no connection meanwhile either.
+        let mut ports = vm.ports()?;
+        let ports = ports.as_mut();
+        let in_qemu = ports.all()?;
+        self.left.retain(|forward| in_qemu.contains(forward) && !recorded.contains(forward));
+
+        for (_, front) in self.added.extract_if(.., |(it, _)| !added.contains(it)).collect::<Vec<_>>() {
+            self.close(ports, front.close().await);
+        }
+        let mut notes = BTreeMap::new();
+        for (binding, opened) in std::mem::take(&mut self.published) {
+            let own = opened.in_qemu().filter(|own| in_qemu.contains(own)).cloned();
+            let works = match &opened.way {
+                Way::Hypervisor(forward) | Way::Ssh(forward) if is_in_the_way(forward, &wanted) => false,
+                Way::Hypervisor(_) => own.is_some(),
+                Way::Ssh(_) => true,
+                Way::Users(forward) => recorded.contains(forward),
+                Way::Closed => false,
+            };
+            if let Some(container) =
+                wanted.get(&binding).filter(|_| works && !self.closed.contains(&binding.0))
+            {
+                self.published.insert(binding, Opened { container: container.clone(), ..opened });
+            } else {
+                opened.front.close().await;
+                self.close(ports, own);
+                notes.insert(binding, opened.note);
+            }
+        }
+
+        // The user's come first: a former companion may have had them, so that their numbers are free now.
+        let new = |forward: &Forward| self.added.iter().all(|(known, _)| known != forward);
+        let new: Vec<Forward> = added.into_iter().filter(new).collect();
+        let has_backlog = !new.is_empty() && ports.raise_backlogs();
+        for forward in new {
+            let is_served = in_qemu.contains(&forward) && (has_backlog || forward.protocol == Protocol::Udp);
+            match front(ports, &forward, is_served) {
+                Ok(front) => self.added.push((forward, front)),
+                // The next change is another chance.
+                Err(error) => eprintln!("{}", chain(&error)),
+            }
+        }
+        let opened = self.open_new(ports, recorded, wanted, &notes);
+        // What is left and not published any more is of no use.
+        if is_complete {
+            for forward in std::mem::take(&mut self.left) {
+                self.close(ports, Some(forward));
+            }
+        }
+        opened
+    }
+
+    fn is_empty(&self) -> bool {
+        self.published.is_empty() && self.added.is_empty() && self.left.is_empty()
+    }
+
+    /// `notes` are those of ports that were closed before.
+    fn open_new(
+        &mut self,
+        ports: &mut dyn PortTable,
+        recorded: &[Forward],
+        mut wanted: Bindings,
+        notes: &BTreeMap<Binding, String>,
+    ) -> Result<(), DriverError> {
+        wanted.retain(|binding, _| !self.published.contains_key(binding));
+        let mut has_backlog = None;
+        let mut result = Ok(());
+        // Downwards, so that 8080 has its own number before 80 looks for another.
+        for (binding @ (port, only_at), container) in wanted.into_iter().rev() {
+            let opened = match only_at {
+                _ if self.closed.contains(&port) => Ok((Way::Closed, Front::default(), CLOSED.to_owned())),
+                Some(address) => Ok(self.open_tunnel(port, address)),
+                None => self.open_direct(ports, recorded, port).and_then(|(way, note)| {
+                    let Way::Hypervisor(forward) = &way else { return Ok((way, Front::default(), note)) };
+                    let is_served = forward.protocol == Protocol::Udp
+                        || *has_backlog.get_or_insert_with(|| ports.raise_backlogs());
+                    let front =
+                        front(ports, forward, is_served).inspect_err(|_| self.left.push(forward.clone()))?;
+                    Ok((way, front, note))
+                }),
+            };
+            let (way, front, note) = opened.unwrap_or_else(|error| {
+                let note = chain(&error);
+                result = Err(error);
+                (Way::Closed, Front::default(), note)
+            });
+            let note = if note.is_empty() { front.note.clone() } else { note };
+            if !note.is_empty() && note != CLOSED && notes.get(&binding) != Some(&note) {
+                eprintln!("{container}: {note}");
+            }
+            self.published.insert(binding, Opened { container, way, front, note });
+        }
+        // Once for all the others: it takes as long as QEMU has ports.
+        if has_backlog == Some(true) {
+            ports.raise_backlogs();
+        }
+        result
+    }
+
+    fn close(&mut self, ports: &mut dyn PortTable, forward: Option<Forward>) {
+        let Some(forward) = forward else { return };
+        if let Err(error) = ports.close(&forward) {
+            eprintln!("{}", chain(&error));
+            // The next change is another chance.
+            self.left.push(forward);
+        }
+    }
+
+    /// Has QEMU listen: under the same number, or one that is close, or any.
+    fn open_direct(
+        &mut self,
+        ports: &mut dyn PortTable,
+        recorded: &[Forward],
+        port: MachinePort,
+    ) -> Result<(Way, String), DriverError> {
+        let MachinePort { protocol, port: guest_port } = port;
+        let why_not = || why_not(port.port, probe(protocol, SocketAddr::new(LOCALHOST, port.port)).err());
+        if let Some(at) = self.left.iter().position(|it| port.is_behind(it) && it.host_address != BACKEND) {
+            let forward = self.left.swap_remove(at);
+            let note = if forward.host_port == guest_port { String::new() } else { why_not() };
+            return Ok((Way::Hypervisor(forward), note));
+        }
+        if let Some(users) = recorded.iter().find(|forward| port.is_served_by(forward)) {
+            return Ok((Way::Users(users.clone()), String::new()));
+        }
+        let mut note = String::new();
+        for host_port in port.numbers() {
+            let forward = Forward { protocol, host_address: LOCALHOST, host_port, guest_port };
+            if ports.open(&forward)? {
+                return Ok((Way::Hypervisor(forward), note));
+            }
+            if note.is_empty() {
+                note = why_not();
+                if let Some(users) = recorded.iter().find(|forward| port.is_behind(forward)) {
+                    return Ok((Way::Users(users.clone()), note));
+                }
+            }
+        }
+        Ok((Way::Hypervisor(ports.open_anywhere(protocol, guest_port)?), note))
+    }
+
+    /// A loopback address of the machine is the same address here; its other addresses are `localhost`.
+    fn open_tunnel(&self, port: MachinePort, address: IpAddr) -> (Way, Front, String) {
+        if port.protocol == Protocol::Udp {
+            let note =
+                format!("it is published on {address} of the machine only, where UDP from here does not get");
+            return (Way::Closed, Front::default(), note);
+        }
+        let listen = |here| self.login.listen(here, SocketAddr::new(address, port.port));
+        let is_here = address.is_loopback() && probe(Protocol::Tcp, SocketAddr::new(address, 0)).is_ok();
+        let host_address = if is_here { address } else { LOCALHOST };
+        let mut note = String::new();
+        if address.is_loopback() && !is_here {
+            note = format!("this workstation does not have the address {address}");
+        }
+        // With 0 the kernel chooses.
+        for number in port.numbers().chain([0]) {
+            match listen(SocketAddr::new(host_address, number)) {
+                Ok(listener) => {
+                    let host_port = listener.address.port();
+                    let forward =
+                        Forward { protocol: port.protocol, host_address, host_port, guest_port: port.port };
+                    let mut front = Front::of(listener);
+                    if !is_here {
+                        front.listen_on_ipv6(&forward, &listen);
+                    }
+                    return (Way::Ssh(forward), front, note);
+                }
+                Err(error) if note.is_empty() => note = why_not(port.port, Some(error)),
+                Err(_) => {}
+            }
+        }
+        (Way::Closed, Front::default(), note)
+    }
+}
+
+impl Opened {
+    /// The forward that QEMU has for it alone.
+    fn in_qemu(&self) -> Option<&Forward> {
+        let Way::Hypervisor(forward) = &self.way else { return None };
+        Some(self.front.backend.as_ref().unwrap_or(forward))
+    }
+
+    fn shown(&self, (port, only_at): Binding) -> ContainerPort {
+        let here = match &self.way {
+            Way::Hypervisor(forward) | Way::Ssh(forward) | Way::Users(forward) => here(forward),
+            Way::Closed => SocketAddr::new(LOCALHOST, 0),
+        };
+        ContainerPort {
+            forward: Forward {
+                protocol: port.protocol,
+                host_address: here.ip(),
+                host_port: here.port(),
+                guest_port: port.port,
+            },
+            container: self.container.clone(),
+            note: self.note.clone(),
+            inner: only_at.is_some(),
+        }
+    }
+}
+
+/// Whether a port was moved to the number of one that is published.
+fn is_in_the_way(forward: &Forward, published: &Bindings) -> bool {
+    let occupied = MachinePort { protocol: forward.protocol, port: forward.host_port };
+    let owners = published.keys().filter(|(port, _)| *port == occupied);
+    let mut addresses = owners.map(|(_, only_at)| only_at.filter(IpAddr::is_loopback).unwrap_or(LOCALHOST));
+    is_moved(forward) && addresses.any(|address| address == forward.host_address)
+}
+
+fn front(
+    ports: &mut dyn PortTable,
+    forward: &Forward,
+    is_served_by_qemu: bool,
+) -> Result<Front, DriverError> {
+    if is_served_by_qemu { Ok(Front::beside(forward)) } else { Front::instead(ports, forward) }
+}
+
+/// All but rmachine's own, which come first. Those stay QEMU's, so that a machine is reachable without its companion.
+fn added_by_user(recorded: &[Forward]) -> Vec<Forward> {
+    let mut own = BTreeSet::from(OWN);
+    let is_own = |it: &Forward| it.protocol == Protocol::Tcp && it.host_address.is_ipv4();
+    let added = recorded.iter().filter(|it| !(is_own(it) && own.remove(&it.guest_port)));
+    added.filter(|it| it.host_port != 0).cloned().collect()
+}
+
+/// Why a port does not have its own number here, from the error of binding it now.
+fn why_not(port: u16, error: Option<io::Error>) -> String {
+    match error.map(|error| error.kind()) {
+        Some(ErrorKind::PermissionDenied) => format!("only root may open port {port} here"),
+        Some(_) => format!("another program has port {port} here"),
+        None => format!("another program had port {port} here"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,107 @@
+//! Settings of this workstation that local machines receive at every start: its proxy, its CAs and its registry
+//! certificates. Machines elsewhere never get them.
+//!
+//! A setting that cannot be passed on is a warning; it never keeps a machine from starting.
+
+mod certificates;
+mod names;
+pub mod network;
+mod proxy;
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+
+use clap::ValueEnum;
+use hostos_api::workstation::Settings;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_core::driver::{Event, Observer};
+use machine_core::files;
+pub use proxy::without_password;
+
+use crate::ports;
+
+/// In the directory of a machine that is not to get the proxy and the certificates.
+const OPT_OUT: &str = "no-workstation-settings";
+
+/// Reads a variable of the environment; an empty one is not set.
+type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// The value of `--workstation-settings`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
+pub enum Sharing {
+    On,
+    Off,
+}
+
+impl Sharing {
+    /// That of the machine in this directory.
+    pub fn of(dir: &Path) -> Self {
+        if dir.join(OPT_OUT).exists() { Self::Off } else { Self::On }
+    }
+
+    /// Fails if the settings are requested for a machine that is not local.
+    pub fn check(self, kind: &dyn machine_driver::DriverKind) -> Result<(), Failure> {
+        if self == Self::Off || kind.hypervisor().is_some() {
+            return Ok(());
+        }
+        Err(Failure::new("only machines that run on this workstation can use its settings")
+            .hint("give the engine a proxy with `--engine-env HTTPS_PROXY=URL`"))
+    }
+
+    /// Stores it for the machine in this directory.
+    pub fn save(self, dir: &Path) -> Result<(), Failure> {
+        let path = dir.join(OPT_OUT);
+        match (Self::of(dir), self) {
+            (Self::On, Self::Off) => Ok(machine_store::write_atomic(&path, b"", 0o600)?),
+            (Self::Off, Self::On) => std::fs::remove_file(&path)
+                .map_err(|error| Failure::because(format!("could not remove {}", path.display()), &error)),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Writes the settings that a local machine reads at its next boot. Its cluster's network bypasses the proxy.
+pub fn refresh(
+    machine: &Machine,
+    cluster_network: Option<Ipv4Addr>,
+    observer: &dyn Observer,
+) -> Result<(), Failure> {
+    if machine.kind.hypervisor().is_none() {
+        return Ok(());
+    }
+    let mut warnings = Vec::new();
+    let settings = collect(machine, cluster_network, &mut warnings);
+    for warning in warnings {
+        observer.notice(Event::Warning(warning));
+    }
+    let message = serde_json::to_vec(&settings).expect("settings are plain JSON");
+    Ok(machine_store::write_unsynced(&machine.place.dir.join(files::WORKSTATION), &message, 0o600)?)
+}
+
+fn collect(machine: &Machine, cluster_network: Option<Ipv4Addr>, warnings: &mut Vec<String>) -> Settings {
+    let mut settings = Settings::default();
+    settings.names = names::collect(&machine.record.name.host_name(), warnings);
+    settings.network = network::collect();
+    settings.ssh_agent = ports::agent::renew(&machine.place.dir);
+    if Sharing::of(&machine.place.dir) == Sharing::On {
+        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
+        settings.proxy = proxy::read(&variable, &neighbours(machine, cluster_network), warnings);
+        settings.ca_certificates = certificates::authorities(Path::new("/"), &variable, warnings);
+        let home = || Some(Path::new(&variable("HOME")?).join(".docker"));
+        if let Some(config) = variable("DOCKER_CONFIG").map(PathBuf::from).or_else(home) {
+            settings.registry_certificates = certificates::of_registries(&config.join("certs.d"), warnings);
+        }
+    }
+    settings
+}
+
+/// The machine's own name, and the network of its cluster.
+fn neighbours(machine: &Machine, cluster_network: Option<Ipv4Addr>) -> Vec<String> {
+    let mut all = vec![machine.record.name.host_name()];
+    if let Some(network) = cluster_network {
+        all.push(format!("{network}/24"));
+    }
+    all
+}

@@ -1,0 +1,288 @@
+//! One client's connection: each request goes to the engine as it came, except for the sources of its binds.
+//! The responses to a create and a start may get `advice`.
+//!
+//! Bodies are streamed in both directions at once. A response without a length turns the connection into a raw stream,
+//! which is how attach, exec, `/grpc` and `/session` work; either side may then close its half.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::io::{self, ErrorKind};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::StatusCode;
+use machine_control::failure::Failure;
+use machine_core::binds::Call;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, Interest};
+use tokio::net::UnixStream;
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::time::timeout;
+
+use super::advice::Advice;
+use super::message::{self, Body, MAX_BODY, Request, Response};
+use super::pool::Connection;
+use super::published;
+use super::reader::Reader;
+use super::server::Server;
+
+/// Between two requests, and for a body that is searched.
+const IDLE_LIMIT: Duration = Duration::from_secs(600);
+/// For a client that is still sending to notice its response, and for one to read the head of a stream.
+const LINGER: Duration = Duration::from_millis(500);
+/// For a ping on an open connection. A machine that is paused keeps its connections, and never answers.
+const PING_LIMIT: Duration = Duration::from_secs(3);
+
+struct Client {
+    reader: Reader<OwnedReadHalf>,
+    writer: OwnedWriteHalf,
+}
+
+/// How a request ended.
+enum Outcome {
+    /// Both connections can carry another one.
+    Reusable,
+    /// Both are at their end.
+    Closed,
+    /// The head of a raw stream, this long, is waiting in the engine's buffer.
+    Stream(usize),
+    /// The client has received nothing.
+    Unanswered(io::Error),
+}
+
+/// An error of our own for the client.
+type Rejection = (StatusCode, String);
+
+/// Serves a connection to its end. Errors of either side end it, and are for that side to report.
+pub(super) async fn serve(server: Arc<Server>, stream: UnixStream) {
+    let (reader, writer) = stream.into_split();
+    let mut client = Client { reader: Reader::new(reader), writer };
+    loop {
+        let head = tokio::select! {
+            biased;
+            head = timeout(IDLE_LIMIT, client.reader.head(Request::parse)) => head,
+            () = server.retired() => return,
+        };
+        let (method, result) = match head {
+            Ok(Ok(request)) => (request.method.clone(), handle(&server, &mut client, request).await),
+            Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {
+                (String::new(), Err(bad_request(&error)))
+            }
+            _ => return,
+        };
+        match result {
+            Ok(true) => continue,
+            Ok(false) => {}
+            Err((status, text)) => {
+                drop(client.writer.write_all(&message::error(status, &method, &text)).await)
+            }
+        }
+        // Closing with unread input would reset the connection, and the client could lose its response.
+        let _ = client.writer.shutdown().await;
+        let _ = timeout(LINGER, client.reader.forward_stream(&mut tokio::io::sink())).await;
+        return;
+    }
+}
+
+/// Returns whether the client may send another request.
+async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request) -> Result<bool, Rejection> {
+    let unavailable = |failure: Failure| (StatusCode::SERVICE_UNAVAILABLE, server.explain(&failure));
+    let call = Call::of(&request.method, &request.target);
+    let is_safe = matches!(request.method.as_str(), "GET" | "HEAD") && request.body.is_done();
+    let mut repeat = is_safe.then(|| client.reader.buffer[..request.length].to_vec());
+    server.start_machine_once().await;
+    server.requests.send_replace(());
+    // Before anything is shared: a machine that is off is the first thing to report.
+    let mut engine = if let Some(open) = server.pool.take() {
+        open
+    } else {
+        repeat = None;
+        server.pool.connect().await.map_err(unavailable)?
+    };
+    if let Some(call) = call.filter(|_| server.shares.are_possible()) {
+        let body = share_binds(server, client, &mut request, call.clone()).await?;
+        let unanswered = |error: io::Error| {
+            server.pool.reset();
+            unavailable(Failure::because("its engine did not answer", &error))
+        };
+        let advice = match call {
+            Call::CreateContainer => Advice::for_create(server, &body),
+            Call::Start(container) => {
+                let checked = published::check(server, &mut engine, &container).await.map_err(unanswered)?;
+                checked.map_err(|conflict| (StatusCode::INTERNAL_SERVER_ERROR, conflict))?
+            }
+            _ => Advice::default(),
+        };
+        if !advice.is_empty() {
+            return exchange_with(&advice, server, client, engine, &request).await.map_err(unanswered);
+        }
+    }
+    loop {
+        let limit = (repeat.is_some() && request.target.ends_with("/_ping")).then_some(PING_LIMIT);
+        match exchange(client, &mut engine, &request, limit).await {
+            Outcome::Reusable => {
+                server.pool.put(engine);
+                return Ok(true);
+            }
+            Outcome::Closed => return Ok(false),
+            Outcome::Stream(head) => {
+                let _ = stream(client, &mut engine, head).await;
+                return Ok(false);
+            }
+            Outcome::Unanswered(error) => {
+                server.pool.reset();
+                // After a restart of the machine, an open connection is dead without a sign.
+                let Some(head) = repeat.take() else {
+                    return Err(unavailable(Failure::because("its engine did not answer", &error)));
+                };
+                client.reader.buffer.splice(..0, head);
+                engine = server.pool.connect().await.map_err(unavailable)?;
+            }
+        }
+    }
+}
+
+/// Shares what the request binds, and leaves it in the client's buffer as the engine is to get it. Returns its body.
+async fn share_binds(
+    server: &Arc<Server>,
+    client: &mut Client,
+    request: &mut Request,
+    call: Call,
+) -> Result<Vec<u8>, Rejection> {
+    let head: Vec<u8> = client.reader.buffer.drain(..request.length).collect();
+    if request.expects_continue {
+        client
+            .writer
+            .write_all(b"HTTP/1.1 100 Continue\r\n\r\n")
+            .await
+            .map_err(|error| bad_request(&error))?;
+    }
+    let body = timeout(IDLE_LIMIT, client.reader.content(request.body, MAX_BODY)).await;
+    let body = body.map_err(|error| bad_request(&error))?.map_err(|error| bad_request(&error))?;
+    let server = server.clone();
+    let prepared = tokio::task::spawn_blocking(move || server.shares.prepare(&call, body)).await;
+    let body = prepared.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    let body = body.map_err(|reason| (StatusCode::BAD_REQUEST, reason))?;
+    let rewritten = message::with_body(&head, &body);
+    (request.length, request.body) = (rewritten.len(), Body::Bytes(0));
+    client.reader.buffer.splice(..0, rewritten);
+    Ok(body)
+}
+
+/// Sends a request that is whole in the client's buffer, and adds advice to its response.
+async fn exchange_with(
+    advice: &Advice,
+    server: &Server,
+    client: &mut Client,
+    mut engine: Connection,
+    request: &Request,
+) -> io::Result<bool> {
+    let whole: Vec<u8> = client.reader.buffer.drain(..request.length).collect();
+    let reply = engine.call(&whole).await?;
+    let keeps_alive = reply.keeps_alive && request.keeps_alive;
+    if keeps_alive {
+        server.pool.put(engine);
+    }
+    let response = if reply.body.is_empty() {
+        reply.head
+    } else {
+        message::with_body(&reply.head, &advice.add_to(reply.body))
+    };
+    Ok(client.writer.write_all(&response).await.is_ok() && keeps_alive)
+}
+
+fn bad_request(error: &dyn std::error::Error) -> Rejection {
+    (StatusCode::BAD_REQUEST, error.to_string())
+}
+
+/// Sends the request in the client's buffer, and passes the response on. `limit` is for its head.
+async fn exchange(
+    client: &mut Client,
+    engine: &mut Connection,
+    request: &Request,
+    limit: Option<Duration>,
+) -> Outcome {
+    let mut download = pin!(respond(&mut engine.reader, &mut client.writer, &request.method, limit));
+    let (mut is_whole, early) = {
+        let mut upload = pin!(client.reader.forward(request.length, request.body, &mut engine.writer));
+        tokio::select! {
+            biased;
+            sent = &mut upload => (sent.is_ok(), None),
+            outcome = &mut download => (matches!(timeout(LINGER, upload).await, Ok(Ok(()))), Some(outcome)),
+        }
+    };
+    let outcome = match early {
+        Some(outcome) => outcome,
+        None => tokio::select! {
+            biased;
+            outcome = &mut download => outcome,
+            never = pass_hangup(&mut client.reader, &mut engine.writer, &mut is_whole) => match never {},
+        },
+    };
+    match outcome {
+        Outcome::Reusable if !(is_whole && request.keeps_alive) => Outcome::Closed,
+        outcome => outcome,
+    }
+}
+
+/// Lets the engine know when the client stops sending: that ends `docker events` and a cancelled build.
+async fn pass_hangup(
+    client: &mut Reader<OwnedReadHalf>,
+    engine: &mut (impl AsyncWrite + Unpin),
+    is_whole: &mut bool,
+) -> Infallible {
+    // Bytes after the request are the next one, or the start of a stream. They wait for the response.
+    if !*is_whole || (client.buffer.is_empty() && client.fill().await.is_err()) {
+        *is_whole = false;
+        let _ = engine.shutdown().await;
+    }
+    pending().await
+}
+
+async fn respond(
+    engine: &mut Reader<impl AsyncRead + Unpin>,
+    client: &mut OwnedWriteHalf,
+    method: &str,
+    limit: Option<Duration>,
+) -> Outcome {
+    loop {
+        let head = engine.head(|bytes| Response::parse(bytes, method));
+        let head = match limit {
+            Some(limit) => timeout(limit, head).await.unwrap_or_else(|elapsed| Err(elapsed.into())),
+            None => head.await,
+        };
+        let response = match head {
+            Ok(response) => response,
+            Err(error) => return Outcome::Unanswered(error),
+        };
+        let Some(body) = response.body else { return Outcome::Stream(response.length) };
+        match engine.forward(response.length, body, client).await {
+            Ok(()) if response.status < 200 => {}
+            Ok(()) if response.keeps_alive => return Outcome::Reusable,
+            _ => return Outcome::Closed,
+        }
+    }
+}
+
+async fn stream(client: &mut Client, engine: &mut Connection, head: usize) -> io::Result<()> {
+    engine.reader.pass(head, &mut client.writer).await?;
+    let download = async {
+        until_read(client.writer.as_ref()).await;
+        engine.reader.forward_stream(&mut client.writer).await
+    };
+    // A container that has stopped reading may still have output.
+    let upload = async {
+        let _ = client.reader.forward_stream(&mut engine.writer).await;
+        Ok(())
+    };
+    tokio::try_join!(download, upload).map(drop)
+}
+
+/// Waits until the client has read what was just written. Docker's Python SDK reads the head of a stream through a
+/// buffer and the rest past it, so it would lose output that arrives together with the head.
+///
+/// A unix socket signals that it is writable each time its peer has consumed a write.
+async fn until_read(socket: &UnixStream) {
+    let _ = socket.try_io(Interest::WRITABLE, || Err::<(), _>(ErrorKind::WouldBlock.into()));
+    let _ = timeout(LINGER, socket.writable()).await;
+}

@@ -1,0 +1,145 @@
+//! The process that looks after a local machine while the workstation changes around it. It ends with the machine.
+//!
+//! At logout and shutdown every process gets SIGTERM, which QEMU takes for a power cut. So QEMU, the file server and
+//! the watcher start with that signal blocked. It stays pending, the watcher sees it and shuts the machine down, and
+//! the init system waits as for any other process. That needs no unit, and works for a plain `kill` too.
+//!
+//! The watcher also resumes a machine once a full disk has room again, and passes on changes of the network.
+
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::process::ExitCode;
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use machine_control::background::{self, SIGNALS, hypervisor_pid};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, READY_LIMIT};
+use machine_control::progress::Silent;
+use machine_control::ssh::output_as_root;
+use machine_core::driver::{Cancel, Driver, DriverError, Session};
+use machine_core::files;
+use machine_types::MachineName;
+use nix::poll::{PollFd, PollFlags, poll};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use workstation_os::Notifications;
+
+use crate::settings::network::Follower;
+
+const TICK_MILLISECONDS: u16 = 500;
+/// Nothing announces a signal that only QEMU gets, room on the disk, or new name servers.
+const IDLE_MILLISECONDS: u16 = 5000;
+/// For so long after an event the watcher ticks: QEMU's signal follows its own, and name servers follow routes.
+const ALERT: Duration = Duration::from_secs(5);
+/// QEMU is queried this often even if nothing points to a full disk.
+const QUERY_INTERVAL: Duration = Duration::from_secs(60);
+const SYNC_LIMIT: Duration = Duration::from_secs(3);
+/// Free bytes with which a halted machine is resumed.
+const ROOM: u64 = 32 << 20;
+
+/// Watches a machine until its QEMU ends.
+pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
+    // The terminal's Ctrl-C is not meant for us. This fails only if a user started us by hand.
+    let _ = nix::unistd::setsid();
+    let load = || {
+        let mut machine = Machine::load(context, name)?;
+        machine.driver.set_file_server(background::server_command(&machine.place));
+        // The machine may be renamed, and the store may move.
+        machine.place.dir = ".".into();
+        Ok::<_, Failure>(machine)
+    };
+    let (mut machine, for_chores) = (load()?, load()?);
+    let Some(pid) = hypervisor_pid(&machine) else { return Ok(ExitCode::SUCCESS) };
+    let exit =
+        workstation_os::watch_exit(pid).map_err(|error| Failure::because("could not watch QEMU", &error))?;
+    let Some(exit) = exit else { return Ok(ExitCode::SUCCESS) };
+    // A chore that waits for the machine must not delay its shutdown. The thread ends with the process.
+    let (round, rounds) = sync_channel(1);
+    thread::spawn(move || do_chores(for_chores, &rounds));
+    // Without one of them its event is only noticed later.
+    let events: Vec<_> =
+        [Notifications::of_signals(&SIGNALS), Notifications::of_routes()].into_iter().flatten().collect();
+    let mut last_event = Instant::now();
+    loop {
+        let sources = [exit.as_fd()].into_iter().chain(events.iter().map(Notifications::as_fd));
+        let mut sources: Vec<_> = sources.map(|source| PollFd::new(source, PollFlags::POLLIN)).collect();
+        let pause = if last_event.elapsed() < ALERT { TICK_MILLISECONDS } else { IDLE_MILLISECONDS };
+        // An interruption is one more round.
+        let _ = poll(&mut sources, pause);
+        if sources[0].any() == Some(true) {
+            return Ok(ExitCode::SUCCESS);
+        }
+        if events.iter().any(Notifications::clear) {
+            last_event = Instant::now();
+        }
+        if workstation_os::has_pending_signal(pid, &SIGNALS) {
+            shut_down(&mut machine, pid, &exit);
+        } else {
+            // One round that waits is enough.
+            let _ = round.try_send(());
+        }
+    }
+}
+
+fn shut_down(machine: &mut Machine, pid: i32, exit: &OwnedFd) {
+    // In case the workstation does not wait for slow containers. Otherwise the shutdown syncs too.
+    let _ = output_as_root(machine, "sync", SYNC_LIMIT);
+    let start = Instant::now();
+    loop {
+        // This fails while a command has QEMU's control socket.
+        let stopped = drive(machine, |driver, session| driver.stop(session));
+        if ends_within_a_tick(exit) {
+            return;
+        }
+        if stopped.is_ok() || start.elapsed() > READY_LIMIT {
+            // QEMU hangs, or its directory is gone. If it ends by itself just now, that is as good.
+            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+            return;
+        }
+    }
+}
+
+fn do_chores(mut machine: Machine, rounds: &Receiver<()>) {
+    let mut network = Follower::new(&machine);
+    let mut queried = Instant::now();
+    let mut is_halted = false;
+    for () in rounds {
+        let is_suspect = is_halted || !has_room() || has_written_within(queried.elapsed() + ALERT);
+        if is_suspect || queried.elapsed() >= QUERY_INTERVAL {
+            queried = Instant::now();
+            is_halted = machine.waits_for_space();
+        }
+        if !is_halted {
+            network.update(&machine);
+        } else if has_room() {
+            // The next round is another chance.
+            let _ = drive(&mut machine, |driver, session| driver.resume(session));
+        }
+    }
+}
+
+fn has_written_within(period: Duration) -> bool {
+    let written = fs::metadata(files::DISK).and_then(|disk| disk.modified());
+    written.is_ok_and(|time| time.elapsed().unwrap_or_default() <= period)
+}
+
+fn has_room() -> bool {
+    let stat = nix::sys::statvfs::statvfs(files::DISK);
+    stat.is_ok_and(|stat| stat.blocks_available().saturating_mul(stat.fragment_size()) >= ROOM)
+}
+
+/// Unlike [`Machine::drive`] it never writes the record, of which the watcher has an old copy.
+fn drive(
+    machine: &mut Machine,
+    call: impl FnOnce(&mut dyn Driver, &Session<'_>) -> Result<(), DriverError>,
+) -> Result<(), DriverError> {
+    let cancel = &Cancel::default();
+    let session = Session { place: &machine.place, observer: &Silent, cancel, ready_limit: READY_LIMIT };
+    call(machine.driver.as_mut(), &session)
+}
+
+fn ends_within_a_tick(exit: &OwnedFd) -> bool {
+    poll(&mut [PollFd::new(exit.as_fd(), PollFlags::POLLIN)], TICK_MILLISECONDS) == Ok(1)
+}

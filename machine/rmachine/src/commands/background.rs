@@ -1,0 +1,59 @@
+//! The arguments of the hidden commands, which rmachine or a login starts in the background.
+
+use clap::Args;
+use machine_types::MachineName;
+
+/// Flags of the hidden command that the login entry runs.
+#[derive(Debug, Args)]
+pub(crate) struct Autostart {
+    /// Shut the machines down, at logout
+    #[arg(long)]
+    pub(super) stop: bool,
+}
+
+/// Arguments of the hidden command that is the forwarder.
+#[derive(Debug, Args)]
+pub(crate) struct Forwarder {
+    /// Name of the cluster
+    pub(super) name: MachineName,
+}
+
+/// Arguments of the hidden command that is the switch.
+#[derive(Debug, Args)]
+pub(crate) struct Switch {
+    /// Name of the cluster [default: the shared network]
+    pub(super) cluster: Option<MachineName>,
+}
+
+/// Arguments of the hidden command that is the companion.
+#[derive(Debug, Args)]
+pub(crate) struct Companion {
+    /// Name of the machine
+    pub(super) name: MachineName,
+}
+
+/// Arguments of the hidden command that is a file server.
+#[derive(Debug, Args)]
+pub(crate) struct ServeDirectory {
+    /// Name of the machine
+    pub(super) machine: MachineName,
+    /// Number of the directory, if it has a serial port of its own
+    pub(super) number: Option<u32>,
+}
+
+/// Arguments of the hidden command that is the server.
+#[derive(Debug, Args)]
+pub(crate) struct ServeSocket {
+    /// Name of the machine
+    pub(super) name: MachineName,
+    /// Start the machine at the first request; standard input may be the socket
+    #[arg(long)]
+    pub(super) at_login: bool,
+}
+
+/// Arguments of the hidden command that is the watcher.
+#[derive(Debug, Args)]
+pub(crate) struct Watch {
+    /// Name of the machine
+    pub(super) name: MachineName,
+}

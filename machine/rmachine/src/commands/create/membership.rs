@@ -1,0 +1,52 @@
+//! What the flags of `create` mean for a cluster: whether a machine can join it, and when.
+
+use machine_cluster::plan::{Plan, decide, majority};
+use machine_cluster::{cluster, discovery, routing};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_types::MachineName;
+
+use super::flags::Create;
+
+/// Refuses machines for a cluster that cannot take any now. Quick, and before an image is looked for.
+pub(super) fn check(context: &Context, args: &Create, names: &[MachineName]) -> Result<(), Failure> {
+    let known = args.cluster_name().map(|name| cluster::find(context, &name)).transpose()?.flatten();
+    match known {
+        Some(cluster) => majority(context, &cluster, names).map(drop),
+        None => Ok(()),
+    }
+}
+
+/// The cluster that a machine joins once it runs, because only then its address is known.
+pub(super) fn to_join_after_boot(args: &Create, machine: &Machine) -> Option<MachineName> {
+    to_join(args, machine).filter(|_| machine.switch().is_none())
+}
+
+/// For an engine that is not ours, docker-machine's swarm flags are only recorded.
+fn to_join(args: &Create, machine: &Machine) -> Option<MachineName> {
+    args.cluster_name().filter(|_| args.cluster.is_some() || !machine.driver.has_own_engine())
+}
+
+/// Rejects a machine that the other members of its cluster could not reach.
+pub(super) fn check_network(context: &Context, args: &Create, machine: &Machine) -> Result<(), Failure> {
+    let Some(name) = &to_join(args, machine) else { return Ok(()) };
+    if let Some(url) = args.swarm_discovery().filter(|url| discovery::is_served(context, url)) {
+        discovery::check(context, url)?;
+    }
+    let on_switch = machine.switch().is_some();
+    if !on_switch && args.discovery().is_some() {
+        return Err(Failure::new("`--discovery` works only for machines on a cluster's switch")
+            .hint("leave it out: rmachine introduces the members to each other")
+            .code(3));
+    }
+    let cluster = cluster::find(context, name)?.unwrap_or_else(|| cluster::new(name));
+    routing::check(&cluster, machine, on_switch).map_err(|failure| failure.code(3))
+}
+
+/// For machines on a cluster's switch, which are members from their first boot.
+pub(super) fn plan(context: &Context, args: &Create, names: &[MachineName]) -> Result<Option<Plan>, Failure> {
+    let Some(name) = args.cluster_name() else { return Ok(None) };
+    let control_planes = if args.kubernetes { args.manager_count() } else { 0 };
+    decide(context, name, names, args.discovery(), control_planes).map(Some)
+}

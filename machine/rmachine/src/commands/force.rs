@@ -1,0 +1,20 @@
+//! `-f` and `-y` of the commands that would prompt.
+
+use machine_control::confirm::Answer;
+
+/// Flags that answer questions.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct Force {
+    /// Do not prompt, even if a cluster loses its majority
+    #[arg(long, short)]
+    force: bool,
+    /// Do not prompt for confirmation
+    #[arg(short)]
+    yes: bool,
+}
+
+impl Force {
+    pub(crate) fn answer(self) -> Answer {
+        if self.force || self.yes { Answer::Yes } else { Answer::Open }
+    }
+}

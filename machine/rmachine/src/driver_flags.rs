@@ -1,0 +1,158 @@
+//! Drivers' flags on the command line. Which flags exist depends on `--driver`, so that is read before parsing.
+
+use std::ffi::OsString;
+use std::fmt::Write as _;
+
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use machine_control::drivers::{self, BUILT_IN};
+use machine_control::failure::Failure;
+use machine_driver::DriverKind;
+
+use crate::cli::go_bool;
+
+/// The parsed command line, from which a driver reads its flags. With `ALL`, the command has the flags of every built-in
+/// driver; otherwise only those that [`adapt`] adds.
+#[derive(Debug)]
+pub(crate) struct DriverFlags<const ALL: bool>(pub(crate) ArgMatches);
+
+impl<const ALL: bool> FromArgMatches for DriverFlags<ALL> {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(matches.clone()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0.clone_from(matches);
+        Ok(())
+    }
+}
+
+impl<const ALL: bool> Args for DriverFlags<ALL> {
+    fn augment_args(command: Command) -> Command {
+        let drivers = if ALL { BUILT_IN } else { &[] };
+        drivers
+            .iter()
+            .fold(command, |command, kind| kind.add_flags(command).expect("built-in flags are static"))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+/// Adapts the command to these arguments: the flags of the selected driver, and Go's `--flag=true` and `--flag=`.
+pub(crate) fn adapt(command: Command, line: &mut Vec<OsString>) -> Result<Command, Failure> {
+    let words: Vec<String> = line.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
+    let args: Vec<&str> = words.iter().map(String::as_str).collect();
+    let (global, rest) = args.split_at(subcommand_position(&command, &args));
+    let command = accept_boolean_values(command, global);
+    let rest = rest.strip_prefix(&["help"]).unwrap_or(rest);
+    let Some(mut subcommand) = rest.first().and_then(|name| command.find_subcommand(name)).cloned() else {
+        return Ok(command);
+    };
+    if let Some(driver) = selected_driver(&subcommand, rest) {
+        subcommand = select(subcommand, drivers::find(&driver)?)?;
+        subcommand = mention_other_drivers(subcommand, &driver);
+        subcommand = drop_empty_values(subcommand, line);
+    }
+    let name = subcommand.get_name().to_owned();
+    Ok(command.mut_subcommand(name, |_| accept_boolean_values(subcommand, rest)))
+}
+
+fn spellings(flag: &Arg) -> impl Iterator<Item = String> {
+    let long = flag.get_long().map(|long| format!("--{long}"));
+    long.into_iter().chain(flag.get_short().map(|short| format!("-{short}")))
+}
+
+fn subcommand_position(command: &Command, args: &[&str]) -> usize {
+    let with_value = command.get_arguments().filter(|flag| flag.get_action().takes_values());
+    let with_value: Vec<String> = with_value.flat_map(spellings).collect();
+    let mut position = 0;
+    while let Some(arg) = args.get(position).filter(|arg| arg.starts_with('-')) {
+        position += if with_value.iter().any(|flag| flag == arg) { 2 } else { 1 };
+    }
+    position.min(args.len())
+}
+
+/// The value that `--driver` will have.
+fn selected_driver(command: &Command, args: &[&str]) -> Option<String> {
+    let flag = command.get_arguments().find(|flag| flag.get_long() == Some("driver"))?;
+    let values =
+        args.iter().enumerate().take_while(|(_, arg)| **arg != "--").filter_map(|(at, arg)| match *arg {
+            "-d" | "--driver" => args.get(at + 1).copied(),
+            arg => ["--driver=", "-d=", "-d"].iter().find_map(|prefix| arg.strip_prefix(prefix)),
+        });
+    let default = flag.get_default_values().first().and_then(|name| name.to_str());
+    let from_env = flag.get_env().and_then(|variable| std::env::var(variable).ok());
+    values.last().or(from_env.as_deref()).or(default).map(str::to_owned)
+}
+
+/// Adds this driver's flags. Those of other drivers stay valid, but are hidden and ignore their variables.
+fn select(command: Command, kind: &dyn DriverKind) -> Result<Command, Failure> {
+    let own = kind.add_flags(Command::new("driver"))?;
+    let mut command =
+        command.mut_args(|flag| if is_of_a_driver(&flag) { flag.hide(true).env(None) } else { flag });
+    for flag in own.get_arguments() {
+        let existing = command.get_arguments().find(|other| other.get_long() == flag.get_long()).cloned();
+        command = match existing {
+            None => command.arg(flag),
+            Some(other) if is_of_a_driver(&other) => command.mut_arg(other.get_id(), |_| flag.clone()),
+            Some(_) => {
+                let (driver, flag) = (kind.info().name, flag.get_long().unwrap_or_default());
+                return Err(Failure::new(format!(
+                    "the driver `{driver}` redefines rmachine's flag `--{flag}`"
+                )));
+            }
+        };
+    }
+    Ok(command)
+}
+
+fn mention_other_drivers(command: Command, selected: &str) -> Command {
+    let others: Vec<_> =
+        BUILT_IN.iter().map(|kind| kind.info().name).filter(|name| *name != selected).collect();
+    let mut text = command.get_after_help().cloned().unwrap_or_default();
+    let gap = if command.get_after_help().is_some() { "\n\n" } else { "" };
+    let (name, others) = (command.get_name(), others.join(", "));
+    let _ = write!(
+        text,
+        "{gap}`rmachine {name} -d DRIVER --help` shows the flags of another driver:\n{others}, or one on PATH."
+    );
+    command.after_help(text)
+}
+
+fn is_of_a_driver(flag: &Arg) -> bool {
+    flag.get_help_heading().is_some_and(|it| it.starts_with("Driver "))
+}
+
+/// To docker-machine's drivers an empty value is no value, and templates write one for every flag that they do not set.
+/// A flag with a default keeps it, since there it turns the default off.
+fn drop_empty_values(command: Command, line: &mut Vec<OsString>) -> Command {
+    command.mut_args(|flag| {
+        let Some(long) = flag.get_long().filter(|_| is_of_a_driver(&flag)) else { return flag };
+        let (long, length) = (format!("--{long}"), line.len());
+        if flag.get_action().takes_values() && flag.get_default_values().is_empty() {
+            line.retain(|word| *word != *format!("{long}="));
+            while let Some(at) = line.windows(2).position(|pair| pair[0] == *long && pair[1].is_empty()) {
+                line.drain(at..at + 2);
+            }
+        }
+        let is_empty = flag.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty());
+        if is_empty || line.len() < length { flag.env(None) } else { flag }
+    })
+}
+
+/// Only flags that are written with a value change, so that help pages stay as they are.
+fn accept_boolean_values(command: Command, args: &[&str]) -> Command {
+    let with_value: Vec<&str> = args.iter().filter_map(|arg| Some(arg.split_once('=')?.0)).collect();
+    command.mut_args(|flag| {
+        if !matches!(flag.get_action(), ArgAction::SetTrue) {
+            return flag;
+        }
+        let flag = flag.value_parser(go_bool);
+        if !spellings(&flag).any(|spelling| with_value.contains(&spelling.as_str())) {
+            return flag;
+        }
+        let flag = flag.action(ArgAction::Set).num_args(0..=1).require_equals(true);
+        flag.default_value("false").default_missing_value("true")
+    })
+}

@@ -1,0 +1,70 @@
+//! The flags `--kubernetes-…` and their variables, which two commands share.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use machine_cluster::kubernetes::Request;
+use machine_control::context::variable;
+use machine_control::failure::Failure;
+use machine_kubernetes::{Network, Version};
+
+const VERSION: &str = "RMACHINE_KUBERNETES_VERSION";
+const DIRECTORY: &str = "RMACHINE_KUBERNETES_DIR";
+const MIRROR: &str = "RMACHINE_KUBERNETES_MIRROR";
+
+/// Flags of `create --kubernetes` and `cluster kubernetes`.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Kubernetes")]
+#[group(id = "kubernetes_flags")]
+pub(crate) struct Flags {
+    /// Version to download, from dl.k8s.io or RMACHINE_KUBERNETES_MIRROR
+    /// [env: RMACHINE_KUBERNETES_VERSION]
+    #[arg(long, value_name = "VERSION")]
+    kubernetes_version: Option<Version>,
+    /// Directory with Kubernetes' programs, instead of a download
+    /// [env: RMACHINE_KUBERNETES_DIR]
+    #[arg(long, value_name = "DIR")]
+    kubernetes_dir: Option<PathBuf>,
+    /// What connects pods; with cni, install a CNI plugin yourself
+    /// [default: builtin]
+    #[arg(long, value_name = "builtin|cni", value_parser = ["builtin", "cni"], hide_possible_values = true)]
+    kubernetes_network: Option<String>,
+    /// Encrypt pods' traffic between nodes with WireGuard
+    /// [default: on for a new cluster of remote machines]
+    #[arg(long, value_name = "on|off", value_parser = ["on", "off"], hide_possible_values = true)]
+    kubernetes_encryption: Option<String>,
+    /// Further flag of one of Kubernetes' programs, such as kubelet=--v=2
+    #[arg(long, value_name = "PROGRAM=FLAG")]
+    kubernetes_flag: Vec<String>,
+}
+
+impl Flags {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.kubernetes_version.is_none()
+            && self.kubernetes_dir.is_none()
+            && self.kubernetes_network.is_none()
+            && self.kubernetes_encryption.is_none()
+            && self.kubernetes_flag.is_empty()
+    }
+
+    /// With the variables, which count only where Kubernetes is asked for.
+    pub(crate) fn request(&self) -> Result<Request, Failure> {
+        let version = match (self.kubernetes_version, variable(VERSION)) {
+            (None, Some(text)) => {
+                Some(text.parse().map_err(|why: String| Failure::new(why).within(VERSION))?)
+            }
+            (given, _) => given,
+        };
+        let software = machine_kubernetes::Request {
+            version,
+            directory: self.kubernetes_dir.clone().or_else(|| variable(DIRECTORY).map(PathBuf::from)),
+            mirror: variable(MIRROR),
+            network: self
+                .kubernetes_network
+                .as_ref()
+                .map(|it| if it == "cni" { Network::Cni } else { Network::Builtin }),
+            flags: self.kubernetes_flag.clone(),
+        };
+        Ok(Request::new(software, self.kubernetes_encryption.as_ref().map(|it| it == "on")))
+    }
+}

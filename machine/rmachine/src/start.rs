@@ -1,0 +1,79 @@
+//! Starts one machine and everything around it, in order: switch, settings, driver, shares, certificate, socket, ports.
+//! Every command that starts a machine comes here.
+
+use std::time::Duration;
+
+use machine_cluster::{cluster, firewall, keys, kubernetes, switch};
+use machine_control::certificate;
+use machine_control::context::Context;
+use machine_control::engine::answers;
+use machine_control::failure::{self, Failure};
+use machine_control::keys::renew_client_copy;
+use machine_control::machine::Machine;
+use machine_core::driver::{Event, Observer};
+use machine_workstation::{autostart, directories, ports, settings, socket};
+
+/// Starts a machine and comes back when its engine answered over TLS.
+pub(crate) fn bring_up(
+    context: &Context,
+    machine: &mut Machine,
+    observer: &dyn Observer,
+    limit: Duration,
+) -> Result<(), Failure> {
+    tie_to_login(machine);
+    switch::ensure_for(context, machine)?;
+    refresh_settings(context, machine, observer)?;
+    ports::adopt_hypervisors();
+    machine.drive(context, observer, limit, |driver, session| driver.start(session))?;
+    directories::ensure_all(context, machine, observer)?;
+    machine.drive(context, observer, limit, |driver, session| driver.wait_ready(session))?;
+    directories::report_missing(machine, observer);
+    renew_client_copy(context, &machine.place.dir);
+    if certificate::lacks_names(machine) {
+        // Its address was not known when its first certificate was made.
+        report_step(observer, "giving it a certificate for its address");
+        keys::renew(context, machine, true)?;
+        if machine.record.is_complete() {
+            firewall::update_around(context, machine);
+        }
+    }
+    // First, because no client accepts an engine whose certificate has expired.
+    if certificate::is_due(machine) {
+        report_step(observer, "renewing its certificate");
+        keys::renew(context, machine, false)?;
+    }
+    answers(context, machine)?;
+    failure::warn(socket::restart(context, machine));
+    if let Err(failure) = ports::launch(context, machine) {
+        observer.notice(Event::Warning(failure.message));
+    }
+    if let Some(cluster) = kubernetes::cluster_of(machine)
+        && let Err(failure) = kubernetes::forwarder::ensure(context, cluster)
+    {
+        observer.notice(Event::Warning(failure.message));
+    }
+    Ok(())
+}
+
+/// Makes the processes of a local machine end with the login, not with the terminal.
+pub(crate) fn tie_to_login(machine: &Machine) {
+    if machine.kind.hypervisor().is_some() {
+        autostart::session::enter();
+    }
+}
+
+/// Writes the settings of this workstation that a local machine reads at its next boot.
+pub(crate) fn refresh_settings(
+    context: &Context,
+    machine: &Machine,
+    observer: &dyn Observer,
+) -> Result<(), Failure> {
+    let name = machine.record.host_options.cluster.as_ref();
+    // A damaged record of its cluster must not keep the machine from starting.
+    let cluster = name.and_then(|name| cluster::find(context, name).ok().flatten());
+    settings::refresh(machine, cluster.map(|cluster| cluster.network), observer)
+}
+
+fn report_step(observer: &dyn Observer, text: &str) {
+    observer.notice(Event::Step(text.to_owned()));
+}
