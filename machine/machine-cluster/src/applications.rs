@@ -93,7 +93,8 @@ impl<'a> Applications<'a> {
     /// By name; of one name, the oldest first.
     pub fn list(&self) -> Result<Vec<(Record, State)>, Failure> {
         let ca = machine_store::read(&self.context.store.cluster(self.cluster).join("ca.pem"))?;
-        let (ca, now) = (String::from_utf8_lossy(&ca), OffsetDateTime::now_utc());
+        let ca = String::from_utf8_lossy(&ca);
+        let now = OffsetDateTime::now_utc();
         let (mut stored, revoked) = self.call(async |client| {
             let read =
                 async { Ok((client.get_prefix(RECORDS).await?.kvs, client.get_prefix(REVOKED).await?.kvs)) };

@@ -1,6 +1,6 @@
 //! Follows what `docker node demote` and `docker swarm ca --rotate` do to a cluster without rmachine.
 //!
-//! A new authority is copied over ssh, whose host keys are pinned. More than half of the cluster's machines must have
+//! A new CA is copied over ssh, whose host keys are pinned. More than half of the cluster's machines must have
 //! it, so that a former manager cannot pass off its own. A recovery trusts the one machine that the user names.
 //! A signature by the old key would prove nothing, because a former manager has that key.
 
@@ -24,9 +24,10 @@ use crate::kv::Kv;
 
 const STATE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The first machine whose member of the store answers. If it has a new authority, that is copied first.
+/// The first machine whose member of the store answers. If it has a new CA, that is copied first.
 pub fn reach_manager(context: &Context, cluster: &MachineName) -> Option<MachineName> {
-    let (kv, machines) = (Kv::of(context, cluster).ok()?, cluster::machines(context, cluster).ok()?);
+    let kv = Kv::of(context, cluster).ok()?;
+    let machines = cluster::machines(context, cluster).ok()?;
     let answers = |name: &MachineName| match kv.status(name) {
         Err(failure) if failure.message.contains("UnknownIssuer") => {
             copy(context, cluster, &machines).inspect_err(|it| eprintln!("warning: {}", it.message)).is_ok()
@@ -53,14 +54,15 @@ pub(crate) fn lock_keys(directory: &Path) -> Result<File, Failure> {
     lock.map_err(|error| Failure::because(format!("could not lock {}", directory.display()), &error))
 }
 
-/// Copies the authority that more than half of these machines have.
+/// Copies the CA that more than half of these machines have.
 pub(crate) fn copy(context: &Context, cluster: &MachineName, machines: &[Machine]) -> Result<(), Failure> {
     let failed = format!("could not copy the new certificate authority of cluster `{cluster}`");
     let authority = of_majority(machines).ok_or_else(|| {
         Failure::new(format!("{failed}: more than half of its machines must run and have it"))
     })?;
     let user = authority.issue("rmachine client", Holder::Admin, OffsetDateTime::now_utc());
-    let (ca, user) = (authority.pair(), user.map_err(|error| Failure::because(failed, &error))?);
+    let ca = authority.pair();
+    let user = user.map_err(|error| Failure::because(failed, &error))?;
     let directory = context.store.cluster(cluster);
     let _lock = lock_keys(&directory)?;
     // The root goes last: until then the next command starts again.

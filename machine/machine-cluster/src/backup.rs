@@ -40,7 +40,8 @@ pub fn save(context: &Context, cluster: &MachineName, machine: &Machine, file: &
         let mut member = MaintenanceClient::new(client.channel()).max_decoding_message_size(PIECE);
         let answer = timeout(LIMIT, member.snapshot(SnapshotRequest {})).await.map_err(stalled)?;
         let answer = answer.map_err(|status| failed(&status))?;
-        let (mut pieces, mut left) = (answer.into_inner(), None);
+        let mut pieces = answer.into_inner();
+        let mut left = None;
         let mut out = tokio::fs::OpenOptions::new()
             .write(true)
             .create(true)

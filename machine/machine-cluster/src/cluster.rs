@@ -65,7 +65,7 @@ pub fn new(name: &MachineName) -> Cluster {
     Cluster::new(name.clone(), now, Uuid::new_v4().simple().to_string(), default_network(name))
 }
 
-/// Writes what is kept. The caller holds the lock.
+/// Writes the record. The caller holds the lock.
 pub fn save(context: &Context, cluster: &Cluster) -> Result<(), Failure> {
     let dir = context.store.cluster(&cluster.name);
     context.store.make_dir(&dir)?;
@@ -114,7 +114,7 @@ pub fn endpoint(machine: &Machine, port: u16) -> Option<String> {
     Some(format!("{}:{}", found.host_address, found.host_port))
 }
 
-/// Each cluster has its own wire, so equal networks do no harm; different ones are easier to read.
+/// Each cluster has its own Ethernet, so equal networks do no harm; different ones are easier to read.
 pub(crate) fn default_network(name: &MachineName) -> Ipv4Addr {
     let hash = name.as_str().bytes().fold(7_u8, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte));
     Ipv4Addr::new(10, 66, hash, 0)

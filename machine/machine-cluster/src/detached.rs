@@ -20,7 +20,8 @@ pub(crate) fn add(context: &Context, cluster: &MachineName, ids: &[Uuid]) -> Res
 
 /// Those that still exist and have not joined a cluster since.
 pub fn machines(context: &Context, cluster: &MachineName) -> Result<Vec<MachineName>, Failure> {
-    let (mut names, dir) = (context.store.names()?, directory(context, cluster));
+    let mut names = context.store.names()?;
+    let dir = directory(context, cluster);
     names.retain(|name| {
         let record = context.store.load(name);
         record.is_ok_and(|it| it.host_options.cluster.is_none() && dir.join(it.id.to_string()).exists())

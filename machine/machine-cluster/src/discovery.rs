@@ -23,7 +23,7 @@ pub fn source(context: &Context, url: &str) -> Result<Source, Failure> {
     Source::parse(&without_version(url), own.as_deref()).map_err(|error| {
         let hint = "use token://ID (see `rmachine discovery serve`), token://HOST:PORT/ID, file:///PATH or \
                     nodes://A,B";
-        Failure::new(chain(&error)).hint(hint).code(3)
+        Failure::new(chain(&error)).hint(hint).code(Failure::CHECK_FAILED)
     })
 }
 
@@ -75,7 +75,7 @@ pub fn register(context: &Context, url: &str, entry: &str) -> Result<(), Failure
         .map_err(|error| Failure::because(format!("{entry} is not listed at {url}"), &error))
 }
 
-/// Sees to it that a token knows how many machines found the cluster; answers its URL as machines
+/// Ensures that a token knows how many machines bootstrap the cluster; returns its URL as machines
 /// reach it.
 pub(crate) fn prepare(service: &str, id: &str, count: usize) -> Result<String, Failure> {
     let url = format!("{service}/{id}/_config/size");
@@ -134,13 +134,13 @@ pub(crate) fn addresses(entries: &[String]) -> Result<Vec<Ipv4Addr>, Failure> {
     if found.is_empty() {
         return Err(Failure::new("the discovery list is empty")
             .hint("write HOST:PORT lines into it")
-            .code(3));
+            .code(Failure::CHECK_FAILED));
     }
     Ok(found)
 }
 
 fn bad(entry: &str, why: &str) -> Failure {
-    Failure::new(format!("`{entry}` in the discovery list {why}")).code(3)
+    Failure::new(format!("`{entry}` in the discovery list {why}")).code(Failure::CHECK_FAILED)
 }
 
 #[cfg(test)]

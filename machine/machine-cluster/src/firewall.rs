@@ -21,9 +21,9 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 /// Admits a machine that the cluster's record has just got. Only a failure of its own firewall is an error.
 pub(crate) fn join(context: &Context, machine: &Machine, printer: &Printer) -> Result<(), Failure> {
     let Some(name) = &machine.record.host_options.cluster else { return Ok(()) };
-    let kept = cluster::load(context, name)?;
-    if let Some(own) = kept.members.get(&machine.record.name).filter(|_| kept.is_routed()) {
-        let all: Vec<_> = kept.members.values().map(|member| member.address).collect();
+    let record = cluster::load(context, name)?;
+    if let Some(own) = record.members.get(&machine.record.name).filter(|_| record.is_routed()) {
+        let all: Vec<_> = record.members.values().map(|member| member.address).collect();
         if let Some(warning) = overlay_warning(own.address, &all) {
             printer.notice(Event::Warning(warning.to_owned()));
         }
@@ -58,19 +58,19 @@ pub fn update(context: &Context, cluster: &MachineName) {
 }
 
 fn update_all(context: &Context, name: &MachineName, required: Option<&MachineName>) -> Result<(), Failure> {
-    let members = |kept: &Cluster| -> Vec<Machine> {
-        kept.members.keys().filter_map(|member| Machine::load(context, member).ok()).collect()
+    let members = |record: &Cluster| -> Vec<Machine> {
+        record.members.keys().filter_map(|member| Machine::load(context, member).ok()).collect()
     };
     let routed = || Ok::<_, Failure>(cluster::find(context, name)?.filter(Cluster::is_routed));
-    if !routed()?.is_some_and(|kept| members(&kept).iter().any(|it| it.driver.manages_firewall())) {
+    if !routed()?.is_some_and(|record| members(&record).iter().any(|it| it.driver.manages_firewall())) {
         return Ok(());
     }
     // The record is read again under the lock, so that the last of several commands writes the newest list.
     let _lock = context.store.lock_firewalls(name, LOCK_TIMEOUT, &|| context.cancel().is_cancelled())?;
-    let Some(kept) = routed()? else { return Ok(()) };
-    let machines = members(&kept);
+    let Some(record) = routed()? else { return Ok(()) };
+    let machines = members(&record);
     let guarded = machines.iter().filter(|it| it.driver.manages_firewall());
-    let plans: Vec<_> = guarded.map(|it| (&it.record.name, sources(&kept, it, &machines))).collect();
+    let plans: Vec<_> = guarded.map(|it| (&it.record.name, sources(&record, it, &machines))).collect();
     let updated = each(&plans, |(name, sources)| {
         match Machine::load(context, name).and_then(|machine| set_peers(context, &machine, sources)) {
             Err(failure) if required != Some(*name) => warn(name, &failure),
@@ -89,7 +89,7 @@ fn sources(cluster: &Cluster, machine: &Machine, members: &[Machine]) -> Vec<IpA
     let neighbours = members.iter().filter(|it| it.record.driver_name == machine.record.driver_name);
     let seen = neighbours
         .filter_map(|it| if is_private { it.driver.private_address() } else { it.driver.address() });
-    // A public address that a member has lost may be a stranger's by now.
+    // A public address that a member has lost may be another customer's by now.
     let has_lost = |it: &Machine, address: String| {
         let known = [it.driver.address(), it.driver.private_address()];
         it.driver.manages_firewall() && known[0] != known[1] && !known.contains(&Some(address))

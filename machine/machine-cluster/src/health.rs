@@ -33,7 +33,9 @@ impl Reports {
     pub fn fetch(kv: &Kv) -> Self {
         let mut reports = Self::default();
         for (name, answer) in kv.healths() {
-            reports.answered.extend(answer.is_ok().then(|| name.clone()));
+            if answer.is_ok() {
+                reports.answered.insert(name.clone());
+            }
             let problems = match answer {
                 Ok(health) => problems_in(&health),
                 Err(error) => {
@@ -42,7 +44,9 @@ impl Reports {
                     Vec::from_iter(expiry)
                 }
             };
-            reports.problems.extend((!problems.is_empty()).then_some((name, problems)));
+            if !problems.is_empty() {
+                reports.problems.insert(name, problems);
+            }
         }
         reports
     }
@@ -81,7 +85,8 @@ impl Reports {
 
 /// What one running machine's fleetd reports, or else its engine.
 pub fn of_machine(context: &Context, machine: &Machine) -> Vec<String> {
-    let (name, cluster) = (&machine.record.name, machine.record.host_options.cluster.as_ref());
+    let name = &machine.record.name;
+    let cluster = machine.record.host_options.cluster.as_ref();
     let of_fleet = cluster.and_then(|cluster| Kv::of(context, cluster).ok()).and_then(|mut kv| {
         kv.retain(|other| other == name);
         Reports::fetch(&kv).problems.remove(name)

@@ -1,5 +1,5 @@
-//! The authority of a cluster, the workstation's certificate of it, and each member's: made by the same
-//! crate as a member makes them that lets others in.
+//! The CA of a cluster, the workstation's certificate of it, and each member's. They are issued by
+//! `fleet-join`, as when a manager admits a machine.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -21,7 +21,7 @@ use crate::{authority, cluster, daemons, quorum, roles};
 /// A machine's certificate as a member, and its key.
 pub const MEMBER: [&str; 2] = ["member.pem", "member-key.pem"];
 
-/// The authority and the workstation's certificate; made when missing. The caller holds the lock.
+/// The CA and the workstation's certificate; created when missing. The caller holds the lock.
 pub fn cluster_keys(context: &Context, name: &MachineName) -> Result<(Pair, Pair), Failure> {
     let dir = context.store.cluster(name);
     context.store.make_dir(&dir)?;
@@ -35,9 +35,10 @@ pub fn cluster_keys(context: &Context, name: &MachineName) -> Result<(Pair, Pair
             ca
         }
     };
-    let (cert, key) = (dir.join("cert.pem"), dir.join("key.pem"));
+    let cert = dir.join("cert.pem");
+    let key = dir.join("key.pem");
     let user = match read_pair(&cert, &key)? {
-        Some(pair) if is_good(&pair, &ca, &[], now) => pair,
+        Some(pair) if is_valid(&pair, &ca, &[], now) => pair,
         _ => {
             let issued = load(&ca)?.issue("rmachine client", Holder::Admin, now);
             let pair = plain(&issued.map_err(|error| pki(&error))?);
@@ -51,10 +52,12 @@ pub fn cluster_keys(context: &Context, name: &MachineName) -> Result<(Pair, Pair
 /// Renews the workstation's certificate in a cluster's directory when less than a third of its life is left.
 pub(crate) fn renew_client(dir: &Path) -> Result<(), Failure> {
     let _lock = authority::lock_keys(dir)?;
-    let (cert, key, now) = (dir.join("cert.pem"), dir.join("key.pem"), OffsetDateTime::now_utc());
+    let cert = dir.join("cert.pem");
+    let key = dir.join("key.pem");
+    let now = OffsetDateTime::now_utc();
     let ca = read_pair(&dir.join("ca.pem"), &dir.join("ca-key.pem"))?;
     let Some((ca, user)) = ca.zip(read_pair(&cert, &key)?) else { return Ok(()) };
-    if !is_good(&user, &ca, &[], now) {
+    if !is_valid(&user, &ca, &[], now) {
         let user = load(&ca)?.issue("rmachine client", Holder::Admin, now).map_err(|error| pki(&error))?;
         write_pair(&cert, &key, &plain(&user))?;
     }
@@ -84,10 +87,10 @@ fn renew_member(context: &Context, machine: &Machine) -> Result<(), Failure> {
     let Some(cluster) = &machine.record.host_options.cluster else { return Ok(()) };
     let name = &machine.record.name;
     // One on a bridge of the user's has no kv that rmachine manages.
-    let Some(kept) = cluster::find(context, cluster)? else { return Ok(()) };
-    let Some(member) = kept.members.get(name) else { return Ok(()) };
+    let Some(record) = cluster::find(context, cluster)? else { return Ok(()) };
+    let Some(member) = record.members.get(name) else { return Ok(()) };
     // With expired certificates, kv does not answer.
-    let listed = quorum::observe(context, &kept).map(|seen| seen.members).unwrap_or_default();
+    let listed = quorum::observe(context, &record).map(|seen| seen.members).unwrap_or_default();
     let is_manager = roles::is_manager(name, member, &listed) && !roles::reports_demotion(machine);
     let role = if is_manager { MemberRole::Manager } else { MemberRole::Worker };
     let shell = ssh::shell(machine)?;
@@ -118,7 +121,7 @@ pub(crate) fn member_pair(
 ) -> Result<Pair, Failure> {
     let [cert, key] = MEMBER.map(|file| dir.join(file));
     let now = OffsetDateTime::now_utc();
-    match read_pair(&cert, &key)?.filter(|pair| is_good(pair, ca, names, now)) {
+    match read_pair(&cert, &key)?.filter(|pair| is_valid(pair, ca, names, now)) {
         Some(pair) => Ok(pair),
         None => new_member_pair(dir, ca, (id, role), names),
     }
@@ -131,7 +134,8 @@ fn new_member_pair(
     names: &[String],
 ) -> Result<Pair, Failure> {
     let [cert, key] = MEMBER.map(|file| dir.join(file));
-    let (id, now) = (id.simple().to_string(), OffsetDateTime::now_utc());
+    let id = id.simple().to_string();
+    let now = OffsetDateTime::now_utc();
     let signed = || -> Result<Pair, PkiError> {
         let SigningRequest { request, key } = SigningRequest::create(&id)?;
         let authority = Authority::load(&ca.cert, &ca.key)?;
@@ -161,7 +165,7 @@ fn pki(error: &PkiError) -> Failure {
     Failure::because("could not create a certificate of the cluster", error)
 }
 
-fn is_good(pair: &Pair, ca: &Pair, names: &[String], now: OffsetDateTime) -> bool {
+fn is_valid(pair: &Pair, ca: &Pair, names: &[String], now: OffsetDateTime) -> bool {
     Certificate::read(&pair.cert, &ca.cert)
         .is_ok_and(|cert| cert.signed_by_authority && !cert.is_old(now) && cert.covers(names))
         && key_matches(&pair.cert, &pair.key)
@@ -174,5 +178,5 @@ pub fn renew(context: &Context, machine: &mut Machine, force: bool) -> Result<()
     if force {
         renew_member(context, machine)?;
     }
-    engine::answers(context, machine)
+    engine::wait_until_reachable(context, machine)
 }

@@ -24,7 +24,7 @@ use uuid::Uuid;
 use crate::cluster::{endpoint, machines};
 use crate::keys;
 
-/// One question to one member. A machine that is down may take the connection and say nothing.
+/// One request to one member. A machine that is down may take the connection and say nothing.
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
 /// A change is through only when most members have it; asking again too soon would be another change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -130,7 +130,7 @@ impl Kv {
         found.ok_or_else(|| Failure::new(format!("machine `{machine}` has no kv that is reached")))
     }
 
-    /// What the kv of each machine says that answers, asked all at once.
+    /// What the kv of each machine says that answers, queried all at once.
     pub fn statuses(&self) -> BTreeMap<MachineName, KvStatus> {
         let urls = self.endpoints().map(|(name, at)| (name, format!("https://{at}/v3/maintenance/status")));
         let answers = self.call_each(urls, Some("{}")).into_iter();
@@ -139,8 +139,11 @@ impl Kv {
 
     /// The health that each machine's fleetd reports, or why it does not answer.
     pub(crate) fn healths(&self) -> Vec<(MachineName, Result<Value, String>)> {
-        let (urls, target) = (self.machines.iter(), Request::health(None).target);
-        let urls = urls.filter_map(|(name, _, at)| Some((name, format!("https://{}{target}", at.as_ref()?))));
+        let target = Request::health(None).target;
+        let urls = self
+            .machines
+            .iter()
+            .filter_map(|(name, _, at)| Some((name, format!("https://{}{target}", at.as_ref()?))));
         self.call_each(urls, None)
     }
 
@@ -237,8 +240,10 @@ impl Kv {
             let mut pending = JoinSet::new();
             loop {
                 if let Some(at) = untried.next() {
-                    let (url, method, body, tls) =
-                        (format!("https://{at}{path}"), method.clone(), body.clone(), self.tls.clone());
+                    let url = format!("https://{at}{path}");
+                    let method = method.clone();
+                    let body = body.clone();
+                    let tls = self.tls.clone();
                     pending.spawn(
                         async move { (fetch(method, &url, body, Some(&tls), READ_TIMEOUT).await, url) },
                     );

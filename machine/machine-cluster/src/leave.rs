@@ -1,4 +1,4 @@
-//! `rmachine cluster leave`: a machine goes on alone, and what it ran moves to others first.
+//! `rmachine cluster leave`: a machine continues alone, and what it ran moves to others first.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -74,9 +74,12 @@ fn remove_file(path: PathBuf) -> Result<(), Failure> {
 
 /// Waits until a machine's units have moved to others, if there are any.
 fn drain(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
-    let kept = cluster::load(context, cluster)?;
-    let id = kept.members.get(name).and_then(|member| member.machine);
-    let (Some(id), true) = (id, kept.others(name).next().is_some()) else { return Ok(()) };
+    let stored = cluster::load(context, cluster)?;
+    let id = stored.members.get(name).and_then(|member| member.machine);
+    let Some(id) = id else { return Ok(()) };
+    if stored.others(name).next().is_none() {
+        return Ok(());
+    }
     let kv = Kv::of(context, cluster)?;
     kv.drain_machine(id)?;
     eventually(context, MOVE_LIMIT, || {

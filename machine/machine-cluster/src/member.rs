@@ -153,8 +153,8 @@ pub fn wait_for_fleet(
     names: &[MachineName],
 ) -> Result<(), Failure> {
     let printer = Printer::new(cluster);
-    let kept = cluster::load(context, cluster)?;
-    let own = kept.members.iter().filter(|(name, _)| names.contains(name));
+    let record = cluster::load(context, cluster)?;
+    let own = record.members.iter().filter(|(name, _)| names.contains(name));
     let own: Vec<(&MachineName, String)> =
         own.filter_map(|(name, member)| Some((name, member.machine?.simple().to_string()))).collect();
     let seen = eventually(context, JOIN_TIMEOUT, || {
@@ -185,7 +185,7 @@ pub fn wait_for_fleet(
     printer.notice(machine_core::driver::Event::Step(format!(
         "{voting} kv members, {seen} machines in the fleet"
     )));
-    for (name, _) in kept.members.iter().filter(|(name, it)| !names.contains(name) && !it.worker) {
+    for (name, _) in record.members.iter().filter(|(name, it)| !names.contains(name) && !it.worker) {
         let state = Machine::load(context, name).and_then(|machine| machine.state(STATE_TIMEOUT)).ok();
         if let Some(problem) = absence(cluster, name, is_there(context, name), state) {
             eprintln!("warning: {problem}");

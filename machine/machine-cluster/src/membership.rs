@@ -24,11 +24,11 @@ pub(crate) fn deregister(
     name: &MachineName,
 ) -> Result<(), Failure> {
     let _lock = cluster::lock(context, cluster)?;
-    let Some(mut kept) = cluster::find(context, cluster)? else { return Ok(()) };
-    let Some(member) = kept.members.get(name).cloned() else { return Ok(()) };
-    let others = kept.members.keys().any(|other| other != name);
+    let Some(mut record) = cluster::find(context, cluster)? else { return Ok(()) };
+    let Some(member) = record.members.get(name).cloned() else { return Ok(()) };
+    let others = record.members.keys().any(|other| other != name);
     // Without a store that serves there is none to leave: the cluster is still being made, or was never.
-    if others && (kept.is_bootstrapped() || !observe(context, &kept)?.statuses.is_empty()) {
+    if others && (record.is_bootstrapped() || !observe(context, &record)?.statuses.is_empty()) {
         let url = member.peer_url();
         retry(SETTLE, || {
             let kv = Kv::of(context, cluster)?;
@@ -37,15 +37,15 @@ pub(crate) fn deregister(
             member.machine.map_or(Ok(()), |id| kv.remove_machine(id))
         })?;
     }
-    forget(context, &mut kept, name)
+    forget(context, &mut record, name)
 }
 
-fn forget(context: &Context, kept: &mut Cluster, name: &MachineName) -> Result<(), Failure> {
-    kept.members.remove(name);
-    if kept.members.is_empty() {
-        kubernetes::forget(context, &kept.name);
+fn forget(context: &Context, record: &mut Cluster, name: &MachineName) -> Result<(), Failure> {
+    record.members.remove(name);
+    if record.members.is_empty() {
+        kubernetes::forget(context, &record.name);
     }
-    cluster::save(context, kept)
+    cluster::save(context, record)
 }
 
 /// What has to be done in a cluster before machines of it are removed.
@@ -65,26 +65,26 @@ pub fn plan_departures(
     answer: Answer,
 ) -> Result<Vec<Departure>, Failure> {
     let mut departures = Vec::new();
-    for kept in clusters {
+    for record in clusters {
         let leaving: Vec<MachineName> =
-            kept.members.keys().filter(|name| names.contains(name)).cloned().collect();
+            record.members.keys().filter(|name| names.contains(name)).cloned().collect();
         if leaving.is_empty() {
             continue;
         }
-        if leaving.len() == kept.members.len() {
-            departures.push(Departure { cluster: kept.name, machines: leaving, silently: true });
+        if leaving.len() == record.members.len() {
+            departures.push(Departure { cluster: record.name, machines: leaving, silently: true });
             continue;
         }
-        moved::follow_cluster(context, &kept.name);
-        let quorum = match observe(context, &kept) {
+        moved::follow_cluster(context, &record.name);
+        let quorum = match observe(context, &record) {
             Ok(seen) => seen.quorum,
             // What is left of a broken cluster must not keep its machines.
             Err(failure) if answer == Answer::Yes => {
                 eprintln!(
                     "warning: the kv of cluster `{}` cannot be reached: {}",
-                    kept.name, failure.message
+                    record.name, failure.message
                 );
-                departures.push(Departure { cluster: kept.name, machines: leaving, silently: true });
+                departures.push(Departure { cluster: record.name, machines: leaving, silently: true });
                 continue;
             }
             Err(failure) => return Err(failure),
@@ -97,10 +97,10 @@ pub fn plan_departures(
             let words: Vec<&str> = leaving.iter().map(MachineName::as_str).collect();
             let words = words.join(" ");
             let refusal = if quorum.has_majority() {
-                Failure::new(format!("without {words} the kv of cluster `{}` has no majority", kept.name)).hint(
+                Failure::new(format!("without {words} the kv of cluster `{}` has no majority", record.name)).hint(
                     format!(
                         "start the others first with `rmachine cluster start {}`, or `rmachine rm -f {words}`",
-                        kept.name
+                        record.name
                     ),
                 )
             } else {
@@ -112,7 +112,7 @@ pub fn plan_departures(
             confirm::or_refuse(answer, refusal)?;
         }
         departures.push(Departure {
-            cluster: kept.name,
+            cluster: record.name,
             machines: quorum.removal_order(&leaving),
             silently: all_voters_go || !quorum.has_majority(),
         });
@@ -141,7 +141,7 @@ impl Departure {
         }
         let _lock = cluster::lock(context, &self.cluster)?;
         match cluster::find(context, &self.cluster)? {
-            Some(mut kept) => forget(context, &mut kept, name),
+            Some(mut record) => forget(context, &mut record, name),
             None => Ok(()),
         }
     }

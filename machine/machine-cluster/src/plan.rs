@@ -72,14 +72,16 @@ impl Plan {
     }
 }
 
-/// What the store of a cluster says that has members besides these; it must be able to take in others.
+/// Fails if a cluster has members besides these, and no quorum to admit more. `None` if it has no others.
 pub fn majority(
     context: &Context,
     cluster: &Cluster,
     names: &[MachineName],
 ) -> Result<Option<Observation>, Failure> {
     let has_others = cluster.members.iter().any(|(other, member)| member.complete && !names.contains(other));
-    has_others.then(|| require_majority(context, cluster).map_err(|failure| failure.code(3))).transpose()
+    has_others
+        .then(|| require_majority(context, cluster).map_err(|failure| failure.code(Failure::CHECK_FAILED)))
+        .transpose()
 }
 
 /// Decides which machines on a switch bootstrap the cluster and which join it, and saves that after all checks.
@@ -101,7 +103,8 @@ pub fn decide(
         cluster.note_voters(&voters.flat_map(|member| member.peer_urls.clone()).collect::<Vec<_>>());
     }
     let bootstrapped = cluster.is_bootstrapped();
-    let (mut listed, mut token) = (Vec::new(), None);
+    let mut listed = Vec::new();
+    let mut token = None;
     if let Some(url) = discovery_url.filter(|_| !bootstrapped) {
         match discovery::source(context, url)? {
             Source::Token { service, id } => token = Some((service, id)),
@@ -110,7 +113,7 @@ pub fn decide(
             Source::Etcd { .. } => {
                 return Err(Failure::new("a cluster cannot be bootstrapped through etcd:// yet")
                     .hint("use token://, file:/// or nodes://")
-                    .code(3));
+                    .code(Failure::CHECK_FAILED));
             }
         }
         url.clone_into(&mut cluster.discovery);
@@ -123,9 +126,9 @@ pub fn decide(
     let mut announced = Vec::new();
     for machine in names {
         announced.extend(context.store.announce(machine)?);
-        let entry = cluster
-            .admit(machine, &listed)
-            .map_err(|error| Failure::because("no machine was created", &error).code(3))?;
+        let entry = cluster.admit(machine, &listed).map_err(|error| {
+            Failure::because("no machine was created", &error).code(Failure::CHECK_FAILED)
+        })?;
         entries.insert(machine.clone(), entry);
     }
     let service = token.map(|(service, id)| discovery::prepare(&service, &id, names.len())).transpose()?;
@@ -162,8 +165,10 @@ pub fn withdraw(context: &Context, plan: &Plan) {
     }
     let Ok(Some(cluster)) = cluster::find(context, &plan.name) else { return };
     if plan.is_new && cluster.members.is_empty() {
-        // Best effort: an empty cluster does no harm.
-        let _ = std::fs::remove_dir_all(context.store.cluster(&plan.name));
+        let removed = std::fs::remove_dir_all(context.store.cluster(&plan.name));
+        if let Err(error) = removed {
+            tracing::debug!(%error, cluster = %plan.name, "empty cluster not removed");
+        }
     }
 }
 

@@ -51,16 +51,16 @@ impl Observation {
 }
 
 /// Queries all members of a cluster at once. Works without a majority, and does not wait for machines that are off.
-pub fn observe(context: &Context, kept: &Cluster) -> Result<Observation, Failure> {
-    let observation = observe_through(&Kv::of(context, &kept.name)?, kept)?;
-    if observation.statuses.is_empty() && authority::reach_manager(context, &kept.name).is_some() {
-        return observe_through(&Kv::of(context, &kept.name)?, kept);
+pub fn observe(context: &Context, record: &Cluster) -> Result<Observation, Failure> {
+    let observation = observe_through(&Kv::of(context, &record.name)?, record)?;
+    if observation.statuses.is_empty() && authority::reach_manager(context, &record.name).is_some() {
+        return observe_through(&Kv::of(context, &record.name)?, record);
     }
     Ok(observation)
 }
 
 /// As [`observe`], with the machines of this client only.
-pub fn observe_through(kv: &Kv, kept: &Cluster) -> Result<Observation, Failure> {
+pub fn observe_through(kv: &Kv, record: &Cluster) -> Result<Observation, Failure> {
     let statuses = kv.statuses();
     let mut newest_first = Vec::from_iter(&statuses);
     newest_first.sort_by_key(|(_, status)| std::cmp::Reverse(status.revision));
@@ -75,37 +75,40 @@ pub fn observe_through(kv: &Kv, kept: &Cluster) -> Result<Observation, Failure> 
     }
     let members = members?;
     let has_leader = statuses.values().any(|status| status.leader != 0);
-    let unobserved: Vec<u64> = members.iter().filter(|it| is_unobserved(kept, it)).map(|it| it.id).collect();
+    let unobserved: Vec<u64> =
+        members.iter().filter(|it| is_unobserved(record, it)).map(|it| it.id).collect();
     let serves =
         |id: u64| statuses.values().any(|status| status.id == id) || has_leader && unobserved.contains(&id);
     let voters = if members.is_empty() {
         // No member answers: the record is all there is.
-        let voting = kept.members.iter().filter(|(_, member)| member.complete && !member.worker);
+        let voting = record.members.iter().filter(|(_, member)| member.complete && !member.worker);
         voting.map(|(name, _)| Voter { machine: Some(name.clone()), serves: false }).collect()
     } else {
         let voting = members.iter().filter(|member| !member.is_learner);
-        voting.map(|member| Voter { machine: machine_of(kept, member), serves: serves(member.id) }).collect()
+        voting
+            .map(|member| Voter { machine: machine_of(record, member), serves: serves(member.id) })
+            .collect()
     };
-    Ok(Observation { quorum: Quorum { cluster: kept.name.clone(), voters }, members, statuses, unobserved })
+    Ok(Observation { quorum: Quorum { cluster: record.name.clone(), voters }, members, statuses, unobserved })
 }
 
 /// A bare machine that was promoted, or a host that `docker swarm join` made a manager and that has one port for all.
-fn is_unobserved(kept: &Cluster, member: &KvMember) -> bool {
-    match machine_of(kept, member) {
-        Some(machine) => kept.members[&machine].worker,
+fn is_unobserved(record: &Cluster, member: &KvMember) -> bool {
+    match machine_of(record, member) {
+        Some(machine) => record.members[&machine].worker,
         None => !member.name.is_empty() && !member.peer_urls.iter().any(|url| url.ends_with(":2380")),
     }
 }
 
 /// The machine that a member of the store runs on, if it is still in the cluster.
-pub fn machine_of(kept: &Cluster, member: &KvMember) -> Option<MachineName> {
-    let found = kept.members.iter().find(|(_, it)| member.peer_urls.contains(&it.peer_url()));
+pub fn machine_of(record: &Cluster, member: &KvMember) -> Option<MachineName> {
+    let found = record.members.iter().find(|(_, it)| member.peer_urls.contains(&it.peer_url()));
     found.map(|(name, _)| name.clone())
 }
 
 /// Refuses what needs the store of a cluster while that has no majority.
-pub fn require_majority(context: &Context, kept: &Cluster) -> Result<Observation, Failure> {
-    let seen = observe(context, kept)?;
+pub fn require_majority(context: &Context, record: &Cluster) -> Result<Observation, Failure> {
+    let seen = observe(context, record)?;
     if seen.quorum.has_majority() { Ok(seen) } else { Err(no_majority(&seen.quorum)) }
 }
 
@@ -126,7 +129,7 @@ pub fn in_turns(
     let mut turns: Vec<(Option<MachineName>, Vec<MachineName>)> = Vec::new();
     for (cluster, machines) in by_cluster(context, names)? {
         let quorum = match &cluster {
-            Some(kept) => observe(context, kept)?.quorum,
+            Some(record) => observe(context, record)?.quorum,
             None => {
                 turns.extend(machines.into_iter().map(|name| (None, vec![name])));
                 continue;
@@ -145,8 +148,9 @@ pub fn in_turns(
     each(&turns, |(cluster, names)| {
         for (at, name) in names.iter().enumerate() {
             work(name)?;
-            if let (Some(cluster), true) = (cluster, at + 1 < names.len()) {
-                serves_again(context, cluster, name)?;
+            let is_last = at + 1 == names.len();
+            if !is_last && let Some(cluster) = cluster {
+                wait_until_serving(context, cluster, name)?;
             }
         }
         Ok(())
@@ -161,8 +165,8 @@ pub fn confirm_stop(
     verb: &str,
 ) -> Result<(), Failure> {
     for (cluster, machines) in by_cluster(context, names)? {
-        let Some(kept) = cluster else { continue };
-        let quorum = observe(context, &kept)?.quorum;
+        let Some(record) = cluster else { continue };
+        let quorum = observe(context, &record)?.quorum;
         if quorum.stopping_ends_it(&machines) {
             confirm_loss_of_majority(&quorum, &machines, answer, verb)?;
         }
@@ -177,7 +181,9 @@ fn confirm_loss_of_majority(
     verb: &str,
 ) -> Result<(), Failure> {
     let names: Vec<&str> = machines.iter().map(MachineName::as_str).collect();
-    let (serving, voters, needed) = (quorum.serving(), quorum.voters.len(), quorum.needed());
+    let serving = quorum.serving();
+    let voters = quorum.voters.len();
+    let needed = quorum.needed();
     let what = format!(
         "without {} the kv of cluster `{}` has no majority: {serving} of {voters} members run now, {needed} must",
         names.join(", "),
@@ -202,18 +208,19 @@ fn by_cluster(
         groups.entry(cluster).or_default().push(name.clone());
     }
     let find = |(cluster, names): (Option<MachineName>, Vec<MachineName>)| {
-        let kept = cluster.map(|cluster| cluster::find(context, &cluster)).transpose()?.flatten();
+        let record = cluster.map(|cluster| cluster::find(context, &cluster)).transpose()?.flatten();
         // On a bridge of the user's there is a name, but no store of ours; a sole member has no majority to lose.
-        Ok((kept.filter(|kept| kept.members.len() > 1), names))
+        Ok((record.filter(|record| record.members.len() > 1), names))
     };
     groups.into_iter().map(find).collect()
 }
 
 /// Waits until a machine that was away takes part in its store again.
-fn serves_again(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
-    let kept = cluster::load(context, cluster)?;
-    let is_own = |member: &KvMember| machine_of(&kept, member).as_ref() == Some(name);
-    if observe(context, &kept).is_ok_and(|seen| !seen.members.is_empty() && !seen.members.iter().any(is_own))
+fn wait_until_serving(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
+    let record = cluster::load(context, cluster)?;
+    let is_own = |member: &KvMember| machine_of(&record, member).as_ref() == Some(name);
+    if observe(context, &record)
+        .is_ok_and(|seen| !seen.members.is_empty() && !seen.members.iter().any(is_own))
     {
         // It was demoted to a worker.
         return Ok(());

@@ -47,10 +47,10 @@ pub fn recover(
     answer: Answer,
     start: Start,
 ) -> Result<ExitCode, Failure> {
-    let mut kept = cluster::load(context, name)?;
-    check_member(&kept, from)?;
+    let mut record = cluster::load(context, name)?;
+    check_member(&record, from)?;
     moved::follow_cluster(context, name);
-    let quorum = observe(context, &kept)?.quorum;
+    let quorum = observe(context, &record)?.quorum;
     if quorum.has_majority() {
         return Err(Failure::new(format!(
             "the kv of cluster `{name}` has a majority: there is nothing to recover"
@@ -59,10 +59,10 @@ pub fn recover(
             "replace a lost machine with `rmachine rm NAME` and `rmachine create --cluster CLUSTER NAME`",
         ));
     }
-    let demoted = roles::demoted(context, &kept);
-    kept.members.retain(|name, _| !demoted.contains(name));
-    check_member(&kept, from)?;
-    let others: Vec<String> = kept
+    let demoted = roles::demoted(context, &record);
+    record.members.retain(|name, _| !demoted.contains(name));
+    check_member(&record, from)?;
+    let others: Vec<String> = record
         .members
         .iter()
         .filter(|(other, member)| *other != from && !member.worker)
@@ -97,14 +97,14 @@ pub fn recover(
     Ok(ExitCode::SUCCESS)
 }
 
-fn check_member(kept: &Cluster, from: &MachineName) -> Result<(), Failure> {
+fn check_member(record: &Cluster, from: &MachineName) -> Result<(), Failure> {
     let holds_data = |member: &&Member| !member.worker;
-    if kept.members.get(from).filter(holds_data).is_some() {
+    if record.members.get(from).filter(holds_data).is_some() {
         return Ok(());
     }
     let names: Vec<&str> =
-        kept.members.iter().filter(|(_, member)| !member.worker).map(|(name, _)| name.as_str()).collect();
-    Err(Failure::new(format!("`{from}` has no kv member of cluster `{}`", kept.name))
+        record.members.iter().filter(|(_, member)| !member.worker).map(|(name, _)| name.as_str()).collect();
+    Err(Failure::new(format!("`{from}` has no kv member of cluster `{}`", record.name))
         .hint(format!("its members are {}", names.join(", "))))
 }
 
@@ -171,7 +171,7 @@ pub(crate) fn begin_with_snapshot(bump: u64) -> String {
     )
 }
 
-/// Notes that the cluster has one manager; answers who left it, and their identities.
+/// Notes that the cluster has one manager; returns who left it, and their identities.
 fn reset_membership(
     context: &Context,
     name: &MachineName,
@@ -179,16 +179,16 @@ fn reset_membership(
     demoted: &[MachineName],
 ) -> Result<(Vec<MachineName>, Vec<Uuid>), Failure> {
     let _lock = cluster::lock(context, name)?;
-    let mut kept = cluster::load(context, name)?;
-    let before = kept.members.clone();
-    let mut left = kept.restart_from(from, Uuid::new_v4().simple().to_string());
+    let mut record = cluster::load(context, name)?;
+    let before = record.members.clone();
+    let mut left = record.restart_from(from, Uuid::new_v4().simple().to_string());
     left.retain(|name| !demoted.contains(name));
     for (name, member) in before.iter().filter(|(name, _)| demoted.contains(name)) {
-        kept.members.insert(name.clone(), Member { founder: false, ..member.clone() });
+        record.members.insert(name.clone(), Member { founder: false, ..member.clone() });
     }
     let ids: Vec<Uuid> = left.iter().filter_map(|name| before.get(name)?.machine).collect();
     detached::add(context, name, &ids)?;
-    cluster::save(context, &kept)?;
+    cluster::save(context, &record)?;
     Ok((left, ids))
 }
 
@@ -199,12 +199,12 @@ mod tests {
     #[test]
     fn only_a_member_with_data_can_be_recovered_from() {
         let name = |text: &str| text.parse::<MachineName>().expect("a name");
-        let mut kept = cluster::new(&name("demo"));
-        kept.admit(&name("a"), &[]).expect("room");
-        kept.admit_worker(&name("metal"), "02:00:00:00:00:01").expect("room");
-        assert!(check_member(&kept, &name("a")).is_ok());
+        let mut record = cluster::new(&name("demo"));
+        record.admit(&name("a"), &[]).expect("room");
+        record.admit_worker(&name("metal"), "02:00:00:00:00:01").expect("room");
+        assert!(check_member(&record, &name("a")).is_ok());
         for other in ["metal", "x"] {
-            let failure = check_member(&kept, &name(other)).expect_err("no data");
+            let failure = check_member(&record, &name(other)).expect_err("no data");
             assert_eq!(failure.hint, "its members are a");
         }
     }

@@ -49,14 +49,15 @@ pub fn restore(
     answer: Answer,
 ) -> Result<ExitCode, Failure> {
     let file = backup.display();
-    let kept = cluster::load(context, name)?;
+    let record = cluster::load(context, name)?;
     let snapshot = read_snapshot(backup)?;
     let kubernetes = kubernetes::backup::check(context, name, backup)?;
     moved::follow_cluster(context, name);
-    let observation = observe(context, &kept)?;
-    let (mut machines, mut locks) = (Vec::new(), Vec::new());
-    let demoted = if observation.members.is_empty() { roles::demoted(context, &kept) } else { Vec::new() };
-    for member in members(&kept, &observation, &demoted)? {
+    let observation = observe(context, &record)?;
+    let mut machines = Vec::new();
+    let mut locks = Vec::new();
+    let demoted = if observation.members.is_empty() { roles::demoted(context, &record) } else { Vec::new() };
+    for member in members(&record, &observation, &demoted)? {
         let absent = || {
             Failure::new(format!("`{member}` has a member of the store, and does not run"))
                 .hint(format!("`rmachine start {member}`; if it is lost: `rmachine rm -f {member}`"))
@@ -75,7 +76,7 @@ pub fn restore(
         Failure::new(format!("the keys, units and services of cluster `{name}` are set back to {file}"));
     let hint = format!("to go ahead: `rmachine cluster restore {name} {file} -f`");
     confirm::or_refuse(answer, question.hint(hint))?;
-    replace(context, &kept, &observation, &machines, &snapshot).map_err(|failure| {
+    replace(context, &record, &observation, &machines, &snapshot).map_err(|failure| {
         let again = format!("`rmachine cluster restore {name} {file}` can be repeated");
         let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
         failure.within(&format!("cluster `{name}` is not restored")).hint(hint)
@@ -98,7 +99,7 @@ fn read_snapshot(file: &Path) -> Result<Vec<u8>, Failure> {
 
 /// The machines that have a member: as the store lists them, or as the record does if no member answers.
 fn members(
-    kept: &Cluster,
+    record: &Cluster,
     observation: &Observation,
     demoted: &[MachineName],
 ) -> Result<Vec<MachineName>, Failure> {
@@ -111,17 +112,17 @@ fn members(
             ))
             .hint("make it a worker first with `docker node demote`"));
         }
-        names.extend(machine_of(kept, member));
+        names.extend(machine_of(record, member));
     }
     if observation.members.is_empty() {
         names.extend(
-            kept.members.iter().filter(|(_, it)| it.complete && !it.worker).map(|(name, _)| name.clone()),
+            record.members.iter().filter(|(_, it)| it.complete && !it.worker).map(|(name, _)| name.clone()),
         );
         names.retain(|name| !demoted.contains(name));
     }
     if names.is_empty() {
-        return Err(Failure::new(format!("cluster `{}` has no machines", kept.name))
-            .hint(format!("create them first with `rmachine create --cluster {} NAME …`", kept.name)));
+        return Err(Failure::new(format!("cluster `{}` has no machines", record.name))
+            .hint(format!("create them first with `rmachine create --cluster {} NAME …`", record.name)));
     }
     names.sort();
     Ok(names)
@@ -129,19 +130,20 @@ fn members(
 
 fn replace(
     context: &Context,
-    kept: &Cluster,
+    record: &Cluster,
     observation: &Observation,
     machines: &[Machine],
     snapshot: &[u8],
 ) -> Result<(), Failure> {
-    let (name, dir) = (&kept.name, context.store.cluster(&kept.name));
+    let name = &record.name;
+    let dir = context.store.cluster(&record.name);
     let printer = Printer::new(name);
     let before = save_present(context, name, observation)?;
     for machine in machines {
         ssh::shell(machine)?.write(SNAPSHOT, 0o600, snapshot)?;
     }
     printer.step("replacing the store");
-    let settings = settings(kept, machines, &new_token(context, name, machines)?);
+    let settings = settings(record, machines, &new_token(context, name, machines)?);
     let bump = observation.newest().map_or(0, |(_, revision)| revision) + REVISION_BUMP;
     for machine in machines {
         let own = format!("echo ETCD_NAME={} >> /etc/kv.env", machine.record.name);
@@ -161,7 +163,7 @@ fn replace(
         }
     })?;
     printer.step("the backup is in the store");
-    correct(context, kept, machines, &before)?;
+    correct(context, record, machines, &before)?;
     let has_copy = machine_store::is_there(&dir.join(NEW_COPY))?;
     for machine in machines {
         let keep = if has_copy { "true" } else { KEEP_OLD };
@@ -214,22 +216,22 @@ fn save_present(
 /// A member of the old store must never meet the new one.
 fn new_token(context: &Context, name: &MachineName, machines: &[Machine]) -> Result<String, Failure> {
     let _lock = cluster::lock(context, name)?;
-    let mut kept = cluster::load(context, name)?;
-    kept.token = Uuid::new_v4().simple().to_string();
-    kept.discovery.clear();
-    for (name, member) in &mut kept.members {
+    let mut record = cluster::load(context, name)?;
+    record.token = Uuid::new_v4().simple().to_string();
+    record.discovery.clear();
+    for (name, member) in &mut record.members {
         member.founder = machines.iter().any(|machine| machine.record.name == *name);
         member.complete |= member.founder;
     }
-    cluster::save(context, &kept)?;
-    Ok(kept.token)
+    cluster::save(context, &record)?;
+    Ok(record.token)
 }
 
 /// The command that makes these machines the initial members. All other settings stay.
-fn settings(kept: &Cluster, machines: &[Machine], token: &str) -> String {
+fn settings(record: &Cluster, machines: &[Machine], token: &str) -> String {
     let member = |machine: &Machine| {
         let name = &machine.record.name;
-        format!("{name}={}", kept.members[name].peer_url())
+        format!("{name}={}", record.members[name].peer_url())
     };
     let members = machines.iter().map(member).collect::<Vec<_>>().join(",");
     format!(
@@ -242,13 +244,13 @@ fn settings(kept: &Cluster, machines: &[Machine], token: &str) -> String {
 /// Makes the restored store fit the present machines.
 fn correct(
     context: &Context,
-    kept: &Cluster,
+    record: &Cluster,
     machines: &[Machine],
     before: &Admissions,
 ) -> Result<(), Failure> {
-    let name = &kept.name;
+    let name = &record.name;
     let ca = machine_store::read(&context.store.cluster(name).join("ca.pem"))?;
-    let ids = kept.members.values().filter_map(|member| Some(member.machine?.simple().to_string()));
+    let ids = record.members.values().filter_map(|member| Some(member.machine?.simple().to_string()));
     let ids: Vec<String> = ids.collect();
     let corrections = with_client(context, name, &machines[0], async |client| {
         let corrections =

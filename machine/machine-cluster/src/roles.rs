@@ -28,8 +28,8 @@ pub fn reports_demotion(machine: &Machine) -> bool {
 }
 
 /// The record's managers that [report a demotion](reports_demotion).
-pub(crate) fn demoted(context: &Context, kept: &Cluster) -> Vec<MachineName> {
-    let managers = kept.members.iter().filter(|(_, member)| !member.worker).map(|(name, _)| name);
+pub(crate) fn demoted(context: &Context, record: &Cluster) -> Vec<MachineName> {
+    let managers = record.members.iter().filter(|(_, member)| !member.worker).map(|(name, _)| name);
     managers
         .filter(|name| Machine::load(context, name).is_ok_and(|machine| reports_demotion(&machine)))
         .cloned()

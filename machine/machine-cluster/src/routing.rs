@@ -69,7 +69,8 @@ pub(crate) fn joins_on_switch(cluster: &Cluster, machine: &Machine) -> bool {
 
 /// Fails unless the machine and the cluster's members can reach each other.
 pub fn check(cluster: &Cluster, machine: &Machine, on_switch: bool) -> Result<(), Failure> {
-    let (name, driver) = (&machine.record.name, machine.kind.info());
+    let name = &machine.record.name;
+    let driver = machine.kind.info();
     if on_switch {
         return require_switch(cluster);
     }

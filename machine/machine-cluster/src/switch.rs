@@ -150,7 +150,8 @@ fn free_addresses(context: &Context, dir: &Path) -> Option<()> {
     let macs: Vec<String> = names.iter().map(mac).collect::<Option<_>>()?;
     let kept: String =
         leases.split_inclusive('\n').filter(|line| macs.iter().any(|mac| line.starts_with(mac))).collect();
-    fleet_join::write_durably(&dir.join(LEASES), kept.as_bytes(), 0o600).ok()
+    let written = fleet_join::write_durably(&dir.join(LEASES), kept.as_bytes(), 0o600);
+    written.inspect_err(|error| eprintln!("could not free the addresses of removed machines: {error}")).ok()
 }
 
 fn dir(context: &Context, cluster: Option<&MachineName>) -> PathBuf {

@@ -51,8 +51,8 @@ pub fn install(context: &Context, machine: &mut Machine, renew: bool) -> Result<
         server_pair(&machine.place.dir, &ca, &certificate_names(machine), true)?;
     }
     let keys = own_keys(context, machine)?;
-    let extra = ignition::kept(machine)?;
-    let config = ignition::whole(machine, &keys, extra.as_ref())?;
+    let extra = ignition::stored(machine)?;
+    let config = ignition::render(machine, &keys, extra.as_ref())?;
     if machine.driver.has_own_ssh() {
         // Such a host is provisioned by what created it.
         machine.drive(context, &Silent, RESTART_LIMIT, |driver, session| {

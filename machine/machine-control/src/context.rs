@@ -1,4 +1,4 @@
-//! What every command needs: the store, where the keys are, the switch for giving up.
+//! What every command needs: the store, where the keys are, and the cancellation flag.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ pub struct Context {
     cancel: OnceLock<Cancel>,
 }
 
-/// Files of the authority and the client.
+/// Files of the CA and the client.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Certs {
@@ -46,10 +46,10 @@ impl Context {
         Ok(Self { store, certs, cancel: OnceLock::new() })
     }
 
-    /// The same for another thread, with the same switch.
-    pub fn again(&self) -> Result<Self, Failure> {
+    /// The same for another thread, which is cancelled with this one.
+    pub fn for_thread(&self) -> Self {
         let cancel = OnceLock::from(self.cancel().clone());
-        Ok(Self { store: self.store.clone(), certs: self.certs.clone(), cancel })
+        Self { store: self.store.clone(), certs: self.certs.clone(), cancel }
     }
 
     /// The same for a task that is never interrupted, and leaves Ctrl-C as it is.
@@ -61,7 +61,7 @@ impl Context {
         }
     }
 
-    /// The switch; from its first use on Ctrl-C throws it instead of ending the program.
+    /// The cancellation flag. From its first use on, Ctrl-C sets it instead of ending the program.
     pub fn cancel(&self) -> &Cancel {
         self.cancel.get_or_init(|| {
             let cancel = Cancel::default();
@@ -70,6 +70,7 @@ impl Context {
         })
     }
 
+    /// Keeps other commands from changing a machine. It waits ten seconds for one that does.
     pub fn lock(&self, name: &MachineName) -> Result<Lock, Failure> {
         let cancel = self.cancel();
         Ok(self.store.lock_machine(name, LOCK_LIMIT, &|| cancel.is_cancelled())?)
@@ -102,6 +103,7 @@ fn default_directory(program: Option<OsString>) -> &'static str {
     if is_docker_machine(program) { ".docker/machine" } else { ".rmachine" }
 }
 
+/// Whether the program was called by that name, through a link.
 pub fn is_docker_machine(program: Option<OsString>) -> bool {
     program.map(PathBuf::from).unwrap_or_default().file_stem().is_some_and(|name| name == "docker-machine")
 }

@@ -1,4 +1,4 @@
-//! What is wrong with a machine although its state looks ordinary: one sentence for `ls`, `status` and `start`.
+//! What is wrong with a machine although its state looks ordinary: one message for `ls`, `status` and `start`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -45,7 +45,8 @@ pub fn out_of_memory(machine: &Machine) -> Option<(String, String)> {
     let console = fs::read(machine.place.dir.join(files::SERIAL)).ok()?;
     let console = String::from_utf8_lossy(&console);
     let victim = last_victim(&console)?.escape_debug();
-    let (name, memory) = (&machine.record.name, machine.driver.resources().ok()?.0.memory);
+    let name = &machine.record.name;
+    let memory = machine.driver.resources().ok()?.0.memory;
     Some((
         format!("`{name}` ran out of its {memory} MiB of memory, and killed `{victim}`"),
         format!("give it more with `rmachine set {name} --memory {}M --restart`", memory.saturating_mul(2)),
@@ -94,7 +95,9 @@ fn orphan(machine: &Machine) -> Option<String> {
     static DELETED: LazyLock<Vec<(i32, PathBuf)>> =
         LazyLock::new(|| workstation_os::deleted_open_files(files::DISK.as_bytes()));
     let disk = machine.place.dir.canonicalize().ok()?.join(files::DISK);
-    DELETED.iter().any(|(_, file)| *file == disk).then(|| format!("it still runs on a disk that was deleted: `rmachine start {}` ends that and boots the stored one", machine.record.name))
+    let is_open = DELETED.iter().any(|(_, file)| *file == disk);
+    let remedy = format!("`rmachine start {}` ends that and boots the stored one", machine.record.name);
+    is_open.then(|| format!("it still runs on a disk that was deleted: {remedy}"))
 }
 
 #[test]

@@ -101,10 +101,11 @@ fn connect(
 }
 
 /// Waits until the engine answers over TLS. A machine that is ready has it listen at once or soon.
-pub fn answers(context: &Context, machine: &Machine) -> Result<(), Failure> {
-    let (false, Some(url)) = (machine.driver.has_own_engine(), machine.driver.engine_url()) else {
+pub fn wait_until_reachable(context: &Context, machine: &Machine) -> Result<(), Failure> {
+    if machine.driver.has_own_engine() {
         return Ok(());
-    };
+    }
+    let Some(url) = machine.driver.engine_url() else { return Ok(()) };
     let start = Instant::now();
     loop {
         let left = ANSWER_LIMIT.saturating_sub(start.elapsed());

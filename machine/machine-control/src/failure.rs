@@ -11,19 +11,24 @@ use machine_store::{ArchiveError, ImageError, StoreError};
 pub struct Failure {
     pub message: String,
     pub hint: String,
+    /// Lines of a log, which are shown below the message.
     pub evidence: Vec<String>,
     pub code: u8,
     /// The message is docker-machine's own line. Scripts compare it whole, so nothing stands before it.
     verbatim: bool,
 }
 
-/// docker-machine's code for a create that was refused before anything was made.
-const CHECK_FAILED: u8 = 3;
 const MAKE_ROOM: &str = "make room, or keep machines elsewhere with `--storage-path`";
-/// As a shell gives it for Ctrl-C.
-const INTERRUPTED: u8 = 130;
 
 impl Failure {
+    /// The exit code of an invalid command line.
+    pub const MISUSED: u8 = 2;
+    /// docker-machine's exit code for a create that was refused before anything was written.
+    pub const CHECK_FAILED: u8 = 3;
+    /// The exit code that a shell reports after Ctrl-C.
+    pub const INTERRUPTED: u8 = 130;
+
+    /// With exit code 1 and no hint.
     pub fn new(message: impl Into<String>) -> Self {
         let message = message.into();
         Self { message, hint: String::new(), evidence: Vec::new(), code: 1, verbatim: false }
@@ -46,11 +51,13 @@ impl Failure {
         Self::new(format!("{}: {}", message.into(), chain(error)))
     }
 
+    /// Sets what the user can do next.
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = hint.into();
         self
     }
 
+    /// Sets the exit code.
     pub fn code(mut self, code: u8) -> Self {
         self.code = code;
         self
@@ -65,6 +72,7 @@ impl Failure {
         Some(Self::compat(texts.join("\n")).code(failures[0].code))
     }
 
+    /// Prints it on stderr, and returns the exit code.
     pub fn print(&self) -> ExitCode {
         if !self.message.is_empty() {
             eprintln!("{}", self.text());
@@ -112,8 +120,8 @@ pub fn chain(error: &dyn Error) -> String {
 impl From<DriverError> for Failure {
     fn from(error: DriverError) -> Self {
         let code = match error.kind {
-            ErrorKind::Check => CHECK_FAILED,
-            ErrorKind::Cancelled => INTERRUPTED,
+            ErrorKind::Check => Self::CHECK_FAILED,
+            ErrorKind::Cancelled => Self::INTERRUPTED,
             ErrorKind::Unsupported | ErrorKind::Guest | ErrorKind::TimedOut | ErrorKind::Failed => 1,
         };
         let full = error.hint.is_empty() && is_full(&error);
@@ -141,7 +149,7 @@ impl From<StoreError> for Failure {
         } else if matches!(error, StoreError::Busy { .. }) {
             failure.hint = "wait until it is done, and try again".into();
         }
-        if interrupted { failure.code(INTERRUPTED) } else { failure }
+        if interrupted { failure.code(Self::INTERRUPTED) } else { failure }
     }
 }
 

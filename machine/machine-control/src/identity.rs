@@ -45,7 +45,7 @@ pub fn require(context: &Context, machine: &Machine) -> Result<(), Failure> {
 /// part. With `new` the disk was another machine's, and the engine on it gets an id of its own as well.
 pub fn write(context: &Context, machine: &Machine, extra: Option<&Config>, new: bool) -> Result<(), Failure> {
     let keys = own_keys(context, machine)?;
-    let config = ignition::whole(machine, &keys, extra)?;
+    let config = ignition::render(machine, &keys, extra)?;
     let mut identity = only_identity(&config);
     let path = machine.place.dir.join(files::IDENTITY);
     let engine =

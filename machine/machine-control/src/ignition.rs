@@ -27,17 +27,18 @@ pub fn read(path: &Path) -> Result<Config, Failure> {
 /// As [`read`], with the directory of a Butane config's local files.
 pub fn read_with(path: &Path, files_dir: Option<&Path>) -> Result<Config, Failure> {
     let shown = path.display().to_string();
-    let bytes = machine_store::read(path)
-        .map_err(|error| Failure::from(error).hint("name an Ignition config: `--ignition FILE`").code(3))?;
-    let text =
-        text_input::decode(&bytes).map_err(|error| Failure::new(format!("{shown}: {error}")).code(3))?;
-    let config = check(&text, path, files_dir).map_err(|failure| failure.code(3))?.config;
-    daemon_json::take_out(&config).map_err(|failure| failure.within(&shown).code(3))?;
+    let bytes = machine_store::read(path).map_err(|error| {
+        Failure::from(error).hint("name an Ignition config: `--ignition FILE`").code(Failure::CHECK_FAILED)
+    })?;
+    let text = text_input::decode(&bytes)
+        .map_err(|error| Failure::new(format!("{shown}: {error}")).code(Failure::CHECK_FAILED))?;
+    let config = check(&text, path, files_dir).map_err(|failure| failure.code(Failure::CHECK_FAILED))?.config;
+    daemon_json::take_out(&config).map_err(|failure| failure.within(&shown).code(Failure::CHECK_FAILED))?;
     Ok(config)
 }
 
 /// The user's part of a machine that is there already.
-pub fn kept(machine: &Machine) -> Result<Option<Config>, Failure> {
+pub fn stored(machine: &Machine) -> Result<Option<Config>, Failure> {
     let path = &machine.record.host_options.ignition;
     (!path.is_empty()).then(|| read(&machine.place.store.join(path))).transpose()
 }
@@ -66,7 +67,7 @@ pub fn engine_settings_with(
 }
 
 /// The machine's whole config as JSON.
-pub fn whole(machine: &Machine, keys: &MachineKeys, extra: Option<&Config>) -> Result<String, Failure> {
+pub fn render(machine: &Machine, keys: &MachineKeys, extra: Option<&Config>) -> Result<String, Failure> {
     let record = &machine.record;
     let mut own = config(&Identity {
         name: &record.name,

@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM as a switch: the first one asks commands to clean up and end, the second ends
+//! Ctrl-C and SIGTERM as a cancellation: the first one asks commands to clean up and end, the second ends
 //! the program at once.
 
 use std::thread;
@@ -7,7 +7,7 @@ use machine_core::driver::Cancel;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Throws `cancel` at the first signal. The thread lives as long as the program.
+/// Sets `cancel` at the first signal. The thread lives as long as the program.
 pub(crate) fn watch(cancel: &Cancel) {
     let cancel = cancel.clone();
     let spawned = thread::Builder::new().name("signals".into()).spawn(move || {

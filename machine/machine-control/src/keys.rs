@@ -1,5 +1,5 @@
-//! Keys and certificates: the store's authority and client, each machine's own. Everything that is
-//! there and good stays; everything else is made.
+//! Keys and certificates: the store's CA and client, each machine's own. Valid files stay; missing or
+//! invalid ones are created.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::context::{Certs, Context};
 use crate::failure::Failure;
 use crate::machine::Machine;
 
-/// Files of a machine's directory that are larger are no keys.
+/// Files of a machine's directory that are larger are not keys.
 const LARGEST_KEY: u64 = 64 * 1024;
 const LOCK_LIMIT: Duration = Duration::from_secs(30);
 
@@ -28,7 +28,7 @@ pub struct MachineKeys {
     pub ssh_authorized_key: String,
 }
 
-/// The authority and the client, made on first use, by one rmachine only. Who relies on them beyond a
+/// The CA and the client, created on first use, by one rmachine only. A caller that relies on them beyond a
 /// crash of this computer calls [`sync_store_keys`].
 pub(crate) fn store_keys(context: &Context) -> Result<(Pair, Pair), Failure> {
     let _lock = context.store.lock_certs(LOCK_LIMIT)?;
@@ -43,7 +43,7 @@ pub(crate) fn store_keys(context: &Context) -> Result<(Pair, Pair), Failure> {
             ca
         }
         None => {
-            // The certificate comes last: while it is missing, the authority was never used.
+            // The certificate comes last: while it is missing, the CA was never used.
             let ca = authority(&organization(), now).map_err(|error| pki(&error))?;
             write_pair(&certs.ca, &certs.ca_key, &ca)?;
             ca
@@ -65,7 +65,7 @@ pub(crate) fn store_keys(context: &Context) -> Result<(Pair, Pair), Failure> {
     Ok((ca, user))
 }
 
-/// A new certificate for the client. Machines trust the authority, so they take it at once.
+/// A new certificate for the client. Machines trust the CA, so they take it at once.
 pub fn renew_client(context: &Context) -> Result<(), Failure> {
     let (ca, _) = store_keys(context)?;
     let _lock = context.store.lock_certs(LOCK_LIMIT)?;
@@ -74,13 +74,13 @@ pub fn renew_client(context: &Context) -> Result<(), Failure> {
     sync_store_keys(context)
 }
 
-/// Sees to it that the authority and the client outlive a crash: a machine trusts them.
+/// Ensures that the CA and the client outlive a crash: a machine trusts them.
 pub(crate) fn sync_store_keys(context: &Context) -> Result<(), Failure> {
     let Certs { ca, ca_key, client, client_key } = context.certs.clone();
     Ok(machine_store::sync_paths(&[ca, ca_key, client, client_key])?)
 }
 
-/// Gives a machine's directory the client anew when less than a third of the life of its copy is left.
+/// Gives a machine's directory the current client certificate when less than a third of the life of its copy is left.
 /// Old or not, the copy may still work: errors are ignored.
 pub fn renew_client_copy(context: &Context, dir: &Path) {
     let copy = (text(&dir.join("cert.pem")), text(&dir.join("ca.pem")));
@@ -91,8 +91,8 @@ pub fn renew_client_copy(context: &Context, dir: &Path) {
     }
     let renewed = store_keys(context).and_then(|(authority, user)| {
         if authority.cert == ca {
-            keep(&dir.join("key.pem"), &user.key, 0o600)?;
-            keep(&dir.join("cert.pem"), &user.cert, 0o644)?;
+            write_if_changed(&dir.join("key.pem"), &user.key, 0o600)?;
+            write_if_changed(&dir.join("cert.pem"), &user.cert, 0o644)?;
         }
         Ok(())
     });
@@ -101,8 +101,8 @@ pub fn renew_client_copy(context: &Context, dir: &Path) {
     }
 }
 
-/// A machine's own keys in its directory, and copies of what a client of it needs. The caller sees to it
-/// that they reach the disk before the machine counts as made.
+/// A machine's own keys in its directory, and copies of what a client of it needs. The caller ensures
+/// that they reach the disk before the machine counts as created.
 ///
 /// With `own_ssh` the machine had an ssh server before us: there is no host key to make, and the key
 /// to log in with is in the directory already.
@@ -115,12 +115,13 @@ pub(crate) fn machine_keys(
     let (ca, user) = store_keys(context)?;
     let dir = &place.dir;
     context.store.make_dir(dir)?;
-    keep(&dir.join("ca.pem"), &ca.cert, 0o644)?;
-    keep(&dir.join("cert.pem"), &user.cert, 0o644)?;
-    keep(&dir.join("key.pem"), &user.key, 0o600)?;
+    write_if_changed(&dir.join("ca.pem"), &ca.cert, 0o644)?;
+    write_if_changed(&dir.join("cert.pem"), &user.cert, 0o644)?;
+    write_if_changed(&dir.join("key.pem"), &user.key, 0o600)?;
     let server = server_pair(dir, &ca, names, false)?;
     if own_ssh {
-        let (ssh_host_key, ssh_authorized_key) = (String::new(), String::new());
+        let ssh_host_key = String::new();
+        let ssh_authorized_key = String::new();
         return Ok(MachineKeys { ca: ca.cert, server, ssh_host_key, ssh_authorized_key });
     }
     let login = ssh_pair(dir, "id_ed25519", &format!("rmachine {}", place.name))?;
@@ -128,7 +129,7 @@ pub(crate) fn machine_keys(
     let pinned = HostKey::from_public(&host.public)
         .and_then(|key| key.to_known_hosts(&[place.name.to_string(), "*".into()]))
         .map_err(|error| Failure::because("could not pin the ssh host key", &error))?;
-    keep(&dir.join("known_hosts"), &pinned, 0o600)?;
+    write_if_changed(&dir.join("known_hosts"), &pinned, 0o600)?;
     Ok(MachineKeys { ca: ca.cert, server, ssh_host_key: host.private, ssh_authorized_key: login.public })
 }
 
@@ -149,7 +150,8 @@ pub fn login_keys(context: &Context, dir: &Path, name: &MachineName) -> Result<L
 
 /// The machine's certificate: the one that is there if it is good and not to be renewed.
 pub(crate) fn server_pair(dir: &Path, ca: &Pair, names: &[String], renew: bool) -> Result<Pair, Failure> {
-    let (cert, key) = (dir.join("server.pem"), dir.join("server-key.pem"));
+    let cert = dir.join("server.pem");
+    let key = dir.join("server-key.pem");
     let now = OffsetDateTime::now_utc();
     if let (false, Some(pair)) = (renew, read_pair(&cert, &key)?) {
         let good = Certificate::read(&pair.cert, &ca.cert)
@@ -170,7 +172,8 @@ fn is_ours(context: &Context, certs: &Certs) -> bool {
 }
 
 fn ssh_pair(dir: &Path, name: &str, comment: &str) -> Result<KeyPair, Failure> {
-    let (private, public) = (dir.join(name), dir.join(format!("{name}.pub")));
+    let private = dir.join(name);
+    let public = dir.join(format!("{name}.pub"));
     if is_there(&private) && is_there(&public) {
         return Ok(KeyPair { private: text(&private)?, public: text(&public)? });
     }
@@ -212,7 +215,7 @@ pub fn write_pair(cert: &Path, key: &Path, pair: &Pair) -> Result<(), Failure> {
 }
 
 /// Writes a file unless it says so already.
-fn keep(path: &Path, contents: &str, mode: u32) -> Result<(), Failure> {
+fn write_if_changed(path: &Path, contents: &str, mode: u32) -> Result<(), Failure> {
     if std::fs::read(path).is_ok_and(|found| found == contents.as_bytes()) {
         return Ok(());
     }
@@ -239,7 +242,7 @@ pub fn own_keys(context: &Context, machine: &Machine) -> Result<MachineKeys, Fai
     machine_keys(context, &machine.place, &certificate_names(machine), machine.driver.has_own_ssh())
 }
 
-/// A machine counts as made once its keys, and those it trusts, outlive a crash.
+/// A machine counts as created once its keys, and those it trusts, outlive a crash.
 pub fn sync_keys(context: &Context, dir: &Path) -> Result<(), Failure> {
     machine_store::sync_files(dir, LARGEST_KEY)?;
     sync_store_keys(context)

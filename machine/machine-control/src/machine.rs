@@ -82,7 +82,8 @@ impl Machine {
 
     /// Fails if its resources could not be removed.
     pub fn check_removal(&self) -> Result<(), Failure> {
-        let (observer, cancel) = (&Printer::new(&self.record.name), &Cancel::default());
+        let observer = &Printer::new(&self.record.name);
+        let cancel = &Cancel::default();
         Ok(self.driver.check_removal(&Session {
             place: &self.place,
             observer,

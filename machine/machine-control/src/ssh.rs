@@ -36,7 +36,8 @@ pub fn target(machine: &Machine) -> Result<Target, Failure> {
         let bytes = machine_store::read(path)?;
         Ok::<_, Failure>(String::from_utf8_lossy(&bytes).into_owned())
     };
-    let (foreign, known_hosts) = (foreign_key(machine)?, dir.join("known_hosts"));
+    let foreign = foreign_key(machine)?;
+    let known_hosts = dir.join("known_hosts");
     let mut target = Target {
         address: socket_address(&endpoint.host, endpoint.port)?,
         user: endpoint.user,
@@ -96,7 +97,7 @@ pub fn run_as_root(machine: &Machine, command: &str) -> Result<(), Failure> {
     output_as_root(machine, command, CONNECT).map(drop)
 }
 
-/// The same within `limit`, and answers what the command printed.
+/// The same within `limit`, and returns what the command printed.
 pub fn output_as_root(machine: &Machine, command: &str, limit: Duration) -> Result<String, Failure> {
     let mut target = target(machine)?;
     target.limit = limit.min(CONNECT);

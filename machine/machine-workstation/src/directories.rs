@@ -51,7 +51,7 @@ pub enum Attached {
     Mounted,
 }
 
-/// Is a file server, until its machine is off.
+/// Runs a file server, until its machine is off.
 pub fn run(context: &Context, name: &MachineName, number: Option<u32>) -> Result<ExitCode, Failure> {
     // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but then a user
     // started us by hand.
@@ -79,7 +79,7 @@ pub fn state(machine: &Machine, number: u32) -> State {
         .unwrap_or_else(|_| serial::state(machine, number))
 }
 
-/// Sees to it that the directories of a machine that was just started are served.
+/// Ensures that the directories of a machine that was just started are served.
 pub fn ensure_all(context: &Context, machine: &mut Machine, observer: &dyn Observer) -> Result<(), Failure> {
     if has_server(context, machine, observer)? {
         return Ok(());
@@ -195,7 +195,8 @@ pub fn attach(
     observer: &dyn Observer,
 ) -> Result<Attached, Failure> {
     let name = machine.record.name.clone();
-    let (all, closed) = (machine.driver.directories(), closed(context.store.root()));
+    let all = machine.driver.directories();
+    let closed = closed(context.store.root());
     let old = all.iter().find(|old| old.target == wanted.target);
     if let Some(old) = old
         && (old.source != wanted.source || (old.read_only != wanted.read_only && !old.is_on_demand()))
@@ -310,7 +311,8 @@ impl Change<'_> {
     }
 
     fn mount(&self, machine: &Machine, share: &Directory) -> Result<(), Failure> {
-        let (name, source) = (&machine.record.name, share.source.display());
+        let name = &machine.record.name;
+        let source = share.source.display();
         let state = match (self.is_on, self.has_server) {
             (false, _) => return Ok(()),
             (true, false) => serial::mount(self.context, machine, share)?,

@@ -50,7 +50,8 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
         machine.place.dir = ".".into();
         Ok::<_, Failure>(machine)
     };
-    let (mut machine, for_chores) = (load()?, load()?);
+    let mut machine = load()?;
+    let for_chores = load()?;
     let Some(pid) = hypervisor_pid(&machine) else { return Ok(ExitCode::SUCCESS) };
     let exit =
         workstation_os::watch_exit(pid).map_err(|error| Failure::because("could not watch QEMU", &error))?;

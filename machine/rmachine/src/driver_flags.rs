@@ -97,7 +97,8 @@ fn select(command: Command, kind: &dyn DriverKind) -> Result<Command, Failure> {
             None => command.arg(flag),
             Some(other) if is_of_a_driver(&other) => command.mut_arg(other.get_id(), |_| flag.clone()),
             Some(_) => {
-                let (driver, flag) = (kind.info().name, flag.get_long().unwrap_or_default());
+                let driver = kind.info().name;
+                let flag = flag.get_long().unwrap_or_default();
                 return Err(Failure::new(format!(
                     "the driver `{driver}` redefines rmachine's flag `--{flag}`"
                 )));
@@ -112,7 +113,8 @@ fn mention_other_drivers(command: Command, selected: &str) -> Command {
         BUILT_IN.iter().map(|kind| kind.info().name).filter(|name| *name != selected).collect();
     let mut text = command.get_after_help().cloned().unwrap_or_default();
     let gap = if command.get_after_help().is_some() { "\n\n" } else { "" };
-    let (name, others) = (command.get_name(), others.join(", "));
+    let name = command.get_name();
+    let others = others.join(", ");
     let _ = write!(
         text,
         "{gap}`rmachine {name} -d DRIVER --help` shows the flags of another driver:\n{others}, or one on PATH."
@@ -129,7 +131,8 @@ fn is_of_a_driver(flag: &Arg) -> bool {
 fn drop_empty_values(command: Command, line: &mut Vec<OsString>) -> Command {
     command.mut_args(|flag| {
         let Some(long) = flag.get_long().filter(|_| is_of_a_driver(&flag)) else { return flag };
-        let (long, length) = (format!("--{long}"), line.len());
+        let long = format!("--{long}");
+        let length = line.len();
         if flag.get_action().takes_values() && flag.get_default_values().is_empty() {
             line.retain(|word| *word != *format!("{long}="));
             while let Some(at) = line.windows(2).position(|pair| pair[0] == *long && pair[1].is_empty()) {

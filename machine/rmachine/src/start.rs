@@ -6,14 +6,14 @@ use std::time::Duration;
 use machine_cluster::{cluster, firewall, keys, kubernetes, switch};
 use machine_control::certificate;
 use machine_control::context::Context;
-use machine_control::engine::answers;
+use machine_control::engine::wait_until_reachable;
 use machine_control::failure::{self, Failure};
 use machine_control::keys::renew_client_copy;
 use machine_control::machine::Machine;
 use machine_core::driver::{Event, Observer};
 use machine_workstation::{autostart, directories, ports, settings, socket};
 
-/// Starts a machine and comes back when its engine answered over TLS.
+/// Starts a machine and returns when its engine answers over TLS.
 pub(crate) fn bring_up(
     context: &Context,
     machine: &mut Machine,
@@ -42,7 +42,7 @@ pub(crate) fn bring_up(
         report_step(observer, "renewing its certificate");
         keys::renew(context, machine, false)?;
     }
-    answers(context, machine)?;
+    wait_until_reachable(context, machine)?;
     failure::warn(socket::restart(context, machine));
     if let Err(failure) = ports::launch(context, machine) {
         observer.notice(Event::Warning(failure.message));

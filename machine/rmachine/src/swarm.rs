@@ -58,7 +58,7 @@ pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Fail
     };
     let keys = context.store.cluster(&cluster.name);
     let ping = || engine::get(&url, &keys, "/_ping", PING_TIMEOUT);
-    // Reaching a manager also copies an authority that was rotated.
+    // Reaching a manager also copies a CA that was rotated.
     let answer =
         ping().or_else(|failure| reach_manager(context, &cluster.name).map_or(Err(failure), |_| ping()));
     answer.map_err(|failure| {

@@ -43,7 +43,8 @@ pub(super) fn ensure_anywhere(context: &Context, name: &MachineName) -> Result<S
 }
 
 fn start(context: &Context, name: &MachineName, may_move: bool) -> Result<SocketAddr, Failure> {
-    let (recorded, directory) = (require(context, name)?.port, directory(context, name));
+    let recorded = require(context, name)?.port;
+    let directory = directory(context, name);
     let failed = |error: io::Error| {
         Failure::because(format!("could not open a port to the Kubernetes of `{name}`"), &error)
     };

@@ -13,9 +13,11 @@ use time::OffsetDateTime;
 use super::{directory, forwarder, update};
 
 pub fn select(context: &Context, name: &MachineName) -> Result<(), Failure> {
-    let (port, directory) = (forwarder::ensure_anywhere(context, name)?.port(), directory(context, name));
+    let port = forwarder::ensure_anywhere(context, name)?.port();
+    let directory = directory(context, name);
     let program = current_exe().map_err(|error| Failure::because("could not find this program", &error))?;
-    let (program, store) = (program.to_string_lossy(), context.store.root().to_string_lossy());
+    let program = program.to_string_lossy();
+    let store = context.store.root().to_string_lossy();
     let plugin = [&*program, "-s", &*store, "kubeconfig", name.as_str(), "--credential"].map(str::to_owned);
     let entry = Entry { cluster: name.as_str(), port, ca: &directory.ca()?, directory: directory.path() };
     let changed = kubeconfig::select(&files()?, &entry, &plugin)?;
@@ -35,7 +37,8 @@ pub fn unselect() -> Result<(), Failure> {
 
 /// A kubeconfig that works without rmachine's help, while the forwarder runs.
 pub fn standalone(context: &Context, name: &MachineName) -> Result<String, Failure> {
-    let (port, directory) = (forwarder::ensure(context, name)?.port(), directory(context, name));
+    let port = forwarder::ensure(context, name)?.port();
+    let directory = directory(context, name);
     let (cert, key) = directory.admin(OffsetDateTime::now_utc())?;
     let entry = Entry { cluster: name.as_str(), port, ca: &directory.ca()?, directory: directory.path() };
     Ok(kubeconfig::standalone(&entry, &cert, &key))

@@ -69,7 +69,7 @@ pub fn cluster_of(machine: &Machine) -> Option<&MachineName> {
 
 /// The finished machines that have a member of the cluster's kv, and thus Kubernetes' control plane.
 fn control_plane(context: &Context, cluster: &MachineName) -> Result<Vec<Machine>, Failure> {
-    let members = cluster::find(context, cluster)?.into_iter().flat_map(|kept| kept.members);
+    let members = cluster::find(context, cluster)?.into_iter().flat_map(|stored| stored.members);
     let names = members.filter(|(_, member)| member.complete && !member.worker);
     Ok(names.filter_map(|(name, _)| Machine::load(context, &name).ok()).collect())
 }

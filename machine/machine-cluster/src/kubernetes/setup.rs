@@ -41,7 +41,7 @@ pub struct Plan {
 pub fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<Plan, Failure> {
     let current = installed(context, name)?.map(|record| record.settings);
     let mut settings = request.software.settings(name.as_str(), current.as_ref())?;
-    let routed = cluster::find(context, name)?.filter(|kept| kept.is_routed());
+    let routed = cluster::find(context, name)?.filter(|stored| stored.is_routed());
     if current.is_none() {
         // Providers drop packets from addresses that are not a machine's own.
         settings.always_tunnel = routed.is_some();
@@ -50,7 +50,7 @@ pub fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<
     for machine in control_plane(context, name)? {
         match manager(&machine) {
             Ok(manager) => {
-                let member = routed.as_ref().and_then(|kept| kept.members.get(&machine.record.name));
+                let member = routed.as_ref().and_then(|stored| stored.members.get(&machine.record.name));
                 if let Some(member) = member.filter(|_| current.is_none()) {
                     node_address(context, &machine, Some(PeerAddress::Fixed(member.address)))?;
                 }
@@ -60,7 +60,7 @@ pub fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<
             Err(_) if current.as_ref() == Some(&settings) => {}
             Err(failure) => {
                 let message = format!("Kubernetes needs all machines of cluster `{name}` for this");
-                return Err(failure.within(&message).code(3));
+                return Err(failure.within(&message).code(Failure::CHECK_FAILED));
             }
         }
     }
@@ -83,7 +83,7 @@ pub(crate) fn node_address(
         let name = &machine.record.name;
         Failure::new(format!("Kubernetes cannot use {first} for `{name}`: no interface of the machine has that address"))
             .hint("let it join with `--cluster-address private`, or with an address of its own; a member must first `rmachine cluster leave`")
-            .code(3)
+            .code(Failure::CHECK_FAILED)
     })
 }
 
@@ -102,7 +102,7 @@ pub fn check_machine(context: &Context, machine: &Machine, hint: &str) -> Result
     }
     Err(Failure::new(format!("the image {id} of `{name}` is too old for Kubernetes"))
         .hint("use a newer one: see `rmachine image ls`, and for a machine that exists, `rmachine upgrade`")
-        .code(3))
+        .code(Failure::CHECK_FAILED))
 }
 
 /// Installs Kubernetes or changes its settings, waits until it is ready, and points kubectl to it.
@@ -112,9 +112,10 @@ pub fn install(
     request: &Request,
     limit: Duration,
 ) -> Result<(), Failure> {
-    let kept = cluster::load(context, name)?;
+    let stored = cluster::load(context, name)?;
     moved::follow_cluster(context, name);
-    let (cancel, printer) = (context.cancel(), Printer::new(name));
+    let cancel = context.cancel();
+    let printer = Printer::new(name);
     let _turn = context.store.lock_joins(name, LOCK_TIMEOUT, &|| cancel.is_cancelled())?;
     let mut plan = plan(context, name, request)?;
     if plan.managers.is_empty() {
@@ -122,7 +123,7 @@ pub fn install(
             "start it with `rmachine cluster start {name}`, or add some with `rmachine create --cluster {name} --kubernetes NAME …`"
         )));
     }
-    let quorum = quorum::require_majority(context, &kept)?.quorum;
+    let quorum = quorum::require_majority(context, &stored)?.quorum;
     // `docker node demote` may have made some of them workers, which take their settings from the others.
     let voting = || quorum.voters.iter().filter_map(|voter| voter.machine.as_ref());
     let votes = |manager: &Manager| voting().any(|name| name.as_str() == manager.name);
@@ -143,7 +144,7 @@ pub fn install(
     } else {
         printer.step(&format!("Kubernetes {version} is ready"));
     }
-    status::unencrypted(&kept, &plan.settings).iter().for_each(|warning| eprintln!("warning: {warning}"));
+    status::unencrypted(&stored, &plan.settings).iter().for_each(|warning| eprintln!("warning: {warning}"));
     failure::warn(kubectl::select(context, name));
     kubectl::report_missing(programs.iter().find(|it| it.kubectl().is_some()));
     Ok(())
@@ -151,7 +152,7 @@ pub fn install(
 
 /// Warns if a cluster has more local managers than this workstation has CPUs. Other problems are left to [`install`].
 pub fn warn_if_crowded(context: &Context, name: &MachineName) {
-    let Ok(seen) = cluster::load(context, name).and_then(|kept| quorum::observe(context, &kept)) else {
+    let Ok(seen) = cluster::load(context, name).and_then(|stored| quorum::observe(context, &stored)) else {
         return;
     };
     let managers = seen.statuses.keys().filter_map(|machine| Machine::load(context, machine).ok());
@@ -194,7 +195,8 @@ fn apply(
     programs: &[Programs],
     limit: Duration,
 ) -> Result<(), Failure> {
-    let (directory, cancel) = (directory(context, name), context.cancel());
+    let directory = directory(context, name);
+    let cancel = context.cancel();
     if !directory.exists() {
         let _lock = cluster::lock(context, name)?;
         directory.create(settings, None)?;
@@ -202,7 +204,10 @@ fn apply(
     open_ports(context, name)?;
     setup::upload(managers, programs, settings.version, cancel)?;
     setup::install(voters, &directory.installation(settings)?, cancel)?;
-    update(context, name, &|record| (record.settings, record.installed) = (settings.clone(), true))?;
+    update(context, name, &|record| {
+        record.settings = settings.clone();
+        record.installed = true;
+    })?;
     setup::wait_for_nodes(managers, settings, limit, cancel)?;
     let client = directory.client(forwarder::ensure_anywhere(context, name)?)?;
     Ok(setup::wait_for_service_account(&client, limit, cancel)?)

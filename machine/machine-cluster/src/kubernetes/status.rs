@@ -24,13 +24,13 @@ pub fn observe(context: &Context, name: &MachineName, network: Network) -> Resul
 }
 
 /// `None` for a cluster without Kubernetes. Without a quorum it is not queried, since all its problems follow from that.
-pub fn look(
+pub fn report(
     context: &Context,
-    kept: &Cluster,
+    stored: &Cluster,
     has_quorum: bool,
     problems: &mut Vec<String>,
 ) -> Option<Value> {
-    let name = &kept.name;
+    let name = &stored.name;
     let record =
         directory(context, name).record().map_err(|error| problems.push(Failure::from(error).message));
     let record = record.ok()??;
@@ -59,7 +59,7 @@ pub fn look(
         let more = health.findings.len() - MAX_FINDINGS;
         problems.push(format!("{more} more nodes or pods need attention: see `kubectl get pods -A`"));
     }
-    health.notes.extend(unencrypted(kept, &record.settings));
+    health.notes.extend(unencrypted(stored, &record.settings));
     let node = |it: &health::NodeState| json!({"Name": it.name, "State": it.state, "Version": it.version, "Pods": it.pods});
     let nodes: Vec<Value> = health.nodes.iter().map(node).collect();
     Some(json!({
@@ -69,13 +69,14 @@ pub fn look(
 }
 
 /// The warning for a cluster whose pods talk across the internet.
-pub(super) fn unencrypted(kept: &Cluster, settings: &Settings) -> Option<String> {
-    let has_public = kept.members.len() > 1 && kept.members.values().any(|it| is_public(it.address.into()));
+pub(super) fn unencrypted(stored: &Cluster, settings: &Settings) -> Option<String> {
+    let has_public =
+        stored.members.len() > 1 && stored.members.values().any(|it| is_public(it.address.into()));
     (has_public && settings.network == Network::Builtin && !settings.is_encrypted()).then(|| {
         format!(
             "traffic between pods is not encrypted, and the machines reach each other at public addresses: run \
              `rmachine cluster kubernetes {} --kubernetes-encryption on`",
-            kept.name
+            stored.name
         )
     })
 }

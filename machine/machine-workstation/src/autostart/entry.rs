@@ -39,7 +39,8 @@ impl Entry {
 
     /// Writes the entry, and returns its path.
     pub(super) fn install(&self) -> Result<PathBuf, Failure> {
-        let (text, [link, unit, desktop]) = (self.text()?, self.paths());
+        let text = self.text()?;
+        let [link, unit, desktop] = self.paths();
         self.remove()?;
         let file = if self.has_systemd { unit } else { desktop };
         write(&file, &text)?;
@@ -70,7 +71,8 @@ impl Entry {
     }
 
     pub(super) fn text(&self) -> Result<String, Failure> {
-        let (program, store) = (printable(&self.program)?, printable(&self.store)?);
+        let program = printable(&self.program)?;
+        let store = printable(&self.store)?;
         Ok(if self.has_systemd { unit(program, store) } else { desktop_entry(program, store, "autostart") })
     }
 }

@@ -20,7 +20,7 @@ use machine_control::failure::Failure;
 use machine_control::machine::{self, Machine};
 use machine_types::{MachineName, State};
 
-/// How long a machine may take to start at login. The workstation is busy then, and nobody can pass `--timeout`.
+/// How long a machine may take to start at login. The workstation is busy then, and the user cannot pass `--timeout`.
 pub(crate) const LOGIN_LIMIT: Duration = Duration::from_secs(600);
 /// Holds the [`VARIABLES`] as JSON.
 const MARK: &str = "autostart.json";

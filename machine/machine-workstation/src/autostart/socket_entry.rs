@@ -20,15 +20,18 @@ pub(crate) fn install(store: &Path, name: &MachineName, socket: &Path) -> Result
 }
 
 fn install_for(entry: &Entry, name: &MachineName, socket: &Path) -> Result<(), Failure> {
-    let (program, store) = (printable(&entry.program)?, printable(&entry.store)?);
-    let (head, arguments) = (head(socket), format!("serve-socket --at-login {name}"));
+    let program = printable(&entry.program)?;
+    let store = printable(&entry.store)?;
+    let head = head(socket);
+    let arguments = format!("serve-socket --at-login {name}");
     let [link, socket_unit, service, desktop] = paths(&entry.config);
     remove_from(&entry.config)?;
     if !entry.has_systemd {
         return write(&desktop, &format!("{head}{}", desktop_entry(program, store, &arguments)));
     }
     let escaped = |path: &Path| printable(path).map(|text| text.replace('%', "%%"));
-    let (record, socket) = (escaped(&socket.with_file_name("config.json"))?, escaped(socket)?);
+    let record = escaped(&socket.with_file_name("config.json"))?;
+    let socket = escaped(socket)?;
     let head = format!("{head}[Unit]\nDescription=Docker socket of the machine {name}\n");
     let command = unit_command(program, store);
     let service_text = format!(

@@ -74,7 +74,8 @@ impl Channel {
     /// Talks to the machine from now on, until the process ends.
     pub(super) fn connect(self: &Arc<Self>, mut stream: UnixStream) -> io::Result<()> {
         self.change(|dialogue| dialogue.outbox.push_front(Order::Greet));
-        let (this, reports) = (Arc::clone(self), messages(BufReader::new(stream.try_clone()?)));
+        let this = Arc::clone(self);
+        let reports = messages(BufReader::new(stream.try_clone()?));
         thread::Builder::new()
             .spawn(move || reports.for_each(|report| this.change(|it| it.receive(report))))?;
         let this = Arc::clone(self);

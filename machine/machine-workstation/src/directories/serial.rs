@@ -39,7 +39,7 @@ fn state_file(dir: &Path, number: u32) -> PathBuf {
 /// How the server of a directory is.
 pub(super) fn state(machine: &Machine, number: u32) -> State {
     let Ok(mut file) = File::open(state_file(&machine.place.dir, number)) else { return State::Off };
-    // What stands in the file is true only while its server lives.
+    // What is in the file is true only while its server lives.
     if !matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
         return State::Off;
     }
@@ -70,7 +70,7 @@ pub(super) fn mount(context: &Context, machine: &Machine, directory: &Directory)
     }
 }
 
-/// Sees to it that the server of a directory is connected to its machine.
+/// Ensures that the server of a directory is connected to its machine.
 pub(super) fn ensure(context: &Context, machine: &Machine, directory: &Directory) -> Result<(), Failure> {
     let (dir, number) = (&machine.place.dir, directory.number);
     let failed = |error: io::Error| {
@@ -109,7 +109,7 @@ pub(super) fn ensure(context: &Context, machine: &Machine, directory: &Directory
     Ok(())
 }
 
-/// Is the server of a directory, until its machine is off.
+/// Runs the server of a directory, until its machine is off.
 pub(super) fn run(context: &Context, name: &MachineName, number: u32) -> Result<ExitCode, Failure> {
     let machine = Machine::load(context, name)?;
     let directory = machine.driver.directories().into_iter().find(|directory| directory.number == number);
@@ -130,11 +130,8 @@ pub(super) fn run(context: &Context, name: &MachineName, number: u32) -> Result<
     let mut alone_since = Instant::now();
     // Once the store was replaced by a copy, the state file and its lock belong to another server.
     let is_linked = |file: &File| file.metadata().is_ok_and(|file| file.nlink() > 0);
-    while alone_since.elapsed() < IDLE
-        && is_linked(&file)
-        && machine.place.dir.is_dir()
-        && directory.source.is_dir()
-    {
+    let is_needed = |file: &File| is_linked(file) && machine.place.dir.is_dir() && directory.source.is_dir();
+    while alone_since.elapsed() < IDLE && is_needed(&file) {
         if let Ok(stream) = connect_in(&machine.place.dir, &directory_socket(number)) {
             note(&mut file, &State::Connected).map_err(failed)?;
             let result = machine_directories::serve(stream, &share, |change| {

@@ -37,7 +37,7 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(2);
 /// Requests that are answered at the same time; further ones wait.
 const MAX_CLIENTS: usize = 32;
 
-/// Is the server, until QEMU ends.
+/// Runs the server, until QEMU ends.
 pub(super) fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     let failed =
         |error: io::Error| Failure::because(format!("the file server of machine `{name}` failed"), &error);
@@ -176,7 +176,8 @@ impl Shares {
         let mut table = self.table();
         let store =
             store.canonicalize().map_err(|error| Failure::because("the store is not readable", &error))?;
-        let (closed, store) = (closed(&store), Store::at(&store)?);
+        let closed = closed(&store);
+        let store = Store::at(&store)?;
         let mut listed = Machine::in_store(&store, store.load(&self.name)?)?.driver.directories();
         listed.sort_by(|a, b| Path::new(&a.target).cmp(Path::new(&b.target)));
         // Containers go on using a share that a wider one has replaced.
@@ -191,7 +192,8 @@ impl Shares {
         table.listed.clear();
         let mut binds = Vec::new();
         // The shares around the current one that have a bind, with their entries.
-        let (mut around, mut ids) = (Vec::<Directory>::new(), Vec::new());
+        let mut around = Vec::<Directory>::new();
+        let mut ids = Vec::new();
         for share in listed {
             while around.last().is_some_and(|outer| !Path::new(&share.target).starts_with(&outer.target)) {
                 around.pop();

@@ -63,7 +63,8 @@ pub(crate) fn renew(dir: &Path) -> bool {
     let is_allowed = recorded(dir).is_some();
     if is_allowed {
         // Without an agent in this environment, as in a start at login, the recorded one stays.
-        let _ = allow(dir);
+        allow(dir)
+            .unwrap_or_else(|failure| tracing::debug!(error = failure.message, "ssh agent not renewed"));
     }
     is_allowed
 }

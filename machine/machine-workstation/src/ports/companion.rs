@@ -37,7 +37,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// For an engine to report for the first time what is published.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// Is the companion of a machine, unless it has one.
+/// Runs the companion of a machine, unless it has one.
 pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but
     // then a user started us by hand.

@@ -95,7 +95,7 @@ pub(super) async fn follow(url: String, keys: &Path, mut starts: Receiver<usize>
 
 /// Passes on what the engine says until it stops; says whether it was there at all.
 async fn listen(url: &str, keys: &Path, changes: &Sender<Change>) -> bool {
-    // Made anew each time, since keys are renewed.
+    // Created again each time, since keys are renewed.
     let engine = match Engine::new(url, keys) {
         Ok(engine) => engine,
         Err(failure) => {

@@ -159,6 +159,7 @@ async fn relay_replies(upstream: Arc<UdpSocket>, socket: Weak<UdpSocket>, client
     let mut buffer = vec![0; BUFFER];
     while let Ok(Ok(length)) = timeout(UDP_IDLE, upstream.recv(&mut buffer)).await {
         let Some(socket) = socket.upgrade() else { break };
+        // A datagram may be lost.
         let _ = socket.send_to(&buffer[..length], client).await;
     }
     client

@@ -134,7 +134,7 @@ pub fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure> {
     }
 }
 
-/// Asks the companion. No machine without one has such ports.
+/// Queries the companion. No machine without one has such ports.
 pub fn call_companion(
     context: &Context,
     machine: &Machine,
@@ -164,7 +164,7 @@ pub fn call_companion(
 /// What a user should know of a machine's ports, without a wait: those that are closed or have another number.
 pub fn warnings(machine: &Machine) -> Vec<String> {
     let ports = known(machine);
-    // Who closed a port knows it.
+    // A user who closed a port knows it.
     let unexpected = ports.iter().filter(|port| !port.note.is_empty() && port.note != CLOSED);
     unexpected.map(|port| warning(&machine.record.name, port)).collect()
 }

@@ -229,7 +229,12 @@ fn write_context(contexts: &Contexts, name: &MachineName, dir: &Path, previous: 
 /// The server checks its socket file whenever a connection ends.
 fn retire(dir: &Path) {
     let _connection = UnixStream::connect(path(dir));
-    let _ = fs::remove_file(path(dir));
+    match fs::remove_file(path(dir)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            tracing::debug!(%error, "socket not removed")
+        }
+        _ => {}
+    }
 }
 
 fn check_length(dir: &Path) -> Result<(), Failure> {

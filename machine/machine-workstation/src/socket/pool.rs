@@ -135,7 +135,8 @@ impl Pool {
                 Err(_) => self.reset(),
             }
         }
-        let (context, name) = (self.context.clone(), self.name.clone());
+        let context = self.context.clone();
+        let name = self.name.clone();
         let found = tokio::task::spawn_blocking(move || Endpoint::find(&context, &name)).await;
         let endpoint = found.map_err(|error| Failure::because("could not look for the engine", &error))??;
         let connection = endpoint.connect().await.map_err(|error| {

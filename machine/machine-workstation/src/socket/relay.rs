@@ -164,7 +164,8 @@ async fn share_binds(
     let body = prepared.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
     let body = body.map_err(|reason| (StatusCode::BAD_REQUEST, reason))?;
     let rewritten = message::with_body(&head, &body);
-    (request.length, request.body) = (rewritten.len(), Body::Bytes(0));
+    request.length = rewritten.len();
+    request.body = Body::Bytes(0);
     client.reader.buffer.splice(..0, rewritten);
     Ok(body)
 }

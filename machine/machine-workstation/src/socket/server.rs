@@ -52,7 +52,7 @@ pub fn run(context: &Context, name: &MachineName, at_login: bool) -> Result<Exit
     autostart::session::stay();
     connection_limit::raise_descriptor_limit();
     let machine = Machine::load(context, name)?;
-    let context = Arc::new(context.again()?);
+    let context = Arc::new(context.for_thread());
     let server = Arc::new(Server {
         context: context.clone(),
         name: name.clone(),
@@ -63,7 +63,8 @@ pub fn run(context: &Context, name: &MachineName, at_login: bool) -> Result<Exit
         requests: watch::Sender::new(()),
         is_retired: watch::Sender::new(false),
     });
-    let (runtime, path) = (tasks::runtime()?, super::path(&machine.place.dir));
+    let runtime = tasks::runtime()?;
+    let path = super::path(&machine.place.dir);
     let served = runtime.block_on(serve(&context, server, &path));
     runtime.shutdown_background();
     served.map_err(|error| Failure::because(format!("could not listen on {}", path.display()), &error))?;
@@ -84,7 +85,8 @@ async fn serve(context: &Context, server: Arc<Server>, path: &Path) -> io::Resul
         None => bind(path)?,
     };
     let limit = Limit::new("docker clients", MAX_CLIENTS);
-    let (mut clients, mut chores) = (JoinSet::new(), JoinSet::new());
+    let mut clients = JoinSet::new();
+    let mut chores = JoinSet::new();
     chores.spawn(keep_warm(server.clone()));
     chores.spawn(chores::collect_shares(server.clone()));
     let displaced = watch_file(path)?;
@@ -153,6 +155,7 @@ fn inherited_inode(path: &Path) -> Option<u64> {
 fn bind(path: &Path) -> io::Result<(UnixListener, u64)> {
     // No longer than the final name, which is known to fit.
     let draft = path.with_file_name(format!(".{}.s", std::process::id()));
+    // Usually there is none. If one stays, binding reports it.
     let _ = fs::remove_file(&draft);
     let listener = UnixListener::bind(&draft)?;
     fs::set_permissions(&draft, fs::Permissions::from_mode(0o600))?;
@@ -179,7 +182,8 @@ impl Server {
             return;
         }
         *starts_machine = false;
-        let (context, name) = (self.context.clone(), self.name.clone());
+        let context = self.context.clone();
+        let name = self.name.clone();
         let started = tokio::task::spawn_blocking(move || first_start::start(&context, &name)).await;
         if let Ok(Err(failure)) = started {
             self.start_failure.get_or_init(|| format!("\n{}", failure.message));

@@ -1,4 +1,4 @@
-//! Shares on demand: carries out what `machine_core::binds` decides, and removes shares that nothing uses any longer.
+//! Shares on demand: applies what `machine_core::binds` decides, and removes shares that nothing uses any longer.
 //!
 //! Only a request's body adds a share. What the engine reports can keep or repair one that exists.
 //!
@@ -166,7 +166,8 @@ impl Shares {
                 continue;
             };
             // The engine's words only choose among the shares: path and rights are the recorded ones.
-            (bind.source, bind.read_only) = (share.source.to_string_lossy().into_owned(), share.read_only);
+            bind.source = share.source.to_string_lossy().into_owned();
+            bind.read_only = share.read_only;
             for place in self.places(&[bind])?.iter().filter(|place| path_of(place) == share.source) {
                 self.provide(place, share.read_only)?;
             }

@@ -36,7 +36,8 @@ fn link(path: &Path, socket: Option<&Path>) -> Result<(), Failure> {
     }
     let Some(socket) = socket else { return Ok(()) };
     if path.symlink_metadata().is_ok() {
-        let (path, url) = (path.display(), url(socket));
+        let path = path.display();
+        let url = url(socket);
         return Err(Failure::new(format!(
             "{path} belongs to another program, so act needs DOCKER_HOST={url}"
         )));

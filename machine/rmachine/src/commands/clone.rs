@@ -61,7 +61,7 @@ fn copy(context: &Context, name: &MachineName, new: &MachineName) -> Result<(), 
         sleep::save(draft.path(), delay)?;
     }
     let record = Record { id, driver, created: now(), ..source.record.clone() };
-    settle(context, in_directory_of(record, new), draft, ignition::kept(&source)?.as_ref())?;
+    settle(context, in_directory_of(record, new), draft, ignition::stored(&source)?.as_ref())?;
     printer.step(&format!("is a copy of {name}"));
     for share in source.driver.directories().iter().filter(|share| !share.read_only) {
         let path = share.source.display();

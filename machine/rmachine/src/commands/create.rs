@@ -28,7 +28,8 @@ use machine_control::progress::Printer;
 use machine_control::tasks::each;
 use machine_control::{drivers, ignition};
 pub(crate) use machine_core::size;
-use machine_types::Progress;
+use machine_store::Lock;
+use machine_types::{MachineName, Progress};
 use machine_workstation::{ports, sleep};
 use prepare::Prepared;
 
@@ -56,10 +57,8 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     if let Some(cluster) = args.cluster_name() {
         moved::follow_cluster(context, &cluster);
     }
-    // In one order, so that two creates never wait for each other.
-    let mut sorted = names.clone();
-    sorted.sort();
-    let locks = sorted.iter().map(|name| context.lock(name)).collect::<Result<Vec<_>, _>>()?;
+
+    let locks = lock_all(context, &names)?;
     let all = names;
     let names = prepare::left_to_create(context, args, &all)?;
     for name in all.iter().filter(|name| !names.contains(name)) {
@@ -69,35 +68,67 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     let prepare = |name| prepare::prepare(context, kind, args, name);
     let prepared = names.iter().map(prepare).collect::<Result<Vec<_>, _>>()?;
     kubernetes::check(context, args, request.as_ref(), &prepared)?;
-    for it in prepared.iter().filter(|_| args.emulate) {
-        Change::new(context, &it.machine, true)?;
+    if args.emulate {
+        // Fetches the emulators, while a failure still leaves nothing behind.
+        for Prepared { machine, .. } in &prepared {
+            Change::new(context, machine, true)?;
+        }
     }
+
     let on_switch = prepared.iter().any(|it| it.machine.switch().is_some());
     let plan = if on_switch { membership::plan(context, args, &names)? } else { None };
-    let routed = prepared.iter().find_map(|it| membership::to_join_after_boot(args, &it.machine));
-    let prepared: Vec<_> = names.iter().zip(prepared.into_iter().map(|it| Mutex::new(Some(it)))).collect();
-    let plan = plan.as_ref();
-    let made = each(&prepared, |(name, prepared)| {
-        let prepared = prepared.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let made = one(context, args, prepared.expect("each is made once"), extra.as_ref(), plan);
-        if let (Err(_), Some(plan)) = (&made, plan) {
-            plan.note_failure(name);
-        }
-        made
-    });
-    if let (Some(plan), Err(_)) = (plan, &made) {
-        plan::withdraw(context, plan);
-    }
-    if let (Some(cluster), Ok(_)) = (plan.map(|plan| &plan.name).or(routed.as_ref()), &made) {
-        member::wait_for_fleet(context, cluster, &names)?;
-        drop(locks);
-        workers::demote(context, args, &all)?;
-        return kubernetes::finish(context, args, request.as_ref(), &all);
-    }
-    made
+    let cluster = match &plan {
+        Some(plan) => Some(plan.name.clone()),
+        None => prepared.iter().find_map(|it| membership::to_join_after_boot(args, &it.machine)),
+    };
+    create_all(context, args, prepared, extra.as_ref(), plan.as_ref())?;
+
+    let Some(cluster) = cluster else { return Ok(ExitCode::SUCCESS) };
+    member::wait_for_fleet(context, &cluster, &names)?;
+    drop(locks);
+    workers::demote(context, args, &all)?;
+    kubernetes::finish(context, args, request.as_ref(), &all)
 }
 
-fn one(
+/// In one order, so that two creates never wait for each other.
+fn lock_all(context: &Context, names: &[MachineName]) -> Result<Vec<Lock>, Failure> {
+    let mut sorted = names.to_vec();
+    sorted.sort();
+    sorted.iter().map(|name| context.lock(name)).collect()
+}
+
+/// Creates the machines at the same time, and takes those that fail off their cluster.
+fn create_all(
+    context: &Context,
+    args: &Create,
+    prepared: Vec<Prepared>,
+    extra: Option<&hostos_config::Config>,
+    plan: Option<&Plan>,
+) -> Result<(), Failure> {
+    // `each` only lends its items, and a thread must own its machine.
+    let slots: Vec<_> = prepared.into_iter().map(|it| Mutex::new(Some(it))).collect();
+    let result = each(&slots, |slot| {
+        let prepared = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let prepared = prepared.expect("each slot is visited once");
+        let name = prepared.machine.record.name.clone();
+        let result = create_one(context, args, prepared, extra, plan);
+        if result.is_err()
+            && let Some(plan) = plan
+        {
+            plan.note_failure(&name);
+        }
+        result
+    });
+    if result.is_err()
+        && let Some(plan) = plan
+    {
+        plan::withdraw(context, plan);
+    }
+    result.map(drop)
+}
+
+/// Creates a machine, or removes what there is of it.
+fn create_one(
     context: &Context,
     args: &Create,
     prepared: Prepared,
@@ -157,7 +188,9 @@ fn finish(
         machine_store::write_unsynced(&path, extra.to_json().as_bytes(), 0o600)?;
         machine.record.host_options.ignition = context.relative(&path);
     }
-    args.workstation_settings.map_or(Ok(()), |sharing| sharing.save(&machine.place.dir))?;
+    if let Some(sharing) = args.workstation_settings {
+        sharing.save(&machine.place.dir)?;
+    }
     let limit = args.ready_limit();
     if machine.driver.has_own_ssh() {
         save_progress(context, machine, Progress::Driver)?;
@@ -170,21 +203,23 @@ fn finish(
     if let Some(plan) = plan {
         member::register(context, plan, machine, printer)?;
     }
-    let config = ignition::whole(machine, &keys, extra)?;
+    let config = ignition::render(machine, &keys, extra)?;
     save_progress(context, machine, Progress::Driver)?;
     machine.drive(context, printer, limit, |driver, session| driver.create(session, config.as_bytes()))?;
     let dir = machine.place.dir.clone();
     if args.ssh_agent {
         ports::agent::allow(&dir)?;
     }
-    args.sleep_after.map_or(Ok(()), |delay| sleep::save(&dir, delay))?;
-    // The disk has time for the keys while the machine starts.
-    let (up, synced) = thread::scope(|scope| {
+    if let Some(delay) = args.sleep_after {
+        sleep::save(&dir, delay)?;
+    }
+    // The keys are synced while the machine starts.
+    let (started, synced) = thread::scope(|scope| {
         let sync = scope.spawn(|| sync_keys(context, &dir));
-        let up = bring_up(context, machine, printer, limit);
-        (up, sync.join().unwrap_or(Ok(())))
+        let started = bring_up(context, machine, printer, limit);
+        (started, sync.join().unwrap_or_else(|_| Err(Failure::new("a bug in rmachine: a thread panicked"))))
     });
-    up?;
+    started?;
     synced?;
     if args.emulate {
         printer.step(&Change::new(context, machine, true)?.apply(machine)?);

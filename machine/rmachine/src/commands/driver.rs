@@ -93,7 +93,7 @@ fn run_suite(
     mut machine: Machine,
     printer: &Printer,
 ) -> Result<(), Failure> {
-    let config = ignition::whole(&machine, &own_keys(context, &machine)?, None)?;
+    let config = ignition::render(&machine, &own_keys(context, &machine)?, None)?;
     machine.record.progress = Progress::Driver;
     context.store.save(&machine.record)?;
     let Machine { kind, driver, place, .. } = machine;

@@ -100,7 +100,7 @@ fn write(context: &Context, machine: &Machine, disk: &Path, out: &mut dyn Write)
     let what = format!("machine `{}` is not exported", machine.record.name);
     let failed = |error: ArchiveError| Failure::from(error).within(&what);
     let image = Image::find(&context.store, &machine.driver.image().unwrap_or_default())?;
-    let extra = ignition::kept(machine)?.map(|extra| extra.to_json());
+    let extra = ignition::stored(machine)?.map(|extra| extra.to_json());
     // The disk comes last: all that is wrong with the rest is found before it is read.
     let mut paths: Vec<(String, PathBuf)> =
         vec![(format!("{IMAGE}{MANIFEST_FILE}"), image.dir.join(MANIFEST_FILE))];

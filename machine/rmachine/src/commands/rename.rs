@@ -94,7 +94,7 @@ fn take_name(context: &Context, name: &MachineName) -> Result<Machine, Failure> 
     let record = in_directory_of(Record { driver, ..machine.record }, name);
     context.store.save(&record)?;
     let machine = Machine::of(context, record)?;
-    identity::write(context, &machine, ignition::kept(&machine)?.as_ref(), false)?;
+    identity::write(context, &machine, ignition::stored(&machine)?.as_ref(), false)?;
     Ok(machine)
 }
 

@@ -226,7 +226,7 @@ pub(crate) fn restore(context: &Context, args: &Restore) -> Result<ExitCode, Fai
             .drive(context, &printer, READY_LIMIT, |driver, session| driver.replace_disk(session, &from, old))
     })?;
     // Its keys may be others since, or its name.
-    identity::write(context, &machine, ignition::kept(&machine)?.as_ref(), false)?;
+    identity::write(context, &machine, ignition::stored(&machine)?.as_ref(), false)?;
     printer.step(&format!("snapshot {} is restored", args.snapshot));
     eprintln!("hint: what was there before is the snapshot {BEFORE_RESTORE}, until the next restore");
     if args.restart {

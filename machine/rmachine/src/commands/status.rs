@@ -204,7 +204,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     problems.extend(alarms.iter().map(|alarm| format!("alarm {alarm}")));
     let failed = units.iter().filter(|unit| unit["systemdActiveState"] == "failed");
     problems.extend(failed.map(|unit| format!("unit {} failed", unit["name"].as_str().unwrap_or_default())));
-    let kubernetes = kubernetes::status::look(context, &kept, quorum.has_majority(), &mut problems);
+    let kubernetes = kubernetes::status::report(context, &kept, quorum.has_majority(), &mut problems);
     let leading = members.iter().find(|member| Some(member.id) == leader).map(|member| member.name.clone());
     let mut seen = json!({
         "Name": name,

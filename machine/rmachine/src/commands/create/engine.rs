@@ -18,7 +18,9 @@ use super::Create;
 
 /// Refuses what the engine would.
 pub(super) fn check(kind: &dyn DriverKind, args: &Create, extra: Option<&Config>) -> Result<(), Failure> {
-    args.workstation_settings.map_or(Ok(()), |sharing| sharing.check(kind))?;
+    if let Some(sharing) = args.workstation_settings {
+        sharing.check(kind)?;
+    }
     if kind.info().scope == Scope::Record {
         return Ok(());
     }

@@ -32,22 +32,23 @@ pub(super) fn request(
         if args.kubernetes_flags.is_empty() {
             return Ok(None);
         }
-        return Err(Failure::new("the flags `--kubernetes-…` have no effect without `--kubernetes`").code(2));
+        return Err(Failure::new("the flags `--kubernetes-…` have no effect without `--kubernetes`")
+            .code(Failure::MISUSED));
     };
     if kind.info().scope == Scope::Record {
         let driver = &args.driver;
         return Err(Failure::new(format!(
             "the driver `{driver}` only records an engine, and cannot run Kubernetes"
         ))
-        .code(3));
+        .code(Failure::CHECK_FAILED));
     }
-    let members = cluster::find(context, &name)?.map(|kept| kept.members).unwrap_or_default();
+    let members = cluster::find(context, &name)?.map(|stored| stored.members).unwrap_or_default();
     if args.cluster.is_none() && members.keys().any(|member| !names.contains(member)) {
         return Err(Failure::new(format!(
             "the cluster would be named `{name}`, and one of that name exists"
         ))
         .hint("name the cluster to create or to join with `--cluster`")
-        .code(3));
+        .code(Failure::CHECK_FAILED));
     }
     args.kubernetes_flags.request().map(Some)
 }
@@ -96,7 +97,10 @@ pub(super) fn check(
     request: Option<&Request>,
     prepared: &[Prepared],
 ) -> Result<(), Failure> {
-    let (Some(name), true) = (args.cluster_name(), is_wanted(context, args)?) else { return Ok(()) };
+    let Some(name) = args.cluster_name() else { return Ok(()) };
+    if !is_wanted(context, args)? {
+        return Ok(());
+    }
     let hint = "leave out `--memory` and `--disk`, or give more";
     prepared.iter().try_for_each(|it| setup::check_machine(context, &it.machine, hint))?;
     if prepared.iter().any(|it| it.machine.kind.hypervisor().is_some()) {
@@ -125,7 +129,7 @@ pub(super) fn check(
         .hint(format!(
             "leave out `--kubernetes` to add nodes; `rmachine cluster kubernetes {name}` changes it"
         ))
-        .code(3));
+        .code(Failure::CHECK_FAILED));
     }
     arches.extend(&plan.survey.lacking);
     if arches.is_empty() && !plan.survey.is_installed {

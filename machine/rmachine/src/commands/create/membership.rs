@@ -38,10 +38,10 @@ pub(super) fn check_network(context: &Context, args: &Create, machine: &Machine)
     if !on_switch && args.discovery().is_some() {
         return Err(Failure::new("`--discovery` works only for machines on a cluster's switch")
             .hint("leave it out: rmachine introduces the members to each other")
-            .code(3));
+            .code(Failure::CHECK_FAILED));
     }
     let cluster = cluster::find(context, name)?.unwrap_or_else(|| cluster::new(name));
-    routing::check(&cluster, machine, on_switch).map_err(|failure| failure.code(3))
+    routing::check(&cluster, machine, on_switch).map_err(|failure| failure.code(Failure::CHECK_FAILED))
 }
 
 /// For machines on a cluster's switch, which are members from their first boot.

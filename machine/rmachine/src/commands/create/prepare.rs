@@ -35,7 +35,8 @@ pub(super) fn left_to_create(
     args: &Create,
     names: &[MachineName],
 ) -> Result<Vec<MachineName>, Failure> {
-    let (mut finished, mut unfinished) = (Vec::new(), false);
+    let mut finished = Vec::new();
+    let mut unfinished = false;
     let cluster = args.cluster_name().map(|name| cluster::find(context, &name)).transpose()?.flatten();
     for name in names {
         if !context.store.has(name)? || context.store.is_unrecorded(name) {
@@ -111,7 +112,9 @@ pub(crate) fn prepare(
     record.driver = driver.data();
     let mut machine = Machine::new(record, kind, driver, place);
     membership::check_network(context, args, &machine)?;
-    args.sleep_after.map_or(Ok(()), |delay| sleep::check(context, &machine, delay))?;
+    if let Some(delay) = args.sleep_after {
+        sleep::check(context, &machine, delay)?;
+    }
     if !resumed {
         // The driver may check the free space there. A refused create leaves nothing else.
         context.store.make_dir(context.store.root())?;
@@ -132,7 +135,8 @@ pub(crate) fn prepare(
 
 /// Refuses an `--arch` that the driver did not follow.
 fn check_arch(args: &Create, machine: &Machine, resumed: bool) -> Result<(), Failure> {
-    let (name, found) = (&machine.record.name, machine.driver.arch());
+    let name = &machine.record.name;
+    let found = machine.driver.arch();
     let Some(wanted) = args.arch.filter(|wanted| *wanted != found) else { return Ok(()) };
     let failure = if resumed {
         Failure::new(format!("an interrupted create of \"{name}\" was for {found}, not {wanted}"))
@@ -144,7 +148,7 @@ fn check_arch(args: &Create, machine: &Machine, resumed: bool) -> Result<(), Fai
         ))
         .hint("leave out `--arch`, or choose another driver")
     };
-    Err(failure.code(3))
+    Err(failure.code(Failure::CHECK_FAILED))
 }
 
 fn interrupted_create(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use machine_control::context::Context;
-use machine_control::failure::Failure;
+use machine_control::failure::{Failure, chain};
 use machine_control::machine::Machine;
 use machine_control::ssh;
 use machine_core::driver::Cancel;
@@ -16,12 +16,12 @@ const READ: usize = 60;
 /// For a machine that just failed to say why.
 const JOURNAL_LIMIT: Duration = Duration::from_secs(20);
 
-/// Removes the machine, and answers its error with what explains it.
+/// Removes the machine, and returns its error with what explains it.
 pub(super) fn undo(context: &Context, mut machine: Machine, mut failure: Failure) -> Failure {
     let name = machine.record.name.clone();
-    if failure.code != 130 {
+    if failure.code != Failure::INTERRUPTED {
         explain(&machine, &mut failure);
-        if let Some(log) = keep_serial(context, &machine) {
+        if let Some(log) = save_console_log(context, &machine) {
             add_hint(&mut failure, &format!("its console log has more: {log}"));
         }
     }
@@ -90,12 +90,16 @@ fn add_hint(failure: &mut Failure, hint: &str) {
     failure.hint.push_str(hint);
 }
 
-fn keep_serial(context: &Context, machine: &Machine) -> Option<String> {
+fn save_console_log(context: &Context, machine: &Machine) -> Option<String> {
     let log = std::fs::read(machine.place.dir.join(files::SERIAL)).ok().filter(|log| !log.is_empty())?;
     let dir = context.store.failed();
-    context.store.make_dir(&dir).ok()?;
+
     let path = dir.join(format!("{}.serial.log", machine.record.name));
-    machine_store::write_atomic(&path, &log, 0o600).ok()?;
+    let saved = context.store.make_dir(&dir).and_then(|()| machine_store::write_atomic(&path, &log, 0o600));
+    if let Err(error) = saved {
+        tracing::debug!(error = chain(&error), "console log not saved");
+        return None;
+    }
     Some(path.display().to_string())
 }
 

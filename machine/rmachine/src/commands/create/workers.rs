@@ -27,7 +27,9 @@ const MAX_RESPONSE: usize = 1 << 20;
 pub(super) fn check(context: &Context, args: &Create, names: &[MachineName]) -> Result<(), Failure> {
     let Some(managers) = args.managers else { return Ok(()) };
     let refuse = |problem: &str, hint: &str| {
-        Err(Failure::new(format!("`--managers {managers}` {problem}")).hint(hint.to_owned()).code(2))
+        Err(Failure::new(format!("`--managers {managers}` {problem}"))
+            .hint(hint.to_owned())
+            .code(Failure::MISUSED))
     };
     let Some(name) = args.cluster_name().filter(|_| args.cluster.is_some() || args.kubernetes) else {
         return refuse("needs a cluster", "add `--cluster NAME`");
@@ -35,7 +37,7 @@ pub(super) fn check(context: &Context, args: &Create, names: &[MachineName]) -> 
     if managers > names.len() {
         return refuse("is more than the number of new machines", "name more machines, or lower it");
     }
-    let members = cluster::find(context, &name)?.map(|kept| kept.members).unwrap_or_default();
+    let members = cluster::find(context, &name)?.map(|record| record.members).unwrap_or_default();
     if managers == 0 && members.keys().all(|member| names.contains(member)) {
         return refuse("would leave the cluster without a manager", "a new cluster needs at least 1");
     }

@@ -79,8 +79,8 @@ impl Workstation for ThisWorkstation<'_> {
 /// The error keeps its exit code on the way through the driver.
 fn for_driver(failure: Failure) -> DriverError {
     let kind = match failure.code {
-        3 => ErrorKind::Check,
-        130 => ErrorKind::Cancelled,
+        Failure::CHECK_FAILED => ErrorKind::Check,
+        Failure::INTERRUPTED => ErrorKind::Cancelled,
         _ => ErrorKind::Failed,
     };
     DriverError::new(kind, failure.message).hint(failure.hint)

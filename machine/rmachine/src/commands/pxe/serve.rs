@@ -66,7 +66,7 @@ pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Resul
     for problem in groups.problems() {
         eprintln!("warning: {problem}");
     }
-    let host = ClusterHost::new(context.again()?, name.clone());
+    let host = ClusterHost::new(context.for_thread(), name.clone());
     let mut site = BootServer::of_releases(config, groups, releases, Box::new(host));
     if args.listen.is_none() {
         site = site.holding(WAITING.into_iter().flatten().map(|last| in_network(&kept, last)).collect());

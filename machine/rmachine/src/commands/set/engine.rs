@@ -68,7 +68,7 @@ impl EngineFlags {
                 .hint("change /etc/docker/daemon.json on that host"));
         }
         let options = self.applied_to(machine.record.host_options.engine_options.clone())?;
-        let extra = ignition::kept(machine)?;
+        let extra = ignition::stored(machine)?;
         check_options(&machine.record.driver_name, &options, extra.as_ref())?;
         refuse_overridden(&self.engine_opt, extra.as_ref())?;
         match machine.state(STATE_LIMIT)? {

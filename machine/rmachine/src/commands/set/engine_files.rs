@@ -6,7 +6,7 @@ use std::time::Duration;
 use hostos_config::Config;
 use machine_control::confirm::{Answer, or_refuse};
 use machine_control::context::Context;
-use machine_control::engine::{self, answers};
+use machine_control::engine::{self, wait_until_reachable};
 use machine_control::failure::Failure;
 use machine_control::ignition::engine_settings_with;
 use machine_control::machine::Machine;
@@ -96,8 +96,9 @@ impl Plan {
     pub(super) fn apply(self, context: &Context, machine: &mut Machine) -> Result<(), Failure> {
         context.cancel().check()?;
         if !self.files.is_empty()
-            && let Err(failure) =
-                self.install(&self.shell, |file| &file.new).and_then(|()| answers(context, machine))
+            && let Err(failure) = self
+                .install(&self.shell, |file| &file.new)
+                .and_then(|()| wait_until_reachable(context, machine))
         {
             return Err(self.roll_back(machine, failure));
         }
