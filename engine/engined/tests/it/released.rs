@@ -1,4 +1,4 @@
-//! Data that a release has stored opens whole in this one: images, containers, logs, volumes and networks.
+//! Data that a release has stored opens whole in this one: images, containers, logs, volumes, networks and build cache.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use test_kit::released;
 
+use crate::current_client::Workstation;
 use crate::engine::{self, Engine};
 
 /// How the digest of the busybox that was recorded begins.
@@ -21,6 +22,49 @@ fn what_099d3b7_stored_opens_whole() {
 #[test]
 fn what_8b7df3c8_stored_opens_whole() {
     opens_whole("8b7df3c8");
+}
+
+#[test]
+fn what_b5a5d753_stored_opens_whole() {
+    opens_whole("b5a5d753");
+}
+
+#[test]
+fn the_build_cache_of_b5a5d753_keeps_its_records_and_mounts() {
+    let release = "b5a5d753";
+    let prepare = |dir: &Path| {
+        unpack(&released::file(release, "build-cache.tar.zst"), dir);
+        released::restore_busybox(release, "build-cache", &dir.join("root")).expect("busybox is restored");
+        // Records are collected 60 days after their last use.
+        let settings = dir.join("keep.json");
+        std::fs::write(&settings, r#"{"builder": {"gc": {"enabled": false}}}"#).expect("it is ours");
+        vec![format!("--config-file={}", settings.display())]
+    };
+    let Some(user) = Workstation::start_with(&["curl"], prepare) else { return };
+    let expected = std::fs::read(released::file(release, "build-cache.expected.json")).expect("it is there");
+    let expected: Value = serde_json::from_slice(&expected).expect("it is JSON");
+
+    let usage = user.must("curl -fsS --unix-socket ../sock http://engine/system/df");
+    let usage: Value = serde_json::from_str(&usage).expect("it is JSON");
+    let by_id = |records: &Value| -> Value {
+        let records = records.as_array().expect("a list").iter();
+        records.map(|record| (record["ID"].to_string(), record.clone())).collect()
+    };
+    let mut wrong = Vec::new();
+    differences(&by_id(&expected["records"]), &by_id(&usage["BuildCache"]), "records", &mut wrong);
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+
+    let in_mount = user.must("docker run --rm $(docker build -q --target reader ../context) cat /kept");
+    assert_eq!(Some(in_mount.as_str()), expected["files"].as_str().expect("a text").lines().next());
+
+    // That release cached some wrong results, so its steps must run once more. They write random numbers.
+    let first = user.must("docker run --rm $(docker build -q ../context) cat /out/first");
+    assert_ne!(first, in_mount);
+
+    let pinned = || user.engine.data_root().join("image/pinned").read_dir().expect("it exists").count();
+    assert_ne!(pinned(), 0);
+    user.must("docker builder prune -af");
+    assert_eq!(pinned(), 0, "a prune releases the old layers too");
 }
 
 fn opens_whole(release: &str) {

@@ -12,11 +12,12 @@ use crate::{
     sandbox::{alone, block_on, run},
 };
 
+const RELEASES: [&str; 3] = ["099d3b7", "8b7df3c8", "b5a5d753"];
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// Runs a check on the archive `name` of each release, which it gets as `RELEASE/NAME`.
 fn of_each_release(name: &'static str, check: fn(&str)) {
-    alone(move || ["099d3b7", "8b7df3c8"].iter().for_each(|release| check(&format!("{release}/{name}"))));
+    alone(move || RELEASES.iter().for_each(|release| check(&format!("{release}/{name}"))));
 }
 
 fn file(name: &str) -> PathBuf {

@@ -1,24 +1,32 @@
-//! The swarm that 8b7df3c8 stored opens whole, and its tasks run again.
-
-use std::path::Path;
+//! A swarm that a release stored opens whole, and its tasks run again.
 
 use serde_json::Value;
 use swarm_tests::{Lab, Node};
-
-const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../released/8b7df3c8");
+use test_kit::released;
 
 #[test]
-fn a_stored_swarm_opens_whole_and_its_tasks_run_again() {
+fn the_swarm_of_8b7df3c8_opens_whole_and_its_tasks_run_again() {
+    opens_whole("8b7df3c8");
+}
+
+#[test]
+fn the_swarm_of_b5a5d753_opens_whole_and_its_tasks_run_again() {
+    opens_whole("b5a5d753");
+}
+
+fn opens_whole(release: &str) {
     let Some(lab) = Lab::new() else { return };
-    let expected = std::fs::read(Path::new(RELEASED).join("swarm.expected.json")).unwrap();
+    let expected = std::fs::read(released::file(release, "swarm.expected.json")).unwrap();
     let expected: Value = serde_json::from_slice(&expected).unwrap();
     let node = lab.node();
     node.stop_engine();
     node.must(&format!(
-        "rm -r root && tar --xattrs --xattrs-include='*' --numeric-owner --zstd -xpf '{RELEASED}/swarm.tar.zst' && \
+        "rm -r root && tar --xattrs --xattrs-include='*' --numeric-owner --zstd -xpf '{}' && \
          mv data root && cp \"$(command -v busybox)\" root/image/l/0/bin/ && \
          mount -t tmpfs opt /opt && ln -s $PWD/root /opt/data && hostname {} && ip address add {}/24 dev eth0",
-        expected["hostname"], expected["address"],
+        released::file(release, "swarm.tar.zst").display(),
+        expected["hostname"],
+        expected["address"],
     ));
     node.start_engine();
 

@@ -18,6 +18,11 @@ fn units_of_8b7df3c8_open_whole_and_run_again() {
     open_whole_and_run_again("8b7df3c8");
 }
 
+#[test]
+fn units_of_b5a5d753_open_whole_and_run_again() {
+    open_whole_and_run_again("b5a5d753");
+}
+
 fn open_whole_and_run_again(release: &str) {
     let released = |name| released_by(release, name);
     let Some(dir) = isolate() else { return };
