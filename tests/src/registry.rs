@@ -31,7 +31,14 @@ impl Registry {
     /// # Errors
     /// As [`Self::start`].
     pub fn start_with(http: &str) -> Result<Self> {
-        let port = free_port();
+        Self::start_on(free_port(), http)
+    }
+
+    /// The same on a given port, for a test with a network of its own.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn start_on(port: u16, http: &str) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("rmachine-registry-").tempdir()?;
         let config = dir.path().join("config.yml");
         let data = dir.path().join("data");

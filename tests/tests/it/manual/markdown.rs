@@ -1,0 +1,88 @@
+//! Takes commands and their output out of a page.
+//!
+//! An `sh` block has commands, unless `<!-- not run: REASON -->` is the line above it. A `text` block has some of the lines that
+//! the commands before it print, in their order. There, `…` stands for any part of a line, and the width of columns is free.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, bail};
+
+/// An `sh` block.
+pub(super) struct Block {
+    /// The nearest heading above it.
+    pub(super) section: String,
+    pub(super) line: usize,
+    pub(super) script: String,
+    /// What the page shows of its output.
+    pub(super) shown: String,
+    /// The page's reason.
+    pub(super) not_run: Option<String>,
+}
+
+/// The blocks of a page, which is named from the root of the checkout.
+pub(super) fn read(page: &str) -> Result<Vec<Block>> {
+    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(page))?;
+    parse(&text).with_context(|| format!("in {page}"))
+}
+
+fn parse(page: &str) -> Result<Vec<Block>> {
+    let mut blocks: Vec<Block> = Vec::new();
+    let mut section = "";
+    let mut previous = "";
+    let mut lines = page.lines().zip(1..);
+    while let Some((text, line)) = lines.next() {
+        if text.starts_with('#') {
+            section = text.trim_start_matches(['#', ' ']);
+        } else if let Some(language) = text.trim().strip_prefix("```") {
+            let inside = lines.by_ref().map(|(text, _)| text).take_while(|text| text.trim() != "```");
+            let content: String = inside.flat_map(|text| [text, "\n"]).collect();
+            let reason = previous.strip_prefix("<!-- not run: ").and_then(|rest| rest.strip_suffix(" -->"));
+            match (language, blocks.last_mut()) {
+                ("sh", _) => blocks.push(Block {
+                    section: section.to_owned(),
+                    line,
+                    script: content,
+                    shown: String::new(),
+                    not_run: reason.map(str::to_owned),
+                }),
+                ("text", Some(block)) => block.shown += &content,
+                _ => bail!("line {line}: a block must be `sh`, or `text` with the output of one"),
+            }
+        }
+        previous = text;
+    }
+    Ok(blocks)
+}
+
+/// The first line that is shown, but was not printed after those before it.
+pub(super) fn missing_line<'a>(shown: &'a str, printed: &str) -> Option<&'a str> {
+    let single_spaced = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+    let mut printed = printed.lines().map(single_spaced);
+    shown.lines().find(|expected| !printed.any(|line| fits(&single_spaced(expected), &line)))
+}
+
+fn fits(pattern: &str, line: &str) -> bool {
+    let Some((start, pattern)) = pattern.split_once('…') else { return pattern == line };
+    let Some(rest) = line.strip_prefix(start) else { return false };
+    (0..=rest.len()).filter_map(|skipped| rest.get(skipped..)).any(|end| fits(pattern, end))
+}
+
+#[test]
+fn a_block_has_its_section_output_and_reason() -> Result<()> {
+    let page = "# A\n<!-- not run: slow -->\n```sh\n# comment\n```\n```sh\nls\n```\n\n```text\nfile\n```\n";
+    let [slow, list] = &parse(page)?[..] else { bail!("expected two blocks") };
+    assert_eq!((slow.not_run.as_deref(), list.not_run.as_deref()), (Some("slow"), None));
+    assert_eq!((&*list.section, list.line, &*list.script, &*list.shown), ("A", 6, "ls\n", "file\n"));
+    assert!(parse("```bash\nls\n```").is_err());
+    Ok(())
+}
+
+#[test]
+fn shown_lines_must_be_printed_whole_and_in_order() {
+    let printed = "pulling\nID  STATE\nx7  Running\n";
+    assert_eq!(missing_line("ID STATE\n…    Running", printed), None);
+    assert_eq!(missing_line("… Running\nID STATE", printed), Some("ID STATE"));
+    for wrong in ["… Stopped", "ID", "… Run"] {
+        assert_eq!(missing_line(wrong, printed), Some(wrong));
+    }
+}

@@ -1,0 +1,100 @@
+//! Runs the commands of the README and of "Your first hour" as they stand, as an ordinary user in an empty directory.
+//!
+//! Nothing is retried or waited for here: where a reader would have to wait, the page's commands must.
+
+use anyhow::{Result, ensure};
+use system_tests::{Workstation, ran};
+
+use super::hub::Hub;
+use super::markdown::{self, Block};
+
+pub(super) const README: &str = "README.md";
+pub(super) const FIRST_HOUR: &str = "docs/start/getting-started.md";
+const SECONDS_PER_BLOCK: &str = "1200";
+
+/// Sections of a page that need nothing from its others.
+pub(super) struct Story {
+    pub(super) page: &'static str,
+    sections: &'static [&'static str],
+}
+
+const MACHINE: Story = Story { page: README, sections: &["rmachine"] };
+const CLUSTER: Story = Story { page: README, sections: &["Run a cluster"] };
+const KUBERNETES: Story = Story { page: README, sections: &["Run Kubernetes"] };
+const PROJECT: Story =
+    Story { page: FIRST_HOUR, sections: &["Create a machine", "Run a Compose project", "Day to day"] };
+const SERVICE: Story = Story {
+    page: FIRST_HOUR,
+    sections: &["Run a service on three machines", "Lose a machine", "Remove the cluster"],
+};
+pub(super) const STORIES: [Story; 5] = [MACHINE, CLUSTER, KUBERNETES, PROJECT, SERVICE];
+
+#[test]
+fn readme_machine() -> Result<()> {
+    MACHINE.run()
+}
+
+#[test]
+fn readme_cluster() -> Result<()> {
+    CLUSTER.run()
+}
+
+#[test]
+fn readme_kubernetes() -> Result<()> {
+    KUBERNETES.run()
+}
+
+#[test]
+fn first_hour_project() -> Result<()> {
+    PROJECT.run()
+}
+
+#[test]
+fn first_hour_service() -> Result<()> {
+    SERVICE.run()
+}
+
+impl Story {
+    pub(super) fn has(&self, block: &Block) -> bool {
+        self.sections.contains(&block.section.as_str())
+    }
+
+    pub(super) fn blocks(&self) -> Result<Vec<Block>> {
+        let mut blocks = markdown::read(self.page)?;
+        blocks.retain(|block| self.has(block));
+        for section in self.sections {
+            let has_commands =
+                blocks.iter().any(|block| block.section == *section && block.not_run.is_none());
+            ensure!(has_commands, "{} has no commands under \"{section}\"", self.page);
+        }
+        Ok(blocks)
+    }
+
+    /// Ends at a command that fails, but reports all output that differs.
+    fn run(&self) -> Result<()> {
+        let hub = Hub::start()?;
+        let here = Workstation::unprivileged()?;
+        let kubernetes = here.add_kubernetes()?;
+        here.sh("mkdir empty")?;
+        let mut differences = Vec::new();
+        for block in self.blocks()? {
+            let place = format!("{}:{}", self.page, block.line);
+            if let Some(reason) = block.not_run {
+                println!("---- {place} is not run: {reason}");
+                continue;
+            }
+            let mut shell = here.as_user("timeout");
+            shell.args([SECONDS_PER_BLOCK, "bash", "-ec", &format!("exec 2>&1\n{}", block.script)]);
+            shell.env("SSL_CERT_FILE", hub.ca()).env("RMACHINE_KUBERNETES_DIR", &kubernetes);
+            // Machines get the size that a reader's would.
+            shell.env_remove("QEMU_MEMORY").env_remove("QEMU_CPU_COUNT");
+            let printed = ran(shell.current_dir(here.home().join("empty")))?.stdout_if_ok(&place)?;
+            println!("---- {place}\n{printed}");
+            if let Some(line) = markdown::missing_line(&block.shown, &printed) {
+                differences.push(format!("{place} did not print `{line}`"));
+            }
+        }
+        ensure!(differences.is_empty(), "{}", differences.join("\n"));
+        Ok(())
+    }
+}
