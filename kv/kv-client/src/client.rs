@@ -206,9 +206,6 @@ impl Client {
                     return Err(Error::Timeout(limit));
                 }
             };
-            if is_full(&status) {
-                return self.write_elsewhere(turn, end, send).await.unwrap_or_else(|| Err(status.into()));
-            }
             if !worth_another_try(kind, &status) {
                 return Err(status.into());
             }
@@ -229,35 +226,6 @@ impl Client {
             }
             tokio::time::sleep(pause).await;
         }
-    }
-
-    /// Offers a write to each endpoint but that of `turn`, whose own disk may be the only full one. Later calls still
-    /// begin there. `None` if all refuse it too.
-    async fn write_elsewhere<T, F>(
-        &self,
-        turn: usize,
-        end: Instant,
-        mut send: impl FnMut(Channel) -> F,
-    ) -> Option<Result<T>>
-    where
-        F: Future<Output = std::result::Result<Response<T>, Status>>,
-    {
-        let limit = self.request_timeout();
-        let channels = &self.inner.channels;
-        for other in turn + 1..turn + channels.len() {
-            let left = end.saturating_duration_since(Instant::now());
-            // A certain refusal is more useful than a timeout.
-            if left < limit / 2 {
-                break;
-            }
-            let channel = channels[other % channels.len()].clone().needing_a_leader();
-            match tokio::time::timeout(left, send(channel)).await {
-                Ok(Err(status)) if is_full(&status) || worth_another_try(Kind::Write, &status) => {}
-                Ok(answer) => return Some(answer.map(Response::into_inner).map_err(Error::from)),
-                Err(_) => return Some(Err(Error::Timeout(limit))),
-            }
-        }
-        None
     }
 
     pub(crate) fn kv(channel: Channel) -> KvClient<Channel> {
@@ -384,10 +352,6 @@ impl Client {
 
 async fn status(channel: Channel) -> std::result::Result<Response<pb::StatusResponse>, Status> {
     pb::maintenance_client::MaintenanceClient::new(channel).status(pb::StatusRequest {}).await
-}
-
-fn is_full(status: &Status) -> bool {
-    ErrorKind::of(status) == Some(ErrorKind::NoSpace)
 }
 
 fn worth_another_try(kind: Kind, status: &Status) -> bool {

@@ -40,6 +40,8 @@ const MAX_WAITING: usize = 16 << 10;
 const MAX_REPLY_BYTES: usize = 250 << 20;
 /// How often it is looked for what took too long.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Between attempts to find the leader.
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// An operation and who waits for its reply.
 struct Waiting {
@@ -246,6 +248,26 @@ pub(crate) async fn propose(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
     reply.await.unwrap_or(Err(ErrorKind::Stopped))
 }
 
+/// Forwards an operation that this member has no room for, once another member leads. It bypasses the queue, which
+/// would put it into this member's log if that won an election meanwhile.
+pub(crate) async fn propose_elsewhere(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
+    let deadline = Instant::now() + node.0.options.request_timeout;
+    while node.others_have_room() && Instant::now() < deadline {
+        if let Some(leader) = node.leader().filter(|leader| *leader != node.id()) {
+            match write_there(node, leader, &batch(node, vec![op.clone()])).await {
+                Err(ErrorKind::NotLeader | ErrorKind::NoLeader) => {}
+                replies => return replies?.pop().ok_or(ErrorKind::TimeoutDueToConnectionLost),
+            }
+        }
+        sleep(RETRY_DELAY).await;
+        // Cutting its log may have made room.
+        if let Ok(_admitted) = node.admit(&op).await {
+            return propose(node, op).await;
+        }
+    }
+    Err(ErrorKind::NoSpace)
+}
+
 impl Node {
     /// Commits what this member decided as the leader of `term`. Unlike [`Node::propose`], it never passes the
     /// operations on: a later leader may know better, for example that a lease was renewed.
@@ -374,7 +396,7 @@ async fn write(node: &Node, mut batch: Batch) -> Result<Vec<Reply>, ErrorKind> {
         if Instant::now() >= deadline {
             return Err(ErrorKind::Timeout);
         }
-        sleep(Duration::from_millis(10)).await;
+        sleep(RETRY_DELAY).await;
         batch.time_ms = (node.0.options.clock)();
     }
 }

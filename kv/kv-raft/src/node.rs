@@ -236,11 +236,14 @@ impl Node {
     ///
     /// # Errors
     /// When its fate is not known within the request timeout, or there is no leader; `NoSpace` when it would add
-    /// data to a full disk; and what [`kv_core::check_op`] refuses.
+    /// data and no quorum has room; and what [`kv_core::check_op`] refuses.
     pub async fn propose(&self, op: Op) -> Result<Reply, ErrorKind> {
         kv_core::check_op(&op)?;
-        let _admitted = self.admit(&op).await?;
-        batch::propose(self, op).await
+        match self.admit(&op).await {
+            Ok(_admitted) => batch::propose(self, op).await,
+            Err(ErrorKind::NoSpace) => Box::pin(batch::propose_elsewhere(self, op)).await,
+            Err(kind) => Err(kind),
+        }
     }
 
     /// A view that has everything that was acknowledged before this call.

@@ -1,6 +1,7 @@
 //! What a member does when a disk is nearly full. It never stops for that.
 //!
-//! - It refuses operations that add data, after `reclaim` found no more room, until there is clearly room again.
+//! - It admits no operation that adds data, after `reclaim` found no more room, until there is clearly room again. Its
+//!   clients' writes are forwarded to a leader that has room: etcd's clients would not try another member.
 //! - As a follower it takes entries while its log can hold them. After that it is *stalled*: it falls behind.
 //! - As the leader it hands over, if a quorum has room. If none has, all members refuse to add data, so that what is
 //!   left serves deletions.
@@ -123,8 +124,8 @@ impl Space {
             (false, true) => {
                 self.filled.notify_one();
                 tracing::error!(
-                    "the disk is nearly full: writes that add data are refused; free space on it, or delete keys, \
-                     compact and defragment"
+                    "the disk is nearly full: writes that add data are refused unless a quorum has room; free space on \
+                     it, or delete keys, compact and defragment"
                 );
             }
             (true, false) => tracing::info!("the disk has room again"),
@@ -161,7 +162,7 @@ impl Node {
         full
     }
 
-    /// Whether this member refuses to add data, for its own disk or for those of too many others.
+    /// Whether this member admits no new data itself, for its own disk or for those of too many others.
     #[must_use]
     pub fn lacks_space(&self) -> bool {
         self.is_disk_full()
@@ -204,6 +205,12 @@ impl Node {
         }
         let matched = self.status().matched;
         self.voters_with_room()?.into_iter().max_by_key(|id| matched.get(id).copied())
+    }
+
+    /// Whether the other members can commit what this one has no room for, if need be after it has handed over.
+    pub(crate) fn others_have_room(&self) -> bool {
+        let keeps_leading = self.is_leader() && !self.is_disk_full();
+        !keeps_leading && self.voters_with_room().is_some()
     }
 
     /// Free bytes beyond those that are kept back.

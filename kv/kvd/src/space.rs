@@ -57,7 +57,8 @@ impl Core {
         if self.node.is_disk_full() {
             let dirs = std::iter::once(&self.config.data_dir).chain(&self.config.wal_dir);
             let dirs: Vec<String> = dirs.map(|dir| format!("`{}`", dir.display())).collect();
-            let effect = if self.node.is_stalled() { "falls behind the others" } else { "refuses new data" };
+            let effect =
+                if self.node.is_stalled() { "falls behind the others" } else { "has no room for new data" };
             return Some(format!(
                 "the disk of {} is nearly full, so this member {effect}; free space on it, or {REMEDY}",
                 dirs.join(" or ")

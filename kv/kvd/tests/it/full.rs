@@ -146,16 +146,11 @@ fn members_with_full_disks_stay_up_and_recover() {
         let full = leader.expect("found");
         let (second, third) = ((full + 1) % 3, (full + 2) % 3);
 
-        eventually("its own clients write through another member", TIMEOUT, || {
+        eventually("it hands over, and refuses no write meanwhile", TIMEOUT, || {
             fill(&layouts[full].data);
-            let is_refused = || put(&members[full]) == Err(Some(ErrorKind::NoSpace));
-            let write = async {
-                let endpoints = [full, second].map(|at| members[at].client.clone());
-                let client = Client::new(Config::new(endpoints)).expect("plain URLs");
-                client.prefer_first();
-                client.put("k", "v").await
-            };
-            is_refused() && block_on(write).is_ok() && is_refused()
+            let written = put(&members[full]);
+            assert_ne!(written, Err(Some(ErrorKind::NoSpace)));
+            written.is_ok() && !is_healthy(&members[full]) && !leads(&members[full])
         });
 
         // The others go on, with more than its log can hold.
@@ -167,6 +162,8 @@ fn members_with_full_disks_stay_up_and_recover() {
             contains(&curl(&members[full].client, "/health", &[]), "falls behind")
         });
         reports_full_disk(&members[full], "is nearly full");
+        assert_eq!(text(&members[full].client, &["put", "forwarded", "v"]), "OK\n");
+        assert_eq!(text(&members[second].client, &["get", "forwarded"]), "forwarded\nv\n");
         assert!(is_healthy(&members[second]) && !leads(&members[full]));
         assert!(text(&members[third].client, &["alarm", "list"]).contains("NOSPACE"));
         std::fs::remove_file(layouts[full].data.join("rest")).expect("it was there");
@@ -186,6 +183,7 @@ fn members_with_full_disks_stay_up_and_recover() {
             [full, second].iter().all(is_full) && !is_healthy(&members[third])
         });
         assert_eq!(put(&members[third]), Err(Some(ErrorKind::NoSpace)));
+        assert_eq!(put(&members[full]), Err(Some(ErrorKind::NoSpace)));
         reports_full_disk(&members[third], "too few members have room");
         (0..3).for_each(|number| deletes(&members[number], &format!("large/{number:03}")));
         for at in [full, second] {
