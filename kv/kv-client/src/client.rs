@@ -174,11 +174,18 @@ impl Client {
         }
     }
 
-    /// Stays with the first endpoint, through elections too, until it is unreachable or a call runs out of time.
+    /// Stays with the first endpoint, through elections too, until it is unreachable, a call runs out of time,
+    /// or only another endpoint renews a lease.
     /// For a member on the caller's machine: during an election, the next endpoint may be the leader that was lost.
     pub fn prefer_first(&self) {
         self.inner.prefers_first.store(true, Ordering::Relaxed);
         self.inner.current.store(0, Ordering::Relaxed);
+    }
+
+    /// From now on calls go to the endpoint of this turn, which has served where the current one did not.
+    pub(crate) fn move_to(&self, turn: usize) {
+        self.prefer_none();
+        self.inner.current.store(turn, Ordering::Relaxed);
     }
 
     fn prefer_none(&self) {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use kv_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
@@ -14,7 +15,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::{Client, Error, Result, client::Kind};
+use crate::{Client, Error, Result, client::Kind, connect::Channel};
 
 /// The least time for one renewal.
 const LEAST: Duration = Duration::from_millis(500);
@@ -62,15 +63,32 @@ impl Client {
             return Ok((reply.ttl, stream));
         }
         let open = |channel| async move {
-            let (turn, (requests, queue)) = (self.current().0, mpsc::channel(1));
-            requests.try_send(request).expect("a new channel has room");
-            let mut replies =
-                Self::leases(channel).lease_keep_alive(ReceiverStream::new(queue)).await?.into_inner();
-            let reply =
-                replies.message().await?.ok_or_else(|| Status::unavailable("the stream has ended"))?;
-            Ok(tonic::Response::new((reply.ttl, Renewals { turn, requests, replies })))
+            Renewals::open(channel, self.current().0, id).await.map(tonic::Response::new)
         };
         self.call(Kind::Read, open).await
+    }
+
+    /// Tries each other endpoint once within `limit`, without waiting for the earlier ones, and moves to the first
+    /// that answers. Never returns if none does.
+    ///
+    /// One broken link silences both the caller's own member and the leader: a lease would not outlast their timeouts.
+    async fn renew_elsewhere(&self, id: i64, limit: Duration) -> (i64, Renewals) {
+        let current = self.current().0;
+        let count = self.endpoints().len();
+        let spacing = limit / (count as u32 + 1);
+        let attempt = |distance: usize| async move {
+            tokio::time::sleep(spacing * distance as u32).await;
+            let turn = current + distance;
+            Renewals::open(self.pinned(turn).channel().needing_a_leader(), turn, id).await
+        };
+        let mut attempts: FuturesUnordered<_> = (1..count).map(attempt).collect();
+        while let Some(outcome) = attempts.next().await {
+            if let Ok((ttl, stream)) = outcome {
+                self.move_to(stream.turn);
+                return (ttl, stream);
+            }
+        }
+        std::future::pending().await
     }
 
     /// Grants a lease and keeps it alive from now on.
@@ -101,6 +119,18 @@ struct Renewals {
     turn: usize,
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
     replies: Streaming<LeaseKeepAliveResponse>,
+}
+
+impl Renewals {
+    /// Opens a stream with its first renewal; also returns the lease's remaining seconds.
+    async fn open(channel: Channel, turn: usize, id: i64) -> std::result::Result<(i64, Self), Status> {
+        let (requests, queue) = mpsc::channel(1);
+        requests.try_send(LeaseKeepAliveRequest { id }).expect("a new channel has room");
+        let mut replies =
+            Client::leases(channel).lease_keep_alive(ReceiverStream::new(queue)).await?.into_inner();
+        let reply = replies.message().await?.ok_or_else(|| Status::unavailable("the stream has ended"))?;
+        Ok((reply.ttl, Self { turn, requests, replies }))
+    }
 }
 
 /// A lease that lives as long as this value (and then until its TTL runs out).
@@ -145,13 +175,21 @@ impl Drop for LeaseKeeper {
 
 async fn renew_until_lost(client: &Client, id: i64, ttl: Duration) {
     let (mut valid_until, mut stream) = (Instant::now() + ttl, None);
+    let pause = ttl / 4;
+    // An endpoint that says nothing must leave time to try another.
+    let limit = pause.max(LEAST);
     loop {
-        let pause = ttl / 4;
         tokio::time::sleep(pause).await;
-        loop {
+        for failures in 0_u64.. {
             let sent = Instant::now();
-            // An endpoint that says nothing must leave time to try another.
-            match tokio::time::timeout(pause.max(LEAST), client.renew(id, stream.take())).await {
+            let renewal = async {
+                tokio::select! {
+                    biased;
+                    renewed = client.renew(id, stream.take()) => renewed,
+                    renewed = client.renew_elsewhere(id, limit), if failures > 0 => Ok(renewed),
+                }
+            };
+            match tokio::time::timeout(limit, renewal).await {
                 Ok(Ok((seconds, open))) if seconds > 0 => {
                     stream = Some(open);
                     valid_until = sent + Duration::from_secs(seconds as u64);

@@ -172,3 +172,19 @@ async fn a_kept_lease_outlives_its_ttl_and_a_revoked_one_is_noticed() {
     tokio::time::timeout(Duration::from_secs(15), lease.lost()).await.expect("noticed");
     assert!(client.get("mine").await.expect("get").is_none());
 }
+
+#[tokio::test]
+async fn a_lease_is_renewed_elsewhere_when_the_preferred_member_and_the_next_are_silent() {
+    let Some(etcd) = Etcd::start() else { return };
+    let granted = connect(&etcd).await.lease_grant(Duration::from_secs(60), 0).await.expect("lease");
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let silent = listener.local_addr().expect("bound").to_string();
+    let client = Client::new(Config::new([&silent, &silent, etcd.endpoint()])).expect("good endpoints");
+    client.prefer_first();
+    let lease = client.keep_alive(granted.id, Duration::from_secs(4));
+    // Other calls follow the renewal to the member that serves.
+    while tokio::time::timeout(Duration::from_millis(300), client.status()).await.is_err() {
+        assert!(!lease.is_lost());
+    }
+    assert!(!lease.is_lost());
+}
