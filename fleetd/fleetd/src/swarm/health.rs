@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use kv_client::Lag;
+use kv_client::{Client, Lag};
 use swarm_agent::departure;
 use swarm_control::NO_SPACE;
 use swarm_node::relocation;
@@ -97,15 +97,15 @@ impl Node {
         if !self.is_manager() {
             return None;
         }
-        let status = timeout(TIMEOUT, self.membership.cluster.0.status()).await.ok()?.ok()?;
+        let errors = store_errors(&self.membership.cluster.0).await?;
         let (raised, causes): (Vec<_>, Vec<_>) =
-            status.errors.iter().map(String::as_str).partition(|it| it.contains("alarm:"));
+            errors.iter().map(String::as_str).partition(|it| it.contains("alarm:"));
         let cause = if causes.is_empty() {
             String::new()
         } else {
             format!(" The store reports: {}", causes.join("; "))
         };
-        // Every member lists every alarm, but only one that refuses writes adds a cause.
+        // Every member lists every alarm, but only one that lacks space adds a cause.
         let alarms =
             [("NOSPACE", if causes.is_empty() { ANOTHER_IS_FULL } else { NO_SPACE }), ("CORRUPT", CORRUPT)];
         let (_, problem) = alarms.iter().find(|(name, _)| raised.iter().any(|it| it.contains(name)))?;
@@ -163,9 +163,42 @@ impl Node {
     }
 }
 
+/// What this node's own member reports, which is the first endpoint. The client leaves a member that falls behind.
+async fn store_errors(client: &Client) -> Option<Vec<String>> {
+    let errors_of = async |client: Client| Some(timeout(TIMEOUT, client.status()).await.ok()?.ok()?.errors);
+    let errors = errors_of(client.clone()).await.filter(|errors| !errors.is_empty())?;
+    errors_of(client.pinned(0)).await.or(Some(errors))
+}
+
 fn cut_off(error: &kv_client::Error) -> String {
     format!(
         "This node does not reach the swarm's store ({error}). Its tasks run on, and may be replaced elsewhere. Check \
          with \"docker node ls\" on a manager that more than half of the managers run, and that this node reaches them."
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use test_kit::Etcd;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_own_member_is_queried_after_the_client_has_left_it() {
+        let over_quota = ["env", "ETCD_QUOTA_BACKEND_BYTES=1"].map(String::from);
+        let Some((own, other)) = Etcd::start().zip(Etcd::start_at("127.0.0.1", &over_quota)) else { return };
+        let mut config = kv_client::Config::new([own.endpoint(), other.endpoint()]);
+        config.request_timeout = Duration::from_secs(1);
+        let client = Client::new(config).expect("plain URLs");
+        own.pause();
+        for _ in 0..30 {
+            // Raises the other's alarm, once the client has moved there.
+            let error = client.put("k", "v").await.expect_err("paused or full");
+            if error.kind() == Some(kv_client::ErrorKind::NoSpace) {
+                break;
+            }
+        }
+        own.resume();
+        assert_eq!(store_errors(&client).await, Some(Vec::new()));
+    }
 }
