@@ -69,9 +69,16 @@ impl State {
         let (revision, compacted, live) = (number(REVISION, 1)?, number(COMPACTED, 0)?, number(LIVE, 0)?);
         let auth = Auth::read(base.get(&Auth::key())?)?;
         let (sealed, active) = (Overlay::new(), Overlay::new());
-        let view = View { base, sealed, active, revision, compacted, live, auth };
+        Self::from_view(View { base, sealed, active, revision, compacted, live, auth })
+    }
+
+    /// A state that continues from a view. Its changes do not reach the state that the view is of.
+    ///
+    /// # Errors
+    /// When the storage fails.
+    pub fn from_view(view: View) -> io::Result<Self> {
         let full = is_full(&view)?;
-        let next = At { main: revision + 1, sub: 0 };
+        let next = At { main: view.revision + 1, sub: 0 };
         Ok(Self {
             view,
             changes: Vec::new(),

@@ -30,7 +30,7 @@ use crate::{
     entry::{decode, encode},
     image,
     timing::Timing,
-    types::{LogId, Membership, Meta, Snapshot},
+    types::{Entry, LogId, Membership, Meta, Snapshot},
 };
 
 const APPLIED: &str = "applied";
@@ -197,13 +197,19 @@ impl Machine {
     /// # Errors
     /// When the storage fails, or the log does not reach back to the state.
     pub fn replay(self, log: &crate::LogStore) -> io::Result<View> {
-        let mut live = self.live();
-        for index in live.applied.map_or(0, |id| id.index + 1)..log.reader().range().end.saturating_sub(1) {
-            if let EntryPayload::Normal(proposal) = log.entry(index)?.payload {
-                live.apply(&proposal.0, &self.0, false)?;
+        self.view_after(&log.reader())
+    }
+
+    /// The state as it would be after all entries of `log`. This machine stays as it is.
+    pub(crate) fn view_after(&self, log: &kv_wal::Reader) -> io::Result<View> {
+        let mut copy = self.live().fork()?;
+        for index in copy.applied.map_or(0, |id| id.index + 1)..log.range().end.saturating_sub(1) {
+            let entry: Entry = decode(&log.read(index + 1).map_err(io::Error::other)?)?;
+            if let EntryPayload::Normal(proposal) = entry.payload {
+                copy.apply(&proposal.0, None, false)?;
             }
         }
-        Ok(live.state.view().clone())
+        Ok(copy.state.view().clone())
     }
 
     /// Removes some compacted history; answers whether there may be more.
@@ -248,8 +254,13 @@ fn load(store: &dyn Store) -> io::Result<Live> {
 }
 
 impl Live {
+    fn fork(&self) -> io::Result<Self> {
+        let state = State::from_view(self.state.view().clone())?;
+        Ok(Self { state, applied: self.applied, membership: self.membership.clone() })
+    }
+
     /// What cannot be decoded is refused, on every member alike. Replies are kept only if they are `awaited`.
-    fn apply(&mut self, proposal: &Bytes, shared: &Shared, awaited: bool) -> io::Result<Replies> {
+    fn apply(&mut self, proposal: &Bytes, counted_in: Option<&Shared>, awaited: bool) -> io::Result<Replies> {
         let entry = LogEntry::decode(proposal.clone()).unwrap_or_else(|error| {
             tracing::error!(%error, "skipping an entry of the log that cannot be decoded");
             LogEntry::default()
@@ -263,7 +274,10 @@ impl Live {
                     LogEntry::error_reply(kind)
                 }
             };
-            shared.statistics.count(&shared.counts, &reply, &self.state.take_changes());
+            let changes = self.state.take_changes();
+            if let Some(shared) = counted_in {
+                shared.statistics.count(&shared.counts, &reply, &changes);
+            }
             if awaited {
                 replies.push(reply);
             }
@@ -318,7 +332,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                     let replies = match &entry.payload {
                         EntryPayload::Blank => Replies::default(),
                         EntryPayload::Normal(proposal) => {
-                            live.apply(&proposal.0, &self.0, responder.is_some())?
+                            live.apply(&proposal.0, Some(&self.0), responder.is_some())?
                         }
                         EntryPayload::Membership(membership) => {
                             live.membership = Membership::new(Some(entry.log_id), membership.clone());

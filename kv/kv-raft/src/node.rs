@@ -275,6 +275,20 @@ impl Node {
         self.0.machine.view()
     }
 
+    /// The state for a backup; may read the disk. Without a leader it includes the rest of the log: a member learns only
+    /// later that an entry was committed, and forgets that in a power cut, so the last ones may have been acknowledged.
+    ///
+    /// # Errors
+    /// When the storage fails.
+    pub fn view_for_backup(&self) -> io::Result<View> {
+        if self.has_leader() {
+            return Ok(self.view());
+        }
+        let whole = self.0.machine.view_after(&self.0.log);
+        // A leader that has appeared meanwhile may have replaced entries.
+        if self.has_leader() { Ok(self.view()) } else { whole }
+    }
+
     /// The revision of [`Node::view`], for less than a view costs.
     #[must_use]
     pub fn revision(&self) -> i64 {

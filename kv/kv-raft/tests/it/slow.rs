@@ -161,3 +161,26 @@ fn a_deposed_leader_ends_no_lease() {
         assert!(old.linearizable().await.expect("a quorum").lease(7).expect("read").is_some());
     });
 }
+
+#[test]
+fn a_survivors_backup_has_the_last_write_before_a_power_cut() {
+    simulate(async {
+        let (mut cluster, leader) = start().await;
+        let put = PutRequest { key: "last".into(), ..PutRequest::default() };
+        leader.propose(Op { op: Some(op::Op::Put(put)) }).await.expect("acknowledged");
+        let acknowledged = leader.revision();
+        // Until all three have it in their logs.
+        sleep(Duration::from_millis(50)).await;
+        cluster.crash_all(&[1, 2, 3]).await;
+        for id in 1..=3 {
+            cluster.boot(id).await;
+            let survivor = cluster.nodes().pop().expect("one runs");
+            assert_eq!(survivor.view_for_backup().expect("read").revision(), acknowledged);
+            assert!(
+                survivor.view().revision() < acknowledged,
+                "it serves only what it knows to be committed"
+            );
+            cluster.crash(id).await;
+        }
+    });
+}
