@@ -49,3 +49,9 @@ pub use pace::Pace;
 pub use statistics::Statistics;
 pub use tuning::Tuning;
 pub use types::{Image, Kind, Peer, Proposal, Replies, TypeConfig};
+
+/// Whether `count` of so many voters are a majority.
+#[must_use]
+pub fn is_quorum(count: usize, voters: usize) -> bool {
+    count > voters / 2
+}

@@ -25,7 +25,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{Node, Pace, reclaim};
+use crate::{Node, Pace, is_quorum, reclaim};
 
 /// No data is added that would leave less than this free, plus a share of the data: deleting it needs room too.
 pub(crate) const MIN_FREE: u64 = 4 << 20;
@@ -195,7 +195,7 @@ impl Node {
                 .is_some_and(|at| at.elapsed() > self.0.options.election)
         };
         let good: Vec<u64> = voters.iter().copied().filter(|id| !full.contains(id) && !is_away(id)).collect();
-        (good.len() > voters.len() / 2 || !voters.iter().any(|id| full.contains(id))).then_some(good)
+        (is_quorum(good.len(), voters.len()) || !voters.iter().any(|id| full.contains(id))).then_some(good)
     }
 
     /// Who should lead instead of this member, if its disk is full.

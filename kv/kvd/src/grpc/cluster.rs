@@ -15,7 +15,7 @@ use kv_api::{
     },
     internal::op,
 };
-use kv_raft::{Kind, Node};
+use kv_raft::{Kind, Node, is_quorum};
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
 
@@ -55,7 +55,7 @@ impl Members {
         let started = voters.iter().filter(|member| !member.name.is_empty()).count();
         // Removing one that never started cannot make things worse.
         let harmless = removing.name.is_empty() || removing.is_learner;
-        if started <= voters.len() / 2 && !harmless {
+        if !is_quorum(started, voters.len()) && !harmless {
             Err(ErrorKind::MemberNotEnoughStarted.into())
         } else {
             Ok(())
@@ -71,7 +71,7 @@ impl Members {
         let voters: Vec<&Member> = before.iter().filter(|member| !member.is_learner).collect();
         let started = voters.iter().filter(|member| !member.name.is_empty()).count();
         let after = voters.len() + 1;
-        if started <= after / 2 && (started, after) != (1, 2) {
+        if !is_quorum(started, after) && (started, after) != (1, 2) {
             return Err(ErrorKind::MemberNotEnoughStarted.into());
         }
         // A new leader has yet to hear from the others.
@@ -108,7 +108,7 @@ impl Members {
         }
         let gone = self.away().await?;
         let left = voters.iter().filter(|member| member.id != id && !gone.contains(&member.id)).count();
-        if gone.contains(&id) || left > (voters.len() - 1) / 2 {
+        if gone.contains(&id) || is_quorum(left, voters.len() - 1) {
             Ok(())
         } else {
             Err(ErrorKind::Unhealthy.into())
