@@ -87,6 +87,7 @@ impl State {
 
     /// The name of [`Self::bootstrap`] in earlier releases.
     #[doc(hidden)]
+    #[deprecated(note = "use `bootstrap`")]
     pub fn found(&mut self, members: impl IntoIterator<Item = Member>) -> io::Result<()> {
         self.bootstrap(members)
     }

@@ -275,8 +275,12 @@ impl State {
             }
         }
         self.changes.truncate(to.changes);
-        (self.view.live, self.view.compacted, self.view.auth) = (to.live, to.compacted, to.auth);
-        (self.next, self.full, self.unstored) = (to.next, to.full, to.unstored);
+        self.view.live = to.live;
+        self.view.compacted = to.compacted;
+        self.view.auth = to.auth;
+        self.next = to.next;
+        self.full = to.full;
+        self.unstored = to.unstored;
     }
 
     /// The revision that reads inside the current transaction see.

@@ -38,7 +38,7 @@ const MAX_BYTES: usize = 1 << 20;
 const MAX_WAITING: usize = 16 << 10;
 /// Of the replies to another member's entry: less than members send each other in one message.
 const MAX_REPLY_BYTES: usize = 250 << 20;
-/// How often it is looked for what took too long.
+/// How often timeouts are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Between attempts to find the leader.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
@@ -61,7 +61,7 @@ struct InFlight {
 struct Queue {
     waiting: VecDeque<Waiting>,
     in_flight: Vec<InFlight>,
-    /// Entries that this member may not write, because it does not lead any more: they go to who does.
+    /// Entries that this member may not write, because it does not lead any more: they go to the new leader.
     refused: Vec<(u64, Batch)>,
     next: u64,
     /// The last entry had several operations.
@@ -87,19 +87,19 @@ impl Batcher {
     fn complete(&self, number: u64, answers: Result<Vec<Reply>, ErrorKind>) {
         let mut queue = self.lock();
         let at = queue.in_flight.iter().position(|in_flight| in_flight.number == number);
-        let landed = at.map(|at| queue.in_flight.swap_remove(at));
+        let completed = at.map(|at| queue.in_flight.swap_remove(at));
         let more = !queue.waiting.is_empty();
         drop(queue);
         if more {
             self.more.notify_one();
         }
-        match (landed, answers) {
-            (Some(landed), Ok(answers)) => {
-                for (reply, answer) in landed.replies.into_iter().zip(answers) {
+        match (completed, answers) {
+            (Some(completed), Ok(answers)) => {
+                for (reply, answer) in completed.replies.into_iter().zip(answers) {
                     let _ = reply.send(Ok(answer));
                 }
             }
-            (Some(landed), Err(kind)) => give_up(landed.replies, kind),
+            (Some(completed), Err(kind)) => give_up(completed.replies, kind),
             // Given up before.
             (None, _) => {}
         }
@@ -140,7 +140,7 @@ impl Batcher {
         }
     }
 
-    /// Answers those who waited too long. What they asked may still be done.
+    /// Fails the operations that have timed out. They may still be applied.
     fn give_up_after(&self, limit: Duration) {
         let mut late = Vec::new();
         let mut queue = self.lock();
@@ -154,7 +154,7 @@ impl Batcher {
         give_up(late, ErrorKind::Timeout);
     }
 
-    /// Nothing goes on from here.
+    /// Fails all operations, now and from now on.
     fn close(&self) {
         let mut queue = self.lock();
         queue.closed = true;
@@ -232,7 +232,8 @@ pub(crate) async fn propose(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
         let reply = queue.add(op);
         let is_alone = queue.waiting.len() == 1 && queue.in_flight.is_empty() && !queue.is_busy;
         let alone = if is_alone { queue.take() } else { None };
-        if queue.is_asleep || alone.is_none() && queue.has_room() {
+        let can_be_sent = alone.is_none() && queue.has_room();
+        if queue.is_asleep || can_be_sent {
             batcher.more.notify_one();
         }
         (reply, alone)
@@ -242,7 +243,7 @@ pub(crate) async fn propose(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
         if node.is_leader() {
             send(node, number, batch).await;
         } else {
-            hand_over(node.clone(), number, batch).await;
+            forward(node.clone(), number, batch).await;
         }
     }
     reply.await.unwrap_or(Err(ErrorKind::Stopped))
@@ -301,18 +302,18 @@ pub(crate) async fn run(node: Node) {
     }
     let close = Close(&node);
     let batcher = &node.0.proposals;
-    let mut handed_over = JoinSet::new();
-    let mut looked = Instant::now();
+    let mut forwarded = JoinSet::new();
+    let mut checked_at = Instant::now();
     loop {
         batcher.wait().await;
-        if looked.elapsed() >= POLL_INTERVAL {
-            looked = Instant::now();
+        if checked_at.elapsed() >= POLL_INTERVAL {
+            checked_at = Instant::now();
             batcher.give_up_after(node.0.options.request_timeout);
         }
-        while handed_over.try_join_next().is_some() {}
+        while forwarded.try_join_next().is_some() {}
         let refused = std::mem::take(&mut batcher.lock().refused);
         for (number, batch) in refused {
-            handed_over.spawn(hand_over(close.0.clone(), number, batch));
+            forwarded.spawn(forward(close.0.clone(), number, batch));
         }
         if batcher.lock().has_room() {
             batcher.gather().await;
@@ -323,7 +324,7 @@ pub(crate) async fn run(node: Node) {
             if node.is_leader() {
                 send(&node, number, batch).await;
             } else {
-                handed_over.spawn(hand_over(node.clone(), number, batch));
+                forwarded.spawn(forward(node.clone(), number, batch));
             }
         }
     }
@@ -373,7 +374,7 @@ impl Drop for Completion {
 }
 
 /// Gets an entry into the log through the current leader.
-async fn hand_over(node: Node, number: u64, batch: Batch) {
+async fn forward(node: Node, number: u64, batch: Batch) {
     let completion = Completion { node, number, done: false };
     let answers = write(&completion.node, batch).await;
     completion.with(answers);
@@ -461,7 +462,7 @@ pub(crate) async fn answer(node: &Node, payload: Bytes) -> Result<Bytes, String>
     let (mut replies, mut room) = (Vec::new(), MAX_REPLY_BYTES);
     for waiting in waiting {
         let reply = match waiting {
-            Ok(reply) => reply.await.unwrap_or(Err(ErrorKind::Stopped)).map_err(unknown)?,
+            Ok(reply) => reply.await.unwrap_or(Err(ErrorKind::Stopped)).map_err(unknown_outcome)?,
             Err(kind) => LogEntry::error_reply(kind),
         };
         let left = room.checked_sub(reply.encoded_len());
@@ -477,7 +478,7 @@ pub(crate) async fn answer(node: &Node, payload: Bytes) -> Result<Bytes, String>
 }
 
 /// Part of the entry may be done, so it must not be tried again.
-fn unknown(kind: ErrorKind) -> String {
+fn unknown_outcome(kind: ErrorKind) -> String {
     match kind {
         ErrorKind::NotLeader => ErrorKind::TimeoutDueToLeaderFail.name().to_owned(),
         kind => kind.name().to_owned(),

@@ -51,12 +51,14 @@ pub(crate) async fn run(node: Node) {
         let compacted = node.compacted();
         let swept = compacted > swept_to && swept_at.elapsed() >= tuning.sweep_interval;
         if swept {
-            (swept_at, seen) = (Instant::now(), None);
+            swept_at = Instant::now();
+            seen = None;
             let began = *sweep_began.get_or_insert(swept_at);
             match node.0.machine.sweep(tuning.sweep_step.max(1)) {
                 Ok(true) => {}
                 Ok(false) => {
-                    (swept_to, sweep_began) = (compacted, None);
+                    swept_to = compacted;
+                    sweep_began = None;
                     let now = (node.0.options.clock)().unsigned_abs() / 1000;
                     node.statistics().sweeps.add(began.elapsed());
                     node.statistics().last_sweep.store(now, Ordering::Relaxed);

@@ -1,8 +1,8 @@
 //! openraft's state machine on `kv-core`.
 //!
 //! The state lives in one lock, taken for a batch of entries at a time. A [`View`] of it is published after a batch if
-//! the last one was looked at: to keep one has its price, for what a view shares must be copied to be changed. Who finds
-//! none takes the lock for as long as it takes to make one. What is stored, and when, is `flush`'s business.
+//! the last one was read: keeping one is not free, since what a view shares must be copied to be changed. A reader that
+//! finds none takes the lock to create one. `flush` decides what is stored, and when.
 
 use std::{
     io,
@@ -57,7 +57,7 @@ pub(crate) struct Shared {
     pub(crate) store: Arc<dyn Store>,
     /// The state after the last batch; none when no reader used the one before.
     view: RwLock<Option<View>>,
-    looked_at: AtomicBool,
+    was_read: AtomicBool,
     /// Of the state after the last batch.
     pub(crate) revision: AtomicI64,
     pub(crate) compacted: AtomicI64,
@@ -96,7 +96,7 @@ impl Machine {
             compacted: AtomicI64::new(view.compacted()),
             live_bytes: AtomicI64::new(view.live_bytes()),
             view: RwLock::new(Some(view)),
-            looked_at: AtomicBool::new(false),
+            was_read: AtomicBool::new(false),
             applied,
             stored: AtomicU64::new(next),
             unstored_bytes: AtomicU64::new(0),
@@ -115,7 +115,7 @@ impl Machine {
     /// The state after the entries applied so far.
     #[must_use]
     pub fn view(&self) -> View {
-        self.0.looked_at.store(true, Ordering::Relaxed);
+        self.0.was_read.store(true, Ordering::Relaxed);
         if let Some(view) = &*self.0.view.read().unwrap_or_else(PoisonError::into_inner) {
             return view.clone();
         }
@@ -131,8 +131,8 @@ impl Machine {
 
     fn publish(&self, live: &Live) {
         let view = live.state.view();
-        let looked_at = self.0.looked_at.swap(false, Ordering::Relaxed);
-        let before = std::mem::replace(&mut *self.published(), looked_at.then(|| view.clone()));
+        let was_read = self.0.was_read.swap(false, Ordering::Relaxed);
+        let before = std::mem::replace(&mut *self.published(), was_read.then(|| view.clone()));
         drop(before);
         self.0.revision.store(view.revision(), Ordering::Release);
         self.0.compacted.store(view.compacted(), Ordering::Release);

@@ -228,6 +228,7 @@ impl Node {
 
     /// The name of [`Self::bootstrap`] in earlier releases.
     #[doc(hidden)]
+    #[deprecated(note = "use `bootstrap`")]
     pub async fn found(&self, members: BTreeMap<u64, Peer>) -> io::Result<()> {
         self.bootstrap(members).await
     }
@@ -436,6 +437,7 @@ impl Node {
 
     /// The name of [`Self::call_member`] in earlier releases.
     #[doc(hidden)]
+    #[deprecated(note = "use `call_member`")]
     pub async fn ask(&self, to: Option<u64>, kind: Kind, payload: Bytes) -> Result<Bytes, ErrorKind> {
         self.call_member(to, kind, payload).await
     }
@@ -469,14 +471,14 @@ impl Node {
     /// Answers a call of another member.
     ///
     /// # Errors
-    /// A sentence for the caller: the name of an error, or what went wrong.
+    /// A message for the caller: the name of an error, or what went wrong.
     pub async fn answer(&self, kind: Kind, payload: Bytes) -> Result<Bytes, String> {
         let raft = &self.0.raft;
         match kind {
             Kind::Append => self.append(&payload).await.map_err(|error| error.to_string()),
-            Kind::Vote => reply(raft.vote(read_in(&payload)?).await),
-            Kind::PreVote => reply(raft.pre_vote(read_in(&payload)?).await),
-            Kind::Transfer => reply(raft.handle_transfer_leader(read_in(&payload)?).await),
+            Kind::Vote => reply(raft.vote(decode_call(&payload)?).await),
+            Kind::PreVote => reply(raft.pre_vote(decode_call(&payload)?).await),
+            Kind::Transfer => reply(raft.handle_transfer_leader(decode_call(&payload)?).await),
             Kind::ReadIndex => read::answer(self).await,
             Kind::Propose => batch::answer(self, payload).await,
             Kind::KeepAlive | Kind::TimeToLive | Kind::Membership => Err("not a call of the log".to_owned()),
@@ -498,9 +500,9 @@ impl Node {
     /// Puts a received state in place.
     ///
     /// # Errors
-    /// A sentence for the caller.
+    /// A message for the caller.
     pub async fn install_image(&self, head: Bytes, collected: Collected) -> Result<Bytes, String> {
-        let (vote, meta): (Vote, Meta) = read_in(&head)?;
+        let (vote, meta): (Vote, Meta) = decode_call(&head)?;
         let file = if let Collected::File(path) = &collected { Some(path.clone()) } else { None };
         let snapshot = Snapshot { meta, snapshot: Image::Collected(collected) };
         self.0.space.set_stalled(false);
@@ -510,7 +512,12 @@ impl Node {
             let answer = reply(node.0.raft.install_full_snapshot(vote, snapshot).await);
             // It still has this name if it was not needed, or came from a former leader.
             if let Some(file) = file {
-                let _ = tokio::task::spawn_blocking(move || std::fs::remove_file(file)).await;
+                let removed = tokio::task::spawn_blocking(move || std::fs::remove_file(file)).await;
+                if let Ok(Err(error)) = removed
+                    && error.kind() != io::ErrorKind::NotFound
+                {
+                    tracing::warn!(%error, "could not delete a snapshot that was not needed");
+                }
             }
             answer
         });
@@ -569,7 +576,7 @@ fn config(options: &Options) -> Result<Config, openraft::ConfigError> {
     .validate()
 }
 
-fn read_in<T: serde::de::DeserializeOwned>(payload: &[u8]) -> Result<T, String> {
+fn decode_call<T: serde::de::DeserializeOwned>(payload: &[u8]) -> Result<T, String> {
     decode(payload).map_err(|error| error.to_string())
 }
 

@@ -239,10 +239,12 @@ impl Node {
 
     /// Lets an operation pass that the disks have room for, or that adds no data.
     pub(crate) async fn admit(&self, op: &Op) -> Result<Admitted<'_>, ErrorKind> {
-        let (size, admitted) = (op.encoded_len() as u64, &self.0.space.admitted);
+        let size = op.encoded_len() as u64;
+        let admitted = &self.0.space.admitted;
         let deadline = Instant::now() + self.0.options.request_timeout / 2;
         loop {
-            let (refuses, spare) = (self.lacks_space(), self.spare_bytes());
+            let refuses = self.lacks_space();
+            let spare = self.spare_bytes();
             let fits = !refuses && spare > (admitted.load(Ordering::Relaxed) + size) * COPIES;
             if refuses && self.is_leader() && !self.log_can_hold(size + LOG_MARGIN) {
                 return Err(ErrorKind::NoSpace);

@@ -161,7 +161,8 @@ impl Wal {
         let reserve = self.options.segment_bytes / RESERVE_SHARE;
         let has_reserve = self.room - self.end >= reserve || self.extend(self.reserve_step())?;
         let mut index = self.reader.lock();
-        (index.room, index.is_short_of_room) = (self.room - self.end, !has_reserve);
+        index.room = self.room - self.end;
+        index.is_short_of_room = !has_reserve;
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! Who asks. A client shows a token that it got for its password, or its certificate names a user. What that user may do
+//! Authentication and authorization. A client presents a token that it got for its password, or its certificate names a user. What that user may do
 //! is checked on the state that the answer comes from (`kv_core::Rights`), for writes when they are applied. What a
 //! certificate forbids its holder (`cert_rules`) is checked before that, for any user.
 
@@ -78,7 +78,7 @@ impl Credentials {
         self.application().map_or(Ok(()), |scope| scope.check_lease(id)).map_err(refused)
     }
 
-    /// Refuses who is restricted by its certificate.
+    /// Refuses a caller that is restricted by its certificate.
     pub(crate) fn unrestricted(&self) -> Result<(), Status> {
         self.within(|restriction| Err(restriction.no_administration()))
     }
@@ -94,7 +94,7 @@ fn id(token: &str) -> Vec<u8> {
 }
 
 impl Core {
-    /// Lets a user in who has shown the password, as it was at this revision of users and roles.
+    /// Issues a token to a user whose password was checked at this revision of users and roles.
     pub(crate) async fn log_in(&self, user: String, auth_revision: u64) -> Result<String, ErrorKind> {
         let token: String = rand::rng().sample_iter(Alphanumeric).take(32).map(char::from).collect();
         let ends_ms = now_ms() + self.token_life();
@@ -137,7 +137,7 @@ impl Core {
         Ok(Caller { name, revision: auth.revision })
     }
 
-    /// Who a call is from. This member may not have heard yet of who was let in just now.
+    /// Who a call is from. This member may not have heard yet of a token that was just issued.
     pub(crate) async fn caller(&self, credentials: &Credentials) -> Result<Caller, Status> {
         match self.known(&self.node.view(), credentials) {
             Err(OpError::Refused(ErrorKind::InvalidAuthToken)) => {
@@ -175,17 +175,17 @@ impl Core {
         credentials.within(|restriction| authorize(&view.rights_within(restriction)))
     }
 
-    /// Refuses who does not say who it is, if that must be said.
+    /// Refuses an anonymous caller where authentication is required.
     pub(crate) async fn require_authenticated(&self, credentials: &Credentials) -> Result<(), Status> {
         self.authorize_if_strict(&self.node.view(), credentials, |_| Ok(())).await
     }
 
-    /// Refuses who may not do everything.
+    /// Refuses a caller without the root role.
     pub(crate) async fn root(&self, credentials: &Credentials) -> Result<(), Status> {
         self.authorize(&self.node.view(), credentials, |rights| rights.everything()).await
     }
 
-    /// Performs an operation for who asks for it. Whether its user may do that is found out when it is applied.
+    /// Performs an operation for a caller. Its permissions are checked when it is applied.
     pub(crate) async fn propose_as(
         &self,
         credentials: &Credentials,
@@ -195,11 +195,11 @@ impl Core {
             scope.check_leases(&op).map_err(refused)?;
         }
         if credentials.restrictions.is_some() {
-            // Which keys hang on a lease must not be old news.
+            // The list of a lease's keys must not be stale.
             let view = self.view(!matches!(op, op::Op::LeaseRevoke(_))).await?;
             credentials.within(|restriction| view.rights_within(restriction).operation(&op))?;
         }
-        // Mostly no client needs to say who they are, and the state need not be looked at.
+        // Authentication is usually off, and then the state need not be read.
         match (&credentials.token, &credentials.name) {
             (None, None) => return Ok(self.propose(op).await?),
             (None, Some(_)) => match self.propose(op.clone()).await {

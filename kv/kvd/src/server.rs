@@ -162,7 +162,8 @@ impl Core {
         let took = started.elapsed();
         self.metrics.proposed(took);
         let expected = self.config.tuning.warning_unary_request_duration;
-        if !expected.is_zero() && took > expected && self.metrics.may_warn() {
+        let is_slow = !expected.is_zero() && took > expected;
+        if is_slow && self.metrics.may_warn() {
             tracing::warn!(?took, ?expected, "request took too long");
         }
         match reply {
@@ -337,7 +338,7 @@ impl Server {
         tasks.spawn(corruption::run(core.clone()));
         tasks.spawn(publish(core.clone()));
         tasks.spawn(follow_leaders(core.clone()));
-        tasks.spawn(grpc::guard::look(core.clone()));
+        tasks.spawn(grpc::guard::watch_leader(core.clone()));
         tasks.spawn(crate::v2::expire(core.clone()));
         tasks.spawn(crate::space::run(core.clone()));
         if core.config.force_new_cluster && core.config.forced_bump > 0 && !is_new {

@@ -35,7 +35,9 @@ impl Core {
                 member_id: self.node.id(),
                 alarm: AlarmType::Nospace.into(),
             };
-            let _ = self.node.propose(Op { op: Some(op::Op::Alarm(alarm)) }).await;
+            if let Err(error) = self.node.propose(Op { op: Some(op::Op::Alarm(alarm)) }).await {
+                tracing::warn!(%error, "could not raise the alarm NOSPACE");
+            }
         }
         Err(ErrorKind::NoSpace)
     }

@@ -24,8 +24,8 @@ const REQUIRES: &str = "hasleader";
 /// What a learner serves; of ranges only those that may be stale.
 const FOR_LEARNERS: [&str; 3] =
     ["/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot", "/etcdserverpb.KV/Range"];
-/// Elections without a leader after which streams end: they are dear to begin anew.
-const TIMEOUT: u32 = 3;
+/// Elections without a leader after which streams end: they are expensive to open again.
+const MAX_ELECTIONS: u32 = 3;
 
 /// Reports when there was no leader for long.
 pub(crate) struct Leaderless(watch::Sender<u64>);
@@ -60,12 +60,12 @@ fn follows_leader(core: &Core) -> bool {
 }
 
 /// Looks for the leader as long as the member runs.
-pub(crate) async fn look(core: Arc<Core>) {
+pub(crate) async fn watch_leader(core: Arc<Core>) {
     let (mut pace, mut without) = (kv_raft::Pace::new(&core.node), 0);
     loop {
         pace.next_turn(core.config.election.max(Duration::from_millis(10)), core.node.leads_alone()).await;
         without = if follows_leader(&core) { 0 } else { without + 1 };
-        if without >= TIMEOUT {
+        if without >= MAX_ELECTIONS {
             core.leaderless.0.send_modify(|times| *times += 1);
         }
     }
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_leashed_stream_ends_when_the_leader_is_gone_for_long() {
+    async fn a_bound_stream_ends_when_the_leader_is_gone_for_long() {
         let silent = futures_util::stream::pending::<Result<Frame<Bytes>, std::convert::Infallible>>();
         let leaderless = Leaderless::default();
         let mut body = leaderless.bind_to_leader(StreamBody::new(silent));
