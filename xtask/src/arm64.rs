@@ -21,7 +21,7 @@ const NEED_A_KERNEL: &[(&str, &str)] = &[
     // qemu-user does not pass `bpf` on.
     ("engine-runtime", "cgroup::bpf::tests::the_kernel_accepts"),
     // It makes up /proc/self/stat, with most fields zero.
-    ("kvd", "metrics::process::tests::a_process_knows_itself"),
+    ("kv-member", "metrics::process::tests::a_process_knows_itself"),
 ];
 
 /// Type-checks [`CHECKED`] and all that it uses.

@@ -1,55 +1,19 @@
 //! `kvd`: a replicated key-value store that speaks etcd's API, started with etcd's flags.
 //!
-//! [`run`] is the program. [`Server`] is one member: it owns the log, the state, the listeners and every task.
-//! - `flags`, `config`: its settings, checked; `bootstrap`: which cluster it bootstraps or joins
-//! - `cert_rules`: which keys are closed to holders of some certificates; `applications`: certificates for one prefix
-//! - `grpc`: etcd's services, one file each; `callers`: who asks; `jwt`: signed tokens; `hub`: feeding watches; `lessor`: when leases end
-//! - `peer`: the wire between members; `serve`: one port for gRPC and HTTP, with or without TLS
-//! - `http`: what is no gRPC; `health`: what probes ask; `metrics`, `profiles`, `traces`; `gateway`: the JSON gateway; `v2`: keys and discovery of the first API
-//! - `compactor`: forgetting history; `space`: the quota and full disks; `logging`: where logs go; `tcp_gateway`, `grpc_proxy`, `v2_proxy`: passing clients on
-//! - `corruption`: comparing the members' data; `restore`, `migration`: taking in what `kvctl` prepared
-//!
-//! The consensus is in `kv-raft`, the rules of the API in `kv-core`.
+//! This crate is the program: [`run`] reads the command line, sets up `logging` and the runtime, and starts a
+//! [`Server`] or a proxy. `kv/README.md` has the map of the crates behind it.
 
-mod applications;
-mod bootstrap;
-mod callers;
-mod cert_rules;
-mod compactor;
-mod config;
-mod corruption;
-mod flags;
-mod gateway;
-mod grpc;
-mod grpc_proxy;
-mod health;
-mod http;
-mod hub;
-mod jwt;
-mod lessor;
 mod logging;
-mod metrics;
-mod migration;
-mod peer;
-mod profiles;
-mod restore;
-mod serve;
-mod server;
-mod space;
-mod tcp_gateway;
-mod tls;
-mod traces;
-mod v2;
-mod v2_proxy;
 
 use std::{ffi::OsString, process::ExitCode};
 
 use clap::CommandFactory as _;
+use kv_config::{flags, role};
+use kv_proxy::{grpc_proxy, tcp_gateway, v2_proxy};
+use kv_server::{REMOVED, terminated};
 
-pub use cert_rules::{CertRules, CertRulesError};
-pub use config::{Config, ConfigError, ProtocolError, TlsFiles};
-pub use jwt::{Jwt, JwtError};
-pub use server::{Server, ServerError};
+pub use kv_config::{CertRules, CertRulesError, Config, ConfigError, Jwt, JwtError, ProtocolError, TlsFiles};
+pub use kv_server::{Server, ServerError};
 
 /// The program. `args[0]` is the name it was started under; `etcd` behaves the same.
 pub fn run(args: Vec<OsString>) -> ExitCode {
@@ -122,7 +86,7 @@ pub fn command() -> clap::Command {
 }
 
 async fn live(config: Config) -> ExitCode {
-    if v2_proxy::is_wanted(&config) {
+    if role::is_proxy(&config) {
         return proxy(config).await;
     }
     let server = match Server::start(config.clone()).await {
@@ -141,7 +105,7 @@ async fn live(config: Config) -> ExitCode {
         reason = server.stopped() => {
             tracing::error!(reason, "this member cannot continue");
             // As etcd: a service manager must not restart a member that was removed.
-            return if reason == server::REMOVED { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+            return if reason == REMOVED { ExitCode::SUCCESS } else { ExitCode::FAILURE };
         }
     }
     server.shut_down().await;
@@ -152,15 +116,6 @@ async fn proxy(config: Config) -> ExitCode {
     match v2_proxy::start(config).await {
         Ok(_tasks) => terminated().await.map_or_else(|error| complain(&error), |()| ExitCode::SUCCESS),
         Err(error) => complain(&error),
-    }
-}
-
-/// Waits for SIGTERM or SIGINT.
-async fn terminated() -> std::io::Result<()> {
-    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-    tokio::select! {
-        _ = terminate.recv() => Ok(()),
-        interrupted = tokio::signal::ctrl_c() => interrupted,
     }
 }
 

@@ -10,6 +10,7 @@ use std::{
     sync::Mutex,
 };
 
+use kv_config::{flags::Flags, items};
 use tracing_subscriber::{
     Layer as _,
     filter::{LevelFilter, Targets},
@@ -17,7 +18,6 @@ use tracing_subscriber::{
     util::SubscriberInitExt as _,
 };
 
-use crate::{config::items, flags::Flags};
 use rotation::Rotation;
 
 /// etcd's Go packages, and the modules that do their work here.
@@ -32,6 +32,20 @@ const PACKAGES: [(&str, &[&str]); 10] = [
     ("raft", &["kv_raft", "openraft"]),
     ("rafthttp", &["kvd::peer"]),
     ("wal", &["kv_wal"]),
+];
+
+/// Filters name the whole program `kvd`. These are the libraries' targets behind each such name.
+const LIBRARIES: [(&str, &str); 10] = [
+    ("kvd", "kv_config"),
+    ("kvd", "kv_member"),
+    ("kvd", "kv_proxy"),
+    ("kvd", "kv_server"),
+    ("kvd::bootstrap", "kv_bootstrap"),
+    ("kvd::gateway", "kv_gateway"),
+    ("kvd::restore::etcd_dir", "kv_config::etcd_dir"),
+    ("kvd::serve", "kv_listener"),
+    ("kvd::server", "kv_member::member"),
+    ("kvd::v2", "kv_v2"),
 ];
 
 /// Why logs cannot be written as configured.
@@ -59,7 +73,7 @@ pub(crate) fn start(flags: &Flags) -> Result<(), LoggingError> {
     let usual = Targets::new().with_default(level.parse().unwrap_or(LevelFilter::INFO));
     let (usual, unknown) =
         by_package(usual.with_target("openraft", LevelFilter::ERROR), &flags.log_package_levels);
-    let filter = wanted.unwrap_or(usual);
+    let filter = with_libraries(wanted.unwrap_or(usual));
     let rotation = match flags.enable_log_rotation {
         true => Some(Rotation::parse(&flags.log_rotation_config_json).map_err(LoggingError::Rotation)?),
         false => None,
@@ -105,6 +119,24 @@ fn by_package(mut filter: Targets, levels: &str) -> (Targets, Vec<String>) {
         }
     }
     (filter, unknown)
+}
+
+/// Extends the levels of `kvd` and `kvd::MODULE` to the [`LIBRARIES`].
+fn with_libraries(filter: Targets) -> Targets {
+    let mut levels: Vec<_> = filter.iter().collect();
+    // Of two levels for one target the later counts, which must be the more specific.
+    levels.sort_by_key(|(target, _)| target.len());
+    let mut extended = filter.clone();
+    for (target, level) in levels {
+        for (name, library) in LIBRARIES {
+            if name.starts_with(target) {
+                extended = extended.with_target(library, level);
+            } else if let Some(module) = target.strip_prefix(name) {
+                extended = extended.with_target(format!("{library}{module}"), level);
+            }
+        }
+    }
+    extended.with_targets(filter)
 }
 
 enum Output {
@@ -197,12 +229,22 @@ mod tests {
     }
 
     #[test]
+    fn a_filter_for_the_program_covers_its_libraries() {
+        let filter = "kvd=debug,kvd::v2=warn,kvd::bootstrap::srv=warn,kv_proxy=warn".parse().expect("valid");
+        let filter = with_libraries(filter);
+        let logs = |target| filter.would_enable(target, &tracing::Level::DEBUG);
+        assert_eq!(["kvd", "kv_listener", "kv_member::hub", "kv_bootstrap::join"].map(logs), [true; 4]);
+        assert_eq!(["kv_v2::auth", "kv_bootstrap::srv", "kv_proxy", "kv_raft"].map(logs), [false; 4]);
+    }
+
+    #[test]
     fn a_package_has_a_level_of_its_own() {
         let (filter, unknown) =
             by_package(Targets::new(), "*=WARNING,rafthttp=DEBUG,pkg/flags=INFO,wal=LOUD");
-        assert!(filter.would_enable("kvd::peer::line", &tracing::Level::DEBUG));
-        assert!(filter.would_enable("kvd::hub", &tracing::Level::WARN));
-        assert!(!filter.would_enable("kvd::hub", &tracing::Level::INFO));
+        let filter = with_libraries(filter);
+        assert!(filter.would_enable("kv_member::peer::line", &tracing::Level::DEBUG));
+        assert!(filter.would_enable("kv_member::hub", &tracing::Level::WARN));
+        assert!(!filter.would_enable("kv_member::hub", &tracing::Level::INFO));
         assert_eq!(unknown, ["pkg/flags=INFO", "wal=LOUD"]);
     }
 }

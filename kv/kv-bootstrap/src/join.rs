@@ -1,0 +1,59 @@
+//! Joining a cluster that exists: the others know this member by its peer URLs, since it was added there.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use kv_config::Config;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    BootstrapError, Identity,
+    peers::{added, listings},
+};
+
+/// How long it takes at most until all members have heard of a change.
+const SETTLED: Duration = Duration::from_secs(2);
+/// For members that are starting themselves.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Asks the other members who this one is. `is_new`: it has no data, so it must not have taken part before.
+pub(super) async fn fetch_identity(config: &Config, is_new: bool) -> Result<Identity, BootstrapError> {
+    let client = crate::dial::to_peers(config).map_err(BootstrapError::Wire)?;
+    let others: Vec<Vec<String>> = config
+        .initial_cluster
+        .values()
+        .filter(|urls| !urls.iter().any(|url| config.advertise_peer.contains(url)))
+        .cloned()
+        .collect();
+    let began = Instant::now();
+    let mut first_answer = None;
+    loop {
+        let listings = listings(&others, &client).await;
+        if listings.iter().any(|listing| !listing.members.is_empty()) {
+            let settled = first_answer.get_or_insert_with(Instant::now).elapsed() >= SETTLED;
+            match added(&listings, &config.advertise_peer) {
+                Ok(Some((cluster_id, member_id))) => {
+                    return Ok(joined(cluster_id, member_id));
+                }
+                Err(BootstrapError::Bootstrapped { id, .. }) if !is_new => {
+                    return Ok(joined(listings[0].cluster_id, id));
+                }
+                // Its former self may have been removed just now.
+                Err(error) if settled => return Err(error),
+                Ok(None) if settled => {
+                    return Err(BootstrapError::NotAMember(config.advertise_peer.join(",")));
+                }
+                Ok(None) | Err(_) => {}
+            }
+        }
+        if began.elapsed() > TIMEOUT {
+            let request = others.into_iter().flatten().collect::<Vec<_>>().join(", ");
+            return Err(BootstrapError::NobodyAnswers(request));
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+fn joined(cluster_id: u64, member_id: u64) -> Identity {
+    Identity { cluster_id, member_id, initial_members: BTreeMap::new(), joined: true, kept: false }
+}

@@ -1,0 +1,214 @@
+//! Which cluster a member belongs to, and under which id.
+//!
+//! Initial members derive all ids from the peer URLs and the token, as etcd does, so that they agree without talking. A
+//! member of an existing cluster queries the others, which know it from `member add`. What came out is written
+//! down, and from then on only that counts. Either way, a member without data takes part only if the others confirm
+//! that it never did before (`peers`).
+//! Without that check, two emptied members of three would be a quorum that knows nothing.
+
+use std::{
+    collections::BTreeMap,
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+};
+
+use futures_util::future::BoxFuture;
+use kv_config::{Config, ConfigError, parse_cluster, role::identity_file};
+use kv_raft::Peer;
+use serde::{Deserialize, Serialize};
+use sha1::{Digest as _, Sha1};
+
+pub mod dial;
+mod discover;
+mod join;
+pub mod peers;
+mod srv;
+
+/// Why a member does not know where it belongs.
+#[derive(Debug, thiserror::Error)]
+pub enum BootstrapError {
+    #[error("could not use `{}`", .path.display())]
+    Identity {
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
+    #[error("cannot fetch cluster info from peer urls: no member of {0} answered")]
+    NobodyAnswers(String),
+    #[error(
+        "error validating peerURLs {0}: this member is not in the existing cluster; `member add` it first"
+    )]
+    NotAMember(String),
+    #[error(
+        "member {id:x} has already been bootstrapped, and its data is gone. \
+         Do this on another member: `etcdctl member remove {id:x}`, then `etcdctl member add NAME --peer-urls={urls}`. \
+         Then start this one with an empty data directory and --initial-cluster-state=existing"
+    )]
+    Bootstrapped { id: u64, urls: String },
+    #[error(
+        "member {id:x} was removed from the cluster. Add it again on another member, \
+         `etcdctl member add NAME --peer-urls={urls}`, and start it with --initial-cluster-state=existing"
+    )]
+    Removed { id: u64, urls: String },
+    #[error(
+        "the member with the peer URLs {0} was added to a cluster that exists: start it with --initial-cluster-state=existing"
+    )]
+    AddedLater(String),
+    #[error("discovery at {url} failed: {reason}")]
+    Discovery { url: String, reason: String },
+    #[error("discovery by the SRV records of {domain} failed: {reason}")]
+    Records { domain: String, reason: String },
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error("could not set up calls to other members")]
+    Wire(#[source] kv_client::ConfigError),
+}
+
+impl BootstrapError {
+    /// Whether the discovery service had all members of its cluster before this one came.
+    pub fn is_cluster_full(&self) -> bool {
+        matches!(self, Self::Discovery { reason, .. } if reason == discover::FULL)
+    }
+}
+
+/// Who a member is.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Identity {
+    pub cluster_id: u64,
+    pub member_id: u64,
+    /// The initial members of its cluster; empty if it joined an existing one.
+    pub initial_members: BTreeMap<u64, Peer>,
+    /// The others have just said that it was added and never took part.
+    pub joined: bool,
+    /// It is written down.
+    pub(crate) kept: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Written {
+    cluster_id: u64,
+    member_id: u64,
+    #[serde(rename = "founders")]
+    initial_members: BTreeMap<u64, Peer>,
+}
+
+/// Finds out who this member is. `is_new`: its log is empty.
+pub fn identify<'a>(
+    config: &'a Config,
+    dir: &'a Path,
+    is_new: bool,
+) -> BoxFuture<'a, Result<Identity, BootstrapError>> {
+    Box::pin(async move {
+        let path = identity_file(dir);
+        let failed = |source| BootstrapError::Identity { path: path.clone(), source };
+        match std::fs::read(&path) {
+            Ok(text) => {
+                // The process that wrote it may have ended before its name was safe.
+                std::fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
+                let Written { cluster_id, member_id, initial_members } =
+                    serde_json::from_slice(&text).map_err(|error| failed(error.into()))?;
+                return Ok(Identity { cluster_id, member_id, initial_members, joined: false, kept: true });
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(failed(error)),
+        }
+        if let Some(domain) = &config.discovery_srv {
+            let (cluster, ours) = srv::cluster(config, domain).await?;
+            if config.existing {
+                let mut config = config.clone();
+                config.initial_cluster = cluster;
+                return join::fetch_identity(&config, is_new).await;
+            }
+            return Ok(initial_identity(&ours, &cluster, &config.token));
+        }
+        if config.existing {
+            return join::fetch_identity(config, is_new).await;
+        }
+        let (cluster, token) = match discover::cluster(config, discover::Role::Member { is_new }).await? {
+            Some((members, token)) => (parse_cluster(&members)?, token),
+            None => (config.initial_cluster.clone(), config.token.clone()),
+        };
+        Ok(initial_identity(&config.advertise_peer, &cluster, &token))
+    })
+}
+
+/// The peer URLs of the cluster that the flags name, for a process that is not a member of it.
+pub async fn peer_urls(config: &Config) -> Result<Vec<String>, BootstrapError> {
+    let cluster = match (&config.discovery_srv, discover::cluster(config, discover::Role::Proxy).await?) {
+        (Some(domain), _) => srv::records(config, domain).await?.0,
+        (None, Some((members, _))) => parse_cluster(&members)?,
+        (None, None) => config.initial_cluster.clone(),
+    };
+    Ok(cluster.into_values().flatten().collect())
+}
+
+/// Writes down who this member is. From then on it takes part.
+pub fn keep(identity: &Identity, dir: &Path) -> Result<(), BootstrapError> {
+    if identity.kept {
+        return Ok(());
+    }
+    let path = identity_file(dir);
+    let failed = |source| BootstrapError::Identity { path: path.clone(), source };
+    let Identity { cluster_id, member_id, initial_members, .. } = identity.clone();
+    let written = serde_json::to_vec_pretty(&Written { cluster_id, member_id, initial_members });
+    write(&path, &written.map_err(|error| failed(error.into()))?).map_err(failed)
+}
+
+fn initial_identity(ours: &[String], cluster: &BTreeMap<String, Vec<String>>, token: &str) -> Identity {
+    let peers: Vec<Peer> =
+        cluster.iter().map(|(name, urls)| Peer { name: name.clone(), urls: urls.clone() }).collect();
+    let initial_members: BTreeMap<u64, Peer> =
+        peers.into_iter().map(|peer| (member_id(&peer.urls, token, None), peer)).collect();
+    let mut hash = Sha1::new();
+    initial_members.keys().for_each(|id| hash.update(id.to_be_bytes()));
+    let cluster_id = first_eight(hash);
+    let member_id = member_id(ours, token, None);
+    Identity { cluster_id, member_id, initial_members, joined: false, kept: false }
+}
+
+/// A member's id, by etcd's formula, so that a member has the id that its users know: `8e9e05c52164694d` with no flags.
+/// `joined` makes it unlike any before: an id must never come back with an empty disk.
+pub fn member_id(urls: &[String], token: &str, joined: Option<u64>) -> u64 {
+    let mut urls = urls.to_vec();
+    urls.sort();
+    let mut hash = Sha1::new();
+    urls.iter().for_each(|url| hash.update(url));
+    hash.update(token);
+    if let Some(nonce) = joined {
+        hash.update(nonce.to_string());
+    }
+    first_eight(hash)
+}
+
+fn first_eight(hash: Sha1) -> u64 {
+    let digest = hash.finalize();
+    // No member has the id 0.
+    u64::from_be_bytes(digest[..8].try_into().expect("eight of twenty bytes")).max(1)
+}
+
+/// Writes a file that outlives a power cut: whole, or not at all.
+pub fn write(path: &Path, text: &[u8]) -> io::Result<()> {
+    let next = path.with_extension("new");
+    let mut file = std::fs::File::create(&next)?;
+    file.write_all(text)?;
+    file.sync_all()?;
+    std::fs::rename(&next, path)?;
+    std::fs::File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The ids of an etcd that is started with no flags: other programs' users know them by heart.
+    #[test]
+    fn members_and_clusters_have_etcds_ids() {
+        let urls = ["http://localhost:2380".to_owned()];
+        let member = member_id(&urls, "etcd-cluster", None);
+        let mut hash = Sha1::new();
+        hash.update(member.to_be_bytes());
+        assert_eq!((member, first_eight(hash)), (0x8e9e_05c5_2164_694d, 0xcdf8_1819_4e3a_8c32));
+        assert_ne!(member_id(&urls, "etcd-cluster", Some(1)), member);
+    }
+}

@@ -1,0 +1,233 @@
+//! What the other members know of this one. Its own disk cannot show whether it is new or was replaced; they can.
+//!
+//! A member that comes back without its log would vote as if it had never acknowledged anything, and with it a quorum
+//! could go on without writes that clients rely on. So it takes no part before the others confirm that it is new.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures_util::future::join_all;
+use kv_config::Config;
+use kv_core::View;
+use serde::Deserialize;
+use tokio::time::{Instant, sleep};
+
+use super::{BootstrapError, Identity};
+use crate::dial;
+
+const LIMIT: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// All others are waited for this long; then a quorum will do, since one of them may be gone for good.
+const WAIT_FOR_ALL: Duration = Duration::from_secs(3);
+/// How often it is said who does not answer.
+const REMIND: Duration = Duration::from_secs(30);
+
+/// The members as one of them lists them; none while their cluster has not formed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Listing {
+    pub(crate) cluster_id: u64,
+    pub members: Vec<Listed>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Listed {
+    pub id: u64,
+    #[serde(rename = "peerURLs", default)]
+    pub peer_urls: Vec<String>,
+    /// A member publishes them once it takes part.
+    #[serde(rename = "clientURLs", default)]
+    pub client_urls: Vec<String>,
+}
+
+impl Listed {
+    pub fn has_started(&self) -> bool {
+        !self.client_urls.is_empty()
+    }
+}
+
+/// Asks members for their lists, all at once. Each has one or more URLs; of those that answer, one list each.
+pub(crate) async fn listings(members: &[Vec<String>], client: &kv_client::Config) -> Vec<Listing> {
+    let answers = join_all(members.iter().map(|urls| first_listing(urls, client)));
+    answers.await.into_iter().flatten().collect()
+}
+
+/// The list of the first of these peer URLs that answers.
+pub async fn first_listing(urls: &[String], client: &kv_client::Config) -> Option<Listing> {
+    for url in urls {
+        if let Some(listing) = listing(url, client).await {
+            return Some(listing);
+        }
+    }
+    None
+}
+
+async fn listing(url: &str, client: &kv_client::Config) -> Option<Listing> {
+    let (headers, text) = dial::get(&format!("{url}/members"), client, LIMIT).await.ok()?;
+    let cluster_id = headers.get("x-etcd-cluster-id")?.to_str().ok()?;
+    Some(Listing {
+        cluster_id: u64::from_str_radix(cluster_id, 16).ok()?,
+        members: serde_json::from_str(&text).ok()?,
+    })
+}
+
+/// The other members that can be asked: those of the state, if there is one, else the initial ones.
+pub fn others(config: &Config, identity: &Identity, view: &View) -> Vec<Vec<String>> {
+    let stored: Vec<Vec<String>> =
+        view.members().unwrap_or_default().into_iter().map(|member| member.peer_ur_ls).collect();
+    let initial_members =
+        || identity.initial_members.values().map(|peer| peer.urls.clone()).collect::<Vec<_>>();
+    let listed = || config.initial_cluster.values().cloned().collect();
+    let all = [stored, initial_members()].into_iter().find(|known| !known.is_empty()).unwrap_or_else(listed);
+    let is_other = |urls: &Vec<String>| !urls.iter().any(|url| config.advertise_peer.contains(url));
+    let by_http = |urls: Vec<String>| urls.into_iter().filter(|url| url.starts_with("http")).collect();
+    all.into_iter().filter(is_other).map(by_http).filter(|urls: &Vec<String>| !urls.is_empty()).collect()
+}
+
+/// Whether a member of this identity is new to the others. `Ok(false)`: too few of them have answered yet.
+pub async fn is_new(
+    config: &Config,
+    identity: &Identity,
+    others: &[Vec<String>],
+    waited: Duration,
+) -> Result<bool, BootstrapError> {
+    if others.is_empty() {
+        return Ok(true);
+    }
+    let client = dial::to_peers(config).map_err(BootstrapError::Wire)?;
+    let mut answered = 0;
+    for listing in listings(others, &client).await {
+        if listing.cluster_id == identity.cluster_id {
+            check_listing(identity, &config.advertise_peer, &listing)?;
+            answered += 1;
+        } else {
+            let theirs = format!("{:x}", listing.cluster_id);
+            tracing::warn!(theirs, "a peer URL of --initial-cluster leads to a member of another cluster");
+        }
+    }
+    let is_quorum = answered + 1 > others.len().div_ceil(2);
+    Ok(answered == others.len() || is_quorum && waited >= WAIT_FOR_ALL)
+}
+
+/// Logs why members do not answer: they may be running, and refuse this member's certificate.
+async fn report_silent(config: &Config, others: &[Vec<String>]) -> Result<(), BootstrapError> {
+    let client = &dial::to_peers(config).map_err(BootstrapError::Wire)?;
+    let ask = |url| async move { dial::get(&format!("{url}/members"), client, LIMIT).await.err() };
+    for error in join_all(others.iter().flatten().map(ask)).await.into_iter().flatten() {
+        tracing::warn!(error, "waiting for the other members of --initial-cluster: too few of them answer");
+    }
+    Ok(())
+}
+
+/// Waits until enough of the others have confirmed that this member is new.
+pub async fn confirm(
+    config: &Config,
+    identity: &Identity,
+    others: &[Vec<String>],
+) -> Result<(), BootstrapError> {
+    let began = Instant::now();
+    let mut next_report = began + WAIT_FOR_ALL;
+    while !is_new(config, identity, others, began.elapsed()).await? {
+        if Instant::now() >= next_report {
+            next_report = Instant::now() + REMIND;
+            report_silent(config, others).await?;
+        }
+        sleep(RETRY_DELAY).await;
+    }
+    Ok(())
+}
+
+/// Whether a list of a cluster's members leaves room for this one to begin.
+fn check_listing(identity: &Identity, urls: &[String], listing: &Listing) -> Result<(), BootstrapError> {
+    let id = identity.member_id;
+    if listing.members.is_empty() {
+        return Ok(());
+    }
+    match listing.members.iter().find(|member| member.id == id) {
+        Some(member) if member.has_started() => {
+            Err(BootstrapError::Bootstrapped { id, urls: urls.join(",") })
+        }
+        Some(_) => Ok(()),
+        None if listing
+            .members
+            .iter()
+            .any(|member| member.peer_urls.iter().any(|url| urls.contains(url))) =>
+        {
+            Err(BootstrapError::AddedLater(urls.join(",")))
+        }
+        None => Err(BootstrapError::Removed { id, urls: urls.join(",") }),
+    }
+}
+
+/// The id that a cluster gave to the member with these peer URLs when it was added; an error if that id has taken part
+/// before. `Ok(None)`: the members do not agree (yet).
+pub(crate) fn added(listings: &[Listing], urls: &[String]) -> Result<Option<(u64, u64)>, BootstrapError> {
+    let mut ids = BTreeMap::<(u64, u64), bool>::new();
+    for listing in listings {
+        let ours =
+            listing.members.iter().find(|member| member.peer_urls.iter().any(|url| urls.contains(url)));
+        let Some(ours) = ours else { continue };
+        *ids.entry((listing.cluster_id, ours.id)).or_default() |= ours.has_started();
+    }
+    match ids.pop_first() {
+        Some(((_, id), true)) if ids.is_empty() => {
+            Err(BootstrapError::Bootstrapped { id, urls: urls.join(",") })
+        }
+        Some((ours, false)) if ids.is_empty() => Ok(Some(ours)),
+        _ => Ok(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_raft::Peer;
+
+    use super::*;
+
+    fn urls(url: &str) -> Vec<String> {
+        vec![url.to_owned()]
+    }
+
+    fn listing(members: &[(u64, &str, bool)]) -> Listing {
+        let members = members.iter().map(|(id, url, started)| Listed {
+            id: *id,
+            peer_urls: urls(url),
+            client_urls: if *started { urls("http://client") } else { Vec::new() },
+        });
+        Listing { cluster_id: 9, members: members.collect() }
+    }
+
+    #[test]
+    fn only_a_new_member_may_bootstrap() {
+        let initial_members = [(1, "http://a:1"), (2, "http://b:1")];
+        let initial_members =
+            initial_members.map(|(id, url)| (id, Peer { name: String::new(), urls: urls(url) })).into();
+        let identity = Identity { cluster_id: 9, member_id: 1, initial_members, joined: false, kept: false };
+        let check_listing =
+            |members: &[(u64, &str, bool)]| check_listing(&identity, &urls("http://a:1"), &listing(members));
+        assert!(check_listing(&[]).is_ok(), "no cluster yet");
+        assert!(
+            check_listing(&[(1, "http://a:1", false), (2, "http://b:1", true)]).is_ok(),
+            "the others were faster"
+        );
+        let wiped =
+            check_listing(&[(1, "http://a:1", true), (2, "http://b:1", true)]).expect_err("it lost its disk");
+        assert!(wiped.to_string().starts_with("member 1 has already been bootstrapped"), "{wiped}");
+        assert!(matches!(
+            check_listing(&[(2, "http://b:1", true)]),
+            Err(BootstrapError::Removed { id: 1, .. })
+        ));
+        let added = check_listing(&[(7, "http://a:1", false), (2, "http://b:1", true)]);
+        assert!(matches!(added, Err(BootstrapError::AddedLater(_))));
+    }
+
+    #[test]
+    fn an_added_member_gets_its_id_unless_it_ran_before() {
+        let ours = urls("http://c:1");
+        let find = |listings: &[Listing]| added(listings, &ours);
+        let (old, new) = (listing(&[(3, "http://c:1", true)]), listing(&[(4, "http://c:1", false)]));
+        assert_eq!(find(&[new.clone(), new.clone()]).expect("new"), Some((9, 4)));
+        assert_eq!(find(&[new, old.clone()]).expect("one of them is behind"), None);
+        assert!(matches!(find(&[old.clone(), old]), Err(BootstrapError::Bootstrapped { id: 3, .. })));
+        assert_eq!(find(&[listing(&[(1, "http://a:1", true)])]).expect("not added"), None);
+    }
+}

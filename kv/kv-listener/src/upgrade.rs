@@ -1,0 +1,24 @@
+//! What a connection does after it has switched from HTTP to another protocol. That runs in the connection's own task,
+//! so it counts against the limit of connections, and ends when its certificate is revoked.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures_util::future::BoxFuture;
+
+/// An extension of the requests that ask for an upgrade.
+#[derive(Clone, Default)]
+pub struct Upgrade(Arc<Mutex<Option<BoxFuture<'static, ()>>>>);
+
+impl Upgrade {
+    /// Runs `session` once the response has been sent.
+    pub fn then(&self, session: impl Future<Output = ()> + Send + 'static) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::pin(session));
+    }
+
+    pub(super) async fn run(self) {
+        let session = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(session) = session {
+            session.await;
+        }
+    }
+}

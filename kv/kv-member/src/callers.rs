@@ -1,0 +1,235 @@
+//! Authentication and authorization. A client presents a token that it got for its password, or its certificate names a
+//! user. Permissions are checked on the state that the answer comes from (`kv_core::Rights`), for writes when they are
+//! applied. What a certificate forbids its holder (`kv_config::CertRules`) is checked before that, for any user.
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use http::HeaderMap;
+use kv_api::{
+    ErrorKind,
+    internal::{Asked, AuthChange, Op, Token, auth_change::Change, op, reply},
+};
+use kv_config::{Restrictions, Scope};
+use kv_core::{Caller, OpError, Restriction, Rights, View};
+use rand::{Rng as _, distr::Alphanumeric};
+use sha2::{Digest as _, Sha256};
+use tonic::{Request, Status};
+
+use crate::{Core, grpc::refused};
+
+/// Headers that a token comes in: of gRPC clients, and of those of the gateway.
+const HEADERS: [&str; 2] = ["token", "authorization"];
+/// How often something is tried again because users or roles changed meanwhile.
+const TRIES: usize = 5;
+const RETRY_DELAY: Duration = Duration::from_millis(10);
+
+/// Whom the certificate of a connection names. Goes along with its requests.
+#[derive(Debug, Clone)]
+pub struct CommonName(pub Arc<str>);
+
+/// What a call shows to say who it is from.
+#[derive(Debug, Clone, Default)]
+pub struct Credentials {
+    token: Option<String>,
+    name: Option<CommonName>,
+    restrictions: Option<Restrictions>,
+}
+
+impl Credentials {
+    pub(crate) fn by<T>(request: &Request<T>) -> Self {
+        let headers: &HeaderMap = request.metadata().as_ref();
+        let token = HEADERS.iter().find_map(|name| headers.get(*name)?.to_str().ok());
+        Self {
+            token: token.map(|token| token.strip_prefix("Bearer ").unwrap_or(token).to_owned()),
+            name: request.extensions().get().cloned(),
+            restrictions: request.extensions().get().cloned(),
+        }
+    }
+
+    /// A user who has been authenticated; anonymous if the name is empty.
+    pub fn user(name: &str) -> Self {
+        Self {
+            token: None,
+            name: Some(CommonName(name.into())).filter(|_| !name.is_empty()),
+            restrictions: None,
+        }
+    }
+
+    /// Refuses what one of the certificate's restrictions does not allow.
+    fn within(&self, allows: impl Fn(&Restriction) -> Result<(), OpError>) -> Result<(), Status> {
+        let mut restrictions = self.restrictions.iter().flat_map(|all| all.keys.iter());
+        restrictions.try_for_each(allows).map_err(refused)
+    }
+
+    fn application(&self) -> Option<&Scope> {
+        self.restrictions.as_ref()?.application.as_deref()
+    }
+
+    /// A random id for a lease of this caller.
+    pub(crate) fn new_lease_id(&self) -> i64 {
+        let random = (rand::random::<i64>() & i64::MAX) | 1;
+        self.application().map_or(random, |scope| scope.own_lease(random))
+    }
+
+    /// Refuses an application a lease that is not its own.
+    pub(crate) fn check_lease(&self, id: i64) -> Result<(), Status> {
+        self.application().map_or(Ok(()), |scope| scope.check_lease(id)).map_err(refused)
+    }
+
+    /// Refuses a caller that is restricted by its certificate.
+    pub(crate) fn unrestricted(&self) -> Result<(), Status> {
+        self.within(|restriction| Err(restriction.no_administration()))
+    }
+}
+
+/// The wall clock, in milliseconds since 1970.
+pub fn now_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64
+}
+
+fn id(token: &str) -> Vec<u8> {
+    Sha256::digest(token).to_vec()
+}
+
+impl Core {
+    /// Issues a token to a user whose password was checked at this revision of users and roles.
+    pub(crate) async fn log_in(&self, user: String, auth_revision: u64) -> Result<String, ErrorKind> {
+        let token: String = rand::rng().sample_iter(Alphanumeric).take(32).map(char::from).collect();
+        let ends_ms = now_ms() + self.token_life();
+        let change = Change::LogIn(Token { id: id(&token).into(), user, ends_ms, auth_revision });
+        self.propose(op::Op::Auth(AuthChange { change: Some(change) })).await?;
+        Ok(token)
+    }
+
+    fn token_life(&self) -> i64 {
+        self.config.token_life.as_millis() as i64
+    }
+
+    /// Who a call is from, as a state knows it; anonymous while authentication is off, or without credentials.
+    fn known(&self, view: &View, credentials: &Credentials) -> Result<Caller, OpError> {
+        let auth = view.auth();
+        let token = match (&credentials.token, &credentials.name) {
+            _ if !auth.enabled => return Ok(Caller::default()),
+            (Some(token), _) => token,
+            (None, Some(name)) => return Ok(Caller { name: name.0.to_string(), revision: auth.revision }),
+            (None, None) => return Ok(Caller::default()),
+        };
+        if let Some(jwt) = &self.config.jwt {
+            let (name, revision) = jwt.read(token, now_ms()).ok_or(ErrorKind::InvalidAuthToken)?;
+            return Ok(Caller { name, revision });
+        }
+        let id = id(token);
+        let (name, ends_ms) = view.token(&id)?.ok_or(ErrorKind::InvalidAuthToken)?;
+        let left = ends_ms - now_ms();
+        if left <= 0 {
+            return Err(ErrorKind::InvalidAuthToken.into());
+        }
+        // It lives on as long as it is used, which all members must know, but not of each time.
+        if left < self.token_life() * 9 / 10 {
+            let ends_ms = now_ms() + self.token_life();
+            let token = Token { id: id.into(), user: name.clone(), ends_ms, auth_revision: auth.revision };
+            let change = AuthChange { change: Some(Change::Renew(token)) };
+            let node = self.node.clone();
+            tokio::spawn(async move { node.propose(Op { op: Some(op::Op::Auth(change)) }).await });
+        }
+        Ok(Caller { name, revision: auth.revision })
+    }
+
+    /// Who a call is from. This member may not have heard yet of a token that was just issued.
+    pub(crate) async fn caller(&self, credentials: &Credentials) -> Result<Caller, Status> {
+        match self.known(&self.node.view(), credentials) {
+            Err(OpError::Refused(ErrorKind::InvalidAuthToken)) => {
+                self.known(&self.node.linearizable().await?, credentials).map_err(refused)
+            }
+            known => known.map_err(refused),
+        }
+    }
+
+    /// Checks what a call wants to see of a state.
+    pub(crate) async fn authorize(
+        &self,
+        view: &View,
+        credentials: &Credentials,
+        authorize: impl Fn(&Rights<'_>) -> Result<(), OpError>,
+    ) -> Result<(), Status> {
+        credentials.within(|restriction| authorize(&view.rights_within(restriction)))?;
+        if !view.auth().enabled {
+            return Ok(());
+        }
+        let caller = self.caller(credentials).await?;
+        view.rights(&caller).and_then(|rights| authorize(&rights)).map_err(refused)
+    }
+
+    /// As [`Core::authorize`], for the calls that etcd before 3.5.28 answers without a token.
+    pub(crate) async fn authorize_if_strict(
+        &self,
+        view: &View,
+        credentials: &Credentials,
+        authorize: impl Fn(&Rights<'_>) -> Result<(), OpError>,
+    ) -> Result<(), Status> {
+        if self.config.tuning.strict_auth {
+            return self.authorize(view, credentials, authorize).await;
+        }
+        credentials.within(|restriction| authorize(&view.rights_within(restriction)))
+    }
+
+    /// Refuses an anonymous caller where authentication is required.
+    pub(crate) async fn require_authenticated(&self, credentials: &Credentials) -> Result<(), Status> {
+        self.authorize_if_strict(&self.node.view(), credentials, |_| Ok(())).await
+    }
+
+    /// Refuses a caller without the root role.
+    pub(crate) async fn root(&self, credentials: &Credentials) -> Result<(), Status> {
+        self.authorize(&self.node.view(), credentials, |rights| rights.everything()).await
+    }
+
+    /// Performs an operation for a caller. Its permissions are checked when it is applied.
+    pub async fn propose_as(&self, credentials: &Credentials, op: op::Op) -> Result<reply::Reply, Status> {
+        if let Some(scope) = credentials.application() {
+            scope.check_leases(&op).map_err(refused)?;
+        }
+        if credentials.restrictions.is_some() {
+            // The list of a lease's keys must not be stale.
+            let view = self.view(!matches!(op, op::Op::LeaseRevoke(_))).await?;
+            credentials.within(|restriction| view.rights_within(restriction).operation(&op))?;
+        }
+        // Authentication is usually off, and then the state need not be read.
+        match (&credentials.token, &credentials.name) {
+            (None, None) => return Ok(self.propose(op).await?),
+            (None, Some(_)) => match self.propose(op.clone()).await {
+                Err(ErrorKind::UserEmpty) => {}
+                answer => return Ok(answer?),
+            },
+            (Some(_), _) => {}
+        }
+        let mut error = ErrorKind::AuthOldRevision;
+        for _ in 0..TRIES {
+            let Caller { name: user, revision: auth_revision } = self.caller(credentials).await?;
+            let requested = match auth_revision {
+                0 => op.clone(),
+                _ => {
+                    let op = Some(Box::new(Op { op: Some(op.clone()) }));
+                    op::Op::Asked(Box::new(Asked { user, auth_revision, op }))
+                }
+            };
+            match self.propose(requested).await {
+                // A signed token stays as old as it is.
+                Err(kind @ ErrorKind::AuthOldRevision)
+                    if credentials.token.is_some() && self.config.jwt.is_some() =>
+                {
+                    return Err(kind.into());
+                }
+                // This member has not heard yet of what changed.
+                Err(kind @ (ErrorKind::AuthOldRevision | ErrorKind::UserEmpty)) => {
+                    error = kind;
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+                answer => return Ok(answer?),
+            }
+        }
+        Err(error.into())
+    }
+}

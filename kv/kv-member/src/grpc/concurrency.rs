@@ -1,0 +1,362 @@
+//! The Lock and Election services, on plain keys as etcd does it: `NAME/LEASE-IN-HEX`, the oldest owns. The lease is
+//! looked at again after waiting, so that no client is granted a lock that is already lost.
+
+use std::{pin::Pin, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::Stream;
+use kv_api::{
+    ErrorKind,
+    etcdserverpb::{
+        Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader,
+        TxnRequest, TxnResponse,
+        compare::{CompareResult, CompareTarget, TargetUnion},
+        range_request::{SortOrder, SortTarget},
+        request_op::Request as OpRequest,
+        response_op::Response as OpResponse,
+    },
+    internal::{op, reply},
+    mvccpb::KeyValue,
+    prefix_end,
+    v3electionpb::{
+        CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
+        ProclaimResponse, ResignRequest, ResignResponse, election_server,
+    },
+    v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse, lock_server},
+};
+use kv_core::View;
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+use super::refused;
+use crate::{Core, callers::Credentials};
+
+/// A lease for who brings none, in seconds.
+const OWN_LEASE: i64 = 60;
+
+/// How often a key is tried to be deleted whose client gave up. Its lease ends in any case.
+const WITHDRAWALS: usize = 10;
+
+/// A key that waits for its turn.
+struct QueueEntry {
+    key: Bytes,
+    lease: i64,
+    /// When it was created.
+    rev: i64,
+    /// When it was asked for.
+    enqueued: i64,
+    /// It was not there before.
+    is_new: bool,
+    user: String,
+}
+
+/// A key that owns, with the headers of when it was asked for and of when it was got.
+struct Acquired {
+    leader: LeaderKey,
+    enqueued: ResponseHeader,
+    got: ResponseHeader,
+}
+
+#[derive(Clone)]
+pub(crate) struct Concurrency(pub(crate) Arc<Core>);
+
+impl Concurrency {
+    async fn txn(&self, credentials: &Credentials, request: TxnRequest) -> Result<TxnResponse, Status> {
+        match self.0.propose_as(credentials, op::Op::Txn(request)).await {
+            Ok(reply::Reply::Txn(reply)) => Ok(reply),
+            Ok(_) => Err(ErrorKind::Corrupt.into()),
+            Err(status) => Err(client_error(status)),
+        }
+    }
+
+    async fn lease(&self, credentials: &Credentials, lease: i64) -> Result<i64, Status> {
+        if lease != 0 {
+            return Ok(lease);
+        }
+        self.0.require_authenticated(credentials).await?;
+        let id = credentials.new_lease_id();
+        self.0.propose(op::Op::LeaseGrant(LeaseGrantRequest { id, ttl: OWN_LEASE })).await?;
+        Ok(id)
+    }
+
+    /// Puts the client's key unless it is there, and waits until no older one is. A client that gives up meanwhile gives up
+    /// its place in the queue too: this future is dropped then, and the task that it started withdraws.
+    async fn acquire(
+        &self,
+        credentials: Credentials,
+        name: Bytes,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<Acquired, Status> {
+        let (report, outcome) = oneshot::channel();
+        tokio::spawn(self.clone().compete(credentials, name, lease, value, report));
+        outcome.await.unwrap_or_else(|_| Err(ErrorKind::Stopped.into()))
+    }
+
+    async fn compete(
+        self,
+        credentials: Credentials,
+        name: Bytes,
+        lease: i64,
+        value: Bytes,
+        mut report: oneshot::Sender<Result<Acquired, Status>>,
+    ) {
+        let queue_entry = match self.queue(&credentials, &name, lease, value).await {
+            Ok(queue_entry) => queue_entry,
+            Err(rejection) => return drop(report.send(Err(rejection))),
+        };
+        let won = tokio::select! {
+            won = self.wait_turn(&name, &queue_entry) => won,
+            () = report.closed() => Err(Status::cancelled("the client gave up")),
+        };
+        let gives_up = won.is_err();
+        // What the client had before this call stays its own.
+        if (report.send(won).is_err() || gives_up) && queue_entry.is_new {
+            self.withdraw(&queue_entry).await;
+        }
+    }
+
+    /// Puts the key that stands for the client in the queue.
+    async fn queue(
+        &self,
+        credentials: &Credentials,
+        name: &Bytes,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<QueueEntry, Status> {
+        let user = self.0.caller(credentials).await?.name;
+        let lease = self.lease(credentials, lease).await?;
+        let key = Bytes::from([name, format!("/{lease:x}").as_bytes()].concat());
+        let put = PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() };
+        let get = RangeRequest { key: key.clone(), ..Default::default() };
+        let request = TxnRequest {
+            compare: vec![created(&key, 0)],
+            success: vec![RequestOp { request: Some(OpRequest::RequestPut(put)) }],
+            failure: vec![RequestOp { request: Some(OpRequest::RequestRange(get)) }],
+        };
+        let reply = self.txn(credentials, request).await?;
+        let standing = reply.responses.into_iter().find_map(|op| match op.response {
+            Some(OpResponse::ResponseRange(mut range)) => range.kvs.pop(),
+            _ => None,
+        });
+        if let Some(pair) = &standing
+            && pair.value != value
+        {
+            self.proclaim_value(credentials, &key, pair.create_revision, lease, value).await?;
+        }
+        let enqueued = reply.header.unwrap_or_default().revision;
+        let is_new = standing.is_none();
+        let rev = standing.map_or(enqueued, |pair| pair.create_revision);
+        Ok(QueueEntry { key, lease, rev, enqueued, is_new, user })
+    }
+
+    /// Waits until the key is the oldest below its name.
+    async fn wait_turn(&self, name: &Bytes, queue_entry: &QueueEntry) -> Result<Acquired, Status> {
+        let QueueEntry { key, lease, rev, enqueued, .. } = queue_entry;
+        let is_there = |view: &View| {
+            let found = view.range(&RangeRequest { key: key.clone(), ..Default::default() });
+            Ok::<_, Status>(
+                found.map_err(refused)?.kvs.first().is_some_and(|pair| pair.create_revision == *rev),
+            )
+        };
+        let mut applied = self.0.node.applied();
+        loop {
+            let view = self.0.node.view();
+            if view.revision() >= *rev {
+                if !is_there(&view)? {
+                    return Err(ErrorKind::LeaseNotFound.into());
+                }
+                if oldest(&view, name)?.is_some_and(|pair| pair.key == *key) {
+                    // Nothing of this may be stale: another member may know that the lease has ended.
+                    let view = self.0.view(false).await?;
+                    if !is_there(&view)? {
+                        return Err(ErrorKind::LeaseNotFound.into());
+                    }
+                    let leader = LeaderKey { name: name.clone(), key: key.clone(), rev: *rev, lease: *lease };
+                    let (enqueued, got) = (self.0.header(*enqueued), self.0.header(view.revision()));
+                    return Ok(Acquired { leader, enqueued, got });
+                }
+            }
+            applied.changed().await.map_err(|_| ErrorKind::Stopped)?;
+        }
+    }
+
+    /// Deletes the key, if it is still the one that was put.
+    async fn withdraw(&self, queue_entry: &QueueEntry) {
+        let delete = DeleteRangeRequest { key: queue_entry.key.clone(), ..Default::default() };
+        let request = TxnRequest {
+            compare: vec![created(&queue_entry.key, queue_entry.rev)],
+            success: vec![RequestOp { request: Some(OpRequest::RequestDeleteRange(delete)) }],
+            failure: Vec::new(),
+        };
+        // The token of a client that waited for long may have ended.
+        let user = Credentials::user(&queue_entry.user);
+        for _ in 0..WITHDRAWALS {
+            match self.txn(&user, request.clone()).await {
+                Ok(_) => return,
+                Err(error) => tracing::debug!(%error, "could not withdraw a client that gave up waiting"),
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+}
+
+impl Concurrency {
+    /// Writes a new value to a key that is still the one created then.
+    async fn proclaim_value(
+        &self,
+        credentials: &Credentials,
+        key: &Bytes,
+        rev: i64,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<(), Status> {
+        let put = PutRequest { key: key.clone(), value, lease, ..Default::default() };
+        let request = TxnRequest {
+            compare: vec![created(key, rev)],
+            success: vec![RequestOp { request: Some(OpRequest::RequestPut(put)) }],
+            failure: Vec::new(),
+        };
+        if self.txn(credentials, request).await?.succeeded {
+            Ok(())
+        } else {
+            Err(ErrorKind::ElectionNotLeader.into())
+        }
+    }
+}
+
+/// etcd's service calls as a client does, and passes on errors without a code.
+fn client_error(status: Status) -> Status {
+    match ErrorKind::of(&status) {
+        Some(kind @ ErrorKind::LeaseNotFound) => Status::unknown(kind.text()),
+        _ => status,
+    }
+}
+
+fn created(key: &Bytes, revision: i64) -> Compare {
+    Compare {
+        result: CompareResult::Equal.into(),
+        target: CompareTarget::Create.into(),
+        key: key.clone(),
+        range_end: Bytes::new(),
+        target_union: Some(TargetUnion::CreateRevision(revision)),
+    }
+}
+
+fn oldest(view: &View, name: &Bytes) -> Result<Option<KeyValue>, Status> {
+    Ok(view.range(&first(name)).map_err(refused)?.kvs.pop())
+}
+
+/// Asks for the oldest key below a name.
+fn first(name: &Bytes) -> RangeRequest {
+    let key = Bytes::from([name, &b"/"[..]].concat());
+    RangeRequest {
+        range_end: prefix_end(&key),
+        key,
+        limit: 1,
+        sort_order: SortOrder::Ascend.into(),
+        sort_target: SortTarget::Create.into(),
+        ..Default::default()
+    }
+}
+
+#[tonic::async_trait]
+impl lock_server::Lock for Concurrency {
+    async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
+        let credentials = Credentials::by(&request);
+        let LockRequest { name, lease } = request.into_inner();
+        let Acquired { leader, got, .. } = self.acquire(credentials, name, lease, Bytes::new()).await?;
+        Ok(Response::new(LockResponse { header: Some(got), key: leader.key }))
+    }
+
+    async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
+        let credentials = Credentials::by(&request);
+        let key = request.into_inner().key;
+        self.0
+            .propose_as(&credentials, op::Op::DeleteRange(DeleteRangeRequest { key, ..Default::default() }))
+            .await?;
+        Ok(Response::new(UnlockResponse { header: self.0.header_now() }))
+    }
+}
+
+#[tonic::async_trait]
+impl election_server::Election for Concurrency {
+    async fn campaign(
+        &self,
+        request: Request<CampaignRequest>,
+    ) -> Result<Response<CampaignResponse>, Status> {
+        let credentials = Credentials::by(&request);
+        let CampaignRequest { name, lease, value } = request.into_inner();
+        let Acquired { leader, enqueued, .. } = self.acquire(credentials, name, lease, value).await?;
+        Ok(Response::new(CampaignResponse { header: Some(enqueued), leader: Some(leader) }))
+    }
+
+    async fn proclaim(
+        &self,
+        request: Request<ProclaimRequest>,
+    ) -> Result<Response<ProclaimResponse>, Status> {
+        let credentials = Credentials::by(&request);
+        let ProclaimRequest { leader, value } = request.into_inner();
+        let leader = leader.ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
+        self.proclaim_value(&credentials, &leader.key, leader.rev, leader.lease, value).await?;
+        Ok(Response::new(ProclaimResponse { header: self.0.header_now() }))
+    }
+
+    async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
+        let credentials = Credentials::by(&request);
+        let name = request.into_inner().name;
+        let view = self.0.view(false).await?;
+        self.0.authorize(&view, &credentials, |rights| rights.range(&first(&name))).await?;
+        let pair = oldest(&view, &name)?.ok_or(ErrorKind::ElectionNoLeader)?;
+        Ok(Response::new(LeaderResponse { header: Some(self.0.header(view.revision())), kv: Some(pair) }))
+    }
+
+    type ObserveStream = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
+
+    async fn observe(
+        &self,
+        request: Request<LeaderRequest>,
+    ) -> Result<Response<Self::ObserveStream>, Status> {
+        let credentials = Credentials::by(&request);
+        let name = request.into_inner().name;
+        self.0.authorize(&self.0.node.view(), &credentials, |rights| rights.range(&first(&name))).await?;
+        let (sender, receiver) = mpsc::channel(16);
+        let this = self.clone();
+        tokio::spawn(async move {
+            let mut applied = this.0.node.applied();
+            let mut reported = 0;
+            while !sender.is_closed() {
+                let view = this.0.node.view();
+                if let Ok(Some(pair)) = oldest(&view, &name)
+                    && pair.mod_revision != reported
+                {
+                    reported = pair.mod_revision;
+                    let response =
+                        LeaderResponse { header: Some(this.0.header(view.revision())), kv: Some(pair) };
+                    if sender.send(Ok(response)).await.is_err() {
+                        return;
+                    }
+                }
+                let _ = tokio::time::timeout(Duration::from_secs(1), applied.changed()).await;
+            }
+        });
+        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
+    }
+
+    async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
+        let credentials = Credentials::by(&request);
+        let leader = request
+            .into_inner()
+            .leader
+            .ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
+        let delete = DeleteRangeRequest { key: leader.key.clone(), ..Default::default() };
+        let request = TxnRequest {
+            compare: vec![created(&leader.key, leader.rev)],
+            success: vec![RequestOp { request: Some(OpRequest::RequestDeleteRange(delete)) }],
+            failure: Vec::new(),
+        };
+        self.txn(&credentials, request).await?;
+        Ok(Response::new(ResignResponse { header: self.0.header_now() }))
+    }
+}

@@ -1,0 +1,111 @@
+//! The Watch service: passes what streams ask to the hub. The feeding is done there.
+
+use std::{
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use bytes::Bytes;
+use futures_util::Stream;
+use kv_api::{
+    ErrorKind,
+    etcdserverpb::{ResponseHeader, WatchRequest, WatchResponse, watch_request::RequestUnion, watch_server},
+};
+use kv_core::Rights;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::{Core, callers::Credentials, hub::HubRequest};
+
+/// Responses a slow client may be behind before it is fed from history.
+const QUEUE: usize = 256;
+
+pub(crate) struct Watches {
+    core: Arc<Core>,
+    streams: AtomicU64,
+}
+
+impl Watches {
+    pub(crate) fn new(core: Arc<Core>) -> Self {
+        Self { core, streams: AtomicU64::new(1) }
+    }
+}
+
+#[tonic::async_trait]
+impl watch_server::Watch for Watches {
+    type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
+
+    async fn watch(
+        &self,
+        request: Request<Streaming<WatchRequest>>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let credentials = Credentials::by(&request);
+        let mut requests = request.into_inner();
+        let stream = self.streams.fetch_add(1, Ordering::Relaxed);
+        let (out, responses) = mpsc::channel(QUEUE);
+        let (core, hub, metrics) = (self.core.clone(), self.core.hub.0.clone(), self.core.metrics.clone());
+        metrics.watching.streams.fetch_add(1, Ordering::Relaxed);
+        // Ends when the stream breaks, or when the client is gone.
+        tokio::spawn(async move {
+            loop {
+                let next = tokio::select! {
+                    next = requests.message() => next,
+                    () = out.closed() => break,
+                };
+                let request = match next {
+                    Ok(Some(WatchRequest { request_union: Some(request) })) => request,
+                    Ok(Some(_)) => continue,
+                    // The client has said all it has to say, and still listens.
+                    Ok(None) => {
+                        out.closed().await;
+                        break;
+                    }
+                    Err(status) => {
+                        let _ = out.try_send(Err(status));
+                        break;
+                    }
+                };
+                // Who does not take answers is not listened to meanwhile.
+                let Ok(room) = out.clone().reserve_owned().await else { break };
+                let message = match request {
+                    RequestUnion::CreateRequest(mut request) => {
+                        // A watch of no key begins with the first there can be.
+                        if request.key.is_empty() {
+                            request.key = Bytes::from_static(&[0]);
+                        }
+                        let wants = |rights: &Rights<'_>| rights.read(&request.key, &request.range_end);
+                        match core.authorize(&core.node.view(), &credentials, wants).await {
+                            Ok(()) => HubRequest::Create { stream, request, room },
+                            Err(status) => {
+                                room.send(Ok(forbidden(core.header_now(), &status)));
+                                continue;
+                            }
+                        }
+                    }
+                    RequestUnion::CancelRequest(request) => {
+                        HubRequest::Cancel { stream, watch_id: request.watch_id, room }
+                    }
+                    RequestUnion::ProgressRequest(_) => HubRequest::Progress { stream, room },
+                };
+                if hub.send(message).await.is_err() {
+                    // The member stops. An end without an error would signal to clients that there is nothing more to watch.
+                    let _ = out.try_send(Err(ErrorKind::Stopped.into()));
+                    break;
+                }
+            }
+            metrics.watching.streams.fetch_sub(1, Ordering::Relaxed);
+            let _ = hub.send(HubRequest::Close { stream }).await;
+        });
+        Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
+    }
+}
+
+/// The answer to who asks for a watch of what they may not read, with etcd's words for it.
+fn forbidden(header: Option<ResponseHeader>, status: &Status) -> WatchResponse {
+    let cancel_reason = format!("rpc error: code = {:?} desc = {}", status.code(), status.message());
+    WatchResponse { header, watch_id: -1, created: true, canceled: true, cancel_reason, ..Default::default() }
+}

@@ -1,0 +1,389 @@
+//! The wire between members, on the peer URLs: `line` for what is asked all the time, gRPC for the rest. Calls carry
+//! the cluster's id and the members' own, so that a stray member of another cluster, or one under a reused address, is
+//! refused.
+
+mod line;
+
+use std::{
+    collections::HashMap,
+    io,
+    sync::{Arc, Mutex, OnceLock, PoisonError, atomic::Ordering},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use kv_api::internal::{
+    PeerCall, PeerReply, SnapshotChunk, peer_call::Kind, peer_client::PeerClient, peer_server,
+};
+use kv_client::connect::Channel;
+use kv_core::View;
+use kv_raft::{BoxFuture, Node, Peer, Transport, image};
+use kv_store::{Collected, Incoming};
+use tokio::sync::mpsc;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::{
+    lessor::Lessor,
+    metrics::{Peers, Traffic},
+};
+use line::{Lines, Parties};
+
+const MAX_MESSAGE: usize = 256 << 20;
+/// A connection on which nothing was answered for so long, though it was asked, is given up: after a cut, TCP itself
+/// may wait much longer before it tries again.
+const SILENT: Duration = Duration::from_secs(2);
+/// Larger appends carry entries, which are synced before they are answered: they measure a disk, not a network.
+const HEARTBEAT: usize = 256;
+/// Pieces of a state that arrive while the store writes one batch.
+const RECEIVED_PIECES: usize = 16;
+
+/// Calls other members.
+pub struct Wire {
+    cluster_id: u64,
+    member_id: u64,
+    config: kv_client::Config,
+    /// By URL: the connection, and when something was last answered on it.
+    channels: Mutex<HashMap<String, (Channel, Instant)>>,
+    /// By member: how often it could not be connected to. That chooses among its URLs.
+    turns: Mutex<HashMap<u64, usize>>,
+    lines: Lines,
+    peers: Arc<Peers>,
+}
+
+impl Wire {
+    pub fn new(
+        cluster_id: u64,
+        member_id: u64,
+        mut config: kv_client::Config,
+        election: Duration,
+        peers: Arc<Peers>,
+    ) -> Self {
+        // As in etcd. It includes the TLS handshake.
+        config.connect_timeout = Duration::from_secs(1) + election;
+        let lines = Lines::new(config.clone());
+        Self {
+            cluster_id,
+            member_id,
+            config,
+            channels: Mutex::default(),
+            turns: Mutex::default(),
+            lines,
+            peers,
+        }
+    }
+
+    fn channel(&self, url: &str) -> io::Result<Channel> {
+        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((channel, _)) = channels.get(url) {
+            return Ok(channel.clone());
+        }
+        let channel = kv_client::connect::channel(url, &self.config).map_err(io::Error::other)?;
+        channels.insert(url.to_owned(), (channel.clone(), Instant::now()));
+        Ok(channel)
+    }
+
+    fn url<'p>(&self, to: u64, peer: &'p Peer) -> io::Result<&'p String> {
+        let turn = self.turns.lock().unwrap_or_else(PoisonError::into_inner).get(&to).copied().unwrap_or(0);
+        peer.urls
+            .get(turn % peer.urls.len().max(1))
+            .ok_or_else(|| io::Error::other("the member has no peer URL"))
+    }
+
+    /// Goes on to a member's next URL, unless another call did since `url` was chosen.
+    fn try_next_url(&self, to: u64, peer: &Peer, url: &String) {
+        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = turns.entry(to).or_default();
+        if peer.urls.get(*turn % peer.urls.len().max(1)) == Some(url) {
+            *turn += 1;
+        }
+    }
+
+    fn client(&self, to: u64, peer: &Peer) -> io::Result<(String, PeerClient<Channel>)> {
+        let url = self.url(to, peer)?;
+        let client = PeerClient::new(self.channel(url)?);
+        Ok((
+            url.clone(),
+            client.max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE),
+        ))
+    }
+
+    /// A connection that failed is not used again: the peer may have restarted elsewhere.
+    fn forget(&self, url: &str) {
+        self.channels.lock().unwrap_or_else(PoisonError::into_inner).remove(url);
+    }
+
+    fn answered(&self, url: &str) {
+        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, answered)) = channels.get_mut(url) {
+            *answered = Instant::now();
+        }
+    }
+
+    /// Nothing was answered in time: by a slow member, or on a connection that leads nowhere any more.
+    fn timed_out(&self, url: &str) {
+        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        if channels.get(url).is_some_and(|(_, answered)| answered.elapsed() > SILENT) {
+            channels.remove(url);
+        }
+    }
+}
+
+impl Wire {
+    async fn call_by_grpc(
+        &self,
+        to: u64,
+        peer: &Peer,
+        kind: Kind,
+        payload: Bytes,
+        limit: Duration,
+    ) -> io::Result<Result<Bytes, String>> {
+        let (url, mut client) = self.client(to, peer)?;
+        let call =
+            PeerCall { kind: kind.into(), cluster_id: self.cluster_id, to, from: self.member_id, payload };
+        match tokio::time::timeout(limit, client.call(call)).await {
+            Ok(Ok(reply)) => {
+                self.answered(&url);
+                let PeerReply { payload, error } = reply.into_inner();
+                Ok(if error.is_empty() { Ok(payload) } else { Err(error) })
+            }
+            Ok(Err(status)) => {
+                self.forget(&url);
+                let never = kv_client::never_sent(&status);
+                let kind = if never { io::ErrorKind::NotConnected } else { io::ErrorKind::Other };
+                Err(io::Error::new(kind, status.message().to_owned()))
+            }
+            Err(_) => {
+                self.timed_out(&url);
+                Err(io::ErrorKind::TimedOut.into())
+            }
+        }
+    }
+}
+
+impl Transport for Wire {
+    fn call<'a>(
+        &'a self,
+        to: u64,
+        peer: &'a Peer,
+        kind: Kind,
+        payload: Bytes,
+        limit: Duration,
+    ) -> BoxFuture<'a, io::Result<Bytes>> {
+        Box::pin(async move {
+            let traffic = self.peers.with(to);
+            let (size, requested) = (payload.len(), Instant::now());
+            let url = self.url(to, peer)?;
+            let answer = if line::takes(kind) {
+                let parties = Parties { cluster: self.cluster_id, to, from: self.member_id };
+                let requested = self.lines.round_trip(url, parties, kind, &payload);
+                let answer = tokio::time::timeout(limit, requested).await;
+                answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+            } else {
+                self.call_by_grpc(to, peer, kind, payload, limit).await
+            };
+            let answer = answer.map_err(|error| {
+                if peer.urls.len() < 2 || traffic.is_active() && error.kind() == io::ErrorKind::TimedOut {
+                    return error;
+                }
+                self.try_next_url(to, peer, url);
+                // The member may listen on another, so this is no proof that its process is gone.
+                match error.kind() {
+                    io::ErrorKind::ConnectionRefused => io::Error::new(io::ErrorKind::NotConnected, error),
+                    _ => error,
+                }
+            });
+            let answer = answer.inspect_err(|error| {
+                if traffic.not_sent() {
+                    tracing::warn!(member = format!("{to:x}"), urls = ?peer.urls, %error, "member not reached");
+                }
+                if kind == Kind::Append {
+                    traffic.appended(None);
+                    self.peers.failed_heartbeats.fetch_add(u64::from(size <= HEARTBEAT), Ordering::Relaxed);
+                }
+            })?;
+            traffic.sent(size);
+            traffic.received(answer.as_ref().map_or(0, Bytes::len));
+            if kind == Kind::Append {
+                traffic.appended(Some(requested.elapsed()));
+                if size <= HEARTBEAT {
+                    traffic.round_trip(requested.elapsed());
+                }
+            }
+            answer.map_err(io::Error::other)
+        })
+    }
+
+    fn send_image<'a>(
+        &'a self,
+        to: u64,
+        peer: &'a Peer,
+        head: Bytes,
+        view: View,
+    ) -> BoxFuture<'a, io::Result<Bytes>> {
+        Box::pin(async move {
+            let (url, mut client) = self.client(to, peer)?;
+            let _timed = self.peers.snapshots_sent.begin();
+            let (sender, receiver) = mpsc::channel(4);
+            let first = SnapshotChunk { meta: head, cluster_id: self.cluster_id, to, ..Default::default() };
+            let traffic = self.peers.with(to);
+            let reading = tokio::task::spawn_blocking(move || send_pieces(&sender, first, &view, &traffic));
+            let chunks = tokio_stream::wrappers::ReceiverStream::new(receiver);
+            let reply = client.install(chunks).await.map_err(|status| {
+                self.peers.with(to).count_snapshot(false);
+                self.forget(&url);
+                io::Error::other(status.message().to_owned())
+            })?;
+            reading.await.map_err(io::Error::other)??;
+            self.peers.with(to).count_snapshot(true);
+            tracing::info!(member = format!("{to:x}"), "sent database snapshot");
+            let reply = reply.into_inner();
+            if reply.error.is_empty() { Ok(reply.payload) } else { Err(io::Error::other(reply.error)) }
+        })
+    }
+}
+
+fn send_pieces(
+    sender: &mpsc::Sender<SnapshotChunk>,
+    first: SnapshotChunk,
+    view: &View,
+    traffic: &Traffic,
+) -> io::Result<()> {
+    let gone = |_| io::Error::from(io::ErrorKind::BrokenPipe);
+    sender.blocking_send(first).map_err(gone)?;
+    image::each_piece(view, &mut |records| {
+        let crc = crc32fast::hash(&records);
+        traffic.sent(records.len());
+        sender.blocking_send(SnapshotChunk { records, crc, ..Default::default() }).map_err(gone)
+    })?;
+    sender.blocking_send(SnapshotChunk { last: true, ..Default::default() }).map_err(gone)
+}
+
+/// Stores pieces up to the last one. Nothing is left of a state that breaks off before it.
+fn store_pieces(
+    mut incoming: Box<dyn Incoming>,
+    mut pieces: mpsc::Receiver<SnapshotChunk>,
+) -> io::Result<Collected> {
+    while let Some(chunk) = pieces.blocking_recv() {
+        if chunk.last {
+            return incoming.finish();
+        }
+        incoming.add(image::pairs(chunk.records)?)?;
+    }
+    Err(io::ErrorKind::UnexpectedEof.into())
+}
+
+/// Answers other members.
+#[derive(Clone)]
+pub struct PeerService {
+    pub cluster_id: u64,
+    pub member_id: u64,
+    /// Set when the member runs.
+    pub member: Arc<OnceLock<(Node, Arc<Lessor>)>>,
+    pub peers: Arc<Peers>,
+    /// How long a member may stall in the middle of a message, if not as long as between two.
+    pub read_timeout: Option<Duration>,
+}
+
+impl kv_listener::Lines for PeerService {
+    fn serve(&self, stream: Box<dyn net_transport::Wire>) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(line::serve(self, stream))
+    }
+}
+
+impl PeerService {
+    fn check(&self, cluster_id: u64, to: u64) -> Result<&(Node, Arc<Lessor>), Status> {
+        if cluster_id != self.cluster_id {
+            return Err(kv_api::ErrorKind::ClusterIdMismatch.into());
+        }
+        if to != self.member_id {
+            return Err(Status::failed_precondition("this address belongs to another member now"));
+        }
+        self.member.get().ok_or_else(|| Status::unavailable("this member is starting"))
+    }
+
+    /// The next piece of a state that is being received.
+    async fn piece(&self, chunks: &mut Streaming<SnapshotChunk>) -> Result<SnapshotChunk, Status> {
+        let next = tokio::time::timeout(self.read_timeout.unwrap_or(line::SILENCE), chunks.message()).await;
+        let next = next.map_err(|_| Status::deadline_exceeded("the stream has stalled"))?;
+        next?.ok_or_else(|| Status::invalid_argument("the stream broke off"))
+    }
+
+    /// Answers a call; the inner error is what the member says, the outer that it is not for this one.
+    async fn answer(
+        &self,
+        parties: Parties,
+        kind: Kind,
+        payload: Bytes,
+    ) -> Result<Result<Bytes, String>, Status> {
+        let (node, lessor) = self.check(parties.cluster, parties.to)?;
+        refuse_removed(node, parties.from)?;
+        let traffic = self.peers.with(parties.from);
+        traffic.received(payload.len());
+        if kind == Kind::Append {
+            traffic.was_appended();
+        }
+        let answer = match kind {
+            Kind::KeepAlive => lessor.answer_keep_alive(&payload).await,
+            Kind::TimeToLive => lessor.answer_time_to_live(&payload).await,
+            Kind::Membership => crate::grpc::cluster::answer_about(node, &self.peers, &payload),
+            kind => node.answer(kind, payload).await,
+        };
+        traffic.sent(answer.as_ref().map_or(0, Bytes::len));
+        Ok(answer)
+    }
+}
+
+/// A member that was removed while it was away must not lead this one: after `--force-new-cluster` such members may still
+/// be a quorum of the cluster as they knew it.
+fn refuse_removed(node: &Node, from: u64) -> Result<(), Status> {
+    if !node.replicates_to(from) && node.view().was_removed(from).unwrap_or(false) {
+        return Err(Status::failed_precondition("the member has been permanently removed from the cluster"));
+    }
+    Ok(())
+}
+
+#[tonic::async_trait]
+impl peer_server::Peer for PeerService {
+    async fn call(&self, request: Request<PeerCall>) -> Result<Response<PeerReply>, Status> {
+        let call = request.into_inner();
+        let parties = Parties { cluster: call.cluster_id, to: call.to, from: call.from };
+        Ok(Response::new(match self.answer(parties, call.kind(), call.payload).await? {
+            Ok(payload) => PeerReply { payload, error: String::new() },
+            Err(error) => PeerReply { payload: Bytes::new(), error },
+        }))
+    }
+
+    async fn install(
+        &self,
+        request: Request<Streaming<SnapshotChunk>>,
+    ) -> Result<Response<PeerReply>, Status> {
+        let mut chunks = request.into_inner();
+        let first = self.piece(&mut chunks).await?;
+        let (node, _) = self.check(first.cluster_id, first.to)?;
+        let failed = |error: io::Error| Status::internal(error.to_string());
+        let incoming = node.begin_image().map_err(failed)?;
+        let _timed = self.peers.snapshots_received.begin();
+        let ((sender, pieces), node) = (mpsc::channel(RECEIVED_PIECES), node.clone());
+        // A state that has arrived whole is installed even if the leader no longer waits.
+        let installing = tokio::spawn(async move {
+            let collected = tokio::task::spawn_blocking(move || store_pieces(incoming, pieces)).await??;
+            io::Result::Ok(node.install_image(first.meta, collected).await)
+        });
+        loop {
+            let chunk = self.piece(&mut chunks).await?;
+            let is_last = chunk.last;
+            if !is_last && crc32fast::hash(&chunk.records) != chunk.crc {
+                return Err(Status::data_loss("a piece of the state was damaged on the way"));
+            }
+            // If storing failed, its task has the reason.
+            if sender.send(chunk).await.is_err() || is_last {
+                break;
+            }
+        }
+        let installed = installing.await.map_err(|_| Status::internal("storing panicked"))?;
+        Ok(Response::new(match installed.map_err(failed)? {
+            Ok(payload) => PeerReply { payload, error: String::new() },
+            Err(error) => PeerReply { payload: Bytes::new(), error },
+        }))
+    }
+}

@@ -1,0 +1,113 @@
+//! The two causes of the alarm `NOSPACE`: the quota, whose alarm is stored for the whole cluster, and a member's disk,
+//! whose alarm lasts as long as it is nearly full. What a member does with a full disk is in `kv-raft`.
+
+use std::{io, sync::Arc, time::Duration};
+
+use kv_api::{
+    ErrorKind,
+    etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, alarm_request::AlarmAction},
+    internal::{Op, op},
+};
+use kv_core::View;
+use prost::Message as _;
+
+use crate::Core;
+
+const REMEDY: &str = "delete keys, then run `kvctl compact REVISION` and `kvctl defrag`";
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// Less unused space is not worth an automatic defragmentation.
+const MIN_UNUSED: u64 = 8 << 20;
+
+impl Core {
+    /// Refuses what would add data beyond the quota, and raises the alarm.
+    pub(crate) async fn check_quota(&self, op: &Op) -> Result<(), ErrorKind> {
+        let quota = self.config.quota_bytes;
+        if quota < 0 || self.node.live_bytes() + op.encoded_len() as i64 <= quota {
+            return Ok(());
+        }
+        let view = self.node.view();
+        if !view.would_grow(op) {
+            return Ok(());
+        }
+        if !has_stored_alarm(&view) {
+            let alarm = AlarmRequest {
+                action: AlarmAction::Activate.into(),
+                member_id: self.node.id(),
+                alarm: AlarmType::Nospace.into(),
+            };
+            if let Err(error) = self.node.propose(Op { op: Some(op::Op::Alarm(alarm)) }).await {
+                tracing::warn!(%error, "could not raise the alarm NOSPACE");
+            }
+        }
+        Err(ErrorKind::NoSpace)
+    }
+
+    /// The stored alarms, and one for each member whose disk is nearly full.
+    pub(crate) fn alarms(&self, view: &View) -> io::Result<Vec<AlarmMember>> {
+        let mut alarms = view.alarms()?;
+        for member_id in self.node.full_members() {
+            let alarm = AlarmMember { member_id, alarm: AlarmType::Nospace.into() };
+            if !alarms.contains(&alarm) {
+                alarms.push(alarm);
+            }
+        }
+        Ok(alarms)
+    }
+
+    /// Why full disks keep this member from adding data, and what helps.
+    pub fn disk_problem(&self) -> Option<String> {
+        if self.node.is_disk_full() {
+            let dirs = std::iter::once(&self.config.data_dir).chain(&self.config.wal_dir);
+            let dirs: Vec<String> = dirs.map(|dir| format!("`{}`", dir.display())).collect();
+            let effect =
+                if self.node.is_stalled() { "falls behind the others" } else { "has no room for new data" };
+            return Some(format!(
+                "the disk of {} is nearly full, so this member {effect}; free space on it, or {REMEDY}",
+                dirs.join(" or ")
+            ));
+        }
+        self.node.lacks_space().then(|| {
+            let ids: Vec<String> = self.node.full_members().iter().map(|id| format!("{id:x}")).collect();
+            format!(
+                "too few members have room for new data (nearly full disks: {}); free space there, or {REMEDY}",
+                ids.join(", ")
+            )
+        })
+    }
+
+    /// The same for the quota.
+    pub fn quota_problem(&self, view: &View) -> Option<String> {
+        let (used, quota) = (view.live_bytes(), self.config.quota_bytes);
+        let is_close = quota >= 0 && used + self.config.max_request_bytes as i64 > quota / 10 * 9;
+        (is_close && has_stored_alarm(view)).then(|| {
+            format!("keys and history take {used} of {quota} bytes; raise --quota-backend-bytes, or {REMEDY}")
+        })
+    }
+
+    /// Gives the space of compacted history back to the file system.
+    pub(crate) async fn defragment(&self) -> io::Result<()> {
+        let _timed = self.metrics.defrags.begin();
+        self.node.defragment().await
+    }
+}
+
+pub fn has_stored_alarm(view: &View) -> bool {
+    view.alarms().is_ok_and(|alarms| alarms.iter().any(|alarm| alarm.alarm() == AlarmType::Nospace))
+}
+
+/// Defragments a member whose disk is full, once after each compaction.
+pub(crate) async fn run(core: Arc<Core>) {
+    let mut defragmented_at = 0;
+    let mut pace = kv_raft::Pace::new(&core.node);
+    loop {
+        pace.next_turn(POLL_INTERVAL, core.node.compacted() <= defragmented_at).await;
+        let compacted = core.node.compacted();
+        let unused = core.node.stored_bytes().saturating_sub(core.node.live_bytes().unsigned_abs());
+        if core.node.is_disk_full() && compacted > defragmented_at && unused >= MIN_UNUSED {
+            defragmented_at = compacted;
+            if let Err(error) = core.defragment().await {
+                tracing::warn!(%error, "could not defragment");
+            }
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Statistics as v2 reports them: of this member, of the followers it leads, of operations on its keys.
+//!
+//! Keys are counted where they are asked for: a change asked of one member is not counted by the others.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::{Instant, SystemTime},
+};
+
+use serde_json::{Map, Value, json};
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+
+use crate::Core;
+
+/// What may be done with keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Operation {
+    Get,
+    Set,
+    Create,
+    Update,
+    CompareAndSwap,
+    Delete,
+    CompareAndDelete,
+}
+
+const NAMES: [(Operation, &str); 7] = [
+    (Operation::Get, "gets"),
+    (Operation::Set, "sets"),
+    (Operation::Delete, "delete"),
+    (Operation::Update, "update"),
+    (Operation::Create, "create"),
+    (Operation::CompareAndSwap, "compareAndSwap"),
+    (Operation::CompareAndDelete, "compareAndDelete"),
+];
+
+/// Counts of one member since it started.
+pub struct Stats {
+    began: SystemTime,
+    /// Done and refused.
+    done: [[AtomicU64; 2]; NAMES.len()],
+    pub(crate) expired: AtomicU64,
+    /// Watches that wait now, and all that were requested.
+    pub(crate) watchers: AtomicU64,
+    pub watches: AtomicU64,
+    /// Who leads, and since when this member knows.
+    leader: std::sync::Mutex<(u64, SystemTime, Instant)>,
+}
+
+impl Default for Stats {
+    fn default() -> Self {
+        let began = SystemTime::now();
+        Self {
+            began,
+            done: Default::default(),
+            expired: AtomicU64::new(0),
+            watchers: AtomicU64::new(0),
+            watches: AtomicU64::new(0),
+            leader: std::sync::Mutex::new((0, began, Instant::now())),
+        }
+    }
+}
+
+/// A watcher that waits until this is dropped.
+pub struct Waits<'s>(&'s AtomicU64);
+
+impl Drop for Waits<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Stats {
+    pub fn count(&self, operation: Operation, good: bool) {
+        if let Some(at) = NAMES.iter().position(|(known, _)| *known == operation) {
+            self.done[at][usize::from(!good)].fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub fn expired(&self) {
+        self.expired.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn waits(&self) -> Waits<'_> {
+        self.watchers.fetch_add(1, Ordering::Relaxed);
+        Waits(&self.watchers)
+    }
+
+    /// Another leader was seen.
+    pub(crate) fn leads(&self, leader: u64) {
+        let mut known = self.leader.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        *known = (leader, SystemTime::now(), Instant::now());
+    }
+
+    /// Requests by their action, as the metrics have them.
+    pub(crate) fn by_action(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
+        NAMES.iter().zip(&self.done).map(|((_, name), counts)| {
+            (name.trim_end_matches('s'), counts.iter().map(|count| count.load(Ordering::Relaxed)).sum())
+        })
+    }
+
+    /// The body of `/v2/stats/store`.
+    pub fn store(&self) -> Value {
+        let load = |count: &AtomicU64| json!(count.load(Ordering::Relaxed));
+        let mut out = Map::new();
+        for ((_, name), [good, bad]) in NAMES.iter().zip(&self.done) {
+            out.insert(format!("{name}Success"), load(good));
+            out.insert(format!("{name}Fail"), load(bad));
+        }
+        out.insert("expireCount".into(), load(&self.expired));
+        out.insert("watchers".into(), load(&self.watchers));
+        Value::Object(out)
+    }
+
+    /// The body of `/v2/stats/self`.
+    pub fn own(&self, core: &Core) -> Value {
+        let status = core.node.status();
+        let leads = status.leader == Some(status.id);
+        let (_, since, at) = *self.leader.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let (received, sent) = core.peers.appends();
+        json!({
+            "name": core.config.name,
+            "id": format!("{:x}", status.id),
+            "state": if leads { "StateLeader" } else { "StateFollower" },
+            "startTime": timestamp(self.began),
+            "leaderInfo": {
+                "leader": format!("{:x}", status.leader.unwrap_or(0)),
+                "uptime": format!("{:?}", at.elapsed()),
+                "startTime": timestamp(since),
+            },
+            "recvAppendRequestCnt": received,
+            "sendAppendRequestCnt": sent,
+        })
+    }
+}
+
+fn timestamp(moment: SystemTime) -> String {
+    OffsetDateTime::from(moment).format(&Rfc3339).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_done_is_reported_by_etcds_names() {
+        let stats = Stats::default();
+        stats.count(Operation::CompareAndSwap, false);
+        stats.count(Operation::Get, true);
+        stats.count(Operation::Get, true);
+        let _waits = stats.waits();
+        drop(stats.waits());
+        let reported = stats.store();
+        assert_eq!(reported["compareAndSwapFail"], 1);
+        assert_eq!(reported["getsSuccess"], 2);
+        assert_eq!(reported["watchers"], 1);
+        assert_eq!(reported.as_object().map(Map::len), Some(16));
+    }
+}

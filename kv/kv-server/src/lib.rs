@@ -1,0 +1,17 @@
+//! A member of the store as a library. [`Server`] owns the log, the state, the listeners and every task.
+//!
+//! - `server`: starting and stopping; `restore`, `migration`: importing what `kvctl` prepared
+//! - `http`: which port serves what; `health`: probes; [`profiles`]: `/debug/pprof`
+//!
+//! Requests are answered by `kv-member`, `kv-gateway` and `kv-v2`.
+
+mod health;
+mod http;
+mod migration;
+pub mod profiles;
+mod restore;
+mod server;
+mod signals;
+
+pub use server::{REMOVED, Server, ServerError, notify_ready};
+pub use signals::terminated;

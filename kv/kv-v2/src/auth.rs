@@ -1,0 +1,209 @@
+//! `/v2/auth`: users and roles of the first API over HTTP, and who a request is from.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use http::{Method, Response, StatusCode};
+use kv_api::{
+    ErrorKind,
+    internal::{V2AuthChange, op},
+};
+use kv_core::View;
+use kv_listener::query::decode;
+use kv_listener::{Body, reply as http_reply};
+use kv_member::Core;
+use serde::de::DeserializeOwned;
+
+use super::{
+    access::credentials,
+    auth_store::{AuthError, AuthStore, RoleChange, User, UserChange},
+    json_reply,
+};
+use crate::BufferedRequest;
+
+/// How often a change is made anew because another one was faster.
+const TRIES: usize = 10;
+const JSON: &str = "application/json";
+
+/// What a request may do, as the first API's own users and roles say.
+pub(super) struct Visitor {
+    store: AuthStore,
+    user: Option<User>,
+    /// It showed a name or a certificate of no known user.
+    is_unknown: bool,
+}
+
+impl Visitor {
+    /// Finds out who a request is from; no client needs to say so while this is not enabled.
+    pub(super) async fn of(core: &Core, request: &BufferedRequest) -> Option<Self> {
+        let store = stored(&core.node.view()).0;
+        if !store.enabled {
+            return None;
+        }
+        let (user, is_unknown) = match credentials(&request.headers) {
+            Some((name, password)) => {
+                let user = store.user(&name).ok().cloned();
+                let hash = user.as_ref().map(|user| user.password.clone()).unwrap_or_default();
+                let right = tokio::task::spawn_blocking(move || bcrypt::verify(password, &hash)).await;
+                let user = user.filter(|_| right.is_ok_and(|right| right.unwrap_or(false)));
+                let is_unknown = user.is_none();
+                (user, is_unknown)
+            }
+            None if request.headers.contains_key(http::header::AUTHORIZATION) => (None, true),
+            None => {
+                let name = request.name.as_ref();
+                (name.and_then(|name| store.user(&name.0).ok().cloned()), false)
+            }
+        };
+        Some(Self { store, user, is_unknown })
+    }
+
+    pub(super) fn is_root(&self) -> bool {
+        self.store.is_root(self.user.as_ref())
+    }
+
+    pub(super) fn may(&self, key: &str, writes: bool, whole: bool) -> bool {
+        !self.is_unknown && self.store.may(self.user.as_ref(), key, writes, whole)
+    }
+}
+
+/// The record as it is stored, read and in its bytes.
+fn stored(view: &View) -> (AuthStore, Vec<u8>) {
+    let bytes = view.v2_auth().unwrap_or_default();
+    (serde_json::from_slice(&bytes).unwrap_or_default(), bytes.to_vec())
+}
+
+/// Answers a request to `/v2/auth` and below, of who may ask that.
+pub(super) async fn answer(core: &Arc<Core>, below: &str, request: &BufferedRequest) -> Response<Body> {
+    let parts: Vec<&str> = below.trim_matches('/').split('/').collect();
+    let answered = match (&parts[..], &request.method) {
+        (["enable"], method) => enable(core, method).await,
+        (["users"], &Method::GET) => {
+            let users = stored(&core.node.view()).0.all_users();
+            Ok(json_reply(StatusCode::OK, &BTreeMap::from([("users", users)])))
+        }
+        (["roles"], &Method::GET) => {
+            let roles = stored(&core.node.view()).0.all_roles();
+            Ok(json_reply(StatusCode::OK, &BTreeMap::from([("roles", roles)])))
+        }
+        (["users", name], method) => user(core, &named(name), method, &request.body).await,
+        (["roles", name], method) => role(core, &named(name), method, &request.body).await,
+        (["users" | "roles", ..], _) if parts.len() > 2 => {
+            Err(AuthError(StatusCode::BAD_REQUEST, "Invalid path".to_owned()))
+        }
+        (["users" | "roles"], _) => Ok(no_such_method()),
+        _ => Ok(super::no_page()),
+    };
+    answered.unwrap_or_else(|AuthError(status, message)| {
+        json_reply(status, &BTreeMap::from([("message", message)]))
+    })
+}
+
+/// A name as it stands in a path.
+fn named(text: &str) -> String {
+    decode(&text.replace('+', "%2B"))
+}
+
+fn no_such_method() -> Response<Body> {
+    http_reply(StatusCode::METHOD_NOT_ALLOWED, "text/plain; charset=utf-8", "Method Not Allowed\n")
+}
+
+fn nothing() -> Response<Body> {
+    http_reply(StatusCode::OK, JSON, "")
+}
+
+async fn enable(core: &Core, method: &Method) -> Result<Response<Body>, AuthError> {
+    match *method {
+        Method::GET => {
+            let enabled = stored(&core.node.view()).0.enabled;
+            Ok(json_reply(StatusCode::OK, &BTreeMap::from([("enabled", enabled)])))
+        }
+        Method::PUT => change(core, AuthStore::enable).await.map(|()| nothing()),
+        Method::DELETE => change(core, AuthStore::disable).await.map(|()| nothing()),
+        _ => Ok(no_such_method()),
+    }
+}
+
+async fn user(core: &Core, name: &str, method: &Method, body: &str) -> Result<Response<Body>, AuthError> {
+    match *method {
+        Method::GET => {
+            let store = stored(&core.node.view()).0;
+            let user = store.user(name)?;
+            Ok(json_reply(StatusCode::OK, &store.detailed(user)))
+        }
+        Method::PUT => {
+            let mut wanted: UserChange = read(body)?;
+            if wanted.user != name {
+                let text = "User JSON name does not match the name in the URL".to_owned();
+                return Err(AuthError(StatusCode::BAD_REQUEST, text));
+            }
+            if !wanted.password.is_empty() {
+                let (password, cost) = (std::mem::take(&mut wanted.password), core.config.bcrypt_cost);
+                let hash = tokio::task::spawn_blocking(move || bcrypt::hash(password, cost)).await;
+                wanted.password = hash.ok().and_then(Result::ok).ok_or_else(failed)?;
+            }
+            let (user, new) = change(core, |store| store.put_user(wanted.clone())).await?;
+            Ok(json_reply(created(new), &User { password: String::new(), ..user }))
+        }
+        Method::DELETE => change(core, |store| store.delete_user(name)).await.map(|()| nothing()),
+        _ => Ok(no_such_method()),
+    }
+}
+
+async fn role(core: &Core, name: &str, method: &Method, body: &str) -> Result<Response<Body>, AuthError> {
+    match *method {
+        Method::GET => Ok(json_reply(StatusCode::OK, &stored(&core.node.view()).0.role(name)?)),
+        Method::PUT => {
+            let wanted: RoleChange = read(body)?;
+            if wanted.role != name {
+                let text = "Role JSON name does not match the name in the URL".to_owned();
+                return Err(AuthError(StatusCode::BAD_REQUEST, text));
+            }
+            let (role, new) = change(core, |store| store.put_role(wanted.clone())).await?;
+            Ok(json_reply(created(new), &role))
+        }
+        Method::DELETE => change(core, |store| store.delete_role(name)).await.map(|()| nothing()),
+        _ => Ok(no_such_method()),
+    }
+}
+
+fn created(new: bool) -> StatusCode {
+    if new { StatusCode::CREATED } else { StatusCode::OK }
+}
+
+fn read<T: DeserializeOwned>(body: &str) -> Result<T, AuthError> {
+    let wrong = |_| AuthError(StatusCode::BAD_REQUEST, "Invalid JSON in request body.".to_owned());
+    serde_json::from_str(body).map_err(wrong)
+}
+
+fn failed() -> AuthError {
+    AuthError(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error".to_owned())
+}
+
+/// Changes the record as it is when the change arrives, or makes the change anew.
+async fn change<T>(
+    core: &Core,
+    change: impl Fn(&mut AuthStore) -> Result<T, AuthError>,
+) -> Result<T, AuthError> {
+    for _ in 0..TRIES {
+        let view = core.view(false).await.map_err(|_| failed())?;
+        let (mut store, before) = stored(&view);
+        let answer = change(&mut store)?;
+        let after = serde_json::to_vec(&store).map_err(|_| failed())?;
+        let request = V2AuthChange { before: before.into(), after: after.into() };
+        match core.propose(op::Op::V2Auth(request)).await {
+            Ok(_) => {
+                // Who changed it here must find it changed here.
+                let _ = core.view(false).await;
+                return Ok(answer);
+            }
+            Err(ErrorKind::AuthOldRevision) => {}
+            Err(_) => return Err(failed()),
+        }
+    }
+    Err(failed())
+}
+
+/// The error for a client without permission, as an object of `/v2/auth` and `/v2/members`.
+pub(super) fn unauthorized() -> Response<Body> {
+    json_reply(StatusCode::UNAUTHORIZED, &BTreeMap::from([("message", "Insufficient credentials")]))
+}

@@ -1,0 +1,54 @@
+//! A request's fields: of its query, and of a form in its body.
+
+use kv_core::v2::KeyError;
+use kv_listener::query::fields;
+
+use crate::BufferedRequest;
+
+/// etcd's sentence; it quotes all names but one.
+fn invalid(name: &str) -> String {
+    if name == "prevExist" {
+        return "invalid value for prevExist".to_owned();
+    }
+    format!("invalid value for \"{name}\"")
+}
+
+/// A request's form: query and body, the body's last.
+pub(super) struct Form(Vec<(String, String)>);
+
+impl Form {
+    pub(super) fn of(request: &BufferedRequest) -> Self {
+        let is_form = request
+            .headers
+            .get(http::header::CONTENT_TYPE)
+            .is_some_and(|kind| kind.as_bytes().starts_with(b"application/x-www-form-urlencoded"));
+        let mut all = fields(&request.query);
+        if is_form {
+            all.extend(fields(&request.body));
+        }
+        Self(all)
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.iter().rev().find(|(field, _)| field == name).map(|(_, value)| value.as_str())
+    }
+
+    pub(super) fn flag(&self, name: &str) -> Result<Option<bool>, KeyError> {
+        match self.get(name) {
+            None => Ok(None),
+            Some("true" | "1" | "t" | "True" | "TRUE") => Ok(Some(true)),
+            Some("false" | "0" | "f" | "False" | "FALSE") => Ok(Some(false)),
+            Some(_) => Err(KeyError { code: 209, cause: invalid(name) }),
+        }
+    }
+
+    pub(super) fn number(&self, name: &str, code: u16) -> Result<Option<u64>, KeyError> {
+        match self.get(name) {
+            None | Some("") => Ok(None),
+            Some(text) => {
+                let bad = |_| KeyError { code, cause: invalid(name) };
+                text.parse().map(Some).map_err(bad)
+            }
+        }
+    }
+}

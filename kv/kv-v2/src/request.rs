@@ -1,0 +1,40 @@
+//! A request with its whole body, and what its connection says about the caller.
+
+use http::{HeaderMap, Method, Request, Response};
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use kv_config::Restrictions;
+use kv_listener::{Body, too_large};
+use kv_member::callers::CommonName;
+
+/// A request read whole.
+pub struct BufferedRequest {
+    pub(crate) method: Method,
+    pub(crate) path: String,
+    pub(crate) query: String,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: String,
+    /// It came over TLS.
+    pub(crate) is_tls: bool,
+    pub(crate) restrictions: Option<Restrictions>,
+    /// Whom the connection's certificate names, where that is the user.
+    pub(crate) name: Option<CommonName>,
+}
+
+impl BufferedRequest {
+    /// Reads a body of up to `most` bytes. The error is the reply for a larger one.
+    pub async fn read(request: Request<Incoming>, most: usize, is_tls: bool) -> Result<Self, Response<Body>> {
+        let (parts, body) = request.into_parts();
+        let body = Limited::new(body, most).collect().await.map_err(|_| too_large())?;
+        Ok(Self {
+            method: parts.method,
+            path: parts.uri.path().to_owned(),
+            query: parts.uri.query().unwrap_or_default().to_owned(),
+            headers: parts.headers,
+            body: String::from_utf8_lossy(&body.to_bytes()).into_owned(),
+            is_tls,
+            restrictions: parts.extensions.get().cloned(),
+            name: parts.extensions.get().cloned(),
+        })
+    }
+}
