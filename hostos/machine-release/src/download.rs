@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use tokio::fs::{self, OpenOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::{PublicKey, ReleaseError};
+use crate::{PublicKey, ReleaseError, file_url};
 
 /// Called with the bytes received and the bytes expected.
 pub type Progress<'a> = &'a dyn Fn(u64, u64);
@@ -26,6 +26,7 @@ const TRIES: u32 = 5;
 const MANIFEST_LIMIT: usize = 512 << 10;
 
 /// Fetches the release at `url` into `dir`, which keeps what it has of an earlier try, and returns its manifest.
+/// `url` is as for [`file_url`].
 ///
 /// # Errors
 /// It cannot be had, is signed by another key, or is damaged. `dir` then holds nothing that looks whole: the manifest is
@@ -49,8 +50,8 @@ pub async fn fetch_if(
 ) -> Result<Manifest, ReleaseError> {
     let base = url.trim_end_matches('/');
     let client = client()?;
-    let bytes = fetch_small(&client, &format!("{base}/{MANIFEST_FILE}")).await?;
-    let signature = fetch_small(&client, &format!("{base}/{SIGNATURE_FILE}")).await?;
+    let bytes = fetch_small(&client, &file_url(url, MANIFEST_FILE)).await?;
+    let signature = fetch_small(&client, &file_url(url, SIGNATURE_FILE)).await?;
     let not_a_release = |reason: String| ReleaseError::NotARelease { url: base.to_owned(), reason };
     if !key.signed(&bytes, &String::from_utf8_lossy(&signature)) {
         // A page of some proxy deserves a plainer word than a wrong signature.
@@ -76,7 +77,7 @@ pub async fn fetch_if(
             return Err(not_a_release(format!("it lists the file name `{name}`")));
         }
         let report = |bytes: u64| progress(done + bytes, total);
-        fetch_file(&client, &format!("{base}/{name}"), file, &dir.join(name), &report).await?;
+        fetch_file(&client, &file_url(url, name), file, &dir.join(name), &report).await?;
         done += file.size;
     }
     write(&dir.join(SIGNATURE_FILE), &signature).await?;
@@ -286,6 +287,12 @@ mod tests {
                 let range = lines
                     .take_while(|line| !line.is_empty())
                     .find_map(|line| line.to_lowercase().strip_prefix("range: ").map(str::to_owned));
+                if let Some(name) = path.strip_prefix("/v1.2.3/vm-") {
+                    let head =
+                        format!("HTTP/1.1 302 Found\r\nlocation: /1.2.3/{name}\r\nconnection: close\r\n\r\n");
+                    let _ = stream.write_all(head.as_bytes());
+                    continue;
+                }
                 let Some(body) = path.strip_prefix("/1.2.3/").and_then(|name| files.get(name)) else {
                     let _ = stream.write_all(
                         b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",
@@ -350,6 +357,17 @@ mod tests {
         let resumed: Vec<_> = (1..=TRIES + 1).map(|count| format!("bytes={}-", count * 45_000)).collect();
         assert_eq!(*server.ranges.lock().expect("a lock"), resumed);
         assert!(dir.path().join(MANIFEST_FILE).exists() && dir.path().join(SIGNATURE_FILE).exists());
+    }
+
+    #[test]
+    fn a_download_under_flat_names_resumes_through_redirects() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (files, key) = release(KERNEL);
+        let mut server = serve(files);
+        server.url = crate::image_url(&server.url.replace("/1.2.3", "/v{version}"), "1.2.3", "vm");
+        run(&server, &key, dir.path()).expect("fetched");
+        assert_eq!(std::fs::read(dir.path().join("vmlinuz")).expect("a kernel"), KERNEL);
+        assert_eq!(*server.ranges.lock().expect("a lock"), ["bytes=200000-"]);
     }
 
     #[test]

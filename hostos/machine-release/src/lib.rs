@@ -4,11 +4,13 @@
 //! A release on a server is the directory that `cargo xtask release` writes, as plain files. A download that was
 //! cut is continued where it ended. [`publish`] writes such directories, and the channels that machines follow.
 
+mod address;
 mod download;
 mod key;
 pub mod publish;
 mod signing;
 
+pub use address::{Origin, file_url, image_url};
 pub use download::{Progress, client_builder, fetch, fetch_file, fetch_if, fetch_small};
 pub use key::{KeyError, PublicKey};
 pub use signing::{SigningKey, SigningKeyError};

@@ -10,7 +10,7 @@ use hostos_api::manifest::{Flavor, MANIFEST_FILE, Manifest, SIGNATURE_FILE};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::tasks::runtime;
-use machine_release::{PublicKey, ReleaseError};
+use machine_release::{Origin, PublicKey, ReleaseError};
 use machine_store::Image;
 
 /// Images are of the same release as this program, where there is a choice.
@@ -200,14 +200,15 @@ fn check_signature(dir: &Path, keys: &[PublicKey]) -> Result<(), Failure> {
         .hint(format!("install rmachine again; if you trust that image, set RMACHINE_IMAGE={dir}")))
 }
 
-/// The address of releases, if one is set.
+/// The address of releases, if one is set or built in. An empty variable turns the latter off.
 pub(crate) fn server() -> Option<String> {
-    std::env::var(SERVER).ok().filter(|value| !value.is_empty())
+    let built_in = Origin::built_in(BUILT_IN_KEY).map(|origin| origin.server.to_owned());
+    std::env::var(SERVER).ok().or(built_in).filter(|value| !value.is_empty())
 }
 
 /// The image that belongs to this program on a server.
 pub(crate) fn of_own_version(server: &str, arch: Arch) -> String {
-    format!("{}/{VERSION}/{}", server.trim_end_matches('/'), arch.release_directory(Flavor::Vm))
+    machine_release::image_url(server, VERSION, &arch.release_directory(Flavor::Vm))
 }
 
 /// Brings the release at this address into the store, once its signature and its architecture are right.
@@ -270,7 +271,8 @@ fn advice(error: &ReleaseError) -> &'static str {
 
 fn key() -> Result<PublicKey, Failure> {
     let named = std::env::var(KEY).ok().filter(|value| !value.is_empty());
-    let Some(text) = named.or_else(|| BUILT_IN_KEY.map(str::to_owned)) else {
+    let built_in = BUILT_IN_KEY.or(Origin::built_in(None).map(|origin| origin.key));
+    let Some(text) = named.or_else(|| built_in.map(str::to_owned)) else {
         return Err(Failure::new("this rmachine knows no key to check a downloaded image with")
             .hint(format!("name the public key of the server's releases with {KEY} (a file in PEM)")));
     };

@@ -60,7 +60,7 @@ impl Workstation for ThisWorkstation<'_> {
     }
 
     fn disk_image_url_for(&self, arch: Arch) -> Option<String> {
-        Some(format!("{}/disk.qcow2.gz", image::of_own_version(&image::server()?, arch)))
+        Some(machine_release::file_url(&image::of_own_version(&image::server()?, arch), "disk.qcow2.gz"))
     }
 
     fn hostbox(&self) -> Option<PathBuf> {

@@ -1,0 +1,76 @@
+//! Where the files of a release are on a server.
+//!
+//! A web server has a directory for each image: `SERVER/1.2.3/vm/vmlinuz`. Hosts such as GitHub have no directories within
+//! a release, so the image's name is a prefix there: `SERVER/v1.2.3/vm-vmlinuz`.
+
+use hostos_api::manifest::MANIFEST_FILE;
+
+/// In the address of a server with flat names.
+const VERSION: &str = "{version}";
+
+/// The server and public key of the project's releases, as the source names them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Origin {
+    /// For [`image_url`].
+    pub server: &'static str,
+    /// In PEM.
+    pub key: &'static str,
+}
+
+impl Origin {
+    /// Nothing if the source names none, or if the program was built to trust another key and thus other images.
+    /// A debug build has none either, which keeps tests off the network.
+    #[must_use]
+    pub fn built_in(trusted_key: Option<&str>) -> Option<Self> {
+        let origin = Self {
+            server: include_str!("../publisher/url").trim(),
+            key: include_str!("../publisher/key.pub"),
+        };
+        Some(origin).filter(|origin| origin.applies(trusted_key) && !cfg!(debug_assertions))
+    }
+
+    fn applies(&self, trusted_key: Option<&str>) -> bool {
+        !self.server.is_empty() && trusted_key.is_none_or(|key| self.key.contains(key.trim()))
+    }
+}
+
+/// The address of the image `name`, such as `vm`. A server has flat names if its address contains `{version}`.
+#[must_use]
+pub fn image_url(server: &str, version: &str, name: &str) -> String {
+    let server = server.trim_end_matches('/');
+    if server.contains(VERSION) {
+        format!("{}/{name}-{MANIFEST_FILE}", server.replace(VERSION, version))
+    } else {
+        format!("{server}/{version}/{name}")
+    }
+}
+
+/// The address of a file of an image. `image` is that of its directory or of its manifest.
+#[must_use]
+pub fn file_url(image: &str, file: &str) -> String {
+    match image.strip_suffix(MANIFEST_FILE) {
+        Some(prefix) => format!("{prefix}{file}"),
+        None => format!("{}/{file}", image.trim_end_matches('/')),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_in_a_directory_or_have_a_prefix() {
+        let kernel = |server| file_url(&image_url(server, "1.2.3", "vm-arm64"), "vmlinuz");
+        assert_eq!(kernel("http://a/"), "http://a/1.2.3/vm-arm64/vmlinuz");
+        assert_eq!(kernel("http://a/v{version}/"), "http://a/v1.2.3/vm-arm64-vmlinuz");
+        assert_eq!(file_url("http://a/vm/manifest.json", "vmlinuz"), "http://a/vm/vmlinuz");
+    }
+
+    #[test]
+    fn a_program_with_a_key_of_its_own_has_no_origin() {
+        let origin = Origin { server: "http://a", key: "-----\nours\n-----\n" };
+        assert_eq!([None, Some("ours"), Some("other")].map(|key| origin.applies(key)), [true, true, false]);
+        assert!(!Origin { server: "", key: "" }.applies(None));
+    }
+}
