@@ -32,6 +32,18 @@ impl Web {
     /// # Errors
     /// There is no free port.
     pub fn serve_files(pages: BTreeMap<String, Vec<u8>>) -> Result<Self> {
+        Self::start(pages, BTreeMap::new())
+    }
+
+    /// Redirects each of these paths to its address.
+    ///
+    /// # Errors
+    /// There is no free port.
+    pub fn redirect(locations: BTreeMap<String, String>) -> Result<Self> {
+        Self::start(BTreeMap::new(), locations)
+    }
+
+    fn start(pages: BTreeMap<String, Vec<u8>>, locations: BTreeMap<String, String>) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("no free port")?;
         let port = listener.local_addr()?.port();
         let stop = Arc::new(AtomicBool::new(false));
@@ -42,7 +54,7 @@ impl Web {
                     return;
                 }
                 // A client that went away in the middle is its own affair.
-                let _ = answer(&stream, &pages);
+                let _ = answer(&stream, &pages, &locations);
             }
         });
         Ok(Self { port, stop, thread: Some(thread) })
@@ -72,7 +84,11 @@ impl Drop for Web {
     }
 }
 
-fn answer(mut stream: &TcpStream, pages: &BTreeMap<String, Vec<u8>>) -> Result<()> {
+fn answer(
+    mut stream: &TcpStream,
+    pages: &BTreeMap<String, Vec<u8>>,
+    locations: &BTreeMap<String, String>,
+) -> Result<()> {
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     let mut lines = BufReader::new(stream).lines();
     let request = lines.next().context("no request")??;
@@ -81,7 +97,14 @@ fn answer(mut stream: &TcpStream, pages: &BTreeMap<String, Vec<u8>>) -> Result<(
             break;
         }
     }
-    let page = request.split(' ').nth(1).and_then(|path| pages.get(path));
+    let path = request.split(' ').nth(1).unwrap_or_default();
+    if let Some(location) = locations.get(path) {
+        return Ok(write!(
+            stream,
+            "HTTP/1.1 302 Found\r\nLocation: {location}\r\nConnection: close\r\n\r\n"
+        )?);
+    }
+    let page = pages.get(path);
     let (status, body) = page.map_or(("404 Not Found", &[][..]), |body| ("200 OK", body.as_slice()));
     write!(stream, "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len())?;
     stream.write_all(body)?;

@@ -1,6 +1,7 @@
 //! What `cargo xtask test` does for arm64: a type check in every run, and with `--arch arm64` unit tests under qemu-user.
 
 use std::fs;
+use std::process::Command;
 
 use anyhow::{Context, Result};
 use hostos_api::Arch;
@@ -16,12 +17,12 @@ const ARCH: Arch = Arch::Arm64;
 pub(crate) const CHECKED: &[&str] =
     &["engine/engine-runtime", "engine/engine-shim", "hostos/hostos-units", "machine/kvm-probe"];
 
-/// The unit tests that qemu-user cannot run, as crate and start of the name.
-const NEED_A_KERNEL: &[(&str, &str)] = &[
+/// The unit tests that qemu-user cannot run, by a part of the name.
+const NEED_A_KERNEL: &[&str] = &[
     // qemu-user does not pass `bpf` on.
-    ("engine-runtime", "cgroup::bpf::tests::the_kernel_accepts"),
+    "bpf::tests::the_kernel_accepts",
     // It makes up /proc/self/stat, with most fields zero.
-    ("kv-member", "metrics::process::tests::a_process_knows_itself"),
+    "tests::a_process_knows_itself",
 ];
 
 /// Type-checks [`CHECKED`] and all that it uses.
@@ -36,35 +37,32 @@ pub(crate) fn check() -> Result<()> {
     cargo::run(check.env("CARGO_ENCODED_RUSTFLAGS", flags).env("CARGO_INCREMENTAL", "0"))
 }
 
-/// Runs the unit tests of engine and store whose names contain one of `filters`, or all of them.
+/// Selects the unit tests that this computer can run.
+pub(crate) fn filterset() -> String {
+    match programs::emulator(ARCH) {
+        Some(_) => format!("not test(/{}/)", NEED_A_KERNEL.join("|")),
+        None => "all()".to_owned(),
+    }
+}
+
+/// `cargo nextest VERB` for the unit tests of engine and store.
 ///
 /// They are unoptimised. Their own dependencies turn on further features, so they could share little with the image.
-pub(crate) fn unit_tests(filters: &[String]) -> Result<()> {
+pub(crate) fn nextest(verb: &str) -> Result<Command> {
     cross::prepare(ARCH)?;
     let mut tests = programs::cargo(ARCH, &cargo::root(), &cargo::target_dir())?;
-    tests.args([
-        "nextest",
-        "run",
-        "--no-fail-fast",
-        "--no-tests=pass",
-        "--lib",
-        "--target",
-        ARCH.rust_target(),
-    ]);
+    tests.args(["nextest", verb, "--lib", "--target", ARCH.rust_target()]);
     for package in Workspace::read()?.ours.iter().filter(|package| has_unit_tests(package)) {
         tests.args(["--package", &package.name]);
     }
     if let Some(emulator) = programs::emulator(ARCH) {
-        let left_out =
-            NEED_A_KERNEL.iter().map(|(name, test)| format!(" - (package({name}) & test(/^{test}/))"));
-        tests.arg("-E").arg(format!("all(){}", left_out.collect::<String>()));
         // Debian 12's lacks `openat2`, through which the engine opens every path of a container.
         let emulator =
             current_docker::debian13("debian13-qemu", &["qemu-user"], &format!("usr/bin/{emulator}"))?;
         tests.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER", emulator);
     }
-    tests.env("PATH", setup::path_with_references()).env("TESTS_MUST_RUN", "1").env("CARGO_INCREMENTAL", "0");
-    cargo::run(tests.args(filters))
+    tests.env("CARGO_INCREMENTAL", "0");
+    Ok(tests)
 }
 
 fn has_unit_tests(package: &Package) -> bool {

@@ -1,6 +1,6 @@
 //! `cargo xtask test` (and `ci`): the gates, then the rings of tests.
 //!
-//! Compiling is most of a full run, so everything is compiled once: the tests link with the optimised libraries of the image,
+//! Compiling is most of a full run, so the tests link with the optimised libraries of the image,
 //! and run the programs that ship. `rustc-for-tests` leaves the tests themselves unoptimised, and has clippy compile them.
 //! Every target is compiled as a test too, which lints all code.
 //!
@@ -8,80 +8,26 @@
 //! the other unit tests are compiled behind them. That has idle priority: emulated machines
 //! that are short of CPU spend what they get on heartbeats.
 
-use std::path::PathBuf;
+mod catalog;
+mod needs;
+mod nextest;
+mod results;
+mod runner;
+mod source;
+
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use hostos_api::Arch;
 use images::programs::{self, Profile};
 
+use self::catalog::{Catalog, Ring, Test};
+use self::needs::Need;
+use self::nextest::Suite;
+use self::runner::Runner;
 use crate::background::Background;
 use crate::progress::Progress;
-use crate::{
-    arm64, cargo, docs, image, kube_suites, previous_release, quick, release, setup, test_times, tidy,
-};
-
-/// The tests that boot machines from the image.
-const ON_MACHINES: &str = "(package(system-tests) or binary_id(machine-driver-qemu::it))";
-/// Those of them that CI has no time for; they run with `--long`, or by name. Each has a shorter relative in CI, on
-/// machines or in namespaces.
-const LONG: &[&str] = &[
-    "applications::",
-    "changes::",
-    "cluster::a_cluster_survives_outages",
-    "cluster::members_are_replaced",
-    "cluster::units_leave_lost_machines",
-    "console::the_screen",
-    "critest::",
-    "discovery::",
-    "drivers::machines_of_three_drivers",
-    "hardware::kernels::",
-    "hardware::kvm::",
-    "hardware::platforms::all_",
-    "hardware::qemus::",
-    "install::packages_and_archive",
-    "kubernetes::pressure",
-    "kubernetes::three_machines",
-    "laptop::",
-    "metal::",
-    "nesting::",
-    "pod_network::",
-    "pxe::",
-    "real_images::dockerd",
-    "released::the_store_of_099d3b7",
-    "sleep::long_",
-    "server_network::a_bond",
-    "software::",
-    "swarm::encryption::",
-    "swarm::lone_machines",
-    "swarm::rmachine_follows",
-    "updates::boot_menu::",
-    "updates::in_turn::",
-    "updates::installed::",
-    "updates::one_machine::a_good_update",
-];
-/// The contract tests that CI has no time for.
-const LONG_CONTRACTS: &str = "((package(dashboard-tests) and test(/^scale::/)) \
-                              or (package(swarm-tests) and test(a_slow_successor)) \
-                              or (package(kube-tests) and test(/^(long|suites)::/)) \
-                              or (package(engined) and test(cri::killed::at_any_moment)) \
-                              or (package(rmachine) and test(moto::kubernetes::)))";
-/// The tests that run daemons of the previous release.
-const ROLLING_UPGRADE: &str = "(package(upgrade-tests) and test(rolling::))";
-/// The stories that begin on machines of the previous release.
-const YEAR: [&str; 2] = ["software::year::with_small_services", "software::year::with_database_and_web"];
-/// The long tests of Kubernetes that need further programs.
-const CRITEST: &str = "suites::critest_passes";
-const CRITEST_ON_A_MACHINE: &str = "critest::critest_passes_with_privileges";
-const E2E: [&str; 2] =
-    ["suites::e2e_tests_of_nodes_volumes_and_the_network_pass", "suites::e2e_tests_of_network_policies_pass"];
-const SHOP: &str = "long::a_shop_runs_on_traefik_postgresql_and_a_webhook";
-/// The long tests that deploy the example with Traefik.
-const WEB_PLATFORM: [&str; 4] =
-    ["software::web::in_namespaces", "software::web::on_machines", "software::web::beside_dockerd", YEAR[1]];
-
-/// The tests that need arm64 machines or programs. Only `--arch arm64` runs them.
-const NEED_ARM64: &str = "(kind(test) and test(/(^|::)arm64::/))";
+use crate::{arm64, cargo, docs, image, quick, setup, tidy};
 
 /// Cargo's flags for the targets of each ring. Contract and system tests lie in `tests/` of their crates.
 const UNIT: &[&str] = &["--workspace", "--all-targets"];
@@ -91,7 +37,7 @@ const INTEGRATION: &[&str] = &["--workspace", "--test", "*"];
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Only format, tidy, and the unit tests of pure and of changed crates; needs no root
-    #[arg(long, conflicts_with_all = ["fast", "system", "long", "arch", "filter"])]
+    #[arg(long, conflicts_with_all = ["fast", "system", "long", "arch", "resume", "minutes", "filter"])]
     quick: bool,
     /// What `--quick` compares with [default: the upstream branch, else origin's default branch, else HEAD]
     #[arg(long, requires = "quick", value_name = "COMMIT")]
@@ -102,32 +48,38 @@ pub(crate) struct Args {
     /// Only the tests that boot machines
     #[arg(long)]
     system: bool,
-    /// Also the long stories on machines and the rolling upgrade, as before a release
+    /// Also the tests of xtask/long-tests.toml, as before a release
     #[arg(long)]
     long: bool,
     /// Instead, the tests of arm64: unit tests of engine and store, then machines and a mixed cluster
     #[arg(long, value_parser = ["arm64"], conflicts_with = "long")]
     arch: Option<String>,
+    /// Leave out the tests that have passed on this code
+    #[arg(long, conflicts_with = "fast")]
+    resume: bool,
+    /// Also count the results on this earlier code, as the table names it
+    #[arg(long, requires = "resume", value_name = "CODE", value_delimiter = ',')]
+    accept: Vec<String>,
+    /// Start no further batch of tests after this time
+    #[arg(long, value_name = "N")]
+    minutes: Option<u32>,
     /// Only tests whose name contains this, long ones too
     filter: Vec<String>,
 }
 
 impl Args {
-    fn may_select(&self, test: &str) -> bool {
-        self.filter.is_empty() || self.filter.iter().any(|name| name.contains(test))
+    fn selects_name(&self, test: &Test) -> bool {
+        self.filter.is_empty() || self.filter.iter().any(|part| test.name.contains(part))
     }
 
-    /// Whether one of the long tests with these full names runs.
-    fn selects_long(&self, tests: &[&str]) -> bool {
-        match self.filter.as_slice() {
-            [] => self.long,
-            filter => filter.iter().any(|part| tests.iter().any(|test| test.contains(part))),
-        }
-    }
-
-    /// For nextest.
-    fn flags(&self) -> Vec<&str> {
-        self.filter.iter().map(String::as_str).collect()
+    /// Whether a contract or system test is part of the run.
+    fn selects(&self, test: &Test) -> bool {
+        let selects_ring = match test.ring() {
+            Ring::Contract => self.arch.is_none() && !self.system,
+            Ring::System => self.arch.is_none() && !self.fast,
+            Ring::Arm64 => self.arch.is_some(),
+        };
+        selects_ring && self.selects_name(test) && (!test.is_long || self.includes_long())
     }
 
     fn build(&self) -> Build {
@@ -135,11 +87,11 @@ impl Args {
     }
 
     fn is_whole(&self) -> bool {
-        !self.fast && !self.system && self.filter.is_empty()
+        !self.fast && !self.system && self.arch.is_none() && self.filter.is_empty()
     }
 
     fn includes_long(&self) -> bool {
-        self.long || !self.filter.is_empty()
+        self.long || self.arch.is_some() || !self.filter.is_empty()
     }
 }
 
@@ -169,78 +121,125 @@ impl Build {
     }
 
     /// Compiles the programs, and the contract and system tests that run them.
-    fn integration_tests(self) -> Result<Binaries> {
+    fn integration_tests(self) -> Result<Suite> {
         cargo::run(self.cargo(&["build", "--quiet", "--lib", "--bins"])?.args(INTEGRATION))?;
         self.tests("integration", INTEGRATION)
     }
 
-    fn tests(self, name: &str, targets: &[&str]) -> Result<Binaries> {
+    fn tests(self, name: &str, targets: &[&str]) -> Result<Suite> {
         let mut list =
             self.cargo(&["nextest", "list", "--list-type=binaries-only", "--message-format=json"])?;
         let binaries = cargo::output(list.arg("--cargo-quiet").args(targets))?;
         let file = cargo::target_dir().join(format!("{name}-tests.json"));
         std::fs::write(&file, binaries).with_context(|| format!("could not write {}", file.display()))?;
-        Ok(Binaries(file))
+        Ok(Suite::Compiled(file))
     }
-}
 
-/// nextest's list of compiled tests. They run without cargo's lock, which a build behind them may hold.
-struct Binaries(PathBuf);
-
-impl Binaries {
-    fn run(&self, selection: &str, flags: &[&str]) -> Result<()> {
-        let mut command =
-            cargo::cargo(["nextest", "run", "--no-fail-fast", "--no-tests=pass", "-E", selection]);
-        command.arg("--binaries-metadata").arg(&self.0).args(flags);
-        command.env("PATH", setup::path_with_references()).env("RMACHINE_BIN", image::rmachine());
-        command.env("PREVIOUS_RELEASE", previous_release::programs());
-        command.env("RMACHINE_PACKAGES", release::default_dir());
-        // Everything was set up: a test that cannot run is a failure.
-        let outcome = cargo::run(command.env("TESTS_MUST_RUN", "1"));
-        test_times::print();
-        outcome
+    fn doc_examples(self, filter: &[String]) -> Result<()> {
+        cargo::output(self.cargo(&["test", "--quiet", "--workspace", "--doc", "--"])?.args(filter)).map(drop)
     }
 }
 
 /// Runs what the flags select; a failed build ends it, a failed test does not.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let mut progress = Progress::new();
-    let outcome = if args.quick {
-        quick::run(args.since.as_deref(), &mut progress)
-    } else {
-        stages(args, &mut progress)
-    };
-    progress.print_table();
-    outcome
+    if args.quick {
+        let mut progress = Progress::new();
+        let outcome = quick::run(args.since.as_deref(), &mut progress);
+        progress.print_table();
+        return outcome;
+    }
+    let has_flag = args.filter.iter().any(|part| part.starts_with('-'));
+    ensure!(!has_flag, "a filter is part of a test's name; for nextest's flags, use `cargo nextest run`");
+    let mut runner = Runner::new(args)?;
+    if let Err(error) = stages(args, &mut runner) {
+        runner.errors.push(format!("the run ended early: {error:#}"));
+    }
+    runner.finish()
 }
 
-fn stages(args: &Args, progress: &mut Progress) -> Result<()> {
-    progress.stage("setup", || setup::run(&setup::Args { references: true }))?;
-    if args.arch.is_some() {
-        return arm64_tests(args, progress);
+fn stages(args: &Args, runner: &mut Runner) -> Result<()> {
+    runner.progress.stage("setup", || setup::run(&setup::Args::default()))?;
+    if args.arch.is_some() && !args.system {
+        runner.progress.stage("reference programs", setup::references)?;
+        arm64_unit_tests(args, runner)?;
+        if args.fast {
+            return Ok(());
+        }
     }
-    let is_whole = args.is_whole();
-    let arm64 = is_whole.then(|| Background::start("check-arm64")).transpose()?;
-    if is_whole {
-        quick::format_and_tidy(progress)?;
-        progress.stage("unit tests of the pure crates", pure_tests)?;
-    }
-    let tests = progress.stage("build", || args.build().integration_tests())?;
+    // Fetching the references mostly waits for servers.
+    let (suite, arm64) = std::thread::scope(|scope| {
+        let references = scope.spawn(|| {
+            setup::references()?;
+            args.is_whole().then(|| Background::start("check-arm64")).transpose()
+        });
+        let suite = gates_and_build(args, runner)?;
+        let wait = || references.join().expect("the setup does not panic");
+        anyhow::Ok((suite, runner.progress.stage("reference programs", wait)?))
+    })?;
+    let tests = select(args, &suite, runner)?;
     if args.fast {
-        return unit_tests(args, progress).and(contract_tests(args, &tests, progress));
+        unit_tests(args, runner)?;
+        runner.run("contract tests", &suite, &tests);
+        return Ok(());
     }
-    progress.stage("docs", || docs::write(&image::programs_dir(Arch::NATIVE, Profile::Release), is_whole))?;
-    prepare_machines(args, progress)?;
-    let lints = is_whole.then(|| Background::start("lint-rest")).transpose()?;
-    let contracts = if args.system { Ok(()) } else { contract_tests(args, &tests, progress) };
-    let wants_rolling = args.includes_long() && args.may_select("rolling");
-    let rolling = if wants_rolling { rolling_upgrade(&tests, progress) } else { Ok(()) };
-    let system = system_tests(args, &tests, progress);
+    prepare_machines(args, &tests, runner)?;
+    let lints = args.is_whole().then(|| Background::start("lint-rest")).transpose()?;
+
+    let (long, short): (Vec<_>, Vec<_>) = tests.into_iter().partition(|test| test.is_long);
+    let (contract, system): (Vec<_>, Vec<_>) =
+        short.into_iter().partition(|test| test.ring() == Ring::Contract);
+    runner.run("contract tests", &suite, &contract);
+    runner.run("system tests", &suite, &system);
     if let Some((lints, arm64)) = lints.zip(arm64) {
-        progress.stage("lints and arm64", || lints.finish().and(arm64.finish()))?;
+        runner.check("lints, doc examples and arm64", || lints.finish().and(arm64.finish()));
     }
-    let units = if args.system { Ok(()) } else { unit_tests(args, progress) };
-    contracts.and(rolling).and(system).and(units)
+    let units = if args.system || args.arch.is_some() { Ok(()) } else { unit_tests(args, runner) };
+    runner.run("long tests", &suite, &long);
+    units
+}
+
+fn gates_and_build(args: &Args, runner: &mut Runner) -> Result<Suite> {
+    if args.is_whole() {
+        quick::format_and_tidy(&mut runner.progress)?;
+        let targets = [pure_packages(), vec!["--lib"]].concat();
+        let suite =
+            runner.progress.stage("build of the pure crates", || Build::Image.tests("pure", &targets))?;
+        runner.run("unit tests of the pure crates", &suite, &list_units(args, &suite, "all()")?);
+        ensure!(runner.errors.is_empty(), "the pure crates must pass first");
+    }
+    runner.progress.stage("build", || args.build().integration_tests())
+}
+
+/// The contract and system tests of this run.
+fn select(args: &Args, suite: &Suite, runner: &mut Runner) -> Result<Vec<Test>> {
+    let catalog = Catalog::new()?;
+    let mut tests: Vec<Test> =
+        suite.list("all()")?.into_iter().filter_map(|test| catalog.classify(test)).collect();
+    if args.long {
+        for entry in catalog.unmatched(&tests) {
+            runner.errors.push(format!("xtask/long-tests.toml: `{entry}` matches no test"));
+        }
+    }
+    tests.retain(|test| args.selects(test));
+    if args.includes_long() {
+        suite.mark_exclusive(&mut tests)?;
+    }
+    Ok(tests)
+}
+
+/// Writes the manual pages, assembles the image, and begins to pack both.
+fn prepare_machines(args: &Args, tests: &[Test], runner: &mut Runner) -> Result<()> {
+    let programs = image::programs_dir(Arch::NATIVE, Profile::Release);
+    runner.progress.stage("docs", || docs::write(&programs, args.is_whole()))?;
+    let remaining: Vec<&Test> = tests.iter().filter(|test| !runner.results.has_passed(test)).collect();
+    if !runner.has_time() || (args.resume && remaining.is_empty()) {
+        return Ok(());
+    }
+    image::build(&image::Args::default(), &mut runner.progress)?;
+    if remaining.iter().any(|test| !test.is_long && test.needs.contains(&Need::Packages)) {
+        runner.preparations.pack_in_background()?;
+    }
+    Ok(())
 }
 
 /// Cargo's flags for the pure crates, with the features that they have in the whole workspace; `tidy` checks that. The two
@@ -249,104 +248,75 @@ pub(crate) fn pure_packages() -> Vec<&'static str> {
     tidy::PURE.iter().chain(&["hostbox", docs::MANUAL_PAGES]).flat_map(|name| ["--package", *name]).collect()
 }
 
-fn pure_tests() -> Result<()> {
-    Build::Image.tests("pure", &[pure_packages(), vec!["--lib"]].concat())?.run("all()", &[])
-}
-
-/// Compiles the unit tests, and so lints the code that they are in.
+/// Compiles the unit tests, and so lints the code that they are in. Then runs the examples of the documentation.
 pub(crate) fn lint_rest() -> Result<()> {
-    Build::Image.tests("unit", UNIT).map(drop)
+    Build::Image.tests("unit", UNIT)?;
+    Build::Image.doc_examples(&[])
 }
 
-fn contract_tests(args: &Args, tests: &Binaries, progress: &mut Progress) -> Result<()> {
-    let mut selection = format!("not {ON_MACHINES} and not {ROLLING_UPGRADE} and not {NEED_ARM64}");
-    if !args.includes_long() {
-        selection = format!("{selection} and not {LONG_CONTRACTS}");
-    }
-    selection += &unless_critest_is_named(args, CRITEST);
-    if args.selects_long(&E2E) {
-        progress.stage("Kubernetes' end-to-end tests", kube_suites::build_e2e)?;
-    }
-    if args.selects_long(&[SHOP]) {
-        progress.stage("Traefik", kube_suites::install_traefik)?;
-    }
-    progress.stage("contract tests", || tests.run(&selection, &args.flags()))
-}
-
-/// What to append to a selection for a test that runs critest, which no distribution packages.
-fn unless_critest_is_named(args: &Args, test: &str) -> String {
-    if !args.selects_long(&[test]) || std::env::var_os("CRITEST").is_some() {
-        return String::new();
-    }
-    eprintln!("{test} is left out: set CRITEST to the absolute path of critest from cri-tools 1.36");
-    format!(" and not test(={test})")
-}
-
-fn unit_tests(args: &Args, progress: &mut Progress) -> Result<()> {
-    let mut selection = "not kind(test)".to_owned();
+fn unit_tests(args: &Args, runner: &mut Runner) -> Result<()> {
+    let mut filterset = "not kind(test)".to_owned();
     if args.is_whole() {
-        selection += &format!(" and not (kind(lib) and package(/^({})$/))", tidy::PURE.join("|"));
+        filterset += &format!(" and not (kind(lib) and package(/^({})$/))", tidy::PURE.join("|"));
     }
-    let units =
-        progress.stage("unit tests", || args.build().tests("unit", UNIT)?.run(&selection, &args.flags()));
-    let mut examples = args.build().cargo(&["test", "--quiet", "--workspace", "--doc"])?;
-    let examples =
-        progress.stage("doc examples", || cargo::output(examples.arg("--").args(&args.filter)).map(drop));
-    units.and(examples)
-}
-
-fn rolling_upgrade(tests: &Binaries, progress: &mut Progress) -> Result<()> {
-    progress.stage("previous release", previous_release::build)?;
-    progress.stage("rolling upgrade", || tests.run(ROLLING_UPGRADE, &[]))
-}
-
-/// Assembles the images and packages that the system tests need.
-fn prepare_machines(args: &Args, progress: &mut Progress) -> Result<()> {
-    image::build(&image::Args::default(), progress)?;
-    if args.may_select("install") || args.may_select("hardware") {
-        progress.stage("packages", release::pack_built)?;
-    }
-    if args.includes_long() && args.may_select("hardware") {
-        progress.stage("newest QEMU", || crate::qemus::NEWEST.install())?;
-        progress.stage("image with Linux 6.1", crate::new_kernel::older_series)?;
-    }
-    if args.includes_long() && (args.may_select("software") || args.selects_long(&WEB_PLATFORM)) {
-        progress.stage("Traefik", kube_suites::install_traefik)?;
-        progress.stage("Debian 13's dockerd", || crate::current_docker::dockerd().map(drop))?;
-    }
-    if args.selects_long(&YEAR) {
-        progress.stage("previous release", previous_release::build)?;
-    }
-    if args.includes_long() && args.may_select("metal") {
-        image::build(&image::Args::metal(), progress)?;
+    let suite = runner.progress.stage("build of the unit tests", || args.build().tests("unit", UNIT))?;
+    runner.run("unit tests", &suite, &list_units(args, &suite, &filterset)?);
+    if !args.is_whole() {
+        runner.check("doc examples", || args.build().doc_examples(&args.filter));
     }
     Ok(())
 }
 
-fn system_tests(args: &Args, tests: &Binaries, progress: &mut Progress) -> Result<()> {
-    let mut selection = format!("{ON_MACHINES} and not {NEED_ARM64}");
-    if !args.includes_long() {
-        selection = format!("{selection} and not test(/^({})/)", LONG.join("|"));
-    }
-    selection += &unless_critest_is_named(args, CRITEST_ON_A_MACHINE);
-    progress.stage("system tests", || tests.run(&selection, &args.flags()))
+fn arm64_unit_tests(args: &Args, runner: &mut Runner) -> Result<()> {
+    let suite = Suite::Arm64Units;
+    let tests = runner.progress.stage("build for arm64", || list_units(args, &suite, &arm64::filterset()))?;
+    runner.run("unit tests for arm64", &suite, &tests);
+    Ok(())
 }
 
-fn arm64_tests(args: &Args, progress: &mut Progress) -> Result<()> {
-    let units = if args.system {
-        Ok(())
-    } else {
-        progress.stage("unit tests for arm64", || arm64::unit_tests(&args.filter))
-    };
-    if args.fast {
-        return units;
+fn list_units(args: &Args, suite: &Suite, filterset: &str) -> Result<Vec<Test>> {
+    let mut tests = suite.list(filterset)?;
+    tests.retain(|test| !test.is_ignored && args.selects_name(test));
+    Ok(tests)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Cli {
+        #[command(flatten)]
+        args: Args,
     }
-    for arch in Arch::ALL {
-        setup::machine_tools(arch)?;
-        image::build(&image::Args::vm(arch, None), progress)?;
+
+    #[test]
+    fn flags_select_rings_and_long_tests() {
+        let catalog = Catalog::new().unwrap();
+        let tests = [
+            ("kvd", "put"),
+            ("swarm-tests", "soak::"),
+            ("system-tests", "life::"),
+            ("upgrade-tests", "rolling::"),
+            ("system-tests", "arm64::"),
+        ];
+        let tests = tests.map(|(package, name)| {
+            catalog.classify(Test { package: package.into(), name: name.into(), ..Test::default() }).unwrap()
+        });
+        for (line, expected) in [
+            ("test", "put life::"),
+            ("test --long", "put soak:: life:: rolling::"),
+            ("test --fast", "put"),
+            ("test --system --long", "life:: rolling::"),
+            ("test soak arm", "soak::"),
+            ("test --arch arm64", "arm64::"),
+        ] {
+            let args = Cli::parse_from(line.split(' ')).args;
+            let names: Vec<_> =
+                tests.iter().filter(|test| args.selects(test)).map(|test| &*test.name).collect();
+            assert_eq!(names.join(" "), expected, "{line}");
+        }
     }
-    progress.stage("programs for Arm containers", arm64::fetch_busybox)?;
-    units.and(
-        progress.stage("system tests", || Build::Image.integration_tests()?.run(NEED_ARM64, &args.flags())),
-    )
 }

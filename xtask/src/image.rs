@@ -47,8 +47,8 @@ impl Args {
         Self { arch: Some(arch), kernel, ..Self::default() }
     }
 
-    pub(crate) fn metal() -> Self {
-        Self { flavor: FlavorArg::Metal, ..Self::default() }
+    pub(crate) fn metal(arch: Arch, kernel: Option<Series>) -> Self {
+        Self { flavor: FlavorArg::Metal, ..Self::vm(arch, kernel) }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The programs that only long tests need, in their PATH: Kubernetes' end-to-end tests, and Traefik.
+//! The programs that only long tests need, in their PATH: Kubernetes' end-to-end tests, Traefik and etcd 3.5.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::{cargo, fetch, setup};
+use crate::{cargo, current_docker, fetch, setup};
 
 const TRAEFIK: &str = "3.7.1";
 
@@ -35,6 +35,15 @@ pub(crate) fn install_traefik() -> Result<()> {
     })
 }
 
+/// Debian 13's, as `etcd-3.5` and `etcdctl-3.5`.
+pub(crate) fn install_current_etcd() -> Result<()> {
+    current_docker::debian13("debian13-etcd", &["etcd-server", "etcd-client"], "usr/bin/etcdctl")?;
+    for program in ["etcd", "etcdctl"] {
+        link(&format!("{program}-3.5"), &Path::new("debian13-etcd/usr/bin").join(program))?;
+    }
+    Ok(())
+}
+
 /// Has `fill` put a program into a directory of the references, unless it is there, and links it into PATH.
 fn provide(directory: &str, program: &str, fill: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
     let dir = setup::references_dir().join(directory);
@@ -44,9 +53,14 @@ fn provide(directory: &str, program: &str, fill: impl FnOnce(&Path) -> Result<()
         fs::create_dir_all(&dir).with_context(|| format!("could not create {}", dir.display()))?;
         fill(&dir)?;
     }
-    let link = setup::references_dir().join("usr/bin").join(program);
+    link(program, &Path::new(directory).join(program))
+}
+
+/// Puts a file of the references into PATH.
+fn link(name: &str, file: &Path) -> Result<()> {
+    let link = setup::references_dir().join("usr/bin").join(name);
     // It may lead to another version.
     let _ = fs::remove_file(&link);
-    symlink(Path::new("../..").join(directory).join(program), &link)
+    symlink(Path::new("../..").join(file), &link)
         .with_context(|| format!("could not create {}", link.display()))
 }

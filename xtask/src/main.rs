@@ -21,12 +21,12 @@ mod prerequisites;
 mod previous_release;
 mod private_apt;
 mod progress;
+mod publish;
 mod qemus;
 mod quick;
 mod release;
 mod setup;
 mod startup_order;
-mod test_times;
 mod tidy;
 mod workspace;
 
@@ -46,12 +46,18 @@ enum Task {
     Install(install::Args),
     /// Install the Debian packages that tests and benchmarks need
     Setup(setup::Args),
+    /// Prepare a disposable CI container: add clippy and rustfmt, and open /dev/kvm to all users
+    SetupRunner,
     /// Build the programs of the image and assemble a release
     Image(image::Args),
     /// Give a finished release Debian's newest kernel, and publish it
     NewKernel(new_kernel::Args),
     /// Make what users install: packages, an archive, the image, digests and a signature
     Release(release::Args),
+    /// Write into the source where releases are published, and their public key
+    Publisher(publish::PublisherArgs),
+    /// Build the release of a tag, and upload it to GitHub
+    Publish(publish::Args),
     /// Show the product: create a cluster, use it, remove it
     Demo(demo::Args),
     /// Run the gates and the tests
@@ -73,6 +79,9 @@ enum Task {
     /// Compile and lint the unit tests, which `test` does behind the other tests
     #[command(hide = true)]
     LintRest,
+    /// Pack the programs and the image as they are, which `test` does behind the contract tests
+    #[command(hide = true)]
+    PackBuilt,
     /// Build the release that the tests of upgrades start from
     PreviousRelease,
 }
@@ -81,9 +90,12 @@ fn main() -> std::process::ExitCode {
     let outcome = match Cli::parse().task {
         Task::Install(args) => install::run(&args),
         Task::Setup(args) => setup::run(&args),
+        Task::SetupRunner => setup::runner(),
         Task::Image(args) => image::run(&args),
         Task::NewKernel(args) => new_kernel::run(&args),
         Task::Release(args) => release::run(&args),
+        Task::Publisher(args) => publish::set_publisher(&args),
+        Task::Publish(args) => publish::run(&args),
         Task::Demo(args) => demo::run(&args),
         Task::Test(args) | Task::Ci(args) => ci::run(&args),
         Task::Bench(args) => bench::run(&args),
@@ -92,6 +104,7 @@ fn main() -> std::process::ExitCode {
         Task::PreviousRelease => previous_release::build(),
         Task::CheckArm64 => arm64::check(),
         Task::LintRest => ci::lint_rest(),
+        Task::PackBuilt => release::pack_built(),
         Task::StartupOrder => startup_order::run(),
         Task::Tidy => tidy::run(),
     };

@@ -3,6 +3,7 @@
 //!
 //! Dates are the commit's and names are sorted, so that the same source under the same key gives the same bytes.
 
+mod flat;
 mod sbom;
 
 use std::fs;
@@ -21,6 +22,7 @@ use crate::progress::Progress;
 use crate::{cargo, docs, image};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+const FLAT: &str = concat!(env!("CARGO_PKG_VERSION"), "-flat");
 /// Names the packages' maintainer, as `Name <address>`.
 const MAINTAINER: &str = "RMACHINE_MAINTAINER";
 const SUMS: &str = "SHA256SUMS";
@@ -45,6 +47,9 @@ pub(crate) struct Args {
     /// Only for this architecture, amd64 or arm64 [default: both]
     #[arg(long)]
     arch: Option<Arch>,
+    /// Add the metal image and boot disks, and write all files into one directory, VERSION-flat
+    #[arg(long)]
+    flat: bool,
 }
 
 /// Builds everything, and replaces the release of this version.
@@ -57,11 +62,19 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     for &arch in &arches {
         let also: &[&str] = if arch == writer { &[docs::MANUAL_PAGES] } else { &[] };
         image::build_also(&image::Args::vm(arch, args.kernel), also, &mut progress)?;
+        if args.flat {
+            image::build_also(&image::Args::metal(arch, args.kernel), also, &mut progress)?;
+        }
     }
     let programs = image::programs_dir(writer, Profile::Release);
     progress.stage("manual pages", || docs::manual_pages(&programs, writer, &docs::Args { check: false }))?;
-    let output = args.output.as_ref().map_or_else(default_dir, |dir| dir.join(VERSION));
-    progress.stage("packages", || pack(&arches, &output))?;
+    let mut output = args.output.as_ref().map_or_else(default_dir, |dir| dir.join(VERSION));
+    if args.flat {
+        output.set_file_name(FLAT);
+        progress.stage("packages", || pack_flat(&arches, &[Flavor::Vm, Flavor::Metal], writer, &output))?;
+    } else {
+        progress.stage("packages", || pack(&arches, &output))?;
+    }
     progress.print_table();
     println!("{}", output.display());
     Ok(())
@@ -70,6 +83,15 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 /// Packs the image, programs and manual pages that are there already, for tests.
 pub(crate) fn pack_built() -> Result<()> {
     pack(&[Arch::NATIVE], &default_dir())
+}
+
+/// The same under flat names.
+pub(crate) fn pack_built_flat() -> Result<()> {
+    pack_flat(&[Arch::NATIVE], &[Flavor::Vm], Arch::NATIVE, &flat_dir())
+}
+
+pub(crate) fn flat_dir() -> PathBuf {
+    default_dir().with_file_name(FLAT)
 }
 
 /// Where the release of this version goes.
@@ -91,7 +113,19 @@ struct Parts {
 
 fn pack(arches: &[Arch], output: &Path) -> Result<()> {
     replace(output)?;
-    arches.iter().try_for_each(|arch| pack_one(*arch, output))?;
+    for &arch in arches {
+        pack_one(arch, output)?;
+        copy_all(&image::vm_dir(arch), &output.join(arch.release_directory(Flavor::Vm)))?;
+    }
+    sign(output, &images::signing_key(&cargo::target_dir()))
+}
+
+fn pack_flat(arches: &[Arch], flavors: &[Flavor], writer: Arch, output: &Path) -> Result<()> {
+    replace(output)?;
+    for &arch in arches {
+        pack_one(arch, output)?;
+        flavors.iter().try_for_each(|flavor| flat::add_image(arch, *flavor, writer, output))?;
+    }
     sign(output, &images::signing_key(&cargo::target_dir()))
 }
 
@@ -114,7 +148,6 @@ fn pack_one(arch: Arch, output: &Path) -> Result<()> {
         debian_package(&parts, root, output)?;
     }
     archive(&parts, &[&daemons, &rmachine], output)?;
-    copy_all(&parts.image, &output.join(arch.release_directory(Flavor::Vm)))?;
     sbom::write(arch, &parts.image, output, &parts.date)?;
     fs::remove_dir_all(&parts.staging).context("could not remove what the packages were made of")
 }

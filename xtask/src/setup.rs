@@ -1,10 +1,10 @@
 //! `cargo xtask setup`: the Debian packages that tests and benchmarks need, by name.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use hostos_api::Arch;
 use serde::Deserialize;
 
@@ -22,6 +22,7 @@ pub(crate) struct Args {
 struct Packages {
     install: List,
     unpack: List,
+    on_demand: List,
     /// By the name of the architecture, as is the next.
     machines: BTreeMap<String, List>,
     cross: BTreeMap<String, List>,
@@ -42,15 +43,37 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     packages.install.extend(packages.machines.remove(Arch::NATIVE.name()).unwrap_or_default());
     install(&packages.install)?;
     ensure_nextest()?;
-    if args.references {
-        unpack(&packages.unpack)?;
-        crate::current_docker::install_clients()?;
-        crate::kubernetes::install()?;
-        crate::moto::install()?;
-        crate::qemus::OLDEST.install()?;
-        crate::qemus::CURRENT.install()?;
+    if args.references { references() } else { Ok(()) }
+}
+
+/// Fetches the reference programs, after [`run`]. It installs nothing on this system, so a build may run beside it.
+pub(crate) fn references() -> Result<()> {
+    unpack(&Packages::read()?.unpack)?;
+    crate::current_docker::install_clients()?;
+    crate::kubernetes::install()?;
+    crate::moto::install()?;
+    crate::qemus::OLDEST.install()?;
+    crate::qemus::CURRENT.install()
+}
+
+/// Adds what the container of a CI job lacks. Tests start machines as ordinary users too, who are in no group.
+pub(crate) fn runner() -> Result<()> {
+    ensure!(
+        std::env::var_os("CI").is_some(),
+        "this opens /dev/kvm to all users, so it runs only where CI is set"
+    );
+    cargo::run(Command::new("rustup").args(["component", "add", "clippy", "rustfmt"]))?;
+    if !Path::new("/dev/kvm").exists() {
+        eprintln!("this runner has no /dev/kvm, so machines are emulated");
+        return Ok(());
     }
-    Ok(())
+    cargo::run(Command::new("chmod").args(["a+rw", "/dev/kvm"]))
+}
+
+/// Installs a package that only one task or long test needs.
+pub(crate) fn on_demand(package: &str) -> Result<()> {
+    let entry = Packages::read()?.on_demand.remove_entry(package);
+    install(&[entry.with_context(|| format!("xtask/packages.toml does not list {package}"))?].into())
 }
 
 /// Installs what runs machines of `arch`.

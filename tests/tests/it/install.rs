@@ -1,10 +1,11 @@
 //! What a user installs works without the checkout that it was built in.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use system_tests::{busybox, ran};
+use system_tests::{Web, Workstation, busybox, ran};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// An ordinary user of [`Debian`].
@@ -106,8 +107,50 @@ fn creates_a_machine(debian: &Debian, prepare: &str, name: &str) -> Result<()> {
 }
 
 #[test]
+fn a_program_alone_gets_its_image_from_a_release_host() -> Result<()> {
+    let assets = packages()?.with_file_name(format!("{VERSION}-flat"));
+    check_digests(&assets)?;
+    let [host, _storage] = release_host(&assets)?;
+    let server = format!("http://127.0.0.1:{}/o/r/releases/download", host.port());
+
+    let here = Workstation::new()?;
+    let bin = tempfile::tempdir()?;
+    let program = bin.path().join("rmachine");
+    std::fs::copy(std::env::var("RMACHINE_BIN")?, &program)?;
+    let mut create = Command::new(program);
+    create.env_remove("RMACHINE_IMAGE").env("RMACHINE_RELEASE_URL", format!("{server}/v{{version}}"));
+    ran(create.arg("-s").arg(here.store()).args(["create", "w1"]))?.stdout_if_ok("create")?;
+    ensure!(here.rmachine(&["ssh", "w1", "hostname"])? == "w1\n");
+
+    let disk = format!("curl -fsSL {server}/v{VERSION}/vm-disk.qcow2.gz | gunzip | head -c 3");
+    ensure!(run("sh", &["-c", &disk])? == "QFI");
+    Ok(())
+}
+
+/// Like GitHub: a server that redirects each file of a release, and one that has the files under other names.
+fn release_host(assets: &Path) -> Result<[Web; 2]> {
+    let mut objects = BTreeMap::new();
+    let mut locations = BTreeMap::new();
+    for (number, entry) in std::fs::read_dir(assets)?.enumerate() {
+        let entry = entry?;
+        let object = format!("/objects/{number}?signature=a%2Fb");
+        objects.insert(object.clone(), std::fs::read(entry.path())?);
+        locations
+            .insert(format!("/o/r/releases/download/v{VERSION}/{}", entry.file_name().display()), object);
+    }
+    let storage = Web::serve_files(objects)?;
+    for location in locations.values_mut() {
+        location.insert_str(0, &format!("http://127.0.0.1:{}", storage.port()));
+    }
+    Ok([Web::redirect(locations)?, storage])
+}
+
+#[test]
 fn the_digests_of_a_release_are_signed() -> Result<()> {
-    let packages = packages()?;
+    check_digests(&packages()?)
+}
+
+fn check_digests(packages: &Path) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let path = packages.to_str().context("a path in UTF-8")?;
     run("sh", &["-ec", "cd \"$1\" && sha256sum --check --strict --quiet SHA256SUMS", "sh", path])?;

@@ -65,7 +65,7 @@ pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
 
 pub(super) fn for_targets() -> Result<Value> {
     setup::run(&setup::Args::default())?;
-    measure(&image::build(&image::Args::metal(), &mut Progress::new())?.dir)
+    measure(&image::build(&image::Args::metal(hostos_api::Arch::NATIVE, None), &mut Progress::new())?.dir)
 }
 
 fn measure(release: &Path) -> Result<Value> {

@@ -1,5 +1,4 @@
-//! Real programs, as the user and as root. With Debian's `npm` and `postgresql` installed, the ignored ones run too:
-//! `cargo nextest run -p machine-directories --run-ignored all work::`.
+//! Real programs, as the user and as root. `cargo xtask test --long` installs what the ignored ones need, and runs them.
 
 use crate::mounted::{Mounted, USER, as_user, sh};
 

@@ -1,0 +1,92 @@
+//! What some tests need beyond the setup. Each is prepared once, when the first such test is about to run.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, ensure};
+use hostos_api::Arch;
+use serde::Deserialize;
+
+use crate::background::Background;
+use crate::progress::Progress;
+use crate::{arm64, current_docker, image, kube_suites, new_kernel, previous_release, qemus, release, setup};
+
+/// `long-tests.toml` has these names in lower case, with hyphens. They are prepared in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Need {
+    Critest,
+    CurrentDockerd,
+    CurrentEtcd,
+    KubernetesE2e,
+    NewestQemu,
+    Npm,
+    Postgresql,
+    Traefik,
+    Packages,
+    FlatRelease,
+    MetalImage,
+    OlderKernel,
+    PreviousRelease,
+    Arm64Machines,
+}
+
+#[derive(Default)]
+pub(super) struct Preparations {
+    /// Whether each succeeded.
+    attempted: BTreeMap<Need, bool>,
+    packing: Option<Background>,
+    pub(super) errors: Vec<String>,
+}
+
+impl Preparations {
+    /// Begins with [`Need::Packages`] at idle priority.
+    pub(super) fn pack_in_background(&mut self) -> Result<()> {
+        self.packing = Some(Background::start("pack-built")?);
+        Ok(())
+    }
+
+    /// Returns whether it is there. A failure holds up only the tests that need it.
+    pub(super) fn provide(&mut self, need: Need, progress: &mut Progress) -> bool {
+        if let Some(&is_there) = self.attempted.get(&need) {
+            return is_there;
+        }
+        let outcome = progress.stage(&format!("preparing {need:?}"), || self.prepare(need));
+        if let Err(error) = &outcome {
+            eprintln!("    {error:#}");
+            self.errors.push(format!("could not prepare {need:?}: {error:#}"));
+        }
+        self.attempted.insert(need, outcome.is_ok());
+        outcome.is_ok()
+    }
+
+    fn prepare(&mut self, need: Need) -> Result<()> {
+        let build_image = |args| image::build(&args, &mut Progress::new()).map(drop);
+        match need {
+            Need::Critest => {
+                // No distribution packages it.
+                let is_named = std::env::var_os("CRITEST").is_some();
+                ensure!(is_named, "set CRITEST to the absolute path of critest from cri-tools 1.36");
+                Ok(())
+            }
+            Need::CurrentDockerd => current_docker::dockerd().map(drop),
+            Need::CurrentEtcd => kube_suites::install_current_etcd(),
+            Need::KubernetesE2e => kube_suites::build_e2e(),
+            Need::NewestQemu => qemus::NEWEST.install(),
+            Need::Npm => setup::on_demand("npm"),
+            Need::Postgresql => setup::on_demand("postgresql"),
+            Need::Traefik => kube_suites::install_traefik(),
+            Need::Packages => self.packing.take().map_or_else(release::pack_built, Background::finish),
+            Need::FlatRelease => release::pack_built_flat(),
+            Need::MetalImage => build_image(image::Args::metal(Arch::NATIVE, None)),
+            Need::OlderKernel => new_kernel::older_series(),
+            Need::PreviousRelease => previous_release::build(),
+            Need::Arm64Machines => {
+                for arch in Arch::ALL.into_iter().filter(|arch| *arch != Arch::NATIVE) {
+                    setup::machine_tools(arch)?;
+                    build_image(image::Args::vm(arch, None))?;
+                }
+                arm64::fetch_busybox()
+            }
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Runs the tests that `results` says remain, and appends each result to `target/test-results.jsonl`.
+//!
+//! A time limit never ends a test: a killed test would leave its machines running.
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+
+use super::Args;
+use super::catalog::Test;
+use super::needs::Preparations;
+use super::nextest::Suite;
+use super::results::{Record, Results};
+use super::source::Source;
+use crate::cargo;
+use crate::progress::Progress;
+
+const SLOWEST_SHOWN: usize = 12;
+
+pub(super) struct Runner {
+    pub(super) progress: Progress,
+    pub(super) preparations: Preparations,
+    pub(super) results: Results,
+    /// What fails the run at its end.
+    pub(super) errors: Vec<String>,
+    /// Nothing for `--fast`, which does not test the programs that ship.
+    source: Option<Source>,
+    code: String,
+    file: File,
+    deadline: Option<Instant>,
+    selected: Vec<Test>,
+}
+
+impl Runner {
+    pub(super) fn new(args: &Args) -> Result<Self> {
+        let source = (!args.fast || args.arch.is_some()).then(Source::list).transpose()?;
+        let code = source.as_ref().map_or(Ok("unoptimised".to_owned()), Source::digest)?;
+        let path = cargo::target_dir().join("test-results.jsonl");
+        let failed = || format!("could not open {}", path.display());
+        let mut file =
+            File::options().read(true).append(true).create(true).open(&path).with_context(failed)?;
+        let mut recorded = Vec::new();
+        file.read_to_end(&mut recorded).with_context(failed)?;
+        if recorded.last().is_some_and(|last| *last != b'\n') {
+            file.write_all(b"\n").with_context(failed)?;
+        }
+        let mut codes = args.accept.clone();
+        codes.extend(args.resume.then(|| code.clone()));
+        let results = Results::parse(&String::from_utf8_lossy(&recorded), &codes);
+        for code in &args.accept {
+            ensure!(results.has_code(code), "--accept: {} has no result for code `{code}`", path.display());
+        }
+        eprintln!("testing code {code}; results go to {}", path.display());
+        Ok(Self {
+            progress: Progress::new(),
+            preparations: Preparations::default(),
+            results,
+            errors: Vec::new(),
+            source,
+            code,
+            file,
+            deadline: args.minutes.map(|minutes| Instant::now() + Duration::from_mins(minutes.into())),
+            selected: Vec::new(),
+        })
+    }
+
+    pub(super) fn has_time(&self) -> bool {
+        self.deadline.is_none_or(|deadline| Instant::now() < deadline)
+    }
+
+    /// Runs those of `tests` that have not passed, while there is time.
+    pub(super) fn run(&mut self, stage: &str, suite: &Suite, tests: &[Test]) {
+        self.selected.extend_from_slice(tests);
+        let batches = self.results.batches(tests);
+        let count = batches.len();
+        for (number, batch) in (1..).zip(batches) {
+            if !self.has_time() {
+                return;
+            }
+            let stage = if count == 1 { stage.to_owned() } else { format!("{stage}, {number} of {count}") };
+            if let Err(error) = self.run_batch(&stage, suite, batch) {
+                self.errors.push(format!("{stage}: {error:#}"));
+            }
+        }
+    }
+
+    /// A stage whose failure does not keep later ones from running.
+    pub(super) fn check(&mut self, stage: &str, work: impl FnOnce() -> Result<()>) {
+        if let Err(error) = self.progress.stage(stage, work) {
+            self.errors.push(format!("{stage}: {error:#}"));
+        }
+    }
+
+    fn run_batch(&mut self, stage: &str, suite: &Suite, mut batch: Vec<&Test>) -> Result<()> {
+        batch.retain(|test| {
+            test.needs.iter().all(|need| self.preparations.provide(*need, &mut self.progress))
+        });
+        if batch.is_empty() {
+            return Ok(());
+        }
+        self.notice_edits()?;
+        self.progress.stage(stage, || {
+            let mut times = Vec::new();
+            let outcome = suite.run(&batch, &self.code, |record| {
+                if let Err(error) = append(&self.file, &record) {
+                    self.errors.push(format!("could not record {}: {error:#}", record.test));
+                }
+                times.push((record.seconds, record.test.clone()));
+                self.results.add(record);
+            });
+            print_slowest(times);
+            outcome
+        })
+    }
+
+    /// After an edit, programs and scripts may be of different states, so further results belong to neither.
+    fn notice_edits(&mut self) -> Result<()> {
+        if let Some(source) = &self.source
+            && source.digest()? != self.code
+        {
+            self.source = None;
+            self.code += "-edited";
+            eprintln!(
+                "warning: the source changed during the run; further results are for code {}",
+                self.code
+            );
+        }
+        Ok(())
+    }
+
+    /// Prints the tables. Fails unless every selected test has passed, and everything else too.
+    pub(super) fn finish(mut self) -> Result<()> {
+        self.progress.print_table();
+        println!("\n{}", self.results.table(&self.selected));
+        self.errors.append(&mut self.preparations.errors);
+        if !self.selected.iter().all(|test| self.results.has_passed(test)) {
+            let hint = if self.has_time() { "" } else { "; the time is up, and `--resume` continues" };
+            self.errors.push(format!("not all tests have passed{hint}"));
+        }
+        ensure!(self.errors.is_empty(), "{}", self.errors.join("\nerror: "));
+        Ok(())
+    }
+}
+
+/// One unbuffered write, so that a kill loses nothing.
+fn append(mut file: &File, record: &Record) -> Result<()> {
+    Ok(file.write_all((serde_json::to_string(record)? + "\n").as_bytes())?)
+}
+
+fn print_slowest(mut times: Vec<(f64, String)>) {
+    if times.len() <= SLOWEST_SHOWN {
+        return;
+    }
+    times.sort_by(|a, b| b.0.total_cmp(&a.0));
+    let total: f64 = times.iter().map(|(seconds, _)| seconds).sum();
+    eprintln!("    {} tests took {total:.0} s together; the slowest:", times.len());
+    for (seconds, name) in &times[..SLOWEST_SHOWN] {
+        eprintln!("    {seconds:7.1} s  {name}");
+    }
+}

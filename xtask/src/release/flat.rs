@@ -1,0 +1,33 @@
+//! A release without directories, as hosts such as GitHub need it: `vm/vmlinuz` becomes `vm-vmlinuz`. It has boot disks too.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use hostos_api::Arch;
+use hostos_api::manifest::Flavor;
+use images::programs::{self, Profile};
+
+use crate::{cargo, image};
+
+/// Adds the files of an image that is built, and a boot disk, which the rmachine for `writer` creates.
+pub(super) fn add_image(arch: Arch, flavor: Flavor, writer: Arch, output: &Path) -> Result<()> {
+    let name = arch.release_directory(flavor);
+    let dir = cargo::target_dir().join("image").join(&name);
+    for entry in fs::read_dir(&dir).with_context(|| format!("could not read {}", dir.display()))? {
+        let entry = entry?;
+        super::place(&entry.path(), &output.join(format!("{name}-{}", entry.file_name().display())), 0o644)?;
+    }
+    // Clouds import the first, and the second is written to a drive.
+    let format = if flavor == Flavor::Vm { "qcow2" } else { "raw" };
+    let store = tempfile::tempdir()?;
+    let mut write = Command::new("env");
+    write
+        .args(programs::emulator(writer))
+        .arg(image::programs_dir(writer, Profile::Release).join("rmachine"));
+    write.arg("-s").arg(store.path()).args(["image", "disk", "--image"]).arg(&dir);
+    let disk = output.join(format!("{name}-disk.{format}.gz"));
+    cargo::output(write.arg(&disk))?;
+    super::normalize_modes(&disk)
+}
