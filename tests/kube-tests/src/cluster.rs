@@ -6,10 +6,10 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use kube_core::{Installation, Settings, Version, layout};
+use kube_core::{Installation, Secrets, Settings, Version, layout};
 use serde_json::json;
 use swarm_tests::{Lab, Node, built, machines};
-use test_kit::installed;
+use test_kit::{installed, released};
 
 use crate::Story;
 
@@ -47,6 +47,40 @@ impl Cluster {
     /// and the test is skipped, where a program is missing.
     #[must_use]
     pub fn start(managers: usize, workers: usize, settings: Settings) -> Option<Self> {
+        let cluster = Self::provision(managers, workers)?;
+        cluster.nodes.iter().for_each(|node| cluster.boot(node));
+        cluster.install(&cluster.nodes[managers - 1], settings);
+        Some(cluster)
+    }
+
+    /// Boots one manager with the data that `kube-lab record` saved from a release.
+    #[must_use]
+    pub fn of_release(release: &str) -> Option<Self> {
+        let cluster = Self::provision(1, 0)?;
+        let node = &cluster.nodes[0];
+        node.power_off();
+        let unpack = "rm -r root etc var && tar --xattrs --xattrs-include='*' --numeric-owner --strip-components=1 -xpf \"$0\"";
+        let archive = released::file(release, "kubernetes.tar.zst");
+        let unpacked = Command::new("sh").args(["-c", unpack]).arg(archive).current_dir(node.dir()).status();
+        assert!(unpacked.is_ok_and(|status| status.success()));
+        released::restore_busybox(release, "kubernetes", node.dir()).expect("busybox is restored");
+        fs::copy(released::file(release, "kubernetes.expected.txt"), cluster.dir().join("objects"))
+            .expect("copied");
+
+        let on_node = |path: &str| node.dir().join(path.trim_start_matches('/'));
+        let read = |path: &str| fs::read(on_node(path)).expect("it is in the archive");
+        let stored = read(&format!("{}/settings.json", layout::DIRECTORY));
+        let stored: kube_core::state::Cluster = serde_json::from_slice(&stored).expect("settings");
+        symlink(kubernetes_dir(), on_node(&layout::programs(stored.settings.version))).expect("a link");
+        let secrets = serde_json::from_slice(&read(&layout::private("secrets.json"))).expect("keys");
+        cluster.write_kubeconfig(node, &secrets);
+        node.power_on();
+        cluster.boot(node);
+        Some(cluster)
+    }
+
+    /// Of its nodes, only the engines run.
+    fn provision(managers: usize, workers: usize) -> Option<Self> {
         if let Some(name) = OURS.into_iter().find(|name| !built(name).exists()) {
             must_run::skip(format_args!("{name} is not built"));
             return None;
@@ -67,22 +101,24 @@ impl Cluster {
         for node in &cluster.nodes {
             node.must(&format!("ln -sf {}/lab/supervisor bin/hostos-units", cluster.dir().display()));
             symlink(node.dir(), cluster.dir().join(format!("{}.dir", node.name))).expect("a link");
-            cluster.boot(node);
         }
         let address = format!("{WORKSTATION}/24");
         let added = cluster.workstation("ip").args(["address", "add", &address, "dev", "switch"]).status();
         assert!(added.is_ok_and(|status| status.success()));
-        cluster.install(&cluster.nodes[managers - 1], settings);
         Some(cluster)
+    }
+
+    fn write_kubeconfig(&self, endpoint: &Node, secrets: &Secrets) {
+        let admin =
+            kube_pki::admin(secrets, "admin", time::OffsetDateTime::now_utc()).expect("a certificate");
+        let server = format!("https://{}:{}", endpoint.address, layout::API_PORT);
+        let kubeconfig = kube_pki::kubeconfig("lab", &server, &secrets.ca, &admin);
+        fs::write(self.dir().join("kubeconfig"), kubeconfig).expect("written");
     }
 
     fn install(&self, endpoint: &Node, mut settings: Settings) {
         let secrets = kube_pki::create_secrets("lab").expect("keys");
-        let admin =
-            kube_pki::admin(&secrets, "admin", time::OffsetDateTime::now_utc()).expect("a certificate");
-        let server = format!("https://{}:{}", endpoint.address, layout::API_PORT);
-        let kubeconfig = kube_pki::kubeconfig("lab", &server, &secrets.ca, &admin);
-        fs::write(self.dir().join("kubeconfig"), kubeconfig).expect("written");
+        self.write_kubeconfig(endpoint, &secrets);
 
         // How full this host's disk is must not matter.
         let flags = [

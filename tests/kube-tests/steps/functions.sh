@@ -23,6 +23,12 @@ address() { field "node/$1" '.status.addresses[?(@.type=="InternalIP")].address'
 # inside POD LINE
 inside() { kubectl exec "$1" -c main -- sh -ec "$2"; }
 
+# identities NAMESPACE: what never changes about its objects, the nodes and the volumes.
+identities() {
+    kubectl --namespace "$1" get nodes,pods,services,secrets,persistentvolumeclaims,persistentvolumes -o \
+        'jsonpath={range .items[*]}{.kind} {.metadata.name} {.spec.podCIDR}{.spec.clusterIP}{.spec.volumeName} {.metadata.uid}{"\n"}{end}'
+}
+
 # pod NAME NODE [FIELDS OF THE CONTAINER] [FIELDS OF THE POD]. Its label `app` is its name up to the first hyphen.
 pod() {
     cat <<END

@@ -44,3 +44,11 @@ fn nodes_follow_their_machines_through_a_restore_an_upgrade_and_changes_of_role(
     }
     story.finish();
 }
+
+#[test]
+fn the_cluster_of_b5a5d753_opens_whole() {
+    let Some(cluster) = Cluster::of_release("b5a5d753") else { return };
+    let story = cluster.story();
+    story.run(&["after-upgrade"], 1);
+    story.finish();
+}

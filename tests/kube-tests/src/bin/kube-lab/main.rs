@@ -1,15 +1,15 @@
-//! Kubernetes in namespaces outside a test: a cluster to look into, and the benchmark. It needs root.
+//! Kubernetes in namespaces outside a test: a cluster to look into, the sample of a release, and the benchmark. It needs root.
 
 mod bench;
 
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use kube_tests::Cluster;
-use test_kit::Wait;
+use test_kit::{Wait, released};
 
 const USAGE: &str =
-    "usage: kube-lab keep MINUTES [MANAGERS WORKERS] | kube-lab bench | kube-lab bench-policies
+    "usage: kube-lab keep MINUTES [MANAGERS WORKERS] | kube-lab record RELEASE | kube-lab bench | kube-lab bench-policies
 SWARM_TESTS_PROGRAMS names the directory of our programs, such as target/debug.";
 
 fn main() -> ExitCode {
@@ -20,6 +20,7 @@ fn main() -> ExitCode {
         (Some("keep"), Ok(&[minutes @ 1..=240, managers @ 1..=5, workers @ 0..=5])) => {
             keep(minutes, managers, workers)
         }
+        (Some("record"), _) if args.len() == 2 => record(&args[1]),
         (Some("bench"), Ok(&[])) => bench::run(),
         (Some("bench-policies"), Ok(&[])) => bench::policies(),
         _ => {
@@ -28,6 +29,18 @@ fn main() -> ExitCode {
         }
     };
     outcome.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+/// Writes `kubernetes.*` into the release's directory in `tests/released`.
+fn record(release: &str) -> Option<()> {
+    let cluster = Cluster::start(1, 0, kube_tests::settings())?;
+    let story = cluster.story();
+    story.run(&["nodes", "before-upgrade"], 1);
+    story.finish();
+    cluster.power_off(&cluster.nodes[0]);
+    let mut save = Command::new(released::file("record", "kubernetes"));
+    save.arg(cluster.dir()).arg(released::file(release, "kubernetes"));
+    save.status().expect("the script starts").success().then_some(())
 }
 
 fn keep(minutes: usize, managers: usize, workers: usize) -> Option<()> {
