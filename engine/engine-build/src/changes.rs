@@ -1,12 +1,11 @@
 //! `docker commit --change` and `docker import --change`: instructions applied to a configuration.
 
 use engine_image::RunConfig;
-use engine_image::config::Empty;
 
 use crate::dockerfile::expand::Expander;
-use crate::dockerfile::{Command, RunForm, lines, parse_instruction};
+use crate::dockerfile::{lines, parse_instruction};
 use crate::error::BuildError;
-use crate::ports;
+use crate::{Rules, configure};
 
 /// Applies Dockerfile instructions that change only a configuration.
 pub fn apply_changes(config: &mut RunConfig, changes: &[String]) -> Result<(), BuildError> {
@@ -24,7 +23,12 @@ pub fn apply_changes(config: &mut RunConfig, changes: &[String]) -> Result<(), B
         let place = format!("dockerfile parse error line {}: ", line.number);
         let instruction = parse_instruction(&line.text, line.number, split.escape)
             .map_err(|error| BuildError::bad_request(error.to_string().replacen(&place, "", 1)))?;
-        apply(config, &instruction.command, split.escape)?;
+        let environment = config.env.clone().unwrap_or_default();
+        let expander = Expander { escape: split.escape, environment: &environment };
+        // A new entry point keeps the container's command.
+        let mut has_cmd = true;
+        configure::apply(config, &mut has_cmd, &instruction.command, &expander, Rules::Commit)
+            .map_err(|error| BuildError::bad_request(error.to_string()))?;
     }
     Ok(())
 }
@@ -41,67 +45,20 @@ fn check_word(line: &str) -> Result<(), BuildError> {
     }
 }
 
-fn apply(config: &mut RunConfig, command: &Command, escape: char) -> Result<(), BuildError> {
-    let environment = config.env.clone().unwrap_or_default();
-    let expander = Expander { escape, environment: &environment };
-    let word = |text: &str| expander.word(text).map_err(BuildError::bad_request);
-    let shell = config.shell.clone().unwrap_or_else(|| vec!["/bin/sh".into(), "-c".into()]);
-    let line = |form: &RunForm| match form {
-        RunForm::Exec(list) => list.clone(),
-        RunForm::Shell(text) => shell.iter().cloned().chain([text.clone()]).collect(),
-    };
-    match command {
-        Command::Cmd(form) => config.cmd = Some(line(form)),
-        Command::Entrypoint(form) => config.entrypoint = Some(line(form)),
-        Command::Env(pairs) => {
-            for (name, value) in pairs {
-                let (name, value) = (word(name)?, word(value)?);
-                let list = config.env.get_or_insert_default();
-                let pair = format!("{name}={value}");
-                match list.iter_mut().find(|pair| pair.split('=').next() == Some(name.as_str())) {
-                    Some(old) => *old = pair,
-                    None => list.push(pair),
-                }
-            }
-        }
-        Command::Label { pairs, .. } => {
-            for (name, value) in pairs {
-                config.labels.get_or_insert_default().insert(word(name)?, word(value)?);
-            }
-        }
-        Command::User(user) => config.user = word(user)?,
-        Command::Workdir(directory) => {
-            let directory = word(directory)?;
-            config.working_dir = crate::dispatch::working_dir(&config.working_dir, &directory);
-        }
-        Command::Expose(words) => {
-            for port in words {
-                for port in ports::expand(&word(port)?).map_err(BuildError::bad_request)? {
-                    config.exposed_ports.insert(port, Empty {});
-                }
-            }
-        }
-        Command::Volume(volumes) => {
-            for volume in volumes {
-                config.volumes.get_or_insert_default().insert(word(volume)?, Empty {});
-            }
-        }
-        Command::StopSignal(signal) => config.stop_signal = word(signal)?,
-        Command::Shell(list) => config.shell = Some(list.clone()),
-        Command::Healthcheck(check) => config.healthcheck = Some(check.clone()),
-        Command::OnBuild(trigger) => config.on_build.get_or_insert_default().push(trigger.clone()),
-        _ => {
-            return Err(BuildError::bad_request(
-                "only instructions that change the configuration can be changes",
-            ));
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn variables_expand_as_in_a_build() {
+        let mut config = RunConfig::default();
+        let changes = ["ENV PORTS='80 53/udp'", "EXPOSE $PORTS"].map(str::to_owned);
+        apply_changes(&mut config, &changes).expect("fine");
+        assert_eq!(Vec::from_iter(config.exposed_ports.keys()), ["53/udp", "80/tcp"]);
+        let refused = apply_changes(&mut config, &["VOLUME $UNSET".into()]).unwrap_err();
+        assert_eq!(refused.to_string(), "VOLUME specified can not be an empty string");
+        assert_eq!(refused.status(), 400);
+    }
 
     #[test]
     fn changes_change() {

@@ -1,12 +1,10 @@
-//! `COPY` and `ADD`: what is meant by the sources, their digests for the cache, and the copying itself.
+//! The sources of a classic `COPY` or `ADD`, and their digests for its cache. [`files::Copier`] copies them.
 
-use std::ffi::OsStr;
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use engine_image::archive::{self, ExtractOptions, NoWatch, PackMode, Reader, Writer};
 use engine_image::digest::Hasher;
 use engine_image::dirfd;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
@@ -23,7 +21,6 @@ pub(crate) struct Source {
     pub path: PathBuf,
     /// `file:HEX` or `dir:HEX`.
     pub digest: String,
-    pub is_folder: bool,
     /// From a URL: never unpacked.
     pub downloaded: bool,
 }
@@ -112,15 +109,15 @@ fn examine(root: BorrowedFd<'_>, path: &Path, word: &str, from_context: bool) ->
             false => format!("COPY failed: stat {shown}: file does not exist"),
         })
     })?;
-    let is_folder = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
+    let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
     let mut hasher = Hasher::new();
     let opened =
         dirfd::open_in(root, path, OFlags::PATH).map_err(|error| BuildError::failed(error.to_string()))?;
     let hashed =
-        if is_folder { hash_directory(&opened, &mut hasher) } else { hash_opened(&opened, &mut hasher) };
+        if is_directory { hash_directory(&opened, &mut hasher) } else { hash_opened(&opened, &mut hasher) };
     hashed.map_err(|error| BuildError::failed(format!("COPY failed: could not read {word}: {error}")))?;
-    let digest = format!("{}:{}", if is_folder { "dir" } else { "file" }, hasher.finish().hex());
-    Ok(Source { path: path.to_owned(), digest, is_folder, downloaded: false })
+    let digest = format!("{}:{}", if is_directory { "dir" } else { "file" }, hasher.finish().hex());
+    Ok(Source { path: path.to_owned(), digest, downloaded: false })
 }
 
 /// What of an entry counts for the cache: all but its times, as in Docker.
@@ -196,114 +193,4 @@ pub(crate) fn digest_of<'a>(sources: impl Iterator<Item = &'a Source>) -> String
             format!("multi:{}", hasher.finish().hex())
         }
     }
-}
-
-/// Where a step copies to.
-pub(crate) struct Destination<'a> {
-    /// The step's root file system, writable.
-    pub root: BorrowedFd<'a>,
-    /// Absolute; a slash at the end says directory.
-    pub path: &'a str,
-    /// Who shall own what is copied; none keeps the source's owners.
-    pub owner: Option<(u32, u32)>,
-    /// `ADD`: unpack local archives.
-    pub unpack: bool,
-}
-
-/// Copies one source.
-pub(crate) fn copy(from: BorrowedFd<'_>, source: &Source, to: &Destination<'_>) -> Result<(), BuildError> {
-    copy_to(from, source, to).map_err(|error| BuildError::failed(format!("failed to copy files: {error}")))
-}
-
-fn copy_to(from: BorrowedFd<'_>, source: &Source, to: &Destination<'_>) -> io::Result<()> {
-    let target = dirfd::clean(Path::new(to.path));
-    let made = Some(to.owner.unwrap_or((0, 0)));
-    if source.is_folder {
-        let directory = dirfd::make_directories_in(to.root, &target, 0o755, made)?;
-        let tree = dirfd::open_in(from, &source.path, OFlags::RDONLY | OFlags::DIRECTORY)?;
-        return through_pipe(directory.as_fd(), to.owner, |out| {
-            archive::pack(tree.as_fd(), PackMode::Tree, out)
-        });
-    }
-    if to.unpack && !source.downloaded && unpack_archive(from, source, to, &target)? {
-        return Ok(());
-    }
-    let into_directory = to.path.ends_with('/') || is_folder(to.root, &target);
-    let target = match (into_directory, source.path.file_name()) {
-        (true, Some(name)) => target.join(name),
-        _ => target,
-    };
-    // The content of what a link means, under the link's name.
-    let (parent, name) = resolved(from, &source.path)?;
-    let target = through_links(to.root, target)?;
-    let directory =
-        dirfd::make_directories_in(to.root, target.parent().unwrap_or(Path::new("")), 0o755, made)?;
-    let renamed = target.file_name().unwrap_or(OsStr::new("file")).to_owned();
-    through_pipe(directory.as_fd(), to.owner, |out| archive::pack_entry(parent.as_fd(), &name, &renamed, out))
-}
-
-fn is_folder(root: BorrowedFd<'_>, path: &Path) -> bool {
-    dirfd::stat_in(root, path).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Directory)
-}
-
-/// The directory and name of what a path means after all links.
-fn resolved(root: BorrowedFd<'_>, path: &Path) -> io::Result<(OwnedFd, std::ffi::OsString)> {
-    let real = through_links(root, path.to_owned())?;
-    let parent = dirfd::open_directory_in(root, real.parent().unwrap_or(Path::new("")))?;
-    let name = real.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
-    Ok((parent, name))
-}
-
-/// Follows final links, inside the root.
-fn through_links(root: BorrowedFd<'_>, mut path: PathBuf) -> io::Result<PathBuf> {
-    for _ in 0..40 {
-        let Ok(opened) = dirfd::open_in(root, &path, OFlags::PATH | OFlags::NOFOLLOW) else {
-            return Ok(path);
-        };
-        let stat = rustix::fs::fstat(&opened)?;
-        if FileType::from_raw_mode(stat.st_mode) != FileType::Symlink {
-            return Ok(path);
-        }
-        let link = rustix::fs::readlinkat(&opened, "", Vec::new())?;
-        let link = Path::new(OsStr::from_bytes(link.as_bytes()));
-        path = dirfd::clean(&path.parent().unwrap_or(Path::new("")).join(link));
-    }
-    Err(io::Error::new(io::ErrorKind::InvalidInput, "too many levels of symbolic links"))
-}
-
-/// `ADD` of an archive: unpacked, owners as in the archive. False if it is none.
-fn unpack_archive(
-    from: BorrowedFd<'_>,
-    source: &Source,
-    to: &Destination<'_>,
-    target: &Path,
-) -> io::Result<bool> {
-    let Some(mut tar) = files::open_archive(|| dirfd::open_file_in(from, &source.path))? else {
-        return Ok(false);
-    };
-    let directory = dirfd::make_directories_in(to.root, target, 0o755, Some((0, 0)))?;
-    archive::extract_strictly(directory.as_fd(), &mut tar, &ExtractOptions::default())?;
-    Ok(true)
-}
-
-/// Packs on one thread and unpacks on another.
-fn through_pipe(
-    to: BorrowedFd<'_>,
-    owner: Option<(u32, u32)>,
-    pack: impl FnOnce(&mut Writer<io::BufWriter<io::PipeWriter>>) -> io::Result<()> + Send,
-) -> io::Result<()> {
-    let (reader, writer) = io::pipe()?;
-    std::thread::scope(|scope| {
-        let packer = scope.spawn(move || {
-            let mut out = Writer::new(io::BufWriter::with_capacity(BUFFER, writer));
-            pack(&mut out)?;
-            out.finish()?.flush()
-        });
-        let options = ExtractOptions { owner, ..ExtractOptions::default() };
-        let mut tar = Reader::new(BufReader::with_capacity(BUFFER, reader), NoWatch);
-        let unpacked = archive::extract(to, &mut tar, &options).and_then(|_| tar.finish());
-        let packed = packer.join().unwrap_or_else(|_| Err(io::Error::other("packing panicked")));
-        unpacked?;
-        packed
-    })
 }

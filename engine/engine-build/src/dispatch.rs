@@ -1,30 +1,22 @@
-//! What each instruction does to the stage.
+//! The steps of the classic builder: each instruction becomes an image, or finds one in the cache.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
-use engine_image::config::{Empty, now_rfc3339};
+use engine_image::config::now_rfc3339;
 use engine_image::{DiffId, History, ImageConfig, ImageId, LayerHold, RunConfig};
 use rustix::fs::FileType;
 
 use crate::builder::Builder;
 use crate::cache::Hit;
-use crate::copy::{self, Destination, Source};
+use crate::copy::{self, Source};
 use crate::dockerfile::document::Statement;
 use crate::dockerfile::expand::Expander;
 use crate::dockerfile::{Command, RunForm};
 use crate::download::Downloaded;
 use crate::error::BuildError;
-use crate::plan::translate;
-use crate::{cache, golang, ports, signals, users};
-
-/// What `WORKDIR path` makes of a working directory. An absolute path stays as it was written.
-pub(crate) fn working_dir(old: &str, path: &str) -> String {
-    if path.starts_with('/') {
-        return path.to_owned();
-    }
-    let base = std::path::Path::new("/").join(old).join(path);
-    std::path::Path::new("/").join(engine_image::dirfd::clean(&base)).to_string_lossy().into_owned()
-}
+use crate::files::{Copier, Selected};
+use crate::plan::{op, translate};
+use crate::{Rules, cache, configure, users};
 
 impl Builder {
     pub(crate) fn dispatch(&mut self, statement: &Statement) -> Result<(), BuildError> {
@@ -34,43 +26,35 @@ impl Builder {
         match &statement.command {
             Command::From { .. } => Err(BuildError::failed("FROM is not a step")),
             Command::Arg(arguments) => self.arg(arguments),
-            Command::Env(pairs) => self.env(pairs),
-            Command::Label { pairs, literal } => self.label(pairs, *literal),
             Command::Maintainer(name) => {
                 self.stage.maintainer.clone_from(name);
                 self.commit_comment(&format!("MAINTAINER {name}"))
             }
             Command::Run { form, .. } => self.run(form),
-            Command::Cmd(form) => self.cmd(form),
-            Command::Entrypoint(form) => self.entrypoint(form),
-            Command::Shell(shell) => {
-                self.stage.config.shell = Some(shell.clone());
-                self.commit_comment(&format!("SHELL [{}]", shell.join(" ")))
-            }
             Command::Copy { add, from, chown, sources, destination, .. } => {
                 self.copy(*add, from, chown, sources, destination)
             }
-            Command::Workdir(path) => self.workdir(path),
-            Command::User(user) => {
-                self.stage.config.user = self.expand(user)?;
-                self.commit_comment(&format!("USER {}", self.stage.config.user))
-            }
-            Command::Volume(volumes) => self.volume(volumes),
-            Command::Expose(ports) => self.expose(ports),
-            Command::StopSignal(signal) => {
-                let signal = self.expand(signal)?;
-                if !signals::is_signal(&signal) {
-                    return Err(BuildError::failed(format!("Invalid signal: {signal}")));
-                }
-                self.stage.config.stop_signal.clone_from(&signal);
-                self.commit_comment(&format!("STOPSIGNAL {signal}"))
-            }
-            Command::Healthcheck(check) => self.healthcheck(check),
-            Command::OnBuild(trigger) => {
-                self.stage.config.on_build.get_or_insert_default().push(trigger.clone());
-                self.commit_comment(&format!("ONBUILD {trigger}"))
-            }
+            command => self.configure(command),
         }
+    }
+
+    fn configure(&mut self, command: &Command) -> Result<(), BuildError> {
+        if let (Command::Healthcheck(_), Some(old)) = (command, &self.stage.config.healthcheck)
+            && old.test.first().is_some_and(|first| first != "NONE")
+        {
+            self.print(&format!("Note: overriding previous HEALTHCHECK: [{}]\n", old.test.join(" ")));
+        }
+        let environment = self.environment();
+        let expander = Expander { escape: self.escape, environment: &environment };
+        let stage = &mut self.stage;
+        let history =
+            configure::apply(&mut stage.config, &mut stage.cmd_set, command, &expander, Rules::Classic)?;
+        match command {
+            Command::Workdir(_) => return self.create_workdir(&history),
+            Command::Volume(words) => self.check_volumes(words)?,
+            _ => {}
+        }
+        self.commit_comment(&history)
     }
 
     fn adds_repository(&self, statement: &Statement) -> bool {
@@ -89,34 +73,8 @@ impl Builder {
         self.commit_comment(&format!("ARG {}", shown.join(" ")))
     }
 
-    fn env(&mut self, pairs: &[(String, String)]) -> Result<(), BuildError> {
-        let pairs = self.expand_pairs(pairs)?;
-        let mut comment = String::from("ENV");
-        for (name, value) in pairs {
-            let pair = format!("{name}={value}");
-            comment.push(' ');
-            comment.push_str(&pair);
-            let environment = self.stage.config.env.get_or_insert_default();
-            match environment.iter_mut().find(|known| known.split('=').next() == Some(name.as_str())) {
-                Some(known) => *known = pair,
-                None => environment.push(pair),
-            }
-        }
-        self.commit_comment(&comment)
-    }
-
-    fn label(&mut self, pairs: &[(String, String)], literal: bool) -> Result<(), BuildError> {
-        let pairs = if literal { pairs.to_vec() } else { self.expand_pairs(pairs)? };
-        let mut comment = String::from("LABEL");
-        for (name, value) in pairs {
-            comment.push_str(&format!(" {name}={value}"));
-            self.stage.config.labels.get_or_insert_default().insert(name, value);
-        }
-        self.commit_comment(&comment)
-    }
-
     fn run(&mut self, form: &RunForm) -> Result<(), BuildError> {
-        let command = self.command_line(form);
+        let command = configure::command_line(&self.stage.config, form, Rules::Classic);
         let environment = self.stage.config.env.clone().unwrap_or_default();
         let arguments = self.arguments.environment(&environment);
         let counted = self.arguments.cached(&arguments);
@@ -161,63 +119,11 @@ impl Builder {
         self.finish_container(&id, &config, Some(0))
     }
 
-    fn cmd(&mut self, form: &RunForm) -> Result<(), BuildError> {
-        let command = self.command_line(form);
-        let comment = format!("CMD {}", golang::quote_list(&command));
-        self.stage.config.cmd = Some(command);
-        self.stage.cmd_set = true;
-        self.commit_comment(&comment)
-    }
-
-    fn entrypoint(&mut self, form: &RunForm) -> Result<(), BuildError> {
-        let command = self.command_line(form);
-        let comment = format!("ENTRYPOINT {}", golang::quote_list(&command));
-        self.stage.config.entrypoint = Some(command);
-        if !self.stage.cmd_set {
-            self.stage.config.cmd = None;
-        }
-        self.commit_comment(&comment)
-    }
-
-    fn healthcheck(&mut self, check: &engine_image::Healthcheck) -> Result<(), BuildError> {
-        if let Some(old) = &self.stage.config.healthcheck
-            && old.test.first().is_some_and(|first| first != "NONE")
-        {
-            self.print(&format!("Note: overriding previous HEALTHCHECK: [{}]\n", old.test.join(" ")));
-        }
-        let mut times = vec![check.interval, check.timeout, check.start_period];
-        // Docker 20.10 had no such field; steps without it stay in the cache.
-        times.extend(Some(check.start_interval).filter(|interval| *interval != 0));
-        let times: Vec<String> =
-            times.into_iter().map(|t| golang::quote(&go_duration::format_nanos(t))).collect();
-        let comment = format!(
-            "HEALTHCHECK &{{{} {} {}}}",
-            golang::quote_list(&check.test),
-            times.join(" "),
-            golang::quote_number(check.retries),
-        );
-        let old = self.stage.config.healthcheck.take().unwrap_or_default();
-        let inherit = |new: i64, old: i64| if new == 0 { old } else { new };
-        self.stage.config.healthcheck = Some(engine_image::Healthcheck {
-            test: check.test.clone(),
-            interval: inherit(check.interval, old.interval),
-            timeout: inherit(check.timeout, old.timeout),
-            start_period: inherit(check.start_period, old.start_period),
-            start_interval: inherit(check.start_interval, old.start_interval),
-            retries: inherit(check.retries, old.retries),
-        });
-        self.commit_comment(&comment)
-    }
-
-    fn volume(&mut self, volumes: &[String]) -> Result<(), BuildError> {
-        let volumes: Vec<String> =
-            volumes.iter().map(|volume| self.expand(volume)).collect::<Result<_, _>>()?;
-        if volumes.iter().any(String::is_empty) {
-            return Err(BuildError::failed("VOLUME specified can not be an empty string"));
-        }
+    fn check_volumes(&self, words: &[String]) -> Result<(), BuildError> {
         if let Some(image) = self.stage.image.as_ref().and_then(|image| self.store.image(image)) {
             let root = self.store.view_image(&self.store.lower_dirs(&image)?)?;
-            for volume in &volumes {
+            for word in words {
+                let volume = self.expand(word)?;
                 let there = engine_image::dirfd::stat_in(root.as_fd(), volume.as_ref());
                 if there.is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) != FileType::Directory) {
                     return Err(BuildError::failed(format!(
@@ -226,34 +132,11 @@ impl Builder {
                 }
             }
         }
-        let set = self.stage.config.volumes.get_or_insert_default();
-        set.extend(volumes.iter().map(|volume| (volume.clone(), Empty {})));
-        self.commit_comment(&format!("VOLUME [{}]", volumes.join(" ")))
+        Ok(())
     }
 
-    fn expose(&mut self, words: &[String]) -> Result<(), BuildError> {
-        let mut list = Vec::new();
-        for word in words {
-            let environment = self.environment();
-            let expander = Expander { escape: self.escape, environment: &environment };
-            list.extend(expander.words(word).map_err(BuildError::bad_request)?);
-        }
-        list.sort();
-        for word in &list {
-            for port in ports::expand(word).map_err(BuildError::failed)? {
-                self.stage.config.exposed_ports.insert(port, Empty {});
-            }
-        }
-        self.commit_comment(&format!("EXPOSE {}", list.join(" ")))
-    }
-
-    fn workdir(&mut self, path: &str) -> Result<(), BuildError> {
-        let path = self.expand(path)?;
-        if path.is_empty() {
-            return Err(BuildError::failed("cannot normalize nothing"));
-        }
-        self.stage.config.working_dir = working_dir(&self.stage.config.working_dir, &path);
-        let step = self.comment_step(&[&format!("#(nop) WORKDIR {}", self.stage.config.working_dir)]);
+    fn create_workdir(&mut self, history: &str) -> Result<(), BuildError> {
+        let step = self.comment_step(&[&format!("#(nop) {history}")]);
         if self.probe_cache(&step) {
             return Ok(());
         }
@@ -324,19 +207,21 @@ impl Builder {
             return Ok(());
         }
         let path = self.destination(&destination);
-        let keep_owner = from_image.is_some() && chown.is_empty();
         let layer = self.fill_layer(|target| {
-            let owner = match chown.as_str() {
-                "" => Some((0, 0)),
-                chown => Some(users::owner(chown, target).map_err(|reason| {
-                    BuildError::failed(format!(
-                        "unable to convert uid/gid chown string to host mapping: {reason}"
-                    ))
-                })?),
-            };
-            let owner = if keep_owner { None } else { owner };
-            let to = Destination { root: target, path: &path, owner, unpack: add };
-            all.iter().try_for_each(|(from, source)| copy::copy(*from, source, &to))
+            let mut copier = Copier::new(target, &path);
+            copier.rules = Rules::Classic;
+            copier.replaces = true;
+            copier.drops_owners = from_image.is_none();
+            if !chown.is_empty() {
+                let invalid =
+                    |reason| format!("unable to convert uid/gid chown string to host mapping: {reason}");
+                copier.owner =
+                    Some(users::owner(&chown, target).map_err(invalid).map_err(BuildError::failed)?);
+            }
+            let copied = all.iter().try_for_each(|&(from, source)| {
+                copier.copy(from, &Selected::one(from, &source.path)?, add && !source.downloaded)
+            });
+            copied.map_err(|error| BuildError::failed(format!("failed to copy files: {error}")))
         })?;
         self.commit(None, step, Some(layer))
     }
@@ -358,11 +243,9 @@ impl Builder {
 
     /// Absolute, the slash at the end kept.
     fn destination(&self, written: &str) -> String {
-        let base = std::path::Path::new("/").join(&self.stage.config.working_dir).join(written);
-        let clean =
-            std::path::Path::new("/").join(engine_image::dirfd::clean(&base)).to_string_lossy().into_owned();
-        let is_folder = written.ends_with('/') || written == "." || written.ends_with("/.");
-        if is_folder && !clean.ends_with('/') { format!("{clean}/") } else { clean }
+        let clean = op::absolute(&self.stage.config.working_dir, written);
+        let is_directory = written.ends_with('/') || written == "." || written.ends_with("/.");
+        if is_directory && !clean.ends_with('/') { format!("{clean}/") } else { clean }
     }
 
     /// Changes the stage's files without a container and makes a layer of the changes.
@@ -515,23 +398,10 @@ impl Builder {
     }
 
     pub(crate) fn comment_step(&self, words: &[&str]) -> RunConfig {
-        let shell = self.shell().into_iter().chain(words.iter().map(|word| (*word).to_owned()));
+        let shell = configure::shell(&self.stage.config)
+            .into_iter()
+            .chain(words.iter().map(|word| (*word).to_owned()));
         RunConfig { cmd: Some(shell.collect()), ..self.stage_config() }
-    }
-
-    pub(crate) fn shell(&self) -> Vec<String> {
-        match self.stage.config.shell.as_deref() {
-            Some(shell) if !shell.is_empty() => shell.to_vec(),
-            _ => vec!["/bin/sh".into(), "-c".into()],
-        }
-    }
-
-    fn command_line(&self, form: &RunForm) -> Vec<String> {
-        match form {
-            RunForm::Exec(list) => list.clone(),
-            RunForm::Shell(text) if text.is_empty() => self.shell(),
-            RunForm::Shell(text) => self.shell().into_iter().chain([text.clone()]).collect(),
-        }
     }
 
     fn environment(&self) -> Vec<String> {
@@ -545,9 +415,5 @@ impl Builder {
         let environment = self.environment();
         let expander = Expander { escape: self.escape, environment: &environment };
         expander.word(word).map_err(BuildError::bad_request)
-    }
-
-    fn expand_pairs(&self, pairs: &[(String, String)]) -> Result<Vec<(String, String)>, BuildError> {
-        pairs.iter().map(|(name, value)| Ok((self.expand(name)?, self.expand(value)?))).collect()
     }
 }

@@ -9,6 +9,7 @@ mod arguments;
 mod builder;
 mod cache;
 mod changes;
+mod configure;
 mod context;
 mod copy;
 mod dispatch;
@@ -45,6 +46,14 @@ pub use git_fetch::is_context as is_git_context;
 pub use host::{BoxFuture, Host, KeptStep, RunStep, StepOutput, StepStream};
 pub use ignore::Ignore;
 pub use options::{BuildOptions, OptionError};
+
+/// Whose behaviour to follow in the few places where Docker's builders and `docker commit --change` differ.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rules {
+    Classic,
+    BuildKit,
+    Commit,
+}
 
 /// Builds. Events go to `sink`; an error that comes before the first event is meant for the answer's status,
 /// a later one for the stream ([`BuildError::event`]). Dropping the future cancels the build and leaves nothing.

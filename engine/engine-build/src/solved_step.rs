@@ -81,7 +81,7 @@ impl Builder {
             proxy_env: arguments,
             directory: &self.stage.config.working_dir,
             user: &self.stage.config.user,
-            shell: self.shell(),
+            shell: crate::configure::shell(&self.stage.config),
             hostname: "buildkitsandbox",
             cache_namespace: "",
             options: &self.options,

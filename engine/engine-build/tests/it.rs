@@ -305,6 +305,35 @@ fn copies_follow_the_rules() {
 }
 
 #[test]
+fn classic_copies_differ_from_buildkits() {
+    let Some(fixture) = fixture() else { return };
+    let dockerfile = "FROM bb AS one\nRUN echo > /now\nFROM bb\nCOPY --from=one /now /copy\n\
+        RUN busybox mkdir -p /to/file/old && echo > /to/directory && busybox ln -s /target /to/link\n\
+        COPY link tree /to/\nADD --chown=7:7 x.tar /unpacked\nRUN stat -c %u /unpacked /unpacked/inner > /owners\n";
+    let mut tar = Writer::new(Vec::new());
+    tar.file(&Entry::new("inner", Kind::File, 0o600), b"in").expect("packed");
+    let tar = String::from_utf8(tar.finish().expect("packed")).expect("ASCII");
+    let files = [
+        ("Dockerfile", dockerfile),
+        ("link", "a"),
+        ("tree/file", "b"),
+        ("tree/directory/new", "c"),
+        ("x.tar", &tar),
+    ];
+    let (built, printed) = fixture.build(&files, BuildOptions::default());
+    let image = built.unwrap_or_else(|error| panic!("{error}\n{printed}"));
+    for (path, content) in
+        [("/target", "a"), ("/to/file", "b"), ("/to/directory/new", "c"), ("/owners", "0\n0\n")]
+    {
+        assert_eq!(fixture.read(&image, path).as_deref(), Some(content), "{path}");
+    }
+    let layers = fixture.store.lower_dirs(&fixture.store.image(&image).expect("built")).expect("layers");
+    let root = fixture.store.view_image(&layers).expect("mounted");
+    let copied = rustix::fs::statat(&root, "copy", rustix::fs::AtFlags::empty()).expect("copied");
+    assert_eq!(copied.st_mtime_nsec, 0);
+}
+
+#[test]
 fn failures_are_dockers() {
     let Some(fixture) = fixture() else { return };
     let cases = [

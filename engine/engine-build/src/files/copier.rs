@@ -1,4 +1,4 @@
-//! Copies selected files into a step's root, by the rules of BuildKit's `COPY` and `ADD`.
+//! Copies selected files into a step's root: `COPY` and `ADD` of both builders.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -13,7 +13,8 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Stat, Timespec, Timestamp
 use rustix::io::Errno;
 
 use super::select::Match;
-use super::{Entry, Selected, children, locate, open_archive, resolve};
+use super::{DEEPEST, DEEPEST_CLASSIC, Entry, Selected, children_within, locate, open_archive, resolve};
+use crate::Rules;
 use crate::plan::mode::Chmod;
 
 /// Files up to this size are copied by one read and one write.
@@ -24,10 +25,11 @@ pub(crate) struct Copier<'a> {
     root: BorrowedFd<'a>,
     /// Absolute; a slash at the end means a directory.
     destination: &'a str,
+    pub rules: Rules,
     /// `--chown`
     pub owner: Option<(u32, u32)>,
     pub chmod: Option<&'a Chmod>,
-    /// `--link`: as between layers, a directory replaces a file or link, and the reverse.
+    /// `--link` and classic builds: as between layers, a directory replaces a file or link, and the reverse.
     pub replaces: bool,
     /// The current source's owners mean nothing here: without `--chown`, its files go to root.
     pub drops_owners: bool,
@@ -44,6 +46,7 @@ impl<'a> Copier<'a> {
         Self {
             root,
             destination,
+            rules: Rules::BuildKit,
             owner: None,
             chmod: None,
             replaces: false,
@@ -99,6 +102,10 @@ impl<'a> Copier<'a> {
             return self.contents(entry, directory.as_fd(), &target, selected, filtered);
         } else if self.destination.ends_with('/') || dirfd::open_directory_in(self.root, &target).is_ok() {
             target.push(filtered);
+            if self.rules == Rules::Classic {
+                // It writes through a link of that name, which BuildKit replaces.
+                target = resolve(self.root, &target)?;
+            }
         }
         let parent = self.make_directories(target.parent().unwrap_or(Path::new("")))?;
         self.entry(entry, parent.as_fd(), &target, selected, filtered)
@@ -122,7 +129,8 @@ impl<'a> Copier<'a> {
         filtered: &Path,
     ) -> io::Result<()> {
         let directory = source.open()?;
-        for name in children(directory.as_fd(), filtered)? {
+        let depth = if self.rules == Rules::Classic { DEEPEST_CLASSIC } else { DEEPEST };
+        for name in children_within(directory.as_fd(), filtered, depth)? {
             let (child, filtered) = (Entry::of(directory.as_fd(), &name)?, filtered.join(&name));
             if selected.includes(&child, &filtered)? {
                 self.entry(&child, into, &target.join(&name), selected, &filtered)?;
@@ -195,7 +203,7 @@ impl<'a> Copier<'a> {
         if source.kind() != FileType::Symlink {
             rustix::fs::chmodat(into, name, self.mode_of(stat), AtFlags::empty())?;
         }
-        Ok(rustix::fs::utimensat(into, name, &times(stat), AtFlags::SYMLINK_NOFOLLOW)?)
+        Ok(rustix::fs::utimensat(into, name, &self.times_of(stat), AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
     fn file(
@@ -235,7 +243,10 @@ impl<'a> Copier<'a> {
         if changes_owner {
             rustix::fs::fchown(file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))?;
         }
-        let attributes = dirfd::attributes(from)?;
+        let mut attributes = dirfd::attributes(from)?;
+        if self.rules == Rules::Classic {
+            attributes.retain(|(name, _)| name == b"security.capability");
+        }
         for (name, value) in &attributes {
             rustix::fs::fsetxattr(file, name.as_slice(), value, XattrFlags::empty())?;
         }
@@ -243,7 +254,7 @@ impl<'a> Copier<'a> {
         if may_have_changed || now.st_mode & 0o7777 != self.mode_of(source).as_raw_mode() {
             rustix::fs::fchmod(file, self.mode_of(source))?;
         }
-        Ok(rustix::fs::futimens(file, &times(source))?)
+        Ok(rustix::fs::futimens(file, &self.times_of(source))?)
     }
 
     fn owner_of(&self, source: &Stat) -> (u32, u32) {
@@ -256,13 +267,23 @@ impl<'a> Copier<'a> {
         Mode::from_raw_mode(self.chmod.map_or(mode, |chmod| chmod.apply(mode, is_directory)))
     }
 
+    /// BuildKit keeps nanoseconds, which `make` compares in later steps.
+    fn times_of(&self, source: &Stat) -> Timestamps {
+        let time = match self.rules {
+            Rules::Classic => Timespec { tv_sec: source.st_mtime.max(0), tv_nsec: 0 },
+            _ => Timespec { tv_sec: source.st_mtime, tv_nsec: source.st_mtime_nsec as _ },
+        };
+        Timestamps { last_access: time, last_modification: time }
+    }
+
     /// False if the file is not an archive.
     fn unpack(&self, source: &Entry<'_>) -> io::Result<bool> {
         let Some(mut tar) = open_archive(|| source.open().map(File::from))? else { return Ok(false) };
-        let owner = Some(self.owner.unwrap_or((0, 0)));
-        let directory = dirfd::make_directories_in(self.root, Path::new(self.destination), 0o755, owner)?;
-        let options =
-            ExtractOptions { owner: self.owner, most_bytes: self.room, ..ExtractOptions::default() };
+        // The classic builder does not apply `--chown` to an archive.
+        let owner = self.owner.filter(|_| self.rules != Rules::Classic);
+        let path = Path::new(self.destination);
+        let directory = dirfd::make_directories_in(self.root, path, 0o755, owner.or(Some((0, 0))))?;
+        let options = ExtractOptions { owner, most_bytes: self.room, ..ExtractOptions::default() };
         archive::extract_strictly(directory.as_fd(), &mut tar, &options).map(|_| true)
     }
 }
@@ -287,10 +308,4 @@ fn replacing<T>(
         }
         created => Ok(created?),
     }
-}
-
-/// With nanoseconds, which `make` compares in later steps.
-fn times(source: &Stat) -> Timestamps {
-    let time = Timespec { tv_sec: source.st_mtime, tv_nsec: source.st_mtime_nsec as _ };
-    Timestamps { last_access: time, last_modification: time }
 }

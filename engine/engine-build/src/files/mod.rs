@@ -6,7 +6,7 @@ mod checksum;
 mod copier;
 mod select;
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::os::fd::{BorrowedFd, OwnedFd};
@@ -22,8 +22,9 @@ pub(crate) use select::Selected;
 
 /// Links followed in one path, as the kernel counts them.
 const LINKS: usize = 40;
-/// How deep directories may be nested.
+/// How deep directories may be nested. The classic builder takes all that a layer can hold.
 const DEEPEST: usize = 256;
+const DEEPEST_CLASSIC: usize = 512;
 
 /// What a path means after all its links, relative to the root. What does not exist is taken as written.
 pub(crate) fn resolve(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> {
@@ -92,9 +93,13 @@ fn locate<'a>(root: BorrowedFd<'_>, path: &'a Path) -> io::Result<(OwnedFd, &'a 
 }
 
 /// The names in a directory that is at `path`.
-fn children(directory: BorrowedFd<'_>, path: &Path) -> io::Result<Vec<std::ffi::OsString>> {
-    if path.iter().count() > DEEPEST {
-        return Err(io::Error::other(format!("directories are nested more than {DEEPEST} deep")));
+fn children(directory: BorrowedFd<'_>, path: &Path) -> io::Result<Vec<OsString>> {
+    children_within(directory, path, DEEPEST)
+}
+
+fn children_within(directory: BorrowedFd<'_>, path: &Path, depth: usize) -> io::Result<Vec<OsString>> {
+    if path.iter().count() > depth {
+        return Err(io::Error::other(format!("directories are nested more than {depth} deep")));
     }
     dirfd::entries(directory)
 }

@@ -66,6 +66,12 @@ impl Selected {
         Ok(selected)
     }
 
+    /// A path that is known to exist, taken literally.
+    pub(crate) fn one(root: BorrowedFd<'_>, path: &Path) -> io::Result<Self> {
+        let found = Match { name: path.to_owned(), path: resolve(root, path)?, pivot: None };
+        Ok(Self { matches: vec![found], keeps_parents: false, exclude: Ignore::default() })
+    }
+
     /// The path by which `--exclude` sees a match. Patterns count from a copied directory itself.
     pub(super) fn filtered_as<'a>(&self, found: &'a Match, entry: &Entry<'_>) -> &'a Path {
         match (self.keeps_parents, entry.kind()) {

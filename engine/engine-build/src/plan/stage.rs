@@ -1,16 +1,15 @@
 //! What each instruction does to a stage's variables, configuration and history, by BuildKit's rules.
 
-use engine_image::config::Empty;
-use engine_image::{Healthcheck, History, ImageConfig, RunConfig};
+use engine_image::{History, ImageConfig, RunConfig};
 
 use super::op::{self, Op};
 use super::translate::Scope;
 use crate::arguments::PROXY_VARIABLES;
 use crate::builder::DEFAULT_PATH;
+use crate::dockerfile::Command;
 use crate::dockerfile::document::Statement;
 use crate::dockerfile::expand::Expander;
-use crate::dockerfile::{Command, RunForm};
-use crate::{BuildOptions, golang, ports, signals};
+use crate::{BuildOptions, Rules, configure};
 
 /// A stage after some of its instructions.
 #[derive(Clone)]
@@ -120,50 +119,39 @@ impl State {
     ) -> Result<Option<(Op, Vec<String>)>, String> {
         let variables = self.variables.clone();
         let expander = Expander { escape, environment: &variables };
+        let mut configure = || {
+            configure::apply(
+                &mut self.config,
+                &mut self.has_cmd,
+                &statement.command,
+                &expander,
+                Rules::BuildKit,
+            )
+            .map_err(|error| error.to_string())
+        };
         let history = match &statement.command {
             Command::Run { .. } | Command::Copy { .. } => {
                 return self.step(statement, expander, options).map(Some);
             }
-            Command::Workdir(path) => {
-                return Ok(self.workdir(&expander.word(path)?).map(|op| (op, Vec::new())));
+            Command::Workdir(_) => {
+                let history = configure()?;
+                return Ok(self.create_workdir(history).map(|op| (op, Vec::new())));
             }
-            Command::OnBuild(trigger) => {
-                self.config.on_build.get_or_insert_default().push(trigger.clone());
-                return Ok(None);
-            }
+            // It has no line in the history.
+            Command::OnBuild(_) => return configure().map(|_| None),
             Command::From { .. } => return Err("FROM isn't allowed as an ONBUILD trigger".into()),
             Command::Arg(arguments) => self.arg(arguments, escape, globals, options)?,
-            Command::Env(pairs) => self.pairs("ENV", pairs, &expander, Self::set_env)?,
-            Command::Label { pairs, .. } => self.pairs("LABEL", pairs, &expander, Self::set_label)?,
+            Command::Env(pairs) => {
+                for (name, value) in pairs {
+                    set_variable(&mut self.variables, &expander.word(name)?, &expander.word(value)?);
+                }
+                configure()?
+            }
             Command::Maintainer(name) => {
                 self.image.author.clone_from(name);
                 format!("MAINTAINER {name}")
             }
-            Command::Cmd(form) => {
-                let command = self.command_line(form);
-                (self.has_cmd, self.config.args_escaped) = (true, true);
-                format!("CMD {}", golang::quote_list(self.config.cmd.insert(command)))
-            }
-            Command::Entrypoint(form) => {
-                let command = self.command_line(form);
-                self.config.cmd.take_if(|_| !self.has_cmd);
-                format!("ENTRYPOINT {}", golang::quote_list(self.config.entrypoint.insert(command)))
-            }
-            Command::Shell(shell) => format!("SHELL [{}]", self.config.shell.insert(shell.clone()).join(" ")),
-            Command::User(user) => {
-                self.config.user = expander.word(user)?;
-                format!("USER {}", self.config.user)
-            }
-            Command::Volume(words) => self.volume(words, &expander)?,
-            Command::Expose(words) => self.expose(words, &expander)?,
-            Command::StopSignal(signal) => {
-                self.config.stop_signal = expander.word(signal)?;
-                if !signals::is_signal(&self.config.stop_signal) {
-                    return Err(format!("invalid signal: {}", self.config.stop_signal));
-                }
-                format!("STOPSIGNAL {}", self.config.stop_signal)
-            }
-            Command::Healthcheck(check) => healthcheck_history(self.config.healthcheck.insert(check.clone())),
+            _ => configure()?,
         };
         self.record(history, false);
         Ok(None)
@@ -196,7 +184,7 @@ impl State {
             expander,
             directory: &self.config.working_dir,
             user: &self.config.user,
-            shell: self.shell(),
+            shell: configure::shell(&self.config),
             hostname: given("BUILDKIT_SANDBOX_HOSTNAME").unwrap_or("buildkitsandbox"),
             cache_namespace: given("BUILDKIT_CACHE_MOUNT_NS").unwrap_or_default(),
             options,
@@ -225,10 +213,9 @@ impl State {
         Ok((op, inputs))
     }
 
-    fn workdir(&mut self, path: &str) -> Option<Op> {
-        let directory = op::absolute(&self.config.working_dir, path);
-        self.config.working_dir = if path.starts_with('/') { path.to_owned() } else { directory.clone() };
-        self.record(format!("WORKDIR {}", self.config.working_dir), directory != "/");
+    fn create_workdir(&mut self, history: String) -> Option<Op> {
+        let directory = op::absolute("/", &self.config.working_dir);
+        self.record(history, directory != "/");
         (directory != "/").then(|| Op::MakeDirectory { path: directory, user: self.config.user.clone() })
     }
 
@@ -259,71 +246,6 @@ impl State {
         }
         Ok(history)
     }
-
-    fn pairs(
-        &mut self,
-        keyword: &str,
-        pairs: &[(String, String)],
-        expander: &Expander<'_>,
-        set: fn(&mut Self, &str, &str),
-    ) -> Result<String, String> {
-        let mut history = keyword.to_owned();
-        for (name, value) in pairs {
-            let (name, value) = (expander.word(name)?, expander.word(value)?);
-            history.extend([" ", &name, "=", &value]);
-            set(self, &name, &value);
-        }
-        Ok(history)
-    }
-
-    fn set_env(&mut self, name: &str, value: &str) {
-        set_variable(&mut self.variables, name, value);
-        let env = self.config.env.get_or_insert_default();
-        match env.iter_mut().find(|pair| pair.split('=').next() == Some(name)) {
-            Some(pair) => *pair = format!("{name}={value}"),
-            None => env.push(format!("{name}={value}")),
-        }
-    }
-
-    fn set_label(&mut self, name: &str, value: &str) {
-        self.config.labels.get_or_insert_default().insert(name.to_owned(), value.to_owned());
-    }
-
-    fn volume(&mut self, words: &[String], expander: &Expander<'_>) -> Result<String, String> {
-        let volumes: Vec<String> = words.iter().map(|word| expander.word(word)).collect::<Result<_, _>>()?;
-        if volumes.iter().any(String::is_empty) {
-            return Err("VOLUME specified can not be an empty string".into());
-        }
-        self.config
-            .volumes
-            .get_or_insert_default()
-            .extend(volumes.iter().map(|path| (path.clone(), Empty {})));
-        Ok(format!("VOLUME [{}]", volumes.join(" ")))
-    }
-
-    fn expose(&mut self, words: &[String], expander: &Expander<'_>) -> Result<String, String> {
-        let mut exposed = std::collections::BTreeSet::new();
-        for word in words {
-            for word in expander.words(word)? {
-                exposed.extend(ports::expand(&word)?);
-            }
-        }
-        let shown: Vec<String> = exposed.iter().map(|port| format!("{port}:{{}}")).collect();
-        self.config.exposed_ports.extend(exposed.into_iter().map(|port| (port, Empty {})));
-        Ok(format!("EXPOSE map[{}]", shown.join(" ")))
-    }
-
-    fn shell(&self) -> Vec<String> {
-        let own = self.config.shell.clone().filter(|shell| !shell.is_empty());
-        own.unwrap_or_else(|| vec!["/bin/sh".into(), "-c".into()])
-    }
-
-    fn command_line(&self, form: &RunForm) -> Vec<String> {
-        match form {
-            RunForm::Exec(args) => args.clone(),
-            RunForm::Shell(text) => self.shell().into_iter().chain([text.clone()]).collect(),
-        }
-    }
 }
 
 /// Replaces a variable of a list of `NAME=value`.
@@ -349,14 +271,4 @@ fn copy_history(statement: &Statement, expander: &Expander<'_>) -> Result<String
         history.extend([" ", &super::translate::without_credentials(&expander.word(word)?)]);
     }
     Ok(history)
-}
-
-fn healthcheck_history(check: &Healthcheck) -> String {
-    let times = [check.interval, check.timeout, check.start_period, check.start_interval];
-    let times = times.map(|nanos| golang::quote(&go_duration::format_nanos(nanos))).join(" ");
-    format!(
-        "HEALTHCHECK &{{{} {times} {}}}",
-        golang::quote_list(&check.test),
-        golang::quote_number(check.retries)
-    )
 }
