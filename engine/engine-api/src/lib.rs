@@ -8,6 +8,7 @@ pub mod container;
 pub mod host_config;
 pub mod lenient;
 pub mod network;
+pub mod query;
 pub mod size;
 
 /// The newest API version served.

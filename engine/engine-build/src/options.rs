@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine_api::query::is_true;
+
 /// What a client requests of a build.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BuildOptions {
@@ -132,11 +134,11 @@ impl BuildOptions {
                 }
                 self.platform = value.to_owned();
             }
-            "nocache" => self.no_cache = truth(value),
-            "pull" => self.pull = truth(value),
-            "rm" => self.remove = value.is_empty() || truth(value),
-            "forcerm" => self.force_remove = truth(value),
-            "q" => self.quiet = truth(value),
+            "nocache" => self.no_cache = is_true(value),
+            "pull" => self.pull = is_true(value),
+            "rm" => self.remove = value.is_empty() || is_true(value),
+            "forcerm" => self.force_remove = is_true(value),
+            "q" => self.quiet = is_true(value),
             "cachefrom" => {
                 let given: Option<_> =
                     serde_json::from_str(json(value)).map_err(|e| OptionError::CacheFrom(e.to_string()))?;
@@ -162,7 +164,7 @@ impl BuildOptions {
                 let given: Option<_> = serde_json::from_str(json(value)).unwrap_or_default();
                 self.security_opt = given.unwrap_or_default();
             }
-            "squash" => self.squash = truth(value),
+            "squash" => self.squash = is_true(value),
             "version" if value == "2" => {
                 return Err(OptionError::Refused(
                     "BuildKit is not supported by this engine; build with DOCKER_BUILDKIT=0",
@@ -184,11 +186,6 @@ impl BuildOptions {
 /// A value that is JSON, to be read as an `Option`: Docker's Go client sends `null` for what it was not given.
 fn json(value: &str) -> &str {
     if value.is_empty() { "null" } else { value }
-}
-
-/// Docker's idea of true in a query.
-fn truth(value: &str) -> bool {
-    !matches!(value.trim().to_ascii_lowercase().as_str(), "" | "0" | "no" | "false" | "none")
 }
 
 fn number(name: &str, value: &str) -> Result<i64, OptionError> {

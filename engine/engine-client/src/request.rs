@@ -51,7 +51,7 @@ impl Request {
 
     /// A query parameter, read as engines read a boolean.
     pub fn flag(&self, name: &str) -> bool {
-        !["", "0", "no", "false", "none"].contains(&self.parameter(name).to_ascii_lowercase().as_str())
+        engine_api::query::is_true(self.parameter(name))
     }
 
     /// Replaces a query parameter; the empty value removes it.

@@ -1,10 +1,8 @@
-//! Filters of lists, prunes and events, in both shapes that clients send:
-//! `{"label":{"a=b":true}}` and `{"label":["a=b"]}`.
+//! Filters of lists, prunes and events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine_types::{Error, Result};
-use serde_json::Value;
 
 use crate::timestamp::{self, Nanos};
 
@@ -13,27 +11,7 @@ pub struct Filters(BTreeMap<String, BTreeSet<String>>);
 
 impl Filters {
     pub fn parse(text: &str) -> Result<Filters> {
-        if text.is_empty() {
-            return Ok(Filters::default());
-        }
-        let wrong = || Error::bad("invalid filter");
-        let object: BTreeMap<String, Value> = serde_json::from_str(text).map_err(|_| wrong())?;
-        let mut filters = BTreeMap::new();
-        for (key, values) in object {
-            let values = match values {
-                // That a value is there counts, not whether it is true.
-                Value::Object(map) if map.values().all(Value::is_boolean) => {
-                    map.into_iter().map(|(value, _)| value).collect()
-                }
-                Value::Array(list) => list
-                    .into_iter()
-                    .map(|v| v.as_str().map(str::to_owned).ok_or_else(wrong))
-                    .collect::<Result<BTreeSet<_>>>()?,
-                _ => return Err(wrong()),
-            };
-            filters.insert(key, values);
-        }
-        Ok(Filters(filters))
+        engine_api::query::parse_filters(text).map(Filters).ok_or_else(|| Error::bad("invalid filter"))
     }
 
     /// Refuses keys that mean nothing here.

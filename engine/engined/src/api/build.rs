@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use engine_api::query::Query;
 use engine_build::BuildOptions;
 use engine_core::Error;
 use engine_daemon::Daemon;
@@ -10,7 +11,7 @@ use engine_image::registry::AuthConfigs;
 use http::StatusCode;
 use serde::de::IgnoredAny;
 
-use super::call::{ApiError, ApiResult, Call, Query};
+use super::call::{ApiError, ApiResult, Call};
 use super::{golang, progress};
 
 /// Applies `CMD …`, `ENV …` and so on.

@@ -18,12 +18,10 @@ const FIELDS: [&str; 8] = ["id", "type", "description", "inuse", "mutable", "imm
 pub(super) async fn prune(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
     let filters = Filters::parse(call.query.text("filters"))?;
     filters.check(&[&FIELDS[..], &["until", "unused-for", "label", "label!"]].concat())?;
-    let bytes =
-        |name: &str| Ok::<_, ApiError>(u64::try_from(call.query.number(name)?.unwrap_or(0)).unwrap_or(0));
     let mut options = PruneOptions::default();
     options.all = call.query.flag("all");
-    let reserved = bytes("reserved-space")?.max(bytes("keep-storage")?);
-    options.space = Space::new(reserved, bytes("max-used-space")?, bytes("min-free-space")?);
+    let reserved = bytes(call, "reserved-space")?.max(bytes(call, "keep-storage")?);
+    options.space = Space::new(reserved, bytes(call, "max-used-space")?, bytes(call, "min-free-space")?);
     options.keep_duration = keep_duration(&filters)?;
     options.filter = record_filter(&filters)?;
     let buildkit = call.api.buildkit.clone();
@@ -31,6 +29,10 @@ pub(super) async fn prune(_: &Daemon, call: &mut Call<'_>) -> ApiResult {
     let ids: Vec<&str> = removed.iter().map(|record| record.id.as_str()).collect();
     let deleted = Some(ids).filter(|ids| !ids.is_empty());
     call.ok_json(&json!({ "CachesDeleted": deleted, "SpaceReclaimed": own_size(&removed) })).await
+}
+
+fn bytes(call: &Call<'_>, name: &str) -> Result<u64, ApiError> {
+    Ok(u64::try_from(call.number(name)?.unwrap_or(0)).unwrap_or(0))
 }
 
 fn keep_duration(filters: &Filters) -> Result<Duration, ApiError> {

@@ -2,6 +2,7 @@
 
 use engine_api::ApiVersion;
 use engine_api::lenient::{self, Unreadable, WrongType};
+use engine_api::query::Query;
 use engine_core::Error;
 use engine_http::Exchange;
 use engine_image::registry::Auth;
@@ -60,89 +61,6 @@ impl From<std::io::Error> for ApiError {
     }
 }
 
-/// The parameters after the question mark.
-#[derive(Debug, Default)]
-pub(crate) struct Query(Vec<(String, String)>);
-
-impl Query {
-    pub(crate) fn parse(text: &str) -> Query {
-        let pairs = text.split('&').filter(|p| !p.is_empty()).map(|pair| {
-            let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-            (decode(key, true), decode(value, true))
-        });
-        Query(pairs.collect())
-    }
-
-    /// A platform as JSON, which is how the endpoints of stored images take it.
-    pub(crate) fn platform(&self, key: &str) -> Result<Option<engine_image::Platform>, ApiError> {
-        let parse = |text| {
-            serde_json::from_str(text).map_err(|e| ApiError::bad(format!("failed to parse platform: {e}")))
-        };
-        self.get(key).filter(|text| !text.is_empty()).map(parse).transpose()
-    }
-
-    pub(crate) fn get(&self, key: &str) -> Option<&str> {
-        self.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str())
-    }
-
-    /// All of them, as they came.
-    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(k, v)| (k.as_str(), v.as_str()))
-    }
-
-    /// Absent and empty are the same.
-    pub(crate) fn text(&self, key: &str) -> &str {
-        self.get(key).unwrap_or_default()
-    }
-
-    pub(crate) fn all<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(move |(k, _)| k == key).map(|(_, v)| v.as_str())
-    }
-
-    /// Everything but "", 0, no, false and none is true.
-    pub(crate) fn flag(&self, key: &str) -> bool {
-        let value = self.text(key).trim().to_ascii_lowercase();
-        !matches!(value.as_str(), "" | "0" | "no" | "false" | "none")
-    }
-
-    /// A flag that has a value of its own when it is absent.
-    pub(crate) fn flag_or(&self, key: &str, default: bool) -> bool {
-        if self.get(key).is_none() { default } else { self.flag(key) }
-    }
-
-    pub(crate) fn number(&self, key: &str) -> Result<Option<i64>, ApiError> {
-        match self.text(key) {
-            "" => Ok(None),
-            text => text
-                .parse()
-                .map(Some)
-                .map_err(|_| ApiError::bad(format!("strconv.Atoi: parsing {text:?}: invalid syntax"))),
-        }
-    }
-}
-
-/// Undoes percent-encoding; what is not UTF-8 afterwards is replaced.
-pub(crate) fn decode(text: &str, plus_is_space: bool) -> String {
-    let bytes = text.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut i = 0;
-    while i < bytes.len() {
-        let hex = |b: u8| char::from(b).to_digit(16);
-        let escape = match bytes[i] {
-            b'%' => bytes.get(i + 1).copied().and_then(hex).zip(bytes.get(i + 2).copied().and_then(hex)),
-            _ => None,
-        };
-        if let Some((high, low)) = escape {
-            out.push((high * 16 + low) as u8);
-            i += 3;
-            continue;
-        }
-        out.push(if bytes[i] == b'+' && plus_is_space { b' ' } else { bytes[i] });
-        i += 1;
-    }
-    String::from_utf8_lossy(&out).into_owned()
-}
-
 /// A path as it stands in a URL.
 pub(crate) fn encode_path(path: &str) -> String {
     let mut out = String::with_capacity(path.len());
@@ -169,6 +87,24 @@ pub(crate) struct Call<'a> {
 impl Call<'_> {
     pub(crate) fn at_least(&self, minor: u32) -> bool {
         self.version >= ApiVersion::v1(minor)
+    }
+
+    pub(crate) fn number(&self, key: &str) -> Result<Option<i64>, ApiError> {
+        match self.query.text(key) {
+            "" => Ok(None),
+            text => text
+                .parse()
+                .map(Some)
+                .map_err(|_| ApiError::bad(format!("strconv.Atoi: parsing {text:?}: invalid syntax"))),
+        }
+    }
+
+    /// A platform as JSON, which is how the endpoints of stored images take it.
+    pub(crate) fn platform(&self, key: &str) -> Result<Option<engine_image::Platform>, ApiError> {
+        let parse = |text| {
+            serde_json::from_str(text).map_err(|e| ApiError::bad(format!("failed to parse platform: {e}")))
+        };
+        self.query.get(key).filter(|text| !text.is_empty()).map(parse).transpose()
     }
 
     /// The credentials that the client sends for a registry.
@@ -256,13 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queries() {
-        let q = Query::parse("a=1&b=x%2Fy+z&a=2&c&d=False&e=%zz");
-        assert_eq!((q.text("a"), q.text("b"), q.text("e")), ("1", "x/y z", "%zz"));
-        assert_eq!(q.all("a").collect::<Vec<_>>(), ["1", "2"]);
-        assert!(q.flag("a") && !q.flag("c") && !q.flag("d") && !q.flag("nope"));
-        assert!(q.flag_or("nope", true) && !q.flag_or("d", true));
-        assert!(q.number("b").is_err() && q.number("nope").unwrap().is_none());
+    fn paths_are_encoded() {
         assert_eq!(encode_path("/a b/c:1%"), "/a%20b/c:1%25");
     }
 }

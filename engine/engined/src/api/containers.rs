@@ -42,7 +42,7 @@ pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
 }
 
 pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
-    let limit = call.query.number("limit")?;
+    let limit = call.number("limit")?;
     let options = ListOptions {
         all: call.query.flag("all"),
         limit: limit.and_then(|n| usize::try_from(n).ok()).filter(|n| *n > 0),
@@ -75,7 +75,7 @@ pub(super) async fn start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Api
 }
 
 pub(super) async fn stop(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
-    let timeout = call.query.number("t")?;
+    let timeout = call.number("t")?;
     let container = d.container(id)?;
     let signal = stop_signal(call)?;
     let stopped = d.stop(&container, StopReason::User, timeout, signal).await?;
@@ -90,7 +90,7 @@ fn stop_signal(call: &Call<'_>) -> Result<Option<i32>> {
 }
 
 pub(super) async fn restart(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
-    let timeout = call.query.number("t")?;
+    let timeout = call.number("t")?;
     let container = d.container(id)?;
     let signal = stop_signal(call)?;
     d.restart(&container, timeout, signal).await?;

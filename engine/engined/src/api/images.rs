@@ -132,7 +132,7 @@ fn glob(pattern: &str, text: &str) -> bool {
 }
 
 pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
-    let image = d.image_for(name, call.query.platform("platform")?.as_ref())?;
+    let image = d.image_for(name, call.platform("platform")?.as_ref())?;
     let config = &image.config;
     let empty = engine_image::RunConfig::default();
     let mut body = json!({
@@ -181,7 +181,7 @@ fn graph_driver(d: &Daemon, image: &Image) -> Value {
 }
 
 pub(super) async fn history(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
-    let image = d.image_for(name, call.query.platform("platform")?.as_ref())?;
+    let image = d.image_for(name, call.platform("platform")?.as_ref())?;
     let lines: Vec<Value> = d
         .image_store()
         .history(&image)
@@ -230,7 +230,7 @@ pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> 
     if name.trim().is_empty() {
         return Err(ApiError::bad("image name cannot be blank"));
     }
-    let removed = d.remove_image(name, call.query.platform("platforms")?, force, prune).await?;
+    let removed = d.remove_image(name, call.platform("platforms")?, force, prune).await?;
     call.ok_json(&removed_json(&removed)).await
 }
 

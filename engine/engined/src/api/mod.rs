@@ -37,6 +37,7 @@ mod websocket;
 
 use std::sync::Arc;
 
+use engine_api::query::Query;
 use engine_api::{API_VERSION, ApiVersion, MIN_API_VERSION};
 use engine_core::{Error, mounts};
 use engine_daemon::Daemon;
@@ -44,7 +45,7 @@ use engine_http::{Exchange, Handler};
 use http::StatusCode;
 use metrics_recorder::Recorder;
 
-use call::{ApiError, ApiResult, Call, Query};
+use call::{ApiError, ApiResult, Call};
 
 pub(crate) use metrics::MetricsPage;
 
@@ -83,7 +84,7 @@ impl Api {
 
 impl Handler for Api {
     async fn handle(&self, ex: &mut Exchange) -> std::io::Result<()> {
-        let path = call::decode(&ex.head.path, false);
+        let path = percent_encoding::percent_decode_str(&ex.head.path).decode_utf8_lossy().into_owned();
         let (version, rest) = split_version(&path);
         ex.set_header("server", &format!("Docker/{} (linux)", crate::version::ENGINE));
         ex.set_header("api-version", &API_VERSION.to_string());

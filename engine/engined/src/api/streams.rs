@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine_api::container::{ExecConfig, ExecStart};
+use engine_api::query::Query;
 use engine_daemon::{Attached, Container, Daemon, ExecSession};
 use engine_http::{BoxRead, HeadRead};
 use engine_runtime::{Chunk, Exit, SessionStream, Streams};
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::call::{ApiError, ApiResult, Call, Query};
+use super::call::{ApiError, ApiResult, Call};
 use super::detach::DetachKeys;
 
 const RAW: &str = "application/vnd.docker.raw-stream";

@@ -42,7 +42,7 @@ pub(super) async fn body_pipe(call: &mut Call<'_>) -> Result<engine_image::pipe:
 
 pub(super) async fn load(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let quiet = call.query.flag_or("quiet", true);
-    let platform = call.query.platform("platform")?;
+    let platform = call.platform("platform")?;
     let archive = body_pipe(call).await?;
     let d = d.clone();
     progress::stream(
@@ -64,7 +64,7 @@ pub(super) async fn save_many(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult
 
 async fn save(d: &Arc<Daemon>, call: &mut Call<'_>, names: Vec<String>) -> ApiResult {
     let items = d.image_store().plan_save(&names)?;
-    if let Some(platform) = call.query.platform("platform")? {
+    if let Some(platform) = call.platform("platform")? {
         names.iter().try_for_each(|name| d.image_for(name, Some(&platform)).map(drop))?;
     }
     let (out, mut pieces) = pipe_out();
@@ -141,7 +141,7 @@ pub(super) async fn push(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> Ap
         tag => engine_image::reference::with_optional_tag(name, tag),
     };
     let reference = reference.map_err(ImageError::from)?;
-    if let Some(platform) = call.query.platform("platform")? {
+    if let Some(platform) = call.platform("platform")? {
         let image = d.image_store().lookup(&reference.to_string())?;
         if d.image_store().platforms_of(image).len() > 1 {
             return Err(ApiError::bad(format!(

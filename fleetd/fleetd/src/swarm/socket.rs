@@ -168,7 +168,5 @@ pub(super) fn unlock<T>(request: &UnlockKey, open: impl FnOnce(&Key) -> Option<T
 
 /// A boolean query parameter, as Docker reads it.
 pub(super) fn flag<B>(request: &Request<B>, name: &str) -> bool {
-    query(request, name)
-        .pop()
-        .is_some_and(|it| !["", "0", "no", "false", "none"].contains(&&*it.to_lowercase()))
+    query(request, name).pop().is_some_and(|value| engine_api::query::is_true(&value))
 }

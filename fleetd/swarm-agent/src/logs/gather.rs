@@ -1,6 +1,6 @@
 //! A manager's side: merges the logs of tasks from all machines into one response.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -38,28 +38,25 @@ pub fn gather(
     tasks: watch::Receiver<Vec<LogSource>>,
     fetch: Fetch,
 ) -> Response<Body> {
-    let parameters: BTreeMap<_, _> = url::form_urlencoded::parse(query.as_bytes()).collect();
-    let text = |key: &str| parameters.get(key).map_or("", |value| value.as_ref());
-    let flag =
-        |key| !matches!(text(key).trim().to_ascii_lowercase().as_str(), "" | "0" | "no" | "false" | "none");
-    if !flag("stdout") && !flag("stderr") {
+    let query = engine_api::query::Query::parse(query);
+    if !query.flag("stdout") && !query.flag("stderr") {
         return super::error(StatusCode::BAD_REQUEST, "Bad parameters: you must choose at least one stream");
     }
-    if !matches!(text("tail"), "" | "all") && text("tail").parse::<i64>().is_err() {
+    if !matches!(query.text("tail"), "" | "all") && query.text("tail").parse::<i64>().is_err() {
         return super::error(StatusCode::BAD_REQUEST, "tail value must be a positive integer or \"all\"");
     }
     let escape = |text: &str| url::form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
     let passed = ["stdout", "stderr", "follow", "since", "timestamps", "details"];
     let (client, body) = super::channel();
     let collector = Arc::new(Collector {
-        format: Format { tty, timestamps: flag("timestamps"), details: flag("details") },
-        follow: flag("follow"),
-        query: passed.map(|key| format!("{key}={}", escape(text(key)))).join("&"),
+        format: Format { tty, timestamps: query.flag("timestamps"), details: query.flag("details") },
+        follow: query.flag("follow"),
+        query: passed.map(|key| format!("{key}={}", escape(query.text(key)))).join("&"),
         fetch,
         reads: Semaphore::new(PARALLEL_READS),
         client,
     });
-    let tail = escape(text("tail"));
+    let tail = escape(query.text("tail"));
     tokio::spawn(async move {
         tokio::select! {
             () = collector.client.closed() => {}

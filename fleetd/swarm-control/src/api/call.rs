@@ -1,6 +1,7 @@
 //! The parts of a request, read as Docker reads them.
 
 use bytes::Bytes;
+use engine_api::query::Query;
 use swarm_api::{ApiError, SECOND, Timestamp};
 
 use super::filters::Filters;
@@ -8,6 +9,7 @@ use crate::Result;
 
 pub(super) struct Call {
     pub(super) request: http::Request<Bytes>,
+    pub(super) query: Query,
     pub(super) api_minor: u32,
 }
 
@@ -17,23 +19,9 @@ impl Call {
         self.request.uri().path().trim_matches('/').split('/').map(decode).collect()
     }
 
-    pub(super) fn query(&self) -> &str {
-        self.request.uri().query().unwrap_or_default()
-    }
-
-    /// Empty when it is absent.
-    pub(super) fn parameter(&self, name: &str) -> String {
-        let pair = form_urlencoded::parse(self.query().as_bytes()).find(|(key, _)| key == name);
-        pair.map(|(_, value)| value.into_owned()).unwrap_or_default()
-    }
-
-    pub(super) fn flag(&self, name: &str) -> bool {
-        !["", "0", "no", "false", "none"].contains(&self.parameter(name).trim().to_ascii_lowercase().as_str())
-    }
-
     /// A flag that Docker reads with Go's `ParseBool`.
     pub(super) fn strict_flag(&self, name: &str) -> Result<bool> {
-        match self.parameter(name).as_str() {
+        match self.query.text(name) {
             "1" | "t" | "T" | "true" | "True" | "TRUE" => Ok(true),
             "" | "0" | "f" | "F" | "false" | "False" | "FALSE" => Ok(false),
             other => Err(ApiError::bad_request(format!("invalid value for {name}: {other}"))),
@@ -42,14 +30,14 @@ impl Call {
 
     /// The version of the object that an update was made from.
     pub(super) fn version(&self, kind: &str) -> Result<u64> {
-        let text = self.parameter("version");
+        let text = self.query.text("version");
         text.parse().map_err(|_| {
             ApiError::bad_request(format!("invalid {kind} version '{text}': pass the {kind}'s Version.Index"))
         })
     }
 
     pub(super) fn filters(&self, known: &[&str]) -> Result<Filters> {
-        Filters::parse(&self.parameter("filters"), known)
+        Filters::parse(self.query.text("filters"), known)
     }
 
     pub(super) fn body<T: serde::de::DeserializeOwned>(&self) -> Result<T> {

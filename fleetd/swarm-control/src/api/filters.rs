@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use engine_api::query::parse_filters;
 use swarm_api::{ApiError, Labels};
 
 use crate::Result;
@@ -10,28 +10,17 @@ use crate::Result;
 #[derive(Default)]
 pub(super) struct Filters(BTreeMap<String, Vec<String>>);
 
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Values {
-    List(Vec<String>),
-    Set(BTreeMap<String, bool>),
-}
-
 impl Filters {
     pub(super) fn parse(text: &str, known: &[&str]) -> Result<Self> {
-        if text.is_empty() || text == "null" {
+        if text == "null" {
             return Ok(Self::default());
         }
-        let invalid = |_| ApiError::bad_request(r#"invalid filter: expected JSON such as {"name":["web"]}"#);
-        let given: BTreeMap<String, Values> = serde_json::from_str(text).map_err(invalid)?;
-        let entry = |(key, values): (String, Values)| match values {
-            _ if !known.contains(&key.as_str()) => {
-                Err(ApiError::bad_request(format!("Invalid filter '{key}'")))
-            }
-            Values::List(list) => Ok((key, list)),
-            Values::Set(set) => Ok((key, set.into_keys().collect())),
-        };
-        given.into_iter().map(entry).collect::<Result<_>>().map(Self)
+        let invalid = || ApiError::bad_request(r#"invalid filter: expected JSON such as {"name":["web"]}"#);
+        let filters = parse_filters(text).ok_or_else(invalid)?;
+        match filters.keys().find(|key| !known.contains(&key.as_str())) {
+            Some(key) => Err(ApiError::bad_request(format!("Invalid filter '{key}'"))),
+            None => Ok(Self(filters)),
+        }
     }
 
     pub(super) fn values(&self, key: &str) -> &[String] {

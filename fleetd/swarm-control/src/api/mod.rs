@@ -24,7 +24,8 @@ impl Control {
     /// Serves a request of API version 1.`api_minor`, whose path is without the version.
     pub fn handle(&self, request: Request<Bytes>, api_minor: u32) -> BoxFuture<'_, Response> {
         Box::pin(async move {
-            route(self, &Call { request, api_minor }).await.unwrap_or_else(|error| {
+            let query = engine_api::query::Query::parse(request.uri().query().unwrap_or_default());
+            route(self, &Call { request, query, api_minor }).await.unwrap_or_else(|error| {
                 let status = StatusCode::from_u16(error.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
                 json(status, &serde_json::json!({ "message": error.message }))
             })

@@ -68,7 +68,7 @@ pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result
 pub(super) async fn remove(control: &Control, call: &Call, term: &str) -> Result<Response> {
     let check = |state: &State| {
         let (machine, _) = find::node(state, term)?;
-        nodes::check_removal(state, machine, call.flag("force")).map(|()| machine.clone())
+        nodes::check_removal(state, machine, call.query.flag("force")).map(|()| machine.clone())
     };
     let machine = control.read(check).await?;
     let removal = async {

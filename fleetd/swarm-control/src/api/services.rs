@@ -54,7 +54,7 @@ pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result
         .write(&mut |state| {
             let old = find::service(state, term)?;
             check_version(&old.version, version)?;
-            let new = match call.parameter("rollback").as_str() {
+            let new = match call.query.text("rollback") {
                 "" | "none" => services::update(state, old, spec.clone(), registry_auth(call, old)?, now()),
                 "previous" => {
                     services::roll_back(state, old, "manually requested rollback".to_owned(), now())
@@ -75,7 +75,7 @@ pub(super) async fn remove(control: &Control, term: &str) -> Result<Response> {
 }
 
 fn registry_auth(call: &Call, old: &ServiceRecord) -> Result<String> {
-    match (call.registry_auth(), call.parameter("registryAuthFrom").as_str()) {
+    match (call.registry_auth(), call.query.text("registryAuthFrom")) {
         (Some(given), _) => Ok(given),
         (None, "" | "spec") => Ok(old.registry_auth.clone()),
         (None, "previous-spec") if old.previous_spec.is_some() => Ok(old.previous_registry_auth.clone()),

@@ -43,7 +43,7 @@ fn logs(control: &Control, call: &Call, id: String, tty: bool) -> Response {
     let mirror = control.mirror.subscribe();
     let (sender, receiver) = watch::channel(sources(&mirror.borrow().state, &id).unwrap_or_default());
     tokio::spawn(follow_sources(mirror, id, sender));
-    control.host.logs(call.query(), tty, receiver)
+    control.host.logs(call.request.uri().query().unwrap_or_default(), tty, receiver)
 }
 
 async fn follow_sources(
@@ -77,9 +77,7 @@ fn sources(state: &State, id: &str) -> Option<Vec<LogSource>> {
 
 /// The engine applies the filters.
 pub(super) fn events(control: &Control, call: &Call) -> Result<Response> {
-    let time = |name| {
-        Some(call.parameter(name)).filter(|text| !text.is_empty()).map(|text| parse_time(&text)).transpose()
-    };
+    let time = |name| Some(call.query.text(name)).filter(|text| !text.is_empty()).map(parse_time).transpose();
     let (since, until) = (time("since")?, time("until")?);
     let log = control.events.subscribe();
     let position = if since.or(until).is_some() { 0 } else { log.borrow().end };

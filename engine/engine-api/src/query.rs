@@ -1,0 +1,80 @@
+//! The query of a request, read as Docker reads it. The engine and the swarm's servers word their own errors.
+
+use std::collections::BTreeMap;
+
+/// The parameters after the question mark.
+#[derive(Debug, Default)]
+pub struct Query(Vec<(String, String)>);
+
+impl Query {
+    /// An invalid escape stays as it was written.
+    pub fn parse(text: &str) -> Query {
+        Query(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
+    }
+
+    /// Of a repeated parameter, the first value.
+    pub fn get(&self, key: &str) -> Option<&str> {
+        self.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str())
+    }
+
+    /// All of them, as they came.
+    pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(k, v)| (k.as_str(), v.as_str()))
+    }
+
+    /// Absent and empty are the same.
+    pub fn text(&self, key: &str) -> &str {
+        self.get(key).unwrap_or_default()
+    }
+
+    pub fn all<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
+        self.0.iter().filter(move |(k, _)| k == key).map(|(_, v)| v.as_str())
+    }
+
+    /// See [`is_true`].
+    pub fn flag(&self, key: &str) -> bool {
+        self.flag_or(key, false)
+    }
+
+    /// A flag that has a value of its own when it is absent.
+    pub fn flag_or(&self, key: &str, default: bool) -> bool {
+        self.get(key).map_or(default, is_true)
+    }
+}
+
+/// Everything but "", 0, no, false and none is true.
+pub fn is_true(value: &str) -> bool {
+    !matches!(value.trim().to_ascii_lowercase().as_str(), "" | "0" | "no" | "false" | "none")
+}
+
+/// Reads `filters` in both shapes that clients send: `{"label":{"a=b":true}}` and `{"label":["a=b"]}`.
+pub fn parse_filters<V: FromIterator<String>>(text: &str) -> Option<BTreeMap<String, V>> {
+    #[derive(serde::Deserialize)]
+    #[serde(untagged)]
+    enum Values {
+        List(Vec<String>),
+        /// A value counts even if it is marked false.
+        Set(BTreeMap<String, bool>),
+    }
+    let given: BTreeMap<String, Values> =
+        serde_json::from_str(if text.is_empty() { "{}" } else { text }).ok()?;
+    let filters = given.into_iter().map(|(key, values)| match values {
+        Values::List(list) => (key, V::from_iter(list)),
+        Values::Set(set) => (key, set.into_keys().collect()),
+    });
+    Some(filters.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queries() {
+        let q = Query::parse("a=1&b=x%2Fy+z&a=2&c&d=False&e=%zz");
+        assert_eq!((q.text("a"), q.text("b"), q.text("e")), ("1", "x/y z", "%zz"));
+        assert_eq!(q.all("a").collect::<Vec<_>>(), ["1", "2"]);
+        assert!(q.flag("a") && !q.flag("c") && !q.flag("d") && !q.flag("nope"));
+        assert!(q.flag_or("nope", true) && !q.flag_or("d", true));
+    }
+}
