@@ -1,119 +1,14 @@
-//! The server's side of WebSocket (RFC 6455): the answer to a handshake, and frames. No extension is offered.
+//! The WebSocket handshake of a request, and the frames that follow it.
 
-use std::io;
+pub use websocket_frames::{BINARY, CLOSE, NORMAL, PING, PONG, Piece, Reader, TEXT, frame};
 
-use base64::Engine as _;
-use sha1::{Digest, Sha1};
-use tokio::io::AsyncReadExt;
-
-use crate::{BoxRead, Head};
-
-pub const TEXT: u8 = 1;
-pub const BINARY: u8 = 2;
-pub const CLOSE: u8 = 8;
-pub const PING: u8 = 9;
-pub const PONG: u8 = 10;
-/// What a connection that ends well is closed with: 1000.
-pub const NORMAL: [u8; 2] = [0x03, 0xe8];
-
-const CONTINUATION: u8 = 0;
-/// Ends every key that is answered.
-const MAGIC: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// Longer frames are read in pieces of this size.
-const PIECE: u64 = 32 * 1024;
-/// No control frame is longer.
-const LONGEST_CONTROL: u64 = 125;
+use crate::Head;
 
 /// The value of `Sec-WebSocket-Accept`, if this request is a WebSocket handshake.
 pub fn accept(head: &Head) -> Option<String> {
     let key = head.header("sec-websocket-key").map(str::trim).filter(|key| !key.is_empty())?;
-    let digest = Sha1::digest(format!("{key}{MAGIC}"));
     let upgrades = head.header("upgrade")?.eq_ignore_ascii_case("websocket");
-    upgrades.then(|| base64::engine::general_purpose::STANDARD.encode(digest))
-}
-
-/// One message in one frame.
-pub fn frame(opcode: u8, bytes: &[u8]) -> Vec<u8> {
-    let mut frame = Vec::with_capacity(bytes.len() + 10);
-    frame.push(0x80 | opcode);
-    match (u8::try_from(bytes.len()), u16::try_from(bytes.len())) {
-        (Ok(short @ 0..=125), _) => frame.push(short),
-        (_, Ok(length)) => {
-            frame.push(126);
-            frame.extend_from_slice(&length.to_be_bytes());
-        }
-        _ => {
-            frame.push(127);
-            frame.extend_from_slice(&(bytes.len() as u64).to_be_bytes());
-        }
-    }
-    frame.extend_from_slice(bytes);
-    frame
-}
-
-/// What a client sent.
-pub enum Piece {
-    /// The first bytes of a message, text or binary.
-    Start(Vec<u8>),
-    /// Further bytes of that message.
-    More(Vec<u8>),
-    Ping(Vec<u8>),
-    Close(Vec<u8>),
-}
-
-/// Reads a client's frames without ever holding a whole message.
-pub struct Reader {
-    io: BoxRead,
-    /// What is unread of the current frame.
-    left: u64,
-    mask: [u8; 4],
-}
-
-impl Reader {
-    pub fn new(io: BoxRead) -> Self {
-        Self { io, left: 0, mask: [0; 4] }
-    }
-
-    /// Not cancel-safe.
-    pub async fn next(&mut self) -> io::Result<Piece> {
-        loop {
-            let opcode = if self.left > 0 { CONTINUATION } else { self.read_head().await? };
-            let mut bytes = vec![0; self.left.min(PIECE) as usize];
-            self.io.read_exact(&mut bytes).await?;
-            self.left -= bytes.len() as u64;
-            // Pieces are multiples of the mask's length.
-            for (byte, mask) in bytes.iter_mut().zip(self.mask.iter().cycle()) {
-                *byte ^= mask;
-            }
-            match opcode {
-                CONTINUATION => return Ok(Piece::More(bytes)),
-                CLOSE => return Ok(Piece::Close(bytes)),
-                PING => return Ok(Piece::Ping(bytes)),
-                PONG.. => {}
-                _ => return Ok(Piece::Start(bytes)),
-            }
-        }
-    }
-
-    async fn read_head(&mut self) -> io::Result<u8> {
-        let mut head = [0; 2];
-        self.io.read_exact(&mut head).await?;
-        let (opcode, masked) = (head[0] & 0x0f, head[1] & 0x80 != 0);
-        self.left = match head[1] & 0x7f {
-            126 => u64::from(self.io.read_u16().await?),
-            127 => self.io.read_u64().await?,
-            short => u64::from(short),
-        };
-        let wrong = |what| Err(io::Error::new(io::ErrorKind::InvalidData, what));
-        if !masked {
-            return wrong("a client's frame is not masked");
-        }
-        if opcode >= CLOSE && self.left > LONGEST_CONTROL {
-            return wrong("a control frame is too long");
-        }
-        self.io.read_exact(&mut self.mask).await?;
-        Ok(opcode)
-    }
+    upgrades.then(|| websocket_frames::accept_key(key.as_bytes()))
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 
 use std::io;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
@@ -11,19 +10,14 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use kv_listener::{Body, Upgrade};
-use sha1::{Digest as _, Sha1};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader},
+    io::{AsyncWrite, AsyncWriteExt as _, BufReader},
     sync::{Mutex, mpsc},
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
+use websocket_frames::{CLOSE, PONG, Piece, Reader, TEXT, accept_key, frame};
 
-const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-const TEXT: u8 = 1;
-const CLOSE: u8 = 8;
-const PING: u8 = 9;
-const PONG: u8 = 10;
 const NORMAL_CLOSURE: u16 = 1000;
 const PROTOCOL_ERROR: u16 = 1002;
 const MESSAGE_TOO_BIG: u16 = 1009;
@@ -51,10 +45,7 @@ pub(super) fn accept<F: Future<Output = Response<Body>> + Send>(
         .status(StatusCode::SWITCHING_PROTOCOLS)
         .header(header::CONNECTION, "Upgrade")
         .header(header::UPGRADE, "websocket")
-        .header(
-            header::SEC_WEBSOCKET_ACCEPT,
-            STANDARD.encode(Sha1::digest([sent(header::SEC_WEBSOCKET_KEY), KEY_SUFFIX].concat())),
-        );
+        .header(header::SEC_WEBSOCKET_ACCEPT, accept_key(sent(header::SEC_WEBSOCKET_KEY)));
     if sent(header::SEC_WEBSOCKET_PROTOCOL).starts_with(b"Bearer,") {
         response = response.header(header::SEC_WEBSOCKET_PROTOCOL, "Bearer");
     }
@@ -62,8 +53,10 @@ pub(super) fn accept<F: Future<Output = Response<Body>> + Send>(
     upgrade.then(async move {
         let Ok(stream) = upgraded.await else { return };
         let (reader, writer) = tokio::io::split(TokioIo::new(stream));
+        let mut reader = Reader::new(Box::new(BufReader::new(reader)));
+        reader.longest_frame = max_bytes as u64;
         let (writer, (pieces, text)) = (Mutex::new(writer), mpsc::channel(1));
-        let mut receiving = std::pin::pin!(receive(BufReader::new(reader), &writer, pieces, max_bytes));
+        let mut receiving = std::pin::pin!(receive(reader, &writer, pieces));
         let responding =
             async { respond(call(ReceiverStream::new(text).boxed()).await.into_body(), &writer).await };
         let (code, waits) = tokio::select! {
@@ -96,49 +89,26 @@ async fn respond(mut body: Body, writer: &Mutex<impl AsyncWrite + Unpin>) -> io:
 }
 
 async fn send(writer: &Mutex<impl AsyncWrite + Unpin>, opcode: u8, payload: &[u8]) -> io::Result<()> {
-    let mut frame = vec![0x80 | opcode];
-    match u16::try_from(payload.len()) {
-        Ok(short @ ..=125) => frame.push(short as u8),
-        Ok(length) => frame.extend([126].into_iter().chain(length.to_be_bytes())),
-        Err(_) => frame.extend([127].into_iter().chain((payload.len() as u64).to_be_bytes())),
-    }
-    frame.extend_from_slice(payload);
     let mut writer = writer.lock().await;
-    writer.write_all(&frame).await?;
+    writer.write_all(&frame(opcode, payload)).await?;
     writer.flush().await
 }
 
 /// Passes data on and answers pings; returns the code to close with.
 async fn receive(
-    mut reader: impl AsyncRead + Unpin,
+    mut reader: Reader,
     writer: &Mutex<impl AsyncWrite + Unpin>,
     pieces: mpsc::Sender<Result<Bytes, Status>>,
-    max_bytes: usize,
 ) -> io::Result<u16> {
     loop {
-        let [first, second] = reader.read_u16().await?.to_be_bytes();
-        let length = match second & 0x7f {
-            126 => reader.read_u16().await?.into(),
-            127 => reader.read_u64().await?,
-            short => short.into(),
-        };
-        let (opcode, is_masked) = (first & 0x0f, second & 0x80 != 0);
-        if !is_masked || opcode >= CLOSE && length > 125 {
-            return Ok(PROTOCOL_ERROR);
-        }
-        if length > max_bytes as u64 {
-            return Ok(MESSAGE_TOO_BIG);
-        }
-        let mask = reader.read_u32().await?.to_be_bytes();
-        let mut payload = vec![0; length as usize];
-        reader.read_exact(&mut payload).await?;
-        payload.iter_mut().zip(mask.iter().cycle()).for_each(|(byte, mask)| *byte ^= mask);
-        match opcode {
+        match reader.next().await {
             // A call of one message takes no more.
-            ..CLOSE => drop(pieces.send(Ok(payload.into())).await),
-            CLOSE => return Ok(NORMAL_CLOSURE),
-            PING => send(writer, PONG, &payload).await?,
-            _ => {}
+            Ok(Piece::Start(text) | Piece::More(text)) => drop(pieces.send(Ok(text.into())).await),
+            Ok(Piece::Ping(payload)) => send(writer, PONG, &payload).await?,
+            Ok(Piece::Close(_)) => return Ok(NORMAL_CLOSURE),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(PROTOCOL_ERROR),
+            Err(error) if error.kind() == io::ErrorKind::FileTooLarge => return Ok(MESSAGE_TOO_BIG),
+            Err(error) => return Err(error),
         }
     }
 }
