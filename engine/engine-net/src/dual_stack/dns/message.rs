@@ -1,4 +1,5 @@
-//! As much of DNS as answering one question takes.
+//! As much of DNS as answering one question takes. `simple-dns` rejects questions of types that it does not know, which
+//! a forwarder must pass on.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -7,8 +8,6 @@ pub const PTR: u16 = 12;
 pub const AAAA: u16 = 28;
 pub(super) const INTERNET: u16 = 1;
 pub(super) const HEADER: usize = 12;
-/// Answers are trusted this long, seconds; Docker's figure.
-const TTL: u32 = 600;
 /// The longest answer over UDP that every client accepts.
 pub(super) const LONGEST_DATAGRAM: usize = 512;
 pub(super) const LONGEST_STREAM: usize = 65_535;
@@ -109,35 +108,6 @@ pub fn reverse_address(name: &str) -> Option<IpAddr> {
     parts.next().is_none().then(|| Ipv4Addr::from(octets).into())
 }
 
-/// An answer with these records' contents, all of the question's kind; as many as it may hold.
-pub(super) fn respond(
-    query: &[u8],
-    question: &Question,
-    code: Code,
-    records: &[Vec<u8>],
-    tcp: bool,
-) -> Vec<u8> {
-    let each = HEADER + records.first().map_or(0, Vec::len);
-    let room = (if tcp { LONGEST_STREAM } else { LONGEST_DATAGRAM } - question.end) / each;
-    let truncated = if records.len() > room { TRUNCATED } else { 0 };
-    let records = &records[..records.len().min(room)];
-    let mut out = query[..question.end].to_vec();
-    out[2] = 0x80 | truncated | (query[2] & 1);
-    out[3] = 0x80 | code as u8;
-    out[6..8].copy_from_slice(&(records.len() as u16).to_be_bytes());
-    out[8..12].fill(0);
-    for record in records {
-        // A pointer to the name in the question.
-        out.extend_from_slice(&[0xc0, HEADER as u8]);
-        out.extend_from_slice(&question.kind.to_be_bytes());
-        out.extend_from_slice(&INTERNET.to_be_bytes());
-        out.extend_from_slice(&TTL.to_be_bytes());
-        out.extend_from_slice(&(record.len() as u16).to_be_bytes());
-        out.extend_from_slice(record);
-    }
-    out
-}
-
 /// An answer without a question's name: for queries that could not be read.
 pub(super) fn refuse(query: &[u8]) -> Option<Vec<u8>> {
     let mut out = query.get(..HEADER)?.to_vec();
@@ -172,6 +142,7 @@ pub(super) fn query(name: &str, kind: u16) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::zone::respond_plainly;
     use super::*;
 
     #[test]
@@ -205,7 +176,7 @@ mod tests {
     fn a_long_answer_is_truncated_over_udp_and_whole_over_tcp() {
         let query = query("tasks.web", A);
         let records: Vec<_> = (0..100).map(|last| vec![10, 0, 0, last]).collect();
-        let answer = |tcp| respond(&query, &parse(&query).unwrap(), Code::Ok, &records, tcp);
+        let answer = |tcp| respond_plainly(&query, &parse(&query).unwrap(), Code::Ok, &records, tcp);
         assert_eq!((answer(false)[2] & TRUNCATED, answer(false)[7]), (TRUNCATED, 30));
         assert_eq!((answer(true)[2] & TRUNCATED, answer(true)[7]), (0, 100));
     }
@@ -214,7 +185,7 @@ mod tests {
     fn an_answer_keeps_id_and_question() {
         let query = query("db", A);
         let question = parse(&query).unwrap();
-        let answer = respond(&query, &question, Code::Ok, &[vec![10, 0, 0, 2]], false);
+        let answer = respond_plainly(&query, &question, Code::Ok, &[vec![10, 0, 0, 2]], false);
         assert_eq!(answer[..4], [0x12, 0x34, 0x81, 0x80]);
         assert_eq!(answer[12..question.end], query[12..question.end]);
         assert!(answer.ends_with(&[0, 4, 10, 0, 0, 2]));

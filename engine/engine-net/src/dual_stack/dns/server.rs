@@ -159,7 +159,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, resolver: Arc<Resolver>) {
             Local::Ignore => {}
             Local::Forward(question, partial) => {
                 let Some(permit) = quota.admit(client.ip()) else {
-                    let answer = message::respond(&query, &question, Code::ServerFailure, &[], false);
+                    let answer = zone::respond_plainly(&query, &question, Code::ServerFailure, &[], false);
                     let _ = socket.send_to(&answer, client).await;
                     continue;
                 };
@@ -248,8 +248,9 @@ impl Resolver {
             Some(answer) => return Local::Answer(zone::respond(query, &question, &answer, tcp)),
             None => {}
         }
-        let answer =
-            |code, records: &[Vec<u8>]| Local::Answer(message::respond(query, &question, code, records, tcp));
+        let answer = |code, records: &[Vec<u8>]| {
+            Local::Answer(zone::respond_plainly(query, &question, code, records, tcp))
+        };
         match question.kind {
             A | AAAA => {
                 let Some(addresses) = self.names.addresses(&question.name) else {
@@ -314,7 +315,7 @@ impl Resolver {
         };
         // This resolver itself.
         upstreams.retain(|server| namespace.is_none() || *server != ADDRESS.0);
-        let none_left = || message::respond(query, question, Code::ServerFailure, &[], tcp);
+        let none_left = || zone::respond_plainly(query, question, Code::ServerFailure, &[], tcp);
         if upstreams.is_empty() {
             return none_left();
         }

@@ -7,6 +7,8 @@ use super::message::{
     Code, HEADER, INTERNET, LONGEST_DATAGRAM, LONGEST_STREAM, Question, RawRecord, TRUNCATED, take_record,
 };
 
+/// Of containers' names, in seconds; Docker's figure.
+const TTL: u32 = 600;
 const AUTHORITATIVE: u8 = 4;
 /// An EDNS record without options, which accepts datagrams of 1,232 bytes.
 const EDNS: [u8; 11] = [0, 0, 41, 0x04, 0xd0, 0, 0, 0, 0, 0, 0];
@@ -60,6 +62,23 @@ pub(super) fn query(name: &str, kind: u16) -> Vec<u8> {
     let [high, low, ..] = RandomState::new().hash_one(name).to_be_bytes();
     let header = [high, low, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
     [&header[..], &encode_name(name), &kind.to_be_bytes(), &INTERNET.to_be_bytes()].concat()
+}
+
+/// A response as Docker's resolver gives it: records of the question's name and type, not authoritative, without EDNS.
+pub(super) fn respond_plainly(
+    query: &[u8],
+    question: &Question,
+    code: Code,
+    records: &[Vec<u8>],
+    tcp: bool,
+) -> Vec<u8> {
+    let record = |data| Record { name: question.name.clone(), kind: question.kind, data };
+    let answers = records.iter().cloned().map(record).collect();
+    let answer = Answer { ttl: TTL, answers, ..Answer::default() };
+    let mut response = respond(&query[..question.end], question, &answer, tcp);
+    response[2] &= !AUTHORITATIVE;
+    response[3] |= code as u8;
+    response
 }
 
 pub(super) fn respond(query: &[u8], question: &Question, answer: &Answer, tcp: bool) -> Vec<u8> {
