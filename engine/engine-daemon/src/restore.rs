@@ -119,7 +119,10 @@ impl Daemon {
             }
             Ok(Adopted::Running(program)) => {
                 // The previous engine was killed before it could stop it.
-                let _ = program.kill_all();
+                if let Err(error) = program.kill_all() {
+                    tracing::warn!(container = %container.id, error = %chain(&error), "could not kill the container");
+                }
+                // A frozen process dies only once it is thawed. This fails if it is dead already.
                 let _ = program.unpause().await;
                 Found::Exited(exit_of(&program.wait().await))
             }

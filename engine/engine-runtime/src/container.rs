@@ -197,7 +197,9 @@ impl Container {
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        let _ = self.inner.cgroup.set_frozen(false);
+        if let Err(error) = self.inner.cgroup.set_frozen(false) {
+            tracing::warn!(container = %self.inner.id, %error, "could not thaw a partly paused container");
+        }
         Err(RuntimeError::Unsupported {
             what: format!("{} container {}", if frozen { "pause" } else { "unpause" }, self.inner.id),
             why: "its processes did not stop within 2 s".into(),
@@ -305,13 +307,17 @@ pub(crate) async fn watch_end(mut channel: Channel, state: PathBuf, sender: watc
 
 /// The exit of a container whose shim is gone: what it wrote, or that it was killed.
 pub(crate) fn lost(state: &Path) -> Exit {
-    read_exit(state).unwrap_or_else(|| Exit {
+    if let Some(exit) = read_exit(state) {
+        return exit;
+    }
+    tracing::warn!(state = %state.display(), "a shim ended without an exit code; reporting 137");
+    Exit {
         code: 137,
         signal: Some(libc::SIGKILL),
         finished_at: engine_shim::sys::now(),
         error: Some("the container's shim was killed".into()),
         ..Exit::default()
-    })
+    }
 }
 
 pub(crate) fn read_exit(state: &Path) -> Option<Exit> {

@@ -134,6 +134,7 @@ impl Runtime {
         }
         match self.spawn(spec, secret_env, pod, &state).await {
             Err(error) => {
+                // If it stays, `remove` reports it.
                 let _ = std::fs::remove_dir_all(&state);
                 Err(error)
             }

@@ -104,6 +104,7 @@ pub(crate) fn report_failure(socket: &OwnedFd, failure: &Failure) {
     let packet = FailedPacket { code: failure.code, message: failure.message.clone() };
     let mut bytes = vec![FAILED];
     bytes.extend(serde_json::to_vec(&packet).unwrap_or_default());
+    // Without the packet, the shim still sees that the process has ended.
     let _ = sys::send_packet(socket.as_fd(), &bytes, None);
 }
 

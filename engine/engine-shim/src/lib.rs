@@ -79,6 +79,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
         Err(failure) => {
             let reply = Reply::Failed { code: failure.code, message: failure.message };
             let bytes = wire::message(Kind::Reply, &serde_json::to_vec(&reply).unwrap_or_default());
+            // This fails only if the engine is gone.
             let _ = std::io::Write::write_all(&mut &control, &bytes);
             ExitCode::FAILURE
         }

@@ -202,12 +202,18 @@ impl LogFile {
             }
             return;
         }
-        for n in (1..self.max_file - 1).rev() {
-            let _ = std::fs::rename(numbered(n), numbered(n + 1));
+        // It is missing if the last rotation could not create it.
+        if self.path.exists() {
+            for n in (1..self.max_file - 1).rev() {
+                // A young log has fewer files.
+                let _ = std::fs::rename(numbered(n), numbered(n + 1));
+            }
+            if std::fs::rename(&self.path, numbered(1)).is_err() {
+                return;
+            }
         }
-        if std::fs::rename(&self.path, numbered(1)).is_ok() {
-            let _ = self.reopen();
-        }
+        // After a failure, the next entry goes to the renamed file and tries again.
+        let _ = self.reopen();
     }
 }
 
@@ -368,6 +374,17 @@ mod tests {
                 assert_eq!(next_special(&line), Some(at), "{byte}");
             }
         }
+    }
+
+    #[test]
+    fn a_rotation_that_could_not_create_its_file_is_completed_later() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut log, path) = writer(dir.path(), 100, 3);
+        let rotated = dir.path().join("c-json.log.1");
+        std::fs::rename(&path, &rotated).unwrap();
+        log.write(Stream::Stdout, b"one\ntwo\nthree\n");
+        assert_eq!(lines(&rotated).len(), 2);
+        assert_eq!(lines(&path)[0]["log"], "three\n");
     }
 
     #[test]

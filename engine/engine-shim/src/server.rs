@@ -30,6 +30,7 @@ const REMEMBERED: usize = 256;
 const LEAVE_SERVICE_AFTER: Duration = Duration::from_millis(100);
 /// How long a program that was never started waits for an engine, when the one that made it is gone.
 const UNCLAIMED: Duration = Duration::from_secs(10);
+const STORE_RETRY: Duration = Duration::from_secs(1);
 const BUFFER: usize = 256 * 1024;
 
 pub(crate) struct Server {
@@ -47,6 +48,8 @@ pub(crate) struct Server {
     unclaimed_since: Option<Instant>,
     /// Set once the container is over: when to stop waiting for clients.
     linger_until: Option<Instant>,
+    /// Set while the exit could not be stored: when to try again.
+    store_exit_at: Option<Instant>,
     buffer: Vec<u8>,
 }
 
@@ -82,6 +85,7 @@ impl Server {
             leave_service_at: None,
             unclaimed_since: None,
             linger_until: None,
+            store_exit_at: None,
             buffer: vec![0; BUFFER],
             spec,
             pod,
@@ -119,7 +123,20 @@ impl Server {
         }
     }
 
+    /// While this fails, as on a full `/run`, the shim stays and answers for the exit. Otherwise an engine that was away
+    /// would report a kill. An engine that has the exit removes the state directory, which ends the attempts.
+    fn store_exit(&mut self) {
+        let Some(exit) = &self.sessions[0].exit else { return };
+        self.store_exit_at = match status::store_exit(exit) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Some(Instant::now() + STORE_RETRY),
+            _ => None,
+        };
+    }
+
     fn is_over(&self) -> bool {
+        if self.store_exit_at.is_some() {
+            return false;
+        }
         let Some(deadline) = self.linger_until else { return false };
         let execs_over = self.sessions.iter().all(|session| session.exit.is_some());
         let sent = self.connections.iter().all(|connection| connection.pending() == 0);
@@ -132,6 +149,9 @@ impl Server {
         if self.leave_service_at.is_some_and(|at| at <= Instant::now()) {
             self.leave_service_at = None;
             status::leave_service(&self.spec.cgroup);
+        }
+        if self.store_exit_at.is_some_and(|at| at <= Instant::now()) {
+            self.store_exit();
         }
         for (entry, token) in entries.iter().zip(tokens) {
             if entry.revents == 0 {
@@ -156,6 +176,9 @@ impl Server {
         let settling =
             self.linger_until.is_some() || self.sessions.iter().any(|s| !s.is_running() && s.exit.is_none());
         match (settling, self.leave_service_at) {
+            _ if self.store_exit_at.is_some() && self.connections.is_empty() => {
+                STORE_RETRY.as_millis() as i32
+            }
             (true, _) => 20,
             (false, Some(_)) => LEAVE_SERVICE_AFTER.as_millis() as i32,
             (false, None) if self.unclaimed_since.is_some() => 1000,
@@ -281,7 +304,7 @@ impl Server {
         }
         self.sessions[index].conclude(exit.clone());
         if index == 0 {
-            status::write_exit(&exit);
+            self.store_exit();
             self.linger_until = Some(Instant::now() + LINGER);
             for session in &mut self.sessions {
                 session.linger = Linger::No;

@@ -14,8 +14,14 @@ pub fn exit_of(wait_status: i32) -> Exit {
 }
 
 /// Relative to the working directory, which is the state directory.
+pub(crate) fn store_exit(exit: &Exit) -> io::Result<()> {
+    replace(STATUS_FILE, &serde_json::to_vec(exit)?)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "it ignores a failed write; the shim stores exits itself")]
 pub fn write_exit(exit: &Exit) {
-    let _ = replace(STATUS_FILE, &serde_json::to_vec(exit).unwrap_or_default());
+    let _ = store_exit(exit);
 }
 
 pub fn write_started(pid: i32) {
@@ -25,6 +31,7 @@ pub fn write_started(pid: i32) {
         shim_pid: std::process::id() as i32,
         started_at: sys::now(),
     };
+    // The engine records the start too, and reads this only if it was killed before that.
     let _ = replace(STARTED_FILE, &serde_json::to_vec(&started).unwrap_or_default());
 }
 

@@ -43,7 +43,9 @@ impl Editor<'_> {
             // Each of these may have nothing to undo, and the first error says more.
             let _ = record.remove_bridge();
             let _ = self.remove_record(record);
-            let _ = self.write_firewall();
+            if let Err(error) = self.write_firewall() {
+                tracing::warn!(%error, "could not remove a failed network from the firewall");
+            }
             return Err(error);
         }
         self.table().insert(record.id.clone(), record.clone());

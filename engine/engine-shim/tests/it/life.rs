@@ -209,6 +209,33 @@ async fn a_new_engine_takes_over_running_and_ended_containers() {
 }
 
 #[tokio::test]
+async fn a_shim_stays_until_its_exit_is_stored_or_collected() {
+    let Some(rig) = rig() else { return };
+    let exit_file = |id: &str| rig.path("state").join(id).join(engine_shim::wire::STATUS_FILE);
+    let mut stored = rig.shell("exit 9");
+    let mut collected = rig.shell("exit 9");
+    let mut shims = Vec::new();
+    for spec in [&mut stored, &mut collected] {
+        let container = rig.prepare(spec).await.unwrap();
+        std::fs::create_dir(exit_file(&spec.id)).unwrap();
+        container.start().await.unwrap();
+        container.wait().await;
+        shims.push(rig.runtime.started(&spec.id).unwrap().shim_pid);
+    }
+    let adopted_code = async |id: &str| match rig.runtime.adopt(id).await.unwrap() {
+        Adopted::Exited(exit) => exit.code,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(adopted_code(&collected.id).await, 9);
+    rig.runtime.remove(&collected.id).await.unwrap();
+    std::fs::remove_dir(exit_file(&stored.id)).unwrap();
+    let have_ended = async || shims.iter().all(|pid| engine_shim::status::start_of(*pid).is_none());
+    test_kit::Wait::up_to(Duration::from_secs(30)).until_async("the shims end", have_ended).await;
+    assert_eq!(adopted_code(&stored.id).await, 9);
+    rig.runtime.remove(&stored.id).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_killed_shim_takes_its_container_along() {
     let Some(rig) = rig() else { return };
     let mut spec = rig.spec(&["sleep", "100"]);
