@@ -242,8 +242,23 @@ pub fn clean(path: &Path) -> PathBuf {
     cleaned
 }
 
-/// The names of earlier releases.
-pub use self::{make_directories_in as make_folders_in, open_directory_in as open_folder_in};
+#[doc(hidden)]
+#[deprecated(note = "use `make_directories_in`")]
+pub fn make_folders_in(
+    root: BorrowedFd<'_>,
+    path: &Path,
+    mode: u32,
+    owner: Option<(u32, u32)>,
+) -> io::Result<OwnedFd> {
+    make_directories_in(root, path, mode, owner)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `open_directory_in`")]
+pub fn open_folder_in(root: BorrowedFd<'_>, path: &Path) -> io::Result<OwnedFd> {
+    open_directory_in(root, path)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -133,8 +133,12 @@ fn mount_by_options(lowers: &[PathBuf], upper: Option<&Upper<'_>>, place: &Path)
     if upper.is_some() { with(",volatile").or_else(|_: io::Error| with("")) } else { with("") }
 }
 
-/// The name of earlier releases.
-pub use self::open_directory as open_folder;
+#[doc(hidden)]
+#[deprecated(note = "use `open_directory`")]
+pub fn open_folder(path: &Path) -> io::Result<OwnedFd> {
+    open_directory(path)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,16 +1,25 @@
 //! Container networks: bridges, addresses, the firewall, names.
 //!
 //! [`dual_stack`] is the implementation, for IPv4 and IPv6, and what the engine uses. The items at the top of the
-//! crate are its IPv4 API: the same operations with `Ipv4Addr` in their signatures, which do not change.
+//! crate are the IPv4 API of earlier releases, deprecated and hidden.
 
 pub mod dual_stack;
+#[deprecated(note = "use `engine_net::dual_stack`")]
 mod ipv4;
 
+#[doc(hidden)]
 pub use dual_stack::{Monitor, NetlinkError, Reverse, TABLE, USER_CHAIN};
-pub use ipv4::dns::{DnsServer, Names};
-pub use ipv4::error::NetError;
-pub use ipv4::firewall::{Firewall, Rules};
-pub use ipv4::netns::Netns;
-pub use ipv4::ports::Ports;
-pub use ipv4::subnet::Subnet;
-pub use ipv4::{bridge, files, ipam, mac_of, model, subnet};
+#[doc(hidden)]
+#[allow(deprecated, reason = "their public paths")]
+pub use ipv4::{
+    bridge,
+    dns::{DnsServer, Names},
+    error::NetError,
+    files,
+    firewall::{Firewall, Rules},
+    ipam, mac_of, model,
+    netns::Netns,
+    ports::Ports,
+    subnet,
+    subnet::Subnet,
+};

@@ -50,6 +50,8 @@ pub fn start_of(pid: i32) -> Option<u64> {
 }
 
 /// Whether the kernel killed a process of this cgroup for lack of memory.
+#[doc(hidden)]
+#[deprecated(note = "use `memory_shortages`")]
 pub fn was_out_of_memory(cgroup: &Cgroup) -> bool {
     let v1 = cgroup.v1.iter().map(|dir| dir.join("memory.oom_control"));
     v1.chain(cgroup.v2.iter().map(|dir| dir.join("memory.events")))
@@ -95,6 +97,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(deprecated, reason = "it must keep working")]
     fn a_group_that_waits_for_memory_is_short_of_it_but_has_lost_no_process() {
         let dir = tempfile::Builder::new().prefix("memory").tempdir().unwrap();
         let cgroup = Cgroup { v1: vec![dir.path().into()], ..Cgroup::default() };

@@ -12,6 +12,8 @@ pub struct Clock {
 }
 
 impl Clock {
+    #[doc(hidden)]
+    #[deprecated(note = "the shim no longer uses it")]
     pub fn write_now(&mut self, out: &mut Vec<u8>) {
         self.write(out, sys::now());
     }

@@ -117,7 +117,8 @@ impl Store {
         writer.finish(facts)
     }
 
-    /// The name of [`Store::adopt_directory`] in earlier releases.
+    #[doc(hidden)]
+    #[deprecated(note = "use `adopt_directory`")]
     pub fn adopt_folder(&self, directory: &Path) -> Result<LayerHold> {
         self.adopt_directory(directory)
     }

@@ -1,6 +1,8 @@
 //! The IPv4 API at the top of the crate: types with `Ipv4Addr`, converted to and from those of
 //! [`crate::dual_stack`], which does the work. `tests/it/ipv4.rs` holds its signatures.
 
+#![allow(deprecated, reason = "its items use each other")]
+
 pub mod bridge;
 pub(crate) mod dns;
 pub(crate) mod error;

@@ -1,6 +1,8 @@
 //! The IPv4 API as programs call it. Types are written out, and structs and matches are exhaustive, so that a changed
 //! signature, field or variant does not compile.
 
+#![expect(deprecated, reason = "it must keep working")]
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::sync::Arc;
