@@ -352,7 +352,8 @@ impl Builder {
             parent.as_ref().map_or_else(|| self.stage.scratch(), |image| image.config.with_full_history());
         let here = engine_image::Platform::here();
         if config.architecture.is_empty() {
-            (config.architecture, config.os) = (here.architecture, here.os);
+            config.architecture = here.architecture;
+            config.os = here.os;
         }
         config.created.clone_from(&next.created);
         config.history.push(next);

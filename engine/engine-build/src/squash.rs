@@ -12,7 +12,7 @@ use crate::error::BuildError;
 
 const OPAQUE: &str = "trusted.overlay.opaque";
 
-/// Makes the image anew with one layer above those of `base`. `id` names the work in progress.
+/// Makes the image again with one layer above those of `base`. `id` names the work in progress.
 pub(crate) fn squash(
     store: &Store,
     id: &str,

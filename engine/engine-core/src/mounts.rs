@@ -253,7 +253,9 @@ fn from_mount(mount: &Mount, system: &dyn System) -> Result<Planned, String> {
             if !is_local(&out.subpath) {
                 return Err(wrong("subpath must be a relative path within the image"));
             }
-            (out.name, out.rw, out.propagation) = (mount.source.clone(), false, "rprivate".into());
+            out.name = mount.source.clone();
+            out.rw = false;
+            out.propagation = "rprivate".into();
         }
         _ => return Err(wrong("mount type unknown")),
     }

@@ -63,7 +63,8 @@ pub(crate) fn watch(cri: &Arc<Cri>, container: &Arc<Container>, program: Program
     cri.append_to_record(&container.id, &Entry { started_at, ..Entry::default() });
     {
         let mut live = container.live();
-        (live.program, live.started_at) = (Some(program.clone()), started_at);
+        live.program = Some(program.clone());
+        live.started_at = started_at;
     }
     note_images(cri, container);
     let (cri, container) = (cri.clone(), container.clone());
@@ -87,7 +88,8 @@ pub(crate) async fn finish(cri: &Cri, container: &Container, ending: Ending) {
         );
         {
             let mut live = container.live();
-            (live.program, live.ending) = (None, Some(ending));
+            live.program = None;
+            live.ending = Some(ending);
         }
         note_images(cri, container);
     }
@@ -112,7 +114,7 @@ pub(crate) async fn stop(cri: &Arc<Cri>, request: proto::StopContainerRequest) -
 
 /// Sends the stop signal, and SIGKILL after `grace` seconds. Returns when the exit is recorded.
 pub(crate) async fn end(cri: &Cri, container: &Container, grace: i64) -> Result<()> {
-    // Without the lock: a later call with less patience must not wait for this one.
+    // Without the lock: a later call with a shorter timeout must not wait for this one.
     if let (Some(program), 1..) = (container.program(), grace)
         && program.signal(None, container.stop_signal).await.is_ok()
     {

@@ -31,7 +31,9 @@ async fn recover_sandbox(cri: &Arc<Cri>, sandbox: Sandbox, addresses: Vec<String
     let program = adopt(cri, &sandbox.id).await.ok();
     {
         let mut live = sandbox.live();
-        (live.is_listed, live.program, live.addresses) = (true, program, addresses);
+        live.is_listed = true;
+        live.program = program;
+        live.addresses = addresses;
     }
     cri.index().sandboxes.insert(sandbox.id.clone(), Arc::new(sandbox));
 }
@@ -43,7 +45,8 @@ async fn recover_container(cri: &Arc<Cri>, id: String, record: Entry) {
     let found = adopt(cri, &container.id).await;
     {
         let mut live = container.live();
-        (live.started_at, live.ending) = (started_at.unwrap_or(0), record.ending);
+        live.started_at = started_at.unwrap_or(0);
+        live.ending = record.ending;
         if let Some(resources) = record.resources {
             live.resources = resources;
         }

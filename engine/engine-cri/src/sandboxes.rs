@@ -67,7 +67,8 @@ async fn set_up(cri: &Arc<Cri>, sandbox: &Arc<Sandbox>, mut spec: Spec) -> Resul
         runtime.make_cgroup_below(translate::cgroup_parent(config).as_deref(), id, &limits).map_err(failure)
     });
     let attached = attaching.await?;
-    (spec.id, spec.cgroup) = (id.clone(), cgroup?.spec());
+    spec.id = id.clone();
+    spec.cgroup = cgroup?.spec();
     if let Some((namespace, addresses)) = attached? {
         spec.namespaces.net = Namespace::Join(namespace);
         cri.append_to_record(id, &Entry { addresses: addresses.clone(), ..Entry::default() });

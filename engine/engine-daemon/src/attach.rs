@@ -63,7 +63,7 @@ impl Container {
         }
     }
 
-    /// The program will not come; those who wait are let go.
+    /// Disconnects the waiting clients after a failed start.
     pub(crate) fn drop_attachers(&self) {
         self.attachers.0.lock().expect("no code panics holding it").clear();
     }

@@ -1,4 +1,4 @@
-//! Making a container: checked, complete, and on disk before it is answered.
+//! Creating a container: checked, complete, and on disk before it is answered.
 //!
 //! A create waits up to five seconds until a fresh image and filled volumes are synced, so that what was
 //! acknowledged survives a power cut.
@@ -32,7 +32,7 @@ const DATA_SYNC: Duration = Duration::from_secs(5);
 /// Directories on the file systems of the volumes that were filled.
 type Filled = BTreeSet<PathBuf>;
 
-/// A container, and what could not be had as requested.
+/// A container, and warnings about settings that could not be applied.
 #[non_exhaustive]
 pub struct Created {
     pub container: Arc<Container>,
@@ -68,11 +68,11 @@ impl Daemon {
             "" => None,
             name => Some(image_to_run(&images, name, platform.as_ref())?),
         };
-        let of_image = image.as_ref().and_then(|image| image.config.config.as_ref());
-        request.complete(of_image.unwrap_or(&RunConfig::default()), &self.config, &LocalSystem)?;
+        let image_config = image.as_ref().and_then(|image| image.config.config.as_ref());
+        request.complete(image_config.unwrap_or(&RunConfig::default()), &self.config, &LocalSystem)?;
         let id = random::id();
         let name = self.reserve_name(&request.name, &id)?;
-        let mut made = self.make(&id, &name, request, image.as_deref(), &images);
+        let mut made = self.create_reserved(&id, &name, request, image.as_deref(), &images);
         if let (Ok(created), Some(image), None) = (&mut made, &image, platform) {
             created.warnings.extend(foreign_platform(&image.config.platform()));
         }
@@ -126,7 +126,8 @@ impl Daemon {
         self.resolve_links(host)
     }
 
-    fn make(
+    /// Creates the files and the record of a container whose name is reserved. The caller rolls back a failure.
+    fn create_reserved(
         &self,
         id: &str,
         name: &str,
@@ -152,18 +153,21 @@ impl Daemon {
         for Planned { mount, .. } in planned.iter_mut().filter(|planned| planned.mount.kind == "tmpfs") {
             self.inherit_mode(id, mount)?;
         }
-        let of_image = image.and_then(|i| i.config.config.as_ref()).map_or("", |c| c.working_dir.as_str());
-        if record.config.working_dir != of_image {
-            self.make_working_dir(id, &record.config.working_dir)?;
+        let image_config = image.and_then(|image| image.config.config.as_ref());
+        let image_working_dir = image_config.map_or("", |config| config.working_dir.as_str());
+        if record.config.working_dir != image_working_dir {
+            self.create_working_dir(id, &record.config.working_dir)?;
         }
-        let (mounts, filled) = self.make_volumes(id, planned)?;
+        let (mounts, filled) = self.create_volumes(id, planned)?;
         record.mounts = mounts;
-        // A container that outlives a power cut needs both.
-        if let Some(image) = image.filter(|_| !record.host.auto_remove) {
-            self.store.settle(&image.config.rootfs.diff_ids, DATA_SYNC);
-        }
-        for directory in filled.iter().filter(|_| !record.host.auto_remove) {
-            durable::sync_filesystem(directory, DATA_SYNC);
+        // A container that outlives a power cut needs its image and its volumes.
+        if !record.host.auto_remove {
+            if let Some(image) = image {
+                self.store.settle(&image.config.rootfs.diff_ids, DATA_SYNC);
+            }
+            for directory in &filled {
+                durable::sync_filesystem(directory, DATA_SYNC);
+            }
         }
 
         let dir = self.container_dir(id);
@@ -191,9 +195,10 @@ impl Daemon {
         Ok(inherited)
     }
 
-    /// Makes the volumes that are missing and fills empty ones from the image.
-    fn make_volumes(&self, id: &str, planned: Vec<Planned>) -> Result<(Vec<Mounted>, Filled)> {
-        let (mut mounts, mut filled) = (Vec::new(), Filled::new());
+    /// Creates the volumes that are missing and fills empty ones from the image.
+    fn create_volumes(&self, id: &str, planned: Vec<Planned>) -> Result<(Vec<Mounted>, Filled)> {
+        let mut mounts = Vec::new();
+        let mut filled = Filled::new();
         for Planned { mut mount, labels, options } in planned {
             if mount.kind == "volume" {
                 let wanted = Volume {
@@ -203,9 +208,9 @@ impl Daemon {
                     anonymous: mount.anonymous,
                     ..Volume::default()
                 };
-                let (volume, new) = self.create_volume_for(wanted, Some(id))?;
+                let (volume, is_new) = self.create_volume_for(wanted, Some(id))?;
                 // Only a mount of `--volumes-from` has its source already. An empty volume is no substitute for that one.
-                if new && mount.source == self.volumes.data_dir(&volume.name) {
+                if is_new && mount.source == self.volumes.data_dir(&volume.name) {
                     return Err(Error::bad(format!(
                         "volume {} of --volumes-from has been removed",
                         volume.name
@@ -213,41 +218,49 @@ impl Daemon {
                 }
                 mount.source = self.volumes.data_dir(&volume.name);
                 mount.name.clone_from(&volume.name);
-                let directory = match volume.backing() {
-                    Backing::Bind(path) => path,
-                    _ => mount.source.clone(),
-                };
-                let mut can_fill = !mount.no_copy && !volume.has_flag("ro", "rw");
-                let mut _held = None;
-                if can_fill && volume.has_filesystem() {
-                    // Its server is not called for nothing.
-                    can_fill = self.image_has_directory(id, &mount.target)?;
-                    _held = can_fill.then(|| self.hold_volumes(std::slice::from_ref(&mount))).transpose()?;
-                }
-                let fill = || self.volumes.fill_alone(&volume.name, || self.copy_up(id, &mount, &directory));
-                // A start reports a directory that is missing.
-                if can_fill && directory.is_dir() && fill()? {
-                    filled.insert(if directory == mount.source {
-                        self.volumes.root().into()
-                    } else {
-                        directory
-                    });
-                }
+                filled.extend(self.fill_volume(id, &mount, &volume)?);
             }
             mounts.push(mount);
         }
         Ok((mounts, filled))
     }
 
+    /// Copies the image's files into an empty volume. If it did, returns a directory on the file system to sync.
+    fn fill_volume(&self, id: &str, mount: &Mounted, volume: &Volume) -> Result<Option<PathBuf>> {
+        if mount.no_copy || volume.has_flag("ro", "rw") {
+            return Ok(None);
+        }
+        let _mounted = if volume.has_filesystem() {
+            // Mounting may contact a server, so it is skipped when there is nothing to copy.
+            if !self.image_has_directory(id, &mount.target)? {
+                return Ok(None);
+            }
+            Some(self.hold_volumes(std::slice::from_ref(mount))?)
+        } else {
+            None
+        };
+        let directory = match volume.backing() {
+            Backing::Bind(path) => path,
+            _ => mount.source.clone(),
+        };
+        // A start reports a directory that is missing.
+        if !directory.is_dir() {
+            return Ok(None);
+        }
+        let was_filled = self.volumes.fill_alone(&volume.name, || self.copy_up(id, mount, &directory))?;
+        let to_sync = if directory == mount.source { self.volumes.root().into() } else { directory };
+        Ok(was_filled.then_some(to_sync))
+    }
+
     /// Files can be copied there before the first start. An image has its own already.
-    fn make_working_dir(&self, id: &str, path: &str) -> Result<()> {
+    fn create_working_dir(&self, id: &str, path: &str) -> Result<()> {
         let Some(writable) = self.store.writable(id) else { return Ok(()) };
         let place = self.container_dir(id).join("mounts");
         std::fs::create_dir_all(&place)?;
         match engine_runtime::mount_root(&super::resolve::overlay(&writable, false), &[], &place)?
             .make_directory(path)
         {
-            // The start refuses it, as the end of a run that never was.
+            // The start reports this, with an exit code.
             Err(error) if matches!(error.kind(), ErrorKind::NotADirectory | ErrorKind::AlreadyExists) => {
                 Ok(())
             }

@@ -32,7 +32,7 @@ const READY: &str = "ready";
 const READ_INTERVAL: Duration = Duration::from_millis(25);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a server may take to accept a connection and, once the container has ended, a line.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// For so many times that, lines are sent after the container has ended.
 const ROUNDS_AFTER_END: u32 = 30;
 
@@ -72,7 +72,7 @@ pub(crate) async fn start(record: &Record, spec: &Spec, pid: i32) -> io::Result<
         drop(input);
         output.read_to_string(&mut answer).await
     };
-    tokio::time::timeout(3 * PATIENCE, exchange).await??;
+    tokio::time::timeout(3 * TIMEOUT, exchange).await??;
     if answer == READY { Ok(()) } else { Err(io::Error::other(format!("the forwarder failed: {answer}"))) }
 }
 
@@ -94,7 +94,7 @@ pub fn run() -> ExitCode {
         waker.wake();
         for _ in 0..ROUNDS_AFTER_END {
             let before = SENT.load(Ordering::Relaxed);
-            std::thread::sleep(PATIENCE);
+            std::thread::sleep(TIMEOUT);
             if SENT.load(Ordering::Relaxed) == before {
                 break;
             }
@@ -218,7 +218,7 @@ fn connect(address: &Address) -> io::Result<File> {
             }
         }
         Address::Tcp(host, port) => {
-            connect_any(host, *port, |server| Ok(TcpStream::connect_timeout(&server, PATIENCE)?.into()))?
+            connect_any(host, *port, |server| Ok(TcpStream::connect_timeout(&server, TIMEOUT)?.into()))?
         }
         Address::Udp(host, port) => connect_any(host, *port, |server| {
             let socket = match server {
@@ -239,7 +239,7 @@ fn connect_any(
     open: impl Fn(SocketAddr) -> io::Result<OwnedFd>,
 ) -> io::Result<OwnedFd> {
     let mut socket = Err(io::ErrorKind::NotFound.into());
-    for ip in hostos_names::lookup(host, Instant::now() + PATIENCE)? {
+    for ip in hostos_names::lookup(host, Instant::now() + TIMEOUT)? {
         socket = socket.or_else(|_| open(SocketAddr::new(ip, port)));
     }
     socket

@@ -1,4 +1,4 @@
-//! Settings that SIGHUP reads anew, the same as in dockerd. All others take effect at the next start.
+//! Settings that SIGHUP reads again, the same as in dockerd. All others take effect at the next start.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A container's network while it runs: its namespace, its places in networks, its way out, its names.
+//! A container's network while it runs: its namespace, endpoints, gateways and names.
 //!
 //! Changes are made to a working copy of the record, under the lifecycle lock, and stored by `Record::set_network`.
 
@@ -23,7 +23,7 @@ use super::overlays::GATEWAY_BRIDGE;
 use super::sandbox_repair::Journal;
 use super::{Daemon, publish};
 
-/// What must be given back when the program ends.
+/// What must be released when the program ends.
 pub(crate) struct Sandbox {
     pub(crate) ns: Netns,
     /// With their networks' names.
@@ -132,7 +132,7 @@ impl Daemon {
         Ok((joined_network(program.namespace("net")), file_mounts(&files.dir, readonly)))
     }
 
-    /// The container whose network it is that this one has, by way of however many others.
+    /// Follows a chain of `--network container:` to its end.
     fn network_owner(&self, mut container: Arc<Container>) -> Arc<Container> {
         // None can join one that was made after it, so this comes to an end.
         loop {
@@ -149,14 +149,14 @@ impl Daemon {
         let path = self.netns_path(&container.id);
         let mut sandbox = Sandbox::new(Netns::create(&path)?);
         record.sandbox = path.display().to_string();
-        let done = self.fill(&mut sandbox, &mut record);
+        let done = self.join_networks(&mut sandbox, &mut record);
         // Stored also after a failure, for `release_sandbox`.
         container.record().set_network(&record);
         *container.network.lock().expect("no code panics holding it") = Some(sandbox);
         done.map(|()| record)
     }
 
-    fn fill(&self, sandbox: &mut Sandbox, record: &mut Record) -> Result<()> {
+    fn join_networks(&self, sandbox: &mut Sandbox, record: &mut Record) -> Result<()> {
         let mode = self.network_name(record.host.network());
         let mut order: Vec<String> = record.networks.keys().cloned().collect();
         // The network of --network comes first: it is eth0.
@@ -188,7 +188,7 @@ impl Daemon {
         Some(sandbox.next_interface(record, prefix))
     }
 
-    /// The networks that lead a container out.
+    /// The networks that provide a container's default routes.
     fn gateways(&self, record: &Record) -> Gateways {
         let candidate = |(name, settings): (&String, &EndpointSettings)| {
             Some(self.networks.find(name).ok()?.candidate(record, settings))
@@ -251,7 +251,7 @@ impl Daemon {
         self.open_firewall(record, sandbox)
     }
 
-    /// Chooses the way out anew once networks have come or gone, and updates ports and names.
+    /// Chooses the gateways again once networks have come or gone, and updates ports and names.
     pub(crate) fn choose_gateways(&self, sandbox: &mut Sandbox, record: &mut Record) -> Result<()> {
         let mut joined = record.clone();
         joined.networks.retain(|name, _| sandbox.endpoints.iter().any(|(own, _)| own == name));

@@ -16,7 +16,7 @@ use super::{BoxFuture, Daemon};
 use crate::log_forwarder;
 
 impl Daemon {
-    /// Starts a container for a user. `Ok(false)`: it runs already. It goes on when the future is dropped.
+    /// Starts a container for a user. `Ok(false)`: it runs already. It continues when the future is dropped.
     pub fn start(self: &Arc<Self>, container: &Arc<Container>) -> BoxFuture<'static, Result<bool>> {
         let (daemon, container) = (self.clone(), container.clone());
         detached(async move {
@@ -36,7 +36,10 @@ impl Daemon {
             container.wait_at_most(delay, |state| !state.is_restarting()).await;
             let _lock = container.lifecycle.lock().await;
             let due = container.record().restart_due(ticket);
-            if due && let Err(error) = daemon.launch(&container).await {
+            if !due {
+                return;
+            }
+            if let Err(error) = daemon.launch(&container).await {
                 tracing::error!(container = %container.id, %error, "could not restart the container");
             }
         });
@@ -90,7 +93,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// Makes the network and the cgroup of a container or build step, and the spec that names them.
+    /// Creates the network and the cgroup of a container or build step, and the spec that names them.
     pub(super) async fn set_up(
         self: &Arc<Self>,
         container: &Arc<Container>,
@@ -107,7 +110,8 @@ impl Daemon {
         // The network is made on another thread meanwhile.
         let cgroup = async { self.runtime.make_cgroup_below(parent.as_deref(), &container.id, &limits) };
         let (sandbox, cgroup) = tokio::join!(self.build_sandbox(container, record), cgroup);
-        let ((net, files), cgroup) = (sandbox?, cgroup?.spec());
+        let (net, files) = sandbox?;
+        let cgroup = cgroup?.spec();
         let mut spec = Spec { cgroup, ..self.spec(record, container.log_path(), net, files)? };
         spec::apply_writable_cgroups(&record.host, &mut spec);
         Ok(spec)

@@ -73,7 +73,7 @@ impl Resolver {
         reply?.map_or(Ok(()), |message| Err(io::Error::other(message)))
     }
 
-    /// Connects anew and sends all entries, unless nothing needs a resolver.
+    /// Connects again and sends all entries, unless nothing needs a resolver.
     fn connect(&self, state: &mut State) -> io::Result<()> {
         state.connection = None;
         if state.entries.iter().all(|(key, entry)| entry.client.is_none() && key != workstation::KEY) {

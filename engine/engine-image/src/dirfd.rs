@@ -168,7 +168,7 @@ pub(crate) fn too_deep(path: &[u8]) -> io::Error {
 /// Names in an opened directory, sorted by bytes.
 pub fn entries(directory: BorrowedFd<'_>) -> io::Result<Vec<std::ffi::OsString>> {
     let mut names = Vec::new();
-    // Opened anew to be read: `directory` may be open as a place only.
+    // Opened again to be read: `directory` may be open as a place only.
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     for entry in rustix::fs::Dir::new(rustix::fs::openat(directory, ".", flags, Mode::empty())?)? {
         let entry = entry?;

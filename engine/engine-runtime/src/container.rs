@@ -36,8 +36,7 @@ struct Inner {
 }
 
 impl Container {
-    /// Takes over a shim that answers on `control`; `watcher` is a second
-    /// connection on which its end is awaited.
+    /// Takes over a shim that answers on `control`. The sender is for [`watch_end`].
     pub(crate) fn new(
         state: PathBuf,
         spec: Spec,
@@ -50,12 +49,8 @@ impl Container {
         let pid_start = status::start_of(pid).unwrap_or(0);
         let id = spec.id.clone();
         let control = Mutex::new(control);
-        (
-            Self {
-                inner: Arc::new(Inner { id, state, pid, pid_start, warnings, spec, cgroup, control, exit }),
-            },
-            sender,
-        )
+        let inner = Inner { id, state, pid, pid_start, warnings, spec, cgroup, control, exit };
+        (Self { inner: Arc::new(inner) }, sender)
     }
 
     #[must_use]
@@ -63,7 +58,7 @@ impl Container {
         &self.inner.id
     }
 
-    /// The first process, in the host's numbers.
+    /// The first process, in the host's PID namespace.
     #[must_use]
     pub fn pid(&self) -> i32 {
         self.inner.pid
@@ -74,7 +69,7 @@ impl Container {
         &self.inner.spec
     }
 
-    /// What could not be had as requested, e.g. a ulimit above the engine's own.
+    /// Settings that could not be applied, e.g. a ulimit above the engine's own.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.inner.warnings
@@ -227,7 +222,7 @@ impl Container {
         self.inner.cgroup.usage()
     }
 
-    /// All processes of the container, in the host's numbers.
+    /// All processes of the container, in the host's PID namespace.
     pub fn pids(&self) -> Result<Vec<i32>, RuntimeError> {
         self.inner.cgroup.pids()
     }

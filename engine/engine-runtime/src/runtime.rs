@@ -24,7 +24,7 @@ use engine_types::limits::Resources;
 const SHIM_SETUP: Duration = Duration::from_millis(1500);
 const SHIM_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Where and how.
+/// The paths and the shim that a [`Runtime`] uses.
 #[derive(Debug, Clone)]
 pub struct RuntimeConfig {
     /// One directory per container comes below; on a tmpfs such as `/run/docker/shim`.
@@ -66,7 +66,7 @@ impl Runtime {
         &self.cgroups
     }
 
-    /// Does what the first container would otherwise wait for. That it fails is said then.
+    /// Does what the first container would otherwise wait for. That container's start reports a failure.
     pub fn warm_up(&self) {
         if let Err(error) = self.with_spawner(|_| Ok(())) {
             tracing::debug!(%error, "could not prepare for spawning shims");
@@ -213,7 +213,7 @@ impl Runtime {
         match self.reconnect(&state, spec.clone()).await {
             Ok(adopted) => Ok(adopted),
             Err(_) => {
-                // A shim that died without a word took its container along, or leaves it to us.
+                // A shim that was killed may have left processes. Their cgroup may be gone too.
                 if read_exit(&state).is_none() {
                     let _ = self.cgroups.existing(&spec.cgroup).kill_all();
                 }
@@ -242,7 +242,7 @@ impl Runtime {
     }
 
     /// Removes what an ended container leaves: cgroups and the state directory.
-    /// Its mounts went with its mount namespace. Goes on past failures.
+    /// Its mounts went with its mount namespace. Continues after failures.
     pub async fn remove(&self, id: &str) -> Result<(), RuntimeError> {
         self.remove_below(None, id).await
     }

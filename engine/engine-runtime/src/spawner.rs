@@ -39,7 +39,9 @@ impl Spawner {
         // Closed here, in the engine's table, once the thread has its copies.
         let kept = Arc::new([theirs, stdout, File::open(program)?.into()]);
         let lent = kept.clone();
-        let ((commands, inbox), (outbox, children), (report, ready)) = (channel(), channel(), channel());
+        let (commands, inbox) = channel();
+        let (outbox, children) = channel();
+        let (report, ready) = channel();
         std::thread::Builder::new().name("spawn-shims".into()).spawn(move || {
             let isolated = keep_only(&lent);
             drop(lent);

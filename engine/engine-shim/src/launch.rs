@@ -11,7 +11,7 @@ use crate::pod::PodOptions;
 use crate::spec::{Namespace, Spec, Stdin, UserNamespace};
 use crate::{cgroup, empty_namespace, sys};
 
-/// Longest packet from a child: an error sentence or warnings.
+/// Longest packet from a child: an error message or warnings.
 const PACKET: usize = 64 * 1024;
 
 /// The shim's ends of a process's streams.
@@ -26,7 +26,7 @@ pub(crate) struct Ends {
     pub stderr: Option<OwnedFd>,
 }
 
-/// A process that waits for its go.
+/// A process that is set up, and waits to execute its program.
 pub(crate) struct Prepared {
     pub pid: i32,
     pub ends: Ends,
@@ -107,7 +107,7 @@ impl Prepared {
     }
 
     /// Lets it run; returns once the program was exec'd.
-    pub(crate) fn go(&self) -> Result<(), Failure> {
+    pub(crate) fn start(&self) -> Result<(), Failure> {
         sys::send_packet(self.socket.as_fd(), &[GO], None).during(|| "starting the program".into())?;
         self.await_exec()
     }

@@ -32,6 +32,8 @@ const LEAVE_SERVICE_AFTER: Duration = Duration::from_millis(100);
 const UNCLAIMED: Duration = Duration::from_secs(10);
 const STORE_RETRY: Duration = Duration::from_secs(1);
 const BUFFER: usize = 256 * 1024;
+/// The session of the container's own program.
+const MAIN: usize = 0;
 
 pub(crate) struct Server {
     spec: Spec,
@@ -126,7 +128,7 @@ impl Server {
     /// While this fails, as on a full `/run`, the shim stays and answers for the exit. Otherwise an engine that was away
     /// would report a kill. An engine that has the exit removes the state directory, which ends the attempts.
     fn store_exit(&mut self) {
-        let Some(exit) = &self.sessions[0].exit else { return };
+        let Some(exit) = &self.sessions[MAIN].exit else { return };
         self.store_exit_at = match status::store_exit(exit) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Some(Instant::now() + STORE_RETRY),
             _ => None,
@@ -145,7 +147,7 @@ impl Server {
 
     fn round(&mut self) -> io::Result<()> {
         let (mut entries, tokens) = self.interests();
-        sys::poll(&mut entries, self.time_limit())?;
+        sys::poll(&mut entries, self.poll_timeout())?;
         if self.leave_service_at.is_some_and(|at| at <= Instant::now()) {
             self.leave_service_at = None;
             status::leave_service(&self.spec.cgroup);
@@ -171,8 +173,8 @@ impl Server {
         Ok(())
     }
 
-    /// Milliseconds until something has to be looked at unasked; -1: never.
-    fn time_limit(&self) -> i32 {
+    /// The timeout of `poll` in milliseconds; -1 for none.
+    fn poll_timeout(&self) -> i32 {
         let settling =
             self.linger_until.is_some() || self.sessions.iter().any(|s| !s.is_running() && s.exit.is_none());
         match (settling, self.leave_service_at) {
@@ -198,7 +200,7 @@ impl Server {
             if let Some(fd) = session.stdin_wanted() {
                 add(fd.as_raw_fd(), libc::POLLOUT, Token::Stdin(index));
             }
-            if !self.is_held_up(session) {
+            if !self.has_slow_client(session) {
                 for (stream, fd) in session.outputs() {
                     add(fd.as_raw_fd(), libc::POLLIN, Token::Output(index, stream));
                 }
@@ -214,7 +216,7 @@ impl Server {
         (entries, tokens)
     }
 
-    fn is_held_up(&self, session: &Session) -> bool {
+    fn has_slow_client(&self, session: &Session) -> bool {
         self.connections.iter().any(|c| {
             c.pending() > BACKLOG && c.stream.as_ref().is_some_and(|stream| stream.session == session.id)
         })
@@ -236,7 +238,7 @@ impl Server {
     fn reap(&mut self) {
         let _ = sys::read(self.signals.as_fd(), &mut self.buffer);
         while let Some((pid, status)) = sys::reap() {
-            // Others are orphans of the container that fell to us.
+            // Others are orphans of the container that the shim has adopted.
             if let Some(session) =
                 self.sessions.iter_mut().find(|session| session.pid == pid && session.is_running())
             {
@@ -275,7 +277,11 @@ impl Server {
                 continue;
             }
             self.sessions[index].check_group();
-            if !self.sessions[index].is_lingering() && self.drain(index) {
+            if self.sessions[index].is_lingering() {
+                continue;
+            }
+            let is_drained = self.drain(index);
+            if is_drained {
                 self.conclude(index);
             }
         }
@@ -286,7 +292,7 @@ impl Server {
     fn drain(&mut self, index: usize) -> bool {
         for stream in [Stream::Stdout, Stream::Stderr] {
             loop {
-                if self.is_held_up(&self.sessions[index]) {
+                if self.has_slow_client(&self.sessions[index]) {
                     return false;
                 }
                 if !self.pump(index, stream) {
@@ -299,11 +305,11 @@ impl Server {
 
     fn conclude(&mut self, index: usize) {
         let mut exit = status::exit_of(self.sessions[index].wait_status().unwrap_or(0));
-        if index == 0 {
+        if index == MAIN {
             exit.oom_killed = status::memory_shortages(&self.spec.cgroup) > 0;
         }
         self.sessions[index].conclude(exit.clone());
-        if index == 0 {
+        if index == MAIN {
             self.store_exit();
             self.linger_until = Some(Instant::now() + LINGER);
             for session in &mut self.sessions {
@@ -315,7 +321,7 @@ impl Server {
             if connection.stream.as_ref().is_some_and(|stream| stream.session == id) {
                 connection.send_json(Kind::Exit, &exit);
                 connection.closing = true;
-            } else if index == 0 && connection.waiting {
+            } else if index == MAIN && connection.waiting {
                 connection.waiting = false;
                 connection.send_json(Kind::Reply, &Reply::Exited { exit: exit.clone() });
             }
@@ -398,14 +404,14 @@ impl Server {
         let reply = match request {
             Request::Start => self.start(),
             Request::State => {
-                let main = &self.sessions[0];
+                let main = &self.sessions[MAIN];
                 Reply::State {
                     pid: main.pid,
                     running: self.started && main.is_running(),
                     exit: main.exit.clone(),
                 }
             }
-            Request::Wait => match &self.sessions[0].exit {
+            Request::Wait => match &self.sessions[MAIN].exit {
                 Some(exit) => Reply::Exited { exit: exit.clone() },
                 None => {
                     self.connections[index].waiting = true;
@@ -435,7 +441,7 @@ impl Server {
             Request::Signal { exec, signal } => {
                 done(self.session(&exec).map(|session| session.signal(signal)))
             }
-            Request::ReopenLog => done(Some(self.sessions[0].reopen_log())),
+            Request::ReopenLog => done(Some(self.sessions[MAIN].reopen_log())),
             Request::Abandon => {
                 if !self.started {
                     let _ = sys::kill(self.container.pid, libc::SIGKILL);
@@ -455,7 +461,7 @@ impl Server {
         if self.started {
             return refused("already started");
         }
-        match self.container.go() {
+        match self.container.start() {
             Ok(()) => {
                 self.started = true;
                 status::write_started(self.container.pid);
@@ -481,7 +487,7 @@ impl Server {
     }
 
     fn exec(&mut self, index: usize, exec: &ExecSpec, stdin: bool, stdout: bool, stderr: bool) {
-        if !self.started || !self.sessions[0].is_running() {
+        if !self.started || !self.sessions[MAIN].is_running() {
             return self.reply(index, &refused("container is not running"));
         }
         if exec.id.is_empty() || self.sessions.iter().any(|session| session.id == exec.id) {

@@ -74,7 +74,9 @@ impl Reader {
             let head = u64::from_be_bytes(head);
             let (kind, flags, length) = ((head >> 32) as u32, (head >> 24) as u8, head as usize & 0xff_ffff);
             if kind <= ID_MASK {
-                (self.id, self.left, self.ends) = (kind, length, flags & FIN != 0);
+                self.id = kind;
+                self.left = length;
+                self.ends = flags & FIN != 0;
                 continue;
             }
             if kind >> 16 != CONTROL >> 16 || length > PIECE {

@@ -128,7 +128,7 @@ fn serve(config: Config, builder: &options::BuilderConfig, args: Vec<OsString>) 
     Ok(())
 }
 
-/// Reads the settings anew at each SIGHUP. Wrong ones change nothing.
+/// Reads the settings again at each SIGHUP. Wrong ones change nothing.
 async fn reload(daemon: Arc<Daemon>, args: Vec<OsString>, mut hangups: Signal) {
     while hangups.recv().await.is_some() {
         match options::load(args.clone()) {

@@ -1,4 +1,4 @@
-//! Signals that concern the engine: those that stop it, and SIGHUP, which has it read its settings anew.
+//! Signals that concern the engine: those that stop it, and SIGHUP, which has it read its settings again.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

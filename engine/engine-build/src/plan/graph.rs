@@ -120,8 +120,9 @@ impl Planner<'_> {
         if !options.platform.is_empty()
             && (platform.architecture != image.architecture || !platform.variant.is_empty())
         {
-            (image.os, image.architecture, image.variant) =
-                (platform.os, platform.architecture, platform.variant);
+            image.os = platform.os;
+            image.architecture = platform.architecture;
+            image.variant = platform.variant;
         }
         Ok(())
     }

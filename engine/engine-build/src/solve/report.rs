@@ -42,7 +42,8 @@ impl Running {
     }
 
     fn complete(&mut self, error: Option<String>) {
-        (self.vertex.completed, self.vertex.error) = (Some(SystemTime::now()), error);
+        self.vertex.completed = Some(SystemTime::now());
+        self.vertex.error = error;
         (self.sink)(Progress::Vertex(self.vertex.clone()));
     }
 
@@ -127,7 +128,8 @@ impl Transfer {
 
     pub(super) fn advance(&self, current: u64, total: u64) {
         let (status, reported) = &mut *self.status.lock().unwrap_or_else(PoisonError::into_inner);
-        (status.current, status.total) = (current, total);
+        status.current = current;
+        status.total = total;
         if reported.elapsed().is_ok_and(|time| time >= INTERVAL) {
             *reported = SystemTime::now();
             (self.sink)(Progress::Status(status.clone()));

@@ -340,7 +340,9 @@ fn copy_into(
 ) -> Result<(), String> {
     let mut copier = Copier::new(root, &copy.destination);
     copier.owner = users::chown(&copy.chown, root)?;
-    (copier.chmod, copier.room, copier.is_cancelled) = (copy.chmod.as_ref(), store.room(), is_cancelled);
+    copier.chmod = copy.chmod.as_ref();
+    copier.room = store.room();
+    copier.is_cancelled = is_cancelled;
     copier.replaces = copy.link;
     for LocalSource { tree, selection, unpack } in sources {
         copier.drops_owners = matches!(tree, Tree::Directory(_));

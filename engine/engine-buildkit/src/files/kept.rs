@@ -65,8 +65,11 @@ impl Kept {
         let id = self.tree.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let mut record =
             Record::new(id, "source.local", format!("local source for {}", self.key.1), self.created);
-        (record.mutable, record.in_use, record.size) = (true, self.in_use(), self.tree.size);
-        (record.last_used, record.usage_count) = (self.last_used, self.uses);
+        record.mutable = true;
+        record.in_use = self.in_use();
+        record.size = self.tree.size;
+        record.last_used = self.last_used;
+        record.usage_count = self.uses;
         record
     }
 }

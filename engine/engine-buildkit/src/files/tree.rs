@@ -123,7 +123,8 @@ fn write_contents(
         set_attributes(file, entry).map_err(at(entry))?;
         if *written != entry.size {
             // It changed after it was listed, so no later listing may match it.
-            (entry.size, entry.modified) = (*written, i64::MIN);
+            entry.size = *written;
+            entry.modified = i64::MIN;
         }
         open.remove(&position);
     }

@@ -120,7 +120,8 @@ impl CreateRequest {
         }
         check_driver(&host, &mounts)?;
         let mut command = config.entrypoint.iter().chain(&config.cmd).flatten().cloned();
-        let (path, args) = (command.next().unwrap_or_default(), command.collect());
+        let path = command.next().unwrap_or_default();
+        let args = command.collect();
         let record = Record {
             id,
             name,

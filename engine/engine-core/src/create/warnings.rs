@@ -21,7 +21,8 @@ pub(super) fn discard_unsupported(host: &mut HostConfig, system: &dyn System) ->
         "This engine does not support Block I/O weight_device. Weight-device discarded.",
     );
     if host.memory > 0 && lacks("memory") {
-        (host.memory, host.memory_swap) = (0, -1);
+        host.memory = 0;
+        host.memory_swap = -1;
         warn(
             true,
             "Your kernel does not support memory limit capabilities or the cgroup is not mounted. Limitation discarded.",
@@ -40,7 +41,8 @@ pub(super) fn discard_unsupported(host: &mut HostConfig, system: &dyn System) ->
         "Your kernel does not support PIDs limit capabilities or the cgroup is not mounted. PIDs limit discarded.",
     );
     if (host.nano_cpus > 0 || host.cpu_quota > 0) && lacks("cpu") {
-        (host.nano_cpus, host.cpu_quota) = (0, 0);
+        host.nano_cpus = 0;
+        host.cpu_quota = 0;
         warn(
             true,
             "Your kernel does not support CPU CFS quota or the cgroup is not mounted. Quota discarded.",

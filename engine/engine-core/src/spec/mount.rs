@@ -22,7 +22,9 @@ pub fn mount(mount: &Mounted) -> Mount {
     };
     if out.kind == MountKind::Tmpfs {
         let has = |word: &str| mount.flags.iter().any(|f| f == word);
-        (out.noexec, out.nosuid, out.nodev) = (!has("exec"), !has("suid"), !has("dev"));
+        out.noexec = !has("exec");
+        out.nosuid = !has("suid");
+        out.nodev = !has("dev");
         out.readonly |= has("ro");
     }
     out

@@ -56,7 +56,8 @@ impl Daemon {
         if let Some(pool) = &mut network.net.pool {
             let address = pool.allocate(&endpoint.id, want4)?;
             endpoint.address = v4(address);
-            (endpoint.prefix, endpoint.gateway) = (pool.subnet.prefix(), pool.router().and_then(v4));
+            endpoint.prefix = pool.subnet.prefix();
+            endpoint.gateway = pool.router().and_then(v4);
         }
         endpoint.mac.clone_from(&settings.mac_address);
         // In an overlay, other machines derive it from the address.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::v4;
 use crate::{Netns, Reverse, dual_stack};
 
-/// What the engine knows of names, as one container may see them. Asked anew
+/// What the engine knows of names, as one container may see them. Asked again
 /// for each question, so that it may change at any time.
 pub trait Names: Send + Sync + 'static {
     /// The addresses of a name, `None` if it is no container's. An empty list

@@ -60,11 +60,11 @@ pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> A
     call.ok_json(&body).await
 }
 
-/// The least that a JSON object with something in it takes.
-const LEAST_JSON: u64 = 7;
+/// The length of the shortest JSON object with a field.
+const SHORTEST_JSON: u64 = 7;
 
 pub(super) async fn start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
-    if call.ex.body_length().is_none_or(|length| length > LEAST_JSON) {
+    if call.ex.body_length().is_none_or(|length| length > SHORTEST_JSON) {
         return Err(ApiError::bad(
             "starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24",
         ));

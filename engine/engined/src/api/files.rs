@@ -154,7 +154,8 @@ pub(super) async fn commit(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let mut config: engine_image::RunConfig = super::build::apply_changes(base, &changes)?;
     settings::merge_image(&mut config, &own);
     let mut commit = Commit::default();
-    (commit.reference, commit.config) = (reference, config);
+    commit.reference = reference;
+    commit.config = config;
     commit.author = call.query.text("author").to_owned();
     commit.comment = call.query.text("comment").to_owned();
     commit.pause = call.query.flag_or("pause", true);

@@ -155,7 +155,7 @@ pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) ->
     if !config.variant.is_empty() {
         body["Variant"] = config.variant.clone().into();
     }
-    // Gone from Docker's answers since 1.45. docker-compose 1 reads it whenever it makes a container anew, and takes
+    // Gone from Docker's answers since 1.45. docker-compose 1 reads it whenever it makes a container again, and takes
     // the newest version it is offered.
     body["ContainerConfig"] = json!(config.container_config.as_ref().unwrap_or(&empty));
     if !call.at_least(45) {

@@ -101,15 +101,13 @@ impl Handler for Api {
             return redirect(ex, &clean).await;
         }
         let span = tracing::debug_span!("api", method = %ex.head.method, path = %path);
-        let _entered = span.enter();
-        tracing::debug!("call");
-        drop(_entered);
+        span.in_scope(|| tracing::debug!("call"));
         let query = Query::parse(&ex.head.query);
         let mut call = Call { api: self, ex, path: rest, query, version: version.unwrap_or(API_VERSION) };
 
         let done = match check_version(version) {
             Ok(()) => self.dispatch(&mut call).await,
-            Err(fail) => Err(fail),
+            Err(error) => Err(error),
         };
 
         answer_failure(&mut call, done).await

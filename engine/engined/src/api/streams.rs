@@ -37,7 +37,7 @@ pub(super) struct StreamOptions {
     keys: Option<DetachKeys>,
 }
 
-/// A connection that is ours.
+/// A hijacked connection.
 pub(super) struct Raw {
     pub(super) reader: BoxRead,
     pub(super) writer: engine_http::BoxWrite,
@@ -68,12 +68,12 @@ enum End {
     Exited(Exit),
     Detached,
     /// The client is gone.
-    Left,
+    Disconnected,
 }
 
 pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     match attach_plain(d, call, id).await {
-        // Docker has its connection in hand by then, and says what is wrong as text.
+        // Docker has hijacked the connection by then, so its error is plain text.
         Err(ApiError::Status(status, message)) if !call.ex.answered() => {
             // Docker's client shows the text only of a connection that ends.
             call.ex.last = true;
@@ -114,27 +114,21 @@ impl Attaching {
     ) -> Result<Attaching, ApiError> {
         let keys = DetachKeys::parse(query.text("detachKeys")).map_err(ApiError::bad)?;
         let container = d.container(id)?;
-        let (tty, paused, restarting, open_stdin) = {
+        let (tty, open_stdin) = {
             let record = container.view();
-            (
-                record.config.tty,
-                record.state.is_paused(),
-                record.state.is_restarting(),
-                record.config.open_stdin,
-            )
+            if record.state.is_paused() {
+                let message = format!("container {id} is paused, unpause the container before attach");
+                return Err(ApiError::conflict(message));
+            }
+            if record.state.is_restarting() {
+                let message = format!("container {id} is restarting, wait until the container is running");
+                return Err(ApiError::conflict(message));
+            }
+            (record.config.tty, record.config.open_stdin)
         };
-        if paused {
-            return Err(ApiError::conflict(format!(
-                "container {id} is paused, unpause the container before attach"
-            )));
-        }
-        if restarting {
-            return Err(ApiError::conflict(format!(
-                "container {id} is restarting, wait until the container is running"
-            )));
-        }
         let streams = Streams { stdin: requested.stdin && open_stdin, ..requested };
-        let (live, logs) = (query.flag("stream"), query.flag("logs"));
+        let live = query.flag("stream");
+        let logs = query.flag("logs");
         let options = StreamOptions { tty, stdin: streams.stdin, silent: false, keys: tty.then_some(keys) };
         let attached = if live { Some(container.attach(streams).await?) } else { None };
         Ok(Attaching { container, streams, options, live, logs, attached })
@@ -154,7 +148,7 @@ impl Attaching {
         let Some(attached) = attached else { return Ok(raw.writer.shutdown().await?) };
         let session = match attached {
             Attached::Now(session) => session,
-            Attached::Later(coming) => match until_left(coming, &mut raw).await {
+            Attached::Later(coming) => match wait_for_program(coming, &mut raw).await {
                 Some((session, early)) => {
                     return pump_with(d, &container, session, raw, options, early).await;
                 }
@@ -166,7 +160,7 @@ impl Attaching {
 }
 
 /// Waits for the program, keeping what the client types meanwhile (up to a bound).
-async fn until_left(
+async fn wait_for_program(
     mut coming: tokio::sync::oneshot::Receiver<SessionStream>,
     raw: &mut Raw,
 ) -> Option<(SessionStream, Vec<u8>)> {
@@ -225,7 +219,7 @@ async fn pump<F: Future<Output = ()>>(
         loop {
             let chunk = match output.next().await {
                 Ok(chunk) => chunk,
-                Err(_) => return End::Left,
+                Err(_) => return End::Disconnected,
             };
             if !matches!(chunk, Chunk::Exit(_)) {
                 head.wait().await;
@@ -237,7 +231,7 @@ async fn pump<F: Future<Output = ()>>(
                 Chunk::Exit(exit) => return End::Exited(exit),
             };
             if sent.is_err() {
-                return End::Left;
+                return End::Disconnected;
             }
         }
     };

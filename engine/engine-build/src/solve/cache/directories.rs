@@ -177,7 +177,8 @@ impl Cache {
             let data = overlay::open_directory(&self.mount_directory(&key).join(DATA));
             let size = data.and_then(|data| archive::tree_size(data.as_fd()));
             if let (Ok(size), Some(record)) = (size, self.records().mounts.get_mut(&key)) {
-                (record.size, record.measured_at) = (size, count);
+                record.size = size;
+                record.measured_at = count;
             }
         }
     }

@@ -303,7 +303,8 @@ impl Cache {
 impl Usage {
     /// Notes a use, in the time of the record's file too.
     fn begin(&mut self, file: &Path, time: u64) -> Lease {
-        (self.last, self.count) = (self.last.max(time), self.count + 1);
+        self.last = self.last.max(time);
+        self.count += 1;
         // Without it the record is only collected earlier.
         let _ = fs::File::open(file).and_then(|file| file.set_modified(system_time(self.last)));
         self.users.clone()

@@ -114,7 +114,8 @@ pub(super) fn collected(
         let goes =
             (excess > 0 && record.own_size() > 0) || surplus > 0 || record.unused_for(now) > LONGEST_UNUSED;
         if goes {
-            (excess, surplus) = (excess.saturating_sub(record.own_size()), surplus.saturating_sub(1));
+            excess = excess.saturating_sub(record.own_size());
+            surplus = surplus.saturating_sub(1);
         }
         goes
     };

@@ -26,7 +26,7 @@ const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(4);
 /// An idle TCP client is sent away after this.
 const TCP_IDLE: Duration = Duration::from_secs(30);
 
-/// What the engine knows of names, as one container may see them. Asked anew
+/// What the engine knows of names, as one container may see them. Asked again
 /// for each question, so that it may change at any time.
 pub trait Names: Send + Sync + 'static {
     /// The addresses of a name, `None` if it is no container's.

@@ -84,7 +84,8 @@ impl Firewall {
         let mut wanted = self.lock();
         wanted.networks.clone_from(&rules.networks);
         wanted.links = rules.links.iter().cloned().collect();
-        (wanted.published, wanted.applied) = (Published::default(), None);
+        wanted.published = Published::default();
+        wanted.applied = None;
         wanted.published.add(&rules.ports);
         wanted.refresh(&Published::default(), &Published::default())
     }
