@@ -265,7 +265,7 @@ fn a_learner_serves_what_may_be_stale() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.5, which Debian 12 lacks"]
+#[ignore = "needs etcd 3.5: `cargo xtask test --long` runs it"]
 fn a_learner_of_etcd_serves_the_same() {
     if has("etcdctl") && has("etcd-3.5") {
         learns("etcd-3.5");
@@ -280,7 +280,7 @@ fn a_member_that_the_quorum_needs_is_not_removed() {
 }
 
 #[test]
-#[ignore = "needs etcd 3.5, which Debian 12 lacks"]
+#[ignore = "needs etcd 3.5: `cargo xtask test --long` runs it"]
 fn etcd_keeps_a_member_that_the_quorum_needs() {
     if has("etcdctl") && has("etcd-3.5") {
         keeps_its_quorum("etcd-3.5");
@@ -295,7 +295,7 @@ async fn a_member_without_a_leader_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs etcd 3.5, which Debian 12 lacks"]
+#[ignore = "needs etcd 3.5: `cargo xtask test --long` runs it"]
 async fn an_etcd_without_a_leader_says_the_same() {
     if has("etcdctl") && has("etcd-3.5") {
         is_left_alone("etcd-3.5").await;
@@ -334,7 +334,7 @@ async fn large_events_come_in_fragments() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs etcd 3.5, which Debian 12 lacks"]
+#[ignore = "needs etcd 3.5: `cargo xtask test --long` runs it"]
 async fn large_events_of_etcd_come_in_fragments() {
     if has("etcdctl") && has("etcd-3.5") {
         cuts_what_is_large("etcd-3.5").await;

@@ -58,6 +58,7 @@ struct Session<'s> {
     layout: Layout,
     dir: tempfile::TempDir,
     lease: String,
+    id: String,
 }
 
 impl Session<'_> {
@@ -101,6 +102,8 @@ impl Session<'_> {
             self.lease = id.split(' ').next().unwrap_or("0").to_owned();
         }
         let text = text.replace(&*self.dir.path().to_string_lossy(), "SCRATCH");
+        // One id in 2,000 has no letter, and would be taken for a decimal number.
+        let text = text.replace(&self.id, "ID");
         let shown = normalise(&text, &self.layout);
         let code = status.code().map_or("interrupted".to_owned(), |code| format!("exit {code}"));
         format!("{shown}\n[{code}]")
@@ -153,7 +156,8 @@ fn run_some(program: &str, server: &str, wanted: impl Fn(&str) -> bool) -> Vec<B
         &["--bcrypt-cost=4", "--initial-cluster", &format!("one={}", layout.peer)],
     );
     serves(&member.client);
-    let mut session = Session { program, member, layout, dir, lease: "0".to_owned() };
+    let id = member_id(&member.client);
+    let mut session = Session { program, member, layout, dir, lease: "0".to_owned(), id };
     let wanted = lines(COMMANDS).zip(answer_lengths(transcript)).filter(|(line, _)| wanted(line));
     wanted
         .map(|(line, length)| Block { line: line.to_owned(), answer: session.one(command(line), length) })
@@ -192,9 +196,8 @@ fn etcdctl_sees_no_difference() {
     }
 }
 
-/// The 3.5 programs are not Debian's: they are looked for as `etcd-3.5` and `etcdctl-3.5`.
 #[test]
-#[ignore = "needs etcd 3.5, which Debian 12 lacks"]
+#[ignore = "needs etcd 3.5: `cargo xtask test --long` runs it"]
 fn etcdctl_of_3_5_sees_no_difference() {
     if has("etcdctl-3.5") && has("etcdctl") {
         check_script("transcript-3.5.txt", "etcd-3.5", 150, |server| run_all("etcdctl-3.5", server));
