@@ -2,13 +2,13 @@
 //! `~/.docker/config.json`.
 
 use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use engine_image::registry::{AuthConfigs, host_of};
+use replace_file::Durability;
 use serde_json::{Value, json};
 
 use crate::http::CliError;
@@ -47,12 +47,7 @@ fn store(config: &Value) -> Result<(), CliError> {
     let written = || -> io::Result<()> {
         let directory = path.parent().unwrap_or(&path);
         fs::create_dir_all(directory)?;
-        let beside = directory.join(".config.json.new");
-        let mut file =
-            fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
-        file.write_all(format!("{config:#}\n").as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&beside, &path)
+        replace_file::replace(&path, format!("{config:#}\n"), 0o600, Durability::OldOrNew)
     };
     written().map_err(|error| CliError::Usage(format!("could not write {}: {error}", path.display())))
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use replace_file::Durability;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -20,18 +21,11 @@ pub enum Survive {
 
 /// Replaces the file at `path`.
 pub fn write<T: Serialize>(path: &Path, value: &T, survive: Survive) -> io::Result<()> {
-    let dir = path.parent().unwrap_or(Path::new("/"));
-    let temporary = path.with_extension("new");
-    let mut file = File::create(&temporary)?;
-    file.write_all(&serde_json::to_vec(value)?)?;
-    if survive == Survive::PowerCut {
-        file.sync_data()?;
-    }
-    std::fs::rename(&temporary, path)?;
-    if survive == Survive::PowerCut {
-        File::open(dir)?.sync_all()?;
-    }
-    Ok(())
+    let durability = match survive {
+        Survive::PowerCut => Durability::Synced,
+        Survive::Crash => Durability::Unsynced,
+    };
+    replace_file::replace(path, serde_json::to_vec(value)?, 0o666, durability)
 }
 
 /// Replaces files of `dir` by their names, so that all outlive a power cut, in little more time than one takes.

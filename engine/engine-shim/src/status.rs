@@ -36,9 +36,7 @@ pub fn write_started(pid: i32) {
 }
 
 fn replace(name: &str, bytes: &[u8]) -> io::Result<()> {
-    let temporary = format!("{name}.new");
-    std::fs::write(&temporary, bytes)?;
-    std::fs::rename(temporary, name)
+    replace_file::replace(name.as_ref(), bytes, 0o666, replace_file::Durability::Unsynced)
 }
 
 /// When a process started, in the kernel's ticks since boot: with its number, its identity.

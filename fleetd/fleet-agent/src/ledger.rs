@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use fleet_unit::UnitName;
+use replace_file::Durability;
 use serde::{Deserialize, Serialize};
 
 use crate::Loaded;
@@ -110,9 +111,7 @@ impl Ledger {
 
     fn write(&self) -> Result<(), LedgerError> {
         let failed = |source| LedgerError::Write { path: self.path.clone(), source };
-        let new = self.path.with_extension("new");
-        std::fs::write(&new, self.to_json()).map_err(failed)?;
-        std::fs::rename(&new, &self.path).map_err(failed)
+        replace_file::replace(&self.path, self.to_json(), 0o666, Durability::Unsynced).map_err(failed)
     }
 }
 

@@ -5,11 +5,10 @@
 //! managers. Everything is written aside, synced and renamed; what is secret has mode 0600. A directory with
 //! the set-group-ID bit shares `key.pem` with its group, whose users call `etcdctl`.
 
-use std::fs::{File, OpenOptions};
-use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use replace_file::Durability;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use time::OffsetDateTime;
@@ -162,14 +161,5 @@ pub(crate) fn validity(certificate: &[u8]) -> Option<Validity> {
 /// # Errors
 /// It cannot be written.
 pub fn write_durably(path: &Path, bytes: &[u8], mode: u32) -> std::io::Result<()> {
-    let new = path.with_extension("new");
-    let _ = std::fs::remove_file(&new);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(&new, path)?;
-    match path.parent() {
-        Some(dir) => File::open(dir)?.sync_all(),
-        None => Ok(()),
-    }
+    replace_file::replace(path, bytes, mode, Durability::Synced)
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use kube_core::layout::{Program, private};
 use kube_core::{Settings, Version, service};
+use replace_file::Durability;
 use swarm_node::hosted::keys::Keys;
 
 use crate::files::{self, RUN};
@@ -141,7 +142,8 @@ pub(crate) async fn resume() {
 pub(crate) async fn write(path: &str, text: &str) -> Result<()> {
     let lock = files::lock()?;
     let created = Path::new(path).parent().map_or(Ok(()), std::fs::create_dir_all);
-    let written = created.and_then(|()| fleet_join::write_durably(Path::new(path), text.as_bytes(), 0o644));
+    let written =
+        created.and_then(|()| replace_file::replace(Path::new(path), text, 0o644, Durability::Synced));
     drop(lock);
     written.with_context(|| format!("could not write {path}"))?;
     systemctl(&["daemon-reload"]).await.map(drop)

@@ -1,12 +1,13 @@
 //! A boot disk as a file that hypervisors and clouds import.
 
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use replace_file::Durability;
 
 use crate::medium::CLUSTER;
 use crate::{DiskError, InstallOptions, Installation, MINIMUM_SIZE, Medium, MemoryDisk, Release};
@@ -43,21 +44,22 @@ pub fn write_image(release: &Release, path: &Path, options: &ImageOptions) -> Re
     let install = InstallOptions { kernel_arguments, config, format_state: false };
     let blank = MemoryDisk::new(options.size.unwrap_or(MINIMUM_SIZE));
     let disk = Installation::begin(blank, release, &install)?.finish()?.into_medium();
-    let directory = path.parent().unwrap_or(Path::new("."));
-    let mut file =
-        tempfile::Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(directory)?;
-    match (options.format, options.gzip) {
-        (Format::Raw, false) => disk.write_sparse(file.as_file())?,
-        (format, false) => stream(disk, format, &mut file)?,
+    let fill = |file: &mut File| match (options.format, options.gzip) {
+        (Format::Raw, false) => disk.write_sparse(file),
+        (format, false) => stream(disk, format, file),
         (format, true) => {
-            let mut encoder = GzEncoder::new(&mut file, Compression::default());
+            let mut encoder = GzEncoder::new(file, Compression::default());
             stream(disk, format, &mut encoder)?;
-            encoder.finish()?;
+            encoder.finish().map(drop)
         }
-    }
-    file.as_file().sync_all()?;
-    file.persist(path).map_err(|failure| failure.error)?;
-    Ok(())
+    };
+    Ok(replace_file::replace_via(
+        &replace_file::unique_temporary(path),
+        path,
+        mode,
+        Durability::OldOrNew,
+        fill,
+    )?)
 }
 
 fn stream(disk: MemoryDisk, format: Format, out: &mut impl Write) -> io::Result<()> {

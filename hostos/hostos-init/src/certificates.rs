@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use hostos_trust::{WORKSTATION_CERTS, bundle, files_in};
+use replace_file::Durability;
 
 const PUBLIC_ROOTS: &str = "usr/share/ca-certificates/mozilla.crt";
 const DIRECTORY: &str = "etc/ssl/certs";
@@ -73,12 +74,16 @@ pub(crate) fn update(root: &Path, warn: &dyn Fn(String)) -> io::Result<Option<(u
         return Ok(Some((0, 0)));
     }
     // Beside the directory, since every file in it is trusted.
-    let fresh = directory.with_extension("new");
-    let mut file = File::create(&fresh)?;
-    file.set_permissions(Permissions::from_mode(0o644))?;
-    file.write_all(&new)?;
-    file.sync_data()?;
-    fs::rename(fresh, path)?;
+    replace_file::replace_via(
+        &directory.with_extension("new"),
+        &path,
+        0o644,
+        Durability::OldOrNew,
+        |file| {
+            file.set_permissions(Permissions::from_mode(0o644))?;
+            file.write_all(&new)
+        },
+    )?;
     Ok(Some(changes(&String::from_utf8_lossy(&old), &String::from_utf8_lossy(&new))))
 }
 

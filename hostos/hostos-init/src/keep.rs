@@ -1,10 +1,9 @@
-//! Small files that a machine keeps: each is replaced as a whole, and a power cut leaves the old one or
-//! the new one, never half of either. Which of them is settled within seconds, or at the next sync.
+//! Small files that a machine keeps: each is replaced as a whole, and is on disk when the call returns.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
+use std::{fs, io};
+
+use replace_file::Durability;
 
 /// Puts `text` at `path`, with its directory made if it is missing.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
@@ -17,14 +16,8 @@ pub(crate) fn replace_secret(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 fn replace_with_mode(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let directory = path.parent().unwrap_or_else(|| Path::new("/"));
-    fs::create_dir_all(directory)?;
-    let mut name = path.as_os_str().to_owned();
-    name.push(".new");
-    let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&name)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&name, path)
+    fs::create_dir_all(replace_file::directory_of(path))?;
+    replace_file::replace(path, bytes, mode, Durability::Synced)
 }
 
 #[cfg(test)]

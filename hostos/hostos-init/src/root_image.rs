@@ -13,6 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hostos_stage1::loopdev;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use replace_file::Durability;
 
 use crate::space;
 
@@ -99,27 +100,17 @@ fn same(device: &Path, copy: &Path) -> bool {
 }
 
 fn copy_to(device: &Path, copy: &Path) -> io::Result<()> {
-    let fresh = copy.with_extension("new");
-    if let Some(dir) = copy.parent() {
-        fs::create_dir_all(dir)?;
-    }
-    let written = (|| {
-        let (mut from, mut to) = (File::open(device)?, File::create(&fresh)?);
+    fs::create_dir_all(replace_file::directory_of(copy))?;
+    replace_file::replace_via(&copy.with_extension("new"), copy, 0o666, Durability::OldOrNew, |to| {
+        let mut from = File::open(device)?;
         let mut chunk = vec![0; CHUNK];
         loop {
             match fill(&mut from, &mut chunk)? {
-                0 => break,
+                0 => return Ok(()),
                 count => to.write_all(&chunk[..count])?,
             }
         }
-        to.sync_all()?;
-        fs::rename(&fresh, copy)
-    })();
-    if written.is_err() {
-        // A disk without room for it needs what was written of it most.
-        let _ = fs::remove_file(&fresh);
-    }
-    written
+    })
 }
 
 fn goes_on() -> io::Result<()> {

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use replace_file::Durability;
 use serde::{Deserialize, Serialize};
 
 /// What a DHCP server granted.
@@ -100,9 +101,7 @@ impl LeaseStore {
     /// reason to have each boot wait for its disk.
     pub fn save(&self, name: &str, lease: &Lease) -> io::Result<()> {
         fs::create_dir_all(&self.dir)?;
-        let fresh = self.dir.join(format!(".{name}.new"));
-        fs::write(&fresh, serde_json::to_vec(lease)?)?;
-        fs::rename(fresh, self.path(name))
+        replace_file::replace(&self.path(name), serde_json::to_vec(lease)?, 0o666, Durability::Unsynced)
     }
 
     /// Forgets the lease of the link `name`: its server has taken it back.

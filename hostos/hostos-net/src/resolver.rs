@@ -1,10 +1,11 @@
 //! Writes the resolver file that everything on the machine reads.
 
 use std::fmt::Write as _;
-use std::fs;
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
+
+use replace_file::Durability;
 
 /// The text of a `resolv.conf`.
 #[must_use]
@@ -21,9 +22,7 @@ pub fn text(servers: &[IpAddr], search: &[String]) -> String {
 
 /// Puts `text` at `path` in one step, so that no reader sees half of it.
 pub fn write(path: &Path, text: &str) -> io::Result<()> {
-    let fresh = path.with_extension("new");
-    fs::write(&fresh, text)?;
-    fs::rename(fresh, path)
+    replace_file::replace(path, text, 0o666, Durability::Unsynced)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use hostos_metadata::{Firmware, Metadata, MetadataError, Platform, Service};
+use replace_file::Durability;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -116,12 +117,16 @@ fn replace(path: &Path, text: &str, mode: u32, directory_mode: u32) -> Result<()
     let write = || {
         let directory = path.parent().unwrap_or(path);
         DirBuilder::new().recursive(true).mode(directory_mode).create(directory)?;
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        file.write_all(text.as_bytes())?;
-        file.as_file().set_permissions(fs::Permissions::from_mode(mode))?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        Ok(())
+        replace_file::replace_via(
+            &replace_file::unique_temporary(path),
+            path,
+            mode,
+            Durability::OldOrNew,
+            |file| {
+                file.set_permissions(fs::Permissions::from_mode(mode))?;
+                file.write_all(text.as_bytes())
+            },
+        )
     };
     write().map_err(|error| Error::Write(path.into(), error))
 }

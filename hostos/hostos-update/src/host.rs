@@ -1,14 +1,15 @@
 //! The machine's files and sockets. All lie below one root, which tests replace with a directory.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
 use hostos_api::update::Status;
 use machine_release::PublicKey;
+use replace_file::Durability;
 use tokio::runtime::Runtime;
 use unit_file::Zone;
 use units_api::{Method, ShutdownAction};
@@ -128,14 +129,9 @@ pub(crate) fn now() -> u64 {
 /// Replaces a file atomically and durably.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
     let write = || {
-        let directory = path.parent().unwrap_or(path);
-        fs::create_dir_all(directory)?;
-        let mut file =
-            tempfile::Builder::new().permissions(Permissions::from_mode(0o644)).tempfile_in(directory)?;
-        file.as_file_mut().write_all(bytes)?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        File::open(directory)?.sync_all()
+        fs::create_dir_all(replace_file::directory_of(path))?;
+        let temporary = replace_file::unique_temporary(path);
+        replace_file::replace_via(&temporary, path, 0o644, Durability::Synced, |file| file.write_all(bytes))
     };
     write().with_context(|| format!("cannot write {}", path.display()))
 }

@@ -12,6 +12,7 @@ use boot_disk::{DiskError, Release};
 use hostos_api::Arch;
 use hostos_api::manifest::{MANIFEST_FILE, SIGNATURE_FILE};
 use hostos_api::update::is_valid_name;
+use replace_file::Durability;
 use update_core::Version;
 use update_core::channel::{Channel, Entry, FORMAT, index_name};
 
@@ -205,14 +206,12 @@ fn link_without_kernel(source: &Path, entry: &Entry, arch: Arch) -> Result<(), P
 
 /// Replaces a file atomically with one that a web server may read.
 fn replace(path: &Path, mut content: impl Read) -> Result<(), PublishError> {
-    let mut write = || {
-        let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path))?;
-        io::copy(&mut content, file.as_file_mut())?;
-        file.as_file().set_permissions(Permissions::from_mode(0o644))?;
-        file.as_file().sync_all()?;
-        file.persist(path).map(drop).map_err(|failure| failure.error)
+    let fill = |file: &mut File| {
+        io::copy(&mut content, file)?;
+        file.set_permissions(Permissions::from_mode(0o644))
     };
-    write().map_err(at(path))
+    replace_file::replace_via(&replace_file::unique_temporary(path), path, 0o644, Durability::OldOrNew, fill)
+        .map_err(at(path))
 }
 
 fn at(path: &Path) -> impl FnOnce(io::Error) -> PublishError {

@@ -8,13 +8,14 @@
 
 use std::{
     collections::BTreeMap,
-    io::{self, Write as _},
+    io,
     path::{Path, PathBuf},
 };
 
 use futures_util::future::BoxFuture;
 use kv_config::{Config, ConfigError, parse_cluster, role::identity_file};
 use kv_raft::Peer;
+use replace_file::Durability;
 use serde::{Deserialize, Serialize};
 use sha1::{Digest as _, Sha1};
 
@@ -189,12 +190,7 @@ fn first_eight(hash: Sha1) -> u64 {
 
 /// Writes a file that outlives a power cut: whole, or not at all.
 pub fn write(path: &Path, text: &[u8]) -> io::Result<()> {
-    let next = path.with_extension("new");
-    let mut file = std::fs::File::create(&next)?;
-    file.write_all(text)?;
-    file.sync_all()?;
-    std::fs::rename(&next, path)?;
-    std::fs::File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
+    replace_file::replace(path, text, 0o666, Durability::Synced)
 }
 
 #[cfg(test)]

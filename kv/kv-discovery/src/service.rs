@@ -20,6 +20,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use net_transport::accept::{self, OnStop};
+use replace_file::Durability;
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -238,9 +239,8 @@ impl Service {
         let mut registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
         let done = work(&mut registry)?;
         if let Some(path) = &self.kept {
-            let beside = path.with_extension("new");
             let text = serde_json::to_vec(&*registry).expect("a registry is plain JSON");
-            if let Err(error) = std::fs::write(&beside, text).and_then(|()| std::fs::rename(&beside, path)) {
+            if let Err(error) = replace_file::replace(path, text, 0o666, Durability::Synced) {
                 tracing::warn!(path = %path.display(), %error, "tokens are not kept");
             }
         }

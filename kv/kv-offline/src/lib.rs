@@ -13,6 +13,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use replace_file::Durability;
+
 pub use copy::{CopyError, StateCopy};
 
 /// Version of the layout on disk, kept in `member/format`.
@@ -45,13 +47,16 @@ pub fn migration_file(data_dir: &Path) -> PathBuf {
 /// # Errors
 /// Those of the disk and of `fill`.
 pub fn write_file(path: &Path, fill: impl FnOnce(&mut fs::File) -> io::Result<()>) -> io::Result<()> {
-    let dir = path.parent().unwrap_or(Path::new("."));
-    let mut file = tempfile::NamedTempFile::new_in(dir)?;
-    fill(file.as_file_mut())?;
-    file.as_file().sync_all()?;
-    // root may run the command for a member that runs as another user.
-    let owner = fs::metadata(dir)?;
-    std::os::unix::fs::fchown(file.as_file(), Some(std::os::unix::fs::MetadataExt::uid(&owner)), None)?;
-    file.persist(path)?;
-    fs::File::open(dir)?.sync_all()
+    replace_file::replace_via(
+        &replace_file::unique_temporary(path),
+        path,
+        0o600,
+        Durability::Synced,
+        |file| {
+            fill(file)?;
+            // root may run the command for a member that runs as another user.
+            let owner = fs::metadata(replace_file::directory_of(path))?;
+            std::os::unix::fs::fchown(file, Some(std::os::unix::fs::MetadataExt::uid(&owner)), None)
+        },
+    )
 }

@@ -8,6 +8,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
+use replace_file::Durability;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
@@ -123,10 +124,7 @@ impl Inventory {
         let before = inventory.clone();
         let done = work(&mut inventory);
         if inventory != before {
-            let beside = path.with_extension("new");
-            fs::write(&beside, serde_json::to_vec_pretty(&inventory)?)?;
-            fs::File::open(&beside)?.sync_all()?;
-            fs::rename(&beside, path)?;
+            replace_file::replace(path, serde_json::to_vec_pretty(&inventory)?, 0o666, Durability::OldOrNew)?;
         }
         Ok(done)
     }

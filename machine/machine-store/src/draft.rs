@@ -5,8 +5,10 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use replace_file::directory_of;
+
 use crate::StoreError;
-use crate::file::{directory_of, sync_dir, temporary_beside};
+use crate::file::sync_dir;
 
 /// A directory in the making. Unless it is finished, it is removed when it is dropped.
 #[derive(Debug)]
@@ -20,7 +22,7 @@ impl Draft {
     /// An empty one beside `target`, for its owner only. What ended processes left of earlier ones is removed: the
     /// caller holds the lock of whatever `target` belongs to.
     pub fn begin(target: &Path) -> Result<Self, StoreError> {
-        let path = temporary_beside(target);
+        let path = replace_file::unique_temporary(target);
         let parent = directory_of(target);
         let failed = |source| StoreError::Write { path: path.clone(), source };
         let make =
@@ -50,7 +52,7 @@ impl Draft {
     pub fn finish(mut self) -> Result<(), StoreError> {
         let failed = |source| StoreError::Write { path: self.target.clone(), source };
         sync_dir(&self.path).map_err(failed)?;
-        let old = temporary_beside(&self.target);
+        let old = replace_file::unique_temporary(&self.target);
         let had_old = match fs::rename(&self.target, &old) {
             Ok(()) => true,
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,

@@ -1,28 +1,26 @@
 //! Files that are either the old or the new ones, never half of each.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-use crate::StoreError;
+use replace_file::{Durability, directory_of, unique_temporary};
 
-static COUNTER: AtomicU64 = AtomicU64::new(0);
+use crate::StoreError;
 
 /// Replaces a file: temporary file beside it, `fsync`, rename, `fsync` of the directory.
 ///
 /// A reader at any time, and after a crash, sees the old or the new contents.
 pub fn write_atomic(path: &Path, contents: &[u8], mode: u32) -> Result<(), StoreError> {
-    replace(path, contents, mode, true)
+    replace(path, contents, mode, Durability::Synced)
 }
 
 /// As [`write_atomic`] towards other processes, but a crash of this computer may still lose it:
 /// for files of a machine that is not finished. [`sync_files`] makes up for it later.
 pub fn write_unsynced(path: &Path, contents: &[u8], mode: u32) -> Result<(), StoreError> {
-    replace(path, contents, mode, false)
+    replace(path, contents, mode, Durability::Unsynced)
 }
 
 /// Brings the plain files of a directory, up to `largest` bytes each, and the directory itself to the disk.
@@ -55,13 +53,11 @@ pub fn sync_paths(files: &[PathBuf]) -> Result<(), StoreError> {
     all(directories.into_iter().collect())
 }
 
-fn replace(path: &Path, contents: &[u8], mode: u32, sync: bool) -> Result<(), StoreError> {
-    let temporary = temporary_beside(path);
-    write_and_rename(path, &temporary, contents, mode, sync).map_err(|source| {
-        // Best effort: the error below is the one that counts.
-        let _ = fs::remove_file(&temporary);
-        StoreError::Write { path: path.to_owned(), source }
+fn replace(path: &Path, contents: &[u8], mode: u32, durability: Durability) -> Result<(), StoreError> {
+    replace_file::replace_via(&unique_temporary(path), path, mode, durability, |file| {
+        file.write_all(contents)
     })
+    .map_err(|source| StoreError::Write { path: path.to_owned(), source })
 }
 
 /// The contents of a file.
@@ -69,30 +65,8 @@ pub fn read(path: &Path) -> Result<Vec<u8>, StoreError> {
     fs::read(path).map_err(|source| StoreError::Read { path: path.to_owned(), source })
 }
 
-pub(crate) fn temporary_beside(path: &Path) -> PathBuf {
-    let number = COUNTER.fetch_add(1, Ordering::Relaxed);
-    let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    path.with_file_name(format!(".{name}.{}.{number}.tmp", std::process::id()))
-}
-
-/// The parent of a bare name is the empty path, which cannot be opened.
-pub(crate) fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
-}
-
-fn write_and_rename(path: &Path, temporary: &Path, contents: &[u8], mode: u32, sync: bool) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(temporary)?;
-    file.write_all(contents)?;
-    if sync {
-        file.sync_all()?;
-    }
-    drop(file);
-    fs::rename(temporary, path)?;
-    if sync { sync_dir(directory_of(path)) } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use hostos_api::manifest::{FORMAT, MANIFEST_FILE, Manifest, SIGNATURE_FILE};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::file::{sync_dir, temporary_beside, write_atomic};
+use crate::file::{sync_dir, write_atomic};
 use crate::{Store, StoreError};
 
 const STAMP: &str = ".verified.json";
@@ -113,7 +113,7 @@ impl Image {
         let _lock = store.lock_images(LOCK_LIMIT)?;
         if !dir.exists() {
             store.make_dir(&store.images())?;
-            let temporary = temporary_beside(&dir);
+            let temporary = replace_file::unique_temporary(&dir);
             let result = copy_release(source, &temporary, &manifest, &bytes).and_then(|()| {
                 let failed = |source| StoreError::Write { path: dir.clone(), source };
                 fs::rename(&temporary, &dir).map_err(failed)?;

@@ -90,7 +90,7 @@ impl Snapshots {
     pub fn remove(&self, name: &str) -> Result<(), StoreError> {
         let path = self.dir.join(name);
         // First out of sight, then piece by piece: no reader sees half of it.
-        let aside = crate::file::temporary_beside(&path);
+        let aside = replace_file::unique_temporary(&path);
         let failed = |source| StoreError::Remove { path: path.clone(), source };
         fs::rename(&path, &aside).map_err(failed)?;
         fs::remove_dir_all(&aside).map_err(failed)

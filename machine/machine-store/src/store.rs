@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use machine_types::{ARCH_CONFIG_VERSION, CONFIG_VERSION, MachineName, Progress, Record};
 
-use crate::file::{sync_dir, temporary_beside, write_atomic, write_unsynced};
+use crate::file::{sync_dir, write_atomic, write_unsynced};
 use crate::{Lock, StoreError, draft};
 
 const CONFIG: &str = "config.json";
@@ -337,7 +337,7 @@ impl Store {
     /// machine's lock.
     pub fn remove(&self, name: &MachineName) -> Result<(), StoreError> {
         let dir = self.machine(name);
-        let aside = temporary_beside(&dir);
+        let aside = replace_file::unique_temporary(&dir);
         let failed = |path: &Path| {
             let path = path.to_owned();
             move |source| StoreError::Remove { path, source }

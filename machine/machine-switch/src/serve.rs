@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use replace_file::Durability;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, BufWriter};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{UnixListener, UnixStream};
@@ -225,9 +226,7 @@ impl Switch {
 
     fn keep(&self, text: &str) {
         let path = &self.options.leases;
-        let beside = path.with_extension("new");
-        let kept = std::fs::write(&beside, text).and_then(|()| std::fs::rename(&beside, path));
-        if let Err(error) = kept {
+        if let Err(error) = replace_file::replace(path, text, 0o666, Durability::Unsynced) {
             tracing::warn!(path = %path.display(), %error, "addresses are not kept");
         }
     }

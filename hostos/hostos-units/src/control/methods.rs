@@ -2,6 +2,7 @@
 
 use std::os::fd::RawFd;
 
+use replace_file::Durability;
 use units_api::{Answer, ErrorKind, FileText, InstallRequest, JobRequest, Method, WireError};
 use units_core::{JobKind, Options, parse_name};
 
@@ -98,13 +99,11 @@ impl Supervisor {
             .map_err(|error| refuse(ErrorKind::BadUnit, format!("{name}: {error}")))?;
         let dir = self.units.host.options.transient_dir.clone();
         let path = dir.join(name.as_str());
-        let temporary = dir.join(format!(".{name}.new"));
         let failed = |error: std::io::Error| {
             refuse(ErrorKind::Io, format!("could not write {}: {error}", path.display()))
         };
         std::fs::create_dir_all(&dir).map_err(failed)?;
-        std::fs::write(&temporary, text).map_err(failed)?;
-        std::fs::rename(&temporary, &path).map_err(failed)?;
+        replace_file::replace(&path, text, 0o666, Durability::Unsynced).map_err(failed)?;
         if !name.is_template() {
             self.units.reload_one(&name);
         }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
+use replace_file::Durability;
 
 use super::Call;
 use crate::journal::{Cursor, Reader, Stored};
@@ -80,11 +81,8 @@ impl Call {
     fn save(&self, cursor: Option<&Cursor>) -> io::Result<()> {
         let (Some(path), Some(cursor)) = (&self.cursor_file, cursor) else { return Ok(()) };
         let fresh = path.with_added_extension("new");
-        let saved = File::create(&fresh).and_then(|mut file| {
-            file.write_all(format!("{cursor}\n").as_bytes())?;
-            file.sync_data()?;
-            fs::rename(&fresh, path)
-        });
+        let fill = |file: &mut File| file.write_all(format!("{cursor}\n").as_bytes());
+        let saved = replace_file::replace_via(&fresh, path, 0o666, Durability::OldOrNew, fill);
         saved.map_err(|error| io::Error::other(format!("cannot write {}: {error}", path.display())))
     }
 }

@@ -2,15 +2,15 @@
 //! member must not check it.
 
 use std::{
-    fs,
-    io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    fs, io,
+    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
 
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose,
 };
+use replace_file::Durability;
 use time::{Duration, OffsetDateTime};
 
 use super::{TlsError, certificates};
@@ -78,12 +78,7 @@ impl SelfSigned {
 
 /// For the owner's eyes only.
 fn write(path: &Path, text: &str) -> io::Result<()> {
-    let part = path.with_extension("part");
-    let _ = fs::remove_file(&part);
-    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&part)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(part, path)
+    replace_file::replace(path, text, 0o600, Durability::OldOrNew)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use replace_file::Durability;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -122,18 +123,8 @@ pub(super) fn write(path: &Path, value: &impl Serialize) -> Result<(), PodError>
 
 /// Only root may read the file: a plugin's configuration can hold credentials.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    use std::io::Write;
-    use std::os::unix::fs::OpenOptionsExt;
-    let temporary = path.with_extension("new");
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
-    fs::File::options()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&temporary)?
-        .write_all(bytes)?;
-    fs::rename(temporary, path)
+    replace_file::replace(path, bytes, 0o600, Durability::Unsynced)
 }
 
 fn failed(action: &'static str, path: &Path, source: io::Error) -> PodError {
