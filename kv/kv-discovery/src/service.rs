@@ -45,6 +45,24 @@ pub struct Service {
 
 type Answer = Response<Full<Bytes>>;
 
+#[derive(Debug, thiserror::Error)]
+enum ChangeError {
+    #[error(transparent)]
+    Rejected(#[from] RegistryError),
+    #[error("the discovery service could not save its tokens: {0}")]
+    Save(std::io::Error),
+}
+
+impl ChangeError {
+    /// Each protocol has its own form of a rejection.
+    fn answer(self, reject: impl FnOnce(RegistryError) -> Answer) -> Answer {
+        match self {
+            Self::Rejected(rejection) => reject(rejection),
+            Self::Save(_) => text(StatusCode::INTERNAL_SERVER_ERROR, &format!("{self}\n")),
+        }
+    }
+}
+
 impl Service {
     /// With the tokens kept in that file, if it is there.
     #[must_use]
@@ -92,7 +110,7 @@ impl Service {
             };
             return match self.create(Some(size)) {
                 Ok(token) => text(StatusCode::OK, &format!("http://{host}/{token}")),
-                Err(rejection) => text(StatusCode::BAD_REQUEST, &format!("{rejection}\n")),
+                Err(error) => error.answer(|why| text(StatusCode::BAD_REQUEST, &format!("{why}\n"))),
             };
         }
         if let Some(rest) = path.strip_prefix("/v1/clusters") {
@@ -105,7 +123,7 @@ impl Service {
         self.keys(&parts.method, token, key, query, &body).await
     }
 
-    fn create(&self, size: Option<usize>) -> Result<String, RegistryError> {
+    fn create(&self, size: Option<usize>) -> Result<String, ChangeError> {
         let token = format!("{:032x}", rand::random::<u128>());
         self.change(|registry| registry.create(token.clone(), size, now()))?;
         Ok(token)
@@ -117,7 +135,7 @@ impl Service {
             (&Method::POST, "", _) => {
                 return match self.create(field(query, "size").and_then(|size| size.parse().ok())) {
                     Ok(token) => text(StatusCode::OK, &token),
-                    Err(rejection) => refused(rejection),
+                    Err(error) => error.answer(refused),
                 };
             }
             (&Method::GET, token, "") => {
@@ -137,7 +155,7 @@ impl Service {
         };
         match done {
             Ok(()) => text(StatusCode::OK, "OK"),
-            Err(rejection) => refused(rejection),
+            Err(error) => error.answer(refused),
         }
     }
 
@@ -149,10 +167,10 @@ impl Service {
             Method::PUT => {
                 let value = field(body, "value").or_else(|| field(query, "value")).unwrap_or_default();
                 let done = if is_size {
-                    let size = value.parse().map_err(|_| RegistryError::Value);
+                    let size = value.parse().map_err(|_| ChangeError::Rejected(RegistryError::Value));
                     size.and_then(|size| self.change(|registry| registry.set_size(token, size))).map(|()| 0)
                 } else if key.is_empty() || key.contains('/') || key.starts_with('_') {
-                    Err(RegistryError::Value)
+                    Err(RegistryError::Value.into())
                 } else {
                     self.change(|registry| registry.add_initial_member(token, key, &value))
                         .map(|initial_member| initial_member.created)
@@ -162,7 +180,7 @@ impl Service {
                         let node = node(token, key, &value, created);
                         reply(StatusCode::CREATED, &json!({ "action": "create", "node": node }), self.now())
                     }
-                    Err(rejection) => self.failure(rejection, token, key),
+                    Err(error) => error.answer(|rejection| self.failure(rejection, token, key)),
                 }
             }
             _ => text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n"),
@@ -232,18 +250,22 @@ impl Service {
         *self.index.borrow()
     }
 
+    /// A change takes effect, and is acknowledged, only once it is on disk.
     fn change<T>(
         &self,
         work: impl FnOnce(&mut Registry) -> Result<T, RegistryError>,
-    ) -> Result<T, RegistryError> {
+    ) -> Result<T, ChangeError> {
         let mut registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
-        let done = work(&mut registry)?;
+        let mut changed = registry.clone();
+        let done = work(&mut changed)?;
         if let Some(path) = &self.kept {
-            let text = serde_json::to_vec(&*registry).expect("a registry is plain JSON");
-            if let Err(error) = replace_file::replace(path, text, 0o666, Durability::Synced) {
-                tracing::warn!(path = %path.display(), %error, "tokens are not kept");
+            let text = serde_json::to_vec(&changed).expect("a registry is plain JSON");
+            if let Err(error) = replace_file::replace(path, text, 0o600, Durability::Synced) {
+                tracing::warn!(path = %path.display(), %error, "could not save the tokens");
+                return Err(ChangeError::Save(error));
             }
         }
+        *registry = changed;
         self.index.send_replace(registry.index());
         Ok(done)
     }
@@ -370,5 +392,24 @@ mod tests {
         let (base, _served) = serve(kept).await;
         let source = Source::parse(&format!("token://{id}"), Some(&base)).expect("a source");
         assert_eq!(source.entries().await.expect("entries"), ["10.0.0.1:2375"]);
+    }
+
+    #[tokio::test]
+    async fn a_change_that_cannot_be_saved_fails_and_can_be_repeated() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (base, _served) = serve(Some(dir.path().join("tokens.json"))).await;
+        let (_, url) = send_request(Method::GET, &format!("{base}/new"), "").await;
+        let member = format!("{url}/abc");
+        std::fs::remove_dir_all(dir.path()).expect("removed");
+        for (method, url) in [
+            (Method::GET, &format!("{base}/new")),
+            (Method::POST, &format!("{base}/v1/clusters")),
+            (Method::PUT, &member),
+        ] {
+            let (status, text) = send_request(method, url, "value=a").await;
+            assert!(status == 500 && text.contains("could not save"), "{url}: {status} {text}");
+        }
+        std::fs::create_dir(dir.path()).expect("created");
+        assert_eq!(send_request(Method::PUT, &member, "value=a").await.0, 201);
     }
 }
