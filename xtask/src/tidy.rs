@@ -4,6 +4,7 @@ mod crates;
 mod dependencies;
 mod features;
 mod links;
+mod renames;
 mod sources;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ pub(crate) fn run() -> Result<()> {
         dependencies::check(&workspace.theirs),
         features::check()?,
         sources::check(&files),
+        renames::check(&files),
         links::check(&files, &|path| cargo::root().join(path).exists()),
     ]
     .concat();
