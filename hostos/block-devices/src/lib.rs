@@ -1,8 +1,9 @@
 //! Block devices by the names that configs and unit files use, and what is on them.
 //!
 //! Names below `/dev/disk/by-*` are worked out from the disks themselves, so they are right before PID 1 has created
-//! or updated their links. This crate only reads.
+//! or updated their links. This crate writes to no device.
 
+pub mod gpt;
 mod names;
 mod partition;
 mod probe;

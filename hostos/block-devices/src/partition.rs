@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
-use crate::sys;
+use crate::{gpt, sys};
 
 /// The disk that a partition is on, and its number there; nothing for a whole disk.
 #[must_use]
@@ -34,8 +34,8 @@ fn uuid_in_table(disk: &File, sector: u64, number: u32) -> Option<String> {
     let word = |bytes: &[u8], at: usize| {
         u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
     };
-    let header = read(sector, 92)?;
-    if !header.starts_with(b"EFI PART") {
+    let header = read(sector, gpt::HEADER_SIZE)?;
+    if !header.starts_with(gpt::SIGNATURE) {
         let signature = word(&read(440, 4)?, 0);
         return (signature != 0).then(|| format!("{signature:08x}-{number:02x}"));
     }

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use block_devices::gpt::{self, ENTRIES_BYTES, ENTRY_SIZE, HEADER_SIZE, MBR_TABLE};
 use update_core::Slot;
 use uuid::{Uuid, uuid};
 
@@ -14,39 +15,15 @@ const EFI_SYSTEM: Uuid = uuid!("c12a7328-f81f-11d2-ba4b-00a0c93ec93b");
 const SLOT: Uuid = uuid!("6b1f0c52-7d3e-4a89-9c41-52e8a7d0b6f3");
 const LINUX_DATA: Uuid = uuid!("0fc63daf-8483-4772-8e79-3d69d8477de4");
 
-const HEADER: usize = 92;
 const GUID_OFFSET: usize = 56;
-const ENTRY: usize = 128;
-const ENTRIES: usize = 128;
-/// Where the partitions of sector 0 begin, behind its boot code.
-const MBR_TABLE: usize = 446;
 
 /// Writes both copies of the table. Firmware and kernel ignore them until sector 0 is a [`protective_mbr`].
 pub(crate) fn write(medium: &mut impl Medium, guid: Uuid) -> io::Result<()> {
     let sector = medium.sector_size();
     let entries = entries(medium, guid);
-    let (last, entry_sectors) = (medium.size() / sector - 1, entries.len() as u64 / sector);
-    // The backup first: one copy is valid at any time.
-    for (own, other, entries_at) in [(last, 1, last - entry_sectors), (1, last, 2)] {
-        let mut header = vec![0; sector as usize];
-        put(&mut header, 0, b"EFI PART\0\0\x01\0");
-        header[12] = HEADER as u8;
-        put(
-            &mut header,
-            24,
-            &[own, other, 2 + entry_sectors, last - entry_sectors - 1].map(u64::to_le_bytes).concat(),
-        );
-        put(&mut header, GUID_OFFSET, &guid.to_bytes_le());
-        put(&mut header, 72, &entries_at.to_le_bytes());
-        put(
-            &mut header,
-            80,
-            &[ENTRIES as u32, ENTRY as u32, crc32fast::hash(&entries)].map(u32::to_le_bytes).concat(),
-        );
-        let checksum = crc32fast::hash(&header[..HEADER]);
-        put(&mut header, 16, &checksum.to_le_bytes());
-        medium.write_at(&entries, entries_at * sector)?;
-        medium.commit(&header, own * sector)?;
+    for (header, header_at, entries_at) in gpt::headers(guid, &entries, medium.size() / sector, sector) {
+        medium.write_at(&entries, entries_at)?;
+        medium.commit(&header, header_at)?;
     }
     Ok(())
 }
@@ -55,10 +32,10 @@ pub(crate) fn write(medium: &mut impl Medium, guid: Uuid) -> io::Result<()> {
 /// has added partitions is left alone.
 pub(crate) fn grow(medium: &mut impl Medium) -> io::Result<bool> {
     let sector = medium.sector_size();
-    let header = medium.read_at(HEADER, sector)?;
+    let header = medium.read_at(HEADER_SIZE, sector)?;
     let guid = Uuid::from_slice_le(&header[GUID_OFFSET..][..16]).map_err(io::Error::other)?;
-    let found = medium.read_at(ENTRIES * ENTRY, 2 * sector)?;
-    let has_more = found[usize::from(STATE_PARTITION) * ENTRY..].iter().any(|byte| *byte != 0);
+    let found = medium.read_at(ENTRIES_BYTES, 2 * sector)?;
+    let has_more = found[usize::from(STATE_PARTITION) * ENTRY_SIZE..].iter().any(|byte| *byte != 0);
     // The primary header is written last, so it also reveals an interrupted run.
     let is_current = header[88..] == crc32fast::hash(&entries(medium, guid)).to_le_bytes();
     if has_more || is_current {
@@ -71,12 +48,9 @@ pub(crate) fn grow(medium: &mut impl Medium) -> io::Result<bool> {
 
 /// Sector 0: `boot_code`, and one partition over the whole disk that announces the GUID table.
 pub(crate) fn protective_mbr(medium: &impl Medium, boot_code: &[u8]) -> [u8; 512] {
-    let sectors = u32::try_from(medium.size() / medium.sector_size() - 1).unwrap_or(u32::MAX);
     let mut mbr = [0; 512];
     put(&mut mbr, 0, boot_code);
-    put(&mut mbr, MBR_TABLE, &[0, 0, 2, 0, 0xee, 0xff, 0xff, 0xff, 1, 0, 0, 0]);
-    put(&mut mbr, MBR_TABLE + 12, &sectors.to_le_bytes());
-    put(&mut mbr, 510, &[0x55, 0xaa]);
+    put(&mut mbr, MBR_TABLE, &gpt::protective_mbr(medium.size() / medium.sector_size()));
     mbr
 }
 
@@ -89,12 +63,10 @@ fn entries(medium: &impl Medium, guid: Uuid) -> Vec<u8> {
         (LINUX_DATA, Extent::of_state(medium.size()), hostos_api::STATE_DISK),
     ];
     let sector = medium.sector_size();
-    let mut entries = vec![0; ENTRIES * ENTRY];
-    for ((entry, (kind, extent, name)), number) in entries.chunks_mut(ENTRY).zip(partitions).zip(1..) {
-        put(entry, 0, &kind.to_bytes_le());
-        put(entry, 16, &Uuid::from_u128(guid.as_u128() ^ number).to_bytes_le());
-        put(entry, 32, &[extent.start / sector, extent.end() / sector - 1].map(u64::to_le_bytes).concat());
-        put(entry, 56, &name.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>());
+    let mut entries = vec![0; ENTRIES_BYTES];
+    for ((entry, (kind, extent, name)), number) in entries.chunks_mut(ENTRY_SIZE).zip(partitions).zip(1..) {
+        let own_guid = Uuid::from_u128(guid.as_u128() ^ number);
+        put(entry, 0, &gpt::entry(kind, own_guid, extent.start / sector, extent.end() / sector - 1, 0, name));
     }
     entries
 }

@@ -13,6 +13,7 @@ const ONE_OF_EACH: &[(&str, &str)] = &[
     ("client::conn::", "hostos/net-transport/"),
     ("hyper_util::client", "hostos/net-transport/"),
     ("Client::builder", "hostos/internet-client/"),
+    ("EFI PART", "hostos/block-devices/"),
     ("/ 2 + 1", "fleetd/cluster-core/"),
 ];
 

@@ -10,15 +10,11 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
+use block_devices::gpt::{self, ENTRIES, ENTRIES_BYTES, ENTRY_SIZE, HEADER_SIZE, MBR_TABLE, SIGNATURE};
 use uuid::Uuid;
 
 use super::partitions::{Entry, Room, Table};
 
-const SIGNATURE: &[u8] = b"EFI PART";
-const HEADER_SIZE: usize = 92;
-const ENTRIES: u32 = 128;
-const ENTRY_SIZE: usize = 128;
-const ENTRIES_BYTES: usize = ENTRIES as usize * ENTRY_SIZE;
 const MIB: u64 = 1 << 20;
 
 /// A whole table.
@@ -91,12 +87,8 @@ impl Gpt {
 
     /// The sectors between the two copies.
     pub(super) fn room(&self) -> Room {
-        let first = 2 + self.entry_sectors();
+        let first = 2 + ENTRIES_BYTES as u64 / self.sector;
         Room { first, last: self.sectors.saturating_sub(first), per_mib: MIB / self.sector }
-    }
-
-    fn entry_sectors(&self) -> u64 {
-        (ENTRIES_BYTES as u64).div_ceil(self.sector)
     }
 
     /// Writes both copies, the second first, so that one of them is whole at any time.
@@ -106,47 +98,16 @@ impl Gpt {
             let at = (*number as usize - 1) * ENTRY_SIZE;
             entries[at..at + ENTRY_SIZE].copy_from_slice(&bytes_of(entry));
         }
-        let last = self.sectors - 1;
-        for (at, other, entries_at) in [(last, 1, last - self.entry_sectors()), (1, last, 2)] {
-            file.write_all_at(&entries, entries_at * self.sector)?;
-            file.write_all_at(&self.header(at, other, entries_at, &entries), at * self.sector)?;
+        for (header, header_at, entries_at) in gpt::headers(self.guid, &entries, self.sectors, self.sector) {
+            file.write_all_at(&entries, entries_at)?;
+            file.write_all_at(&header, header_at)?;
             file.sync_data()?;
         }
-        if with_mbr { file.write_all_at(&self.protective_mbr(), 446) } else { Ok(()) }
-    }
-
-    fn header(&self, at: u64, other: u64, entries_at: u64, entries: &[u8]) -> Vec<u8> {
-        let room = self.room();
-        let mut header = vec![0; HEADER_SIZE];
-        header[..8].copy_from_slice(SIGNATURE);
-        header[56..72].copy_from_slice(&self.guid.to_bytes_le());
-        for (offset, word) in [
-            (8, 0x0001_0000),
-            (12, HEADER_SIZE as u32),
-            (80, ENTRIES),
-            (84, ENTRY_SIZE as u32),
-            (88, crc32fast::hash(entries)),
-        ] {
-            header[offset..offset + 4].copy_from_slice(&word.to_le_bytes());
+        if with_mbr {
+            file.write_all_at(&gpt::protective_mbr(self.sectors), MBR_TABLE as u64)
+        } else {
+            Ok(())
         }
-        for (offset, long) in [(24, at), (32, other), (40, room.first), (48, room.last), (72, entries_at)] {
-            header[offset..offset + 8].copy_from_slice(&long.to_le_bytes());
-        }
-        let checksum = crc32fast::hash(&header);
-        header[16..20].copy_from_slice(&checksum.to_le_bytes());
-        header.resize(usize::try_from(self.sector).unwrap_or(HEADER_SIZE), 0);
-        header
-    }
-
-    /// The part of the MBR behind its boot code: one partition over all, so that old tools keep away.
-    fn protective_mbr(&self) -> [u8; 66] {
-        let mut mbr = [0; 66];
-        let sectors = u32::try_from(self.sectors - 1).unwrap_or(u32::MAX);
-        mbr[..8].copy_from_slice(&[0, 0, 2, 0, 0xee, 0xff, 0xff, 0xff]);
-        mbr[8..12].copy_from_slice(&1_u32.to_le_bytes());
-        mbr[12..16].copy_from_slice(&sectors.to_le_bytes());
-        mbr[64..].copy_from_slice(&[0x55, 0xaa]);
-        mbr
     }
 }
 
@@ -180,18 +141,9 @@ fn entry_of(bytes: &[u8]) -> Entry {
     }
 }
 
-fn bytes_of(entry: &Entry) -> [u8; ENTRY_SIZE] {
-    let mut bytes = [0; ENTRY_SIZE];
-    let guid = |text: &str| Uuid::parse_str(text).unwrap_or_else(|_| Uuid::new_v4()).to_bytes_le();
-    bytes[..16].copy_from_slice(&guid(&entry.type_guid));
-    bytes[16..32].copy_from_slice(&guid(&entry.guid));
-    for (at, long) in [(32, entry.first), (40, entry.last), (48, entry.flags)] {
-        bytes[at..at + 8].copy_from_slice(&long.to_le_bytes());
-    }
-    for (room, unit) in bytes[56..].chunks_mut(2).zip(entry.label.encode_utf16()) {
-        room.copy_from_slice(&unit.to_le_bytes());
-    }
-    bytes
+fn bytes_of(entry: &Entry) -> Vec<u8> {
+    let guid = |text: &str| Uuid::parse_str(text).unwrap_or_else(|_| Uuid::new_v4());
+    gpt::entry(guid(&entry.type_guid), guid(&entry.guid), entry.first, entry.last, entry.flags, &entry.label)
 }
 
 #[cfg(test)]
