@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+pub(crate) use go_glob::matches;
+
 /// `%q` of a string.
 pub(crate) fn quote(text: &str) -> String {
     let mut quoted = String::from("\"");
@@ -46,89 +48,9 @@ pub(crate) fn quote_number(number: i64) -> String {
     }
 }
 
-/// `filepath.Match`: `*` and `?` stop at slashes, `[a-z]`, `\` escapes. None for a malformed pattern.
-pub(crate) fn matches(pattern: &str, name: &str) -> Option<bool> {
-    let pattern: Vec<char> = pattern.chars().collect();
-    let name: Vec<char> = name.chars().collect();
-    let (mut at, mut taken) = (0, 0);
-    // Behind the last `*`, and where the name then went on. Only that one needs to take more.
-    let mut star: Option<(usize, usize)> = None;
-    loop {
-        let c = name.get(taken).copied();
-        let (length, fits) = match pattern.get(at) {
-            None if c.is_none() => return Some(true),
-            None => (0, false),
-            Some('*') => {
-                at += 1;
-                star = Some((at, taken));
-                continue;
-            }
-            Some('?') => (1, c.is_some_and(|c| c != '/')),
-            Some('[') => class(&pattern[at..], c)?,
-            Some('\\') => (2, c == Some(*pattern.get(at + 1)?)),
-            Some(plain) => (1, c == Some(*plain)),
-        };
-        (at, taken) = match &mut star {
-            _ if fits => (at + length, taken + 1),
-            Some((behind, from)) if name.get(*from).is_some_and(|c| *c != '/') => {
-                *from += 1;
-                (*behind, *from)
-            }
-            _ => return Some(false),
-        };
-    }
-}
-
-/// A bracket expression's length and whether the character is in it.
-fn class(pattern: &[char], c: Option<char>) -> Option<(usize, bool)> {
-    let negated = pattern.get(1) == Some(&'^');
-    let mut at = if negated { 2 } else { 1 };
-    let mut found = false;
-    let start = at;
-    loop {
-        let mut low = *pattern.get(at)?;
-        if low == ']' && at > start {
-            break;
-        }
-        if low == '\\' {
-            at += 1;
-            low = *pattern.get(at)?;
-        }
-        at += 1;
-        let mut high = low;
-        if pattern.get(at) == Some(&'-') {
-            high = *pattern.get(at + 1)?;
-            at += 2;
-        }
-        found |= c.is_some_and(|c| low <= c && c <= high);
-    }
-    let fits = c.is_some_and(|c| c != '/') && found != negated;
-    Some((at + 1, fits))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn globs() {
-        let cases = [
-            ("*.txt", "a.txt", true),
-            ("*.txt", "d/a.txt", false),
-            ("d/*", "d/a", true),
-            ("a?c", "abc", true),
-            ("[a-c]x", "bx", true),
-            ("[^a]x", "ax", false),
-            ("\\*", "*", true),
-            ("*", "", true),
-            ("a*b*c", "aXXbYYc", true),
-        ];
-        for (pattern, name, expected) in cases {
-            assert_eq!(matches(pattern, name), Some(expected), "{pattern} {name}");
-        }
-        assert_eq!(matches("[a", "a"), None);
-        assert_eq!(matches(&format!("{}b", "*a".repeat(40)), &"a".repeat(200)), Some(false));
-    }
 
     #[test]
     fn quotes() {

@@ -114,21 +114,10 @@ fn reference_matches(reference: &str, pattern: &str) -> bool {
         Some((repo, tag)) if !tag.contains('/') => repo,
         _ => bare,
     };
-    glob(pattern, reference) || glob(pattern, repository)
-}
-
-/// `*` and `?` do not cross slashes.
-fn glob(pattern: &str, text: &str) -> bool {
-    let mut regex = String::from("^");
-    for c in pattern.chars() {
-        match c {
-            '*' => regex.push_str("[^/]*"),
-            '?' => regex.push_str("[^/]"),
-            c => regex.push_str(&regex::escape(&c.to_string())),
-        }
-    }
-    regex.push('$');
-    regex::Regex::new(&regex).is_ok_and(|r| r.is_match(text))
+    // The brackets of an IPv6 registry would be read as a class.
+    [reference, repository]
+        .into_iter()
+        .any(|name| name == pattern || go_glob::matches(pattern, name) == Some(true))
 }
 
 pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
