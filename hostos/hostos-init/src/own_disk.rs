@@ -90,7 +90,12 @@ pub(crate) fn is_on_trial() -> bool {
 /// Ends the trial: the next boot is the old release's, and finds `reason`.
 pub(crate) fn fail_trial(reason: &str) {
     // Both need a disk that this boot may not have found. The loader's count then has the same effect.
-    let _ = keep::replace(&Path::new(paths::STATE_DIRECTORY).join(paths::TRIAL_FAILURE), reason);
-    let _ =
+    if let Err(error) = keep::replace(&Path::new(paths::STATE_DIRECTORY).join(paths::TRIAL_FAILURE), reason) {
+        tracing::warn!(%error, reason, "could not record why the update failed");
+    }
+    let ended =
         open(paths::BOOT_DISK).and_then(|mut disk| disk.change_state(update_core::BootState::give_up_trial));
+    if let Err(error) = ended {
+        tracing::warn!(%error, "could not end the update's trial on the boot disk");
+    }
 }

@@ -64,16 +64,16 @@ impl Cgroups {
         self.enable_controllers(&path, if settings.is_empty() { &["pids", "memory"] } else { &CONTROLLERS });
         if !settings.iter().any(|(file, _)| *file == "pids.max") {
             // A unit that says nothing still cannot take all processes of the machine.
-            let _ = fs::write(path.join("pids.max"), &self.default_tasks);
+            write_default(&path.join("pids.max"), &self.default_tasks);
         }
         let refused = write_settings(&path, settings);
         // A limit on memory without one on swap is none.
         let limited = settings.iter().any(|(file, _)| *file == "memory.max");
         if limited && !settings.iter().any(|(file, _)| *file == "memory.swap.max") {
-            let _ = fs::write(path.join("memory.swap.max"), "0");
+            write_default(&path.join("memory.swap.max"), "0");
         }
         if limited || kill_together {
-            let _ = fs::write(path.join("memory.oom.group"), if kill_together { "1" } else { "0" });
+            write_default(&path.join("memory.oom.group"), if kill_together { "1" } else { "0" });
         }
         for file in ["cgroup.events", "memory.events"] {
             if let Ok(watch) = self.events.add_watch(&path.join(file), AddWatchFlags::IN_MODIFY) {
@@ -156,6 +156,15 @@ fn write_settings(path: &Path, settings: &[(&'static str, String)]) -> Vec<Strin
     settings.iter().filter_map(failed).collect()
 }
 
+/// A missing file is no fault: the kernel lacks a controller that the unit did not ask for.
+fn write_default(path: &Path, value: &str) {
+    if let Err(error) = fs::write(path, value)
+        && path.exists()
+    {
+        tracing::warn!(path = %path.display(), %error, "could not set a unit's default limit");
+    }
+}
+
 fn remove_tree(path: &Path) -> bool {
     for entry in fs::read_dir(path).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) && !remove_tree(&entry.path()) {
@@ -202,6 +211,8 @@ pub(crate) fn delegate(path: &Path, user: &str) {
         return;
     };
     for file in ["", "cgroup.procs", "cgroup.subtree_control", "cgroup.threads"] {
-        let _ = std::os::unix::fs::chown(path.join(file), Some(user.uid), Some(user.gid));
+        if let Err(error) = std::os::unix::fs::chown(path.join(file), Some(user.uid), Some(user.gid)) {
+            tracing::warn!(path = %path.display(), file, %error, "could not delegate a cgroup");
+        }
     }
 }

@@ -142,11 +142,11 @@ impl System {
 
     fn touch_timer_stamp(&mut self, name: &UnitName) {
         let path = self.stamp_file(name);
-        if let Some(parent) = path.parent() {
-            let _ = std::fs::create_dir_all(parent);
-        }
+        let created = path.parent().map_or(Ok(()), fs::create_dir_all);
         // A write, even of nothing new, sets the time.
-        let _ = std::fs::write(path, "");
+        if let Err(error) = created.and_then(|()| fs::write(&path, "")) {
+            tracing::warn!(path = %path.display(), %error, "could not record a timer's last run");
+        }
     }
 
     fn stamp_file(&self, timer: &UnitName) -> PathBuf {
@@ -243,7 +243,9 @@ impl Host for System {
             Effect::UnwatchSockets(id) => self.poll_sockets(id, false),
             Effect::CloseSockets(id, remove) => self.close_sockets(id, remove),
             Effect::MakeDirectory(path) => {
-                let _ = fs::create_dir_all(path);
+                if let Err(error) = fs::create_dir_all(path) {
+                    tracing::warn!(?path, %error, "could not create a unit's directory");
+                }
             }
             Effect::WatchPaths(id, config) => self.path_watches.watch(id, config),
             Effect::UnwatchPaths(id) => self.path_watches.unwatch(id),

@@ -258,7 +258,9 @@ impl<'a> Updater<'a> {
     /// Has the next boot return to the good slot.
     pub(crate) fn give_up(&mut self, reason: &str) -> Result<()> {
         // A full state disk must not prevent the rollback.
-        let _ = replace(&self.host.state_file(paths::TRIAL_FAILURE), reason.as_bytes());
+        if let Err(error) = replace(&self.host.state_file(paths::TRIAL_FAILURE), reason.as_bytes()) {
+            eprintln!("warning: could not record why the update failed ({reason}): {error:#}");
+        }
         Ok(self.disk.change_state(BootState::give_up_trial)?)
     }
 

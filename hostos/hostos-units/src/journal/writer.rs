@@ -36,7 +36,9 @@ impl Writer {
             buffer: Vec::new(),
         };
         if let Some(dir) = dir {
-            let _ = fs::create_dir_all(dir);
+            if let Err(error) = fs::create_dir_all(dir) {
+                tracing::warn!(path = %dir.display(), %error, "could not create the journal's directory");
+            }
             if let Some((number, path)) = files(dir).pop() {
                 writer.number = number;
                 writer.continue_file(&path);
@@ -131,6 +133,7 @@ impl Writer {
 
     pub(crate) fn sync(&mut self) {
         if let Some(file) = self.file.as_ref().filter(|_| self.dirty) {
+            // The kernel reports a failing disk. A line of ours would only ask for another sync.
             let _ = file.sync_data();
         }
         self.dirty = false;

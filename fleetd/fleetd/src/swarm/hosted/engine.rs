@@ -94,7 +94,9 @@ impl EngineSocket {
             tracing::warn!("this manager is locked; waiting for `docker swarm unlock`");
             self.enter(Phase::Locked).await;
             // It would only fail again and again.
-            let _ = services::stop_store().await;
+            if let Err(error) = services::stop_store().await {
+                tracing::warn!(error = format!("{error:#}"), "could not stop the store");
+            }
         }
         while keys.is_locked() {
             let pending = self.next().await;
