@@ -52,7 +52,8 @@ impl Awaited {
             return Ok(Verdict::NotYet(None));
         };
         if report.outcome != Outcome::Running {
-            (self.proven, self.running_since) = (false, None);
+            self.proven = false;
+            self.running_since = None;
         }
         Ok(match report.outcome {
             Outcome::Running => {

@@ -91,7 +91,8 @@ impl Leader {
             || self.mirror.has_changed().unwrap_or(false);
         self.fleet = fleet;
         if is_due && let Err(error) = self.try_pass().await {
-            (self.written, self.wake_at) = (None, Instant::now());
+            self.written = None;
+            self.wake_at = Instant::now();
             self.rest_until = Instant::now() + RETRY / 25;
             if !matches!(error, PassError::Conflict) {
                 if std::mem::replace(&mut self.last_error, error.to_string()) != self.last_error {

@@ -72,7 +72,9 @@ impl Rights {
         let place = || text().and_then(|text| HostPortPattern::read(&text).ok_or_else(invalid));
         match name.as_str() {
             "restrict" => {
-                (self.terminal, self.forwarding, self.agent) = (false, false, false);
+                self.terminal = false;
+                self.forwarding = false;
+                self.agent = false;
             }
             "pty" => self.terminal = true,
             "no-pty" => self.terminal = false,

@@ -144,14 +144,18 @@ impl Engine {
         match change {
             EngineChange::Connected(containers) => {
                 self.containers = containers.into_iter().map(|it| (it.id.clone(), it)).collect();
-                (self.connected, self.error, self.diagnosis, self.last_seen) = (true, None, None, None);
+                self.connected = true;
+                self.error = None;
+                self.diagnosis = None;
+                self.last_seen = None;
             }
             EngineChange::Changed(container) => {
                 drop(self.containers.insert(container.id.clone(), *container))
             }
             EngineChange::Removed(id) => drop(self.containers.remove(&id)),
             EngineChange::Failed { error, last_seen } => {
-                (self.connected, self.last_seen) = (false, last_seen.or(self.last_seen));
+                self.connected = false;
+                self.last_seen = last_seen.or(self.last_seen);
                 return replace(&mut self.error, Some(error));
             }
             EngineChange::Problem(problem) => return replace(&mut self.problem, problem),

@@ -262,7 +262,8 @@ impl Runner {
         if state <= self.status.state {
             return;
         }
-        (self.status.state, self.status.timestamp) = (state, SystemTime::now().into());
+        self.status.state = state;
+        self.status.timestamp = SystemTime::now().into();
         plan::set_message(&mut self.status.message, state);
         self.agent.reports.add(&self.task, self.status.clone());
     }
