@@ -14,4 +14,5 @@ pub use network::Network;
 pub use supervisor::{Operation, OperationKind, Supervisor};
 pub use test_kit::{Etcd, command_behind, eventually, free_port};
 // Their names in earlier releases.
+#[doc(hidden)]
 pub use supervisor::{Operation as Deed, OperationKind as What};

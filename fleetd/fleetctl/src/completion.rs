@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser as _;
-use command_guide::complete::{Candidate, Place, answer, end_after};
+use command_guide::complete::{Candidate, Position, answer, end_after};
 
 use crate::cli::Cli;
 use crate::client::Client;
@@ -20,13 +20,13 @@ pub(crate) fn run(words: &[String]) -> ExitCode {
     ExitCode::from(answer.code())
 }
 
-fn names(place: &Place<'_>) -> Option<Vec<Candidate>> {
-    let is_unit = matches!(place.argument, "unit" | "units" | "template");
-    if !is_unit && place.argument != "machine" {
+fn names(position: &Position<'_>) -> Option<Vec<Candidate>> {
+    let is_unit = matches!(position.argument, "unit" | "units" | "template");
+    if !is_unit && position.argument != "machine" {
         return None;
     }
     // Where fleetd is, the environment or the flags so far say.
-    let flags = place
+    let flags = position
         .flags
         .iter()
         .filter(|(id, _)| ["endpoint", "cert_file", "key_file", "ca_file"].contains(&id.as_str()));
@@ -36,16 +36,16 @@ fn names(place: &Place<'_>) -> Option<Vec<Candidate>> {
     let client = crate::client::from_flags(&cli.ok()?.global).ok()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let found = runtime
-        .block_on(async { if is_unit { units(&client, place).await } else { machines(&client).await } });
+        .block_on(async { if is_unit { units(&client, position).await } else { machines(&client).await } });
     // What starts units takes their files too.
     found.filter(|found| !found.is_empty())
 }
 
-async fn units(client: &Client, place: &Place<'_>) -> Option<Vec<Candidate>> {
-    let templates = matches!(place.commands, ["scale" | "update"]);
+async fn units(client: &Client, position: &Position<'_>) -> Option<Vec<Candidate>> {
+    let templates = matches!(position.commands, ["scale" | "update"]);
     let units = client.units().await.ok()?.into_iter();
     let units =
-        units.filter(|unit| !place.given.contains(&unit.name) && (!templates || unit.name.contains("@.")));
+        units.filter(|unit| !position.given.contains(&unit.name) && (!templates || unit.name.contains("@.")));
     Some(units.map(|unit| (unit.name, unit.current_state)).collect())
 }
 

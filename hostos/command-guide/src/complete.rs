@@ -53,7 +53,8 @@ impl Answer {
     }
 }
 
-/// The former name of [`Position`].
+#[deprecated = "use `Position`"]
+#[doc(hidden)]
 pub type Place<'a> = Position<'a>;
 
 /// Ends this process, which answers a shell, once it took this long: a person waits at the keyboard, and no candidates

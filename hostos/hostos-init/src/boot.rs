@@ -256,7 +256,7 @@ async fn accompany(
             logins.greet().await;
         }
         // Time servers that cannot be reached yet would be queried ever less often.
-        clock::keep_right(network.ask_time_servers(), &sleep.woken).await;
+        clock::keep_right(network.time_server_source(), &sleep.woken).await;
     };
     let ready = async {
         let address = known.get().unwrap_or(Ipv4Addr::LOCALHOST.into());

@@ -19,13 +19,15 @@ pub mod packet;
 mod query;
 mod standstill;
 
-pub use query::{QueryError, Sample, query, query_name};
-// The names in earlier releases.
 pub use clock::{Clock, SystemClock};
 pub use config::{Config, FALLBACK};
 pub use floor::{floor, keep_floor};
 pub use follow::{Servers, follow, follow_prompted, set_once};
 pub use follower::{Action, Follower};
 pub use local::keep_zone;
-pub use query::{QueryError as AskError, query as ask, query_name as ask_name};
+pub use query::{QueryError, Sample, query, query_name};
 pub use standstill::{Reading, Standstill};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use query::{QueryError as AskError, query as ask, query_name as ask_name};

@@ -127,7 +127,7 @@ impl Registry {
         Ok(initial_member)
     }
 
-    /// The name of [`Self::add_initial_member`] in earlier releases.
+    #[deprecated = "use `add_initial_member`"]
     #[doc(hidden)]
     pub fn found(&mut self, token: &str, member: &str, value: &str) -> Result<InitialMember, RegistryError> {
         self.add_initial_member(token, member, value)
@@ -141,7 +141,7 @@ impl Registry {
         self.tokens.get(token).map(|token| &token.members).ok_or(RegistryError::NotFound)
     }
 
-    /// The name of [`Self::initial_members`] in earlier releases.
+    #[deprecated = "use `initial_members`"]
     #[doc(hidden)]
     pub fn founders(&self, token: &str) -> Result<&BTreeMap<String, InitialMember>, RegistryError> {
         self.initial_members(token)

@@ -266,7 +266,7 @@ impl Network {
         move || learned.time_servers()
     }
 
-    /// The name of [`Self::time_server_source`] in earlier releases.
+    #[deprecated = "use `time_server_source`"]
     #[doc(hidden)]
     pub fn ask_time_servers(&self) -> impl Fn() -> Vec<String> + Send + 'static {
         self.time_server_source()

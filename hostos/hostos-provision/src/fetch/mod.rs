@@ -111,7 +111,7 @@ impl Fetcher {
         self
     }
 
-    /// The name of [`Self::with_idle_timeout`] in earlier releases.
+    #[deprecated = "use `with_idle_timeout`"]
     #[doc(hidden)]
     #[must_use]
     pub fn with_patience(self, timeout: Duration) -> Self {
