@@ -17,5 +17,6 @@ pub use plan::{Desired, Loaded, Task, plan};
 pub use systemd::SystemdManager;
 
 // Names of earlier releases.
+#[deprecated = "use `Desired`"]
 #[doc(hidden)]
-pub use Desired as Wished;
+pub type Wished = Desired;

@@ -42,5 +42,6 @@ pub use snapshot::Snapshot;
 pub use store::Operations;
 pub use watch::{Change, ChangeWatch, Changes};
 
-/// Its name in earlier releases.
-pub use records::AssignmentTarget as AssignmentWish;
+#[deprecated = "use `AssignmentTarget`"]
+#[doc(hidden)]
+pub type AssignmentWish = AssignmentTarget;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use fleet_agent::{Ledger, Loaded, ManagerError, Task, UnitManager, UnitStatus, plan};
 use fleet_core::{Cluster, Machine, UnitSpec, runs_global};
 use fleet_registry::{
-    Assignment, AssignmentWish, Change, ChangeWatch, Desired, MachineRecord, Registry, RegistryError,
+    Assignment, AssignmentTarget, Change, ChangeWatch, Desired, MachineRecord, Registry, RegistryError,
     StateRecord, override_metadata,
 };
 use fleet_unit::{Placement, TargetState, UnitName, UnitOptions};
@@ -374,7 +374,7 @@ struct Convergence {
 #[derive(Default)]
 struct Owned {
     read_at: Option<Instant>,
-    scheduled: BTreeMap<UnitName, (i64, AssignmentWish)>,
+    scheduled: BTreeMap<UnitName, (i64, AssignmentTarget)>,
 }
 
 impl Owned {

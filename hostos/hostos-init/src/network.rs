@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use hostos_net::{CONTROL_SOCKET, Configuration, Network, NetworkUpError, Places};
+use hostos_net::{CONTROL_SOCKET, Configuration, Network, NetworkPaths, NetworkUpError};
 
 use crate::keep;
 use crate::report::Reporter;
@@ -53,7 +53,7 @@ async fn start(
     configuration: &Configuration,
     need: Need,
 ) -> Result<Network, NetworkUpError> {
-    let mut network = Network::start(configuration, &Places::machine()).await?;
+    let mut network = Network::start(configuration, &NetworkPaths::machine()).await?;
     for warning in network.warnings() {
         reporter.warn(warning);
     }

@@ -23,10 +23,11 @@ pub use configuration::Configuration;
 pub use control::{CONTROL_SOCKET, networkctl};
 pub use lease::{Lease, LeaseRoute, LeaseStore};
 pub use links::{Link, Links, NetworkError};
-// Its name in earlier releases.
-#[doc(hidden)]
-pub use manager::NetworkPaths as Places;
 pub use manager::{Network, NetworkPaths, NetworkUpError, Online};
+
+#[deprecated = "use `NetworkPaths`"]
+#[doc(hidden)]
+pub type Places = NetworkPaths;
 
 /// Whether this may stand in a file as the name of a host or domain.
 pub(crate) fn is_name(text: &str) -> bool {

@@ -22,4 +22,7 @@ pub use source::{DiscoveryError, Source};
 
 // Names of earlier releases.
 #[doc(hidden)]
-pub use registry::{InitialMember as Founder, RegistryError as Refusal};
+pub use registry::RegistryError as Refusal;
+#[deprecated = "use `InitialMember`"]
+#[doc(hidden)]
+pub type Founder = InitialMember;
