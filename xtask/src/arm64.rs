@@ -14,8 +14,12 @@ const ARCH: Arch = Arch::Arm64;
 
 /// The crates with code for one architecture, or with system calls by number. `tidy` keeps such code in them. None of
 /// them may depend on C code, which would need the cross compiler and minutes.
-pub(crate) const CHECKED: &[&str] =
-    &["engine/engine-runtime", "engine/engine-shim", "hostos/hostos-units", "machine/kvm-probe"];
+pub(crate) const CHECKED: &[&str] = &[
+    "engine/engine-runtime",
+    "engine/engine-shim",
+    "hostos/units/hostos-units",
+    "machine/drivers/kvm-probe",
+];
 
 /// The unit tests that qemu-user cannot run, by a part of the name.
 const NEED_A_KERNEL: &[&str] = &[

@@ -12,7 +12,7 @@ use images::Signer;
 use crate::{cargo, release, setup};
 
 const TAG: &str = concat!("v", env!("CARGO_PKG_VERSION"));
-const PUBLISHER: &str = "hostos/machine-release/publisher";
+const PUBLISHER: &str = "hostos/updates/machine-release/publisher";
 /// What follows a repository's address in that of its releases.
 const DOWNLOADS: &str = "/releases/download/v{version}";
 const KEY_FILE: &str = "RMACHINE_SIGNING_KEY";

@@ -192,7 +192,7 @@ mod tests {
     fn configs_are_checked_against_these_names() {
         let names: BTreeSet<_> =
             programs().map(|program| program.name).chain(["engine-shim", "hostbox"]).collect();
-        let listed = include_str!("../../../hostos/hostos-config/src/ineffective/programs.txt");
+        let listed = include_str!("../../../hostos/config/hostos-config/src/ineffective/programs.txt");
         let listed = listed.split_whitespace().collect();
         let differing: Vec<_> = names.symmetric_difference(&listed).collect();
         assert!(differing.is_empty(), "update hostos-config's programs.txt: {differing:?}");

@@ -2,7 +2,7 @@
 #![no_main]
 
 #[expect(dead_code, reason = "the resolver uses more of it")]
-#[path = "../../../engine/engine-net/src/dual_stack/dns/message.rs"]
+#[path = "../../../engine/network/engine-net/src/dual_stack/dns/message.rs"]
 mod message;
 
 libfuzzer_sys::fuzz_target!(|query: &[u8]| {

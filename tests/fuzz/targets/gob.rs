@@ -3,7 +3,7 @@
 
 // Its crate links every library of the drivers, which would all be instrumented.
 #[expect(dead_code, unused_imports, reason = "the driver uses more of it")]
-#[path = "../../../machine/machine-driver-external/src/plugin/gob/mod.rs"]
+#[path = "../../../machine/drivers/machine-driver-external/src/plugin/gob/mod.rs"]
 mod gob;
 
 libfuzzer_sys::fuzz_target!(|stream: &[u8]| {

@@ -7,21 +7,21 @@ const RENAMES: &[&str] = &["fs::rename", "renameat", ".persist("];
 
 /// The files and directories whose code may rename.
 const ALLOWED: &[&str] = &[
-    "hostos/replace-file/",
+    "hostos/lib/replace-file/",
     // Move directories, or files that are complete already.
-    "engine/engine-build/src/context.rs",
-    "engine/engine-build/src/solve/cache/directories.rs",
+    "engine/builds/engine-build/src/context.rs",
+    "engine/builds/engine-build/src/solve/cache/directories.rs",
     "engine/engine-cli/src/cp.rs",
     "engine/engine-daemon/src/staging.rs",
     "engine/engine-data/src/volumes.rs",
     "engine/engine-image/src/store/",
     "engine/engine-shim/src/log.rs",
-    "fleetd/kube-addons/src/volumes/directories.rs",
+    "fleetd/kubernetes/kube-addons/src/volumes/directories.rs",
     "kv/kv-store/src/redb_store.rs",
     "kv/kvd/src/logging/rotation.rs",
     "kv/kv-server/src/restore.rs",
     "kv/kv-config/src/etcd_dir.rs",
-    "machine/machine-driver-qemu/src/disk.rs",
+    "machine/drivers/machine-driver-qemu/src/disk.rs",
     "machine/machine-kubernetes/src/programs/download.rs",
     "machine/machine-provision/src/emulation/package.rs",
     "machine/machine-store/src/draft.rs",
@@ -31,27 +31,27 @@ const ALLOWED: &[&str] = &[
     "machine/machine-store/src/store.rs",
     "machine/machine-cluster/src/restore.rs",
     // Replace links and sockets.
-    "fleetd/swarm-node/src/hosted/keys.rs",
-    "hostos/hostos-init/src/disk_links.rs",
-    "hostos/hostos-userland/src/zone.rs",
+    "fleetd/cluster/swarm-node/src/hosted/keys.rs",
+    "hostos/boot/hostos-init/src/disk_links.rs",
+    "hostos/userland/hostos-userland/src/zone.rs",
     "machine/machine-switch/src/serve.rs",
     "machine/machine-workstation/src/socket/server.rs",
     // Write a stream that does not fit into one blocking call.
-    "engine/engine-build/src/download.rs",
-    "engine/engine-build/src/solve/step.rs",
-    "fleetd/kubed/src/programs.rs",
-    "hostos/hostos-sed/src/in_place.rs",
+    "engine/builds/engine-build/src/download.rs",
+    "engine/builds/engine-build/src/solve/step.rs",
+    "fleetd/kubernetes/kubed/src/programs.rs",
+    "hostos/userland/hostos-sed/src/in_place.rs",
     "kv/kvctl/src/snapshot.rs",
     "machine/machine-cluster/src/backup.rs",
     "machine/rmachine/src/commands/export.rs",
     // Rename on behalf of a client.
-    "hostos/hostos-directories/src/changes/replay.rs",
-    "hostos/hostos-sshd/src/sftp.rs",
+    "hostos/boot/hostos-directories/src/changes/replay.rs",
+    "hostos/network/hostos-sshd/src/sftp.rs",
     "machine/machine-directories/src/session/names.rs",
     // Syncs several files at once.
     "engine/engine-data/src/durable.rs",
     // Uses descriptors, so that no link leads out of the root.
-    "hostos/hostos-provision/src/root.rs",
+    "hostos/config/hostos-provision/src/root.rs",
     // Build tools.
     "images/src/",
     "xtask/",
@@ -75,7 +75,7 @@ mod tests {
             |path: &str, code: &str| super::check(&[(path.to_owned(), code.to_owned())].into()).len();
         for code in ["std::fs::rename(new, path)", "file.persist(path)"] {
             assert_eq!(findings("kv/kvd/src/lib.rs", code), 1);
-            assert_eq!(findings("hostos/replace-file/src/lib.rs", code), 0);
+            assert_eq!(findings("hostos/lib/replace-file/src/lib.rs", code), 0);
         }
         assert_eq!(findings("kv/kvd/src/lib.rs", "store.rename(old, new)"), 0);
     }

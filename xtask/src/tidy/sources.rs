@@ -6,15 +6,15 @@ const VAGUE_NAMES: &[&str] = &["common", "helper", "helpers", "misc", "shared", 
 
 /// What the product's code may say only in the crate that is the mechanism's home.
 const ONE_OF_EACH: &[(&str, &str)] = &[
-    ("ClientConfig::builder", "hostos/net-tls/"),
-    ("ServerConfig::builder", "hostos/net-tls/"),
-    ("ServerCertVerifier for", "hostos/net-tls/"),
-    ("ClientCertVerifier for", "hostos/net-tls/"),
-    ("client::conn::", "hostos/net-transport/"),
-    ("hyper_util::client", "hostos/net-transport/"),
-    ("Client::builder", "hostos/internet-client/"),
-    ("EFI PART", "hostos/block-devices/"),
-    ("/ 2 + 1", "fleetd/cluster-core/"),
+    ("ClientConfig::builder", "hostos/lib/net-tls/"),
+    ("ServerConfig::builder", "hostos/lib/net-tls/"),
+    ("ServerCertVerifier for", "hostos/lib/net-tls/"),
+    ("ClientCertVerifier for", "hostos/lib/net-tls/"),
+    ("client::conn::", "hostos/lib/net-transport/"),
+    ("hyper_util::client", "hostos/lib/net-transport/"),
+    ("Client::builder", "hostos/lib/internet-client/"),
+    ("EFI PART", "hostos/disks/block-devices/"),
+    ("/ 2 + 1", "fleetd/cluster/cluster-core/"),
 ];
 
 /// Code that a build for x86 does not show to be right for arm64. `cfg!` is compiled for both.
@@ -25,7 +25,7 @@ const ARCH_SPECIFIC: &[&str] =
 const UNCHECKED: &[&str] = &[
     "engine/engine-image/src/platform.rs",
     "engine/engine-daemon/src/shutdown.rs",
-    "hostos/hostos-sshd/src/identity.rs",
+    "hostos/network/hostos-sshd/src/identity.rs",
 ];
 
 pub(super) fn check(files: &Files) -> Vec<String> {

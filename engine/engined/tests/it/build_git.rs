@@ -36,7 +36,7 @@ impl Drop for Server {
 fn repositories_are_fetched_over_https_with_a_token() {
     let Some(user) = Workstation::start(&["git", "python3", "openssl", "curl"]) else { return };
     user.must(REPOSITORY);
-    user.write("server.py", include_str!("../../../git-fetch/tests/server.py"));
+    user.write("server.py", include_str!("../../../builds/git-fetch/tests/server.py"));
     user.must(
         "new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'; mkdir certs; echo sesame >token
          $new -keyout ca.key -out ca.pem -subj /CN=ca; cp ca.pem certs/test.crt

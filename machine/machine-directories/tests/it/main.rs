@@ -5,7 +5,7 @@ mod changes;
 mod files;
 mod model;
 mod mounted;
-#[path = "../../../../hostos/hostos-directories/src/changes/replay.rs"]
+#[path = "../../../../hostos/boot/hostos-directories/src/changes/replay.rs"]
 mod replay;
 mod rights;
 mod shares;

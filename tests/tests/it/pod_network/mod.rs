@@ -3,11 +3,11 @@
 //! The test runs its own executable on a machine, where the rig of `kube-network` builds three nodes in namespaces.
 #![allow(dead_code, reason = "the tests of kube-network use the rest of the rig")]
 
-#[path = "../../../../fleetd/kube-network/tests/it/api_server.rs"]
+#[path = "../../../../fleetd/kubernetes/kube-network/tests/it/api_server.rs"]
 mod api_server;
-#[path = "../../../../fleetd/kube-network/tests/it/objects.rs"]
+#[path = "../../../../fleetd/kubernetes/kube-network/tests/it/objects.rs"]
 mod objects;
-#[path = "../../../../fleetd/kube-network/tests/it/rig.rs"]
+#[path = "../../../../fleetd/kubernetes/kube-network/tests/it/rig.rs"]
 mod rig;
 mod story;
 

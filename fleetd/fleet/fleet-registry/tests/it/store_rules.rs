@@ -6,7 +6,7 @@ use fleet_registry::{DEFAULT_PREFIX, Key, Keys};
 use fleet_unit::UnitName;
 use serde_json::Value;
 
-const RULES: &str = include_str!("../../../../machine/machine-core/src/store-rules.json");
+const RULES: &str = include_str!("../../../../../machine/machine-core/src/store-rules.json");
 
 /// Whether the holder of a certificate of this unit and with the common name `m1` may (read, write) a key.
 fn may(unit: &str, key: &str) -> (bool, bool) {

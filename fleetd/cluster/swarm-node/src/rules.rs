@@ -13,7 +13,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde::{Deserialize, Serialize};
 
 /// The same rules that rmachine gives a new cluster.
-pub const RULES: &str = include_str!("../../../machine/machine-core/src/store-rules.json");
+pub const RULES: &str = include_str!("../../../../machine/machine-core/src/store-rules.json");
 /// Only the store of an rmachine cluster has this line.
 pub(crate) const OF_A_CLUSTER: &str = "ETCD_TRUSTED_CA_FILE=/var/lib/fleet/tls/ca.pem";
 const RULES_VARIABLE: &str = "ETCD_CLIENT_CERT_RULES_FILE=";

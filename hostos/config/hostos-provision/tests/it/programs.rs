@@ -1,6 +1,6 @@
 //! `useradd` beside the recorded results of shadow-utils, and what the other programs for scripts refuse.
 
-#[path = "../../../hostos-sed/tests/it/transcript.rs"]
+#[path = "../../../../userland/hostos-sed/tests/it/transcript.rs"]
 mod transcript;
 
 const fn program(name: &'static str) -> transcript::Program {

@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_prefix_has_none_of_the_keys_that_are_closed_to_workers() {
-        let rules = include_str!("../../../machine/machine-core/src/store-rules.json");
+        let rules = include_str!("../../../../machine/machine-core/src/store-rules.json");
         let rules: serde_json::Value = serde_json::from_str(rules).expect("JSON");
         let closed = rules[0]["write"]["closed"].as_array().expect("a list");
         let closed = closed.iter().map(|key| key.as_str().expect("a key").trim_end_matches('*'));
