@@ -51,16 +51,16 @@ pub(crate) fn manual_pages(programs: &Path, arch: Arch, args: &Args) -> Result<(
 }
 
 fn crates_page(workspace: &Workspace) -> String {
-    let mut areas: BTreeMap<String, BTreeMap<&str, &str>> = BTreeMap::new();
+    let mut groups: BTreeMap<String, BTreeMap<&str, &str>> = BTreeMap::new();
     for package in &workspace.ours {
         let description = package.description.as_deref().unwrap_or_default();
-        areas.entry(package.area()).or_default().insert(&package.name, description);
+        groups.entry(package.group()).or_default().insert(&package.name, description);
     }
     let mut page = "# Crates\n\nEvery crate of the workspace, by area. `cargo xtask docs` writes this page from their \
                     descriptions;\n[ARCHITECTURE.md](../../ARCHITECTURE.md) explains how the areas fit together.\n"
         .to_owned();
-    for (area, crates) in areas {
-        let _ = write!(page, "\n## `{area}/`\n\n| crate | what it does |\n| --- | --- |\n");
+    for (group, crates) in groups {
+        let _ = write!(page, "\n## `{group}/`\n\n| crate | what it does |\n| --- | --- |\n");
         for (name, description) in crates {
             let _ = writeln!(page, "| `{name}` | {description} |");
         }

@@ -3,6 +3,7 @@
 mod crates;
 mod dependencies;
 mod features;
+mod layout;
 mod links;
 mod renames;
 mod sources;
@@ -25,6 +26,7 @@ pub(crate) fn run() -> Result<()> {
         crates::check(&workspace.ours, &files),
         dependencies::check(&workspace.theirs),
         features::check()?,
+        layout::check(&workspace.ours),
         sources::check(&files),
         renames::check(&files),
         links::check(&files, &|path| cargo::root().join(path).exists()),

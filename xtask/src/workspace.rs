@@ -68,6 +68,12 @@ impl Package {
         directory.strip_prefix(cargo::root()).unwrap_or(directory)
     }
 
+    /// The directory that holds it and its siblings: its area, or a group in that.
+    pub(crate) fn group(&self) -> String {
+        let parent = self.directory().parent().filter(|parent| *parent != Path::new(""));
+        parent.unwrap_or(self.directory()).display().to_string()
+    }
+
     /// The top-level directory that it is in.
     pub(crate) fn area(&self) -> String {
         self.directory().iter().next().unwrap_or_default().to_string_lossy().into_owned()

@@ -1,4 +1,4 @@
-//! Rules for our crates: the order of areas, purity, places, and that no test is left unbuilt.
+//! Rules for our crates: the order of areas, purity, and that no test is left unbuilt.
 
 use std::collections::BTreeMap;
 
@@ -70,7 +70,6 @@ pub(super) fn check(ours: &[Package], files: &Files) -> Vec<String> {
         if PURE.contains(&package.name.as_str()) {
             findings.extend(impurities(package, files));
         }
-        findings.extend(misplaced(package));
         findings.extend(unbuilt_tests(package, files));
     }
     findings
@@ -117,24 +116,6 @@ fn impurities(package: &Package, files: &Files) -> Vec<String> {
         for effect in EFFECTS.iter().filter(|effect| sources::product_uses(path, text, effect)) {
             findings.push(format!("{path}: {} is pure and must not use `{effect}`", package.name));
         }
-    }
-    findings
-}
-
-fn misplaced(package: &Package) -> Vec<String> {
-    let directory = package.directory();
-    let expected = if package.name == "system-tests" { "tests" } else { &package.name };
-    let mut findings = Vec::new();
-    if directory.iter().count() > 2 || !directory.ends_with(expected) {
-        findings.push(format!(
-            "crate {} is in {}: two levels, directory = name",
-            package.name,
-            directory.display()
-        ));
-    }
-    let manifest = std::fs::read_to_string(&package.manifest_path).unwrap_or_default();
-    if !manifest.contains("[lints]\nworkspace = true") && !manifest.contains("lints.workspace = true") {
-        findings.push(format!("crate {} does not take the workspace's lints", package.name));
     }
     findings
 }
