@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use system_tests::ran;
 
@@ -15,11 +15,10 @@ const FILL_DISK: &str = "fallocate -l $(df -k /var | awk 'NR == 2 { print $4 - 4
     dd if=/dev/zero of=/var/filler2 bs=1M; dd if=/dev/zero of=/var/filler3 bs=1K; true";
 
 pub(super) fn upgrade(site: &Machines, _: &dyn Workload) -> Result<()> {
-    let replicas = || site.sh(NODES[0], "docker service ls --format '{{.Name}} {{.Replicas}}'");
-    let (old, before) = (column(site, "Release")?, replicas()?);
+    until("all tasks run", || all_tasks_run(site))?;
+    let old = column(site, "Release")?;
     rmachine(site, &[&["upgrade", "--timeout=300"][..], &NODES].concat())?;
-    let after = replicas()?;
-    ensure!(after == before, "the upgrade did not wait for the tasks:\n{after}");
+    all_tasks_run(site).context("the upgrade did not wait for the tasks")?;
     let new = column(site, "Release")?;
     ensure!(new.iter().all(|release| !old.contains(release)), "{new:?}");
     Ok(())
@@ -93,6 +92,13 @@ pub(super) fn lose_workstation(site: &Machines, _: &dyn Workload) -> Result<()> 
     std::fs::remove_dir_all(store)?;
     copy(&backup, store)?;
     rmachine(site, &["cluster", "start", "--timeout=300", CLUSTER])
+}
+
+fn all_tasks_run(site: &Machines) -> Result<()> {
+    let services = site.sh(NODES[0], "docker service ls --format '{{.Name}} {{.Replicas}}'")?;
+    let counts = Vec::from_iter(services.split_whitespace().filter_map(|word| word.split_once('/')));
+    ensure!(!counts.is_empty() && counts.iter().all(|(running, desired)| running == desired), "{services}");
+    Ok(())
 }
 
 fn copy(from: &Path, to: &Path) -> Result<()> {
