@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn the_examples_of_the_manual_have_no_warnings() {
-        let entries = fs::read_dir("../../docs/examples").unwrap().map(|entry| entry.unwrap().path());
+        let entries = fs::read_dir("../../../docs/examples").unwrap().map(|entry| entry.unwrap().path());
         let examples: Vec<_> =
             entries.filter(|it| it.extension().is_some_and(|it| it == "bu" || it == "yaml")).collect();
         assert!(examples.len() >= 5, "{examples:?}");

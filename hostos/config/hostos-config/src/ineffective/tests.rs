@@ -152,7 +152,7 @@ fn what_cannot_run_is_named() {
 
 #[test]
 fn the_table_has_every_unit_of_the_image() {
-    let directory = "../../images/rootfs/usr/lib/systemd/system";
+    let directory = "../../../images/rootfs/usr/lib/systemd/system";
     let entries = std::fs::read_dir(directory).unwrap().flatten().filter(|entry| entry.path().is_file());
     for name in entries.map(|entry| entry.file_name().into_string().unwrap()) {
         assert!(is_listed(table::UNITS, &name), "{name}");
