@@ -122,6 +122,9 @@ impl Fake {
             ["kill", flag, target] => drop(self.signal(target.parse().unwrap(), signal(&flag[1..]))),
             ["touch", path] => self.write(Path::new(path), ""),
             ["echo", text, ">", path] => self.write(Path::new(path), text),
+            ["echo", text, ">>", path] => {
+                self.files.entry(path.into()).or_default().push_str(&format!("{text}\n"));
+            }
             ["rm", path] => drop(self.files.remove(Path::new(path))),
             ["systemd-notify", ..] => {
                 let message =
