@@ -136,7 +136,8 @@ impl Build {
     }
 
     fn doc_examples(self, filter: &[String]) -> Result<()> {
-        cargo::output(self.cargo(&["test", "--quiet", "--workspace", "--doc", "--"])?.args(filter)).map(drop)
+        let mut examples = self.cargo(&["test", "--quiet", "--workspace", "--doc"])?;
+        cargo::output(examples.arg("--").args(filter)).map(drop)
     }
 }
 
