@@ -11,7 +11,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::HeaderValue;
 use kv_api::{
     ErrorKind,
     etcdserverpb::{
@@ -28,6 +27,7 @@ use crate::{
     Config, ConfigError, Error, Result, Tls, Txn, Unreachable,
     connect::{self, Channel},
     lag::Interruptions,
+    login::{self, Login, STALE_TOKEN},
 };
 
 const MAX_MESSAGE: usize = 512 << 20;
@@ -77,11 +77,13 @@ impl Client {
         if config.endpoints.is_empty() {
             return Err(ConfigError::NoEndpoints);
         }
-        let channels = config
-            .endpoints
-            .iter()
-            .map(|e| connect::channel(e, &config))
-            .collect::<std::result::Result<_, _>>()?;
+        let login = Login::default();
+        let mut channels = Vec::new();
+        for endpoint in &config.endpoints {
+            let mut channel = connect::channel(endpoint, &config)?;
+            channel.login = login.clone();
+            channels.push(channel);
+        }
         let names = config.endpoints.clone();
         let (current, prefers_first, interruptions) = Default::default();
         Ok(Self { inner: Arc::new(Inner { names, channels, current, prefers_first, interruptions, config }) })
@@ -200,6 +202,7 @@ impl Client {
         let limit = self.request_timeout();
         let end = Instant::now() + limit;
         let mut failed = 0_u32;
+        let mut has_new_token = false;
         loop {
             let left = end.saturating_duration_since(Instant::now());
             let (turn, channel) = self.current();
@@ -213,7 +216,20 @@ impl Client {
                     return Err(Error::Timeout(limit));
                 }
             };
-            if !worth_another_try(kind, &status) {
+            let is_stale = ErrorKind::of(&status).is_some_and(|kind| STALE_TOKEN.contains(&kind));
+            if is_stale && !has_new_token {
+                let channel = self.channel().needing_a_leader();
+                match tokio::time::timeout_at(end, login::renew(&channel)).await {
+                    Ok(Ok(true)) => {
+                        has_new_token = true;
+                        continue;
+                    }
+                    Ok(Ok(false)) => return Err(status.into()),
+                    Ok(Err(failure)) if worth_another_try(Kind::Read, &failure) => {}
+                    Ok(Err(failure)) => return Err(failure.into()),
+                    Err(_) => return Err(Error::Timeout(limit)),
+                }
+            } else if !worth_another_try(kind, &status) {
                 return Err(status.into());
             }
             if never_sent(&status) {
@@ -334,21 +350,6 @@ impl Client {
             pb::cluster_client::ClusterClient::new(channel).member_list(request).await
         };
         Ok(self.call(Kind::Read, list).await?.members)
-    }
-
-    /// Proves with a password who asks, and answers the token that says so in a new client's [`Config::token`]. The
-    /// server forgets it some minutes after its last use.
-    pub async fn log_in(&self, user: &str, password: &str) -> Result<HeaderValue> {
-        let request = pb::AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
-        let log_in = |channel| {
-            let request = request.clone();
-            async move { pb::auth_client::AuthClient::new(channel).authenticate(request).await }
-        };
-        let token = self.call(Kind::Read, log_in).await?.token;
-        let mut token = HeaderValue::from_str(&token)
-            .map_err(|_| Status::internal("the server gave a token that no call can show"))?;
-        token.set_sensitive(true);
-        Ok(token)
     }
 
     /// What the member behind the present endpoint says of itself; see [`Client::pinned`].

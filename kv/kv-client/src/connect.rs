@@ -22,6 +22,7 @@ use tower_service::Service;
 use crate::{
     Config, ConfigError,
     coalesce::{Unvectored, YieldingExecutor},
+    login::Login,
 };
 
 /// The connection was never made, so nothing of a request has left.
@@ -38,6 +39,8 @@ pub struct Unreachable {
 pub struct Channel {
     inner: transport::Channel,
     token: Option<HeaderValue>,
+    /// Its token replaces that of the configuration.
+    pub(crate) login: Login,
     needs_leader: bool,
 }
 
@@ -60,8 +63,8 @@ impl Service<http::Request<Body>> for Channel {
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        if let Some(token) = &self.token {
-            request.headers_mut().insert("token", token.clone());
+        if let Some(token) = self.login.token().or_else(|| self.token.clone()) {
+            request.headers_mut().insert("token", token);
         }
         if self.needs_leader {
             request.headers_mut().insert("hasleader", HeaderValue::from_static("true"));
@@ -88,7 +91,7 @@ pub fn channel(endpoint: &str, config: &Config) -> Result<Channel, ConfigError> 
         .initial_stream_window_size(1 << 20)
         .keep_alive_while_idle(false);
     let inner = endpoint.connect_with_connector_lazy(connector);
-    Ok(Channel { inner, token: config.token.clone(), needs_leader: false })
+    Ok(Channel { inner, token: config.token.clone(), login: Login::default(), needs_leader: false })
 }
 
 /// One connection to an endpoint, speaking HTTP/1 if it is TLS.

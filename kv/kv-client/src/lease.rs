@@ -91,6 +91,16 @@ impl Client {
         std::future::pending().await
     }
 
+    /// As [`Client::lease_keep_alive_once`], with the whole response.
+    pub async fn lease_renew(&self, id: i64) -> Result<LeaseKeepAliveResponse> {
+        let renew = |channel| async move {
+            let request = tokio_stream::once(LeaseKeepAliveRequest { id });
+            let mut replies = Self::leases(channel).lease_keep_alive(request).await?.into_inner();
+            Ok(tonic::Response::new(replies.message().await?.unwrap_or_default()))
+        };
+        self.call(Kind::Read, renew).await
+    }
+
     /// Grants a lease and keeps it alive from now on.
     ///
     /// # Errors

@@ -15,6 +15,7 @@ pub mod fetch;
 mod history;
 mod lag;
 mod lease;
+mod login;
 pub mod resolve;
 pub mod tls;
 mod txn;

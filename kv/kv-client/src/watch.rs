@@ -17,7 +17,12 @@ use kv_api::{
 use tokio::{sync::mpsc, task::JoinSet};
 use tonic::{Status, Streaming};
 
-use crate::{Client, Error, Interruption, connect::Channel, history::Content};
+use crate::{
+    Client, Error, Interruption,
+    connect::Channel,
+    history::Content,
+    login::{self, STALE_TOKEN},
+};
 
 /// What to watch.
 #[derive(Debug, Clone, Default)]
@@ -232,6 +237,12 @@ impl Watcher {
     }
 }
 
+/// etcd 3.4 reports the expired token of a watch as a lack of permission.
+fn may_need_new_token(error: &Error) -> bool {
+    let Error::Watch(WatchError::Canceled(reason)) = error else { return false };
+    STALE_TOKEN.iter().chain(&[ErrorKind::PermissionDenied]).any(|kind| reason.contains(kind.text()))
+}
+
 fn pause_after(failures: u32) -> Duration {
     Duration::from_millis(40 << failures.min(5))
 }
@@ -253,7 +264,8 @@ impl Position {
         loop {
             let (turn, channel) = client.current();
             // A member that is cut off would say nothing for ever.
-            let opened = tokio::time::timeout(limit, self.open(channel.needing_a_leader(), turn)).await;
+            let opened =
+                tokio::time::timeout(limit, self.open_logged_in(channel.needing_a_leader(), turn)).await;
             let error = match opened.unwrap_or(Err(Error::Timeout(limit))) {
                 Ok(stream) => return Ok(stream),
                 Err(Error::Watch(ended)) => return Err(ended),
@@ -266,6 +278,19 @@ impl Position {
             client.move_on_from(turn);
             tokio::time::sleep(pause_after(failures)).await;
             failures = failures.saturating_add(1);
+        }
+    }
+
+    /// Tries once more with a new token if the old one may be why the watch is refused.
+    async fn open_logged_in(&self, channel: Channel, turn: usize) -> Result<Stream, Error> {
+        let refusal = match self.open(channel.clone(), turn).await {
+            Err(error) if may_need_new_token(&error) => error,
+            opened => return opened,
+        };
+        match login::renew(&channel).await.map_err(Error::from) {
+            Ok(true) => self.open(channel, turn).await,
+            Ok(false) | Err(Error::Etcd(ErrorKind::AuthFailed)) => Err(refusal),
+            Err(error) => Err(error),
         }
     }
 

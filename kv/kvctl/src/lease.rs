@@ -5,8 +5,8 @@ use std::{process::ExitCode, time::Duration};
 use kv_api::{
     ErrorKind,
     etcdserverpb::{
-        LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
-        LeaseRevokeRequest, LeaseTimeToLiveResponse, lease_client::LeaseClient,
+        LeaseGrantRequest, LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseRevokeRequest,
+        LeaseTimeToLiveResponse, lease_client::LeaseClient,
     },
 };
 
@@ -114,17 +114,7 @@ pub(crate) async fn lease(
 }
 
 async fn renew(session: &Session, id: i64) -> Result<LeaseKeepAliveResponse, CliError> {
-    let limit = session.config.request_timeout;
-    let renewing = async {
-        let request = tokio_stream::once(LeaseKeepAliveRequest { id });
-        let mut client = LeaseClient::new(session.client.reach().await?);
-        let replies = client.lease_keep_alive(request).await.map_err(kv_client::Error::from)?;
-        let reply = replies.into_inner().message().await.map_err(kv_client::Error::from)?;
-        Ok(reply.unwrap_or_default())
-    };
-    tokio::time::timeout(limit, renewing)
-        .await
-        .map_err(|_| CliError::from(kv_client::Error::Timeout(limit)))?
+    Ok(session.client.lease_renew(id).await?)
 }
 
 fn renewed(out: Output, reply: &LeaseKeepAliveResponse) -> Result<(), CliError> {

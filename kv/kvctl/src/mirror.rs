@@ -114,15 +114,15 @@ async fn destination_client(
         let trust = command.dest_cacert.as_deref().map_or(Trust::System, Trust::Ca);
         config.tls = Some(Tls::new(trust, own)?);
     }
-    let client = Client::new(config.clone())?;
+    let client = Client::new(config)?;
     let Some(user) = &command.dest_user else { return Ok(client) };
     let (name, password) = match (&command.dest_password, user.split_once(':')) {
         (Some(password), _) => (user.as_str(), password.clone()),
         (None, Some((name, password))) => (name, password.to_owned()),
         (None, None) => (user.as_str(), password::read_hidden("Destination Password: ")?),
     };
-    config.token = Some(client.log_in(name, &password).await?);
-    Ok(Client::new(config)?)
+    client.stay_logged_in(name, &password).await?;
+    Ok(client)
 }
 
 /// What a key is called at the destination.

@@ -23,13 +23,10 @@ impl Args {
         config.request_timeout = self.command_timeout;
         config.tls = self.tls(&endpoints)?;
         let refused = |failure: CliError| failure.with_code(2);
-        let mut client = Client::new(config.clone()).map_err(|error| refused(error.into()))?;
+        let client = Client::new(config.clone()).map_err(|error| refused(error.into()))?;
         if let Some((user, password)) = self.credentials()? {
-            match client.log_in(&user, &password).await {
-                Ok(token) => {
-                    config.token = Some(token);
-                    client = Client::new(config.clone())?;
-                }
+            match client.stay_logged_in(&user, &password).await {
+                Ok(token) => config.token = Some(token),
                 // Then no credentials are needed.
                 Err(Error::Etcd(ErrorKind::AuthNotEnabled)) => {}
                 Err(error) => return Err(refused(error.into())),

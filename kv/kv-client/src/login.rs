@@ -1,0 +1,80 @@
+//! A password, kept to replace the token when it expires.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use http::HeaderValue;
+use kv_api::{
+    ErrorKind,
+    etcdserverpb::{AuthenticateRequest, auth_client::AuthClient},
+};
+use tonic::Status;
+
+use crate::{Client, Result, client::Kind, connect::Channel};
+
+/// The refusals that a new token may cure. The call had no effect.
+pub(crate) const STALE_TOKEN: [ErrorKind; 2] = [ErrorKind::InvalidAuthToken, ErrorKind::AuthOldRevision];
+
+/// Shared by the channels of one client.
+#[derive(Clone, Default)]
+pub(crate) struct Login(Arc<Mutex<Option<(AuthenticateRequest, HeaderValue)>>>);
+
+impl std::fmt::Debug for Login {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Login")
+    }
+}
+
+impl Login {
+    pub(crate) fn token(&self) -> Option<HeaderValue> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(_, token)| token.clone())
+    }
+
+    fn request(&self) -> Option<AuthenticateRequest> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(request, _)| request.clone())
+    }
+
+    fn keep(&self, request: AuthenticateRequest, token: HeaderValue) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((request, token));
+    }
+}
+
+impl Client {
+    /// Proves with a password who asks, and returns the token that says so in a new client's
+    /// [`Config::token`](crate::Config::token). The server forgets it some minutes after its last use.
+    pub async fn log_in(&self, user: &str, password: &str) -> Result<HeaderValue> {
+        let request = &AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
+        let log_in =
+            |channel| async move { authenticate(channel, request.clone()).await.map(tonic::Response::new) };
+        self.call(Kind::Read, log_in).await
+    }
+
+    /// As [`Client::log_in`], but this client and its clones use the token, and log in again when it has expired.
+    pub async fn stay_logged_in(&self, user: &str, password: &str) -> Result<HeaderValue> {
+        let token = self.log_in(user, password).await?;
+        let request = AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
+        self.channel().login.keep(request, token.clone());
+        Ok(token)
+    }
+}
+
+/// Gets a new token for all channels of this one's client. Returns false if that has no password.
+pub(crate) async fn renew(channel: &Channel) -> std::result::Result<bool, Status> {
+    let Some(request) = channel.login.request() else { return Ok(false) };
+    // Boxed, so that this rare path does not enlarge every call.
+    let token = Box::pin(authenticate(channel.clone(), request.clone())).await?;
+    channel.login.keep(request, token);
+    Ok(true)
+}
+
+async fn authenticate(
+    mut channel: Channel,
+    request: AuthenticateRequest,
+) -> std::result::Result<HeaderValue, Status> {
+    // Some releases of etcd refuse even this call if it shows an expired token.
+    channel.login = Login::default();
+    let token = AuthClient::new(channel).authenticate(request).await?.into_inner().token;
+    let mut token = HeaderValue::from_str(&token)
+        .map_err(|_| Status::internal("the server gave a token that no call can show"))?;
+    token.set_sensitive(true);
+    Ok(token)
+}
