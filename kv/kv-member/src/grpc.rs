@@ -95,6 +95,7 @@ impl Services {
         let path = request.uri().path();
         let span = self.core.tracer.as_ref().and_then(|tracer| tracer.begin(path, request.headers()));
         let counted = self.core.metrics.calls.begin(path, request.headers()).map(|call| call.traced(span));
+        guard::delay_early_login(&self.core, path).await;
         let checked = guard::check(&self.core, path, request.headers());
         let response = match (checked, &counted) {
             (Err(kind), _) => Status::from(kind).into_http(),

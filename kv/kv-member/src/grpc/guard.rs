@@ -14,7 +14,7 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use kv_api::ErrorKind;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use tonic::Status;
 
 use crate::Core;
@@ -26,22 +26,39 @@ const FOR_LEARNERS: [&str; 3] =
     ["/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot", "/etcdserverpb.KV/Range"];
 /// Elections without a leader after which streams end: they are expensive to open again.
 const MAX_ELECTIONS: u32 = 3;
+/// Election timeouts after a start in which a login waits for a leader.
+const FIRST_ELECTIONS: u32 = 10;
 
 /// Reports when there was no leader for long.
-pub(crate) struct Leaderless(watch::Sender<u64>);
+pub(crate) struct Leaderless {
+    times: watch::Sender<u64>,
+    started: Instant,
+}
 
 impl Default for Leaderless {
     fn default() -> Self {
-        Self(watch::Sender::new(0))
+        Self { times: watch::Sender::new(0), started: Instant::now() }
     }
 }
 
 impl Leaderless {
     /// A body that ends when there is no leader for long.
     pub(super) fn bind_to_leader<B>(&self, body: B) -> LeaderBound<B> {
-        let mut lost = self.0.subscribe();
+        let mut lost = self.times.subscribe();
         let lost = async move { drop(lost.changed().await) };
         LeaderBound { body, lost: Box::pin(lost), ended: false }
+    }
+}
+
+/// Holds a login back until a member that has just started has a leader. etcd serves nothing before that, so its
+/// client takes a refusal as final, and ends the watch that it wanted to resume.
+pub(super) async fn delay_early_login(core: &Core, path: &str) {
+    if path != "/etcdserverpb.Auth/Authenticate" {
+        return;
+    }
+    let deadline = core.leaderless.started + core.config.election * FIRST_ELECTIONS;
+    while !core.node.has_leader() && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -66,7 +83,7 @@ pub(crate) async fn watch_leader(core: Arc<Core>) {
         pace.next_turn(core.config.election.max(Duration::from_millis(10)), core.node.leads_alone()).await;
         without = if follows_leader(&core) { 0 } else { without + 1 };
         if without >= MAX_ELECTIONS {
-            core.leaderless.0.send_modify(|times| *times += 1);
+            core.leaderless.times.send_modify(|times| *times += 1);
         }
     }
 }

@@ -17,6 +17,7 @@ mod golden;
 mod history;
 mod kvctl;
 mod limits;
+mod logins;
 mod metrics;
 mod network;
 mod offline;
