@@ -140,7 +140,7 @@ mod tests {
         let leaderless = Leaderless::default();
         let mut body = leaderless.bind_to_leader(StreamBody::new(silent));
         assert!(futures_util::FutureExt::now_or_never(body.frame()).is_none(), "it goes on");
-        leaderless.0.send_modify(|times| *times += 1);
+        leaderless.times.send_modify(|times| *times += 1);
         let frame = body.frame().await.expect("an end").expect("no error");
         let trailers = frame.into_trailers().expect("a status");
         assert_eq!(trailers["grpc-status"], "14");
