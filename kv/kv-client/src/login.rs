@@ -1,6 +1,6 @@
 //! A password, kept to replace the token when it expires.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http::HeaderValue;
 use kv_api::{
@@ -12,11 +12,18 @@ use tonic::Status;
 use crate::{Client, Result, client::Kind, connect::Channel};
 
 /// The refusals that a new token may cure. The call had no effect.
-pub(crate) const STALE_TOKEN: [ErrorKind; 2] = [ErrorKind::InvalidAuthToken, ErrorKind::AuthOldRevision];
+pub(crate) const STALE_TOKEN: [ErrorKind; 3] =
+    [ErrorKind::UserEmpty, ErrorKind::InvalidAuthToken, ErrorKind::AuthOldRevision];
 
 /// Shared by the channels of one client.
 #[derive(Clone, Default)]
-pub(crate) struct Login(Arc<Mutex<Option<(AuthenticateRequest, HeaderValue)>>>);
+pub(crate) struct Login(Arc<Mutex<Secrets>>);
+
+#[derive(Default)]
+struct Secrets {
+    request: Option<AuthenticateRequest>,
+    token: Option<HeaderValue>,
+}
 
 impl std::fmt::Debug for Login {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -26,15 +33,11 @@ impl std::fmt::Debug for Login {
 
 impl Login {
     pub(crate) fn token(&self) -> Option<HeaderValue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(_, token)| token.clone())
+        self.secrets().token.clone()
     }
 
-    fn request(&self) -> Option<AuthenticateRequest> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(request, _)| request.clone())
-    }
-
-    fn keep(&self, request: AuthenticateRequest, token: HeaderValue) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((request, token));
+    fn secrets(&self) -> MutexGuard<'_, Secrets> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -49,20 +52,23 @@ impl Client {
     }
 
     /// As [`Client::log_in`], but this client and its clones use the token, and log in again when it has expired.
+    /// They keep the password after an error too, since authentication may be turned on later.
     pub async fn stay_logged_in(&self, user: &str, password: &str) -> Result<HeaderValue> {
-        let token = self.log_in(user, password).await?;
         let request = AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
-        self.channel().login.keep(request, token.clone());
+        let login = self.channel().login;
+        login.secrets().request = Some(request);
+        let token = self.log_in(user, password).await?;
+        login.secrets().token = Some(token.clone());
         Ok(token)
     }
 }
 
 /// Gets a new token for all channels of this one's client. Returns false if that has no password.
 pub(crate) async fn renew(channel: &Channel) -> std::result::Result<bool, Status> {
-    let Some(request) = channel.login.request() else { return Ok(false) };
+    let Some(request) = channel.login.secrets().request.clone() else { return Ok(false) };
     // Boxed, so that this rare path does not enlarge every call.
-    let token = Box::pin(authenticate(channel.clone(), request.clone())).await?;
-    channel.login.keep(request, token);
+    let token = Box::pin(authenticate(channel.clone(), request)).await?;
+    channel.login.secrets().token = Some(token);
     Ok(true)
 }
 

@@ -27,6 +27,9 @@ async fn calls_leases_and_watches_log_in_again() {
     }
     let dir = tempfile::tempdir().unwrap();
     let mut member = alone(&Layout::new("one", dir.path()), &[]);
+    let early = Client::new(config(&member.client)).unwrap();
+    let refusal = early.stay_logged_in("root", "secret").await;
+    assert!(matches!(refusal, Err(Error::Etcd(ErrorKind::AuthNotEnabled))), "{refusal:?}");
     enable_authentication(&member.client);
     let [writer, holder, observer] = [(); 3].map(|()| Client::new(config(&member.client)).unwrap());
     let mut token = None;
@@ -34,6 +37,7 @@ async fn calls_leases_and_watches_log_in_again() {
         token = Some(client.stay_logged_in("root", "secret").await.unwrap());
     }
     let lease = holder.lease_grant(Duration::from_secs(600), 0).await.unwrap().id;
+    assert_eq!(early.lease_keep_alive_once(lease).await.unwrap(), 600);
     let mut watcher = observer.watch(WatchOptions { key: "key".into(), ..Default::default() }).await.unwrap();
 
     // This ends all tokens, without a wait.
