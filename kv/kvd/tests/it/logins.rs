@@ -52,7 +52,8 @@ async fn calls_leases_and_watches_log_in_again() {
     member.restart();
     writer.get("other").await.unwrap();
     writer.put("key", "value").await.unwrap();
-    assert_eq!(watcher.next().await.unwrap().events[0].kv.as_ref().unwrap().value, "value");
+    let watched = tokio::time::timeout(Duration::from_secs(30), watcher.next()).await.unwrap().unwrap();
+    assert_eq!(watched.events[0].kv.as_ref().unwrap().value, "value");
 }
 
 /// etcd's client ends a watch if this call is refused.
