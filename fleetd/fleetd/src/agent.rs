@@ -5,10 +5,10 @@
 //! fenced by that. While it sees nothing it changes nothing.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use fleet_agent::{Ledger, Loaded, ManagerError, Task, UnitManager, UnitStatus, plan};
+use fleet_agent::{Dependents, Ledger, Loaded, ManagerError, Task, UnitManager, UnitStatus, plan};
 use fleet_core::{Cluster, Machine, UnitSpec, runs_global};
 use fleet_registry::{
     Assignment, AssignmentTarget, Change, ChangeWatch, Desired, MachineRecord, Registry, RegistryError,
@@ -179,9 +179,12 @@ impl<M: UnitManager> Agent<M> {
                 tasks = self.plan(desired);
             }
         }
-        self.stop_side_by_side(&tasks).await;
         let desired = &*desired;
         let contents = self.assigned(desired);
+        if let Err(error) = self.note_interrupted(&tasks, &contents).await {
+            tracing::warn!(machine = %self.machine, error = %format!("{error:#}"), "dependent units may stay stopped");
+        }
+        self.stop_side_by_side(&tasks).await;
         let mut convergence = Convergence::default();
         for task in tasks {
             let fence = match &task {
@@ -206,7 +209,27 @@ impl<M: UnitManager> Agent<M> {
                 tracing::warn!(machine = %self.machine, ?task, error = %format!("{error:#}"), "unit task failed");
             }
         }
+        convergence.waits |= self.ledger.resumable().next().is_some();
         Ok(convergence)
+    }
+
+    /// The supervisor stops a unit's dependents with it, but does not start them with it. So the ledger remembers them.
+    async fn note_interrupted(
+        &mut self,
+        tasks: &[Task],
+        contents: &BTreeMap<UnitName, &Assignment>,
+    ) -> anyhow::Result<()> {
+        let dependents =
+            LazyLock::new(|| Dependents::among(contents.iter().map(|(name, it)| (name, &it.options))));
+        for task in tasks {
+            let (Task::Stop(cause) | Task::Unload(cause)) = task else { continue };
+            let names: Vec<UnitName> = dependents.of(cause).into_iter().cloned().collect();
+            let statuses = self.manager.states(&names).await?;
+            for (name, status) in names.iter().zip(&statuses) {
+                self.ledger.interrupt(name, status, cause)?;
+            }
+        }
+        Ok(())
     }
 
     /// Units that leave together stop together; each is waited for when its turn comes.
@@ -222,7 +245,12 @@ impl<M: UnitManager> Agent<M> {
     fn plan(&self, desired: &Desired) -> Vec<Task> {
         let target = |it: &Assignment| fleet_agent::Desired { hash: it.options.hash(), target: it.target };
         let assigned = self.assigned(desired).into_iter().map(|(name, it)| (name, target(it))).collect();
-        plan(&assigned, self.ledger.units())
+        let mut tasks = plan(&assigned, self.ledger.units());
+        // A start would bring back what it depends on, which may be stopping.
+        if !tasks.iter().any(|task| matches!(task, Task::Stop(_) | Task::Unload(_))) {
+            tasks.extend(self.ledger.resumable().cloned().map(Task::Start));
+        }
+        tasks
     }
 
     /// The units to have: the scheduled ones, and the global ones that this machine will do for.
@@ -364,7 +392,7 @@ impl<M: UnitManager> Agent<M> {
 /// What came of bringing units to what is desired.
 #[derive(Default)]
 struct Convergence {
-    /// A unit waits for another machine to let go of it.
+    /// A unit waits for another machine to let go of it, or to be resumed.
     waits: bool,
     /// Some unit was started.
     started: bool,

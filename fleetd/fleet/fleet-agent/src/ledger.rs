@@ -1,26 +1,30 @@
 //! Which units of the cluster this machine has loaded, in a file beside them: a daemon that starts
 //! again learns what it left running. It lies on /run, as the units do: a reboot forgets both.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use fleet_unit::UnitName;
 use replace_file::Durability;
 use serde::{Deserialize, Serialize};
 
-use crate::Loaded;
+use crate::{Loaded, UnitStatus};
 
 /// The ledger; every change is on disk when the call returns.
 #[derive(Debug)]
 pub struct Ledger {
     path: PathBuf,
     units: BTreeMap<UnitName, Loaded>,
+    /// Units that the stop of others interrupted, each with those of them that have not been started since.
+    interrupted: BTreeMap<UnitName, BTreeSet<String>>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Entry {
     hash: String,
     launched: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    interrupted_by: Option<BTreeSet<String>>,
 }
 
 /// Why the ledger could not be kept.
@@ -67,13 +71,13 @@ impl Ledger {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
             Err(source) => return Err(LedgerError::Read { path, source }),
         };
-        let units = entries
-            .into_iter()
-            .filter_map(|(name, it)| {
-                Some((name.parse().ok()?, Loaded { hash: it.hash, launched: it.launched }))
-            })
-            .collect();
-        Ok(Self { path, units })
+        let mut ledger = Self { path, units: BTreeMap::new(), interrupted: BTreeMap::new() };
+        for (name, Entry { hash, launched, interrupted_by }) in entries {
+            let Ok(name) = name.parse::<UnitName>() else { continue };
+            ledger.interrupted.extend(interrupted_by.map(|causes| (name.clone(), causes)));
+            ledger.units.insert(name, Loaded { hash, launched });
+        }
+        Ok(ledger)
     }
 
     /// What the machine has.
@@ -87,6 +91,12 @@ impl Ledger {
     /// # Errors
     /// The file cannot be written.
     pub fn set(&mut self, name: &UnitName, loaded: Loaded) -> Result<(), LedgerError> {
+        self.interrupted.remove(name);
+        if loaded.launched {
+            for causes in self.interrupted.values_mut() {
+                causes.remove(name.as_str());
+            }
+        }
         self.units.insert(name.clone(), loaded);
         self.write()
     }
@@ -97,15 +107,46 @@ impl Ledger {
     /// The file cannot be written.
     pub fn remove(&mut self, name: &UnitName) -> Result<(), LedgerError> {
         self.units.remove(name);
+        self.interrupted.remove(name);
         self.write()
+    }
+
+    /// `cause` is about to stop, and `dependent` with it. One that has ended by itself, or that was never launched, is
+    /// not interrupted.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn interrupt(
+        &mut self,
+        dependent: &UnitName,
+        status: &UnitStatus,
+        cause: &UnitName,
+    ) -> Result<(), LedgerError> {
+        let is_launched = self.units.get(dependent).is_some_and(|unit| unit.launched);
+        let runs =
+            ["active", "activating", "reloading"].contains(&status.active.as_str()) || status.job == "start";
+        if !is_launched || !(runs || self.interrupted.contains_key(dependent)) {
+            return Ok(());
+        }
+        self.interrupted.entry(dependent.clone()).or_default().insert(cause.to_string());
+        self.write()
+    }
+
+    /// The interrupted units whose causes have all been started again.
+    pub fn resumable(&self) -> impl Iterator<Item = &UnitName> {
+        self.interrupted.iter().filter(|(_, causes)| causes.is_empty()).map(|(name, _)| name)
     }
 
     /// Units by name, each with its hash and whether its start was requested.
     #[must_use]
     pub fn to_json(&self) -> String {
-        let entry = |it: &'_ Loaded| Entry { hash: it.hash.clone(), launched: it.launched };
+        let entry = |name: &UnitName, it: &Loaded| Entry {
+            hash: it.hash.clone(),
+            launched: it.launched,
+            interrupted_by: self.interrupted.get(name).cloned(),
+        };
         let entries: BTreeMap<&str, Entry> =
-            self.units.iter().map(|(name, it)| (name.as_str(), entry(it))).collect();
+            self.units.iter().map(|(name, it)| (name.as_str(), entry(name, it))).collect();
         serde_json::to_string(&entries).expect("entries hold only strings and truth values")
     }
 
@@ -118,6 +159,30 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_interrupted_unit_resumes_once_when_all_that_it_needs_is_started() -> Result<(), LedgerError> {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let [app, job, db, cache] = ["app", "job", "db", "cache"]
+            .map(|it| format!("{it}.service").parse::<UnitName>().expect("a valid name"));
+        let launched = || Loaded { hash: "1".into(), launched: true };
+        let status = |active: &str| UnitStatus { active: active.into(), ..UnitStatus::default() };
+        let mut ledger = Ledger::open(dir.path())?;
+        ledger.set(&app, launched())?;
+        ledger.set(&job, launched())?;
+        ledger.interrupt(&app, &status("active"), &db)?;
+        ledger.interrupt(&job, &status("inactive"), &db)?;
+        ledger.interrupt(&app, &status("inactive"), &cache)?;
+
+        let mut ledger = Ledger::open(dir.path())?;
+        ledger.set(&db, launched())?;
+        assert_eq!(ledger.resumable().count(), 0);
+        ledger.set(&cache, launched())?;
+        assert_eq!(Vec::from_iter(ledger.resumable()), [&app]);
+        ledger.set(&app, launched())?;
+        assert_eq!(ledger.resumable().count(), 0);
+        Ok(())
+    }
 
     #[test]
     fn a_ledger_outlives_its_keeper() -> Result<(), LedgerError> {

@@ -2,6 +2,7 @@
 //! loaded, and the unit manager that does the work. It reads no store: the caller says what is
 //! desired.
 
+mod dependents;
 mod detail;
 mod hostos;
 mod ledger;
@@ -9,6 +10,7 @@ mod manager;
 mod plan;
 mod systemd;
 
+pub use dependents::Dependents;
 pub use detail::Detail;
 pub use hostos::HostosManager;
 pub use ledger::{Ledger, LedgerError};

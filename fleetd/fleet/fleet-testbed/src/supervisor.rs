@@ -2,7 +2,7 @@
 //!
 //! It outlives the daemon that talks to it, as PID 1 does, and remembers every operation with its time: that
 //! is what tests check. A unit whose text has `ExecStart=/bin/false` fails, one with `Type=notify` never gets
-//! ready; every other one runs until it is stopped.
+//! ready; every other one runs until it is stopped, or the unit in its `BindsTo=` is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -207,6 +207,14 @@ impl State {
         if ["active", "activating"].contains(&unit.active) {
             (unit.active, unit.changed) = ("inactive", now());
             self.note(OperationKind::Stopped, name);
+            let binding = format!("BindsTo={name}\n");
+            let bound = self
+                .units
+                .iter()
+                .filter(|(_, unit)| unit.text.as_ref().is_some_and(|text| text.contains(&binding)));
+            for name in Vec::from_iter(bound.map(|(name, _)| name.clone())) {
+                self.stop(&name);
+            }
         }
     }
 

@@ -114,3 +114,21 @@ fn a_new_text_reaches_instances_one_after_another() {
     let refused = world.run(&["update", "w@1"]);
     assert!(refused.code == Some(1) && refused.err.contains("is an instance of w@.service"), "{refused:?}");
 }
+
+#[test]
+fn a_sidekick_returns_with_its_unit() {
+    let Some(world) = World::start() else { return };
+    let sidekick =
+        "[Unit]\nBindsTo=web.service\n[Service]\nExecStart=/bin/sleep 99\n[X-Fleet]\nMachineOf=web.service\n";
+    world.write("web.service", PLAIN);
+    world.write("announce.service", sidekick);
+    world.write("ended.service", sidekick);
+    world.ok(&["start", "web", "announce", "ended"]);
+    world.supervisor.fail("ended.service");
+    world.write("web.service", &PLAIN.replace("sleeps", "sleeps well"));
+    let both = "announce.service web.service";
+    for (command, expected) in [("update", both), ("restart", both), ("stop", ""), ("start", both)] {
+        world.ok(&[command, "web.service"]);
+        eventually(command, LIMIT, || equal!(Vec::from_iter(world.supervisor.running()).join(" "), expected));
+    }
+}
