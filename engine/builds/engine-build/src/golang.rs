@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-pub(crate) use go_glob::matches;
+pub(crate) use go_glob::matches_leniently as matches;
 
 /// `%q` of a string.
 pub(crate) fn quote(text: &str) -> String {

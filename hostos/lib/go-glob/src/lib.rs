@@ -5,6 +5,17 @@
 /// Whether the whole of `name` matches. `None` if the comparison reaches a malformed part of the pattern.
 #[must_use]
 pub fn matches(pattern: &str, name: &str) -> Option<bool> {
+    compare(pattern, name, "-]")
+}
+
+/// As [`matches()`], but a `-` or `]` that opens the brackets stands for itself, as in a shell.
+#[must_use]
+pub fn matches_leniently(pattern: &str, name: &str) -> Option<bool> {
+    compare(pattern, name, "")
+}
+
+/// Within brackets, the `reserved` characters need a backslash.
+fn compare(pattern: &str, name: &str, reserved: &str) -> Option<bool> {
     let pattern: Vec<char> = pattern.chars().collect();
     let name: Vec<char> = name.chars().collect();
     let (mut at, mut taken) = (0, 0);
@@ -21,7 +32,7 @@ pub fn matches(pattern: &str, name: &str) -> Option<bool> {
                 continue;
             }
             Some('?') => (1, c.is_some_and(|c| c != '/')),
-            Some('[') => class(&pattern[at..], c)?,
+            Some('[') => class(&pattern[at..], c, reserved)?,
             Some('\\') => (2, c == Some(*pattern.get(at + 1)?)),
             Some(plain) => (1, c == Some(*plain)),
         };
@@ -37,16 +48,16 @@ pub fn matches(pattern: &str, name: &str) -> Option<bool> {
 }
 
 /// A bracket expression's length and whether the character is in it.
-fn class(pattern: &[char], c: Option<char>) -> Option<(usize, bool)> {
+fn class(pattern: &[char], c: Option<char>, reserved: &str) -> Option<(usize, bool)> {
     let negated = pattern.get(1) == Some(&'^');
     let mut at = if negated { 2 } else { 1 };
     let mut found = false;
     let start = at;
     while at == start || *pattern.get(at)? != ']' {
-        let low = class_char(pattern, &mut at)?;
+        let low = class_char(pattern, &mut at, reserved)?;
         let high = if pattern.get(at) == Some(&'-') {
             at += 1;
-            class_char(pattern, &mut at)?
+            class_char(pattern, &mut at, reserved)?
         } else {
             low
         };
@@ -56,9 +67,9 @@ fn class(pattern: &[char], c: Option<char>) -> Option<(usize, bool)> {
     Some((at + 1, fits))
 }
 
-fn class_char(pattern: &[char], at: &mut usize) -> Option<char> {
+fn class_char(pattern: &[char], at: &mut usize, reserved: &str) -> Option<char> {
     let mut c = *pattern.get(*at)?;
-    if c == '-' || c == ']' {
+    if reserved.contains(c) {
         return None;
     }
     if c == '\\' {
@@ -94,6 +105,10 @@ mod tests {
         for malformed in ["[a", "[]a]", "[-a]", "[a-]", "a\\"] {
             assert_eq!(matches(malformed, "a"), None, "{malformed}");
         }
+        assert_eq!(
+            (matches_leniently("[-a]", "-"), matches_leniently("[]a]", "]")),
+            (Some(true), Some(true))
+        );
         assert_eq!(matches(&format!("{}b", "*a".repeat(40)), &"a".repeat(200)), Some(false));
     }
 }
