@@ -173,9 +173,9 @@ impl Kv {
         Ok(alarms.iter().filter_map(|alarm| Some(alarm["alarm"].as_str()?.to_owned())).collect())
     }
 
-    /// A GET of a path below the prefix of fleet's API, from the first fleetd that answers.
+    /// A GET of a path below the prefix of fleet's API, with all its pages, from the first fleetd that answers.
     pub fn fleet(&self, path: &str) -> Result<Value, Failure> {
-        Ok(self.call_fleet(Request::get(path))?)
+        Ok(crate::pages::read_all(path, |path| self.call_fleet(Request::get(path)))?)
     }
 
     /// The health of one machine, through the first fleetd that answers.

@@ -33,6 +33,7 @@ pub mod liveness;
 pub mod member;
 pub mod membership;
 pub mod moved;
+mod pages;
 pub mod plan;
 pub mod quorum;
 pub mod recover;

@@ -17,6 +17,7 @@ fn a_cluster_is_used_from_the_workstation() -> Result<()> {
     a_container_image_goes_to_all_machines(&cluster)?;
     a_refused_create_changes_nothing(&cluster)?;
     a_token_is_rotated(&cluster)?;
+    status_names_a_rejected_release(&cluster)?;
     no_port_is_open_without_a_certificate(&cluster)
 }
 
@@ -251,6 +252,21 @@ fn no_port_is_open_without_a_certificate(cluster: &Cluster) -> Result<()> {
             ran(&mut curl)?.stdout_if_ok(&url)?;
         }
     }
+    Ok(())
+}
+
+fn status_names_a_rejected_release(cluster: &Cluster) -> Result<()> {
+    let digest = "ab".repeat(32);
+    let release = serde_json::json!({"version": "90.0.0", "digest": digest});
+    let rejection =
+        serde_json::json!({"release": release, "machine": "worker1", "reason": "its check failed"});
+    cluster.kvctl(&[
+        "put",
+        &format!("/_coreos.com/fleet/update/rejected/{digest}"),
+        &rejection.to_string(),
+    ])?;
+    let status = cluster.here.try_rmachine(&["status", "--cluster", "demo"])?;
+    ensure!(status.stdout.contains("update: 90.0.0"), "{status:?}");
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use hostos_api::update::{BASE_PATH, Overview};
+use hostos_api::update::Overview;
 use machine_cluster::kv::Kv;
 use machine_control::machine::Machine;
 
@@ -17,7 +17,10 @@ impl Updates {
     /// Empty for a cluster that does not answer, or whose release has no updater.
     pub(crate) fn fetch(kv: &Kv) -> Self {
         Self(
-            kv.fleet(BASE_PATH).ok().and_then(|value| serde_json::from_value(value).ok()).unwrap_or_default(),
+            kv.fleet("/updates")
+                .ok()
+                .and_then(|value| serde_json::from_value(value).ok())
+                .unwrap_or_default(),
         )
     }
 

@@ -1,0 +1,38 @@
+//! fleet's API lists units, states and machines in pages, by default of 100.
+
+use serde_json::Value;
+
+/// The response for `path`, which has no query, with the items of all its later pages.
+pub(crate) fn read_all<E>(path: &str, get: impl Fn(&str) -> Result<Value, E>) -> Result<Value, E> {
+    let mut whole = get(path)?;
+    let Some(fields) = whole.as_object_mut() else { return Ok(whole) };
+    let mut next = fields.remove("nextPageToken").unwrap_or_default();
+    while let Some(token) = next.as_str().filter(|token| !token.is_empty()) {
+        let page = get(&format!("{path}?nextPageToken={token}"))?;
+        for (name, field) in &mut *fields {
+            if let (Value::Array(items), Value::Array(more)) = (field, &page[name]) {
+                items.extend_from_slice(more);
+            }
+        }
+        next = page["nextPageToken"].clone();
+    }
+    Ok(whole)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_list_is_read_up_to_its_empty_last_page() {
+        let get = |path: &str| match path {
+            "/state" => Ok(json!({"states": [1, 2], "nextPageToken": "b"})),
+            "/state?nextPageToken=b" => Ok(json!({"states": [3, 4], "nextPageToken": "c"})),
+            "/state?nextPageToken=c" => Ok(json!({})),
+            other => Err(other.to_owned()),
+        };
+        assert_eq!(read_all("/state", get), Ok(json!({"states": [1, 2, 3, 4]})));
+    }
+}
