@@ -56,6 +56,11 @@ fn what_containers_publish_is_open_here_while_they_run() -> Result<()> {
     let warned = here.try_rmachine(&["status", "web"])?;
     ensure!(warned.stdout == "Running\n" && warned.stderr.contains(&number.to_string()), "{warned:?}");
 
+    let second = format!("127.0.0.12:{inner}:{plain}");
+    here.rmachine(&["port", "add", "web", &second])?;
+    here.rmachine(&["port", "rm", "web", &second])?;
+    ensure!(says_hello(plain) && !says_hello_at("127.0.0.12", inner), "`port rm` closed the wrong forward");
+
     here.rmachine(&["port", "rm", "web", &plain.to_string()])?;
     ensure!(!is_open(plain), "`port rm` left it open");
     docker(&["restart", "-t", "0", "site"])?;

@@ -208,9 +208,9 @@ fn rm(context: &Context, change: &Change) -> Result<(), Failure> {
                 driver.remove_forward(session, &forward)
             })?;
         }
-        // The companion closes its listeners, and does not open it again for a container.
-        let port = MachinePort { protocol: forward.protocol, port: forward.guest_port };
-        call_companion(context, &machine, Request::Close(port))?;
+        // Either way the companion closes its listeners. A container's own forward must also stay closed.
+        let own = published.iter().find(|it| it.forward == forward);
+        call_companion(context, &machine, own.map_or(Request::Look, |it| Request::Close(it.port())))?;
     }
     Ok(())
 }
