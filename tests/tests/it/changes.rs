@@ -78,13 +78,16 @@ fn a_machine_grows_goes_back_in_time_and_moves_to_another_workstation() -> Resul
     // The file knows nothing of this store, and the other one makes its own keys.
     let file = here.store().join("site.rmachine");
     let path = file.display().to_string();
+    here.rmachine(&["mount", &format!("{shared}:/mnt/late"), "site"])?;
     here.rmachine(&["export", "site", &path])?;
     let whole = std::fs::read(&file)?;
     std::fs::write(&file, &whole[..whole.len() - 1000])?;
     ensure!(there.try_rmachine(&["import", &path])?.stderr.contains("damaged"));
     ensure!(there.rmachine(&["ls", "-q"])?.is_empty() && !there.machine_dir("site").exists());
     std::fs::write(&file, whole)?;
-    there.rmachine(&["import", "--start", "--name", "moved", &path])?;
+    let imported = there.try_rmachine(&["import", "--start", "--name", "moved", &path])?;
+    let remedy = format!("rmachine mount '{shared}:/mnt/late' moved");
+    ensure!(imported.code == Some(0) && imported.stderr.contains(&remedy), "{imported:?}");
     let moved = facts(&there, "moved")?;
     ensure!(moved[..2] == ["first", "moved"], "{moved:?}");
     ensure!(there.as_root("moved", "sha256sum /var/data")? == sum);

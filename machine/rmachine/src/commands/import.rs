@@ -22,7 +22,7 @@ use crate::commands::create::prepare::auth_options;
 use crate::commands::export::{DESCRIPTION, Description, FORMAT, IMAGE};
 use crate::commands::power::start_all;
 use crate::commands::rename::refuse_taken;
-use crate::commands::snapshot::now;
+use crate::commands::snapshot::{now, shares};
 
 /// Words of `import`.
 #[derive(Debug, Args)]
@@ -150,7 +150,7 @@ impl StartedImport {
         fs::remove_dir_all(&release).map_err(|error| Failure::because("could not clean up", &error))?;
         let id = Uuid::new_v4();
         let (driver_name, hypervisor) = drivers::importer()?;
-        let driver = hypervisor.import(&name, id, &image.id, description.driver, &disk)?;
+        let driver = hypervisor.import(&name, id, &image.id, description.driver.clone(), &disk)?;
         let extra = draft.path().join(ignition::EXTRA);
         let extra = extra.exists().then(|| ignition::read(&extra)).transpose()?;
         let ignition =
@@ -174,8 +174,10 @@ impl StartedImport {
         let fits = image.manifest.check_arch(machine.driver.arch());
         fits.map_err(|error| Failure::because("the exported machine is damaged", &error))?;
         identity::require(context, &machine)?;
+        let lost_shares = machine.kind.load(&machine.place, description.driver)?.directories();
         settle(context, record, draft, extra.as_ref())?;
         printer.step("is imported");
+        shares::warn(&machine, lost_shares);
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! `rmachine snapshot` and `restore`: what is on a machine's disk, kept and brought back.
 
-mod shares;
+pub(crate) mod shares;
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -21,12 +21,17 @@ pub(super) fn warn_of_missing(machine: &Machine, disk: &Path) {
     let mut missing: Vec<Directory> = serde_json::from_slice(&recorded).unwrap_or_default();
     let present = machine.driver.directories();
     missing.retain(|old| !present.iter().any(|share| share.includes(old, &[])));
+    warn(machine, missing);
+}
+
+/// Says how to get back shares that the containers on a machine's disk may expect.
+pub(crate) fn warn(machine: &Machine, missing: Vec<Directory>) {
     for Directory { source, target, read_only, .. } in missing {
         let source = source.display();
         let mode = if read_only { ":ro" } else { "" };
         let quoted = format!("{source}:{target}{mode}").replace('\'', r"'\''");
         eprintln!(
-            "warning: {source} is no longer shared, so the snapshot's containers will not find its files at {target}\n\
+            "warning: {source} is no longer shared, so containers will not find its files at {target}\n\
              hint: run `rmachine mount '{quoted}' {}`, and restart those containers",
             machine.record.name
         );
