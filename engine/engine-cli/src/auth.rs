@@ -2,7 +2,7 @@
 //! `~/.docker/config.json`.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
@@ -47,7 +47,10 @@ fn store(config: &Value) -> Result<(), CliError> {
     let written = || -> io::Result<()> {
         let directory = path.parent().unwrap_or(&path);
         fs::create_dir_all(directory)?;
-        replace_file::replace(&path, format!("{config:#}\n"), 0o600, Durability::OldOrNew)
+        let temporary = replace_file::unique_temporary(&path);
+        replace_file::replace_via(&temporary, &path, 0o600, Durability::OldOrNew, |file| {
+            writeln!(file, "{config:#}")
+        })
     };
     written().map_err(|error| CliError::Usage(format!("could not write {}: {error}", path.display())))
 }
