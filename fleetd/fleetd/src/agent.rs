@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use fleet_agent::{Dependents, Ledger, Loaded, ManagerError, Task, UnitManager, UnitStatus, plan};
+use fleet_agent::{
+    Dependents, Ledger, Loaded, ManagerError, Task, UnitManager, UnitStatus, plan, returns_with,
+};
 use fleet_core::{Cluster, Machine, UnitSpec, runs_global};
 use fleet_registry::{
     Assignment, AssignmentTarget, Change, ChangeWatch, Desired, MachineRecord, Registry, RegistryError,
@@ -187,6 +189,12 @@ impl<M: UnitManager> Agent<M> {
         self.stop_side_by_side(&tasks).await;
         let mut convergence = Convergence::default();
         for task in tasks {
+            if let Task::Start(name) = &task
+                && self.is_stopping(name).await
+            {
+                convergence.waits = true;
+                continue;
+            }
             let fence = match &task {
                 Task::Start(name) if desired.scheduled.contains_key(name) => {
                     let Some((fence, from)) = owned.fence(&self.registry, &self.machine, name).await? else {
@@ -223,13 +231,22 @@ impl<M: UnitManager> Agent<M> {
             LazyLock::new(|| Dependents::among(contents.iter().map(|(name, it)| (name, &it.options))));
         for task in tasks {
             let (Task::Stop(cause) | Task::Unload(cause)) = task else { continue };
-            let names: Vec<UnitName> = dependents.of(cause).into_iter().cloned().collect();
-            let statuses = self.manager.states(&names).await?;
-            for (name, status) in names.iter().zip(&statuses) {
-                self.ledger.interrupt(name, status, cause)?;
+            for name in dependents.of(cause) {
+                let statuses = self.manager.states(&[name.clone(), cause.clone()]).await?;
+                let [status, of_cause] = &statuses[..] else { continue };
+                if self.ledger.is_interrupted(name) || returns_with(&contents[name].options, status, of_cause)
+                {
+                    self.ledger.interrupt(name, cause)?;
+                }
             }
         }
         Ok(())
+    }
+
+    /// A start would cancel a stop that still waits for the unit's dependents, and a restart would then do nothing.
+    async fn is_stopping(&mut self, name: &UnitName) -> bool {
+        let statuses = self.manager.states(std::slice::from_ref(name)).await;
+        statuses.is_ok_and(|statuses| statuses.iter().any(|status| status.job == "stop"))
     }
 
     /// Units that leave together stop together; each is waited for when its turn comes.
@@ -392,7 +409,7 @@ impl<M: UnitManager> Agent<M> {
 /// What came of bringing units to what is desired.
 #[derive(Default)]
 struct Convergence {
-    /// A unit waits for another machine to let go of it, or to be resumed.
+    /// A unit waits for another machine to let go of it, for the end of its stop, or to be resumed.
     waits: bool,
     /// Some unit was started.
     started: bool,

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_unit::{UnitName, UnitOptions};
 
+use crate::UnitStatus;
+
 /// A unit stops when one that it names in these settings is stopped.
 const SETTINGS: [&str; 6] = ["BindsTo", "BindTo", "PartOf", "Requires", "Requisite", "StopPropagatedFrom"];
 
@@ -44,9 +46,39 @@ impl<'a> Dependents<'a> {
     }
 }
 
+/// Whether a dependent with these options and this status is to start again with `dependency`, which is about to stop.
+///
+/// One that is down beside a running dependency has ended by itself. Beside a broken one, only a one-shot job is taken to have.
+#[must_use]
+pub fn returns_with(options: &UnitOptions, status: &UnitStatus, dependency: &UnitStatus) -> bool {
+    let setting = |name| options.values("Service", name).next_back().unwrap_or_default().to_lowercase();
+    let remains = ["1", "yes", "true", "on"].contains(&setting("RemainAfterExit").as_str());
+    let is_job = setting("Type") == "oneshot" && !remains;
+    let runs =
+        ["active", "activating", "reloading"].contains(&status.active.as_str()) || status.job == "start";
+    runs || (dependency.active != "active" && !is_job)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_has_ended_by_itself_does_not_return() {
+        let status = |active: &str| UnitStatus { active: active.into(), ..UnitStatus::default() };
+        for (settings, own, dependency, expected) in [
+            ("Type=simple", "active", "active", true),
+            ("Type=simple", "inactive", "active", false),
+            ("Type=simple", "inactive", "failed", true),
+            ("Type=oneshot", "activating", "active", true),
+            ("Type=oneshot", "inactive", "failed", false),
+            ("Type=oneshot\nRemainAfterExit=Yes", "inactive", "failed", true),
+        ] {
+            let options = UnitOptions::parse(&format!("[Service]\n{settings}\n")).unwrap();
+            let returns = returns_with(&options, &status(own), &status(dependency));
+            assert_eq!(returns, expected, "{settings}, {own} beside {dependency}");
+        }
+    }
 
     #[test]
     fn a_stop_reaches_through_instances_chains_and_cycles() {

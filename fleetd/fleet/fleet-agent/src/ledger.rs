@@ -8,7 +8,7 @@ use fleet_unit::UnitName;
 use replace_file::Durability;
 use serde::{Deserialize, Serialize};
 
-use crate::{Loaded, UnitStatus};
+use crate::Loaded;
 
 /// The ledger; every change is on disk when the call returns.
 #[derive(Debug)]
@@ -111,21 +111,18 @@ impl Ledger {
         self.write()
     }
 
-    /// `cause` is about to stop, and `dependent` with it. One that has ended by itself, or that was never launched, is
-    /// not interrupted.
+    /// Whether the unit is to start again once others have.
+    #[must_use]
+    pub fn is_interrupted(&self, name: &UnitName) -> bool {
+        self.interrupted.contains_key(name)
+    }
+
+    /// `dependent` is to start again after the next start of `cause`, if it is launched.
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn interrupt(
-        &mut self,
-        dependent: &UnitName,
-        status: &UnitStatus,
-        cause: &UnitName,
-    ) -> Result<(), LedgerError> {
-        let is_launched = self.units.get(dependent).is_some_and(|unit| unit.launched);
-        let runs =
-            ["active", "activating", "reloading"].contains(&status.active.as_str()) || status.job == "start";
-        if !is_launched || !(runs || self.interrupted.contains_key(dependent)) {
+    pub fn interrupt(&mut self, dependent: &UnitName, cause: &UnitName) -> Result<(), LedgerError> {
+        if !self.units.get(dependent).is_some_and(|unit| unit.launched) {
             return Ok(());
         }
         self.interrupted.entry(dependent.clone()).or_default().insert(cause.to_string());
@@ -166,13 +163,12 @@ mod tests {
         let [app, job, db, cache] = ["app", "job", "db", "cache"]
             .map(|it| format!("{it}.service").parse::<UnitName>().expect("a valid name"));
         let launched = || Loaded { hash: "1".into(), launched: true };
-        let status = |active: &str| UnitStatus { active: active.into(), ..UnitStatus::default() };
         let mut ledger = Ledger::open(dir.path())?;
         ledger.set(&app, launched())?;
-        ledger.set(&job, launched())?;
-        ledger.interrupt(&app, &status("active"), &db)?;
-        ledger.interrupt(&job, &status("inactive"), &db)?;
-        ledger.interrupt(&app, &status("inactive"), &cache)?;
+        ledger.set(&job, Loaded { launched: false, ..launched() })?;
+        ledger.interrupt(&app, &db)?;
+        ledger.interrupt(&job, &db)?;
+        ledger.interrupt(&app, &cache)?;
 
         let mut ledger = Ledger::open(dir.path())?;
         ledger.set(&db, launched())?;

@@ -10,7 +10,7 @@ mod manager;
 mod plan;
 mod systemd;
 
-pub use dependents::Dependents;
+pub use dependents::{Dependents, returns_with};
 pub use detail::Detail;
 pub use hostos::HostosManager;
 pub use ledger::{Ledger, LedgerError};

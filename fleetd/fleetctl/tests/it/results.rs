@@ -132,3 +132,17 @@ fn a_sidekick_returns_with_its_unit() {
         eventually(command, LIMIT, || equal!(Vec::from_iter(world.supervisor.running()).join(" "), expected));
     }
 }
+
+#[test]
+fn a_start_waits_for_a_pending_stop() {
+    let Some(world) = World::start() else { return };
+    world.write("slow.service", PLAIN);
+    world.write("witness.service", PLAIN);
+    world.ok(&["load", "slow"]);
+    world.supervisor.set_job("slow.service", "stop");
+    world.ok(&["start", "--no-block", "slow"]);
+    world.ok(&["start", "witness"]);
+    assert!(!world.supervisor.running().contains("slow.service"));
+    world.supervisor.set_job("slow.service", "");
+    eventually("it starts", LIMIT, || world.supervisor.running().contains("slow.service"));
+}
