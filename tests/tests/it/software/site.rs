@@ -14,6 +14,20 @@ pub const NODES: [&str; 3] = ["node1", "node2", "node3"];
 /// Of each wait. Real programs start slowly on emulated machines.
 pub const TIMEOUT: Duration = Duration::from_secs(600);
 
+/// Polls and timeouts of the examples: the file, the setting, its seconds, and the most that a slow site gets.
+const INTERVALS: [(&str, &str, u32, u32); 10] = [
+    ("database/stack.yml", "interval:", 5, 30),
+    ("database/patroni.yml", "ttl:", 20, 60),
+    ("database/patroni.yml", "loop_wait:", 3, 8),
+    ("database/patroni.yml", "retry_timeout:", 8, 26),
+    ("database/patroni.yml", "wal_sender_timeout:", 15, 45),
+    ("database/patroni.yml", "wal_receiver_timeout:", 15, 45),
+    ("database/haproxy.cfg", "inter", 2, 10),
+    ("database/haproxy.cfg", "timeout check", 5, 15),
+    ("web-platform/stack.yml", "interval:", 5, 30),
+    ("web-platform/prometheus.yml", "interval:", 10, 30),
+];
+
 /// Waits for a condition. Polls get rare, because they take CPU time from the programs that are starting.
 pub fn until<O: Observation>(what: &str, holds: impl FnMut() -> O) -> Result<()> {
     poll(Wait::up_to(TIMEOUT).backing_off_ms(100, 6000, 3), what, holds)
@@ -66,12 +80,17 @@ pub trait Site: Sync {
         Ok(ran(&mut command)?.stdout_if_ok(script)?.trim_end().to_owned())
     }
 
-    /// Copies a directory of `docs/examples` to the workstation, with its health checks slowed down.
+    /// Copies a directory of `docs/examples` to the workstation, with its [`INTERVALS`] slowed down.
     fn copy_example(&self, name: &str) -> Result<()> {
         ran(self.client("cp").arg("-r").arg(example(name)).arg("."))?.stdout_if_ok("cp")?;
-        let file = self.dir().join(name).join("stack.yml");
-        let interval = format!("interval: {}s", 5 * self.slowdown());
-        Ok(std::fs::write(&file, std::fs::read_to_string(&file)?.replace("interval: 5s", &interval))?)
+        for (file, setting, seconds, most) in INTERVALS.into_iter().filter(|it| it.0.starts_with(name)) {
+            let (path, usual) = (self.dir().join(file), format!("{setting} {seconds}"));
+            let text = std::fs::read_to_string(&path)?;
+            ensure!(text.contains(&usual), "{file} has no `{usual}`");
+            let slowed = format!("{setting} {}", most.min(seconds * self.slowdown()));
+            std::fs::write(path, text.replace(&usual, &slowed))?;
+        }
+        Ok(())
     }
 
     /// Gives a node an image from the archive of its files.

@@ -14,8 +14,8 @@ impl Workload for Stacks {
 
     /// The previous release's store accepts no application's certificate, so the database begins with a manager's.
     fn deploy(&self, site: &Machines) -> Result<()> {
-        web::deploy(site)?;
-        database::deploy(site, &database::node_credentials(site)?)
+        database::deploy(site, &database::node_credentials(site)?)?;
+        web::deploy(site)
     }
 
     fn import_images(&self, site: &Machines, node: &str) -> Result<()> {
