@@ -14,6 +14,7 @@ pub struct Machines {
     /// For what only rmachine can do.
     pub cluster: Cluster,
     dir: tempfile::TempDir,
+    slowdown: u32,
 }
 
 impl Machines {
@@ -22,12 +23,13 @@ impl Machines {
         let cluster = Cluster { here: Workstation::new()?, name: "site" };
         let create = ["create", "-d", "qemu", "--timeout", "300", "--cluster", cluster.name];
         cluster.here.rmachine(&[&create, flags, &NODES].concat())?;
-        Self::of(cluster)
+        // Three emulated machines may have to share two cores.
+        Self::of(cluster, 6)
     }
 
     /// Takes over a cluster whose machines are [`NODES`].
-    pub fn of(cluster: Cluster) -> Result<Self> {
-        let site = Self { cluster, dir: tempfile::tempdir()? };
+    pub fn of(cluster: Cluster, slowdown: u32) -> Result<Self> {
+        let site = Self { cluster, dir: tempfile::tempdir()?, slowdown };
         site.wait_until_ready()?;
         Ok(site)
     }
@@ -44,9 +46,8 @@ impl Site for Machines {
         command
     }
 
-    /// Three emulated machines may have to share two cores.
     fn slowdown(&self) -> u32 {
-        6
+        self.slowdown
     }
 
     fn docker_env(&self, node: &str) -> Result<String> {

@@ -12,7 +12,7 @@ use test_kit::{Observation, Wait};
 /// The host names of a new site's nodes.
 pub const NODES: [&str; 3] = ["node1", "node2", "node3"];
 /// Of each wait. Real programs start slowly on emulated machines.
-pub const TIMEOUT: Duration = Duration::from_secs(600);
+pub const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Polls and timeouts of the examples: the file, the setting, its seconds, and the most that a slow site gets.
 const INTERVALS: [(&str, &str, u32, u32); 10] = [
@@ -30,7 +30,7 @@ const INTERVALS: [(&str, &str, u32, u32); 10] = [
 
 /// Waits for a condition. Polls get rare, because they take CPU time from the programs that are starting.
 pub fn until<O: Observation>(what: &str, holds: impl FnMut() -> O) -> Result<()> {
-    poll(Wait::up_to(TIMEOUT).backing_off_ms(100, 6000, 3), what, holds)
+    poll(Wait::up_to(TIMEOUT).backing_off_ms(100, 10_000, 3), what, holds)
 }
 
 /// A file or directory of `docs/examples`.

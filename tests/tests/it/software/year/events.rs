@@ -44,9 +44,10 @@ pub(super) fn rotate_ca(site: &Machines, workload: &dyn Workload) -> Result<()> 
     let root =
         || std::fs::read_to_string(site.cluster.here.store().join("clusters").join(CLUSTER).join("ca.pem"));
     let old = root()?;
-    site.sh(NODES[0], "docker swarm ca --rotate --quiet")?;
+    site.sh(NODES[0], "docker swarm ca --rotate --detach")?;
+    site.wait_for(NODES[0], "docker info --format '{{.Swarm.Cluster.RootRotationInProgress}}'", "false")?;
+    until("the workstation has the new CA", || status(site).is_ok() && root().is_ok_and(|new| new != old))?;
     until_certificates_last_90_days(site)?;
-    ensure!(root()? != old, "the workstation has the old CA");
     workload.renew_certificates(site)
 }
 

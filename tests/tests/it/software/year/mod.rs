@@ -16,6 +16,8 @@ use system_tests::{Cluster, Workstation, ran};
 use super::{Machines, NODES, until};
 
 const CLUSTER: &str = "site";
+/// Two stacks leave little CPU time for their clients.
+const SLOWDOWN: u32 = 20;
 
 #[test]
 fn with_small_services() -> Result<()> {
@@ -30,7 +32,7 @@ fn with_database_and_web() -> Result<()> {
 /// What the cluster carries.
 trait Workload {
     /// Flags of `create`.
-    fn size(&self) -> [&'static str; 2];
+    fn flags(&self) -> &'static [&'static str];
 
     fn deploy(&self, site: &Machines) -> Result<()>;
 
@@ -61,11 +63,14 @@ const EVENTS: [(&str, Event); 7] = [
 fn run(workload: &dyn Workload) -> Result<()> {
     let site = timed("previous release", || create_with_previous_release(workload))?;
     timed("deployment", || workload.deploy(&site))?;
+    let kvctl = |words: &[&str]| {
+        site.cluster.kvctl(&[&["--dial-timeout=30s", "--command-timeout=30s"], words].concat())
+    };
     for (done, (name, event)) in EVENTS.into_iter().enumerate() {
         timed(name, || {
-            site.cluster.kvctl(&["put", &format!("/year/{done}"), name])?;
+            kvctl(&["put", &format!("/year/{done}"), name])?;
             workload.survive(&site, &|| event(&site, workload).and_then(|()| until_healthy(&site)))?;
-            let stored = site.cluster.kvctl(&["get", "--prefix", "--print-value-only", "/year/"])?;
+            let stored = kvctl(&["get", "--prefix", "--print-value-only", "/year/"])?;
             anyhow::ensure!(stored.lines().eq(EVENTS[..=done].iter().map(|it| it.0)), "kv has {stored:?}");
             Ok(())
         })?;
@@ -80,11 +85,11 @@ fn create_with_previous_release(workload: &dyn Workload) -> Result<Machines> {
     let mut rmachine = Command::new(previous.join("rmachine"));
     rmachine.env("RMACHINE_IMAGE", previous.join("image/vm")).arg("-s").arg(cluster.here.store());
     ran(rmachine.args(create(workload, &NODES)))?.stdout_if_ok("the previous rmachine's create")?;
-    Machines::of(cluster)
+    Machines::of(cluster, SLOWDOWN)
 }
 
 fn create<'a>(workload: &dyn Workload, nodes: &[&'a str]) -> Vec<&'a str> {
-    [&["create", "--cluster", CLUSTER, "--cpus=1", "--timeout=300"][..], &workload.size(), nodes].concat()
+    [&["create", "--cluster", CLUSTER, "--cpus=1", "--timeout=300"][..], workload.flags(), nodes].concat()
 }
 
 fn until_healthy(site: &Machines) -> Result<()> {

@@ -18,8 +18,8 @@ const DEPLOY: &str = "echo hunter2 | docker secret create password -
 pub(super) struct Small;
 
 impl Workload for Small {
-    fn size(&self) -> [&'static str; 2] {
-        ["--memory=640M", "--disk=1G"]
+    fn flags(&self) -> &'static [&'static str] {
+        &["--memory=640M", "--disk=1G"]
     }
 
     fn deploy(&self, site: &Machines) -> Result<()> {

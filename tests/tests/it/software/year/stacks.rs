@@ -5,11 +5,14 @@ use anyhow::Result;
 use super::{CLUSTER, Workload};
 use crate::software::{Machines, NODES, database, web};
 
+/// The guide's setting for managers that are short of CPU time.
+const DAEMONS_FIRST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/software/year/daemons-first.ign");
+
 pub(super) struct Stacks;
 
 impl Workload for Stacks {
-    fn size(&self) -> [&'static str; 2] {
-        ["--memory=1536M", "--disk=4G"]
+    fn flags(&self) -> &'static [&'static str] {
+        &["--memory=1536M", "--disk=4G", "--ignition", DAEMONS_FIRST]
     }
 
     /// The previous release's store accepts no application's certificate, so the database begins with a manager's.
