@@ -109,7 +109,9 @@ fn an_upgrade_changes_the_image_and_comes_back_from_one_that_does_not_boot() -> 
     let broken = release(&here.store().join("broken"), "99.0.1", |initramfs| Ok(fs::write(initramfs, "")?))?;
     let output = here.try_rmachine(&["upgrade", "--image", &broken.to_string_lossy(), "worker1"])?;
     ensure!(output.code == Some(1) && output.stderr.contains("Kernel panic"), "{output:?}");
-    ensure!(uses()? == second && here.rmachine(&["status", "worker1"])?.trim() == "Running");
+    ensure!(output.stderr.contains("runs its old image"), "{output:?}");
+    ensure!(uses()? == second);
+    ensure!(here.rmachine(&["status", "worker1"])?.trim() == "Running");
     ensure!(here.docker("worker1", &["volume", "ls", "-q"])?.trim() == "kept");
     Ok(())
 }

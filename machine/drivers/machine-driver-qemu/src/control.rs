@@ -180,6 +180,18 @@ pub(crate) fn end(place: &MachineDir) -> Result<(), DriverError> {
     }
 }
 
+/// Waits for a QEMU that has closed its sockets. Until it exits, it locks the pid file that the next one needs.
+pub(crate) fn wait_for_exit(place: &MachineDir) -> Result<(), DriverError> {
+    match Process::find(&place.dir, place.id) {
+        Some(process) if !process.wait(VANISH, &|| false) => {
+            let name = &place.name;
+            Err(DriverError::failed(format!("QEMU of machine `{name}` still runs, but does not answer"))
+                .hint(format!("end it with `rmachine kill {name}`")))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn quit(qmp: &mut Qmp) -> Result<(), DriverError> {
     match qmp.execute("quit", json!({}), QMP_TIMEOUT) {
         Ok(_) | Err(QmpError::Closed) => {}

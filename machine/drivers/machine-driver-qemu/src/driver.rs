@@ -23,7 +23,9 @@ use uuid::Uuid;
 
 use crate::check::{check_room, check_shape, find_program};
 use crate::config::{ENGINE_PORT, QemuConfig, QemuOptions, SSH_PORT};
-use crate::control::{IdentityError, QMP_TIMEOUT, check_identity, connect, end, foreign, power_down};
+use crate::control::{
+    IdentityError, QMP_TIMEOUT, check_identity, connect, end, foreign, power_down, wait_for_exit,
+};
 use crate::directories::Transport;
 use crate::process::Process;
 use crate::qmp::{Qmp, QmpError};
@@ -233,6 +235,7 @@ impl QemuDriver {
     }
 
     fn power_on(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
+        wait_for_exit(session.place)?;
         self.power_on_with(session, accel::choose(self.config.accel, self.options.arch)?)
     }
 

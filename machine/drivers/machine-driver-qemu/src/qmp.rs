@@ -71,8 +71,11 @@ impl Qmp {
         if greeting.get("QMP").is_none() {
             return Err(QmpError::Protocol);
         }
-        qmp.execute("qmp_capabilities", json!({}), deadline.saturating_duration_since(Instant::now()))?;
-        Ok(Some(qmp))
+        match qmp.execute("qmp_capabilities", json!({}), deadline.saturating_duration_since(Instant::now())) {
+            Ok(_) => Ok(Some(qmp)),
+            Err(QmpError::Closed) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Sends a command and waits for its reply.

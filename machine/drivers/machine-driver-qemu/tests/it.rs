@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use machine_core::boot::panic_sentence;
 use machine_core::contract;
 use machine_core::driver::{Cancel, Driver, DriverError, ErrorKind, Event, MachineDir, Observer, Session};
-use machine_driver_qemu::{QemuConfig, QemuDriver};
+use machine_driver_qemu::{QemuConfig, QemuDriver, Qmp, files};
 use machine_store::{Image, Store};
 use uuid::Uuid;
 
@@ -114,7 +114,7 @@ fn the_driver_keeps_the_contract() {
 fn a_panic_is_told_with_the_kernels_own_words() {
     let Some(stage) = Stage::new() else { return };
     let driver = stage.driver(|config| config.cmdline = "rdinit=/nope init=/nope".into());
-    let serial = stage.place.dir.join(machine_driver_qemu::files::SERIAL);
+    let serial = stage.place.dir.join(files::SERIAL);
     let panicked = std::thread::spawn(move || {
         let panicked = || std::fs::read(&serial).is_ok_and(|log| panic_sentence(&log).is_some());
         let deadline = Instant::now() + READY_LIMIT;
@@ -193,6 +193,32 @@ fn a_qemu_whose_folder_was_removed_by_hand_is_found_by_the_disk_it_holds() {
 }
 
 #[test]
+fn a_start_waits_for_a_qemu_that_is_exiting() {
+    let Some(stage) = Stage::new() else { return };
+    let (dir, limit) = (&stage.place.dir, Duration::from_secs(5));
+    let mut driver = stage.driver(|_| {});
+    let cancel = Cancel::default();
+    let session =
+        Session { place: &stage.place, observer: &Quiet, cancel: &cancel, ready_limit: READY_LIMIT };
+    driver.create(&session, IGNITION).expect("made");
+    driver.start(&session).expect("started");
+    let mut old = Qmp::connect(dir, files::CONTROL, limit).expect("it answers").expect("it runs");
+    // Its sockets go first. On a busy workstation the process can outlive them by much.
+    for socket in [files::CONTROL, files::QUERY] {
+        std::fs::remove_file(dir.join(socket)).expect("removed");
+    }
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            std::thread::sleep(Duration::from_secs(1));
+            old.execute("quit", serde_json::json!({}), limit)
+        });
+        driver.start(&session).expect("started again");
+    });
+    assert_ne!(driver.state(&stage.place, limit).expect("a state"), machine_types::State::Stopped);
+    driver.remove(&session).expect("removed");
+}
+
+#[test]
 fn a_machine_gets_what_it_was_promised_at_its_next_start() {
     let Some(stage) = Stage::new() else { return };
     let mut driver = stage.driver(|config| config.disk_size = 1000);
@@ -201,7 +227,7 @@ fn a_machine_gets_what_it_was_promised_at_its_next_start() {
         Session { place: &stage.place, observer: &Quiet, cancel: &cancel, ready_limit: READY_LIMIT };
     driver.create(&session, IGNITION).expect("made");
     let query = |command: &str| {
-        let qmp = machine_driver_qemu::Qmp::connect(&stage.place.dir, "query.sock", Duration::from_secs(5));
+        let qmp = Qmp::connect(&stage.place.dir, "query.sock", Duration::from_secs(5));
         let mut qmp = qmp.expect("it answers").expect("it runs");
         qmp.execute(command, serde_json::json!({}), Duration::from_secs(5)).expect("an answer")
     };
