@@ -178,6 +178,14 @@ impl Kv {
         Ok(crate::pages::read_all(path, |path| self.call_fleet(Request::get(path)))?)
     }
 
+    /// The state of host updates; `None` from a release without an updater.
+    pub fn updates(&self) -> Result<Option<Value>, Failure> {
+        match self.call_fleet(Request::get("/updates")) {
+            Err(RequestError::Unknown { .. }) => Ok(None),
+            result => Ok(Some(result?)),
+        }
+    }
+
     /// The health of one machine, through the first fleetd that answers.
     pub(crate) fn health_of(&self, id: Uuid) -> Result<Value, Failure> {
         Ok(self.call_fleet(Request::health(Some(&id.simple().to_string())))?)

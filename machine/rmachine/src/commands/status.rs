@@ -131,9 +131,9 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
             "the kv has no leader: an election takes a few seconds, if its members reach each other".into(),
         );
     }
-    let states = if fleet.is_null() { Value::Null } else { kv.fleet("/state").unwrap_or_default() };
+    let states = if fleet.is_null() { Value::Null } else { or_warn("units", kv.fleet("/state")) };
     let units = states["states"].as_array().cloned().unwrap_or_default();
-    let updates = if fleet.is_null() { Updates::default() } else { Updates::fetch(&kv) };
+    let updates = if fleet.is_null() { Updates::default() } else { or_warn("updates", Updates::fetch(&kv)) };
     let mut machines = Vec::new();
     for (machine, member) in &kept.members {
         let own = probed.get(machine).map(|it| &it.machine);
@@ -221,6 +221,14 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         seen["Kubernetes"] = kubernetes;
     }
     Ok(seen)
+}
+
+/// One part of the status. The others are worth showing without it.
+fn or_warn<T: Default>(part: &str, result: Result<T, Failure>) -> T {
+    result.unwrap_or_else(|failure| {
+        eprintln!("warning: {part} are not shown: {}", failure.message);
+        T::default()
+    })
 }
 
 /// What the store says of a member whose machine is not in the cluster.

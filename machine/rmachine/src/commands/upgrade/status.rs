@@ -4,6 +4,7 @@ use std::time::UNIX_EPOCH;
 
 use hostos_api::update::Overview;
 use machine_cluster::kv::Kv;
+use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 
 /// Minutes after which a restart is no longer an ordinary one.
@@ -14,14 +15,12 @@ const OVERDUE: u64 = 15;
 pub(crate) struct Updates(Overview);
 
 impl Updates {
-    /// Empty for a cluster that does not answer, or whose release has no updater.
-    pub(crate) fn fetch(kv: &Kv) -> Self {
-        Self(
-            kv.fleet("/updates")
-                .ok()
-                .and_then(|value| serde_json::from_value(value).ok())
-                .unwrap_or_default(),
-        )
+    /// Empty for a cluster whose release has no updater.
+    pub(crate) fn fetch(kv: &Kv) -> Result<Self, Failure> {
+        let Some(response) = kv.updates()? else { return Ok(Self::default()) };
+        serde_json::from_value(response)
+            .map(Self)
+            .map_err(|error| Failure::because("invalid response", &error))
     }
 
     /// The release that the machine with this id runs.
