@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fleet_api::Unit;
+use fleet_api::{Outcome, Unit};
 use fleet_unit::{TargetState, UnitOptions};
 
 use crate::cli::{Blocking, SubmittingUnits, Units};
@@ -24,6 +24,8 @@ const STEADY: Duration = Duration::from_millis(500);
 /// As long as systemd's own limit for a start. A unit without one may take for ever; it is launched, as fleet
 /// understands that.
 const RESULT_LIMIT: Duration = Duration::from_secs(90);
+/// A machine that does not respond keeps a restarting global unit down on all others for this long.
+const GLOBAL_STOP_LIMIT: Duration = Duration::from_secs(15);
 
 pub(crate) async fn submit(client: &Client, args: &SubmittingUnits) -> Result<u8, CliError> {
     refuse_signing(args)?;
@@ -135,6 +137,7 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
     for arg in given(&args.units) {
         units.extend(created(submitted(client, arg, None).await)?);
     }
+    let mut is_complete = true;
     for unit in units {
         if !is_global(&unit) && unit.desired_state == TargetState::Inactive.as_str() {
             eprintln!("Unable to restart unit {} in state inactive", unit.name);
@@ -148,7 +151,9 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
             }
             set_target(client, &unit, target).await?;
             // Whatever the flags say: without this wait, the stop would never happen.
-            if target == TargetState::Loaded && !is_global(&unit) {
+            if target == TargetState::Loaded && is_global(&unit) {
+                is_complete &= stops_everywhere(client, &unit.name).await?;
+            } else if target == TargetState::Loaded {
                 let blocking = Blocking { no_block: false, ..args.blocking };
                 let code = wait_for_all(client, one, target, "stop", &blocking).await?;
                 if code != 0 {
@@ -161,7 +166,25 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
             return Ok(code);
         }
     }
-    Ok(0)
+    Ok(u8::from(!is_complete))
+}
+
+/// Waits until all machines have begun to stop a global unit, and names those that do not.
+async fn stops_everywhere(client: &Client, name: &str) -> Result<bool, CliError> {
+    let began = Instant::now();
+    loop {
+        let mut late = match client.why(name).await {
+            // The original fleetd has no reports.
+            Err(fleet_client::Error::Api { code: 404, .. }) => Vec::new(),
+            why => why?.reports.unwrap_or_default(),
+        };
+        late.retain(|report| report.outcome != Outcome::Loaded);
+        if late.is_empty() || began.elapsed() >= GLOBAL_STOP_LIMIT {
+            late.iter().for_each(|report| eprintln!("error: not restarted: {}", report.sentence));
+            return Ok(late.is_empty());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 pub(crate) async fn destroy(client: &Client, args: &Units) -> Result<u8, CliError> {

@@ -1,7 +1,7 @@
 //! What becomes of units: failures are reported by the command that caused them, and a new text reaches instances one
 //! after another.
 
-use fleet_testbed::eventually;
+use fleet_testbed::{OperationKind, eventually};
 use test_kit::equal;
 
 use crate::world::{ID, LIMIT, PLAIN, World};
@@ -130,6 +130,19 @@ fn a_sidekick_returns_with_its_unit() {
     for (command, expected) in [("update", both), ("restart", both), ("stop", ""), ("start", both)] {
         world.ok(&[command, "web.service"]);
         eventually(command, LIMIT, || equal!(Vec::from_iter(world.supervisor.running()).join(" "), expected));
+    }
+}
+
+#[test]
+fn every_restart_of_a_global_unit_stops_it() {
+    let Some(world) = World::start() else { return };
+    world.write("agent.service", &format!("{PLAIN}[X-Fleet]\nGlobal=true\n"));
+    world.ok(&["start", "agent"]);
+    for restarts in 1..=5 {
+        eventually("it runs", LIMIT, || world.ok(&["list-units"]).contains("running"));
+        world.ok(&["restart", "agent"]);
+        let operations = world.supervisor.operations();
+        assert_eq!(operations.iter().filter(|it| it.what == OperationKind::Stopped).count(), restarts);
     }
 }
 
