@@ -23,7 +23,8 @@ fn bare(here: &Workstation, mac: &str, firmware: Option<&str>) -> Result<Ends> {
     let netdev = "stream,id=n0,server=off,addr.type=unix,addr.path=clusters/pxe/switch.sock";
     let device = format!("virtio-net-pci,netdev=n0,mac={mac},bootindex=0");
     let mut command = Command::new("qemu-system-x86_64");
-    command.args(["-machine", "q35", "-cpu", "max", "-m", "1024", "-display", "none", "-serial", "null"]);
+    command.args(["-machine", "q35", "-m", "1024", "-display", "none", "-serial", "null"]);
+    command.args(["-cpu", "max,erms=off,fsrm=off"]);
     command.args(["-nodefaults", "-netdev", netdev, "-device", &device, "-device", "virtio-rng-pci"]);
     if let Some(firmware) = firmware {
         command.args(["-bios", firmware]);
