@@ -76,7 +76,7 @@ impl Daemon {
             let work = async {
                 let network = self.obtain_network(name, &planned, &settings).await?;
                 planned.networks.insert(network.name.clone(), settings.clone());
-                self.make_way_for(&planned).await;
+                self.networks.leaving.make_way_for(&planned).await;
                 let (daemon, own) = (self.clone(), container.clone());
                 blocking(move || daemon.connect_to(&network, &own, settings)).await
             };

@@ -87,7 +87,7 @@ impl Daemon {
             Namespace::New
         } else {
             self.obtain_networks(record).await?;
-            self.make_way_for(record).await;
+            self.networks.leaving.make_way_for(record).await;
             let (daemon, own) = (self.clone(), container.clone());
             let copy = record.clone();
             let connected = tokio::task::spawn_blocking(move || daemon.connect_all(&own, copy)).await;
@@ -408,10 +408,9 @@ impl Daemon {
         self.repair_sandbox(container)
     }
 
-    /// Gives everything back. The namespace goes with its last user; the kernel takes its interfaces along.
+    /// Gives everything back. The namespace goes with its last process; the kernel takes its interfaces along.
     pub(crate) async fn release_sandbox(&self, container: &Container) {
-        self.withdraw_names(&container.id);
-        container.unplug_if_lingering().await;
+        container.unplug_sidecars().await;
         let sandbox = container.network.lock().expect("no code panics holding it").take();
         let (path, endpoints, published) = {
             let mut record = container.record();
@@ -428,6 +427,7 @@ impl Daemon {
         {
             tracing::error!(error = %chain(&error), "could not update the firewall");
         }
+        self.withdraw_names(&container.id);
         self.networks.moved.add(&published);
         // Without a sandbox these are ports of a run under an earlier engine, which another container may have by now.
         for port in published.iter().filter(|_| sandbox.is_some()) {

@@ -4,7 +4,6 @@
 //! port. Such a request waits here for the containers that are in its way, and for no others.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -12,8 +11,6 @@ use engine_api::network::EndpointSettings;
 use engine_core::network::ports;
 use engine_core::record::Record;
 use tokio::sync::watch;
-
-use crate::Daemon;
 
 /// After this the request continues, and reports the conflict.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,7 +22,6 @@ pub(crate) struct Leaving(watch::Sender<BTreeMap<String, Held>>);
 struct Held {
     /// By name.
     networks: BTreeSet<String>,
-    addresses: BTreeSet<Ipv4Addr>,
     ports: BTreeSet<u16>,
 }
 
@@ -34,7 +30,6 @@ impl Leaving {
     pub(crate) fn begin(&self, record: &Record) {
         let held = Held {
             networks: record.networks.keys().cloned().collect(),
-            addresses: record.endpoints.iter().filter_map(|endpoint| endpoint.address).collect(),
             ports: record.published.iter().map(|port| port.host_port).collect(),
         };
         self.0.send_modify(|all| drop(all.insert(record.id.clone(), held)));
@@ -49,33 +44,26 @@ impl Leaving {
         self.wait_for(|_, held| held.networks.contains(name)).await;
     }
 
-    async fn wait_for(&self, is_in_the_way: impl Fn(&str, &Held) -> bool) {
-        let mut all = self.0.subscribe();
-        let cleared = all.wait_for(|all| !all.iter().any(|(id, held)| is_in_the_way(id, held)));
-        let _ = tokio::time::timeout(TIMEOUT, cleared).await;
-    }
-}
-
-impl Daemon {
-    /// Waits for the others that may hold a port or an address that a container has chosen, or got from its swarm.
+    /// Waits for the others that may hold a port or an address that a container has chosen.
     pub(crate) async fn make_way_for(&self, record: &Record) {
-        let leaving = &self.networks.leaving;
-        if leaving.0.borrow().is_empty() {
+        if self.0.borrow().is_empty() {
             return;
         }
         let requests = ports::requested(record).unwrap_or_default();
         let ranges: Vec<RangeInclusive<u16>> = requests.into_iter().filter_map(|port| port.range).collect();
-        let in_overlay =
-            |name: &String| self.networks.overlays.address(&self.networks.find(name).ok()?.id, record);
-        let assigned: BTreeSet<Ipv4Addr> = record.networks.keys().filter_map(in_overlay).collect();
-        leaving
-            .wait_for(|id, held| {
-                let has_port = held.ports.iter().any(|port| ranges.iter().any(|range| range.contains(port)));
-                let has_address =
-                    held.networks.iter().filter_map(|name| record.networks.get(name)).any(names_address);
-                id != record.id && (has_port || has_address || !held.addresses.is_disjoint(&assigned))
-            })
-            .await;
+        self.wait_for(|id, held| {
+            let has_port = held.ports.iter().any(|port| ranges.iter().any(|range| range.contains(port)));
+            let has_address =
+                held.networks.iter().filter_map(|name| record.networks.get(name)).any(names_address);
+            id != record.id && (has_port || has_address)
+        })
+        .await;
+    }
+
+    async fn wait_for(&self, is_in_the_way: impl Fn(&str, &Held) -> bool) {
+        let mut all = self.0.subscribe();
+        let cleared = all.wait_for(|all| !all.iter().any(|(id, held)| is_in_the_way(id, held)));
+        let _ = tokio::time::timeout(TIMEOUT, cleared).await;
     }
 }
 

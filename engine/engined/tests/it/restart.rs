@@ -42,27 +42,6 @@ fn a_start_after_wait_keeps_the_new_program() {
 }
 
 #[test]
-fn a_stalled_download_does_not_hide_a_restarted_server() {
-    let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };
-    engine.must(
-        "set -e; docker network create net
-        docker run -d --name web --network net busybox sh -c 'echo up >/page; truncate -s 1G /large; exec httpd -f -h /'
-        docker run -d --name client --network net busybox sleep 999",
-    );
-    // Only from the inside: a packet of the new server would show the bridge where its address is now.
-    let wait_for_server = || {
-        eventually("it listens", || engine.shell("docker exec web netstat -ltn | grep :80").status.success());
-    };
-    wait_for_server();
-    engine.must("docker exec -d client sh -c 'wget -qO- web/large | sleep 999'");
-    let unsent = "docker exec web netstat -tn | awk '$3 + 0 > 100000'";
-    eventually("the download stalls", || !engine.must(unsent).is_empty());
-    engine.must("docker restart -t 0 web");
-    wait_for_server();
-    assert_eq!(engine.must("docker exec client wget -qO- web/page"), "up");
-}
-
-#[test]
 fn a_sidecar_loses_the_interfaces_of_an_owner_that_ends() {
     let Some(mut engine) = set_up(&["busybox", "nsenter"]) else { return };
     engine.must(

@@ -1,0 +1,44 @@
+//! Network namespaces that outlive their container, because another has joined with `--network container:`.
+//!
+//! Interfaces normally go with their namespace. Here they must be deleted before their addresses are given out again.
+//! That takes the kernel some 30 ms each, so it is done only for containers that may have been joined.
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use engine_net::dual_stack::Netns;
+
+use super::container::Container;
+use super::{Daemon, blocking};
+
+impl Container {
+    /// Call it before asking for the program, so that either the join fails or the clean-up knows of it.
+    pub(crate) fn expect_sidecars(&self) {
+        self.may_have_sidecars.store(true, Ordering::SeqCst);
+    }
+
+    /// Deletes the interfaces of a container that has ended, if a sidecar could keep them alive.
+    pub(crate) async fn unplug_sidecars(&self) {
+        if !self.may_have_sidecars.load(Ordering::SeqCst) || self.record().endpoints.is_empty() {
+            return;
+        }
+        let record = self.record().clone();
+        let unplugged = blocking(move || {
+            let namespace = Netns::open(Path::new(&record.sandbox))?;
+            Ok(record.endpoints.iter().try_for_each(|endpoint| namespace.disconnect(endpoint))?)
+        });
+        if let Err(error) = unplugged.await {
+            tracing::warn!(container = %self.id, %error, "could not delete the container's interfaces");
+        }
+    }
+}
+
+impl Daemon {
+    /// A sidecar from an earlier engine may be in any namespace: its owner may have been renamed since.
+    pub(crate) fn recall_sidecars(&self, has_shim: impl Fn(&str) -> bool) {
+        let all = self.containers.all();
+        if all.iter().any(|it| has_shim(&it.id) && it.record().host.network_of().is_some()) {
+            all.iter().filter(|it| !it.record().sandbox.is_empty()).for_each(|it| it.expect_sidecars());
+        }
+    }
+}
