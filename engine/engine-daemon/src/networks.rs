@@ -8,6 +8,7 @@ mod default_bridge;
 mod editor;
 mod leaving;
 mod manage;
+mod predecessors;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -121,6 +122,7 @@ pub(crate) struct Networks {
     /// Held by the [`editor::Editor`].
     editing: Mutex<()>,
     pub(crate) leaving: leaving::Leaving,
+    predecessors: predecessors::Predecessors,
     /// Where subnets come from unless the user chooses one.
     sources: Vec<Source>,
     pub(crate) firewall: Firewall,
@@ -174,6 +176,7 @@ impl Networks {
             all: Mutex::new(all),
             editing: Mutex::default(),
             leaving: leaving::Leaving::default(),
+            predecessors: predecessors::Predecessors::default(),
             sources: sources(config)?,
             firewall: Firewall::new(),
             ports: Ports::new(),

@@ -288,6 +288,7 @@ impl Daemon {
             .announce(&endpoint)
             .and_then(|()| self.plug_in(&sandbox.ns, &network, &endpoint, routes))
             .inspect_err(|_| self.release_addresses(&endpoint))?;
+        self.networks.supersede(&sandbox.ns, &endpoint);
         if let Some(shown) = record.networks.get_mut(name) {
             endpoint::show(shown, &endpoint, network.internal);
         }
@@ -408,7 +409,7 @@ impl Daemon {
         self.repair_sandbox(container)
     }
 
-    /// Gives everything back. The namespace goes with its last process; the kernel takes its interfaces along.
+    /// Gives everything back. The namespace goes with its last user; the kernel takes its interfaces along.
     pub(crate) async fn release_sandbox(&self, container: &Container) {
         container.unplug_sidecars().await;
         let sandbox = container.network.lock().expect("no code panics holding it").take();

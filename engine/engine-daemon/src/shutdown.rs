@@ -76,6 +76,7 @@ impl Daemon {
             let mut late = self.running();
             late.retain(|container| !container.record().state.is_stopping());
             self.stop_all(late, ending).await;
+            self.networks.close_predecessors();
         })
     }
 

@@ -83,6 +83,7 @@ impl Daemon {
     }
 
     pub(crate) fn release_addresses(&self, endpoint: &Endpoint) {
+        self.networks.predecessors.add(endpoint);
         if let Some(network) = self.networks.table().get_mut(&endpoint.network) {
             for (address, _) in endpoint.addresses() {
                 if let Some(pool) = network.net.pool_of(address) {

@@ -135,6 +135,7 @@ impl Daemon {
                 overlay.namespace().connect(&uplink, &gateway.net, DefaultRoutes { ipv4: true, ipv6: false })
             })
             .inspect_err(|_| self.release_addresses(&uplink))?;
+        self.networks.supersede(overlay.namespace(), &uplink);
         Ok(uplink)
     }
 

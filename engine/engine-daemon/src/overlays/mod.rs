@@ -96,6 +96,13 @@ impl Overlays {
         Ok(kernel.open.get(&endpoint.network).ok_or_else(removed)?.connect(container, endpoint)?)
     }
 
+    /// Takes down the interface of an endpoint, if it still exists. Blocking.
+    pub(super) fn close_port(&self, endpoint: &Endpoint) -> Result<()> {
+        let kernel = lock(&self.kernel);
+        let Some(overlay) = kernel.open.get(&endpoint.network) else { return Ok(()) };
+        Ok(overlay.close_port(&endpoint.host_interface)?)
+    }
+
     fn applied(&self) -> Option<Arc<Applied>> {
         self.applied.borrow().clone()
     }

@@ -42,6 +42,56 @@ fn a_start_after_wait_keeps_the_new_program() {
 }
 
 #[test]
+fn a_stalled_download_does_not_hide_a_restarted_server() {
+    let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };
+    engine.must(
+        "set -e; docker network create net
+        docker run -d --name web --network net busybox sh -c 'echo up >/page; truncate -s 1G /large; exec httpd -f -h /'
+        docker run -d --name client --network net busybox sleep 999",
+    );
+    // Only from the inside: a packet of the new server would show the bridge where its address is now.
+    let wait_for_server = || {
+        eventually("it listens", || engine.shell("docker exec web netstat -ltn | grep :80").status.success());
+    };
+    wait_for_server();
+    engine.must("docker exec -d client sh -c 'wget -qO- web/large | sleep 999'");
+    let unsent = "docker exec web netstat -tn | awk '$3 + 0 > 100000'";
+    eventually("the download stalls", || !engine.must(unsent).is_empty());
+    engine.must("docker restart -t 0 web");
+    wait_for_server();
+    assert_eq!(engine.must("docker exec client wget -qO- web/page"), "up");
+}
+
+#[test]
+fn a_slow_client_gets_all_that_an_ended_server_has_sent() {
+    let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };
+    engine.must(
+        "set -e; docker network create net
+        docker run -d --name server --network net --sysctl net.ipv4.tcp_wmem='4096 4000000 4000000' busybox \\
+            nc -l -p 80 -e head -c 1000000 /dev/zero
+        docker run -d --name client --network net busybox sh -c 'mkfifo /go
+            until nc server 80 -e sh -c \"cat /go; timeout 20 wc -c >&2\"; do sleep 0.1; done' ",
+    );
+    assert_eq!(engine.must("docker wait server"), "0");
+    engine.must("docker exec -d client sh -c ': >/go'");
+    eventually("all has arrived", || engine.must("docker logs client 2>&1").ends_with("1000000"));
+}
+
+#[test]
+fn neighbours_learn_the_mac_address_of_a_successor() {
+    let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };
+    engine.must(
+        "set -e; docker network create --subnet 10.9.0.0/24 --ipv6 --subnet fd09::/64 net
+        docker run -d --name client --network net busybox sleep 999
+        for mac in 02:00:00:00:00:01 02:00:00:00:00:02; do
+            docker run -d --name server --network net --ip 10.9.0.9 --ip6 fd09::9 --mac-address $mac busybox sleep 999
+            docker exec client sh -c 'ping -c 1 10.9.0.9 && ping -c 1 fd09::9'
+            docker rm -f server
+        done",
+    );
+}
+
+#[test]
 fn a_sidecar_loses_the_interfaces_of_an_owner_that_ends() {
     let Some(mut engine) = set_up(&["busybox", "nsenter"]) else { return };
     engine.must(

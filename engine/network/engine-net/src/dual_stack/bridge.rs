@@ -67,6 +67,11 @@ pub fn remove(network: &Network) -> Result<(), NetError> {
     route::open()?.batch(&mut [route::delete_link(&network.bridge)]).map_err(Into::into)
 }
 
+/// Takes down the host's end of a container's interface, if it still exists. Unlike deleting it, this is quick.
+pub fn close_port(name: &str) -> Result<(), NetError> {
+    Ok(route::set_down(&mut route::open()?, name)?)
+}
+
 /// The addresses of an existing bridge, for `-b`.
 pub fn addresses(name: &str) -> Result<Vec<(IpAddr, u8)>, NetError> {
     let mut socket = route::open()?;

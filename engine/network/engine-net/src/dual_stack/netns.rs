@@ -20,7 +20,7 @@ use crate::dual_stack::mac::parse_mac;
 use crate::dual_stack::model::{DefaultRoutes, Endpoint, Network};
 use crate::dual_stack::netlink::Socket;
 use crate::dual_stack::nft::bridged_packets_are_filtered;
-use crate::dual_stack::{readiness, route};
+use crate::dual_stack::{bridge, readiness, route};
 
 /// An open namespace.
 #[derive(Debug)]
@@ -209,6 +209,19 @@ impl Netns {
                 std::fs::write(&path, value).map_err(|source| NetError::Sysctl { path, source })
             })
         })
+    }
+
+    /// Tells the neighbours the endpoint's MAC address, by gratuitous ARP and a neighbour advertisement.
+    pub fn advertise(&self, endpoint: &Endpoint) -> Result<(), NetError> {
+        let name = &endpoint.interface;
+        let ipv4 = endpoint.address.map(|_| format!("/proc/sys/net/ipv4/conf/{name}/arp_notify"));
+        let ipv6 = endpoint.address6.map(|_| format!("/proc/sys/net/ipv6/conf/{name}/ndisc_notify"));
+        self.enter(|| ipv4.iter().chain(&ipv6).try_for_each(|path| bridge::set_sysctl(path, "1")))?;
+        // The kernel now sends both whenever the MAC address is set, even to the same value.
+        let mac = parse_mac(&endpoint.mac).ok_or_else(|| NetError::BadMac(endpoint.mac.clone()))?;
+        let mut set_mac = route::set_up(name);
+        set_mac.attribute(libc::IFLA_ADDRESS, &mac);
+        Ok(self.lock().batch(&mut [set_mac])?)
     }
 
     /// Takes the interface of a network away. Takes the kernel some 30 ms: only

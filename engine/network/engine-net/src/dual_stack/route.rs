@@ -32,6 +32,18 @@ pub(crate) fn set_up(name: &str) -> Message {
     message
 }
 
+/// Takes an interface down, if it exists.
+pub(crate) fn set_down(socket: &mut Socket, name: &str) -> Result<(), NetlinkError> {
+    let mut header = link_header(0, false);
+    header[12..16].copy_from_slice(&IFF_UP.to_ne_bytes());
+    let mut message = Message::new(libc::RTM_SETLINK, 0, &header, format!("set {name} down"));
+    message.text(libc::IFLA_IFNAME, name);
+    match socket.batch(&mut [message]) {
+        Err(error) if error.errno() == Some(libc::ENODEV) => Ok(()),
+        other => other,
+    }
+}
+
 pub(crate) fn add_bridge(name: &str, mtu: u32, mac: [u8; 6]) -> Message {
     let purpose = format!("create bridge {name}");
     let mut message = Message::new(libc::RTM_NEWLINK, CREATE | EXCLUSIVE, &link_header(0, true), purpose);

@@ -96,6 +96,23 @@ fn a_virtual_ip_spreads_connections_over_both_machines() {
 }
 
 #[test]
+fn an_interface_that_lingers_does_not_hide_its_successor_on_another_machine() {
+    let Some(rig) = rig() else { return };
+    let (here, [one, _, three]) = two_machines(&rig);
+    let lingering = connect(&rig.dir.path().join("ended"), &here, 3);
+    let receiver = one.namespace.run(|| UdpSocket::bind("0.0.0.0:81")).unwrap();
+    receiver.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    let broadcast = || {
+        let socket = UdpSocket::bind("0.0.0.0:0")?;
+        socket.set_broadcast(true)?;
+        socket.send_to(&[0], (address(255), 81))
+    };
+    lingering.run(broadcast).unwrap();
+    receiver.recv(&mut [0]).unwrap();
+    assert_eq!(one.request(three.address, 80).unwrap(), "3");
+}
+
+#[test]
 fn a_udp_client_follows_the_backends() {
     let Some(rig) = rig() else { return };
     let (mut here, [one, ..]) = two_machines(&rig);

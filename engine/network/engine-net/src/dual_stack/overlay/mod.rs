@@ -145,6 +145,11 @@ impl Overlay {
         container.plug_into(&mut self.namespace.lock(), port, endpoint, DefaultRoutes::default())
     }
 
+    /// [`crate::dual_stack::bridge::close_port`] for this overlay's bridge.
+    pub fn close_port(&self, name: &str) -> Result<(), NetError> {
+        Ok(route::set_down(&mut self.namespace.lock(), name)?)
+    }
+
     /// Applies what differs. After an error the next call applies everything.
     pub fn update(&mut self, new: &Topology) -> Result<(), NetError> {
         self.update_over(None, new)

@@ -24,6 +24,8 @@ const IFLA_VXLAN_PROXY: u16 = 11;
 pub(crate) const IFLA_VXLAN_PORT: u16 = 15;
 const IFLA_VXLAN_LOCAL6: u16 = 17;
 const IFLA_BRPORT_LEARNING: u16 = 8;
+/// Without it, one frame from the interface of an ended container would draw its successor's traffic away from the tunnel.
+const NTF_STICKY: u8 = 0x40;
 
 #[derive(Debug)]
 pub(super) struct Tunnel {
@@ -131,7 +133,7 @@ impl Tunnel {
             entry(self.bridge, libc::AF_INET, libc::NUD_PERMANENT, 0, Some(address.into())),
             entry(self.index, libc::AF_INET, libc::NUD_PERMANENT, 0, Some(address.into())),
             entry(self.index, libc::AF_BRIDGE, libc::NUD_PERMANENT, libc::NTF_SELF, machine),
-            entry(self.index, libc::AF_BRIDGE, libc::NUD_NOARP, libc::NTF_MASTER, None),
+            entry(self.index, libc::AF_BRIDGE, libc::NUD_NOARP, libc::NTF_MASTER | NTF_STICKY, None),
         ]
     }
 }

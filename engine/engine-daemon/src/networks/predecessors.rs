@@ -1,0 +1,71 @@
+//! The endpoints that have given up their addresses, but whose interfaces may still exist.
+//!
+//! A network namespace outlives its container while the kernel has data for a slow client, which can take minutes. The
+//! interface stays up, so that the client gets all of it, until another endpoint has its address: it would answer for that one.
+
+use std::sync::{Mutex, MutexGuard};
+
+use engine_core::Result;
+use engine_net::dual_stack::model::Endpoint;
+use engine_net::dual_stack::{Netns, bridge};
+
+use super::Networks;
+
+/// Beyond this the oldest is forgotten. Only addresses that are never used again add up.
+const LIMIT: usize = 1024;
+
+#[derive(Default)]
+pub(super) struct Predecessors(Mutex<Vec<Endpoint>>);
+
+impl Predecessors {
+    pub(super) fn add(&self, endpoint: &Endpoint) {
+        let mut all = self.lock();
+        if all.len() == LIMIT {
+            all.remove(0);
+        }
+        all.push(endpoint.clone());
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Endpoint>> {
+        self.0.lock().expect("no code panics holding it")
+    }
+}
+
+fn share_an_address(old: &Endpoint, new: &Endpoint) -> bool {
+    let is_reused = |address| new.addresses().any(|own| own == address);
+    old.network == new.network && (old.mac == new.mac || old.addresses().any(is_reused))
+}
+
+impl Networks {
+    /// Directs the traffic for a new endpoint's addresses to it alone. Blocking.
+    pub(crate) fn supersede(&self, namespace: &Netns, new: &Endpoint) {
+        let found: Vec<_> =
+            self.predecessors.lock().extract_if(.., |old| share_an_address(old, new)).collect();
+        self.close_ports(&found);
+        if found.iter().any(|old| old.mac != new.mac)
+            && let Err(error) = namespace.advertise(new)
+        {
+            tracing::warn!(container = %new.container, %error, "could not announce the MAC address");
+        }
+    }
+
+    /// For the end of the engine: the next one would not know of them.
+    pub(crate) fn close_predecessors(&self) {
+        let all = std::mem::take(&mut *self.predecessors.lock());
+        self.close_ports(&all);
+    }
+
+    fn close_ports(&self, endpoints: &[Endpoint]) {
+        for error in endpoints.iter().filter_map(|endpoint| self.close_port(endpoint).err()) {
+            tracing::warn!(%error, "could not take down the interface of an ended container");
+        }
+    }
+
+    fn close_port(&self, endpoint: &Endpoint) -> Result<()> {
+        let is_overlay = self.all().get(&endpoint.network).is_some_and(|network| network.is_overlay());
+        if is_overlay {
+            return self.overlays.close_port(endpoint);
+        }
+        Ok(bridge::close_port(&endpoint.host_interface)?)
+    }
+}
