@@ -26,23 +26,19 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     }
     let flags = match flags::Flags::read(args) {
         Ok(flags) => flags,
-        Err(misuse) if misuse.help => {
-            print!("{misuse}");
-            return ExitCode::SUCCESS;
-        }
+        Err(misuse) if misuse.help => return print(&misuse.to_string()),
         Err(misuse) => {
             eprintln!("{misuse}");
             return ExitCode::from(misuse.code);
         }
     };
     if flags.version {
-        println!(
-            "etcd Version: {}\nGit SHA: {}\nGo Version: none (Rust)\nGo OS/Arch: linux/{}",
+        return print(&format!(
+            "etcd Version: {}\nGit SHA: {}\nGo Version: none (Rust)\nGo OS/Arch: linux/{}\n",
             kv_api::ETCD_VERSION,
             env!("CARGO_PKG_VERSION"),
             std::env::consts::ARCH
-        );
-        return ExitCode::SUCCESS;
+        ));
     }
     if let Err(error) = logging::start(&flags) {
         return complain(&error);
@@ -116,6 +112,13 @@ async fn proxy(config: Config) -> ExitCode {
     match v2_proxy::start(config).await {
         Ok(_tasks) => terminated().await.map_or_else(|error| complain(&error), |()| ExitCode::SUCCESS),
         Err(error) => complain(&error),
+    }
+}
+
+fn print(text: &str) -> ExitCode {
+    match std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes()) {
+        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => complain(&error),
+        _ => ExitCode::SUCCESS,
     }
 }
 
