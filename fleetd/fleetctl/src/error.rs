@@ -40,6 +40,11 @@ impl CliError {
 
     pub(crate) fn hint(&self) -> Option<&'static str> {
         match self {
+            Self::Fleet(fleet_client::Error::Unreachable { reason, .. })
+                if reason.contains("(os error 13)") =>
+            {
+                Some("you may not open fleetd's socket; try sudo")
+            }
             Self::Fleet(fleet_client::Error::Unreachable { .. }) => {
                 Some("is fleetd running there? --endpoint or --tunnel names another")
             }

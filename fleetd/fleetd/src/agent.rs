@@ -292,10 +292,9 @@ impl<M: UnitManager> Agent<M> {
             settle(&mut cluster, &id, name, it);
         }
         for (name, it) in &desired.global {
-            if let Some(spec) = spec(name, it)
-                && runs_global(&cluster, &spec, &id).is_ok()
-            {
-                settle(&mut cluster, &id, name, it);
+            let Some(spec) = spec(name, it) else { continue };
+            cluster.set_unit(spec.clone());
+            if runs_global(&cluster, &spec, &id).is_ok() {
                 assigned.insert(name.clone(), it);
             }
         }

@@ -54,6 +54,8 @@ pub struct Cluster {
     pub(crate) by_pair: HashMap<(String, String), ByLoad>,
     pub(crate) conflicts: GlobIndex,
     pub(crate) replaces: GlobIndex,
+    /// The global units that machines are to load. They have no assignments.
+    pub(crate) globals: BTreeSet<UnitName>,
     /// Followers of a unit (`MachineOf`).
     pub(crate) followers: BTreeMap<String, BTreeSet<UnitName>>,
     /// Units to look at in the next pass.
@@ -189,6 +191,9 @@ impl Cluster {
         for peer in &spec.placement.machine_of {
             self.followers.entry(peer.clone()).or_default().insert(name.clone());
         }
+        if spec.placement.global && spec.target != TargetState::Inactive && !name.is_template() {
+            self.globals.insert(name.clone());
+        }
         self.units.insert(name.clone(), UnitEntry { spec, slot: None, lost_machine: lost });
         if let Some(machine) = machine {
             self.set_assignment(&name, Some(&machine));
@@ -221,6 +226,7 @@ impl Cluster {
                 followers.remove(name);
             }
         }
+        self.globals.remove(name);
         self.dirty.remove(name);
         self.unschedulable.remove(name);
         self.wake_followers(name);

@@ -58,7 +58,7 @@ impl Cluster {
     }
 }
 
-/// Whether a machine runs its copy of a global unit, or what keeps it from that.
+/// Whether a machine runs its copy of a global unit, or what keeps it from that. The cluster must know the unit.
 ///
 /// # Errors
 /// The obstacle.
@@ -176,6 +176,13 @@ fn explain(cluster: &Cluster, unit: &UnitSpec) -> Explanation {
 /// What keeps a unit from a machine: the first filter that says no, cheapest first. The unit itself,
 /// where it already runs there, is no obstacle to itself.
 pub(crate) fn obstacle(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> {
+    mismatch(cluster, unit, slot)
+        .or_else(|| conflict_with_global(cluster, unit, slot))
+        .or_else(|| lacking(cluster, unit, slot))
+}
+
+/// An obstacle in the machine itself, or in the units that are assigned to it.
+fn mismatch(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> {
     let entry = cluster.entry(slot);
     let placement = &unit.placement;
     if entry.machine.draining {
@@ -191,7 +198,32 @@ pub(crate) fn obstacle(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option
     if let Some(peer) = placement.machine_of.iter().find(|peer| !runs_here(peer)) {
         return Some(Obstacle::PeerElsewhere(peer.clone()));
     }
-    conflict(cluster, unit, slot).or_else(|| lacking(cluster, unit, slot))
+    conflict(cluster, unit, slot)
+}
+
+/// A global unit yields to the units that a machine has, and to global ones whose names sort earlier. Where it runs, it keeps
+/// further units away.
+fn conflict_with_global(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> {
+    let earlier = cluster.globals.iter().take_while(|name| **name != unit.name);
+    let earlier = earlier.filter_map(|name| cluster.unit(name));
+    if !earlier.clone().any(|global| are_in_conflict(global, unit)) {
+        return None;
+    }
+    let mut running: Vec<&UnitSpec> = Vec::new();
+    for global in earlier.filter(|global| mismatch(cluster, global, slot).is_none()) {
+        if !running.iter().any(|other| are_in_conflict(global, other)) {
+            running.push(global);
+        }
+    }
+    let found = running.into_iter().find(|global| are_in_conflict(global, unit))?;
+    Some(Obstacle::Conflict(found.name.to_string()))
+}
+
+fn are_in_conflict(one: &UnitSpec, other: &UnitSpec) -> bool {
+    let excludes = |unit: &UnitSpec, name: &UnitName| {
+        unit.placement.conflicts.iter().any(|glob| fleet_unit::glob_matches(glob, name.as_str()))
+    };
+    excludes(one, &other.name) || excludes(other, &one.name)
 }
 
 fn conflict(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Instant;
 
-use fleet_core::{Action, Cluster, Machine, MachineId, UnitSpec, reconcile};
+use fleet_core::{Action, Cluster, Machine, MachineId, UnitSpec, reconcile, runs_global};
 use fleet_unit::{Placement, Resources, TargetState, UnitName, UnitOptions};
 use proptest::prelude::*;
 
@@ -51,6 +51,11 @@ fn run(cluster: &mut Cluster, line: &str) -> String {
             cluster.set_assignment(&name(subject), rest.get(1).map(|id| MachineId::from(*id)).as_ref())
         }
         "why" => return format!("{}\n", cluster.explain(&name(subject)).expect("a known unit")),
+        "copies" => {
+            let unit = cluster.unit(&name(subject)).expect("a known unit");
+            let running = cluster.machines().filter(|it| runs_global(cluster, unit, &it.id).is_ok());
+            return running.map(|it| it.id.to_string() + "\n").collect();
+        }
         "pass" => return reconcile(cluster).iter().map(describe).collect(),
         other => panic!("no command `{other}`"),
     }

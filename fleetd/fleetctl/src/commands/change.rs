@@ -152,7 +152,7 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
             set_target(client, &unit, target).await?;
             // Whatever the flags say: without this wait, the stop would never happen.
             if target == TargetState::Loaded && is_global(&unit) {
-                is_complete &= stops_everywhere(client, &unit.name).await?;
+                is_complete &= stops_everywhere(client, &unit.name).await;
             } else if target == TargetState::Loaded {
                 let blocking = Blocking { no_block: false, ..args.blocking };
                 let code = wait_for_all(client, one, target, "stop", &blocking).await?;
@@ -170,18 +170,23 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
 }
 
 /// Waits until all machines have begun to stop a global unit, and names those that do not.
-async fn stops_everywhere(client: &Client, name: &str) -> Result<bool, CliError> {
+async fn stops_everywhere(client: &Client, name: &str) -> bool {
     let began = Instant::now();
     loop {
         let mut late = match client.why(name).await {
             // The original fleetd has no reports.
             Err(fleet_client::Error::Api { code: 404, .. }) => Vec::new(),
-            why => why?.reports.unwrap_or_default(),
+            // The caller must still start the unit.
+            Err(error) => {
+                eprintln!("error: could not check that {name} has stopped: {error}");
+                return false;
+            }
+            Ok(why) => why.reports.unwrap_or_default(),
         };
         late.retain(|report| report.outcome != Outcome::Loaded);
         if late.is_empty() || began.elapsed() >= GLOBAL_STOP_LIMIT {
             late.iter().for_each(|report| eprintln!("error: not restarted: {}", report.sentence));
-            return Ok(late.is_empty());
+            return late.is_empty();
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -147,6 +147,27 @@ fn every_restart_of_a_global_unit_stops_it() {
 }
 
 #[test]
+fn a_global_unit_and_the_unit_that_it_excludes_take_turns() {
+    let Some(world) = World::start() else { return };
+    world.write("db.service", PLAIN);
+    world.write("agent.service", &format!("{PLAIN}[X-Fleet]\nGlobal=true\nConflicts=db.service\n"));
+    world.write("witness.service", &format!("{PLAIN}[X-Fleet]\nGlobal=true\n"));
+    let wait_for = |expected: &str| {
+        let loaded = || world.ok(&["list-units", "--no-legend", "--fields=unit"]);
+        eventually(expected, LIMIT, || loaded().split_whitespace().eq(expected.split(' ')));
+    };
+    world.ok(&["start", "db"]);
+    world.ok(&["start", "--no-block", "agent", "witness"]);
+    wait_for("db.service witness.service");
+    world.ok(&["unload", "db"]);
+    wait_for("agent.service witness.service");
+    world.ok(&["start", "--no-block", "db"]);
+    eventually("it waits", LIMIT, || world.ok(&["why", "db"]).contains("conflicts with agent.service"));
+    world.ok(&["destroy", "agent"]);
+    wait_for("db.service witness.service");
+}
+
+#[test]
 fn a_start_waits_for_a_pending_stop() {
     let Some(world) = World::start() else { return };
     world.write("slow.service", PLAIN);
