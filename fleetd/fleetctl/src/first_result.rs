@@ -16,6 +16,8 @@ pub(crate) struct Awaited {
     running_since: Option<Instant>,
     /// It ran with this content before, so it need not prove itself.
     proven: bool,
+    /// An exit with status 0 is a failure too.
+    pub(crate) must_keep_running: bool,
 }
 
 /// The result of one poll.
@@ -38,6 +40,7 @@ impl Awaited {
             steady,
             running_since: None,
             proven: unit.current_state == TargetState::Launched.as_str(),
+            must_keep_running: false,
         }
     }
 
@@ -63,6 +66,9 @@ impl Awaited {
                 } else {
                     Verdict::NotYet(None)
                 }
+            }
+            Outcome::Finished if self.must_keep_running => {
+                Verdict::Failed(format!("{}, but its previous version was running", report.sentence))
             }
             Outcome::Finished => Verdict::Well,
             Outcome::Failed => Verdict::Failed(report.sentence),

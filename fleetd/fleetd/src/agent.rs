@@ -4,7 +4,7 @@
 //! is to run is stopped before anything starts: a machine that was given up while it was away is
 //! fenced by that. While it sees nothing it changes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -188,40 +188,51 @@ impl<M: UnitManager> Agent<M> {
         }
         self.stop_side_by_side(&tasks).await;
         let mut convergence = Convergence::default();
+        let mut starts = Vec::new();
         for task in tasks {
-            if let Task::Start(name) = &task
-                && self.is_stopping(name).await
-            {
-                convergence.waits = true;
-                continue;
+            match task {
+                // Unless its load has failed: nothing would ever stop it.
+                Task::Start(name) => starts.extend(self.ledger.units().contains_key(&name).then_some(name)),
+                task => self.carry_out(&task, 0, &contents).await,
             }
-            let fence = match &task {
-                Task::Start(name) if desired.scheduled.contains_key(name) => {
-                    let Some((fence, from)) = owned.fence(&self.registry, &self.machine, name).await? else {
-                        continue;
-                    };
-                    if let Some(from) = from
-                        && self.registry.is_told_of(&from, name).await?
-                    {
-                        convergence.waits = true;
-                        continue;
-                    }
-                    fence
-                }
-                _ => 0,
+        }
+        let held = self.held_back(&starts, &mut owned, &contents).await?;
+        convergence.waits = !held.is_empty();
+        for name in starts.into_iter().filter(|name| !held.contains(name)) {
+            let fence = match desired.scheduled.contains_key(&name) {
+                true => owned.fence(&self.registry, &self.machine, &name).await?,
+                false => Some(0),
             };
-            let done = self.carry_out_one(&task, fence, &contents).await;
-            convergence.started |= matches!(task, Task::Start(_));
-            self.metrics.agent_task(done.is_ok());
-            if let Err(error) = done {
-                tracing::warn!(machine = %self.machine, ?task, error = %format!("{error:#}"), "unit task failed");
-            }
+            let Some(fence) = fence else { continue };
+            self.carry_out(&Task::Start(name), fence, &contents).await;
+            convergence.started = true;
         }
         convergence.waits |= self.ledger.resumable().next().is_some();
         Ok(convergence)
     }
 
-    /// The supervisor stops a unit's dependents with it, but does not start them with it. So the ledger remembers them.
+    /// The units that are still stopping, here or on their previous machine, and those whose start would start one of them.
+    async fn held_back(
+        &mut self,
+        starts: &[UnitName],
+        owned: &mut Owned,
+        contents: &BTreeMap<UnitName, &Assignment>,
+    ) -> Result<BTreeSet<UnitName>, RegistryError> {
+        let pulling =
+            LazyLock::new(|| Dependents::pulling(contents.iter().map(|(name, it)| (name, &it.options))));
+        let mut held = BTreeSet::new();
+        for name in starts {
+            if self.is_stopping(name).await
+                || owned.is_still_elsewhere(&self.registry, &self.machine, name).await?
+            {
+                held.extend(pulling.of(name).into_iter().chain([name]).cloned());
+            }
+        }
+        Ok(held)
+    }
+
+    /// The supervisor stops a unit's dependents with it, but does not start them with it. So the ledger remembers them,
+    /// and those that could not start because they came before it.
     async fn note_interrupted(
         &mut self,
         tasks: &[Task],
@@ -230,7 +241,7 @@ impl<M: UnitManager> Agent<M> {
         let dependents =
             LazyLock::new(|| Dependents::among(contents.iter().map(|(name, it)| (name, &it.options))));
         for task in tasks {
-            let (Task::Stop(cause) | Task::Unload(cause)) = task else { continue };
+            let (Task::Stop(cause) | Task::Unload(cause) | Task::Load(cause)) = task else { continue };
             for name in dependents.of(cause) {
                 let statuses = self.manager.states(&[name.clone(), cause.clone()]).await?;
                 let [status, of_cause] = &statuses[..] else { continue };
@@ -301,7 +312,15 @@ impl<M: UnitManager> Agent<M> {
         assigned
     }
 
-    async fn carry_out_one(
+    async fn carry_out(&mut self, task: &Task, fence: i64, contents: &BTreeMap<UnitName, &Assignment>) {
+        let done = self.try_to_carry_out(task, fence, contents).await;
+        self.metrics.agent_task(done.is_ok());
+        if let Err(error) = done {
+            tracing::warn!(machine = %self.machine, ?task, error = %format!("{error:#}"), "unit task failed");
+        }
+    }
+
+    async fn try_to_carry_out(
         &mut self,
         task: &Task,
         fence: i64,
@@ -314,7 +333,7 @@ impl<M: UnitManager> Agent<M> {
             }
             Task::Load(name) => {
                 let options: &UnitOptions = &contents[name].options;
-                self.manager.load(name, &options.to_text()).await?;
+                self.load(name, options).await?;
                 self.ledger.set(name, Loaded { hash: options.hash(), launched: false })?;
             }
             Task::Stop(name) => {
@@ -338,6 +357,19 @@ impl<M: UnitManager> Agent<M> {
         }
         tracing::info!(machine = %self.machine, ?task, fence, "unit task done");
         Ok(())
+    }
+
+    /// A unit whose `[Install]` section is refused is loaded all the same.
+    async fn load(&mut self, name: &UnitName, options: &UnitOptions) -> Result<(), ManagerError> {
+        let outcome = self.manager.load(name, &options.to_text()).await;
+        if let Err(ManagerError::Refused(reason)) = &outcome
+            && options.0.iter().any(|option| option.section == "Install")
+            && self.manager.states(std::slice::from_ref(name)).await?.iter().all(|it| it.load == "loaded")
+        {
+            tracing::warn!(unit = %name, %reason, "unit is not enabled");
+            return Ok(());
+        }
+        outcome
     }
 
     fn note_launched(&mut self, name: &UnitName, launched: bool) -> anyhow::Result<()> {
@@ -419,28 +451,47 @@ struct Convergence {
 struct Owned {
     read_at: Option<Instant>,
     scheduled: BTreeMap<UnitName, (i64, AssignmentTarget)>,
+    /// The revisions of the assignments that [`Owned::is_still_elsewhere`] has seen.
+    checked: BTreeMap<UnitName, i64>,
 }
 
 impl Owned {
     async fn refresh(&mut self, registry: &Registry, machine: &str) -> Result<(), RegistryError> {
-        self.read_at = Some(Instant::now());
-        self.scheduled = registry.scheduled_on(machine).await?;
+        if self.read_at.is_none_or(|read_at| read_at.elapsed() > FRESH) {
+            self.read_at = Some(Instant::now());
+            self.scheduled = registry.scheduled_on(machine).await?;
+        }
         Ok(())
     }
 
-    /// The fence of a unit that is to run here, and the machine that it comes from; nothing when it is not
-    /// to run here any more.
+    /// Whether the machine that a unit comes from has not let go of it.
+    async fn is_still_elsewhere(
+        &mut self,
+        registry: &Registry,
+        machine: &str,
+        name: &UnitName,
+    ) -> Result<bool, RegistryError> {
+        self.refresh(registry, machine).await?;
+        let Some((revision, target)) = self.scheduled.get(name) else { return Ok(false) };
+        self.checked.insert(name.clone(), *revision);
+        match &target.from {
+            Some(from) => registry.is_told_of(from, name).await,
+            None => Ok(false),
+        }
+    }
+
+    /// The fence of a unit that is to run here; nothing if its assignment has changed since it was checked.
     async fn fence(
         &mut self,
         registry: &Registry,
         machine: &str,
         name: &UnitName,
-    ) -> Result<Option<(i64, Option<String>)>, RegistryError> {
-        if self.read_at.is_none_or(|read_at| read_at.elapsed() > FRESH) {
-            self.refresh(registry, machine).await?;
-        }
+    ) -> Result<Option<i64>, RegistryError> {
+        self.refresh(registry, machine).await?;
         let launched = self.scheduled.get(name).filter(|(_, it)| it.target == TargetState::Launched);
-        Ok(launched.map(|(revision, it)| (*revision, it.from.clone())))
+        Ok(launched
+            .map(|(revision, _)| *revision)
+            .filter(|revision| self.checked.get(name) == Some(revision)))
     }
 }
 

@@ -12,6 +12,7 @@ mod api;
 mod config;
 mod credentials;
 mod daemon;
+mod departures;
 mod endpoints;
 mod file_watch;
 mod format;

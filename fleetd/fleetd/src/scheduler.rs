@@ -9,10 +9,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fleet_registry::{Lead, Registry, RegistryError};
+use fleet_registry::{Change, Lead, Registry, RegistryError};
 use swarm_control::{Control, Leader};
 use tokio::time::Instant;
 
+use crate::departures::Departures;
 use crate::metrics::Metrics;
 use crate::view::View;
 
@@ -98,9 +99,9 @@ async fn schedule(
     metrics: &Metrics,
     mut swarm: Option<Leader>,
 ) -> Result<(), RegistryError> {
-    let snapshot = registry.snapshot().await?;
-    let mut watch = registry.watch_all(snapshot.revision).await?.without_states();
-    let mut view = View::new(snapshot);
+    let contents = registry.contents().await?;
+    let mut watch = registry.watch_all(contents.revision).await?.without_states();
+    let (mut view, mut departures) = take_over(contents.changes);
     loop {
         if let Some(swarm) = &mut swarm {
             view.set_reserved_by_tasks(swarm.pass(view.for_swarm()).await);
@@ -108,7 +109,8 @@ async fn schedule(
         let waits = Instant::now() < patient_until && !view.absent_machines().is_empty();
         if !waits {
             let began = Instant::now();
-            let moves = view.moves();
+            let mut moves = view.moves();
+            departures.amend(&mut moves, registry).await?;
             if let Err(error) = registry.apply_moves(&moves, lead).await {
                 metrics.tasks_failed(moves.len());
                 return Err(error);
@@ -131,6 +133,23 @@ async fn schedule(
             () = tasks_are_due(swarm.as_mut()) => {}
         }
     }
+}
+
+/// What a new leader knows.
+fn take_over(contents: Vec<Change>) -> (View, Departures) {
+    let (mut view, mut departures, mut reported) = (View::default(), Departures::default(), Vec::new());
+    for change in contents {
+        match change {
+            Change::State(machine, unit, _) => reported.push((machine, unit)),
+            change => view.apply(change),
+        }
+    }
+    for (machine, unit) in reported {
+        if view.cluster.machine_of(&unit).is_none_or(|assigned| assigned.0 != machine) {
+            departures.add(&unit, &machine);
+        }
+    }
+    (view, departures)
 }
 
 async fn tasks_are_due(swarm: Option<&mut Leader>) {

@@ -26,10 +26,10 @@ pub(crate) struct View {
 }
 
 impl View {
+    /// For questions only: a later change of a machine would lose the metadata that was set at run time.
     pub(crate) fn new(snapshot: Snapshot) -> Self {
         let mut view = Self { draining: snapshot.draining, ..Self::default() };
         for (id, record) in snapshot.machines {
-            // A snapshot's metadata holds what was set at run time already.
             view.set_machine(id, record);
         }
         for (name, unit) in snapshot.units {
@@ -163,7 +163,7 @@ impl View {
     }
 
     /// What to write so that the schedule is as it should be. The view counts on it being written:
-    /// after a failure, make a new one from a snapshot.
+    /// after a failure, make a new one.
     pub(crate) fn moves(&mut self) -> Vec<Move> {
         let mut touched: BTreeSet<UnitName> = std::mem::take(&mut self.stale);
         for action in reconcile(&mut self.cluster) {

@@ -1,4 +1,4 @@
-//! Which units the supervisor stops together with another one. No I/O.
+//! Which units the supervisor stops or starts together with another one. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +8,10 @@ use crate::UnitStatus;
 
 /// A unit stops when one that it names in these settings is stopped.
 const SETTINGS: [&str; 6] = ["BindsTo", "BindTo", "PartOf", "Requires", "Requisite", "StopPropagatedFrom"];
+/// A unit's start starts those that it names in these settings.
+const PULLING: [&str; 5] = ["BindsTo", "BindTo", "Requires", "Upholds", "Wants"];
 
-/// The stop dependencies among a machine's units.
+/// The dependencies among a machine's units.
 #[derive(Debug)]
 pub struct Dependents<'a> {
     /// By the name of the unit that they depend on.
@@ -17,11 +19,23 @@ pub struct Dependents<'a> {
 }
 
 impl<'a> Dependents<'a> {
-    /// Reads them from the units' `[Unit]` sections.
+    /// Reads the stop dependencies from the units' `[Unit]` sections.
     pub fn among(units: impl IntoIterator<Item = (&'a UnitName, &'a UnitOptions)>) -> Self {
+        Self::by_settings(&SETTINGS, units)
+    }
+
+    /// Reads the dependencies by which one start causes another.
+    pub fn pulling(units: impl IntoIterator<Item = (&'a UnitName, &'a UnitOptions)>) -> Self {
+        Self::by_settings(&PULLING, units)
+    }
+
+    fn by_settings(
+        settings: &[&'static str],
+        units: impl IntoIterator<Item = (&'a UnitName, &'a UnitOptions)>,
+    ) -> Self {
         let mut direct = BTreeMap::<_, Vec<_>>::new();
         for (name, options) in units {
-            let values = SETTINGS.iter().flat_map(|setting| options.values("Unit", setting));
+            let values = settings.iter().flat_map(|setting| options.values("Unit", setting));
             for dependency in values.flat_map(str::split_whitespace) {
                 // In an instance, a template's name stands for the same instance of that template.
                 let dependency = name.expand(&dependency.replace("@.", "@%i."));
@@ -31,7 +45,7 @@ impl<'a> Dependents<'a> {
         Self { direct }
     }
 
-    /// Those that stop with `unit`, directly or through others.
+    /// Those that depend on `unit`, directly or through others.
     #[must_use]
     pub fn of(&self, unit: &UnitName) -> BTreeSet<&'a UnitName> {
         let (mut found, mut pending) = (BTreeSet::new(), vec![unit]);

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use fleet_unit::{Placement, Strategy, UnitName};
+use fleet_unit::{Placement, Resources, Strategy, UnitName};
 
 use crate::cluster::{Cluster, UnitSpec};
 use crate::globs::Slot;
@@ -201,21 +201,23 @@ fn mismatch(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> 
     conflict(cluster, unit, slot)
 }
 
-/// A global unit yields to the units that a machine has, and to global ones whose names sort earlier. Where it runs, it keeps
-/// further units away.
-fn conflict_with_global(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> {
-    let earlier = cluster.globals.iter().take_while(|name| **name != unit.name);
-    let earlier = earlier.filter_map(|name| cluster.unit(name));
-    if !earlier.clone().any(|global| are_in_conflict(global, unit)) {
-        return None;
-    }
+/// The global units that a machine runs. Each yields to the machine's assigned units, and to global ones whose names sort earlier.
+fn globals_on(cluster: &Cluster, slot: Slot) -> Vec<&UnitSpec> {
     let mut running: Vec<&UnitSpec> = Vec::new();
-    for global in earlier.filter(|global| mismatch(cluster, global, slot).is_none()) {
-        if !running.iter().any(|other| are_in_conflict(global, other)) {
+    for global in cluster.globals.iter().filter_map(|name| cluster.unit(name)) {
+        if mismatch(cluster, global, slot).is_none() && !running.iter().any(|it| are_in_conflict(global, it))
+        {
             running.push(global);
         }
     }
-    let found = running.into_iter().find(|global| are_in_conflict(global, unit))?;
+    running
+}
+
+fn conflict_with_global(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> {
+    let is_rival = |global: &&UnitSpec| global.name != unit.name && are_in_conflict(global, unit);
+    // Most units have none anywhere.
+    cluster.globals.iter().filter_map(|name| cluster.unit(name)).find(is_rival)?;
+    let found = globals_on(cluster, slot).into_iter().find(is_rival)?;
     Some(Obstacle::Conflict(found.name.to_string()))
 }
 
@@ -261,15 +263,20 @@ pub(crate) fn is_circular(cluster: &Cluster, unit: &UnitSpec, other: &str) -> bo
 fn lacking(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> {
     let entry = cluster.entry(slot);
     let capacity = entry.machine.capacity?;
+    let wanted = unit.placement.resources;
+    if unit.placement.global || wanted == Resources::default() {
+        return None;
+    }
     let mut reserved = entry.reserved;
     if entry.units.contains(&unit.name) {
         let own =
             cluster.units.get(&unit.name).map(|known| known.spec.placement.resources).unwrap_or_default();
         reserved = reserved.minus(own);
-    } else if let Some(tasks) = cluster.reserved_by_tasks.get(&entry.machine.id) {
-        reserved = reserved.plus(*tasks);
+    } else {
+        let tasks = cluster.reserved_by_tasks.get(&entry.machine.id).copied();
+        let globals = globals_on(cluster, slot).into_iter().map(|global| global.placement.resources);
+        reserved = globals.chain(tasks).fold(reserved, Resources::plus);
     }
-    let wanted = unit.placement.resources;
     let free = capacity.minus(reserved);
     if wanted.memory > free.memory {
         return Some(Obstacle::Memory);

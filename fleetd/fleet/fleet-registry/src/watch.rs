@@ -44,6 +44,19 @@ pub struct ChangeWatch {
 }
 
 impl Registry {
+    /// All that [`Registry::watch_all`] covers, as changes of an empty cluster. Unlike a snapshot, it keeps the metadata that was
+    /// set at run time apart from the machines' records, which later changes replace.
+    ///
+    /// # Errors
+    /// The store does not answer.
+    pub async fn contents(&self) -> Result<Changes, RegistryError> {
+        let (first, end) = self.keys.fleet();
+        let answer = self.client.get_range(first, end).await?;
+        let puts = answer.kvs.into_iter().map(|pair| Event { kv: Some(pair), ..Event::default() });
+        let changes = puts.filter_map(|put| change(&self.keys, put, true)).collect();
+        Ok(Changes { revision: answer.header.map_or(0, |header| header.revision), changes })
+    }
+
     /// Watches all that a [`Snapshot`](crate::Snapshot) holds, from the revision after `revision`.
     ///
     /// # Errors

@@ -2,7 +2,8 @@
 //!
 //! It outlives the daemon that talks to it, as PID 1 does, and remembers every operation with its time: that
 //! is what tests check. A unit whose text has `ExecStart=/bin/false` fails, one with `Type=notify` never gets
-//! ready; every other one runs until it is stopped, or the unit in its `BindsTo=` is.
+//! ready, and one with `ExecStart=/bin/echo` ends at once; every other one runs until it is stopped, or the unit in its `BindsTo=` is.
+//! The units in `Requires=` and `Also=` must exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -155,6 +156,12 @@ impl State {
                 self.note(OperationKind::Removed, unit);
                 ok
             }
+            Method::Start(job) if self.names_missing_unit(&job.units, "Requires=") => {
+                refused(ErrorKind::NotFound, "a required unit was not found")
+            }
+            Method::Enable(install) if self.names_missing_unit(&install.units, "Also=") => {
+                refused(ErrorKind::NotFound, "a unit to enable was not found")
+            }
             Method::Start(job) => self.jobs(&job.units, Self::start),
             Method::Stop(job) => self.jobs(&job.units, Self::stop),
             Method::Status { units } => {
@@ -174,6 +181,12 @@ impl State {
         }
     }
 
+    fn names_missing_unit(&self, units: &[String], setting: &str) -> bool {
+        let text = |name: &str| self.units.get(name)?.text.as_deref();
+        let lines = units.iter().filter_map(|name| text(name)).flat_map(str::lines);
+        lines.filter_map(|line| line.strip_prefix(setting)).any(|named| text(named).is_none())
+    }
+
     fn jobs(&mut self, units: &[String], each: fn(&mut Self, &str)) -> Answer {
         if let Some(unknown) = units.iter().find(|unit| !self.units.contains_key(*unit)) {
             return refused(ErrorKind::NotFound, &format!("unit {unknown} not found"));
@@ -191,12 +204,11 @@ impl State {
         if unit.active == "active" {
             return;
         }
-        let fails = unit.text.as_deref().is_some_and(|text| text.contains("ExecStart=/bin/false"));
-        let is_silent = unit.text.as_deref().is_some_and(|text| text.contains("Type=notify"));
-        unit.active = match (fails, is_silent) {
-            (true, _) => "failed",
-            (false, true) => "activating",
-            (false, false) => "active",
+        unit.active = match unit.text.as_deref().unwrap_or_default() {
+            text if text.contains("ExecStart=/bin/false") => "failed",
+            text if text.contains("ExecStart=/bin/echo") => "inactive",
+            text if text.contains("Type=notify") => "activating",
+            _ => "active",
         };
         unit.changed = now();
         self.note(OperationKind::Started, name);

@@ -90,8 +90,12 @@ fn parse_memory(key: &'static str, value: &str) -> Result<u64, ResourcesError> {
         text if text.ends_with(['T', 't']) => (&text[..text.len() - 1], 40),
         text => (text, 0),
     };
-    let number: u64 = digits.trim().parse().map_err(|_| error())?;
-    number.checked_mul(1 << shift).ok_or_else(error)
+    let digits = digits.trim();
+    let bytes = match digits.parse::<u64>() {
+        Ok(whole) => u128::from(whole) << shift,
+        Err(_) => (u128::from(thousandths(digits).ok_or_else(error)?) << shift) / 1000,
+    };
+    bytes.try_into().map_err(|_| error())
 }
 
 fn parse_cpus(value: &str) -> Result<u64, ResourcesError> {
@@ -128,6 +132,7 @@ mod tests {
         let unit = "[Service]\nMemoryMax=2G\nCPUQuota=150%\n[X-Fleet]\nMemory=512M\n";
         assert_eq!(reserved(unit), Ok(Resources { memory: 512 << 20, milli_cpus: 1500 }));
         assert_eq!(reserved("[X-Fleet]\nCPU=0.25\n"), Ok(Resources { memory: 0, milli_cpus: 250 }));
+        assert_eq!(reserved("[Service]\nMemoryMax=1.5G\n").map(|it| it.memory), Ok(1536 << 20));
         assert_eq!(reserved("[Service]\nMemoryMax=infinity\n"), Ok(Resources::default()));
         assert_eq!(reserved("[Service]\nMemoryMax=20%\n"), Ok(Resources::default()));
     }

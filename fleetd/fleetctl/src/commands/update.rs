@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fleet_api::Unit;
+use fleet_api::{Outcome, Unit};
 use fleet_unit::{TargetState, UnitName, UnitOptions};
 
 use crate::cli::UpdateArgs;
@@ -46,8 +46,10 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
     }
     let limit = Duration::from_secs(args.wait);
     for (index, unit) in units.iter().enumerate() {
+        let reports = client.why(&unit.name).await.ok().and_then(|why| why.reports).unwrap_or_default();
+        let was_running = reports.iter().any(|report| report.outcome == Outcome::Running);
         replace(client, unit, &new).await?;
-        if let Err(reason) = settled(client, unit, &new, limit).await? {
+        if let Err(reason) = settled(client, unit, &new, was_running, limit).await? {
             eprintln!("error: {}", crate::typed(&reason));
             report_rest(&name, &units[index + 1..]);
             return Ok(1);
@@ -67,6 +69,7 @@ async fn settled(
     client: &Client,
     unit: &Unit,
     new: &UnitOptions,
+    was_running: bool,
     limit: Duration,
 ) -> Result<Result<(), String>, CliError> {
     let now = Unit { options: new.0.clone(), current_state: String::new(), ..unit.clone() };
@@ -75,6 +78,7 @@ async fn settled(
         return Ok(Ok(()));
     }
     let (began, mut awaited) = (Instant::now(), Awaited::new(&now, STEADY));
+    awaited.must_keep_running = was_running && new.values("Service", "Type").next_back() != Some("oneshot");
     loop {
         let meanwhile = match awaited.poll(client).await? {
             Verdict::Well => return Ok(Ok(())),

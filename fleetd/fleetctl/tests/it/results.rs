@@ -180,3 +180,35 @@ fn a_start_waits_for_a_pending_stop() {
     world.supervisor.set_job("slow.service", "");
     eventually("it starts", LIMIT, || world.supervisor.running().contains("slow.service"));
 }
+
+#[test]
+fn an_update_stops_at_a_service_that_exits_at_once() {
+    let Some(world) = World::start() else { return };
+    world.write("w@.service", PLAIN);
+    world.ok(&["submit", "w@.service"]);
+    world.ok(&["start", "w@1", "w@2"]);
+    world.write("w@.service", "[Service]\nExecStart=/bin/echo usage\n");
+    let failed = world.run(&["update", "w@.service"]);
+    assert!(failed.code == Some(1) && failed.err.contains("w@1.service ended on alpha"), "{failed:?}");
+    assert!(world.supervisor.running().contains("w@2.service"));
+}
+
+#[test]
+fn a_service_starts_when_the_unit_that_it_requires_arrives() {
+    let Some(world) = World::start() else { return };
+    world.write("app.service", "[Unit]\nRequires=db.service\n[Service]\nExecStart=/bin/sleep 99\n");
+    world.write("db.service", PLAIN);
+    assert_eq!(world.run(&["start", "app"]).code, Some(1));
+    world.ok(&["start", "db"]);
+    eventually("it starts", LIMIT, || world.supervisor.running().contains("app.service"));
+}
+
+#[test]
+fn a_unit_that_cannot_be_enabled_can_be_destroyed() {
+    let Some(world) = World::start() else { return };
+    world.write("app.service", &format!("{PLAIN}[Install]\nAlso=app.socket\n"));
+    world.ok(&["start", "--no-block", "app"]);
+    eventually("it starts", LIMIT, || world.supervisor.running().contains("app.service"));
+    world.ok(&["destroy", "app"]);
+    eventually("it stops", LIMIT, || world.supervisor.running().is_empty());
+}

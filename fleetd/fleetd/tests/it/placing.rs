@@ -116,6 +116,51 @@ fn global_units_run_everywhere_and_a_drained_machine_runs_nothing() {
 }
 
 #[test]
+fn a_new_scheduler_keeps_the_metadata_that_was_set_at_run_time() {
+    let Some(mut world) = World::start_with(2, |number, _| vec![format!("disable_engine={}", number == 2)])
+    else {
+        return;
+    };
+    let needing = |metadata: &str| format!("{PLAIN}[X-Fleet]\nMachineMetadata={metadata}\n");
+    let patch = r#"[{"op":"add","path":"/m2/metadata/disk","value":"ssd"}]"#;
+    assert_eq!(world.any().call("PATCH", "/machines", patch).status, 204);
+    world.machines[0].terminate();
+    world.machines[0].start();
+    world.put("before.service", &needing("disk=ssd"), "launched");
+    assert_eq!(world.runner("before.service"), 1);
+
+    world.machines[1].terminate();
+    std::fs::write(world.machines[1].dir.join("fleet.conf"), "metadata=zone=a\n").expect("a configuration");
+    world.machines[1].start();
+    world.put("after.service", &needing("disk=ssd zone=a"), "launched");
+    assert_eq!(world.runner("after.service"), 1);
+}
+
+#[test]
+fn a_unit_that_is_submitted_again_waits_for_its_old_copy_and_so_does_its_sidekick() {
+    let settings =
+        |number, _: &_| vec!["agent_ttl=90s".to_owned(), format!("disable_engine={}", number == 2)];
+    let Some(world) = World::start_with(2, settings) else { return };
+    let on = |machine: &str| format!("{PLAIN}[X-Fleet]\nMachineID={machine}\n");
+    let settle = |witness: &str| {
+        world.put(witness, &on("m1"), "launched");
+        eventually("it is reported", SOON, || world.state_is(witness, "m1", "active"));
+    };
+    world.put("db.service", &on("m2"), "launched");
+    eventually("it is reported", SOON, || world.state_is("db.service", "m2", "active"));
+    world.machines[1].pause();
+    assert_eq!(world.any().call("DELETE", "/units/db.service", "").status, 204);
+    settle("first.service");
+    world.put("db.service", &on("m1"), "launched");
+    world.put("sidekick.service", &format!("[Unit]\nBindsTo=db.service\n{}", on("m1")), "launched");
+    settle("second.service");
+    assert_eq!((world.runners("db.service"), world.runners("sidekick.service")), (vec![1], vec![]));
+    world.machines[1].resume();
+    eventually("it has moved", SOON, || equal!(world.runners("db.service"), [0]));
+    assert_eq!(world.runner("sidekick.service"), 0);
+}
+
+#[test]
 fn a_unit_that_moves_starts_only_after_it_has_stopped() {
     let Some(world) = World::start_with(2, |_, _| vec!["agent_ttl=9s".to_owned()]) else { return };
     world.put("a.service", PLAIN, "launched");

@@ -1,0 +1,51 @@
+//! The machines that units have left, and on which they may still be stopping.
+//!
+//! An assignment names the machine that its agent must wait for. The schedule alone cannot tell which that is if the unit had no
+//! machine for a moment, was destroyed and submitted again, or moved twice.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use fleet_registry::{Move, Registry, RegistryError};
+use fleet_unit::UnitName;
+use tokio::time::Instant;
+
+/// After this a departure is forgotten.
+const LONGEST_STOP: Duration = Duration::from_secs(3600);
+
+/// By unit, the oldest first.
+#[derive(Default)]
+pub(crate) struct Departures(BTreeMap<UnitName, Vec<(String, Instant)>>);
+
+impl Departures {
+    pub(crate) fn add(&mut self, unit: &UnitName, machine: &str) {
+        self.0.entry(unit.clone()).or_default().push((machine.to_owned(), Instant::now()));
+    }
+
+    /// Has each unit that arrives wait for the earliest machine that still reports it, and records those that leave.
+    pub(crate) async fn amend(
+        &mut self,
+        moves: &mut [Move],
+        registry: &Registry,
+    ) -> Result<(), RegistryError> {
+        self.0.retain(|_, left| left.last().is_some_and(|(_, time)| time.elapsed() < LONGEST_STOP));
+        for Move { unit, from, to } in moves {
+            if let Some((machine, assignment)) = to {
+                if from.as_ref() == Some(machine) {
+                    continue;
+                }
+                for (former, _) in self.0.remove(unit).unwrap_or_default() {
+                    if former != *machine && registry.is_told_of(&former, unit).await? {
+                        self.add(unit, &former);
+                        assignment.from = Some(former);
+                        break;
+                    }
+                }
+            }
+            if let Some(from) = from {
+                self.add(unit, from);
+            }
+        }
+        Ok(())
+    }
+}
