@@ -1,11 +1,23 @@
 //! lock and elect: holding something until interrupted.
 
-use std::{process::ExitCode, time::Duration};
+use std::{pin::pin, process::ExitCode, time::Duration};
 
 use kv_api::etcdserverpb::RangeRequest;
 use kv_client::WatchOptions;
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{CliError, flags::Session, keys::print_range, output::Output};
+
+/// From this call on, SIGINT and SIGTERM no longer end the process. So a lock is held for as long as its command runs.
+fn interruption() -> std::io::Result<impl Future<Output = ()>> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
+}
 
 /// Prints what is stored under a key of ours.
 async fn print(session: &Session, out: Output, key: &bytes::Bytes) -> Result<(), CliError> {
@@ -24,9 +36,10 @@ pub(crate) async fn lock(
     let wrong = || CliError::arguments("lock takes a lock name argument and an optional command to execute");
     let name = name.ok_or_else(wrong)?;
     let lease = session.client.lease(Duration::from_secs(ttl)).await?;
+    let mut interrupted = pin!(interruption()?);
     let ours = tokio::select! {
         ours = session.client.lock(name, &lease) => ours?,
-        _ = tokio::signal::ctrl_c() => {
+        () = &mut interrupted => {
             lease.revoke().await?;
             return Err(CliError::error("context canceled"));
         }
@@ -35,7 +48,7 @@ pub(crate) async fn lock(
         print(session, out, &ours.key).await?;
         tokio::select! {
             lost = lease.lost() => return Err(lost.into()),
-            _ = tokio::signal::ctrl_c() => {}
+            () = &mut interrupted => {}
         }
         session.client.resign(&ours).await?;
         lease.revoke().await?;
@@ -76,9 +89,10 @@ pub(crate) async fn elect(
         }
     };
     let lease = client.lease(Duration::from_secs(60)).await?;
+    let mut interrupted = pin!(interruption()?);
     let ours = tokio::select! {
         ours = client.campaign(name, &lease, proposal) => ours?,
-        _ = tokio::signal::ctrl_c() => {
+        () = &mut interrupted => {
             lease.revoke().await?;
             return Err(CliError::error("context canceled"));
         }
@@ -86,7 +100,7 @@ pub(crate) async fn elect(
     print(session, out, &ours.key).await?;
     tokio::select! {
         lost = lease.lost() => return Err(lost.into()),
-        _ = tokio::signal::ctrl_c() => {}
+        () = &mut interrupted => {}
     }
     client.resign(&ours).await?;
     lease.revoke().await?;
@@ -95,6 +109,7 @@ pub(crate) async fn elect(
 
 async fn observe(session: &Session, out: Output, name: &str) -> Result<ExitCode, CliError> {
     let mut watch = session.client.watch(WatchOptions::prefix(format!("{name}/"))).await?;
+    let mut interrupted = pin!(interruption()?);
     let mut printed = 0;
     loop {
         if let Some(pair) = session.client.leader(name).await?
@@ -105,7 +120,7 @@ async fn observe(session: &Session, out: Output, name: &str) -> Result<ExitCode,
         }
         tokio::select! {
             watched = watch.next() => drop(watched?),
-            _ = tokio::signal::ctrl_c() => return Ok(ExitCode::SUCCESS),
+            () = &mut interrupted => return Ok(ExitCode::SUCCESS),
         }
     }
 }

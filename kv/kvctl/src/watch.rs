@@ -111,7 +111,7 @@ async fn follow_on(
     };
     let cancelled = |error: WatchError| {
         let hint = Some(error.to_string());
-        CliError { hint, ..CliError::error("watch is canceled by the server") }
+        CliError { hint, ..CliError::error("watch is canceled by the server").with_code(5) }
     };
     let mut watch = match client.watch(options).await {
         Err(kv_client::Error::Watch(error)) => return Err(cancelled(error)),

@@ -46,6 +46,8 @@ struct QueueEntry {
     rev: i64,
     /// When it was asked for.
     enqueued: i64,
+    /// When this call wrote it. A later write shows that a retry has taken it over.
+    written: i64,
     /// It was not there before.
     is_new: bool,
     user: String,
@@ -80,7 +82,7 @@ impl Concurrency {
         Ok(id)
     }
 
-    /// Puts the client's key unless it is there, and waits until no older one is. A client that gives up meanwhile gives up
+    /// Puts the client's key, and waits until no older one is left. A client that gives up meanwhile gives up
     /// its place in the queue too: this future is dropped then, and the task that it started withdraws.
     async fn acquire(
         &self,
@@ -111,9 +113,8 @@ impl Concurrency {
             () = report.closed() => Err(Status::cancelled("the client gave up")),
         };
         let gives_up = won.is_err();
-        // What the client had before this call stays its own.
-        if (report.send(won).is_err() || gives_up) && queue_entry.is_new {
-            self.withdraw(&queue_entry).await;
+        if report.send(won).is_err() || gives_up {
+            self.withdraw(&name, &queue_entry).await;
         }
     }
 
@@ -128,27 +129,25 @@ impl Concurrency {
         let user = self.0.caller(credentials).await?.name;
         let lease = self.lease(credentials, lease).await?;
         let key = Bytes::from([name, format!("/{lease:x}").as_bytes()].concat());
-        let put = PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() };
+        let put = PutRequest { key: key.clone(), value, lease, ..Default::default() };
+        let put = RequestOp { request: Some(OpRequest::RequestPut(put)) };
         let get = RangeRequest { key: key.clone(), ..Default::default() };
         let request = TxnRequest {
             compare: vec![created(&key, 0)],
-            success: vec![RequestOp { request: Some(OpRequest::RequestPut(put)) }],
-            failure: vec![RequestOp { request: Some(OpRequest::RequestRange(get)) }],
+            success: vec![put.clone()],
+            failure: vec![RequestOp { request: Some(OpRequest::RequestRange(get)) }, put],
         };
         let reply = self.txn(credentials, request).await?;
         let standing = reply.responses.into_iter().find_map(|op| match op.response {
             Some(OpResponse::ResponseRange(mut range)) => range.kvs.pop(),
             _ => None,
         });
-        if let Some(pair) = &standing
-            && pair.value != value
-        {
-            self.proclaim_value(credentials, &key, pair.create_revision, lease, value).await?;
-        }
-        let enqueued = reply.header.unwrap_or_default().revision;
+        let written = reply.header.unwrap_or_default().revision;
         let is_new = standing.is_none();
-        let rev = standing.map_or(enqueued, |pair| pair.create_revision);
-        Ok(QueueEntry { key, lease, rev, enqueued, is_new, user })
+        let rev = standing.map_or(written, |pair| pair.create_revision);
+        // etcd reports the revision at which it found the key.
+        let enqueued = if is_new { written } else { written - 1 };
+        Ok(QueueEntry { key, lease, rev, enqueued, written, is_new, user })
     }
 
     /// Waits until the key is the oldest below its name.
@@ -182,27 +181,40 @@ impl Concurrency {
         }
     }
 
-    /// Deletes the key, if it is still the one that was put.
-    async fn withdraw(&self, queue_entry: &QueueEntry) {
-        let delete = DeleteRangeRequest { key: queue_entry.key.clone(), ..Default::default() };
-        let request = TxnRequest {
-            compare: vec![created(&queue_entry.key, queue_entry.rev)],
-            success: vec![RequestOp { request: Some(OpRequest::RequestDeleteRange(delete)) }],
-            failure: Vec::new(),
-        };
-        // The token of a client that waited for long may have ended.
-        let user = Credentials::user(&queue_entry.user);
+    async fn withdraw(&self, name: &Bytes, queue_entry: &QueueEntry) {
         for _ in 0..WITHDRAWALS {
-            match self.txn(&user, request.clone()).await {
-                Ok(_) => return,
+            match self.try_to_withdraw(name, queue_entry).await {
+                Ok(()) => return,
                 Err(error) => tracing::debug!(%error, "could not withdraw a client that gave up waiting"),
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     }
-}
 
-impl Concurrency {
+    /// Deletes the key, unless another call may have told the client that it owns.
+    async fn try_to_withdraw(&self, name: &Bytes, queue_entry: &QueueEntry) -> Result<(), Status> {
+        let QueueEntry { key, written, .. } = queue_entry;
+        let mut compare = vec![Compare {
+            target: CompareTarget::Mod.into(),
+            target_union: Some(TargetUnion::ModRevision(*written)),
+            ..created(key, 0)
+        }];
+        if !queue_entry.is_new {
+            let view = self.0.view(false).await?;
+            let Some(owner) = oldest(&view, name)?.filter(|owner| owner.key != *key) else { return Ok(()) };
+            compare.push(created(&owner.key, owner.create_revision));
+        }
+        let delete = DeleteRangeRequest { key: key.clone(), ..Default::default() };
+        let success = vec![RequestOp { request: Some(OpRequest::RequestDeleteRange(delete)) }];
+        // The token of a client that waited for long may have ended.
+        let user = Credentials::user(&queue_entry.user);
+        let reply = self.txn(&user, TxnRequest { compare, success, failure: Vec::new() }).await?;
+        if !reply.succeeded && !queue_entry.is_new {
+            return Err(Status::aborted("the queue has changed"));
+        }
+        Ok(())
+    }
+
     /// Writes a new value to a key that is still the one created then.
     async fn proclaim_value(
         &self,

@@ -67,6 +67,41 @@ async fn story(client: Client) {
     timeout(Duration::from_millis(1), lock(leases[2])).await.ok();
     lock(leases[2]).await.expect("still its own");
     assert_eq!(queue(&client, "lock").await, 1);
+
+    // The end of a call that the client has repeated does not take the key from the repetition.
+    let first = tokio::spawn(lock(leases[0]));
+    becomes(&client, "lock", 2).await;
+    let second = tokio::spawn(lock(leases[0]));
+    let key = format!("lock/{:x}", leases[0]);
+    let repeated = async {
+        while client.get(key.clone()).await.expect("read").is_some_and(|pair| pair.version == 1) {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(TIMEOUT, repeated).await.expect("the second call arrives");
+    first.abort();
+    // A later withdrawal shows that the member has dealt with that one.
+    let witness = tokio::spawn(campaign(leases[1]));
+    becomes(&client, "election", 2).await;
+    witness.abort();
+    becomes(&client, "election", 1).await;
+    assert_eq!(queue(&client, "lock").await, 2);
+    second.abort();
+    becomes(&client, "lock", 1).await;
+}
+
+#[test]
+fn a_terminated_kvctl_holds_its_lock_until_its_command_ends() {
+    let Some(program) = crate::kvctl::program() else { return };
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let member = Member::start(KVD, &Layout::new("one", dir.path()), &[]);
+    let kvctl = |args: &[&str]| {
+        let mut command = std::process::Command::new(&program);
+        command.args(["--endpoints", &member.client]).args(args).output().expect("it runs")
+    };
+    eventually("it serves", TIMEOUT, || kvctl(&["get", "up?"]).status.success());
+    assert_eq!(kvctl(&["lock", "job", "--", "sh", "-c", "kill $PPID; exit 7"]).status.code(), Some(7));
+    assert_eq!(kvctl(&["get", "--prefix", "job/"]).stdout, b"");
 }
 
 #[test]
