@@ -30,6 +30,17 @@ impl Daemon {
         })
     }
 
+    /// Takes this machine's tasks out of its load balancers, which keep serving when no agent updates them.
+    pub fn drain_swarm_tasks(self: &Arc<Self>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.networks.are_up().await;
+            let Some(drained) = self.networks.overlays.without_local_backends() else { return Ok(()) };
+            let daemon = self.clone();
+            // It logs what fails.
+            blocking(move || Ok(daemon.set_swarm_networks(drained))).await.map(drop)
+        })
+    }
+
     /// A swarm network as the agent last described it.
     pub fn swarm_network(&self, id: &str) -> Option<Network> {
         self.networks.overlays.network(id)

@@ -89,6 +89,18 @@ impl Overlays {
         self.applied()?.networks.networks.get(id).cloned()
     }
 
+    /// The agent's last description, with only other machines' tasks as backends.
+    pub(crate) fn without_local_backends(&self) -> Option<Networks> {
+        let mut all = self.applied()?.networks.clone();
+        for Network { endpoints, services, .. } in all.networks.values_mut() {
+            let local: Vec<_> = endpoints.iter().filter(|it| it.local).map(|it| it.address).collect();
+            for service in services {
+                service.backends.retain(|backend| !local.contains(backend));
+            }
+        }
+        Some(all)
+    }
+
     /// Gives a container its interface in an overlay. Blocking.
     pub(super) fn connect(&self, container: &Netns, endpoint: &Endpoint) -> Result<()> {
         let kernel = lock(&self.kernel);

@@ -35,6 +35,11 @@ pub(super) async fn clear_networks(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiR
     call.empty(StatusCode::NO_CONTENT).await
 }
 
+pub(super) async fn drain(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    d.drain_swarm_tasks().await?;
+    call.empty(StatusCode::NO_CONTENT).await
+}
+
 pub(super) async fn attachments(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let mut attachments = d.attachments();
     let mut reply = call.ex.stream(StatusCode::OK, "application/json").await?;

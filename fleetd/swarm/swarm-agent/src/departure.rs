@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use engine_client::Request;
+use http::Method;
 use kv_client::Client;
 use swarm_api::agent::Presence;
 use swarm_api::{TaskState, TaskStatus};
@@ -37,6 +39,10 @@ pub async fn stop_tasks(engine_socket: &Path, machine: &str, client: &Client) ->
     }
     let Some(longest) = containers.values().map(|it| it.grace_seconds()).max() else { return Ok(()) };
     tracing::info!(tasks = containers.len(), "stopping this node's tasks");
+    let drained = timeout(ENGINE_TIMEOUT, engine.call(Request::new(Method::POST, "/_node/drain"))).await;
+    if let Err(error) = drained.map_err(unavailable).flatten() {
+        tracing::warn!(%error, "this node's load balancers keep its tasks");
+    }
     let store = MachineStore::new(client.clone(), machine);
     let announced = attempt(async {
         let Some(presence) = presence::stored(machine, client).await? else { return Ok(None) };
@@ -44,7 +50,7 @@ pub async fn stop_tasks(engine_socket: &Path, machine: &str, client: &Client) ->
         store.announce(&Presence { engine_down: true, ..presence }, lease).await?;
         let mut reports = store.reports().await?;
         reports.retain(|task, _| containers.contains_key(task));
-        // An error takes a task out of the load balancers.
+        // An error takes a task out of the other nodes' load balancers.
         reports.values_mut().for_each(|status| status.err = "its node is being stopped".into());
         store.report(&Vec::from_iter(reports.clone())).await.map(|()| Some((lease, reports)))
     });

@@ -41,6 +41,18 @@ fn get(address: Ipv4Addr) -> io::Result<String> {
 }
 
 #[test]
+fn a_stopped_node_sends_its_clients_to_the_other_nodes() {
+    let Some(lab) = Lab::new() else { return };
+    let [manager, worker] = lab.swarm();
+    web(&manager, "web", "--replicas 2 --publish 8080:80");
+    let through_worker = answers("127.0.0.1:8080");
+    worker.wait_for(&through_worker, "web-1 web-2");
+    let survivor = manager.must("docker exec $(docker ps -q) hostname");
+    worker.stop_engine();
+    assert_eq!(worker.must(&through_worker), survivor);
+}
+
+#[test]
 fn names_and_virtual_ips_span_machines() {
     let Some(lab) = Lab::new() else { return };
     let [manager, worker] = lab.swarm();
