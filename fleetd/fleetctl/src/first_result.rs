@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fleet_api::{Outcome, Unit};
+use fleet_api::{Outcome, Unit, UnitState};
 use fleet_unit::{TargetState, UnitOptions};
 
 use crate::client::Client;
@@ -42,6 +42,31 @@ impl Awaited {
             proven: unit.current_state == TargetState::Launched.as_str(),
             must_keep_running: false,
         }
+    }
+
+    /// Polls a global unit, or a loaded one, which other units may start.
+    pub(crate) async fn poll_copies(&mut self, client: &Client) -> Result<Verdict, CliError> {
+        let name = &self.name;
+        let (new, old): (Vec<_>, Vec<_>) =
+            client.states(Some(name)).await?.into_iter().partition(|copy| copy.hash == self.hash);
+        let any_is = |state: &str| new.iter().any(|copy| copy.systemd_active_state == state);
+        let is_broken = |copy: &UnitState| {
+            copy.systemd_sub_state.starts_with("auto-restart") || copy.systemd_load_state == "bad-setting"
+        };
+        if any_is("failed") || new.iter().any(is_broken) {
+            return Ok(Verdict::Failed(format!("{name} failed; `fleetctl list-units` shows where")));
+        }
+        if !old.is_empty() || any_is("activating") {
+            self.running_since = None;
+            return Ok(Verdict::NotYet(None));
+        }
+        if self.running_since.get_or_insert_with(Instant::now).elapsed() < self.steady {
+            return Ok(Verdict::NotYet(None));
+        }
+        if self.must_keep_running && !any_is("active") {
+            return Ok(Verdict::NotYet(Some("it runs nowhere, but its previous version did".to_owned())));
+        }
+        Ok(Verdict::Well)
     }
 
     /// Polls a unit whose start was requested.

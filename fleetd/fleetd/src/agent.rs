@@ -4,13 +4,13 @@
 //! is to run is stopped before anything starts: a machine that was given up while it was away is
 //! fenced by that. While it sees nothing it changes nothing.
 
+mod stops;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use fleet_agent::{
-    Dependents, Ledger, Loaded, ManagerError, Task, UnitManager, UnitStatus, plan, returns_with,
-};
+use fleet_agent::{Dependents, Ledger, Loaded, ManagerError, Task, UnitManager, UnitStatus, plan};
 use fleet_core::{Cluster, Machine, UnitSpec, runs_global};
 use fleet_registry::{
     Assignment, AssignmentTarget, Change, ChangeWatch, Desired, MachineRecord, Registry, RegistryError,
@@ -21,6 +21,7 @@ use kv_client::Interruption;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use self::stops::Leaving;
 use crate::member::LeaseView;
 use crate::metrics::Metrics;
 use crate::neighbours::Neighbours;
@@ -101,7 +102,7 @@ impl<M: UnitManager> Agent<M> {
     async fn stop_if_removed(&mut self) {
         if self.was_removed().await {
             let mut nothing = Desired { removed: true, ..Desired::default() };
-            if let Err(error) = self.converge(&mut nothing).await {
+            if let Err(error) = self.converge(&mut nothing, &mut Leaving::new()).await {
                 let error = &error as &dyn std::error::Error;
                 tracing::warn!(machine = %self.machine, error, "not all units stopped");
             }
@@ -132,13 +133,14 @@ impl<M: UnitManager> Agent<M> {
         ];
         *interruption = None;
         let mut resumed = self.registry.client().resumed();
+        let mut leaving = Leaving::new();
         let mut session = Session { desired, watches, published: BTreeMap::new(), published_under: 0 };
         loop {
             // Without a lease the store may not answer, or may not let this machine in any more.
             if self.lease.borrow().is_none() && self.was_removed().await {
                 session.desired.removed = true;
             }
-            let convergence = self.converge(&mut session.desired).await?;
+            let convergence = self.converge(&mut session.desired, &mut leaving).await?;
             if convergence.started {
                 // Most are up soon: one write reports it, instead of one for each step.
                 tokio::time::sleep(DEBOUNCE).await;
@@ -170,7 +172,11 @@ impl<M: UnitManager> Agent<M> {
     ///
     /// What the watch delivered may be old by now, for this machine may have stood still. So before anything starts,
     /// be it a unit of all machines, the store is read, and what it does not give us any more goes first.
-    async fn converge(&mut self, desired: &mut Desired) -> Result<Convergence, RegistryError> {
+    async fn converge(
+        &mut self,
+        desired: &mut Desired,
+        leaving: &mut Leaving,
+    ) -> Result<Convergence, RegistryError> {
         let mut owned = Owned::default();
         let mut tasks = self.plan(desired);
         if tasks.iter().any(|task| matches!(task, Task::Start(_))) {
@@ -183,10 +189,7 @@ impl<M: UnitManager> Agent<M> {
         }
         let desired = &*desired;
         let contents = self.assigned(desired);
-        if let Err(error) = self.note_interrupted(&tasks, &contents).await {
-            tracing::warn!(machine = %self.machine, error = %format!("{error:#}"), "dependent units may stay stopped");
-        }
-        self.stop_side_by_side(&tasks).await;
+        let tasks = self.begin_stops(tasks, leaving, &contents).await;
         let mut convergence = Convergence::default();
         let mut starts = Vec::new();
         for task in tasks {
@@ -196,7 +199,7 @@ impl<M: UnitManager> Agent<M> {
                 task => self.carry_out(&task, 0, &contents).await,
             }
         }
-        let held = self.held_back(&starts, &mut owned, &contents).await?;
+        let held = self.held_back(&starts, leaving, &mut owned, &contents).await?;
         convergence.waits = !held.is_empty();
         for name in starts.into_iter().filter(|name| !held.contains(name)) {
             let fence = match desired.scheduled.contains_key(&name) {
@@ -215,59 +218,22 @@ impl<M: UnitManager> Agent<M> {
     async fn held_back(
         &mut self,
         starts: &[UnitName],
+        leaving: &Leaving,
         owned: &mut Owned,
         contents: &BTreeMap<UnitName, &Assignment>,
     ) -> Result<BTreeSet<UnitName>, RegistryError> {
         let pulling =
             LazyLock::new(|| Dependents::pulling(contents.iter().map(|(name, it)| (name, &it.options))));
         let mut held = BTreeSet::new();
-        for name in starts {
-            if self.is_stopping(name).await
+        for name in starts.iter().chain(leaving.keys()) {
+            if leaving.contains_key(name)
+                || self.is_stopping(name).await
                 || owned.is_still_elsewhere(&self.registry, &self.machine, name).await?
             {
                 held.extend(pulling.of(name).into_iter().chain([name]).cloned());
             }
         }
         Ok(held)
-    }
-
-    /// The supervisor stops a unit's dependents with it, but does not start them with it. So the ledger remembers them,
-    /// and those that could not start because they came before it.
-    async fn note_interrupted(
-        &mut self,
-        tasks: &[Task],
-        contents: &BTreeMap<UnitName, &Assignment>,
-    ) -> anyhow::Result<()> {
-        let dependents =
-            LazyLock::new(|| Dependents::among(contents.iter().map(|(name, it)| (name, &it.options))));
-        for task in tasks {
-            let (Task::Stop(cause) | Task::Unload(cause) | Task::Load(cause)) = task else { continue };
-            for name in dependents.of(cause) {
-                let statuses = self.manager.states(&[name.clone(), cause.clone()]).await?;
-                let [status, of_cause] = &statuses[..] else { continue };
-                if self.ledger.is_interrupted(name) || returns_with(&contents[name].options, status, of_cause)
-                {
-                    self.ledger.interrupt(name, cause)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// A start would cancel a stop that still waits for the unit's dependents, and a restart would then do nothing.
-    async fn is_stopping(&mut self, name: &UnitName) -> bool {
-        let statuses = self.manager.states(std::slice::from_ref(name)).await;
-        statuses.is_ok_and(|statuses| statuses.iter().any(|status| status.job == "stop"))
-    }
-
-    /// Units that leave together stop together; each is waited for when its turn comes.
-    async fn stop_side_by_side(&mut self, tasks: &[Task]) {
-        let leaving = |task: &Task| if let Task::Unload(name) = task { Some(name.clone()) } else { None };
-        let leaving: Vec<UnitName> = tasks.iter().filter_map(leaving).collect();
-        for name in leaving.iter().filter(|_| leaving.len() > 1) {
-            // One that does not run, or is not there any more, is refused: it is as it should be.
-            let _ = self.manager.stop(name).await;
-        }
     }
 
     fn plan(&self, desired: &Desired) -> Vec<Task> {

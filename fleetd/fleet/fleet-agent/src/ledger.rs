@@ -117,15 +117,15 @@ impl Ledger {
         self.interrupted.contains_key(name)
     }
 
-    /// `dependent` is to start again after the next start of `cause`, if it is launched.
+    /// `dependent` is to start again if it is launched; with a `cause`, after the next start of that.
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn interrupt(&mut self, dependent: &UnitName, cause: &UnitName) -> Result<(), LedgerError> {
+    pub fn interrupt(&mut self, dependent: &UnitName, cause: Option<&UnitName>) -> Result<(), LedgerError> {
         if !self.units.get(dependent).is_some_and(|unit| unit.launched) {
             return Ok(());
         }
-        self.interrupted.entry(dependent.clone()).or_default().insert(cause.to_string());
+        self.interrupted.entry(dependent.clone()).or_default().extend(cause.map(UnitName::to_string));
         self.write()
     }
 
@@ -166,9 +166,9 @@ mod tests {
         let mut ledger = Ledger::open(dir.path())?;
         ledger.set(&app, launched())?;
         ledger.set(&job, Loaded { launched: false, ..launched() })?;
-        ledger.interrupt(&app, &db)?;
-        ledger.interrupt(&job, &db)?;
-        ledger.interrupt(&app, &cache)?;
+        ledger.interrupt(&app, Some(&db))?;
+        ledger.interrupt(&job, Some(&db))?;
+        ledger.interrupt(&app, Some(&cache))?;
 
         let mut ledger = Ledger::open(dir.path())?;
         ledger.set(&db, launched())?;

@@ -3,7 +3,7 @@
 //! It outlives the daemon that talks to it, as PID 1 does, and remembers every operation with its time: that
 //! is what tests check. A unit whose text has `ExecStart=/bin/false` fails, one with `Type=notify` never gets
 //! ready, and one with `ExecStart=/bin/echo` ends at once; every other one runs until it is stopped, or the unit in its `BindsTo=` is.
-//! The units in `Requires=` and `Also=` must exist.
+//! The units in `Requires=` and `Also=` must exist, and a start starts the former too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -211,7 +211,9 @@ impl State {
             _ => "active",
         };
         unit.changed = now();
+        let text = unit.text.clone().unwrap_or_default();
         self.note(OperationKind::Started, name);
+        text.lines().filter_map(|line| line.strip_prefix("Requires=")).for_each(|name| self.start(name));
     }
 
     fn stop(&mut self, name: &str) {

@@ -67,11 +67,24 @@ async fn submit_with_target(
 ) -> Result<u8, CliError> {
     refuse_signing(args)?;
     let mut units = Vec::new();
-    for arg in given(&args.units) {
-        let Some(unit) = created(submitted(client, arg, replaceable(args, target)).await)? else { continue };
-        set_target(client, &unit, target).await?;
-        units.push(unit);
+    let all_submitted = async {
+        for arg in given(&args.units) {
+            units.extend(created(submitted(client, arg, replaceable(args, target)).await)?);
+        }
+        Ok::<(), CliError>(())
     }
+    .await;
+    // A unit may need one that is named after it.
+    if target == TargetState::Launched && units.len() > 1 {
+        let startable = units.iter().take_while(|unit| !unit.name.contains("@."));
+        for unit in startable.filter(|unit| unit.desired_state == TargetState::Inactive.as_str()) {
+            set_target(client, unit, TargetState::Loaded).await?;
+        }
+    }
+    for unit in &units {
+        set_target(client, unit, target).await?;
+    }
+    all_submitted?;
     let subcommand = if target == TargetState::Launched { "start" } else { "load" };
     wait_for_all(client, &units, target, subcommand, &args.blocking).await
 }

@@ -69,5 +69,6 @@ fn instance(template: &UnitName, number: u32) -> Result<UnitName, CliError> {
 
 fn number_of(template: &UnitName, name: &str) -> Option<u32> {
     let name: UnitName = name.parse().ok()?;
-    (name.template().as_ref() == Some(template)).then(|| name.instance()?.parse().ok()).flatten()
+    // `web@01` is another unit than `web@1`.
+    name.instance()?.parse().ok().filter(|number| instance(template, *number).is_ok_and(|own| own == name))
 }

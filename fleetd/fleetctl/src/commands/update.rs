@@ -73,14 +73,16 @@ async fn settled(
     limit: Duration,
 ) -> Result<Result<(), String>, CliError> {
     let now = Unit { options: new.0.clone(), current_state: String::new(), ..unit.clone() };
-    // A global unit changes on all machines at once; one that is not to run has nothing to prove.
-    if unit.desired_state != TargetState::Launched.as_str() || is_global(&now) {
+    if unit.desired_state == TargetState::Inactive.as_str() {
         return Ok(Ok(()));
     }
+    let has_one_result = unit.desired_state == TargetState::Launched.as_str() && !is_global(&now);
     let (began, mut awaited) = (Instant::now(), Awaited::new(&now, STEADY));
     awaited.must_keep_running = was_running && new.values("Service", "Type").next_back() != Some("oneshot");
     loop {
-        let meanwhile = match awaited.poll(client).await? {
+        let verdict =
+            if has_one_result { awaited.poll(client).await? } else { awaited.poll_copies(client).await? };
+        let meanwhile = match verdict {
             Verdict::Well => return Ok(Ok(())),
             Verdict::Failed(reason) => return Ok(Err(reason)),
             Verdict::NotYet(meanwhile) => meanwhile,

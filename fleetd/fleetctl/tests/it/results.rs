@@ -212,3 +212,58 @@ fn a_unit_that_cannot_be_enabled_can_be_destroyed() {
     world.ok(&["destroy", "app"]);
     eventually("it stops", LIMIT, || world.supervisor.running().is_empty());
 }
+
+#[test]
+fn a_job_finds_the_unit_that_is_named_after_it() {
+    let Some(world) = World::start() else { return };
+    world.write(
+        "migrate.service",
+        "[Unit]\nRequires=db.service\n[Service]\nType=oneshot\nExecStart=/bin/echo\n",
+    );
+    world.write("db.service", PLAIN);
+    world.write("w@.service", PLAIN);
+    world.ok(&["start", "migrate", "w@1", "w@2", "w@3", "db"]);
+}
+
+#[test]
+fn a_failed_update_of_a_global_unit_is_a_failure() {
+    let Some(world) = World::start() else { return };
+    world.write("agent.service", &format!("{PLAIN}[X-Fleet]\nGlobal=true\n"));
+    world.ok(&["start", "agent"]);
+    eventually("it runs", LIMIT, || world.ok(&["list-units"]).contains("running"));
+    world.write("agent.service", &format!("{FAILS}[X-Fleet]\nGlobal=true\n"));
+    let failed = world.run(&["update", "agent.service"]);
+    assert!(failed.code == Some(1) && failed.err.contains("agent.service failed"), "{failed:?}");
+    world.ok(&["update", "--rollback", "agent.service"]);
+    assert!(world.supervisor.running().contains("agent.service"));
+}
+
+#[test]
+fn a_loaded_dependency_returns_after_its_update() {
+    let Some(world) = World::start() else { return };
+    world.write(
+        "app.service",
+        "[Unit]\nRequires=proxy.service\nBindsTo=proxy.service\n[Service]\nExecStart=/bin/sleep 99\n",
+    );
+    world.write("proxy.service", PLAIN);
+    world.ok(&["load", "proxy"]);
+    world.ok(&["start", "app"]);
+    world.write("proxy.service", &PLAIN.replace("sleeps", "sleeps well"));
+    world.ok(&["update", "proxy.service"]);
+    eventually("both run", LIMIT, || equal!(world.supervisor.running().len(), 2));
+}
+
+#[test]
+fn a_slow_stop_holds_up_starts_but_not_reports() {
+    let Some(world) = World::start() else { return };
+    world.write("w@.service", PLAIN);
+    world.ok(&["start", "w@slow", "w@other"]);
+    world.supervisor.set_job("w@slow.service", "stop");
+    world.ok(&["unload", "--no-block", "w@slow"]);
+    world.ok(&["start", "--no-block", "w@next"]);
+    world.ok(&["stop", "w@other"]);
+    assert!(world.ok(&["list-units"]).contains("w@slow") && world.supervisor.running().is_empty());
+    world.ok(&["start", "--no-block", "w@slow"]);
+    world.supervisor.set_job("w@slow.service", "");
+    eventually("both start", LIMIT, || equal!(world.supervisor.running().len(), 2));
+}
