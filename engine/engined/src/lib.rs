@@ -121,6 +121,10 @@ fn serve(config: Config, builder: &options::BuilderConfig, args: Vec<OsString>) 
         let ending = listen::serve(listeners, api, metrics, cri.clone(), until).await;
         recording.abort();
         daemon.stop_containers(ending).await;
+        // After a reboot, the layers of a build that has just ended would count as damaged.
+        if let Err(error) = daemon.image_store().sync_now() {
+            tracing::warn!(error = &error as &dyn std::error::Error, "could not sync the image store");
+        }
         anyhow::Ok(())
     })?;
     // Requests that still block (a hung file system) are not waited for longer than this.

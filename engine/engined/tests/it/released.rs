@@ -35,6 +35,11 @@ fn the_build_cache_of_b5a5d753_keeps_its_records_and_mounts() {
     let prepare = |dir: &Path| {
         unpack(&released::file(release, "build-cache.tar.zst"), dir);
         released::restore_busybox(release, "build-cache", &dir.join("root")).expect("busybox is restored");
+        // The sample's layers were not synced yet. Under another boot id they would count as damaged by a power cut.
+        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").expect("Linux has it");
+        for marker in dir.join("root/image/unsynced").read_dir().expect("it exists") {
+            std::fs::write(marker.expect("an entry").path(), boot.trim()).expect("it is ours");
+        }
         // Records are collected 60 days after their last use.
         let settings = dir.join("keep.json");
         std::fs::write(&settings, r#"{"builder": {"gc": {"enabled": false}}}"#).expect("it is ours");

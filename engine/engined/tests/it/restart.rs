@@ -81,7 +81,8 @@ fn a_slow_client_gets_all_that_an_ended_server_has_sent() {
 fn neighbours_learn_the_mac_address_of_a_successor() {
     let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };
     engine.must(
-        "set -e; docker network create --subnet 10.9.0.0/24 --ipv6 --subnet fd09::/64 net
+        "set -e; export DOCKER_API_VERSION=1.44
+        docker network create --subnet 10.9.0.0/24 --ipv6 --subnet fd09::/64 net
         docker run -d --name client --network net busybox sleep 999
         for mac in 02:00:00:00:00:01 02:00:00:00:00:02; do
             docker run -d --name server --network net --ip 10.9.0.9 --ip6 fd09::9 --mac-address $mac busybox sleep 999
@@ -89,6 +90,14 @@ fn neighbours_learn_the_mac_address_of_a_successor() {
             docker rm -f server
         done",
     );
+}
+
+#[test]
+fn an_engine_that_stops_syncs_the_layers_of_its_last_build() {
+    let Some(mut engine) = set_up(&["busybox", "nsenter"]) else { return };
+    engine.must("printf 'FROM busybox\\nRUN touch /built' | DOCKER_BUILDKIT=0 docker build -t app -");
+    engine.end_program();
+    assert_eq!(engine.data_root().join("image/unsynced").read_dir().expect("it exists").count(), 0);
 }
 
 #[test]
