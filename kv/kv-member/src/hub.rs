@@ -305,7 +305,9 @@ impl Hub {
             HubRequest::Progress { stream, room } => {
                 self.advance(view);
                 let synced = self.by_id.range((stream, i64::MIN)..=(stream, i64::MAX));
-                if synced.into_iter().all(|(_, id)| !self.behind.contains(id)) {
+                // A client resumes after the reported revision, which must not be before the start of its watch.
+                let has_begun = |id: &u64| self.watches.get(id).is_none_or(|watch| watch.next <= self.next);
+                if synced.into_iter().all(|(_, id)| !self.behind.contains(id) && has_begun(id)) {
                     let header = self.header(self.next - 1);
                     room.send(Ok(WatchResponse { header, watch_id: -1, ..Default::default() }));
                 }

@@ -15,6 +15,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use clap::{ArgAction, Args};
 use kv_api::etcdserverpb::{RangeRequest, RequestOp};
 use kv_client::{Client, Config, EventType, Tls, Trust, Txn, WatchError, WatchOptions, op, prefix_end};
+use tonic::{Code, Status};
 
 use crate::{CliError, flags::Session, password};
 
@@ -22,6 +23,7 @@ use crate::{CliError, flags::Session, password};
 const PAGE: i64 = 1000;
 /// How often it is printed how much was copied.
 const REPORT: Duration = Duration::from_secs(30);
+const RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub(crate) struct MakeMirror {
@@ -236,13 +238,32 @@ impl Mirror {
         }
     }
 
+    /// Waits out an outage of the destination: a mirror that is started again would miss the deletions.
     async fn write(&self, ops: Vec<RequestOp>) -> Result<(), CliError> {
-        let count = ops.len() as u64;
-        if count > 0 {
-            self.to.txn(Txn::new().then(ops)).await?;
-            self.copied.fetch_add(count, Ordering::Relaxed);
+        if ops.is_empty() {
+            return Ok(());
         }
+        while let Err(error) = self.to.txn(Txn::new().then(ops.clone())).await {
+            if !is_outage(&error) {
+                return Err(error.into());
+            }
+            eprintln!("warning: could not write to the destination, trying again: {error}");
+            tokio::time::sleep(RETRY).await;
+        }
+        self.copied.fetch_add(ops.len() as u64, Ordering::Relaxed);
         Ok(())
+    }
+}
+
+fn is_outage(error: &kv_client::Error) -> bool {
+    match error {
+        kv_client::Error::NoEndpoint { .. } | kv_client::Error::Timeout(_) => true,
+        kv_client::Error::Etcd(kind) => Status::from(*kind).code() == Code::Unavailable,
+        // A broken connection has any of these.
+        kv_client::Error::Status(status) => {
+            matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled | Code::Internal)
+        }
+        _ => false,
     }
 }
 

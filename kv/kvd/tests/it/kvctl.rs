@@ -106,6 +106,28 @@ fn a_mirror_has_what_was_there_and_what_comes() {
 }
 
 #[test]
+fn a_mirror_waits_for_its_destination() {
+    let Some(program) = program() else { return };
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let layouts = ["from", "to"].map(|name| Layout::new(name, dir.path()));
+    let source = alone(&layouts[0], &[]);
+    let [from, to] = [&source.client, &layouts[1].client].map(|url| Kvctl {
+        program: program.clone(),
+        endpoint: url.clone(),
+        version: "3",
+    });
+    assert_eq!(from.text(&["put", "k", "v"]), "OK\n");
+    let log = dir.path().join("mirror.log");
+    let mut command = from.command(&["make-mirror", "--rev=1", &to.endpoint]);
+    let _mirror =
+        Running(command.stderr(std::fs::File::create(&log).expect("a log")).spawn().expect("it runs"));
+    let limit = Duration::from_secs(30);
+    eventually("a write fails", limit, || log.metadata().is_ok_and(|log| log.len() > 0));
+    let _destination = alone(&layouts[1], &[]);
+    eventually("it catches up", limit, || equal!(to.text(&["get", "k"]), "k\nv\n"));
+}
+
+#[test]
 fn signed_tokens_let_users_in_until_users_change() {
     let Some(program) = program() else { return };
     let dir = tempfile::tempdir().expect("temporary directory");

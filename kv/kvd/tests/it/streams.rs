@@ -145,6 +145,29 @@ async fn the_id_of_a_canceled_watch_does_not_come_back() {
     assert_eq!(seen, [(0, true, false), (0, false, true), (1, true, false)]);
 }
 
+#[tokio::test]
+async fn progress_is_not_reported_before_a_watch_begins() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (_member, client) = alone(dir.path()).await;
+    let requests = [
+        RequestUnion::CreateRequest(WatchCreateRequest {
+            key: "k".into(),
+            start_revision: 1000,
+            ..Default::default()
+        }),
+        RequestUnion::ProgressRequest(pb::WatchProgressRequest {}),
+        RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 0 }),
+    ];
+    let requests = tokio_stream::iter(requests.map(|it| WatchRequest { request_union: Some(it) }));
+    let mut watch = WatchClient::new(client.channel());
+    let mut responses =
+        watch.watch(requests.chain(futures_util::stream::pending())).await.expect("a stream").into_inner();
+    for expected in [(true, false), (false, true)] {
+        let response = timeout(TIMEOUT, responses.message()).await.expect("an answer");
+        assert_eq!(response.expect("the stream holds").map(|it| (it.created, it.canceled)), Some(expected));
+    }
+}
+
 /// Go's client takes a stream that ends without an error for the end of the watch, and does not look for another member.
 #[tokio::test]
 async fn watches_end_with_an_error_when_the_member_stops() {
