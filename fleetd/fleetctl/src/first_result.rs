@@ -30,6 +30,12 @@ pub(crate) enum Verdict {
     NotYet(Option<String>),
 }
 
+/// Why a unit with this content has failed on some machine. The original fleetd cannot tell.
+pub(crate) async fn failure(client: &Client, name: &str, hash: &str) -> Option<String> {
+    let mut reports = client.why(name).await.ok()?.reports?.into_iter();
+    Some(reports.find(|report| report.hash == hash && report.outcome == Outcome::Failed)?.sentence)
+}
+
 impl Awaited {
     /// `unit` as it was before it was started, with the content that it is to run. A simple service counts
     /// as active from its first moment, so it must stay so for the time `steady`.
@@ -47,6 +53,9 @@ impl Awaited {
     /// Polls a global unit, or a loaded one, which other units may start.
     pub(crate) async fn poll_copies(&mut self, client: &Client) -> Result<Verdict, CliError> {
         let name = &self.name;
+        if let Some(sentence) = failure(client, name, &self.hash).await {
+            return Ok(Verdict::Failed(sentence));
+        }
         let (new, old): (Vec<_>, Vec<_>) =
             client.states(Some(name)).await?.into_iter().partition(|copy| copy.hash == self.hash);
         let any_is = |state: &str| new.iter().any(|copy| copy.systemd_active_state == state);

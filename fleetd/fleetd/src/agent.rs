@@ -4,6 +4,7 @@
 //! is to run is stopped before anything starts: a machine that was given up while it was away is
 //! fenced by that. While it sees nothing it changes nothing.
 
+mod crashes;
 mod stops;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +22,7 @@ use kv_client::Interruption;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use self::crashes::Crashes;
 use self::stops::Leaving;
 use crate::member::LeaseView;
 use crate::metrics::Metrics;
@@ -65,6 +67,7 @@ struct Session {
     /// What the store has of our states, and under which lease.
     published: BTreeMap<UnitName, StateRecord>,
     published_under: i64,
+    crashes: Crashes,
 }
 
 impl<M: UnitManager> Agent<M> {
@@ -102,7 +105,7 @@ impl<M: UnitManager> Agent<M> {
     async fn stop_if_removed(&mut self) {
         if self.was_removed().await {
             let mut nothing = Desired { removed: true, ..Desired::default() };
-            if let Err(error) = self.converge(&mut nothing, &mut Leaving::new()).await {
+            if let Err(error) = self.converge(&mut nothing, &mut Leaving::default()).await {
                 let error = &error as &dyn std::error::Error;
                 tracing::warn!(machine = %self.machine, error, "not all units stopped");
             }
@@ -133,8 +136,14 @@ impl<M: UnitManager> Agent<M> {
         ];
         *interruption = None;
         let mut resumed = self.registry.client().resumed();
-        let mut leaving = Leaving::new();
-        let mut session = Session { desired, watches, published: BTreeMap::new(), published_under: 0 };
+        let mut leaving = Leaving::default();
+        let mut session = Session {
+            desired,
+            watches,
+            published: BTreeMap::new(),
+            published_under: 0,
+            crashes: Crashes::default(),
+        };
         loop {
             // Without a lease the store may not answer, or may not let this machine in any more.
             if self.lease.borrow().is_none() && self.was_removed().await {
@@ -199,6 +208,8 @@ impl<M: UnitManager> Agent<M> {
                 task => self.carry_out(&task, 0, &contents).await,
             }
         }
+        self.restore_pulled_in(leaving, &contents).await;
+        self.ledger.sort_for_start(&mut starts);
         let held = self.held_back(&starts, leaving, &mut owned, &contents).await?;
         convergence.waits = !held.is_empty();
         for name in starts.into_iter().filter(|name| !held.contains(name)) {
@@ -225,8 +236,8 @@ impl<M: UnitManager> Agent<M> {
         let pulling =
             LazyLock::new(|| Dependents::pulling(contents.iter().map(|(name, it)| (name, &it.options))));
         let mut held = BTreeSet::new();
-        for name in starts.iter().chain(leaving.keys()) {
-            if leaving.contains_key(name)
+        for name in starts.iter().chain(leaving.stopping.keys()) {
+            if leaving.stopping.contains_key(name)
                 || self.is_stopping(name).await
                 || owned.is_still_elsewhere(&self.registry, &self.machine, name).await?
             {
@@ -300,7 +311,7 @@ impl<M: UnitManager> Agent<M> {
             Task::Load(name) => {
                 let options: &UnitOptions = &contents[name].options;
                 self.load(name, options).await?;
-                self.ledger.set(name, Loaded { hash: options.hash(), launched: false })?;
+                self.ledger.add(name, options)?;
             }
             Task::Stop(name) => {
                 self.manager.stop(name).await?;
@@ -351,7 +362,8 @@ impl<M: UnitManager> Agent<M> {
         if session.published_under != lease.id() {
             // A lease may outlive a session, and a restore brings back older states.
             session.published = self.registry.states_under(&self.machine, &lease).await?;
-            session.published.values_mut().for_each(|state| (state.since, state.reason) = Default::default());
+            let down = session.published.values_mut().filter(|state| state.active != "active");
+            down.for_each(|state| (state.since, state.reason) = Default::default());
             session.published_under = lease.id();
         }
         let names: Vec<UnitName> = self.ledger.units().keys().cloned().collect();
@@ -363,8 +375,9 @@ impl<M: UnitManager> Agent<M> {
                 return Ok(());
             }
         };
-        let states: BTreeMap<UnitName, StateRecord> =
+        let mut states: BTreeMap<UnitName, StateRecord> =
             names.into_iter().zip(statuses).map(|(name, status)| self.state(name, status)).collect();
+        session.crashes.mark(&mut states, &mut self.manager).await;
         let mut news: BTreeMap<UnitName, Option<StateRecord>> = states
             .iter()
             .filter(|(name, state)| session.published.get(*name) != Some(*state))

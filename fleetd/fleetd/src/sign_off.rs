@@ -63,8 +63,9 @@ fn service_in(cgroups: &str) -> Option<UnitName> {
 }
 
 async fn stop_all(units: &mut Units, ledger: &mut Ledger) -> anyhow::Result<()> {
-    let names: Vec<UnitName> = ledger.units().keys().cloned().collect();
-    for name in &names {
+    let mut names: Vec<UnitName> = ledger.units().keys().cloned().collect();
+    ledger.sort_for_start(&mut names);
+    for name in names.iter().rev() {
         // A machine that is switched off stops them by itself, and refuses.
         let _ = units.stop(name).await;
     }

@@ -74,6 +74,13 @@ impl UnitManager for Units {
         }
     }
 
+    async fn restarts(&mut self, name: &UnitName) -> Result<u32, ManagerError> {
+        match self {
+            Self::Hostos(manager) => manager.restarts(name).await,
+            Self::Systemd(manager) => manager.restarts(name).await,
+        }
+    }
+
     async fn changed(&mut self) -> Result<(), ManagerError> {
         match self {
             Self::Hostos(manager) => manager.changed().await,

@@ -35,10 +35,7 @@ impl<'a> Dependents<'a> {
     ) -> Self {
         let mut direct = BTreeMap::<_, Vec<_>>::new();
         for (name, options) in units {
-            let values = settings.iter().flat_map(|setting| options.values("Unit", setting));
-            for dependency in values.flat_map(str::split_whitespace) {
-                // In an instance, a template's name stands for the same instance of that template.
-                let dependency = name.expand(&dependency.replace("@.", "@%i."));
+            for dependency in settings.iter().flat_map(|setting| named_in(name, options, setting)) {
                 direct.entry(dependency).or_default().push(name);
             }
         }
@@ -58,6 +55,12 @@ impl<'a> Dependents<'a> {
         }
         found
     }
+}
+
+/// The units that a setting of `[Unit]` names. In an instance, a template's name stands for the same instance of that template.
+pub(crate) fn named_in(name: &UnitName, options: &UnitOptions, setting: &str) -> Vec<String> {
+    let named = options.values("Unit", setting).flat_map(str::split_whitespace);
+    named.map(|other| name.expand(&other.replace("@.", "@%i."))).collect()
 }
 
 /// Whether a dependent with these options and this status is to start again with `dependency`, which is about to stop.

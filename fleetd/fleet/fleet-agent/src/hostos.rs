@@ -194,6 +194,10 @@ impl UnitManager for HostosManager {
         Ok(Detail { since, reason: end.reason(&text, &program_exists) })
     }
 
+    async fn restarts(&mut self, name: &UnitName) -> Result<u32, ManagerError> {
+        Ok(self.status(name).await?.restarts)
+    }
+
     async fn changed(&mut self) -> Result<(), ManagerError> {
         if self.events.is_none() {
             self.subscribe().await?;

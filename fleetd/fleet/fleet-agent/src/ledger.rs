@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use fleet_unit::UnitName;
+use fleet_unit::{UnitName, UnitOptions};
 use replace_file::Durability;
 use serde::{Deserialize, Serialize};
 
 use crate::Loaded;
+use crate::order::{self, Order};
 
 /// The ledger; every change is on disk when the call returns.
 #[derive(Debug)]
@@ -17,6 +18,8 @@ pub struct Ledger {
     units: BTreeMap<UnitName, Loaded>,
     /// Units that the stop of others interrupted, each with those of them that have not been started since.
     interrupted: BTreeMap<UnitName, BTreeSet<String>>,
+    /// Kept here because the store no longer has the text of a unit that is to leave.
+    orders: BTreeMap<UnitName, Order>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -25,6 +28,8 @@ struct Entry {
     launched: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     interrupted_by: Option<BTreeSet<String>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    order: Option<Order>,
 }
 
 /// Why the ledger could not be kept.
@@ -71,10 +76,12 @@ impl Ledger {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
             Err(source) => return Err(LedgerError::Read { path, source }),
         };
-        let mut ledger = Self { path, units: BTreeMap::new(), interrupted: BTreeMap::new() };
-        for (name, Entry { hash, launched, interrupted_by }) in entries {
+        let mut ledger =
+            Self { path, units: BTreeMap::new(), interrupted: BTreeMap::new(), orders: BTreeMap::new() };
+        for (name, Entry { hash, launched, interrupted_by, order }) in entries {
             let Ok(name) = name.parse::<UnitName>() else { continue };
             ledger.interrupted.extend(interrupted_by.map(|causes| (name.clone(), causes)));
+            ledger.orders.extend(order.map(|order| (name.clone(), order)));
             ledger.units.insert(name, Loaded { hash, launched });
         }
         Ok(ledger)
@@ -84,6 +91,20 @@ impl Ledger {
     #[must_use]
     pub fn units(&self) -> &BTreeMap<UnitName, Loaded> {
         &self.units
+    }
+
+    /// A unit was loaded with this content.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn add(&mut self, name: &UnitName, options: &UnitOptions) -> Result<(), LedgerError> {
+        self.orders.extend(Order::of(name, options).map(|order| (name.clone(), order)));
+        self.set(name, Loaded { hash: options.hash(), launched: false })
+    }
+
+    /// Sorts units by their `After=` and `Before=`. They stop in the opposite order.
+    pub fn sort_for_start(&self, names: &mut [UnitName]) {
+        order::sort_for_start(names, &self.orders);
     }
 
     /// A unit was loaded, started or stopped.
@@ -107,6 +128,7 @@ impl Ledger {
     /// The file cannot be written.
     pub fn remove(&mut self, name: &UnitName) -> Result<(), LedgerError> {
         self.units.remove(name);
+        self.orders.remove(name);
         self.interrupted.remove(name);
         self.write()
     }
@@ -141,6 +163,7 @@ impl Ledger {
             hash: it.hash.clone(),
             launched: it.launched,
             interrupted_by: self.interrupted.get(name).cloned(),
+            order: self.orders.get(name).cloned(),
         };
         let entries: BTreeMap<&str, Entry> =
             self.units.iter().map(|(name, it)| (name.as_str(), entry(name, it))).collect();

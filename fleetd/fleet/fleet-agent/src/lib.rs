@@ -7,6 +7,7 @@ mod detail;
 mod hostos;
 mod ledger;
 mod manager;
+mod order;
 mod plan;
 mod systemd;
 

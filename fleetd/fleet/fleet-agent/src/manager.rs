@@ -75,6 +75,11 @@ pub trait UnitManager: Send {
         std::future::ready(Ok(Detail::default()))
     }
 
+    /// How often a service was restarted by its `Restart=` setting.
+    fn restarts(&mut self, _name: &UnitName) -> impl Future<Output = Result<u32, ManagerError>> + Send {
+        std::future::ready(Ok(0))
+    }
+
     /// Returns when some unit may have changed its state since the last call; after an error, states
     /// are to be queried again.
     fn changed(&mut self) -> impl Future<Output = Result<(), ManagerError>> + Send;

@@ -3,7 +3,8 @@
 //! It outlives the daemon that talks to it, as PID 1 does, and remembers every operation with its time: that
 //! is what tests check. A unit whose text has `ExecStart=/bin/false` fails, one with `Type=notify` never gets
 //! ready, and one with `ExecStart=/bin/echo` ends at once; every other one runs until it is stopped, or the unit in its `BindsTo=` is.
-//! The units in `Requires=` and `Also=` must exist, and a start starts the former too.
+//! The units in `Requires=` and `Also=` must exist, and a start starts the former too. One with `ExecStart=/bin/crash`
+//! has been restarted once more whenever it is looked at.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -56,6 +57,7 @@ struct Unit {
     job: &'static str,
     /// Microseconds since 1970 at which `active` changed.
     changed: u64,
+    restarts: u32,
 }
 
 impl Supervisor {
@@ -165,6 +167,14 @@ impl State {
             Method::Start(job) => self.jobs(&job.units, Self::start),
             Method::Stop(job) => self.jobs(&job.units, Self::stop),
             Method::Status { units } => {
+                for name in units {
+                    if let Some(unit) = self.units.get_mut(name)
+                        && unit.text.as_ref().is_some_and(|text| text.contains("ExecStart=/bin/crash"))
+                    {
+                        unit.restarts += 1;
+                        self.notify(name);
+                    }
+                }
                 let states = units.iter().map(|name| self.state(name)).collect();
                 Answer { units: Some(states), ..Answer::default() }
             }
@@ -263,6 +273,7 @@ impl State {
             result: if active == "failed" { "exit-code" } else { "success" }.into(),
             exit_code: if active == "failed" { "exited" } else { "" }.into(),
             exit_status: i32::from(active == "failed"),
+            restarts: unit.map_or(0, |unit| unit.restarts),
             changed: unit.map_or(0, |unit| unit.changed),
             ..UnitState::default()
         }

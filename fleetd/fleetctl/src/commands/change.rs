@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fleet_api::{Outcome, Unit};
+use fleet_api::{Outcome, Unit, UnitState};
 use fleet_unit::{TargetState, UnitOptions};
 
 use crate::cli::{Blocking, SubmittingUnits, Units};
@@ -118,7 +118,7 @@ pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, CliError> 
             return Ok(1);
         }
         // What is not launched need not be stopped, and must not be loaded by that.
-        if unit.desired_state == TargetState::Launched.as_str() {
+        if unit.desired_state == TargetState::Launched.as_str() || adopt(client, &unit).await? {
             set_target(client, &unit, TargetState::Loaded).await?;
             units.push(unit);
         }
@@ -132,6 +132,29 @@ pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, CliError> 
         eprintln!("Successfully stopped units [{}].", stopped.join(" "));
     }
     Ok(code)
+}
+
+/// Launches a loaded unit that a dependency or a socket has started, since machines stop only launched units.
+/// Returns whether it is such a unit.
+async fn adopt(client: &Client, unit: &Unit) -> Result<bool, CliError> {
+    let is_loaded = unit.current_state == TargetState::Loaded.as_str();
+    let runs =
+        |state: &UnitState| state.machine_id == unit.machine_id && state.systemd_active_state == "active";
+    if !is_loaded || !client.states(Some(&unit.name)).await?.iter().any(runs) {
+        return Ok(false);
+    }
+    set_target(client, unit, TargetState::Launched).await?;
+    let began = Instant::now();
+    while client.unit(&unit.name).await?.is_some_and(|now| now.current_state == unit.current_state) {
+        if began.elapsed() >= RESULT_LIMIT {
+            return Err(CliError::Plain(format!(
+                "Unable to stop unit {}: its machine does not respond; try again",
+                unit.name
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(true)
 }
 
 pub(crate) async fn unload(client: &Client, args: &Units) -> Result<u8, CliError> {
@@ -159,7 +182,10 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
         let one = std::slice::from_ref(&unit);
         for target in [TargetState::Loaded, TargetState::Launched] {
             // One that is only loaded has nothing to stop.
-            if target == TargetState::Loaded && unit.desired_state == target.as_str() {
+            if target == TargetState::Loaded
+                && unit.desired_state == target.as_str()
+                && !adopt(client, &unit).await?
+            {
                 continue;
             }
             set_target(client, &unit, target).await?;

@@ -8,7 +8,7 @@ use fleet_unit::{TargetState, UnitName, UnitOptions};
 use crate::cli::UpdateArgs;
 use crate::client::Client;
 use crate::error::CliError;
-use crate::first_result::{Awaited, Verdict};
+use crate::first_result::{Awaited, Verdict, failure};
 use crate::unit_args::{file_content, is_global, unit_name};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -40,12 +40,22 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
     } else {
         [stored].into_iter().filter(|unit| differs(unit, &new)).collect()
     };
+    if !args.rollback
+        && let Some(reason) = earlier_failure(client, &name, &new).await?
+    {
+        eprintln!("error: {}", crate::typed(&reason));
+        eprintln!("it already has this version: restart or stop it before you continue");
+        report_rest(&name, &units);
+        return Ok(1);
+    }
     if units.is_empty() {
         say!("{name}: nothing to update");
         return Ok(0);
     }
     let limit = Duration::from_secs(args.wait);
     for (index, unit) in units.iter().enumerate() {
+        // It may have been stopped or destroyed meanwhile.
+        let Some(unit) = &client.unit(&unit.name).await? else { continue };
         let reports = client.why(&unit.name).await.ok().and_then(|why| why.reports).unwrap_or_default();
         let was_running = reports.iter().any(|report| report.outcome == Outcome::Running);
         replace(client, unit, &new).await?;
@@ -57,6 +67,24 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         say!("Unit {} updated ({} of {})", unit.name, index + 1, units.len());
     }
     Ok(0)
+}
+
+/// A repeated update must not go on past the instance at which it has failed.
+async fn earlier_failure(
+    client: &Client,
+    name: &UnitName,
+    new: &UnitOptions,
+) -> Result<Option<String>, CliError> {
+    let is_meant = |unit: UnitName| unit == *name || unit.template().as_ref() == Some(name);
+    for unit in client.units().await? {
+        if unit.name.parse().is_ok_and(is_meant)
+            && !differs(&unit, new)
+            && let Some(reason) = failure(client, &unit.name, &UnitOptions(unit.options).hash()).await
+        {
+            return Ok(Some(reason));
+        }
+    }
+    Ok(None)
 }
 
 async fn replace(client: &Client, unit: &Unit, new: &UnitOptions) -> Result<(), CliError> {

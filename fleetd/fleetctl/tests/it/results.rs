@@ -106,6 +106,7 @@ fn a_new_text_reaches_instances_one_after_another() {
     for part in ["error: w@1.service failed on alpha", "2 instances still have the old text", "--rollback"] {
         assert!(failed.err.contains(part), "{part}: {failed:?}");
     }
+    assert_eq!(world.run(&["update", "w@.service"]).code, Some(1));
     assert_eq!(texts(), [FAILS, &second, &second]);
     let back = world.ok(&["update", "--rollback", "w@.service"]);
     assert!(back.ends_with("Unit w@1.service updated (1 of 1)\n"), "{back}");
@@ -182,7 +183,7 @@ fn a_start_waits_for_a_pending_stop() {
 }
 
 #[test]
-fn an_update_stops_at_a_service_that_exits_at_once() {
+fn an_update_stops_at_a_service_that_exits_or_restarts() {
     let Some(world) = World::start() else { return };
     world.write("w@.service", PLAIN);
     world.ok(&["submit", "w@.service"]);
@@ -191,6 +192,12 @@ fn an_update_stops_at_a_service_that_exits_at_once() {
     let failed = world.run(&["update", "w@.service"]);
     assert!(failed.code == Some(1) && failed.err.contains("w@1.service ended on alpha"), "{failed:?}");
     assert!(world.supervisor.running().contains("w@2.service"));
+    world.write("w@.service", "[Service]\nExecStart=/bin/crash\nRestart=always\n");
+    let failed = world.run(&["update", "w@.service"]);
+    assert!(
+        failed.code == Some(1) && failed.err.contains("w@1.service was restarted on alpha"),
+        "{failed:?}"
+    );
 }
 
 #[test]
@@ -251,6 +258,8 @@ fn a_loaded_dependency_returns_after_its_update() {
     world.write("proxy.service", &PLAIN.replace("sleeps", "sleeps well"));
     world.ok(&["update", "proxy.service"]);
     eventually("both run", LIMIT, || equal!(world.supervisor.running().len(), 2));
+    world.ok(&["stop", "proxy"]);
+    assert!(world.supervisor.running().is_empty());
 }
 
 #[test]
@@ -266,4 +275,46 @@ fn a_slow_stop_holds_up_starts_but_not_reports() {
     world.ok(&["start", "--no-block", "w@slow"]);
     world.supervisor.set_job("w@slow.service", "");
     eventually("both start", LIMIT, || equal!(world.supervisor.running().len(), 2));
+}
+
+#[test]
+fn an_update_leaves_out_what_is_destroyed_meanwhile() {
+    let Some(world) = World::start() else { return };
+    world.write("w@.service", PLAIN);
+    world.ok(&["submit", "w@.service"]);
+    world.ok(&["start", "w@1", "w@2"]);
+    world.write("w@.service", &PLAIN.replace("sleeps", "sleeps well"));
+    world.supervisor.set_job("w@1.service", "stop");
+    std::thread::scope(|scope| {
+        scope.spawn(|| world.ok(&["update", "w@.service"]));
+        eventually("it has begun", LIMIT, || !world.supervisor.running().contains("w@1.service"));
+        world.ok(&["destroy", "--no-block", "w@2"]);
+        world.supervisor.set_job("w@1.service", "");
+    });
+    assert!(!world.ok(&["list-unit-files"]).contains("w@2"));
+}
+
+#[test]
+fn a_drain_obeys_after_and_before() {
+    let Some(world) = World::start() else { return };
+    for (name, order) in [("a", "After=c.service"), ("b", "Before=c.service"), ("c", "")] {
+        world.write(
+            &format!("{name}.service"),
+            &format!("[Unit]\n{order}\n[Service]\nExecStart=/bin/sleep 99\n"),
+        );
+    }
+    world.ok(&["start", "a", "b", "c"]);
+    for (command, kind, expected) in
+        [("drain", OperationKind::Stopped, "acb"), ("undrain", OperationKind::Started, "bca")]
+    {
+        let before = world.supervisor.operations().len();
+        world.ok(&[command, ID]);
+        eventually(command, LIMIT, || {
+            let operations = world.supervisor.operations().split_off(before);
+            equal!(
+                String::from_iter(operations.iter().filter(|it| it.what == kind).map(|it| &it.unit[..1])),
+                expected
+            )
+        });
+    }
 }

@@ -16,39 +16,53 @@ use super::Agent;
 /// So long a unit that leaves holds up all others, which may need its ports. `TimeoutStopSec` is 90 s by default.
 const PATIENCE: Duration = Duration::from_secs(100);
 
-/// The units that are stopping in order to be unloaded, each with the time when that began.
-pub(super) type Leaving = BTreeMap<UnitName, Instant>;
+/// The units that are to be unloaded.
+#[derive(Default)]
+pub(super) struct Leaving {
+    /// Each with the time when its stop began.
+    pub(super) stopping: BTreeMap<UnitName, Instant>,
+    /// Those that are replaced, and ran as a dependency without being launched.
+    pulled_in: BTreeSet<UnitName>,
+}
 
 impl<M: UnitManager> Agent<M> {
-    /// Begins to stop all units that are to be unloaded, and returns the tasks that need not wait for that.
+    /// Begins to stop the units that are to stop or leave, and returns the other tasks that need not wait for that.
     pub(super) async fn begin_stops(
         &mut self,
         mut tasks: Vec<Task>,
         leaving: &mut Leaving,
         contents: &BTreeMap<UnitName, &Assignment>,
     ) -> Vec<Task> {
-        let earlier = std::mem::take(leaving);
-        if let Err(error) = self.note_interrupted(&tasks, &earlier, contents).await {
+        if let Err(error) = self.note_interrupted(&tasks, leaving, contents).await {
             tracing::warn!(machine = %self.machine, error = %format!("{error:#}"), "dependent units may stay stopped");
         }
-        for task in &tasks {
-            let Task::Unload(name) = task else { continue };
-            // It may be wanted again before it is unloaded, and needs a start then.
-            if !earlier.contains_key(name)
-                && self.try_to_carry_out(&Task::Stop(name.clone()), 0, contents).await.is_err()
-            {
-                // The unloading tries again, and reports the error.
+        let stopping = &mut leaving.stopping;
+        let earlier = std::mem::take(stopping);
+        let stopped = |task: &Task| match task {
+            Task::Stop(name) | Task::Unload(name) => Some(name.clone()),
+            _ => None,
+        };
+        let mut names: Vec<UnitName> = tasks.iter().filter_map(stopped).collect();
+        self.ledger.sort_for_start(&mut names);
+        for name in names.into_iter().rev() {
+            let stop = Task::Stop(name.clone());
+            if tasks.contains(&stop) {
+                self.carry_out(&stop, 0, contents).await;
                 continue;
             }
-            if self.is_stopping(name).await {
-                leaving.insert(name.clone(), earlier.get(name).copied().unwrap_or_else(Instant::now));
+            // After an error, the unloading tries again and reports it.
+            let has_begun =
+                earlier.contains_key(&name) || self.try_to_carry_out(&stop, 0, contents).await.is_ok();
+            if has_begun && self.is_stopping(&name).await {
+                let began = earlier.get(&name).copied().unwrap_or_else(Instant::now);
+                stopping.insert(name, began);
             }
         }
-        let all_wait = leaving.values().any(|began| began.elapsed() < PATIENCE);
+        let all_wait = stopping.values().any(|began| began.elapsed() < PATIENCE);
         tasks.retain(|task| match task {
-            Task::Stop(_) => true,
+            Task::Stop(_) => false,
             Task::Unload(name) | Task::Load(name) | Task::Start(name) => {
-                !all_wait && !leaving.contains_key(name)
+                !all_wait && !stopping.contains_key(name)
             }
         });
         tasks
@@ -59,31 +73,29 @@ impl<M: UnitManager> Agent<M> {
     async fn note_interrupted(
         &mut self,
         tasks: &[Task],
-        leaving: &Leaving,
+        leaving: &mut Leaving,
         contents: &BTreeMap<UnitName, &Assignment>,
     ) -> anyhow::Result<()> {
-        let options = || contents.iter().map(|(name, it)| (name, &it.options));
-        let dependents = LazyLock::new(|| Dependents::among(options()));
+        let dependents =
+            LazyLock::new(|| Dependents::among(contents.iter().map(|(name, it)| (name, &it.options))));
         for task in tasks {
-            let (cause, is_pulled_in) = match task {
-                Task::Stop(name) => (name, false),
-                Task::Load(name) if !self.ledger.units().contains_key(name) => (name, false),
-                Task::Unload(name) if !leaving.contains_key(name) => {
-                    (name, self.is_pulled_in(name, contents).await?)
-                }
+            let cause = match task {
+                Task::Stop(name) => name,
+                Task::Load(name) if !self.ledger.units().contains_key(name) => name,
+                Task::Unload(name) if !leaving.stopping.contains_key(name) => name,
                 _ => continue,
             };
-            let mut affected: BTreeSet<&UnitName> = dependents.of(cause);
-            if is_pulled_in {
-                affected.extend(Dependents::pulling(options()).of(cause));
+            if self.is_pulled_in(cause, contents).await? {
+                leaving.pulled_in.insert(cause.clone());
             }
-            for name in affected {
+            // Such a unit is never launched, so nothing must wait for that.
+            let awaited = (!leaving.pulled_in.contains(cause)).then_some(cause);
+            for name in dependents.of(cause) {
                 let statuses = self.manager.states(&[name.clone(), cause.clone()]).await?;
                 let [status, of_cause] = &statuses[..] else { continue };
                 if self.ledger.is_interrupted(name) || returns_with(&contents[name].options, status, of_cause)
                 {
-                    // The agent never starts such a unit: the next start of the others brings it back.
-                    self.ledger.interrupt(name, (!is_pulled_in).then_some(cause))?;
+                    self.ledger.interrupt(name, awaited)?;
                 }
             }
         }
@@ -98,13 +110,29 @@ impl<M: UnitManager> Agent<M> {
     ) -> anyhow::Result<bool> {
         let stays_loaded = contents.get(name).is_some_and(|it| it.target == TargetState::Loaded)
             && self.ledger.units().get(name).is_some_and(|it| !it.launched);
-        Ok(stays_loaded
-            && self
-                .manager
-                .states(std::slice::from_ref(name))
-                .await?
-                .iter()
-                .any(|it| it.active != "inactive"))
+        if !stays_loaded
+            || Dependents::pulling(contents.iter().map(|(name, it)| (name, &it.options))).of(name).is_empty()
+        {
+            return Ok(false);
+        }
+        let statuses = self.manager.states(std::slice::from_ref(name)).await?;
+        Ok(statuses.iter().any(|it| it.active != "inactive" && it.job != "stop"))
+    }
+
+    /// Starts the replaced dependencies whose new version is loaded by now.
+    pub(super) async fn restore_pulled_in(
+        &mut self,
+        leaving: &mut Leaving,
+        contents: &BTreeMap<UnitName, &Assignment>,
+    ) {
+        for name in std::mem::take(&mut leaving.pulled_in) {
+            let Some(new) = contents.get(&name) else { continue };
+            if self.ledger.units().get(&name).is_none_or(|has| has.hash != new.options.hash()) {
+                leaving.pulled_in.insert(name);
+            } else if let Err(error) = self.manager.start(&name, 0).await {
+                tracing::warn!(unit = %name, %error, "unit does not start");
+            }
+        }
     }
 
     /// A start would cancel a stop that still waits for the unit's dependents, and a restart would then do nothing.

@@ -37,6 +37,9 @@ impl Seen<'_> {
             return (Outcome::Failed, format!("cannot be started on {machine}: {why}"));
         }
         match state.active.as_str() {
+            "active" if !state.reason.is_empty() => {
+                (Outcome::Failed, format!("was restarted on {machine}{}", self.why()))
+            }
             "active" | "reloading" | "refreshing" => (Outcome::Running, format!("runs on {machine}")),
             "failed" => (Outcome::Failed, format!("failed on {machine}{ago}{}", self.why())),
             "activating" if state.sub.starts_with("auto-restart") => {

@@ -132,7 +132,7 @@ fn a_new_scheduler_keeps_the_metadata_that_was_set_at_run_time() {
     world.machines[1].terminate();
     std::fs::write(world.machines[1].dir.join("fleet.conf"), "metadata=zone=a\n").expect("a configuration");
     world.machines[1].start();
-    world.put("after.service", &needing("disk=ssd zone=a"), "launched");
+    world.put("after.service", &needing(r#""disk=ssd" "zone=a""#), "launched");
     assert_eq!(world.runner("after.service"), 1);
 }
 

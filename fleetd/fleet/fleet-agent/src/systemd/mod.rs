@@ -171,6 +171,14 @@ impl UnitManager for SystemdManager {
         Ok(Detail { since, reason: End { result, main }.reason(&text, &program_exists) })
     }
 
+    async fn restarts(&mut self, name: &UnitName) -> Result<u32, ManagerError> {
+        let mut systemd = self.ways.open().await?;
+        let unit =
+            systemd.call("GetUnit", &[Text(name.as_str())]).await?.reader("o").and_then(|mut it| it.text());
+        let count = systemd.property(&unit.map_err(CallError::from)?, SERVICE, "NRestarts").await?;
+        Ok(count.reader("v").and_then(|mut it| it.variant("u")?.number()).map_err(CallError::from)?)
+    }
+
     async fn changed(&mut self) -> Result<(), ManagerError> {
         let Some(heard) = &mut self.heard else {
             // Whatever changed before was not heard.

@@ -1,0 +1,47 @@
+//! The order in which to request starts and stops. No I/O.
+//!
+//! The supervisor obeys `After=` and `Before=` only among the jobs that it has, and gets one request at a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fleet_unit::{UnitName, UnitOptions};
+use serde::{Deserialize, Serialize};
+
+use crate::dependents::named_in;
+
+/// What one unit says of its place.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Order {
+    after: Vec<String>,
+    before: Vec<String>,
+}
+
+impl Order {
+    pub(crate) fn of(name: &UnitName, options: &UnitOptions) -> Option<Self> {
+        let order =
+            Self { after: named_in(name, options, "After"), before: named_in(name, options, "Before") };
+        (order != Self::default()).then_some(order)
+    }
+}
+
+/// Sorts by the number of units that come earlier, directly or not: each has more of them than its predecessors.
+pub(crate) fn sort_for_start(names: &mut [UnitName], orders: &BTreeMap<UnitName, Order>) {
+    if names.len() < 2 {
+        return;
+    }
+    let mut earlier = BTreeMap::<&str, Vec<&str>>::new();
+    for (name, order) in orders {
+        earlier.entry(name.as_str()).or_default().extend(order.after.iter().map(String::as_str));
+        for later in &order.before {
+            earlier.entry(later).or_default().push(name.as_str());
+        }
+    }
+    names.sort_by_cached_key(|name| {
+        let (mut found, mut pending) = (BTreeSet::new(), vec![name.as_str()]);
+        while let Some(next) = pending.pop() {
+            pending.extend(earlier.get(next).into_iter().flatten().copied().filter(|it| found.insert(*it)));
+        }
+        found.len()
+    });
+}
