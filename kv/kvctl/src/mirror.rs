@@ -189,13 +189,12 @@ impl Mirror {
                 revision,
                 ..Default::default()
             };
-            let page = self.from.range(request).await?;
+            let page = retry("read the source", || self.from.range(request.clone())).await?;
             if revision == 0 {
                 revision = page.header.unwrap_or_default().revision;
             }
             for pair in &page.kvs {
-                self.to.put(self.names.there(&pair.key), pair.value.clone()).await?;
-                self.copied.fetch_add(1, Ordering::Relaxed);
+                self.write(vec![op::put(self.names.there(&pair.key), pair.value.clone())]).await?;
             }
             let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(revision) };
             // The next key after the last one.
@@ -208,7 +207,9 @@ impl Mirror {
     /// Copies changes from this revision on. Those of one transaction stay together as far as they fit into one.
     async fn follow(&self, start_revision: i64) -> Result<Infallible, CliError> {
         let (key, range_end) = self.range();
-        let options = WatchOptions { key, range_end, start_revision, ..WatchOptions::default() };
+        // With notifications, the watch of a quiet prefix can resume after a compaction.
+        let options =
+            WatchOptions { key, range_end, start_revision, progress_notify: true, ..WatchOptions::default() };
         let ended = |error: WatchError| match error {
             WatchError::Compacted(_) => {
                 CliError::error("etcdserver: mvcc: required revision has been compacted")
@@ -238,20 +239,26 @@ impl Mirror {
         }
     }
 
-    /// Waits out an outage of the destination: a mirror that is started again would miss the deletions.
     async fn write(&self, ops: Vec<RequestOp>) -> Result<(), CliError> {
-        if ops.is_empty() {
-            return Ok(());
+        if !ops.is_empty() {
+            retry("write to the destination", || self.to.txn(Txn::new().then(ops.clone()))).await?;
+            self.copied.fetch_add(ops.len() as u64, Ordering::Relaxed);
         }
-        while let Err(error) = self.to.txn(Txn::new().then(ops.clone())).await {
-            if !is_outage(&error) {
-                return Err(error.into());
-            }
-            eprintln!("warning: could not write to the destination, trying again: {error}");
-            tokio::time::sleep(RETRY).await;
-        }
-        self.copied.fetch_add(ops.len() as u64, Ordering::Relaxed);
         Ok(())
+    }
+}
+
+/// Waits out an outage: a mirror that is started again would miss the deletions.
+async fn retry<T, F: Future<Output = kv_client::Result<T>>>(
+    what: &str,
+    call: impl Fn() -> F,
+) -> kv_client::Result<T> {
+    loop {
+        match call().await {
+            Err(error) if is_outage(&error) => eprintln!("warning: could not {what}, trying again: {error}"),
+            outcome => return outcome,
+        }
+        tokio::time::sleep(RETRY).await;
     }
 }
 

@@ -141,7 +141,7 @@ fn compare(line: &str) -> Result<Compare, CliError> {
 
 /// `put key value`, `get key [end]`, `del key [end]`, with the flags of these commands.
 fn request(line: &str) -> Result<RequestOp, CliError> {
-    let words = split(line);
+    let words = split(line).map_err(|why| CliError::input(format!("invalid txn request: {line}: {why}")))?;
     if words.len() < 2 {
         return Err(CliError::input(format!("invalid txn compare request: {line}")));
     }

@@ -51,7 +51,9 @@ async fn interactive(session: &Session, out: Output) -> Result<ExitCode, CliErro
                 let Some(line) = line else {
                     return Err(CliError::input("error reading watch request line: EOF"));
                 };
-                let words = split(&line);
+                let Ok(words) = split(&line).inspect_err(|why| eprintln!("Invalid command {line} ({why})")) else {
+                    continue;
+                };
                 if words.first().is_some_and(|word| word != "watch") {
                     eprintln!("Invalid command {line} (only support watch)");
                     continue;

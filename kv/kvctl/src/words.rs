@@ -1,37 +1,23 @@
-//! Lines of `txn` and `watch -i`, as Go and a shell split them.
+//! Lines of `txn` and `watch -i`, as etcdctl splits them.
 
-/// Words, of which some may be in quotes.
-pub(crate) fn split(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut any) = (Vec::new(), Vec::new(), false);
-    let mut rest = line;
-    while let Some(letter) = rest.chars().next() {
-        match letter {
-            '"' => {
-                let (text, after) = unquoted(rest).unwrap_or_else(|| (rest.as_bytes()[1..].to_vec(), ""));
-                word.extend(text);
-                (rest, any) = (after, true);
-                continue;
-            }
-            '\'' => {
-                let (text, after) = rest[1..].split_once('\'').unwrap_or((&rest[1..], ""));
-                word.extend(text.as_bytes());
-                (rest, any) = (after, true);
-                continue;
-            }
-            letter if letter.is_whitespace() => {
-                if any || !word.is_empty() {
-                    words.push(std::mem::take(&mut word));
-                }
-                any = false;
-            }
-            letter => word.extend(letter.encode_utf8(&mut [0; 4]).as_bytes()),
-        }
-        rest = &rest[letter.len_utf8()..];
+use std::{ffi::OsString, os::unix::ffi::OsStringExt as _};
+
+/// A quote counts only at the start of a word, so JSON needs none around it.
+pub(crate) fn split(line: &str) -> Result<Vec<OsString>, &'static str> {
+    let (mut words, mut rest) = (Vec::new(), line.trim_ascii_start());
+    while let Some(first) = rest.chars().next() {
+        let quoted = match first {
+            '"' => unquoted(rest),
+            '\'' => rest[1..].split_once('\'').map(|(text, after)| (text.into(), after)),
+            _ => Some((Vec::new(), rest)),
+        };
+        let (mut word, after) = quoted.ok_or("a quote is not closed, or has an invalid escape")?;
+        let (plain, after) = after.split_once(|it: char| it.is_ascii_whitespace()).unwrap_or((after, ""));
+        word.extend(plain.bytes());
+        words.push(OsString::from_vec(word));
+        rest = after.trim_ascii_start();
     }
-    if any || !word.is_empty() {
-        words.push(word);
-    }
-    words.into_iter().map(|word| String::from_utf8_lossy(&word).into_owned()).collect()
+    Ok(words)
 }
 
 /// A text that begins with one of Go's quoted strings: its bytes, and what comes after it.
@@ -44,7 +30,7 @@ pub(crate) fn unquoted(text: &str) -> Option<(Vec<u8>, &str)> {
             '\\' => {
                 let (_, code) = letters.next()?;
                 let digits = match code {
-                    'x' => 2,
+                    'x' | '0'..='3' => 2,
                     'u' => 4,
                     'U' => 8,
                     _ => 0,
@@ -58,12 +44,16 @@ pub(crate) fn unquoted(text: &str) -> Option<(Vec<u8>, &str)> {
                         'b' => 8,
                         'v' => 11,
                         'f' => 12,
-                        other => u8::try_from(other).ok()?,
+                        '\\' | '"' | '\'' => code as u8,
+                        _ => return None,
                     });
                     continue;
                 }
                 let number: String = letters.by_ref().take(digits).map(|(_, digit)| digit).collect();
-                let number = u32::from_str_radix(&number, 16).ok()?;
+                let number = match code.to_digit(8) {
+                    Some(first) => first * 64 + u32::from_str_radix(&number, 8).ok()?,
+                    None => u32::from_str_radix(&number, 16).ok()?,
+                };
                 if digits == 2 {
                     out.push(number as u8);
                 } else {
@@ -82,8 +72,19 @@ mod tests {
 
     #[test]
     fn words_may_be_quoted() {
-        assert_eq!(split(r#"put "a b" "say \"x\"" "" 'c d'"#), ["put", "a b", "say \"x\"", "", "c d"]);
+        assert_eq!(
+            split(r#"put "a b" "say \"x\"" "" 'c d'"#).unwrap(),
+            ["put", "a b", "say \"x\"", "", "c d"]
+        );
         assert_eq!(unquoted(r#""a\x00\u00fc" = "b""#), Some((b"a\0\xc3\xbc".to_vec(), " = \"b\"")));
-        assert_eq!(unquoted("\"open"), None);
+        assert!([r#""open"#, "'open", r#""C:\data""#].iter().all(|line| split(line).is_err()));
+    }
+
+    #[test]
+    fn no_byte_of_a_word_is_lost() {
+        for word in [r#"{"host":"db"}"#, "it's", "10\u{a0}kg"] {
+            assert_eq!(split(word).unwrap(), [word]);
+        }
+        assert_eq!(split(r#""\xff\303\251""#).unwrap(), [OsString::from_vec(vec![0xff, 0xc3, 0xa9])]);
     }
 }

@@ -118,7 +118,7 @@ fn a_mirror_waits_for_its_destination() {
     });
     assert_eq!(from.text(&["put", "k", "v"]), "OK\n");
     let log = dir.path().join("mirror.log");
-    let mut command = from.command(&["make-mirror", "--rev=1", &to.endpoint]);
+    let mut command = from.command(&["make-mirror", &to.endpoint]);
     let _mirror =
         Running(command.stderr(std::fs::File::create(&log).expect("a log")).spawn().expect("it runs"));
     let limit = Duration::from_secs(30);
