@@ -213,9 +213,9 @@ impl<M: UnitManager> Agent<M> {
         let held = self.held_back(&starts, leaving, &mut owned, &contents).await?;
         convergence.waits = !held.is_empty();
         for name in starts.into_iter().filter(|name| !held.contains(name)) {
-            let fence = match desired.scheduled.contains_key(&name) {
-                true => owned.fence(&self.registry, &self.machine, &name).await?,
-                false => Some(0),
+            let fence = match desired.scheduled.get(&name) {
+                Some(it) => owned.fence(&self.registry, &self.machine, &name, it.target).await?,
+                None => Some(0),
             };
             let Some(fence) = fence else { continue };
             self.carry_out(&Task::Start(name), fence, &contents).await;
@@ -235,10 +235,13 @@ impl<M: UnitManager> Agent<M> {
     ) -> Result<BTreeSet<UnitName>, RegistryError> {
         let pulling =
             LazyLock::new(|| Dependents::pulling(contents.iter().map(|(name, it)| (name, &it.options))));
+        let dependents =
+            LazyLock::new(|| Dependents::among(contents.iter().map(|(name, it)| (name, &it.options))));
         let mut held = BTreeSet::new();
         for name in starts.iter().chain(leaving.stopping.keys()) {
+            let stopped_together: Vec<_> = dependents.of(name).into_iter().chain([name]).cloned().collect();
             if leaving.stopping.contains_key(name)
-                || self.is_stopping(name).await
+                || self.any_is_stopping(&stopped_together).await
                 || owned.is_still_elsewhere(&self.registry, &self.machine, name).await?
             {
                 held.extend(pulling.of(name).into_iter().chain([name]).cloned());
@@ -318,7 +321,11 @@ impl<M: UnitManager> Agent<M> {
                 self.note_launched(name, false)?;
             }
             Task::Start(name) => {
-                self.note_launched(name, true)?;
+                // One that resumes may be only loaded.
+                self.note_launched(
+                    name,
+                    contents.get(name).is_some_and(|it| it.target == TargetState::Launched),
+                )?;
                 match self.manager.start(name, fence).await {
                     Ok(()) => {}
                     // It was started; that it cannot shows in its state.
@@ -465,10 +472,11 @@ impl Owned {
         registry: &Registry,
         machine: &str,
         name: &UnitName,
+        target: TargetState,
     ) -> Result<Option<i64>, RegistryError> {
         self.refresh(registry, machine).await?;
-        let launched = self.scheduled.get(name).filter(|(_, it)| it.target == TargetState::Launched);
-        Ok(launched
+        let assignment = self.scheduled.get(name).filter(|(_, it)| it.target == target);
+        Ok(assignment
             .map(|(revision, _)| *revision)
             .filter(|revision| self.checked.get(name) == Some(revision)))
     }

@@ -139,14 +139,11 @@ impl Ledger {
         self.interrupted.contains_key(name)
     }
 
-    /// `dependent` is to start again if it is launched; with a `cause`, after the next start of that.
+    /// `dependent` is to start again; with a `cause`, after the next start of that.
     ///
     /// # Errors
     /// The file cannot be written.
     pub fn interrupt(&mut self, dependent: &UnitName, cause: Option<&UnitName>) -> Result<(), LedgerError> {
-        if !self.units.get(dependent).is_some_and(|unit| unit.launched) {
-            return Ok(());
-        }
         self.interrupted.entry(dependent.clone()).or_default().extend(cause.map(UnitName::to_string));
         self.write()
     }
@@ -188,9 +185,10 @@ mod tests {
         let launched = || Loaded { hash: "1".into(), launched: true };
         let mut ledger = Ledger::open(dir.path())?;
         ledger.set(&app, launched())?;
-        ledger.set(&job, Loaded { launched: false, ..launched() })?;
+        ledger.set(&job, launched())?;
         ledger.interrupt(&app, Some(&db))?;
         ledger.interrupt(&job, Some(&db))?;
+        ledger.set(&job, Loaded { launched: false, ..launched() })?;
         ledger.interrupt(&app, Some(&cache))?;
 
         let mut ledger = Ledger::open(dir.path())?;

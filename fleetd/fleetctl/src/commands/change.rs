@@ -110,7 +110,7 @@ fn replaceable(args: &SubmittingUnits, target: TargetState) -> Option<&'static [
 }
 
 pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, CliError> {
-    let mut units = Vec::new();
+    let (mut units, mut only_loaded) = (Vec::new(), Vec::new());
     let Some(found) = found(client, &args.units).await? else { return Ok(0) };
     for unit in found {
         if !is_global(&unit) && unit.desired_state == TargetState::Inactive.as_str() {
@@ -118,12 +118,17 @@ pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, CliError> 
             return Ok(1);
         }
         // What is not launched need not be stopped, and must not be loaded by that.
-        if unit.desired_state == TargetState::Launched.as_str() || adopt(client, &unit).await? {
+        if unit.desired_state == TargetState::Launched.as_str() {
             set_target(client, &unit, TargetState::Loaded).await?;
             units.push(unit);
+        } else {
+            only_loaded.push(unit.name);
         }
     }
     let code = wait_for_all(client, &units, TargetState::Loaded, "stop", &args.blocking).await?;
+    for name in only_loaded {
+        warn_if_started_otherwise(client, &name, "stopped").await?;
+    }
     let stopped: Vec<&str> =
         units.iter().filter(|unit| !is_global(unit)).map(|unit| unit.name.as_str()).collect();
     if code != 0 {
@@ -134,27 +139,18 @@ pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, CliError> 
     Ok(code)
 }
 
-/// Launches a loaded unit that a dependency or a socket has started, since machines stop only launched units.
-/// Returns whether it is such a unit.
-async fn adopt(client: &Client, unit: &Unit) -> Result<bool, CliError> {
-    let is_loaded = unit.current_state == TargetState::Loaded.as_str();
-    let runs =
-        |state: &UnitState| state.machine_id == unit.machine_id && state.systemd_active_state == "active";
-    if !is_loaded || !client.states(Some(&unit.name)).await?.iter().any(runs) {
-        return Ok(false);
+/// As in fleet, machines stop only the units that were launched.
+async fn warn_if_started_otherwise(client: &Client, name: &str, action: &str) -> Result<(), CliError> {
+    let runs = |state: &UnitState| {
+        ["active", "activating", "reloading"].contains(&state.systemd_active_state.as_str())
+    };
+    if client.states(Some(name)).await?.iter().any(runs) {
+        eprintln!(
+            "warning: {name} is not {action}: it runs without having been launched, for another unit, a socket or a timer"
+        );
+        eprintln!("{}", crate::typed(&format!("hint: `fleetctl unload {name}` stops it in any case")));
     }
-    set_target(client, unit, TargetState::Launched).await?;
-    let began = Instant::now();
-    while client.unit(&unit.name).await?.is_some_and(|now| now.current_state == unit.current_state) {
-        if began.elapsed() >= RESULT_LIMIT {
-            return Err(CliError::Plain(format!(
-                "Unable to stop unit {}: its machine does not respond; try again",
-                unit.name
-            )));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    Ok(true)
+    Ok(())
 }
 
 pub(crate) async fn unload(client: &Client, args: &Units) -> Result<u8, CliError> {
@@ -181,11 +177,8 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
         }
         let one = std::slice::from_ref(&unit);
         for target in [TargetState::Loaded, TargetState::Launched] {
-            // One that is only loaded has nothing to stop.
-            if target == TargetState::Loaded
-                && unit.desired_state == target.as_str()
-                && !adopt(client, &unit).await?
-            {
+            if target == TargetState::Loaded && unit.desired_state == target.as_str() {
+                warn_if_started_otherwise(client, &unit.name, "restarted").await?;
                 continue;
             }
             set_target(client, &unit, target).await?;

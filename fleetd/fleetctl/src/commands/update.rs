@@ -8,7 +8,7 @@ use fleet_unit::{TargetState, UnitName, UnitOptions};
 use crate::cli::UpdateArgs;
 use crate::client::Client;
 use crate::error::CliError;
-use crate::first_result::{Awaited, Verdict, failure};
+use crate::first_result::{Awaited, Verdict};
 use crate::unit_args::{file_content, is_global, unit_name};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -31,60 +31,91 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         // Without a file, the instances get what `submit --replace` stored.
         file_content(&args.unit, &name)?.unwrap_or_else(|| UnitOptions(stored.options.clone()))
     };
+    // A rollback changes the template last: that swaps the two versions, so a second attempt would undo the first.
+    if !args.rollback {
+        replace_template(client, &name, &stored, &new).await?;
+    }
     let units = if name.is_template() {
-        if !new.same_as(&UnitOptions(stored.options.clone())) {
-            replace(client, &stored, &new).await?;
-            say!("Unit {name} replaced");
-        }
         outdated(client, &name, &new).await?
     } else {
-        [stored].into_iter().filter(|unit| differs(unit, &new)).collect()
+        [stored.clone()].into_iter().filter(|unit| differs(unit, &new)).collect()
     };
+    let limit = Duration::from_secs(args.wait);
     if !args.rollback
-        && let Some(reason) = earlier_failure(client, &name, &new).await?
+        && let Err(reason) = check_updated(client, &name, &new, &units, limit).await?
     {
         eprintln!("error: {}", crate::typed(&reason));
-        eprintln!("it already has this version: restart or stop it before you continue");
-        report_rest(&name, &units);
+        eprintln!("it already has this version: restart or unload it before you continue");
+        report_rest(&name, &units, args.rollback);
         return Ok(1);
     }
-    if units.is_empty() {
-        say!("{name}: nothing to update");
-        return Ok(0);
-    }
-    let limit = Duration::from_secs(args.wait);
     for (index, unit) in units.iter().enumerate() {
         // It may have been stopped or destroyed meanwhile.
         let Some(unit) = &client.unit(&unit.name).await? else { continue };
-        let reports = client.why(&unit.name).await.ok().and_then(|why| why.reports).unwrap_or_default();
-        let was_running = reports.iter().any(|report| report.outcome == Outcome::Running);
+        let was_running = is_running(client, unit).await;
         replace(client, unit, &new).await?;
-        if let Err(reason) = settled(client, unit, &new, was_running, limit).await? {
+        let now = Unit { options: new.0.clone(), current_state: String::new(), ..unit.clone() };
+        if let Err(reason) = settled(client, &now, was_running, limit).await? {
             eprintln!("error: {}", crate::typed(&reason));
-            report_rest(&name, &units[index + 1..]);
+            report_rest(&name, &units[index + 1..], args.rollback);
             return Ok(1);
         }
         say!("Unit {} updated ({} of {})", unit.name, index + 1, units.len());
     }
+    if args.rollback && name.is_template() {
+        replace_template(client, &name, &stored, &new).await?;
+        report_outdated(client, &name, &new).await?;
+    }
+    if units.is_empty() {
+        say!("{name}: nothing to update");
+    }
     Ok(0)
 }
 
+async fn replace_template(
+    client: &Client,
+    name: &UnitName,
+    stored: &Unit,
+    new: &UnitOptions,
+) -> Result<(), CliError> {
+    if name.is_template() && differs(stored, new) {
+        replace(client, stored, new).await?;
+        say!("Unit {name} replaced");
+    }
+    Ok(())
+}
+
+fn is_launched(unit: &Unit) -> bool {
+    unit.desired_state == TargetState::Launched.as_str()
+}
+
+async fn is_running(client: &Client, unit: &Unit) -> bool {
+    let reports = client.why(&unit.name).await.ok().and_then(|why| why.reports).unwrap_or_default();
+    reports.iter().any(|report| report.outcome == Outcome::Running)
+}
+
 /// A repeated update must not go on past the instance at which it has failed.
-async fn earlier_failure(
+async fn check_updated(
     client: &Client,
     name: &UnitName,
     new: &UnitOptions,
-) -> Result<Option<String>, CliError> {
+    outdated: &[Unit],
+    limit: Duration,
+) -> Result<Result<(), String>, CliError> {
+    let mut old_version_runs = false;
+    for unit in outdated {
+        old_version_runs = old_version_runs || is_running(client, unit).await;
+    }
     let is_meant = |unit: UnitName| unit == *name || unit.template().as_ref() == Some(name);
     for unit in client.units().await? {
         if unit.name.parse().is_ok_and(is_meant)
             && !differs(&unit, new)
-            && let Some(reason) = failure(client, &unit.name, &UnitOptions(unit.options).hash()).await
+            && let Err(reason) = settled(client, &unit, old_version_runs && is_launched(&unit), limit).await?
         {
-            return Ok(Some(reason));
+            return Ok(Err(reason));
         }
     }
-    Ok(None)
+    Ok(Ok(()))
 }
 
 async fn replace(client: &Client, unit: &Unit, new: &UnitOptions) -> Result<(), CliError> {
@@ -96,16 +127,15 @@ async fn replace(client: &Client, unit: &Unit, new: &UnitOptions) -> Result<(), 
 async fn settled(
     client: &Client,
     unit: &Unit,
-    new: &UnitOptions,
     was_running: bool,
     limit: Duration,
 ) -> Result<Result<(), String>, CliError> {
-    let now = Unit { options: new.0.clone(), current_state: String::new(), ..unit.clone() };
     if unit.desired_state == TargetState::Inactive.as_str() {
         return Ok(Ok(()));
     }
-    let has_one_result = unit.desired_state == TargetState::Launched.as_str() && !is_global(&now);
-    let (began, mut awaited) = (Instant::now(), Awaited::new(&now, STEADY));
+    let has_one_result = is_launched(unit) && !is_global(unit);
+    let (began, mut awaited) = (Instant::now(), Awaited::new(unit, STEADY));
+    let new = UnitOptions(unit.options.clone());
     awaited.must_keep_running = was_running && new.values("Service", "Type").next_back() != Some("oneshot");
     loop {
         let verdict =
@@ -127,14 +157,16 @@ async fn settled(
     }
 }
 
-fn report_rest(name: &UnitName, rest: &[Unit]) {
+fn report_rest(name: &UnitName, rest: &[Unit], is_rollback: bool) {
     if !rest.is_empty() {
         eprintln!("{}", still_old(rest));
     }
-    eprintln!(
-        "{}",
-        crate::typed(&format!("hint: `fleetctl update --rollback {name}` restores the previous version"))
-    );
+    let effect = match is_rollback {
+        false => "restores the previous version",
+        true if name.is_template() => "continues with the other instances",
+        true => return,
+    };
+    eprintln!("{}", crate::typed(&format!("hint: `fleetctl update --rollback {name}` {effect}")));
 }
 
 /// Says on standard error which instances do not run what their template says, if there are any.

@@ -109,7 +109,7 @@ fn a_new_text_reaches_instances_one_after_another() {
     assert_eq!(world.run(&["update", "w@.service"]).code, Some(1));
     assert_eq!(texts(), [FAILS, &second, &second]);
     let back = world.ok(&["update", "--rollback", "w@.service"]);
-    assert!(back.ends_with("Unit w@1.service updated (1 of 1)\n"), "{back}");
+    assert!(back.contains("Unit w@1.service updated (1 of 1)\n"), "{back}");
     assert_eq!(texts(), [second.as_str(); 3]);
     eventually("all run again", LIMIT, || equal!(world.supervisor.running().len(), 3));
     let refused = world.run(&["update", "w@1"]);
@@ -191,6 +191,7 @@ fn an_update_stops_at_a_service_that_exits_or_restarts() {
     world.write("w@.service", "[Service]\nExecStart=/bin/echo usage\n");
     let failed = world.run(&["update", "w@.service"]);
     assert!(failed.code == Some(1) && failed.err.contains("w@1.service ended on alpha"), "{failed:?}");
+    assert_eq!(world.run(&["update", "w@.service"]).code, Some(1));
     assert!(world.supervisor.running().contains("w@2.service"));
     world.write("w@.service", "[Service]\nExecStart=/bin/crash\nRestart=always\n");
     let failed = world.run(&["update", "w@.service"]);
@@ -258,8 +259,7 @@ fn a_loaded_dependency_returns_after_its_update() {
     world.write("proxy.service", &PLAIN.replace("sleeps", "sleeps well"));
     world.ok(&["update", "proxy.service"]);
     eventually("both run", LIMIT, || equal!(world.supervisor.running().len(), 2));
-    world.ok(&["stop", "proxy"]);
-    assert!(world.supervisor.running().is_empty());
+    assert!(world.run(&["stop", "proxy"]).err.contains("proxy.service is not stopped"));
 }
 
 #[test]
@@ -317,4 +317,42 @@ fn a_drain_obeys_after_and_before() {
             )
         });
     }
+}
+
+#[test]
+fn a_rollback_that_is_repeated_continues() {
+    let Some(world) = World::start() else { return };
+    world.write("w@.service", PLAIN);
+    world.ok(&["submit", "w@.service"]);
+    world.write("w@.service", &PLAIN.replace("sleeps", "snores"));
+    world.ok(&["update", "w@.service"]);
+    world.ok(&["start", "w@1", "w@2"]);
+    world.supervisor.set_job("w@1.service", "stop");
+    assert_eq!(world.run(&["update", "--rollback", "--wait=1", "w@"]).code, Some(1));
+    world.supervisor.set_job("w@1.service", "");
+    world.ok(&["update", "--rollback", "w@"]);
+    assert_eq!(["w@", "w@1", "w@2"].map(|unit| world.ok(&["cat", unit])), [PLAIN; 3]);
+}
+
+#[test]
+fn a_restart_waits_for_a_loaded_dependent_and_brings_it_back() {
+    let Some(world) = World::start() else { return };
+    for (name, relation) in
+        [("db", ""), ("pool", "BindsTo=db.service"), ("app", "Requires=pool.service"), ("witness", "")]
+    {
+        world.write(
+            &format!("{name}.service"),
+            &format!("[Unit]\n{relation}\n[Service]\nExecStart=/bin/sleep 99\n"),
+        );
+    }
+    world.ok(&["load", "pool"]);
+    world.ok(&["start", "db", "app"]);
+    world.ok(&["destroy", "app"]);
+    world.ok(&["stop", "db"]);
+    world.supervisor.set_job("pool.service", "stop");
+    world.ok(&["start", "--no-block", "db"]);
+    world.ok(&["start", "witness"]);
+    assert_eq!(Vec::from_iter(world.supervisor.running()), ["witness.service"]);
+    world.supervisor.set_job("pool.service", "");
+    eventually("both are back", LIMIT, || equal!(world.supervisor.running().len(), 3));
 }

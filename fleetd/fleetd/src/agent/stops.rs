@@ -53,7 +53,7 @@ impl<M: UnitManager> Agent<M> {
             // After an error, the unloading tries again and reports it.
             let has_begun =
                 earlier.contains_key(&name) || self.try_to_carry_out(&stop, 0, contents).await.is_ok();
-            if has_begun && self.is_stopping(&name).await {
+            if has_begun && self.any_is_stopping(std::slice::from_ref(&name)).await {
                 let began = earlier.get(&name).copied().unwrap_or_else(Instant::now);
                 stopping.insert(name, began);
             }
@@ -93,8 +93,12 @@ impl<M: UnitManager> Agent<M> {
             for name in dependents.of(cause) {
                 let statuses = self.manager.states(&[name.clone(), cause.clone()]).await?;
                 let [status, of_cause] = &statuses[..] else { continue };
-                if self.ledger.is_interrupted(name) || returns_with(&contents[name].options, status, of_cause)
-                {
+                let Some(has) = self.ledger.units().get(name) else { continue };
+                let returns = match has.launched {
+                    true => returns_with(&contents[name].options, status, of_cause),
+                    false => status.active == "active" && status.job != "stop",
+                };
+                if returns || self.ledger.is_interrupted(name) {
                     self.ledger.interrupt(name, awaited)?;
                 }
             }
@@ -135,9 +139,9 @@ impl<M: UnitManager> Agent<M> {
         }
     }
 
-    /// A start would cancel a stop that still waits for the unit's dependents, and a restart would then do nothing.
-    pub(super) async fn is_stopping(&mut self, name: &UnitName) -> bool {
-        let statuses = self.manager.states(std::slice::from_ref(name)).await;
+    /// Whether any has a pending stop. A start could cancel that, and a restart would then do nothing.
+    pub(super) async fn any_is_stopping(&mut self, names: &[UnitName]) -> bool {
+        let statuses = self.manager.states(names).await;
         statuses.is_ok_and(|statuses| statuses.iter().any(|status| status.job == "stop"))
     }
 }
