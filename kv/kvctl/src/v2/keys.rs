@@ -42,8 +42,12 @@ pub(super) enum Command {
     },
     /// Set the value of a key
     Set {
+        key: Option<String>,
+        // A list that allows hyphens would swallow the flags after it.
         #[arg(allow_hyphen_values = true)]
-        args: Vec<String>,
+        value: Option<String>,
+        #[arg(hide = true)]
+        rest: Vec<String>,
         /// Seconds until it ends
         #[arg(long, default_value_t = 0)]
         ttl: u64,
@@ -152,12 +156,22 @@ fn pair(args: Vec<String>) -> Result<(String, String), CliError> {
     let mut value = String::new();
     match std::io::stdin().read_to_string(&mut value) {
         Ok(read) if read > 0 => Ok((key, value)),
-        _ => Err(CliError::arguments("value required")),
+        Ok(_) => Err(CliError::arguments("value required")),
+        Err(error) => Err(CliError::arguments(format!("could not read the value: {error}"))),
     }
 }
 
+/// In its shortest form, since the server redirects any other.
 fn path(key: &str) -> String {
-    format!("/v2/keys/{}", escaped(key.trim_start_matches('/'), "/"))
+    let mut parts = Vec::new();
+    for part in key.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => drop(parts.pop()),
+            part => parts.push(part),
+        }
+    }
+    format!("/v2/keys/{}", escaped(&parts.join("/"), "/"))
 }
 
 /// What a write is to do, as fields of its form.
@@ -222,7 +236,8 @@ pub(super) async fn perform(client: &Client, format: Format, command: Command) -
             list(node, p);
             Ok(())
         }
-        Command::Set { args, ttl, swap_with_value, swap_with_index } => {
+        Command::Set { key, value, rest, ttl, swap_with_value, swap_with_index } => {
+            let args = key.into_iter().chain(value).chain(rest).collect();
             let (key, value) = pair(args)?;
             let fields = Fields::default().with("value", value).number("ttl", ttl);
             let fields = fields.text("prevValue", swap_with_value.filter(|value| !value.is_empty()));

@@ -185,6 +185,10 @@ fn the_first_api_has_its_commands_and_its_users() {
         let message = kvctl.text(&line.split(' ').collect::<Vec<_>>());
         assert!(message.contains(expected), "{line}: {message}");
     };
+    says("set /a//b --dash", "--dash\n");
+    says("set /a/./b -- -1", "-1\n");
+    says("set /a/b 2 --swap-with-value 0", "Compare failed");
+    says("set /a/b --swap-with-value 0 2", "Compare failed");
     says("set /a/b 1", "1\n");
     says("mk /a/b 2", "Error:  105: Key already exists (/a/b)");
     says("get a/b", "1\n");
