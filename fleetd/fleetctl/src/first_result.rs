@@ -16,6 +16,9 @@ pub(crate) struct Awaited {
     running_since: Option<Instant>,
     /// It ran with this content before, so it need not prove itself.
     proven: bool,
+    was_launched: bool,
+    /// It is meant to end.
+    pub(crate) is_job: bool,
     /// An exit with status 0 is a failure too.
     pub(crate) must_keep_running: bool,
 }
@@ -40,12 +43,17 @@ impl Awaited {
     /// `unit` as it was before it was started, with the content that it is to run. A simple service counts
     /// as active from its first moment, so it must stay so for the time `steady`.
     pub(crate) fn new(unit: &Unit, steady: Duration) -> Self {
+        let options = UnitOptions(unit.options.clone());
+        let is_job = options.values("Service", "Type").next_back() == Some("oneshot");
+        let was_launched = unit.current_state == TargetState::Launched.as_str();
         Self {
             name: unit.name.clone(),
-            hash: UnitOptions(unit.options.clone()).hash(),
+            hash: options.hash(),
             steady,
             running_since: None,
-            proven: unit.current_state == TargetState::Launched.as_str(),
+            proven: was_launched,
+            was_launched,
+            is_job,
             must_keep_running: false,
         }
     }
@@ -104,7 +112,13 @@ impl Awaited {
             Outcome::Finished if self.must_keep_running => {
                 Verdict::Failed(format!("{}, but its previous version was running", report.sentence))
             }
-            Outcome::Finished => Verdict::Well,
+            Outcome::Finished => {
+                if self.was_launched && !self.is_job {
+                    let advice = format!("`fleetctl restart {}` starts it again", self.name);
+                    eprintln!("warning: {}; {}", report.sentence, crate::typed(&advice));
+                }
+                Verdict::Well
+            }
             Outcome::Failed => Verdict::Failed(report.sentence),
             Outcome::Loaded | Outcome::Starting | Outcome::Other => Verdict::NotYet(Some(report.sentence)),
         })

@@ -321,11 +321,14 @@ impl<M: UnitManager> Agent<M> {
                 self.note_launched(name, false)?;
             }
             Task::Start(name) => {
-                // One that resumes may be only loaded.
-                self.note_launched(
-                    name,
-                    contents.get(name).is_some_and(|it| it.target == TargetState::Launched),
-                )?;
+                // One that resumes may be only loaded. It returns if a launched unit still wants it.
+                let is_launched =
+                    |name: &UnitName| contents.get(name).is_some_and(|it| it.target == TargetState::Launched);
+                let pulling = || Dependents::pulling(contents.iter().map(|(name, it)| (name, &it.options)));
+                self.note_launched(name, is_launched(name))?;
+                if !is_launched(name) && !pulling().of(name).into_iter().any(is_launched) {
+                    return Ok(());
+                }
                 match self.manager.start(name, fence).await {
                     Ok(()) => {}
                     // It was started; that it cannot shows in its state.

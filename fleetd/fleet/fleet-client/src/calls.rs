@@ -40,6 +40,12 @@ impl Client {
         self.call(request.with_body(serde_json::to_vec(unit)?)).await.map(drop)
     }
 
+    /// Replaces a unit without making the replaced content its previous one. An older fleetd does that all the same.
+    pub async fn roll_back(&self, unit: &Unit) -> Result<(), Error> {
+        let request = Request::new(Method::PUT, &format!("/units/{}?rollback=true", unit.name));
+        self.call(request.with_body(serde_json::to_vec(unit)?)).await.map(drop)
+    }
+
     /// Destroys a unit.
     pub async fn delete_unit(&self, name: &str) -> Result<(), Error> {
         self.call(Request::new(Method::DELETE, &format!("/units/{name}"))).await.map(drop)

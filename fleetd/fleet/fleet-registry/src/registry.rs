@@ -145,6 +145,14 @@ impl Registry {
         Ok(outcome)
     }
 
+    /// Replaces a unit but keeps its [`Registry::previous`] content, so that a rollback can be repeated.
+    ///
+    /// # Errors
+    /// As [`Registry::put_unit`].
+    pub async fn roll_back(&self, name: &UnitName, unit: &StoredUnit) -> Result<(), RegistryError> {
+        self.change_unit(name, Expects::BadVersion, |_| Ok(Some(unit.clone()))).await
+    }
+
     /// Sets the target state of a unit.
     ///
     /// # Errors
@@ -177,15 +185,15 @@ impl Registry {
         let global = self.keys.text(&Key::Global(name.clone()));
         let mut found = match expects {
             Expects::Nothing => None,
-            Expects::Something => self.client.get(key.clone()).await?,
+            Expects::Something | Expects::BadVersion => self.client.get(key.clone()).await?,
         };
         for attempt in 0..TRIES {
             let revision = found.as_ref().map_or(0, |pair| pair.mod_revision);
             let old: Option<StoredUnit> = found.as_ref().and_then(read);
             // One that is not understood may have been anything.
             let was_global = found.is_some() && old.as_ref().is_none_or(|unit| is_global(name, unit));
-            let replaced =
-                old.as_ref().filter(|_| name.template().is_none()).map(|unit| unit.options.clone());
+            let is_kept = name.template().is_none() && !matches!(expects, Expects::BadVersion);
+            let replaced = old.as_ref().filter(|_| is_kept).map(|unit| unit.options.clone());
             let new = change(old)?;
             let for_all = new.as_ref().and_then(|unit| global_assignment(name, unit));
             let mut ops = vec![
@@ -411,6 +419,8 @@ impl Registry {
 enum Expects {
     Nothing,
     Something,
+    /// Something that is not worth keeping as the previous version.
+    BadVersion,
 }
 
 fn is_global(name: &UnitName, unit: &StoredUnit) -> bool {

@@ -27,23 +27,26 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
     let stored = client.unit(name.as_str()).await?.ok_or_else(|| CliError::NoUnit(name.to_string()))?;
     let new = if args.rollback {
         UnitOptions(client.previous(name.as_str()).await?.options)
+    } else if let Some(content) = file_content(&args.unit, &name)? {
+        content
+    } else if name.is_template() && !args.unit.contains('/') {
+        eprintln!("there is no file {name} here: the instances get the stored template");
+        UnitOptions(stored.options.clone())
     } else {
-        // Without a file, the instances get what `submit --replace` stored.
-        file_content(&args.unit, &name)?.unwrap_or_else(|| UnitOptions(stored.options.clone()))
+        return Err(CliError::Usage(format!("{} is not a file: nothing to update with", args.unit)));
     };
-    // A rollback changes the template last: that swaps the two versions, so a second attempt would undo the first.
-    if !args.rollback {
-        replace_template(client, &name, &stored, &new).await?;
+    let is_repeated = !differs(&stored, &new);
+    if name.is_template() && !is_repeated {
+        replace(client, &stored, &new, args.rollback).await?;
+        say!("Unit {name} replaced");
     }
     let units = if name.is_template() {
         outdated(client, &name, &new).await?
     } else {
-        [stored.clone()].into_iter().filter(|unit| differs(unit, &new)).collect()
+        [stored].into_iter().filter(|unit| differs(unit, &new)).collect()
     };
     let limit = Duration::from_secs(args.wait);
-    if !args.rollback
-        && let Err(reason) = check_updated(client, &name, &new, &units, limit).await?
-    {
+    if is_repeated && let Err(reason) = check_updated(client, &name, &new, &units, limit).await? {
         eprintln!("error: {}", crate::typed(&reason));
         eprintln!("it already has this version: restart or unload it before you continue");
         report_rest(&name, &units, args.rollback);
@@ -53,7 +56,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         // It may have been stopped or destroyed meanwhile.
         let Some(unit) = &client.unit(&unit.name).await? else { continue };
         let was_running = is_running(client, unit).await;
-        replace(client, unit, &new).await?;
+        replace(client, unit, &new, args.rollback).await?;
         let now = Unit { options: new.0.clone(), current_state: String::new(), ..unit.clone() };
         if let Err(reason) = settled(client, &now, was_running, limit).await? {
             eprintln!("error: {}", crate::typed(&reason));
@@ -62,27 +65,10 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         }
         say!("Unit {} updated ({} of {})", unit.name, index + 1, units.len());
     }
-    if args.rollback && name.is_template() {
-        replace_template(client, &name, &stored, &new).await?;
-        report_outdated(client, &name, &new).await?;
-    }
     if units.is_empty() {
         say!("{name}: nothing to update");
     }
     Ok(0)
-}
-
-async fn replace_template(
-    client: &Client,
-    name: &UnitName,
-    stored: &Unit,
-    new: &UnitOptions,
-) -> Result<(), CliError> {
-    if name.is_template() && differs(stored, new) {
-        replace(client, stored, new).await?;
-        say!("Unit {name} replaced");
-    }
-    Ok(())
 }
 
 fn is_launched(unit: &Unit) -> bool {
@@ -118,9 +104,10 @@ async fn check_updated(
     Ok(Ok(()))
 }
 
-async fn replace(client: &Client, unit: &Unit, new: &UnitOptions) -> Result<(), CliError> {
+async fn replace(client: &Client, unit: &Unit, new: &UnitOptions, is_rollback: bool) -> Result<(), CliError> {
     let (name, desired_state) = (unit.name.clone(), unit.desired_state.clone());
-    Ok(client.put_unit(&Unit { name, desired_state, options: new.0.clone(), ..Unit::default() }).await?)
+    let unit = Unit { name, desired_state, options: new.0.clone(), ..Unit::default() };
+    Ok(if is_rollback { client.roll_back(&unit).await? } else { client.put_unit(&unit).await? })
 }
 
 /// Waits until the unit runs with its new content, or says why that is given up.
@@ -135,8 +122,7 @@ async fn settled(
     }
     let has_one_result = is_launched(unit) && !is_global(unit);
     let (began, mut awaited) = (Instant::now(), Awaited::new(unit, STEADY));
-    let new = UnitOptions(unit.options.clone());
-    awaited.must_keep_running = was_running && new.values("Service", "Type").next_back() != Some("oneshot");
+    awaited.must_keep_running = was_running && !awaited.is_job;
     loop {
         let verdict =
             if has_one_result { awaited.poll(client).await? } else { awaited.poll_copies(client).await? };
@@ -161,12 +147,12 @@ fn report_rest(name: &UnitName, rest: &[Unit], is_rollback: bool) {
     if !rest.is_empty() {
         eprintln!("{}", still_old(rest));
     }
-    let effect = match is_rollback {
-        false => "restores the previous version",
-        true if name.is_template() => "continues with the other instances",
-        true => return,
-    };
-    eprintln!("{}", crate::typed(&format!("hint: `fleetctl update --rollback {name}` {effect}")));
+    if !is_rollback {
+        eprintln!(
+            "{}",
+            crate::typed(&format!("hint: `fleetctl update --rollback {name}` restores the previous version"))
+        );
+    }
 }
 
 /// Says on standard error which instances do not run what their template says, if there are any.

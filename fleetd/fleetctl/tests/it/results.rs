@@ -109,7 +109,7 @@ fn a_new_text_reaches_instances_one_after_another() {
     assert_eq!(world.run(&["update", "w@.service"]).code, Some(1));
     assert_eq!(texts(), [FAILS, &second, &second]);
     let back = world.ok(&["update", "--rollback", "w@.service"]);
-    assert!(back.contains("Unit w@1.service updated (1 of 1)\n"), "{back}");
+    assert!(back.ends_with("Unit w@1.service updated (1 of 1)\n"), "{back}");
     assert_eq!(texts(), [second.as_str(); 3]);
     eventually("all run again", LIMIT, || equal!(world.supervisor.running().len(), 3));
     let refused = world.run(&["update", "w@1"]);
@@ -192,6 +192,7 @@ fn an_update_stops_at_a_service_that_exits_or_restarts() {
     let failed = world.run(&["update", "w@.service"]);
     assert!(failed.code == Some(1) && failed.err.contains("w@1.service ended on alpha"), "{failed:?}");
     assert_eq!(world.run(&["update", "w@.service"]).code, Some(1));
+    assert!(world.run(&["start", "w@1"]).err.contains("warning: w@1.service ended on alpha"));
     assert!(world.supervisor.running().contains("w@2.service"));
     world.write("w@.service", "[Service]\nExecStart=/bin/crash\nRestart=always\n");
     let failed = world.run(&["update", "w@.service"]);
@@ -332,6 +333,8 @@ fn a_rollback_that_is_repeated_continues() {
     world.supervisor.set_job("w@1.service", "");
     world.ok(&["update", "--rollback", "w@"]);
     assert_eq!(["w@", "w@1", "w@2"].map(|unit| world.ok(&["cat", unit])), [PLAIN; 3]);
+    assert_eq!(world.ok(&["update", "--rollback", "w@"]), "w@.service: nothing to update\n");
+    assert!(world.run(&["update", "typo/w@.service"]).err.contains("is not a file"));
 }
 
 #[test]
@@ -347,12 +350,17 @@ fn a_restart_waits_for_a_loaded_dependent_and_brings_it_back() {
     }
     world.ok(&["load", "pool"]);
     world.ok(&["start", "db", "app"]);
-    world.ok(&["destroy", "app"]);
     world.ok(&["stop", "db"]);
     world.supervisor.set_job("pool.service", "stop");
     world.ok(&["start", "--no-block", "db"]);
     world.ok(&["start", "witness"]);
-    assert_eq!(Vec::from_iter(world.supervisor.running()), ["witness.service"]);
+    assert_eq!(Vec::from_iter(world.supervisor.running()), ["app.service", "witness.service"]);
     world.supervisor.set_job("pool.service", "");
-    eventually("both are back", LIMIT, || equal!(world.supervisor.running().len(), 3));
+    eventually("both are back", LIMIT, || equal!(world.supervisor.running().len(), 4));
+
+    // Unless nothing wants it any more.
+    world.ok(&["destroy", "app"]);
+    world.ok(&["restart", "db"]);
+    world.ok(&["restart", "witness"]);
+    assert_eq!(Vec::from_iter(world.supervisor.running()), ["db.service", "witness.service"]);
 }

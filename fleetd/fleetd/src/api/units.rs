@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 
 use super::api_error::{ApiError, api_error, body_of, understood};
 use super::reply::{Reply, empty, json};
-use super::{Api, page_token};
+use super::{Api, page_token, query};
 
 /// The longest body that is read.
 pub(super) const LONGEST_BODY: usize = 1024 * 1024;
@@ -64,6 +64,7 @@ impl Api {
             let message = "application/json is only supported Content-Type";
             return Err(api_error(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
         }
+        let is_rollback = query(&request, "rollback") == ["true"];
         let wanted: Unit = understood(fleet_api::read(&body_of(request, LONGEST_BODY).await?))?;
         if !wanted.name.is_empty() && wanted.name != item {
             let message =
@@ -72,7 +73,7 @@ impl Api {
         }
         let name: UnitName = item.parse().map_err(bad)?;
         let existing = self.registry.unit(&name).await?;
-        self.put_checked(&name, wanted, existing).await
+        self.put_checked(&name, wanted, existing, is_rollback).await
     }
 
     async fn put_checked(
@@ -80,6 +81,7 @@ impl Api {
         name: &UnitName,
         wanted: Unit,
         existing: Option<StoredUnit>,
+        is_rollback: bool,
     ) -> Result<Reply, ApiError> {
         let options = UnitOptions(wanted.options).with_unix_line_ends();
         let target = match wanted.desired_state.as_str() {
@@ -102,6 +104,10 @@ impl Api {
             old => {
                 Placement::of(name, &options).map_err(bad)?;
                 let target = target.or(old.map(|old| old.target)).unwrap_or(TargetState::Inactive);
+                if is_rollback {
+                    self.registry.roll_back(name, &StoredUnit { options, target }).await?;
+                    return Ok(empty(StatusCode::CREATED));
+                }
                 match self.registry.put_unit(name, &StoredUnit { options, target }).await? {
                     CreateOutcome::Created | CreateOutcome::Replaced => StatusCode::CREATED,
                     CreateOutcome::Unchanged => StatusCode::NO_CONTENT,
