@@ -1,5 +1,6 @@
 //! Bringing units into memory: read, parse, take over. Units named by others are read too.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use unit_file::{UnitFile, UnitKind, UnitName};
@@ -279,11 +280,28 @@ impl<H: Host> Units<H> {
             self.unit_mut(id).load = LoadState::Stub;
             self.load_queue.push_back(id);
         }
+        // Units that were read before a mount existed may need its path.
+        if name.kind() == UnitKind::Mount {
+            for other in Vec::from_iter(self.names.values().copied()) {
+                if self.unit(other).load == LoadState::Loaded {
+                    self.relate_paths(other);
+                }
+            }
+        }
         self.drain_load_queue();
     }
 
     /// Reads every unit again. What runs goes on, by the new rules.
     pub fn daemon_reload(&mut self) {
+        let has_become_alias = |id: &UnitId| {
+            let unit = self.unit(*id);
+            unit.load == LoadState::NotFound
+                && self.has_ended(*id)
+                && matches!(self.host.fragment(&unit.name), Fragment::Alias(_))
+        };
+        for placeholder in BTreeSet::from_iter(self.names.values().copied().filter(has_become_alias)) {
+            self.forget(placeholder);
+        }
         for unit in &mut self.units {
             unit.relations.clear();
             unit.own_relations.clear();

@@ -44,11 +44,16 @@ impl<H: Host> Units<H> {
                 }
             }
         }
-        for path in config.mounts_for.iter().chain(&self.implied_paths(id)) {
-            self.relate_mounts(id, path);
-        }
+        self.relate_paths(id);
         if config.default_dependencies {
             self.relate_by_default(id, name.kind());
+        }
+    }
+
+    /// Makes a unit depend on the mounts of its paths.
+    pub(crate) fn relate_paths(&mut self, id: UnitId) {
+        for path in [self.unit(id).config.mounts_for.clone(), self.implied_paths(id)].concat() {
+            self.relate_mounts(id, &path);
         }
     }
 

@@ -24,6 +24,32 @@ fn a_refused_enable_changes_nothing() {
 }
 
 #[test]
+fn an_alias_may_come_after_the_unit_that_requires_it() {
+    let world = world();
+    world.write_unit("api.service", &format!("[Unit]\nRequires=queue.service\n{INSTALLED}"));
+    assert_ne!(world.systemctl(&["start", "api"]).0, 0);
+    world.write_unit("broker.service", &format!("{INSTALLED}Alias=queue.service\n"));
+    assert_eq!(world.systemctl(&["enable", "broker"]).0, 0);
+    assert_eq!(world.systemctl(&["start", "api"]).0, 0);
+    assert_eq!(world.systemctl(&["is-active", "broker"]).1, "active\n");
+}
+
+#[test]
+fn a_mount_may_be_submitted_after_the_service_that_needs_it() {
+    let world = world();
+    let socket = world.units.with_file_name("run").join("units.sock");
+    let mut client = units_api::Client::connect(&socket, None).expect("it listens");
+    for (unit, text) in [
+        ("db.service", "[Service]\nExecStart=/bin/true\nWorkingDirectory=/srv/data/db\n"),
+        ("srv-data.mount", "[Mount]\nWhat=tmpfs\nWhere=/srv/data\nType=tmpfs\n"),
+    ] {
+        let submit = units_api::Method::Submit { unit: unit.into(), text: text.into() };
+        client.call(submit).expect("it is accepted");
+    }
+    assert!(world.systemctl(&["show", "-p", "Requires", "db"]).1.contains("srv-data.mount"));
+}
+
+#[test]
 fn a_unit_is_enabled_by_its_path_or_by_its_preset() {
     let (world, elsewhere) = (world(), tempfile::tempdir().expect("temp dir"));
     world.write_unit("a.service", INSTALLED);
