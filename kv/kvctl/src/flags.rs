@@ -563,7 +563,7 @@ impl Args {
     }
 }
 
-/// Lets switches of a command, and of those below it, take a value.
+/// Lets switches of a command, and of those below it, take a value. An empty variable counts as unset.
 fn with_values(command: clap::Command) -> clap::Command {
     let switch = |arg: clap::Arg| match arg.get_action() {
         ArgAction::SetTrue => arg
@@ -575,7 +575,11 @@ fn with_values(command: clap::Command) -> clap::Command {
             .value_parser(clap::builder::BoolishValueParser::new()),
         _ => arg,
     };
-    command.mut_args(switch).mut_subcommands(with_values)
+    let variable = |arg: clap::Arg| match arg.get_env().and_then(std::env::var_os) {
+        Some(value) if value.is_empty() => arg.env(None),
+        _ => arg,
+    };
+    command.mut_args(variable).mut_args(switch).mut_subcommands(with_values)
 }
 
 /// Reads a command line or a line of input, whose switches may have values.

@@ -5,6 +5,7 @@ mod restore;
 use std::{
     fs::File,
     io::{self, Read as _, Write as _},
+    os::unix::fs::OpenOptionsExt as _,
     path::Path,
     process::ExitCode,
 };
@@ -36,7 +37,10 @@ pub(crate) async fn save(session: &Session, args: &[String]) -> Result<ExitCode,
     let mut client = MaintenanceClient::new(session.client.reach_any().await.map_err(failed)?)
         .max_decoding_message_size(64 << 20);
     let blobs = client.snapshot(SnapshotRequest {}).await.map_err(|status| failed(status.into()))?;
-    let (mut blobs, mut out) = (blobs.into_inner(), File::create(&part).map_err(io_failed)?);
+    // What an interrupted save has left would keep its mode. If it cannot be removed, the next line says so.
+    let _ = std::fs::remove_file(&part);
+    let mut out = File::options().write(true).create_new(true).mode(0o600).open(&part).map_err(io_failed)?;
+    let mut blobs = blobs.into_inner();
     while let Some(response) = blobs.message().await.map_err(|status| failed(status.into()))? {
         out.write_all(&response.blob).map_err(io_failed)?;
     }

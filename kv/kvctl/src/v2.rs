@@ -120,9 +120,26 @@ enum Command {
     Auth(users::Auth),
 }
 
+/// Go's flags may have one dash: `-ttl 60`.
+fn with_two_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
+    let mut root = <Args as clap::CommandFactory>::command();
+    // Only a built command knows its global flags everywhere.
+    root.build();
+    let mut command = &root;
+    for arg in args.iter_mut().skip(1).take_while(|arg| *arg != "--") {
+        let text = arg.to_str().unwrap_or_default();
+        command = command.find_subcommand(text).unwrap_or(command);
+        let Some(name) = text.strip_prefix('-').and_then(|flag| flag.split('=').next()) else { continue };
+        if command.get_arguments().any(|flag| flag.get_long() == Some(name)) {
+            *arg = format!("-{text}").into();
+        }
+    }
+    args
+}
+
 /// The program, for who asks for the first API.
 pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
-    let args = match crate::flags::parse::<Args>(args) {
+    let args = match crate::flags::parse::<Args>(with_two_dashes(args)) {
         Ok(args) => args,
         Err(error) => {
             let _ = error.print();

@@ -2,7 +2,7 @@
 
 use std::{
     ffi::OsStr,
-    os::unix::ffi::OsStrExt as _,
+    os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::Duration,
@@ -106,6 +106,18 @@ fn a_mirror_has_what_was_there_and_what_comes() {
 }
 
 #[test]
+fn a_snapshot_is_private_and_empty_variables_are_unset() {
+    let Some(program) = program() else { return };
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let member = alone(&Layout::new("one", dir.path()), &[]);
+    let kvctl = Kvctl { program, endpoint: member.client.clone(), version: "3" };
+    let empty = ["CERT", "USER", "DIAL_TIMEOUT", "HEX"].map(|name| (format!("ETCDCTL_{name}"), ""));
+    let saved = shown(kvctl.command(&["snapshot", "save", "backup"]).envs(empty).current_dir(&dir));
+    assert_eq!(saved, "Snapshot saved at backup\n");
+    assert_eq!(dir.path().join("backup").metadata().expect("it exists").mode() & 0o777, 0o600);
+}
+
+#[test]
 fn a_mirror_waits_for_its_destination() {
     let Some(program) = program() else { return };
     let dir = tempfile::tempdir().expect("temporary directory");
@@ -188,7 +200,7 @@ fn the_first_api_has_its_commands_and_its_users() {
     says("set /a//b --dash", "--dash\n");
     says("set /a/./b -- -1", "-1\n");
     says("set /a/b 2 --swap-with-value 0", "Compare failed");
-    says("set /a/b --swap-with-value 0 2", "Compare failed");
+    says("set /a/b -swap-with-value 0 2", "Compare failed");
     says("set /a/b 1", "1\n");
     says("mk /a/b 2", "Error:  105: Key already exists (/a/b)");
     says("get a/b", "1\n");
