@@ -83,6 +83,12 @@ impl Awaited {
         if self.must_keep_running && !any_is("active") {
             return Ok(Verdict::NotYet(Some("it runs nowhere, but its previous version did".to_owned())));
         }
+        if new.is_empty() {
+            eprintln!(
+                "warning: {name} is on no machine; {}",
+                crate::typed("`fleetctl why` shows the reason")
+            );
+        }
         Ok(Verdict::Well)
     }
 

@@ -1,6 +1,7 @@
 //! Which units the supervisor stops or starts together with another one. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use fleet_unit::{UnitName, UnitOptions};
 
@@ -19,24 +20,38 @@ pub struct Dependents<'a> {
 }
 
 impl<'a> Dependents<'a> {
-    /// Reads the stop dependencies from the units' `[Unit]` sections.
+    /// Reads the stop dependencies from the units' files.
     pub fn among(units: impl IntoIterator<Item = (&'a UnitName, &'a UnitOptions)>) -> Self {
-        Self::by_settings(&SETTINGS, units)
+        Self::by_settings(&SETTINGS, &["RequiredBy"], units)
     }
 
     /// Reads the dependencies by which one start causes another.
     pub fn pulling(units: impl IntoIterator<Item = (&'a UnitName, &'a UnitOptions)>) -> Self {
-        Self::by_settings(&PULLING, units)
+        Self::by_settings(&PULLING, &["RequiredBy", "UpheldBy", "WantedBy"], units)
     }
 
+    /// `inverse` are the settings of `[Install]` by which a unit gives another one such a dependency on itself.
     fn by_settings(
-        settings: &[&'static str],
+        settings: &[&str],
+        inverse: &[&str],
         units: impl IntoIterator<Item = (&'a UnitName, &'a UnitOptions)>,
     ) -> Self {
+        let units = Vec::from_iter(units);
+        let mut by_name = BTreeMap::new();
+        for &(name, options) in &units {
+            by_name
+                .extend(words_of(name, options, "Install", "Alias").into_iter().map(|alias| (alias, name)));
+            by_name.insert(name.to_string(), name);
+        }
         let mut direct = BTreeMap::<_, Vec<_>>::new();
         for (name, options) in units {
-            for dependency in settings.iter().flat_map(|setting| named_in(name, options, setting)) {
+            let named = settings.iter().flat_map(|setting| named_in(name, options, setting));
+            for dependency in named.chain(possible_mounts(name, options)) {
+                let dependency = by_name.get(&dependency).map_or(dependency, ToString::to_string);
                 direct.entry(dependency).or_default().push(name);
+            }
+            for dependent in inverse.iter().flat_map(|setting| words_of(name, options, "Install", setting)) {
+                direct.entry(name.to_string()).or_default().extend(by_name.get(&dependent).copied());
             }
         }
         Self { direct }
@@ -59,7 +74,33 @@ impl<'a> Dependents<'a> {
 
 /// The units that a setting of `[Unit]` names. In an instance, a template's name stands for the same instance of that template.
 pub(crate) fn named_in(name: &UnitName, options: &UnitOptions, setting: &str) -> Vec<String> {
-    let named = options.values("Unit", setting).flat_map(str::split_whitespace);
+    words_of(name, options, "Unit", setting)
+}
+
+/// The names that mount units have if a unit needs them for its paths.
+fn possible_mounts(name: &UnitName, options: &UnitOptions) -> Vec<String> {
+    let mut mounts = Vec::new();
+    for (section, setting, base) in [
+        ("Unit", "RequiresMountsFor", "/"),
+        ("Service", "WorkingDirectory", "/"),
+        ("Service", "RootDirectory", "/"),
+        ("Service", "StateDirectory", "/var/lib"),
+        ("Service", "CacheDirectory", "/var/cache"),
+        ("Service", "LogsDirectory", "/var/log"),
+        ("Mount", "Where", "/"),
+        ("Mount", "What", "/"),
+    ] {
+        for path in words_of(name, options, section, setting) {
+            let path = Path::new(base).join(path.trim_start_matches('-'));
+            mounts
+                .extend(path.ancestors().map(|it| unit_file::escape_path(&it.to_string_lossy()) + ".mount"));
+        }
+    }
+    mounts
+}
+
+fn words_of(name: &UnitName, options: &UnitOptions, section: &str, setting: &str) -> Vec<String> {
+    let named = options.values(section, setting).flat_map(str::split_whitespace);
     named.map(|other| name.expand(&other.replace("@.", "@%i."))).collect()
 }
 
@@ -95,6 +136,22 @@ mod tests {
             let returns = returns_with(&options, &status(own), &status(dependency));
             assert_eq!(returns, expected, "{settings}, {own} beside {dependency}");
         }
+    }
+
+    #[test]
+    fn mounts_aliases_and_install_sections_count() {
+        let units: BTreeMap<UnitName, UnitOptions> = [
+            ("db.service", "[Service]\nStateDirectory=db/main\n[Install]\nAlias=sql.service\n"),
+            ("pool.service", "[Unit]\nRequires=sql.service\n[Install]\nRequiredBy=api.service\n"),
+            ("api.service", "[Install]\nWantedBy=shop.target\n"),
+            ("shop.target", "[Unit]\nDescription=all\n"),
+        ]
+        .map(|(name, text)| (name.parse().unwrap(), UnitOptions::parse(text).unwrap()))
+        .into();
+        let mount = "var-lib-db.mount".parse().unwrap();
+        let stopped = Vec::from_iter(Dependents::among(&units).of(&mount).into_iter().map(UnitName::as_str));
+        assert_eq!(stopped, ["api.service", "db.service", "pool.service"]);
+        assert_eq!(Dependents::pulling(&units).of(&mount), units.keys().collect());
     }
 
     #[test]

@@ -27,6 +27,9 @@ pub(crate) async fn journal(client: &Client, args: &JournalArgs) -> Result<u8, C
     Ok(client.stream(&path, print).await?)
 }
 
+/// The exit code of `systemctl status`.
+const NOT_RUNNING: u8 = 3;
+
 /// The status of each, until one is not well: then its code is ours, as if `systemctl` had been called.
 pub(crate) async fn status(client: &Client, args: &StatusArgs) -> Result<u8, CliError> {
     for (index, unit) in args.units.iter().enumerate() {
@@ -35,8 +38,19 @@ pub(crate) async fn status(client: &Client, args: &StatusArgs) -> Result<u8, Cli
             say!();
         }
         let code = client.stream(&format!("/status/{name}"), print).await?;
+        // That was one machine's copy of a global unit.
+        let mut copies = client.why(name.as_str()).await.ok().and_then(|why| why.reports).unwrap_or_default();
+        if copies.len() < 2 {
+            copies.clear();
+        }
+        for copy in &copies {
+            eprintln!("{}", crate::typed(&copy.sentence));
+        }
         if code != 0 {
             return Ok(code);
+        }
+        if copies.iter().any(|copy| copy.outcome == fleet_api::Outcome::Failed) {
+            return Ok(NOT_RUNNING);
         }
     }
     Ok(0)

@@ -81,7 +81,12 @@ impl<M: UnitManager> Agent<M> {
         for task in tasks {
             let cause = match task {
                 Task::Stop(name) => name,
-                Task::Load(name) if !self.ledger.units().contains_key(name) => name,
+                Task::Load(name)
+                    if !self.ledger.units().contains_key(name)
+                        && contents[name].target == TargetState::Launched =>
+                {
+                    name
+                }
                 Task::Unload(name) if !leaving.stopping.contains_key(name) => name,
                 _ => continue,
             };
