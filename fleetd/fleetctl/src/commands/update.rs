@@ -107,7 +107,8 @@ async fn check_updated(
 async fn replace(client: &Client, unit: &Unit, new: &UnitOptions, is_rollback: bool) -> Result<(), CliError> {
     let (name, desired_state) = (unit.name.clone(), unit.desired_state.clone());
     let unit = Unit { name, desired_state, options: new.0.clone(), ..Unit::default() };
-    Ok(if is_rollback { client.roll_back(&unit).await? } else { client.put_unit(&unit).await? })
+    let done = if is_rollback { client.roll_back(&unit).await } else { client.put_unit(&unit).await };
+    Ok(done?)
 }
 
 /// Waits until the unit runs with its new content, or says why that is given up.

@@ -291,15 +291,20 @@ impl<H: Host> Units<H> {
         self.drain_load_queue();
     }
 
-    /// Reads every unit again. What runs goes on, by the new rules.
-    pub fn daemon_reload(&mut self) {
+    /// The units that were not found, and whose names are aliases by now.
+    pub(crate) fn new_aliases(&self) -> BTreeSet<UnitId> {
         let has_become_alias = |id: &UnitId| {
             let unit = self.unit(*id);
             unit.load == LoadState::NotFound
                 && self.has_ended(*id)
                 && matches!(self.host.fragment(&unit.name), Fragment::Alias(_))
         };
-        for placeholder in BTreeSet::from_iter(self.names.values().copied().filter(has_become_alias)) {
+        self.names.values().copied().filter(has_become_alias).collect()
+    }
+
+    /// Reads every unit again. What runs goes on, by the new rules.
+    pub fn daemon_reload(&mut self) {
+        for placeholder in self.new_aliases() {
             self.forget(placeholder);
         }
         for unit in &mut self.units {

@@ -129,8 +129,11 @@ impl<H: Host> Units<H> {
         Ok(())
     }
 
-    /// A unit was enabled. That only adds relations, so nothing else is read again.
+    /// A unit was enabled. That only adds relations, so nothing else is read again unless its alias was missed before.
     pub fn enabled(&mut self, name: &UnitName) {
+        if !self.new_aliases().is_empty() {
+            self.daemon_reload();
+        }
         let id = self.load(name);
         let install = self.unit(id).install.clone();
         for (targets, relation) in

@@ -213,7 +213,7 @@ fn the_first_api_has_its_commands_and_its_users() {
     says("cluster-health", "cluster is healthy\n");
     says("member list", "name=one ");
     let mut command = kvctl.command(&["watch", "--after-index=1", "/a", "--recursive"]);
-    assert!(shown(&mut command).starts_with("[set] /a/b\n1\n"));
+    assert!(shown(&mut command).starts_with("[set] /a/b\n--dash\n"));
 
     says("user add root:r", "User root created\n");
     says("role add reader", "Role reader created\n");
