@@ -50,10 +50,6 @@ pub(crate) fn mount(config: &MountConfig) -> io::Result<()> {
 }
 
 pub(crate) fn unmount(mount_point: &str) -> Result<(), String> {
-    match umount2(mount_point, MntFlags::empty()) {
-        Ok(()) => Ok(()),
-        // For new users it is gone at once, and for the kernel when the last one lets go.
-        Err(error) => umount2(mount_point, MntFlags::MNT_DETACH)
-            .map_err(|_| format!("could not unmount {mount_point}: {}", error.desc())),
-    }
+    umount2(mount_point, MntFlags::empty())
+        .map_err(|error| format!("could not unmount {mount_point}: {}", error.desc()))
 }

@@ -23,7 +23,7 @@ pub enum Effect<'a> {
     KillCgroup(&'a Path),
     /// Remove the files of a service that has ended; one that `restarts` keeps some.
     CleanUp { name: &'a UnitName, config: &'a ServiceConfig, restarts: bool },
-    /// Detach a mount point whose unmounting timed out.
+    /// Detach a mount point that could not be unmounted.
     Detach(&'a str),
     /// Report traffic on the sockets of a unit.
     WatchSockets(UnitId),

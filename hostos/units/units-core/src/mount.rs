@@ -59,12 +59,17 @@ impl<H: Host> Units<H> {
     }
 
     pub(crate) fn mount_work_ended(&mut self, id: UnitId, result: WorkResult) {
-        let mount_point = self.mount_config(id).mount_point;
+        let MountConfig { mount_point, lazy_unmount, .. } = self.mount_config(id);
         let mounted = self.host.test(ConditionKind::PathIsMountPoint, &mount_point);
         match (self.unit(id).active, mounted) {
             (ActiveState::Activating, true) => self.set_state(id, ActiveState::Active, "mounted"),
             (ActiveState::Activating, false) => self.set_state(id, ActiveState::Failed, "failed"),
             (_, false) => self.set_state(id, ActiveState::Inactive, "dead"),
+            // Only then: what its users write by path would go to the disk below it.
+            (_, true) if result != WorkResult::TimedOut && (lazy_unmount || self.shutdown.is_some()) => {
+                self.host.perform(Effect::Detach(&mount_point));
+                self.set_state(id, ActiveState::Inactive, "dead");
+            }
             (_, true) => {
                 if result == WorkResult::TimedOut {
                     // Processes that use it keep it; for all others it is gone.

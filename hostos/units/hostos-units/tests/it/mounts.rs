@@ -118,3 +118,22 @@ fn what_cannot_be_mounted_fails_in_time_and_says_why() {
         assert!(log.contains(reason), "{log}");
     }
 }
+
+#[test]
+fn a_busy_filesystem_stays_mounted_unless_its_unit_is_lazy() {
+    let Some(world) = World::with_own_mounts() else { return };
+    let dir = tempfile::tempdir().expect("temp dir");
+    for (is_lazy, state) in [(false, "failed\n"), (true, "inactive\n")] {
+        let place = dir.path().join(is_lazy.to_string()).display().to_string();
+        let name = format!("{}.mount", unit_name(&place));
+        world.write_unit(
+            &name,
+            &format!("[Mount]\nWhat=tmpfs\nWhere={place}\nType=tmpfs\nLazyUnmount={is_lazy}\n"),
+        );
+        assert_eq!(world.systemctl(&["start", &name]).0, 0);
+        let _user = fs::File::create(format!("/proc/{}/root{place}/log", world.pid())).expect("a file");
+        world.systemctl(&["stop", &name]);
+        assert_eq!(world.systemctl(&["is-active", &name]).1, state);
+        assert_eq!(is_mounted(&world, &place), !is_lazy);
+    }
+}

@@ -119,11 +119,8 @@ const PATH: Keys = Keys {
     unsupported: "DirectoryMode TriggerLimitBurst TriggerLimitIntervalSec",
 };
 
-const MOUNT: Keys = Keys {
-    works: &[MountConfig::KEYS],
-    implied: "SloppyOptions",
-    unsupported: "ForceUnmount LazyUnmount ReadWriteOnly",
-};
+const MOUNT: Keys =
+    Keys { works: &[MountConfig::KEYS], implied: "SloppyOptions", unsupported: "ForceUnmount ReadWriteOnly" };
 
 const SWAP: Keys = Keys { works: &[SwapConfig::KEYS], implied: "", unsupported: "" };
 

@@ -22,6 +22,7 @@ directives! {
     "Type" => pub kind: String = section.text(key).unwrap_or_default();
     "Options" => pub options: String = section.text(key).unwrap_or_default();
     "DirectoryMode" => pub directory_mode: u32 = section.parsed(key, octal).unwrap_or(0o755);
+    "LazyUnmount" => pub(crate) lazy_unmount: bool = section.flag(key, false);
     /// For mounting, and for unmounting.
     "TimeoutSec" => pub(crate) limit: Option<Duration> = section.limit(key, Some(defaults.timeout_start));
 }
