@@ -106,7 +106,7 @@ fn words_of(name: &UnitName, options: &UnitOptions, section: &str, setting: &str
 
 /// Whether a dependent with these options and this status is to start again with `dependency`, which is about to stop.
 ///
-/// One that is down beside a running dependency has ended by itself. Beside a broken one, only a one-shot job is taken to have.
+/// One that has ended well beside a running dependency stays down, and so does a one-shot job.
 #[must_use]
 pub fn returns_with(options: &UnitOptions, status: &UnitStatus, dependency: &UnitStatus) -> bool {
     let setting = |name| options.values("Service", name).next_back().unwrap_or_default().to_lowercase();
@@ -114,7 +114,7 @@ pub fn returns_with(options: &UnitOptions, status: &UnitStatus, dependency: &Uni
     let is_job = setting("Type") == "oneshot" && !remains;
     let runs =
         ["active", "activating", "reloading"].contains(&status.active.as_str()) || status.job == "start";
-    runs || (dependency.active != "active" && !is_job)
+    runs || (!is_job && (dependency.active != "active" || status.active == "failed"))
 }
 
 #[cfg(test)]
@@ -128,6 +128,7 @@ mod tests {
             ("Type=simple", "active", "active", true),
             ("Type=simple", "inactive", "active", false),
             ("Type=simple", "inactive", "failed", true),
+            ("Type=simple", "failed", "active", true),
             ("Type=oneshot", "activating", "active", true),
             ("Type=oneshot", "inactive", "failed", false),
             ("Type=oneshot\nRemainAfterExit=Yes", "inactive", "failed", true),

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fleet_api::{Outcome, Unit};
+use fleet_api::{Unit, UnitState};
 use fleet_unit::{TargetState, UnitName, UnitOptions};
 
 use crate::cli::UpdateArgs;
@@ -55,10 +55,15 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
     for (index, unit) in units.iter().enumerate() {
         // It may have been stopped or destroyed meanwhile.
         let Some(unit) = &client.unit(&unit.name).await? else { continue };
-        let was_running = is_running(client, unit).await;
+        let before = client.states(None).await?;
+        let was_running = is_running(&before, unit);
         replace(client, unit, &new, args.rollback).await?;
         let now = Unit { options: new.0.clone(), current_state: String::new(), ..unit.clone() };
-        if let Err(reason) = settled(client, &now, was_running, limit).await? {
+        let mut outcome = settled(client, &now, was_running, limit).await?;
+        if outcome.is_ok() && !args.rollback {
+            outcome = check_neighbours(&unit.name, &before, &client.states(None).await?);
+        }
+        if let Err(reason) = outcome {
             eprintln!("error: {}", crate::typed(&reason));
             report_rest(&name, &units[index + 1..], args.rollback);
             return Ok(1);
@@ -75,9 +80,22 @@ fn is_launched(unit: &Unit) -> bool {
     unit.desired_state == TargetState::Launched.as_str()
 }
 
-async fn is_running(client: &Client, unit: &Unit) -> bool {
-    let reports = client.why(&unit.name).await.ok().and_then(|why| why.reports).unwrap_or_default();
-    reports.iter().any(|report| report.outcome == Outcome::Running)
+fn is_running(states: &[UnitState], unit: &Unit) -> bool {
+    states.iter().any(|state| state.name == unit.name && state.systemd_active_state == "active")
+}
+
+/// A new version may run, but break the units that use it.
+fn check_neighbours(updated: &str, before: &[UnitState], after: &[UnitState]) -> Result<(), String> {
+    for failed in after.iter().filter(|state| state.systemd_active_state == "failed") {
+        let was_active = |name: &str| {
+            let mut beside = before.iter().filter(|state| state.machine_id == failed.machine_id);
+            beside.any(|state| state.name == name && state.systemd_active_state == "active")
+        };
+        if was_active(updated) && was_active(&failed.name) {
+            return Err(format!("{} failed while {updated} was updated on its machine", failed.name));
+        }
+    }
+    Ok(())
 }
 
 /// A repeated update must not go on past the instance at which it has failed.
@@ -88,10 +106,8 @@ async fn check_updated(
     outdated: &[Unit],
     limit: Duration,
 ) -> Result<Result<(), String>, CliError> {
-    let mut old_version_runs = false;
-    for unit in outdated {
-        old_version_runs = old_version_runs || is_running(client, unit).await;
-    }
+    let states = client.states(None).await?;
+    let old_version_runs = outdated.iter().any(|unit| is_running(&states, unit));
     let is_meant = |unit: UnitName| unit == *name || unit.template().as_ref() == Some(name);
     for unit in client.units().await? {
         if unit.name.parse().is_ok_and(is_meant)

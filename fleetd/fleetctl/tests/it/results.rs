@@ -123,9 +123,10 @@ fn a_sidekick_returns_with_its_unit() {
         "[Unit]\nBindsTo=web.service\n[Service]\nExecStart=/bin/sleep 99\n[X-Fleet]\nMachineOf=web.service\n";
     world.write("web.service", PLAIN);
     world.write("announce.service", sidekick);
-    world.write("ended.service", sidekick);
+    world.write("ended.service", &sidekick.replace("[Service]", "[Service]\nType=oneshot"));
     world.ok(&["start", "web", "announce", "ended"]);
     world.supervisor.fail("ended.service");
+    eventually("its failure is known", LIMIT, || world.ok(&["list-units"]).contains("failed"));
     world.write("web.service", &PLAIN.replace("sleeps", "sleeps well"));
     let both = "announce.service web.service";
     for (command, expected) in [("update", both), ("restart", both), ("stop", ""), ("start", both)] {
@@ -245,6 +246,9 @@ fn a_failed_update_of_a_global_unit_is_a_failure() {
     assert!(failed.code == Some(1) && failed.err.contains("agent.service failed"), "{failed:?}");
     world.ok(&["update", "--rollback", "agent.service"]);
     assert!(world.supervisor.running().contains("agent.service"));
+    world.write("agent.service", &format!("{PLAIN}[X-Fleet]\nGlobal=true\nMachineMetadata=zone=none\n"));
+    assert_eq!(world.run(&["update", "--wait=1", "agent.service"]).code, Some(1));
+    assert!(world.run(&["update", "agent.service"]).err.contains("is on no machine"));
 }
 
 #[test]
@@ -260,6 +264,10 @@ fn a_loaded_dependency_returns_after_its_update() {
     world.write("proxy.service", &PLAIN.replace("sleeps", "sleeps well"));
     world.ok(&["update", "proxy.service"]);
     eventually("both run", LIMIT, || equal!(world.supervisor.running().len(), 2));
+    world.write("proxy.service", "[Service]\nExecStart=/bin/echo usage\n");
+    assert_eq!(world.run(&["update", "--wait=3", "proxy.service"]).code, Some(1));
+    world.ok(&["update", "--rollback", "proxy.service"]);
+    eventually("both run again", LIMIT, || equal!(world.supervisor.running().len(), 2));
     assert!(world.run(&["stop", "proxy"]).err.contains("proxy.service is not stopped"));
 }
 
@@ -363,4 +371,22 @@ fn a_restart_waits_for_a_loaded_dependent_and_brings_it_back() {
     world.ok(&["restart", "db"]);
     world.ok(&["restart", "witness"]);
     assert_eq!(Vec::from_iter(world.supervisor.running()), ["db.service", "witness.service"]);
+}
+
+#[test]
+fn an_update_that_breaks_a_neighbour_fails() {
+    let Some(world) = World::start() else { return };
+    world.write("db.service", PLAIN);
+    world.write("app.service", PLAIN);
+    world.ok(&["start", "db", "app"]);
+    world.write("db.service", &PLAIN.replace("sleeps", "snores"));
+    world.supervisor.set_job("db.service", "stop");
+    std::thread::scope(|scope| {
+        let update = scope.spawn(|| world.run(&["update", "db.service"]));
+        eventually("it has begun", LIMIT, || !world.supervisor.running().contains("db.service"));
+        world.supervisor.fail("app.service");
+        world.supervisor.set_job("db.service", "");
+        let failed = update.join().expect("no panic");
+        assert!(failed.code == Some(1) && failed.err.contains("app.service failed while"), "{failed:?}");
+    });
 }

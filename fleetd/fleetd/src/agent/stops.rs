@@ -23,6 +23,8 @@ pub(super) struct Leaving {
     pub(super) stopping: BTreeMap<UnitName, Instant>,
     /// Those that are replaced, and ran as a dependency without being launched.
     pulled_in: BTreeSet<UnitName>,
+    /// Those that were started again after that. If the new version has ended, a rollback must start them too.
+    restored: BTreeSet<UnitName>,
 }
 
 impl<M: UnitManager> Agent<M> {
@@ -90,7 +92,7 @@ impl<M: UnitManager> Agent<M> {
                 Task::Unload(name) if !leaving.stopping.contains_key(name) => name,
                 _ => continue,
             };
-            if self.is_pulled_in(cause, contents).await? {
+            if self.is_pulled_in(cause, leaving.restored.remove(cause), contents).await? {
                 leaving.pulled_in.insert(cause.clone());
             }
             // Such a unit is never launched, so nothing must wait for that.
@@ -111,21 +113,26 @@ impl<M: UnitManager> Agent<M> {
         Ok(())
     }
 
-    /// Whether a unit that stays is only loaded, but was started as a dependency.
+    /// Whether a unit that stays is only loaded, but was started by a dependency or a socket.
     async fn is_pulled_in(
         &mut self,
         name: &UnitName,
+        was_restored: bool,
         contents: &BTreeMap<UnitName, &Assignment>,
     ) -> anyhow::Result<bool> {
         let stays_loaded = contents.get(name).is_some_and(|it| it.target == TargetState::Loaded)
             && self.ledger.units().get(name).is_some_and(|it| !it.launched);
-        if !stays_loaded
-            || Dependents::pulling(contents.iter().map(|(name, it)| (name, &it.options))).of(name).is_empty()
-        {
+        if !stays_loaded {
             return Ok(false);
         }
+        let pulling = Dependents::pulling(contents.iter().map(|(name, it)| (name, &it.options)));
+        let is_wanted = pulling.of(name).into_iter().any(|it| contents[it].target == TargetState::Launched);
         let statuses = self.manager.states(std::slice::from_ref(name)).await?;
-        Ok(statuses.iter().any(|it| it.active != "inactive" && it.job != "stop"))
+        Ok(statuses.iter().filter(|it| it.job != "stop").any(|it| match it.active.as_str() {
+            "active" => true,
+            "inactive" => is_wanted && was_restored,
+            _ => is_wanted,
+        }))
     }
 
     /// Starts the replaced dependencies whose new version is loaded by now.
@@ -140,6 +147,8 @@ impl<M: UnitManager> Agent<M> {
                 leaving.pulled_in.insert(name);
             } else if let Err(error) = self.manager.start(&name, 0).await {
                 tracing::warn!(unit = %name, %error, "unit does not start");
+            } else if new.options.values("Service", "Type").next_back() != Some("oneshot") {
+                leaving.restored.insert(name);
             }
         }
     }
