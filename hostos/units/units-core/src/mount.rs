@@ -65,18 +65,17 @@ impl<H: Host> Units<H> {
             (ActiveState::Activating, true) => self.set_state(id, ActiveState::Active, "mounted"),
             (ActiveState::Activating, false) => self.set_state(id, ActiveState::Failed, "failed"),
             (_, false) => self.set_state(id, ActiveState::Inactive, "dead"),
-            // Only then: what its users write by path would go to the disk below it.
-            (_, true) if result != WorkResult::TimedOut && (lazy_unmount || self.shutdown.is_some()) => {
+            (_, true) if result == WorkResult::TimedOut => {
+                // Processes that use it keep it; for all others it is gone.
+                self.host.perform(Effect::Detach(&mount_point));
+                self.set_state(id, ActiveState::Failed, "failed");
+            }
+            (_, true) if lazy_unmount || self.shutdown.is_some() => {
                 self.host.perform(Effect::Detach(&mount_point));
                 self.set_state(id, ActiveState::Inactive, "dead");
             }
-            (_, true) => {
-                if result == WorkResult::TimedOut {
-                    // Processes that use it keep it; for all others it is gone.
-                    self.host.perform(Effect::Detach(&mount_point));
-                }
-                self.set_state(id, ActiveState::Failed, "failed");
-            }
+            // It is busy. Were it detached, what its users write by path would go to the disk below it.
+            (_, true) => self.set_state(id, ActiveState::Active, "mounted"),
         }
     }
 }

@@ -123,7 +123,7 @@ fn what_cannot_be_mounted_fails_in_time_and_says_why() {
 fn a_busy_filesystem_stays_mounted_unless_its_unit_is_lazy() {
     let Some(world) = World::with_own_mounts() else { return };
     let dir = tempfile::tempdir().expect("temp dir");
-    for (is_lazy, state) in [(false, "failed\n"), (true, "inactive\n")] {
+    for (is_lazy, state) in [(false, "active\n"), (true, "inactive\n")] {
         let place = dir.path().join(is_lazy.to_string()).display().to_string();
         let name = format!("{}.mount", unit_name(&place));
         world.write_unit(
@@ -132,7 +132,7 @@ fn a_busy_filesystem_stays_mounted_unless_its_unit_is_lazy() {
         );
         assert_eq!(world.systemctl(&["start", &name]).0, 0);
         let _user = fs::File::create(format!("/proc/{}/root{place}/log", world.pid())).expect("a file");
-        world.systemctl(&["stop", &name]);
+        assert_eq!(world.systemctl(&["stop", &name]).0 == 0, is_lazy);
         assert_eq!(world.systemctl(&["is-active", &name]).1, state);
         assert_eq!(is_mounted(&world, &place), !is_lazy);
     }
