@@ -329,6 +329,9 @@ impl<M: UnitManager> Agent<M> {
                 if !is_launched(name) && !pulling().of(name).into_iter().any(is_launched) {
                     return Ok(());
                 }
+                if let Some(loaded) = contents.get(name).filter(|_| !is_launched(name)) {
+                    self.ledger.revive(name, &loaded.options)?;
+                }
                 match self.manager.start(name, fence).await {
                     Ok(()) => {}
                     // It was started; that it cannot shows in its state.

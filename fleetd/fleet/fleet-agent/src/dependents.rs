@@ -109,12 +109,16 @@ fn words_of(name: &UnitName, options: &UnitOptions, section: &str, setting: &str
 /// One that has ended well beside a running dependency stays down, and so does a one-shot job.
 #[must_use]
 pub fn returns_with(options: &UnitOptions, status: &UnitStatus, dependency: &UnitStatus) -> bool {
-    let setting = |name| options.values("Service", name).next_back().unwrap_or_default().to_lowercase();
-    let remains = ["1", "yes", "true", "on"].contains(&setting("RemainAfterExit").as_str());
-    let is_job = setting("Type") == "oneshot" && !remains;
     let runs =
         ["active", "activating", "reloading"].contains(&status.active.as_str()) || status.job == "start";
-    runs || (!is_job && (dependency.active != "active" || status.active == "failed"))
+    runs || (!is_job(options) && (dependency.active != "active" || status.active == "failed"))
+}
+
+/// Whether a unit is meant to become inactive by itself.
+pub(crate) fn is_job(options: &UnitOptions) -> bool {
+    let setting = |name| options.values("Service", name).next_back().unwrap_or_default().to_lowercase();
+    let remains = ["1", "yes", "true", "on"].contains(&setting("RemainAfterExit").as_str());
+    setting("Type") == "oneshot" && !remains
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ pub struct Ledger {
     interrupted: BTreeMap<UnitName, BTreeSet<String>>,
     /// Kept here because the store no longer has the text of a unit that is to leave.
     orders: BTreeMap<UnitName, Order>,
+    revived: BTreeSet<UnitName>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -30,6 +31,8 @@ struct Entry {
     interrupted_by: Option<BTreeSet<String>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     order: Option<Order>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    revived: bool,
 }
 
 /// Why the ledger could not be kept.
@@ -76,12 +79,18 @@ impl Ledger {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
             Err(source) => return Err(LedgerError::Read { path, source }),
         };
-        let mut ledger =
-            Self { path, units: BTreeMap::new(), interrupted: BTreeMap::new(), orders: BTreeMap::new() };
-        for (name, Entry { hash, launched, interrupted_by, order }) in entries {
+        let mut ledger = Self {
+            path,
+            units: BTreeMap::new(),
+            interrupted: BTreeMap::new(),
+            orders: BTreeMap::new(),
+            revived: BTreeSet::new(),
+        };
+        for (name, Entry { hash, launched, interrupted_by, order, revived }) in entries {
             let Ok(name) = name.parse::<UnitName>() else { continue };
             ledger.interrupted.extend(interrupted_by.map(|causes| (name.clone(), causes)));
             ledger.orders.extend(order.map(|order| (name.clone(), order)));
+            ledger.revived.extend(revived.then(|| name.clone()));
             ledger.units.insert(name, Loaded { hash, launched });
         }
         Ok(ledger)
@@ -113,6 +122,7 @@ impl Ledger {
     /// The file cannot be written.
     pub fn set(&mut self, name: &UnitName, loaded: Loaded) -> Result<(), LedgerError> {
         self.interrupted.remove(name);
+        self.revived.remove(name);
         if loaded.launched {
             for causes in self.interrupted.values_mut() {
                 causes.remove(name.as_str());
@@ -129,8 +139,25 @@ impl Ledger {
     pub fn remove(&mut self, name: &UnitName) -> Result<(), LedgerError> {
         self.units.remove(name);
         self.orders.remove(name);
+        self.revived.remove(name);
         self.interrupted.remove(name);
         self.write()
+    }
+
+    /// A unit that is only loaded was started again, because it ran before an update. Unless it is a job, it is meant to
+    /// keep running: if it ends, a rollback must start it too.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn revive(&mut self, name: &UnitName, options: &UnitOptions) -> Result<(), LedgerError> {
+        self.revived.extend((!crate::dependents::is_job(options)).then(|| name.clone()));
+        self.write()
+    }
+
+    /// Whether [`Self::revive`] was the last thing that happened to a unit.
+    #[must_use]
+    pub fn is_revived(&self, name: &UnitName) -> bool {
+        self.revived.contains(name)
     }
 
     /// Whether the unit is to start again once others have.
@@ -161,6 +188,7 @@ impl Ledger {
             launched: it.launched,
             interrupted_by: self.interrupted.get(name).cloned(),
             order: self.orders.get(name).cloned(),
+            revived: self.revived.contains(name),
         };
         let entries: BTreeMap<&str, Entry> =
             self.units.iter().map(|(name, it)| (name.as_str(), entry(name, it))).collect();
@@ -176,6 +204,19 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_revived_unit_is_remembered_until_it_is_stopped() -> Result<(), LedgerError> {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let (name, options) = ("side.service".parse().expect("a valid name"), UnitOptions(Vec::new()));
+        let mut ledger = Ledger::open(dir.path())?;
+        ledger.add(&name, &options)?;
+        ledger.revive(&name, &options)?;
+        assert!(Ledger::open(dir.path())?.is_revived(&name));
+        ledger.set(&name, Loaded { hash: options.hash(), launched: false })?;
+        assert!(!Ledger::open(dir.path())?.is_revived(&name));
+        Ok(())
+    }
 
     #[test]
     fn an_interrupted_unit_resumes_once_when_all_that_it_needs_is_started() -> Result<(), LedgerError> {

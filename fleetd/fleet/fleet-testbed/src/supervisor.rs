@@ -58,6 +58,7 @@ struct Unit {
     /// Microseconds since 1970 at which `active` changed.
     changed: u64,
     restarts: u32,
+    is_busy: bool,
 }
 
 impl Supervisor {
@@ -117,6 +118,11 @@ impl Supervisor {
     /// From now on this job is being done for a unit.
     pub fn set_job(&self, unit: &str, job: &'static str) {
         self.lock().units.entry(unit.to_owned()).or_default().job = job;
+    }
+
+    /// While a unit is busy, its stops fail.
+    pub fn set_busy(&self, unit: &str, is_busy: bool) {
+        self.lock().units.entry(unit.to_owned()).or_default().is_busy = is_busy;
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -228,7 +234,7 @@ impl State {
 
     fn stop(&mut self, name: &str) {
         let unit = self.units.entry(name.to_owned()).or_default();
-        if ["active", "activating"].contains(&unit.active) {
+        if ["active", "activating"].contains(&unit.active) && !unit.is_busy {
             (unit.active, unit.changed) = ("inactive", now());
             self.note(OperationKind::Stopped, name);
             let binding = format!("BindsTo={name}\n");

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use fleet_agent::Dependents;
 use fleet_api::{Unit, UnitState};
 use fleet_unit::{TargetState, UnitName, UnitOptions};
 
@@ -56,7 +57,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         // It may have been stopped or destroyed meanwhile.
         let Some(unit) = &client.unit(&unit.name).await? else { continue };
         let before = client.states(None).await?;
-        let was_running = is_running(&before, unit);
+        let was_running = is_running(&before, unit) && !has_timer(&before, unit);
         replace(client, unit, &new, args.rollback).await?;
         let now = Unit { options: new.0.clone(), current_state: String::new(), ..unit.clone() };
         let mut outcome = settled(client, &now, was_running, limit).await?;
@@ -84,9 +85,28 @@ fn is_running(states: &[UnitState], unit: &Unit) -> bool {
     states.iter().any(|state| state.name == unit.name && state.systemd_active_state == "active")
 }
 
+/// What a timer starts is meant to end.
+fn has_timer(states: &[UnitState], unit: &Unit) -> bool {
+    let timer = unit.name.strip_suffix(".service").map(|stem| format!("{stem}.timer"));
+    states.iter().any(|state| Some(&state.name) == timer.as_ref())
+}
+
+/// Whether a launched unit of its machine starts it as a dependency.
+fn is_wanted(units: &[Unit], unit: &Unit) -> bool {
+    let Ok(name) = unit.name.parse() else { return false };
+    let beside = units.iter().filter(|other| other.machine_id == unit.machine_id || is_global(other));
+    let parsed: Vec<(UnitName, _)> =
+        beside.filter_map(|it| Some((it.name.parse().ok()?, UnitOptions(it.options.clone())))).collect();
+    let wanting = Dependents::pulling(parsed.iter().map(|(name, options)| (name, options))).of(&name);
+    wanting.iter().any(|name| units.iter().any(|it| it.name == name.as_str() && is_launched(it)))
+}
+
 /// A new version may run, but break the units that use it.
 fn check_neighbours(updated: &str, before: &[UnitState], after: &[UnitState]) -> Result<(), String> {
-    for failed in after.iter().filter(|state| state.systemd_active_state == "failed") {
+    let is_down = |state: &&UnitState| {
+        state.systemd_active_state == "failed" || state.systemd_sub_state.starts_with("auto-restart")
+    };
+    for failed in after.iter().filter(is_down) {
         let was_active = |name: &str| {
             let mut beside = before.iter().filter(|state| state.machine_id == failed.machine_id);
             beside.any(|state| state.name == name && state.systemd_active_state == "active")
@@ -107,13 +127,12 @@ async fn check_updated(
     limit: Duration,
 ) -> Result<Result<(), String>, CliError> {
     let states = client.states(None).await?;
-    let old_version_runs = outdated.iter().any(|unit| is_running(&states, unit));
+    let old_version_runs = outdated.iter().any(|unit| is_running(&states, unit) && !has_timer(&states, unit));
     let is_meant = |unit: UnitName| unit == *name || unit.template().as_ref() == Some(name);
-    for unit in client.units().await? {
-        if unit.name.parse().is_ok_and(is_meant)
-            && !differs(&unit, new)
-            && let Err(reason) = settled(client, &unit, old_version_runs && is_launched(&unit), limit).await?
-        {
+    let units = client.units().await?;
+    for unit in units.iter().filter(|unit| unit.name.parse().is_ok_and(is_meant) && !differs(unit, new)) {
+        let must_run = old_version_runs && (is_launched(unit) || is_wanted(&units, unit));
+        if let Err(reason) = settled(client, unit, must_run, limit).await? {
             return Ok(Err(reason));
         }
     }

@@ -390,3 +390,36 @@ fn an_update_that_breaks_a_neighbour_fails() {
         assert!(failed.code == Some(1) && failed.err.contains("app.service failed while"), "{failed:?}");
     });
 }
+
+#[test]
+fn a_busy_mount_stays_listed_until_it_can_be_unmounted() {
+    let Some(world) = World::start() else { return };
+    world.write("data.mount", "[Mount]\nWhat=/dev/vdb\nWhere=/data\n");
+    world.write("witness.service", PLAIN);
+    world.ok(&["start", "data.mount", "witness"]);
+    world.supervisor.set_busy("data.mount", true);
+    world.ok(&["destroy", "--no-block", "data.mount"]);
+    world.ok(&["stop", "witness"]);
+    assert!(world.ok(&["list-units"]).contains("data.mount"));
+    world.supervisor.set_busy("data.mount", false);
+    eventually("it is gone", LIMIT, || !world.ok(&["list-units"]).contains("data.mount"));
+    assert!(world.supervisor.running().is_empty());
+}
+
+#[test]
+fn a_repeated_update_stops_at_a_loaded_sidekick_that_has_ended() {
+    let Some(world) = World::start() else { return };
+    world.write("side@.service", PLAIN);
+    world.ok(&["submit", "side@"]);
+    world.ok(&["load", "side@1", "side@2"]);
+    for number in [1, 2] {
+        let text = format!("[Unit]\nRequires=side@{number}.service\n[Service]\nExecStart=/bin/sleep 99\n");
+        world.write(&format!("app{number}.service"), &text);
+    }
+    world.ok(&["start", "app1", "app2"]);
+    world.write("side@.service", "[Service]\nExecStart=/bin/echo usage\n");
+    for _ in 0..2 {
+        assert_eq!(world.run(&["update", "--wait=3", "side@.service"]).code, Some(1));
+        assert!(world.supervisor.running().contains("side@2.service"));
+    }
+}

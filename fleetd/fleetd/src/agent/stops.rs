@@ -15,16 +15,17 @@ use super::Agent;
 
 /// So long a unit that leaves holds up all others, which may need its ports. `TimeoutStopSec` is 90 s by default.
 const PATIENCE: Duration = Duration::from_secs(100);
+/// Between two attempts to unmount a busy filesystem.
+const UNMOUNT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The units that are to be unloaded.
 #[derive(Default)]
 pub(super) struct Leaving {
     /// Each with the time when its stop began.
     pub(super) stopping: BTreeMap<UnitName, Instant>,
+    unmounted_at: Option<Instant>,
     /// Those that are replaced, and ran as a dependency without being launched.
     pulled_in: BTreeSet<UnitName>,
-    /// Those that were started again after that. If the new version has ended, a rollback must start them too.
-    restored: BTreeSet<UnitName>,
 }
 
 impl<M: UnitManager> Agent<M> {
@@ -37,6 +38,10 @@ impl<M: UnitManager> Agent<M> {
     ) -> Vec<Task> {
         if let Err(error) = self.note_interrupted(&tasks, leaving, contents).await {
             tracing::warn!(machine = %self.machine, error = %format!("{error:#}"), "dependent units may stay stopped");
+        }
+        let tries_again = leaving.unmounted_at.is_none_or(|time| time.elapsed() >= UNMOUNT_INTERVAL);
+        if tries_again {
+            leaving.unmounted_at = Some(Instant::now());
         }
         let stopping = &mut leaving.stopping;
         let earlier = std::mem::take(stopping);
@@ -55,7 +60,10 @@ impl<M: UnitManager> Agent<M> {
             // After an error, the unloading tries again and reports it.
             let has_begun =
                 earlier.contains_key(&name) || self.try_to_carry_out(&stop, 0, contents).await.is_ok();
-            if has_begun && self.any_is_stopping(std::slice::from_ref(&name)).await {
+            if has_begun
+                && (self.any_is_stopping(std::slice::from_ref(&name)).await
+                    || self.is_still_mounted(&name, tries_again).await)
+            {
                 let began = earlier.get(&name).copied().unwrap_or_else(Instant::now);
                 stopping.insert(name, began);
             }
@@ -92,7 +100,7 @@ impl<M: UnitManager> Agent<M> {
                 Task::Unload(name) if !leaving.stopping.contains_key(name) => name,
                 _ => continue,
             };
-            if self.is_pulled_in(cause, leaving.restored.remove(cause), contents).await? {
+            if self.is_pulled_in(cause, contents).await? {
                 leaving.pulled_in.insert(cause.clone());
             }
             // Such a unit is never launched, so nothing must wait for that.
@@ -103,7 +111,9 @@ impl<M: UnitManager> Agent<M> {
                 let Some(has) = self.ledger.units().get(name) else { continue };
                 let returns = match has.launched {
                     true => returns_with(&contents[name].options, status, of_cause),
-                    false => status.active == "active" && status.job != "stop",
+                    false => {
+                        (status.active == "active" || self.ledger.is_revived(name)) && status.job != "stop"
+                    }
                 };
                 if returns || self.ledger.is_interrupted(name) {
                     self.ledger.interrupt(name, awaited)?;
@@ -117,7 +127,6 @@ impl<M: UnitManager> Agent<M> {
     async fn is_pulled_in(
         &mut self,
         name: &UnitName,
-        was_restored: bool,
         contents: &BTreeMap<UnitName, &Assignment>,
     ) -> anyhow::Result<bool> {
         let stays_loaded = contents.get(name).is_some_and(|it| it.target == TargetState::Loaded)
@@ -130,7 +139,7 @@ impl<M: UnitManager> Agent<M> {
         let statuses = self.manager.states(std::slice::from_ref(name)).await?;
         Ok(statuses.iter().filter(|it| it.job != "stop").any(|it| match it.active.as_str() {
             "active" => true,
-            "inactive" => is_wanted && was_restored,
+            "inactive" => is_wanted && self.ledger.is_revived(name),
             _ => is_wanted,
         }))
     }
@@ -145,12 +154,31 @@ impl<M: UnitManager> Agent<M> {
             let Some(new) = contents.get(&name) else { continue };
             if self.ledger.units().get(&name).is_none_or(|has| has.hash != new.options.hash()) {
                 leaving.pulled_in.insert(name);
-            } else if let Err(error) = self.manager.start(&name, 0).await {
+                continue;
+            }
+            if let Err(error) = self.ledger.revive(&name, &new.options) {
+                tracing::warn!(unit = %name, %error, "a rollback may leave the unit stopped");
+            }
+            if let Err(error) = self.manager.start(&name, 0).await {
                 tracing::warn!(unit = %name, %error, "unit does not start");
-            } else if new.options.values("Service", "Type").next_back() != Some("oneshot") {
-                leaving.restored.insert(name);
             }
         }
+    }
+
+    /// A busy filesystem keeps its unit. Otherwise the next machine would mount it too, or a new version would adopt it.
+    async fn is_still_mounted(&mut self, name: &UnitName, tries_again: bool) -> bool {
+        if name.unit_type() != "mount" {
+            return false;
+        }
+        let statuses = self.manager.states(std::slice::from_ref(name)).await;
+        let is_mounted = statuses.is_ok_and(|statuses| statuses.iter().any(|it| it.active == "active"));
+        if is_mounted
+            && tries_again
+            && let Err(error) = self.manager.stop(name).await
+        {
+            tracing::warn!(unit = %name, %error, "unit does not stop");
+        }
+        is_mounted
     }
 
     /// Whether any has a pending stop. A start could cancel that, and a restart would then do nothing.
