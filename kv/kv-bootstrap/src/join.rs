@@ -1,6 +1,9 @@
 //! Joining a cluster that exists: the others know this member by its peer URLs, since it was added there.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use kv_config::Config;
 use tokio::time::{Instant, sleep};
@@ -31,7 +34,13 @@ pub(super) async fn fetch_identity(config: &Config, is_new: bool) -> Result<Iden
         let listings = listings(&others, &client).await;
         if listings.iter().any(|listing| !listing.members.is_empty()) {
             let settled = first_answer.get_or_insert_with(Instant::now).elapsed() >= SETTLED;
-            match added(&listings, &config.advertise_peer) {
+            let members = listings.iter().flat_map(|listing| &listing.members);
+            let listed: BTreeSet<_> = members.flat_map(|member| &member.peer_urls).collect();
+            let own = match config.advertise_peer.iter().any(|url| listed.contains(url)) {
+                true => config.advertise_peer.clone(),
+                false => crate::aliases::own(config, listed).await,
+            };
+            match added(&listings, &own) {
                 Ok(Some((cluster_id, member_id))) => {
                     return Ok(joined(cluster_id, member_id));
                 }

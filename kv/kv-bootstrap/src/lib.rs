@@ -19,6 +19,7 @@ use replace_file::Durability;
 use serde::{Deserialize, Serialize};
 use sha1::{Digest as _, Sha1};
 
+mod aliases;
 pub mod dial;
 mod discover;
 mod join;
@@ -126,11 +127,14 @@ pub fn identify<'a>(
         if config.existing {
             return join::fetch_identity(config, is_new).await;
         }
-        let (cluster, token) = match discover::cluster(config, discover::Role::Member { is_new }).await? {
-            Some((members, token)) => (parse_cluster(&members)?, token),
-            None => (config.initial_cluster.clone(), config.token.clone()),
-        };
-        Ok(initial_identity(&config.advertise_peer, &cluster, &token))
+        Ok(match discover::cluster(config, discover::Role::Member { is_new }).await? {
+            Some((members, token)) => {
+                initial_identity(&config.advertise_peer, &parse_cluster(&members)?, &token)
+            }
+            None => {
+                initial_identity(aliases::as_listed(config).await?, &config.initial_cluster, &config.token)
+            }
+        })
     })
 }
 

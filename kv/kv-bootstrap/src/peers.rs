@@ -72,13 +72,17 @@ async fn listing(url: &str, client: &kv_client::Config) -> Option<Listing> {
 
 /// The other members that can be asked: those of the state, if there is one, else the initial ones.
 pub fn others(config: &Config, identity: &Identity, view: &View) -> Vec<Vec<String>> {
-    let stored: Vec<Vec<String>> =
-        view.members().unwrap_or_default().into_iter().map(|member| member.peer_ur_ls).collect();
+    let members = view.members().unwrap_or_default();
+    // The cluster may know this member by an alias.
+    let mut own = config.advertise_peer.clone();
+    own.extend(members.iter().filter(|it| it.id == identity.member_id).flat_map(|it| it.peer_ur_ls.clone()));
+    own.extend(identity.initial_members.get(&identity.member_id).into_iter().flat_map(|it| it.urls.clone()));
+    let stored: Vec<Vec<String>> = members.into_iter().map(|member| member.peer_ur_ls).collect();
     let initial_members =
         || identity.initial_members.values().map(|peer| peer.urls.clone()).collect::<Vec<_>>();
     let listed = || config.initial_cluster.values().cloned().collect();
     let all = [stored, initial_members()].into_iter().find(|known| !known.is_empty()).unwrap_or_else(listed);
-    let is_other = |urls: &Vec<String>| !urls.iter().any(|url| config.advertise_peer.contains(url));
+    let is_other = |urls: &Vec<String>| !urls.iter().any(|url| own.contains(url));
     let by_http = |urls: Vec<String>| urls.into_iter().filter(|url| url.starts_with("http")).collect();
     all.into_iter().filter(is_other).map(by_http).filter(|urls: &Vec<String>| !urls.is_empty()).collect()
 }

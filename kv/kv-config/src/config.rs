@@ -323,6 +323,8 @@ impl Config {
         };
         config.take_restored()?;
         config.take_backup();
+        listen_on_advertised_ipv6(&mut config.listen_peer, &config.advertise_peer);
+        listen_on_advertised_ipv6(&mut config.listen_client, &config.advertise_client);
         if config.forced_bump > 0 && !config.force_new_cluster && config.initial_snapshot.is_none() {
             let reason = "it needs --force-new-cluster or --initial-snapshot".to_owned();
             return Err(ConfigError::Url {
@@ -372,14 +374,29 @@ fn check_self(
     ours: &[String],
 ) -> Result<(), ConfigError> {
     let named = cluster.get(name).ok_or_else(|| ConfigError::NoLocalName(name.to_owned()))?;
-    let (mut named, mut ours) = (named.clone(), ours.to_vec());
-    named.sort();
-    ours.sort();
-    if named == ours {
+    // Names are resolved when the member starts.
+    let may_be_ours = |url: &String| ours.iter().any(|own| own == url || may_be_aliases(own, url));
+    if named.len() == ours.len() && named.iter().all(may_be_ours) {
         return Ok(());
     }
-    let listed = named.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",");
-    Err(ConfigError::UrlsDiffer { listed, ours: ours.join(","), named: named.join(",") })
+    Err(ConfigError::urls_differ(name, named, ours))
+}
+
+/// Whether two URLs differ only in their hosts, of which at least one is a name.
+pub fn may_be_aliases(a: &str, b: &str) -> bool {
+    let same_scheme = a.starts_with("http") && a.split(':').next() == b.split(':').next();
+    let same_port = a.rsplit(':').next() == b.rsplit(':').next();
+    same_scheme && same_port && [a, b].iter().any(|url| host(url).parse::<std::net::IpAddr>().is_err())
+}
+
+/// etcd's `0.0.0.0` always includes IPv6. Here it does only where that is needed, so that an upgrade opens no port.
+fn listen_on_advertised_ipv6(listen: &mut [String], advertised: &[String]) {
+    let is_ipv6 = |url: &String| url.contains("://[");
+    if advertised.iter().any(is_ipv6) && !listen.iter().any(is_ipv6) {
+        for url in listen {
+            *url = url.replace("://0.0.0.0:", "://[::]:");
+        }
+    }
 }
 
 pub fn parse_cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>, ConfigError> {
@@ -404,7 +421,9 @@ fn urls(flag: &'static str, text: &str) -> Result<Vec<String>, ConfigError> {
 }
 
 /// What is listened on must be an address, not a name that may come to mean another.
-fn binding(urls: Vec<String>) -> Result<Vec<String>, ConfigError> {
+fn binding(mut urls: Vec<String>) -> Result<Vec<String>, ConfigError> {
+    let mut seen = std::collections::BTreeSet::new();
+    urls.retain(|url| seen.insert(url.clone()));
     for url in &urls {
         if !url.starts_with("http") {
             continue;

@@ -10,10 +10,9 @@ use std::{
 };
 
 use kv_api::restored::Restored;
+use kv_offline::seed::{self, OF_ETCDCTL as RENAMED};
 use prost::Message;
 
-/// What etcd's `member` directory is renamed to. Its files stay as they are.
-const RENAMED: &str = "member.etcd";
 const FIRST_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
 /// A log that only adds members ends well before this.
 const MAX_LOG_BYTES: u64 = 1 << 20;
@@ -26,7 +25,10 @@ const CONF_CHANGE: i32 = 1;
 
 /// The cluster that the directory was restored for.
 pub(crate) fn cluster(data_dir: &Path) -> Option<Restored> {
-    ["member", RENAMED].iter().find_map(|name| read(&data_dir.join(name)))
+    ["member", RENAMED]
+        .iter()
+        .filter(|name| seed::counts(data_dir, name))
+        .find_map(|name| read(&data_dir.join(name)))
 }
 
 /// Where the database is after [`make_room`].
@@ -40,7 +42,12 @@ pub fn make_room(data_dir: &Path) -> io::Result<()> {
     if read(&member).is_none() {
         return Ok(());
     }
-    fs::rename(member, data_dir.join(RENAMED))?;
+    let renamed = data_dir.join(RENAMED);
+    // What an earlier restore left, whose member is gone.
+    if renamed.exists() && !seed::counts(data_dir, RENAMED) {
+        fs::remove_dir_all(&renamed)?;
+    }
+    fs::rename(member, renamed)?;
     tracing::info!("importing a restored snapshot; etcd's files are kept in `{RENAMED}`");
     File::open(data_dir)?.sync_all()
 }

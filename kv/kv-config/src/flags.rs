@@ -280,6 +280,10 @@ pub struct Flags {
     pub notes: Vec<String>,
 }
 
+fn is_switch(arg: &clap::Arg) -> bool {
+    arg.get_num_args() == Some((0..=1).into())
+}
+
 impl Flags {
     /// Reads a command line, its environment, and the file one of them names. `args[0]` is the program.
     pub fn read(args: Vec<OsString>) -> Result<Self, Misuse> {
@@ -292,13 +296,17 @@ impl Flags {
         let Some(path) = file.as_deref().or_else(|| environment.get("ETCD_CONFIG_FILE")) else {
             return Self::parse_args(args, environment);
         };
-        let (known, mut unknown) = (known(&Self::command()), Vec::new());
+        let command = Self::command();
+        let (known, mut unknown) = (known(&command), Vec::new());
         let mut args = vec![OsString::from("kvd")];
         for (key, value) in file::settings(path)? {
             if value.is_empty() && CHOICES.contains(&key.as_str()) {
                 continue;
             }
             if known.contains(&key) {
+                let takes_text =
+                    command.get_arguments().any(|arg| arg.get_long() == Some(&key) && !is_switch(arg));
+                let value = if takes_text { &value } else { file::truth(&value) };
                 args.push(format!("--{key}={value}").into());
             } else {
                 unknown.push(format!("unrecognized key {key} in {path}"));
@@ -319,9 +327,8 @@ impl Flags {
         let (args, mut ignored) = ignored::take(args, &from_environment)?;
         // What the environment says was added above; only help reports it.
         let command = command.mut_args(|arg| {
-            let is_switch = arg.get_num_args() == Some((0..=1).into());
             let arg = arg.env(None::<&'static str>);
-            if is_switch { arg.value_parser(switch) } else { arg }
+            if is_switch(&arg) { arg.value_parser(switch) } else { arg }
         });
         let in_words = |error: clap::Error| match error.kind() {
             clap::error::ErrorKind::DisplayHelp => Misuse::help(&mut Self::command()),

@@ -6,6 +6,7 @@
 //! What `migrate` produces goes through the log at that start, so members cannot diverge.
 
 mod copy;
+pub mod seed;
 pub mod snapshot;
 
 use std::{

@@ -123,6 +123,9 @@ impl Entry {
     /// From now on the member takes part.
     async fn begin(self) -> Result<(), ServerError> {
         kv_bootstrap::keep(&self.identity, &self.dir)?;
+        if let Some(Err(error)) = self.dir.parent().map(kv_offline::seed::mark_imported) {
+            tracing::warn!(%error, "could not mark the restored snapshot as imported");
+        }
         let initial_members = self.identity.initial_members;
         if !initial_members.is_empty() {
             self.node.bootstrap(initial_members).await.map_err(ServerError::Found)?;

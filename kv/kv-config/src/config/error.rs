@@ -95,3 +95,11 @@ impl ConfigError {
         )
     }
 }
+
+impl ConfigError {
+    /// `--initial-cluster` has the URLs `named` for this member, which advertises `ours`.
+    pub fn urls_differ(name: &str, named: &[String], ours: &[String]) -> Self {
+        let listed = named.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",");
+        Self::UrlsDiffer { listed, ours: ours.join(","), named: named.join(",") }
+    }
+}

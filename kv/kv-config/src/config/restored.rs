@@ -3,17 +3,16 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use kv_api::restored::Restored;
+use kv_offline::seed;
 
 use super::{Config, ConfigError, parse_cluster, urls};
-use crate::etcd_dir;
+use crate::{etcd_dir, role};
 
 impl Config {
     /// A data directory that `kvctl backup` made holds data alone: the flags say which cluster begins with it.
     pub(super) fn take_backup(&mut self) {
-        let file = kv_offline::backup_file(&self.data_dir);
-        if !file.exists() {
-            return;
-        }
+        let file = seed::parent(&self.data_dir).map(|dir| kv_offline::backup_file(&dir));
+        let Some(file) = file.filter(|file| file.exists()) else { return };
         self.initial_snapshot = Some(file);
         if self.force_new_cluster {
             self.initial_cluster = BTreeMap::from([(self.name.clone(), self.advertise_peer.clone())]);
@@ -25,12 +24,16 @@ impl Config {
     /// A data directory that `snapshot restore` made says which cluster begins with its data: as with etcd, the
     /// flags about that do not count then.
     pub(super) fn take_restored(&mut self) -> Result<(), ConfigError> {
-        let path = Restored::member(&self.data_dir);
+        let Some(dir) = seed::parent(&self.data_dir) else {
+            let Some(restored) = etcd_dir::cluster(&self.data_dir) else { return Ok(()) };
+            return self.start_from(restored, Some(etcd_dir::database(&self.data_dir)));
+        };
+        let path = Restored::member(&dir);
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                let Some(restored) = etcd_dir::cluster(&self.data_dir) else { return Ok(()) };
-                return self.start_from(restored, Some(etcd_dir::database(&self.data_dir)));
+            // Otherwise the restore was interrupted, and the member would start empty.
+            Err(_) if kv_offline::backup_file(&dir).exists() || role::is_member(&self.data_dir) => {
+                return Ok(());
             }
             Err(error) => return Err(ConfigError::Restored { path, reason: error.to_string() }),
         };
@@ -40,7 +43,7 @@ impl Config {
         if bump > 0 {
             self.snapshot_bump = bump;
         }
-        self.start_from(restored, Some(Restored::snapshot(&self.data_dir)).filter(|path| path.exists()))
+        self.start_from(restored, Some(Restored::snapshot(&dir)).filter(|path| path.exists()))
     }
 
     fn start_from(&mut self, restored: Restored, snapshot: Option<PathBuf>) -> Result<(), ConfigError> {

@@ -91,3 +91,25 @@ fn zero_means_what_it_means_to_etcd() {
     assert!(matches!(read(&["--heartbeat-interval=0"]), Err(ConfigError::NoHeartbeat)));
     assert!(matches!(read(&["--auto-tls", "--self-signed-cert-validity=0"]), Err(ConfigError::NoValidity)));
 }
+
+#[test]
+fn the_unspecified_address_includes_ipv6_only_if_that_is_advertised() {
+    let listen = "--listen-peer-urls=http://0.0.0.0:1,http://0.0.0.0:1";
+    for (advertised, expected) in [("[fd00::1]", "http://[::]:1"), ("10.0.0.1", "http://0.0.0.0:1")] {
+        let config = read(&[listen, &format!("--initial-advertise-peer-urls=http://{advertised}:1")]);
+        assert_eq!(config.expect("good").listen_peer, [expected]);
+    }
+}
+
+#[test]
+fn a_file_may_use_yaml_1_1() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let text = "name: 'no'\nproxy: 'off'\npre-vote: No\nquota-backend-bytes: 8.589934592e+09\n\
+                client-transport-security: &tls\n  cert-file: c\n  key-file: k\n  client-cert-auth: yes\n\
+                peer-transport-security:\n  key-file: p\n  <<: *tls\n";
+    std::fs::write(file.path(), text).expect("written");
+    let config = read(&[&format!("--config-file={}", file.path().display())]).expect("good");
+    assert_eq!((config.name.as_str(), config.pre_vote, config.quota_bytes), ("no", false, 8 << 30));
+    let tls = config.peer_tls;
+    assert_eq!((tls.cert, tls.key, tls.by_certificate), (Some("c".into()), Some("p".into()), true));
+}

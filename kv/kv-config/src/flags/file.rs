@@ -1,6 +1,6 @@
 //! A configuration file: etcd's YAML, whose keys are the flags' names, with a block each for the two sides' TLS.
 
-use yaml_rust2::{Yaml, YamlLoader};
+use yaml_rust2::{Yaml, YamlLoader, yaml::Hash};
 
 use super::Misuse;
 
@@ -32,7 +32,7 @@ fn parse(text: &str) -> Result<Vec<Setting>, String> {
         Some(document) => document.as_hash().ok_or("not a mapping of flags to values")?,
     };
     let mut settings = Vec::new();
-    for (key, value) in entries {
+    for (key, value) in &merged(entries) {
         let key = key.as_str().ok_or("a key is not a name")?;
         match (key, value) {
             ("client-transport-security", Yaml::Hash(block)) => add_block(&mut settings, "", key, block)?,
@@ -44,13 +44,30 @@ fn parse(text: &str) -> Result<Vec<Setting>, String> {
     Ok(settings)
 }
 
-fn add_block(
-    settings: &mut Vec<Setting>,
-    prefix: &str,
-    block: &str,
-    entries: &yaml_rust2::yaml::Hash,
-) -> Result<(), String> {
-    for (key, value) in entries {
+/// A mapping with the entries that its `<<` adds.
+fn merged(entries: &Hash) -> Hash {
+    let mut all = entries.clone();
+    let sources = match all.remove(&Yaml::from_str("<<")) {
+        Some(Yaml::Array(sources)) => sources,
+        source => Vec::from_iter(source),
+    };
+    for (key, value) in sources.iter().filter_map(Yaml::as_hash).flat_map(merged) {
+        all.entry(key).or_insert(value);
+    }
+    all
+}
+
+/// etcd reads YAML 1.1, which has more words for true and false.
+pub(super) fn truth(value: &str) -> &str {
+    match value.to_lowercase().as_str() {
+        "y" | "yes" | "on" => "true",
+        "n" | "no" | "off" => "false",
+        _ => value,
+    }
+}
+
+fn add_block(settings: &mut Vec<Setting>, prefix: &str, block: &str, entries: &Hash) -> Result<(), String> {
+    for (key, value) in &merged(entries) {
         let key = key.as_str().ok_or_else(|| format!("a key in {block} is not a name"))?;
         // Some keys differ from the flags they stand for.
         let flag = match (prefix, key) {
@@ -66,6 +83,10 @@ fn add_block(
 
 fn add(settings: &mut Vec<Setting>, key: String, value: &Yaml) -> Result<(), String> {
     let one = |value: &Yaml| match value {
+        // Helm writes large numbers so.
+        Yaml::Real(text) if text.contains("e+") => {
+            Some(format!("{}{}", value.as_f64()?, if is_duration(&key) { "ns" } else { "" }))
+        }
         Yaml::String(text) | Yaml::Real(text) => Some(text.clone()),
         Yaml::Integer(number) if is_duration(&key) => Some(format!("{number}ns")),
         Yaml::Integer(number) => Some(number.to_string()),

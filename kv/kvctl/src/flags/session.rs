@@ -37,7 +37,10 @@ impl Args {
 
     async fn find_endpoints(&self) -> Result<Vec<String>, CliError> {
         let Some(domain) = self.discovery_srv.as_ref().filter(|domain| !domain.is_empty()) else {
-            return Ok(self.endpoints.clone());
+            let given = self.endpoints.iter().map(|it| it.trim()).filter(|it| !it.is_empty());
+            let with_host =
+                |it: &str| if it.starts_with(':') { format!("127.0.0.1{it}") } else { it.to_owned() };
+            return Ok(given.map(with_host).collect());
         };
         Ok(resolve::client_urls(domain, &self.discovery_srv_name, self.insecure_discovery).await?)
     }

@@ -2,9 +2,8 @@
 //! which cluster that is; kvd takes it in at its first start.
 
 use std::{
-    fs::{self, DirBuilder, File},
+    fs::{self, File},
     io::{self, Read, Write as _},
-    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -104,7 +103,7 @@ fn is_free(dir: &Path) -> bool {
 
 /// The description comes last: without it kvd does not look at the rest.
 fn write(dir: &Path, mut snapshot: impl Read, description: &str) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(dir.join("restored"))?;
+    kv_offline::seed::create(dir)?;
     let (mut out, mut digest) = (File::create(Restored::snapshot(dir))?, Sha256::new());
     let mut piece = vec![0; 1 << 20];
     loop {

@@ -1,11 +1,6 @@
 //! `backup`: copies a member's data, without its identity, into a directory that a new cluster can start from.
 
-use std::{
-    fs::{self, DirBuilder},
-    io::Write as _,
-    os::unix::fs::DirBuilderExt as _,
-    path::PathBuf,
-};
+use std::{fs, io::Write as _, path::PathBuf};
 
 use kv_offline::{StateCopy, snapshot};
 
@@ -40,7 +35,7 @@ pub(super) fn backup(args: &Backup) -> Result<(), CliError> {
     let state = StateCopy::take(&args.data_dir, args.wal_dir.as_deref(), &scratch)?;
     let omit: &[&str] = if args.with_v3 { &[] } else { &["key", "lease"] };
     let path = kv_offline::backup_file(target);
-    DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(target))?;
+    kv_offline::seed::create(target)?;
     kv_offline::write_file(&path, |file| {
         snapshot::write(state.view(), omit, |piece, _| file.write_all(&piece))
     })?;

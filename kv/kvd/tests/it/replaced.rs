@@ -141,3 +141,23 @@ fn no_second_voter_is_added_before_the_first_has_started() {
         assert!(error_output.contains("etcdserver: unhealthy cluster"), "{error_output}");
     }
 }
+
+#[test]
+fn members_are_recognised_by_name_or_address() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let [a, b] = ["a", "b"].map(|name| Layout::new(name, dir.path()));
+    let by_name = |it: &Layout| it.peer.replace("127.0.0.1", "localhost");
+    let cluster = format!("--initial-cluster=a={}", by_name(&a));
+    let elsewhere = format!("--initial-advertise-peer-urls={}", a.peer.replace("127.0.0.1", "127.0.0.2"));
+    assert!(Member::start(KVD, &a, &[&cluster, &elsewhere]).error_output().contains("but missing from"));
+
+    let _first = Member::start(KVD, &a, &[&cluster]);
+    serves(&a.client);
+    assert!(etcdctl(&a.client, &["member", "add", "b", "--peer-urls", &by_name(&b)], "").status.success());
+    let _second =
+        Member::start(KVD, &b, &[&format!("{cluster},b={}", b.peer), "--initial-cluster-state=existing"]);
+    serves(&b.client);
+}

@@ -98,3 +98,38 @@ fn directories_restored_by_etcdctl_are_imported_unless_an_etcd_ran_on_them() {
     assert!(Member::start(KVD, &used, &[]).error_output().contains("holds the data of an etcd"));
     assert!(used.data.join("member/snap/db").exists());
 }
+
+#[test]
+fn a_restored_snapshot_goes_where_the_member_directory_goes() {
+    let Some(kvctl) = crate::kvctl::program() else { return };
+    let kvctl = kvctl.display().to_string();
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let shell = |script: &str| {
+        let output = std::process::Command::new("sh").args(["-ec", script]).current_dir(dir.path()).output();
+        assert!(output.as_ref().is_ok_and(|it| it.status.success()), "{script}: {output:?}");
+    };
+    let layout = Layout::new("a", dir.path());
+    let mut member = crate::kvctl::alone(&layout, &[]);
+    text(&member.client, &["put", "k", "v1"]);
+    text(&member.client, &["put", "k", "v2"]);
+    save(&member, &dir.path().join("saved").to_string_lossy());
+    member.kill();
+    let served = || text(&crate::kvctl::alone(&layout, &[]).client, &["get", "k"]);
+
+    let peer = &layout.peer;
+    let flags =
+        format!("--data-dir new --name a --initial-cluster a={peer} --initial-advertise-peer-urls {peer}");
+    // The first is the layout of kvctl 0.3.0.
+    for (tool, moved) in
+        [(&*kvctl, "member/restored"), ("etcdctl", "member"), ("etcdctl", "member"), (&kvctl, "member")]
+    {
+        shell(&format!("rm -rf new a/member; {tool} snapshot restore saved {flags}; mv new/{moved} a"));
+        assert_eq!(served(), "k\nv2\n", "{tool}, {moved}");
+        shell("rm -r a/member");
+        assert_eq!(served(), "", "{tool}, {moved}");
+        shell(&format!("rm -r new; {tool} snapshot restore saved {flags}; cp -a new/member a"));
+        assert!(member.error_output().contains("copied over this member's data"), "{tool}");
+    }
+    shell("rm -r a new/member/restored/member; mv new a");
+    assert!(member.error_output().contains("repeat `kvctl snapshot restore`"));
+}

@@ -1,0 +1,75 @@
+//! The directories in which a restore or a backup waits for a member's first start.
+//!
+//! Procedures written for etcd move and delete `member` alone. So new seeds are inside it, and every seed records which
+//! member imported it: once that member is gone, the seed no longer counts.
+
+use std::{
+    fs::{self, DirBuilder, File},
+    io::{self, Write as _},
+    os::unix::fs::{DirBuilderExt as _, symlink},
+    path::{Path, PathBuf},
+};
+
+/// Where kvctl puts a seed.
+const CURRENT: &str = "member/restored";
+/// Where kvctl 0.3.0 put it, and where kvd 0.3.0 looks.
+const EARLIER: &str = "restored";
+/// What the `member` directory of etcdctl's restore is renamed to.
+pub const OF_ETCDCTL: &str = "member.etcd";
+/// A copy of the importing member's identity; empty or missing before the import.
+const MARK: &str = "imported-by";
+const IDENTITY: &str = "member/identity.json";
+
+/// Creates an empty seed, which is also reachable as `restored`.
+///
+/// # Errors
+/// Those of the disk.
+pub fn create(data_dir: &Path) -> io::Result<()> {
+    let seed = data_dir.join(CURRENT);
+    DirBuilder::new().recursive(true).mode(0o700).create(&seed)?;
+    File::create(seed.join(MARK))?;
+    // Without the link, an earlier kvd would start empty. Some backup disks have no links.
+    symlink(CURRENT, data_dir.join(EARLIER)).or_else(|_| fs::rename(seed, data_dir.join(EARLIER)))
+}
+
+/// The directory whose `restored` counts.
+#[must_use]
+pub fn parent(data_dir: &Path) -> Option<PathBuf> {
+    let seed = [CURRENT, EARLIER].into_iter().find(|seed| counts(data_dir, seed))?;
+    data_dir.join(seed).parent().map(Path::to_owned)
+}
+
+/// Whether a seed exists, and no other member than the present one has imported it.
+#[must_use]
+pub fn counts(data_dir: &Path, seed: &str) -> bool {
+    let seed = data_dir.join(seed);
+    let is_present = |importer| fs::read(data_dir.join(IDENTITY)).is_ok_and(|identity| identity == importer);
+    seed.is_dir() && importer(&seed).is_none_or(is_present)
+}
+
+/// Whether a seed was copied into a member that had begun before.
+#[must_use]
+pub fn came_too_late(data_dir: &Path) -> bool {
+    let seed = data_dir.join(CURRENT);
+    let written = |path: PathBuf| path.metadata().and_then(|it| it.modified()).ok();
+    let times = written(seed.join(MARK)).zip(written(data_dir.join(IDENTITY)));
+    importer(&seed).is_none() && times.is_some_and(|(seed, member)| seed > member)
+}
+
+/// Marks the seeds as imported by the member, which has stored its identity.
+///
+/// # Errors
+/// Those of the disk.
+pub fn mark_imported(data_dir: &Path) -> io::Result<()> {
+    for seed in [CURRENT, EARLIER, OF_ETCDCTL].map(|seed| data_dir.join(seed)) {
+        if seed.is_dir() && importer(&seed).is_none() {
+            let identity = fs::read(data_dir.join(IDENTITY))?;
+            crate::write_file(&seed.join(MARK), |file| file.write_all(&identity))?;
+        }
+    }
+    Ok(())
+}
+
+fn importer(seed: &Path) -> Option<Vec<u8>> {
+    fs::read(seed.join(MARK)).ok().filter(|identity| !identity.is_empty())
+}
