@@ -225,7 +225,7 @@ impl<M: UnitManager> Agent<M> {
         Ok(convergence)
     }
 
-    /// The units that are still stopping, here or on their previous machine, and those whose start would start one of them.
+    /// The units that are still stopping, here or on their previous machine, and those whose start must wait for one of them.
     async fn held_back(
         &mut self,
         starts: &[UnitName],
@@ -233,18 +233,22 @@ impl<M: UnitManager> Agent<M> {
         owned: &mut Owned,
         contents: &BTreeMap<UnitName, &Assignment>,
     ) -> Result<BTreeSet<UnitName>, RegistryError> {
-        let pulling =
-            LazyLock::new(|| Dependents::pulling(contents.iter().map(|(name, it)| (name, &it.options))));
+        let waiting =
+            LazyLock::new(|| Dependents::waiting(contents.iter().map(|(name, it)| (name, &it.options))));
         let dependents =
             LazyLock::new(|| Dependents::among(contents.iter().map(|(name, it)| (name, &it.options))));
         let mut held = BTreeSet::new();
-        for name in starts.iter().chain(leaving.stopping.keys()) {
+        let is_awaited =
+            |name: &&UnitName| !starts.is_empty() && waiting.of(name).iter().any(|it| starts.contains(it));
+        let only_loaded = contents.keys().filter(|name| contents[*name].target == TargetState::Loaded);
+        let awaited: Vec<_> = only_loaded.filter(is_awaited).collect();
+        for name in starts.iter().chain(leaving.stopping.keys()).chain(awaited) {
             let stopped_together: Vec<_> = dependents.of(name).into_iter().chain([name]).cloned().collect();
             if leaving.stopping.contains_key(name)
                 || self.any_is_stopping(&stopped_together).await
                 || owned.is_still_elsewhere(&self.registry, &self.machine, name).await?
             {
-                held.extend(pulling.of(name).into_iter().chain([name]).cloned());
+                held.extend(waiting.of(name).into_iter().chain([name]).cloned());
             }
         }
         Ok(held)

@@ -70,7 +70,17 @@ async fn stop_all(units: &mut Units, ledger: &mut Ledger) -> anyhow::Result<()> 
         let _ = units.stop(name).await;
     }
     let is_down = |it: &UnitStatus| ["inactive", "failed"].contains(&it.active.as_str());
-    while !names.is_empty() && !units.states(&names).await?.iter().all(is_down) {
+    while !names.is_empty() {
+        let statuses = units.states(&names).await?;
+        if statuses.iter().all(is_down) {
+            break;
+        }
+        // A filesystem is busy until its users have stopped.
+        for (name, _) in
+            names.iter().zip(&statuses).filter(|(_, it)| it.active == "active" && it.job != "stop")
+        {
+            let _ = units.stop(name).await;
+        }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     for name in &names {

@@ -11,6 +11,8 @@ use crate::UnitStatus;
 const SETTINGS: [&str; 6] = ["BindsTo", "BindTo", "PartOf", "Requires", "Requisite", "StopPropagatedFrom"];
 /// A unit's start starts those that it names in these settings.
 const PULLING: [&str; 5] = ["BindsTo", "BindTo", "Requires", "Upholds", "Wants"];
+const PULLED_BY: [(&str, &str); 3] =
+    [("Install", "RequiredBy"), ("Install", "UpheldBy"), ("Install", "WantedBy")];
 
 /// The dependencies among a machine's units.
 #[derive(Debug)]
@@ -22,18 +24,24 @@ pub struct Dependents<'a> {
 impl<'a> Dependents<'a> {
     /// Reads the stop dependencies from the units' files.
     pub fn among(units: impl IntoIterator<Item = (&'a UnitName, &'a UnitOptions)>) -> Self {
-        Self::by_settings(&SETTINGS, &["RequiredBy"], units)
+        Self::by_settings(&SETTINGS, &[("Install", "RequiredBy")], units)
     }
 
     /// Reads the dependencies by which one start causes another.
     pub fn pulling(units: impl IntoIterator<Item = (&'a UnitName, &'a UnitOptions)>) -> Self {
-        Self::by_settings(&PULLING, &["RequiredBy", "UpheldBy", "WantedBy"], units)
+        Self::by_settings(&PULLING, &PULLED_BY, units)
     }
 
-    /// `inverse` are the settings of `[Install]` by which a unit gives another one such a dependency on itself.
+    /// Reads the dependencies by which one start must wait for another: it causes it, or is ordered after it.
+    pub fn waiting(units: impl IntoIterator<Item = (&'a UnitName, &'a UnitOptions)>) -> Self {
+        let inverse = [&PULLED_BY[..], &[("Unit", "Before")]].concat();
+        Self::by_settings(&[&PULLING[..], &["After"]].concat(), &inverse, units)
+    }
+
+    /// `inverse` are the sections and settings by which a unit gives another one such a dependency on itself.
     fn by_settings(
         settings: &[&str],
-        inverse: &[&str],
+        inverse: &[(&str, &str)],
         units: impl IntoIterator<Item = (&'a UnitName, &'a UnitOptions)>,
     ) -> Self {
         let units = Vec::from_iter(units);
@@ -50,7 +58,9 @@ impl<'a> Dependents<'a> {
                 let dependency = by_name.get(&dependency).map_or(dependency, ToString::to_string);
                 direct.entry(dependency).or_default().push(name);
             }
-            for dependent in inverse.iter().flat_map(|setting| words_of(name, options, "Install", setting)) {
+            for dependent in
+                inverse.iter().flat_map(|(section, setting)| words_of(name, options, section, setting))
+            {
                 direct.entry(name.to_string()).or_default().extend(by_name.get(&dependent).copied());
             }
         }
@@ -141,6 +151,22 @@ mod tests {
             let returns = returns_with(&options, &status(own), &status(dependency));
             assert_eq!(returns, expected, "{settings}, {own} beside {dependency}");
         }
+    }
+
+    #[test]
+    fn a_start_waits_for_what_is_ordered_before_it() {
+        let units: BTreeMap<UnitName, UnitOptions> = [
+            ("a.mount", "Before=b.service"),
+            ("b.service", "Description=b"),
+            ("c.service", "After=b.service"),
+            ("d.service", "Wants=c.service"),
+        ]
+        .map(|(name, line)| {
+            (name.parse().unwrap(), UnitOptions::parse(&format!("[Unit]\n{line}\n")).unwrap())
+        })
+        .into();
+        let waiting = Dependents::waiting(&units);
+        assert_eq!(Vec::from_iter(units.keys().map(|name| waiting.of(name).len())), [3, 2, 1, 0]);
     }
 
     #[test]

@@ -120,7 +120,7 @@ impl Supervisor {
         self.lock().units.entry(unit.to_owned()).or_default().job = job;
     }
 
-    /// While a unit is busy, its stops fail.
+    /// While a unit is busy, its stops fail and its starts do not end.
     pub fn set_busy(&self, unit: &str, is_busy: bool) {
         self.lock().units.entry(unit.to_owned()).or_default().is_busy = is_busy;
     }
@@ -223,7 +223,7 @@ impl State {
         unit.active = match unit.text.as_deref().unwrap_or_default() {
             text if text.contains("ExecStart=/bin/false") => "failed",
             text if text.contains("ExecStart=/bin/echo") => "inactive",
-            text if text.contains("Type=notify") => "activating",
+            text if text.contains("Type=notify") || unit.is_busy => "activating",
             _ => "active",
         };
         unit.changed = now();

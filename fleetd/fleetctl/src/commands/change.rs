@@ -27,6 +27,12 @@ const RESULT_LIMIT: Duration = Duration::from_secs(90);
 /// A machine that does not respond keeps a restarting global unit down on all others for this long.
 const GLOBAL_STOP_LIMIT: Duration = Duration::from_secs(15);
 
+pub(crate) const BUSY: &str = "a filesystem stays mounted while a process uses it";
+
+pub(crate) fn is_mount(name: &str) -> bool {
+    name.ends_with(".mount")
+}
+
 pub(crate) async fn submit(client: &Client, args: &SubmittingUnits) -> Result<u8, CliError> {
     refuse_signing(args)?;
     for arg in given(&args.units) {
@@ -126,6 +132,9 @@ pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, CliError> 
         }
     }
     let code = wait_for_all(client, &units, TargetState::Loaded, "stop", &args.blocking).await?;
+    for unit in units.iter().filter(|unit| is_mount(&unit.name) && !args.blocking.no_block) {
+        warn_if_mounted(client, &unit.name).await?;
+    }
     for name in only_loaded {
         warn_if_started_otherwise(client, &name, "stopped").await?;
     }
@@ -137,6 +146,22 @@ pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, CliError> 
         eprintln!("Successfully stopped units [{}].", stopped.join(" "));
     }
     Ok(code)
+}
+
+async fn warn_if_mounted(client: &Client, name: &str) -> Result<(), CliError> {
+    let began = Instant::now();
+    while client.states(Some(name)).await?.iter().any(|state| state.systemd_active_state == "active") {
+        if began.elapsed() > REPORT_AFTER {
+            eprintln!("warning: {name} is still mounted: {BUSY}");
+            eprintln!(
+                "{}",
+                crate::typed(&format!("hint: `fleetctl unload {name}` unmounts it once it is free"))
+            );
+            break;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// As in fleet, machines stop only the units that were launched.
@@ -191,6 +216,9 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
                 if code != 0 {
                     return Ok(code);
                 }
+                if is_mount(&unit.name) {
+                    warn_if_mounted(client, &unit.name).await?;
+                }
             }
         }
         let code = wait_for_all(client, one, TargetState::Launched, "start", &args.blocking).await?;
@@ -225,7 +253,9 @@ async fn stops_everywhere(client: &Client, name: &str) -> bool {
 }
 
 pub(crate) async fn destroy(client: &Client, args: &Units) -> Result<u8, CliError> {
-    let Some(found) = found(client, &args.units).await? else { return Ok(0) };
+    let Some(mut found) = found(client, &args.units).await? else { return Ok(0) };
+    // The other units may keep a filesystem busy.
+    found.sort_by_key(|unit| is_mount(&unit.name));
     let mut code = 0;
     for unit in found {
         match client.delete_unit(&unit.name).await {
@@ -406,8 +436,12 @@ async fn report(client: &Client, unit: &Unit, target: TargetState) -> Result<(),
 
 /// Whether no machine reports the unit any more, before the deadline.
 async fn is_gone(client: &Client, name: &str, blocking: &Blocking) -> Result<bool, CliError> {
-    let began = Instant::now();
+    let (began, mut reported) = (Instant::now(), false);
     while !client.states(Some(name)).await?.is_empty() {
+        if !reported && is_mount(name) && began.elapsed() > REPORT_AFTER {
+            eprintln!("{name} waits: {BUSY}");
+            reported = true;
+        }
         if is_over(blocking, began) {
             return Ok(false);
         }

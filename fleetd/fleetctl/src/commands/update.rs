@@ -8,6 +8,7 @@ use fleet_unit::{TargetState, UnitName, UnitOptions};
 
 use crate::cli::UpdateArgs;
 use crate::client::Client;
+use crate::commands::change::{BUSY, is_mount};
 use crate::error::CliError;
 use crate::first_result::{Awaited, Verdict};
 use crate::unit_args::{file_content, is_global, unit_name};
@@ -61,6 +62,9 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         replace(client, unit, &new, args.rollback).await?;
         let now = Unit { options: new.0.clone(), current_state: String::new(), ..unit.clone() };
         let mut outcome = settled(client, &now, was_running, limit).await?;
+        if outcome.is_ok() {
+            outcome = dependents_settled(client, unit, &before, limit).await?;
+        }
         if outcome.is_ok() && !args.rollback {
             outcome = check_neighbours(&unit.name, &before, &client.states(None).await?);
         }
@@ -91,12 +95,39 @@ fn has_timer(states: &[UnitState], unit: &Unit) -> bool {
     states.iter().any(|state| Some(&state.name) == timer.as_ref())
 }
 
+/// The units that may share a machine with this one.
+fn beside(units: &[Unit], unit: &Unit) -> Vec<(UnitName, UnitOptions)> {
+    let beside = units
+        .iter()
+        .filter(|other| other.machine_id == unit.machine_id || is_global(other) || is_global(unit));
+    beside.filter_map(|it| Some((it.name.parse().ok()?, UnitOptions(it.options.clone())))).collect()
+}
+
+/// Waits for the units that ran `before`, and were restarted with the updated one.
+async fn dependents_settled(
+    client: &Client,
+    updated: &Unit,
+    before: &[UnitState],
+    limit: Duration,
+) -> Result<Result<(), String>, CliError> {
+    let units = client.units().await?;
+    // The update may have moved it.
+    let parsed = beside(&units, units.iter().find(|it| it.name == updated.name).unwrap_or(updated));
+    let dependents = Dependents::among(parsed.iter().map(|(name, options)| (name, options)))
+        .of(&unit_name(&updated.name)?);
+    for unit in units.iter().filter(|unit| dependents.iter().any(|name| name.as_str() == unit.name)) {
+        let returns = is_running(before, unit) && (is_launched(unit) || is_wanted(&units, unit));
+        if returns && let Err(reason) = settled(client, unit, !has_timer(before, unit), limit).await? {
+            return Ok(Err(format!("after the update of {}: {reason}", updated.name)));
+        }
+    }
+    Ok(Ok(()))
+}
+
 /// Whether a launched unit of its machine starts it as a dependency.
 fn is_wanted(units: &[Unit], unit: &Unit) -> bool {
     let Ok(name) = unit.name.parse() else { return false };
-    let beside = units.iter().filter(|other| other.machine_id == unit.machine_id || is_global(other));
-    let parsed: Vec<(UnitName, _)> =
-        beside.filter_map(|it| Some((it.name.parse().ok()?, UnitOptions(it.options.clone())))).collect();
+    let parsed = beside(units, unit);
     let wanting = Dependents::pulling(parsed.iter().map(|(name, options)| (name, options))).of(&name);
     wanting.iter().any(|name| units.iter().any(|it| it.name == name.as_str() && is_launched(it)))
 }
@@ -171,6 +202,7 @@ async fn settled(
             let name = &unit.name;
             let why = match meanwhile {
                 Some(why) => why,
+                None if is_mount(name) && was_running => BUSY.to_owned(),
                 None => format!("{name}: {}", client.why(name).await?.explanation),
             };
             return Ok(Err(format!("{name} did not start within {} s: {why}", limit.as_secs())));

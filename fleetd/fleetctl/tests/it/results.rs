@@ -398,8 +398,12 @@ fn a_busy_mount_stays_listed_until_it_can_be_unmounted() {
     world.write("witness.service", PLAIN);
     world.ok(&["start", "data.mount", "witness"]);
     world.supervisor.set_busy("data.mount", true);
-    world.ok(&["destroy", "--no-block", "data.mount"]);
-    world.ok(&["stop", "witness"]);
+    assert!(world.run(&["stop", "data.mount"]).err.contains("is still mounted"));
+    let destroyed = world.run(&["destroy", "--wait=3", "data.mount", "witness"]);
+    assert!(
+        destroyed.out.contains("Destroyed witness") && destroyed.err.contains("stays mounted"),
+        "{destroyed:?}"
+    );
     assert!(world.ok(&["list-units"]).contains("data.mount"));
     world.supervisor.set_busy("data.mount", false);
     eventually("it is gone", LIMIT, || !world.ok(&["list-units"]).contains("data.mount"));
@@ -422,4 +426,22 @@ fn a_repeated_update_stops_at_a_loaded_sidekick_that_has_ended() {
         assert_eq!(world.run(&["update", "--wait=3", "side@.service"]).code, Some(1));
         assert!(world.supervisor.running().contains("side@2.service"));
     }
+}
+
+#[test]
+fn an_update_waits_for_the_dependents_that_it_restarts() {
+    let Some(world) = World::start() else { return };
+    world.write("db.service", PLAIN);
+    world.write("app.service", "[Unit]\nBindsTo=db.service\n[Service]\nExecStart=/bin/sleep 99\n");
+    world.ok(&["start", "db", "app"]);
+    world.write("db.service", &PLAIN.replace("sleeps", "snores"));
+    world.supervisor.set_job("db.service", "stop");
+    std::thread::scope(|scope| {
+        let update = scope.spawn(|| world.run(&["update", "--wait=8", "db.service"]));
+        eventually("it has begun", LIMIT, || world.supervisor.running().is_empty());
+        world.supervisor.set_busy("app.service", true);
+        world.supervisor.set_job("db.service", "");
+        let failed = update.join().expect("no panic");
+        assert!(failed.code == Some(1) && failed.err.contains("app.service did not start"), "{failed:?}");
+    });
 }
