@@ -1,14 +1,13 @@
 //! Peer URLs that are spelt differently but lead to the same address, such as a name and its IP address.
 
-use kv_client::resolve;
-use kv_config::{Config, ConfigError, host};
+use kv_config::{Config, ConfigError, is_same_address};
 
 /// Those of `urls` that lead to this member.
 pub(crate) async fn own<'a>(config: &Config, urls: impl IntoIterator<Item = &'a String>) -> Vec<String> {
     let mut own = Vec::new();
     for url in urls {
         for advertised in &config.advertise_peer {
-            if is_same(url, advertised).await {
+            if is_same_address(url, advertised).await {
                 own.push(url.clone());
                 break;
             }
@@ -19,20 +18,15 @@ pub(crate) async fn own<'a>(config: &Config, urls: impl IntoIterator<Item = &'a 
 
 /// This member's URLs as `--initial-cluster` spells them. The others derive its id from those.
 pub(crate) async fn as_listed(config: &Config) -> Result<&[String], ConfigError> {
+    // After a restore they may stand under another name.
+    let is_advertised = |urls: &&Vec<String>| urls.iter().all(|url| config.advertise_peer.contains(url));
+    if let Some(listed) = config.initial_cluster.values().find(is_advertised) {
+        return Ok(listed);
+    }
     let name = &config.name;
     let listed = config.initial_cluster.get(name).ok_or_else(|| ConfigError::NoLocalName(name.clone()))?;
     if own(config, listed).await == *listed {
         return Ok(listed);
     }
     Err(ConfigError::urls_differ(name, listed, &config.advertise_peer))
-}
-
-async fn is_same(a: &str, b: &str) -> bool {
-    if a == b || !kv_config::may_be_aliases(a, b) {
-        return a == b;
-    }
-    let (Ok(a), Ok(b)) = (resolve::lookup(host(a)).await, resolve::lookup(host(b)).await) else {
-        return false;
-    };
-    a.iter().any(|address| b.contains(address))
 }

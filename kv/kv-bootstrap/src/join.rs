@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use kv_config::Config;
 use tokio::time::{Instant, sleep};
 
@@ -17,6 +18,7 @@ use super::{
 const SETTLED: Duration = Duration::from_secs(2);
 /// For members that are starting themselves.
 const TIMEOUT: Duration = Duration::from_secs(30);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Asks the other members who this one is. `is_new`: it has no data, so it must not have taken part before.
@@ -42,6 +44,7 @@ pub(super) async fn fetch_identity(config: &Config, is_new: bool) -> Result<Iden
             };
             match added(&listings, &own) {
                 Ok(Some((cluster_id, member_id))) => {
+                    refuse_etcd(&others, &client).await?;
                     return Ok(joined(cluster_id, member_id));
                 }
                 Err(BootstrapError::Bootstrapped { id, .. }) if !is_new => {
@@ -61,6 +64,21 @@ pub(super) async fn fetch_identity(config: &Config, is_new: bool) -> Result<Iden
         }
         sleep(RETRY_DELAY).await;
     }
+}
+
+/// An etcd lists its members as we do, but replicates by another protocol.
+async fn refuse_etcd(others: &[Vec<String>], client: &kv_client::Config) -> Result<(), BootstrapError> {
+    let probe = |url: String| async move {
+        let (_, text) = crate::dial::get(&format!("{url}/raft/probing"), client, PROBE_TIMEOUT).await.ok()?;
+        text.contains(r#""OK":true"#).then_some(url)
+    };
+    let Some(url) = join_all(others.concat().into_iter().map(probe)).await.into_iter().flatten().next()
+    else {
+        return Ok(());
+    };
+    let reason = "that is an etcd, with which kvd cannot share a cluster. Remove this member there, and move the data with \
+                  `snapshot save` and `snapshot restore`";
+    Err(BootstrapError::Discovery { url, reason: reason.to_owned() })
 }
 
 fn joined(cluster_id: u64, member_id: u64) -> Identity {

@@ -6,6 +6,7 @@ mod restored;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use kv_api::check_url;
+use kv_client::resolve::lookup;
 
 pub use crate::tls::{ProtocolError, TlsFiles};
 use crate::{
@@ -321,7 +322,7 @@ impl Config {
             snapshot_bump: flags.bump_revision,
             forced_bump: flags.bump_revision,
         };
-        config.take_restored()?;
+        let is_restored = config.take_restored()?;
         config.take_backup();
         listen_on_advertised_ipv6(&mut config.listen_peer, &config.advertise_peer);
         listen_on_advertised_ipv6(&mut config.listen_client, &config.advertise_client);
@@ -334,7 +335,8 @@ impl Config {
             });
         }
         // Who has a place in a cluster goes on there, whatever these flags say by now.
-        let by_flags = config.discovery.is_none()
+        let by_flags = !is_restored
+            && config.discovery.is_none()
             && config.discovery_srv.is_none()
             && config.discovery_service.discovery_token.is_empty();
         if by_flags && !role::is_proxy(&config) && !role::is_member(&config.data_dir) {
@@ -383,10 +385,19 @@ fn check_self(
 }
 
 /// Whether two URLs differ only in their hosts, of which at least one is a name.
-pub fn may_be_aliases(a: &str, b: &str) -> bool {
+fn may_be_aliases(a: &str, b: &str) -> bool {
     let same_scheme = a.starts_with("http") && a.split(':').next() == b.split(':').next();
     let same_port = a.rsplit(':').next() == b.rsplit(':').next();
     same_scheme && same_port && [a, b].iter().any(|url| host(url).parse::<std::net::IpAddr>().is_err())
+}
+
+/// Whether two URLs lead to the same address, as a name and its IP address do.
+pub async fn is_same_address(a: &str, b: &str) -> bool {
+    if a == b || !may_be_aliases(a, b) {
+        return a == b;
+    }
+    let (Ok(a), Ok(b)) = (lookup(host(a)).await, lookup(host(b)).await) else { return false };
+    a.iter().any(|address| b.contains(address))
 }
 
 /// etcd's `0.0.0.0` always includes IPv6. Here it does only where that is needed, so that an upgrade opens no port.

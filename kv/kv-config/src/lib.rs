@@ -17,6 +17,6 @@ pub use applications::Scope;
 pub use cert_rules::{CertRules, CertRulesError, Restrictions};
 pub use config::{
     Allowed, Config, ConfigError, Connections, MAX_SAMPLING_RATE, ProtocolError, Retention, TlsFiles, host,
-    items, may_be_aliases, parse_cluster,
+    is_same_address, items, parse_cluster,
 };
 pub use jwt::{Jwt, JwtError};

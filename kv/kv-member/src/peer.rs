@@ -5,6 +5,7 @@
 mod line;
 
 use std::{
+    borrow::Cow,
     collections::HashMap,
     io,
     sync::{Arc, Mutex, OnceLock, PoisonError, atomic::Ordering},
@@ -19,7 +20,7 @@ use kv_client::connect::Channel;
 use kv_core::View;
 use kv_raft::{BoxFuture, Node, Peer, Transport, image};
 use kv_store::{Collected, Incoming};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
@@ -28,6 +29,8 @@ use crate::{
 };
 use line::{Lines, Parties};
 
+/// What a member answers to the calls of one that was removed.
+const REMOVED: &str = "the member has been permanently removed from the cluster";
 const MAX_MESSAGE: usize = 256 << 20;
 /// A connection on which nothing was answered for so long, though it was asked, is given up: after a cut, TCP itself
 /// may wait much longer before it tries again.
@@ -46,6 +49,9 @@ pub struct Wire {
     channels: Mutex<HashMap<String, (Channel, Instant)>>,
     /// By member: how often it could not be connected to. That chooses among its URLs.
     turns: Mutex<HashMap<u64, usize>>,
+    /// By member: the URL at which it last answered.
+    reached_at: Mutex<HashMap<u64, String>>,
+    removed: Notify,
     lines: Lines,
     peers: Arc<Peers>,
 }
@@ -67,9 +73,26 @@ impl Wire {
             config,
             channels: Mutex::default(),
             turns: Mutex::default(),
+            reached_at: Mutex::default(),
+            removed: Notify::new(),
             lines,
             peers,
         }
+    }
+
+    /// Returns once another member has said that this one was removed.
+    pub async fn refused_as_removed(&self) {
+        self.removed.notified().await;
+    }
+
+    /// After `member update`, a member listens at its former URL until it is restarted.
+    fn with_former_url<'p>(&self, to: u64, peer: &'p Peer) -> Cow<'p, Peer> {
+        let mut peer = Cow::Borrowed(peer);
+        let reached_at = self.reached_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(former) = reached_at.get(&to).filter(|url| !peer.urls.contains(url)) {
+            peer.to_mut().urls.push(former.clone());
+        }
+        peer
     }
 
     fn channel(&self, url: &str) -> io::Result<Channel> {
@@ -172,6 +195,7 @@ impl Transport for Wire {
         Box::pin(async move {
             let traffic = self.peers.with(to);
             let (size, requested) = (payload.len(), Instant::now());
+            let peer = &*self.with_former_url(to, peer);
             let url = self.url(to, peer)?;
             let answer = if line::takes(kind) {
                 let parties = Parties { cluster: self.cluster_id, to, from: self.member_id };
@@ -193,6 +217,9 @@ impl Transport for Wire {
                 }
             });
             let answer = answer.inspect_err(|error| {
+                if error.to_string().contains(REMOVED) {
+                    self.removed.notify_one();
+                }
                 if traffic.not_sent() {
                     tracing::warn!(member = format!("{to:x}"), urls = ?peer.urls, %error, "member not reached");
                 }
@@ -201,6 +228,12 @@ impl Transport for Wire {
                     self.peers.failed_heartbeats.fetch_add(u64::from(size <= HEARTBEAT), Ordering::Relaxed);
                 }
             })?;
+            self.reached_at
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .entry(to)
+                .or_default()
+                .clone_from(url);
             traffic.sent(size);
             traffic.received(answer.as_ref().map_or(0, Bytes::len));
             if kind == Kind::Append {
@@ -221,7 +254,7 @@ impl Transport for Wire {
         view: View,
     ) -> BoxFuture<'a, io::Result<Bytes>> {
         Box::pin(async move {
-            let (url, mut client) = self.client(to, peer)?;
+            let (url, mut client) = self.client(to, &self.with_former_url(to, peer))?;
             let _timed = self.peers.snapshots_sent.begin();
             let (sender, receiver) = mpsc::channel(4);
             let first = SnapshotChunk { meta: head, cluster_id: self.cluster_id, to, ..Default::default() };
@@ -337,7 +370,7 @@ impl PeerService {
 /// be a quorum of the cluster as they knew it.
 fn refuse_removed(node: &Node, from: u64) -> Result<(), Status> {
     if !node.replicates_to(from) && node.view().was_removed(from).unwrap_or(false) {
-        return Err(Status::failed_precondition("the member has been permanently removed from the cluster"));
+        return Err(Status::failed_precondition(REMOVED));
     }
     Ok(())
 }

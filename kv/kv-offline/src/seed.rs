@@ -6,7 +6,7 @@
 use std::{
     fs::{self, DirBuilder, File},
     io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, symlink},
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, symlink},
     path::{Path, PathBuf},
 };
 
@@ -51,9 +51,13 @@ pub fn counts(data_dir: &Path, seed: &str) -> bool {
 #[must_use]
 pub fn came_too_late(data_dir: &Path) -> bool {
     let seed = data_dir.join(CURRENT);
-    let written = |path: PathBuf| path.metadata().and_then(|it| it.modified()).ok();
-    let times = written(seed.join(MARK)).zip(written(data_dir.join(IDENTITY)));
-    importer(&seed).is_none() && times.is_some_and(|(seed, member)| seed > member)
+    let Ok(member) = data_dir.join(IDENTITY).metadata() else { return false };
+    // `cp -a` keeps a file's mtime, but not its ctime.
+    let came_later = |file: PathBuf| {
+        file.metadata().is_ok_and(|it| (it.ctime(), it.ctime_nsec()) > (member.mtime(), member.mtime_nsec()))
+    };
+    let of_etcdctl = data_dir.join("member/snap/db");
+    came_later(of_etcdctl) || (importer(&seed).is_none() && came_later(seed.join(MARK)))
 }
 
 /// Marks the seeds as imported by the member, which has stored its identity.

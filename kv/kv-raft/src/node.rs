@@ -570,6 +570,8 @@ fn config(options: &Options) -> Result<Config, openraft::ConfigError> {
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX >> 1,
         enable_pre_vote: Some(true),
+        // A member whose disk was rolled back votes in any case. It must not stay behind until the next election.
+        allow_log_reversion: Some(true),
         enable_leader_restore: Some(options.restore_leader),
         ..Config::default()
     }

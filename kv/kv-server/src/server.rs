@@ -119,6 +119,14 @@ struct Entry {
     answering: Arc<OnceLock<(Node, Arc<Lessor>)>>,
 }
 
+/// Members that `--force-new-cluster` has left behind never find that in their log, and may still be a quorum.
+async fn stop_if_removed(wire: Arc<Wire>, node: Node, stop: watch::Sender<Option<String>>) {
+    wire.refused_as_removed().await;
+    if !node.view().was_removed(node.id()).unwrap_or(false) {
+        stop.send_replace(Some(REMOVED.to_owned()));
+    }
+}
+
 impl Entry {
     /// From now on the member takes part.
     async fn begin(self) -> Result<(), ServerError> {
@@ -156,7 +164,7 @@ impl Server {
         let lock = data_dir::prepare(&config.data_dir, &member_dir)?;
         let wal_dir = config.wal_dir.clone().unwrap_or_else(|| member_dir.join("wal"));
         let disk = storage::disk(&config.storage, &wal_dir)
-            .map_err(|source| ServerError::DataDir { path: wal_dir, source })?;
+            .map_err(|source| ServerError::DataDir { path: wal_dir.clone(), source })?;
         let wal = Wal::open(disk, kv_wal::Options::default()).map_err(ServerError::Log)?;
         let mut log = LogStore::open(wal, Mode::Thread).map_err(ServerError::LogContent)?;
         let state_dir = member_dir.join("state");
@@ -183,6 +191,9 @@ impl Server {
         }
         let answering: Arc<OnceLock<(Node, Arc<Lessor>)>> = Arc::default();
         let is_new = log.is_empty();
+        if is_new && !config.force_new_cluster {
+            storage::refuse_lost_log(&machine.view(), &wal_dir)?;
+        }
         let identity = kv_bootstrap::identify(&config, &member_dir, is_new).await?;
         let Identity { cluster_id, member_id, .. } = identity;
         if config.tuning.initial_corrupt_check
@@ -227,12 +238,13 @@ impl Server {
         let may_begin = !is_new
             || identity.joined
             || kv_bootstrap::peers::is_new(&config, &identity, &others, Duration::ZERO).await?;
-        let node = Node::start(member_id, storage::options(&config), log, machine, wire).await?;
+        let node = Node::start(member_id, storage::options(&config), log, machine, wire.clone()).await?;
         node.tune(storage::tuning(&config));
         let lessor = Arc::new(Lessor::new(node.clone()));
         let entry =
             Entry { identity, dir: member_dir, node: node.clone(), lessor: lessor.clone(), answering };
         let (refuse, refused) = watch::channel(None);
+        tasks.spawn(stop_if_removed(wire, node.clone(), refuse.clone()));
         if may_begin {
             entry.begin().await?;
         } else {
@@ -250,8 +262,8 @@ impl Server {
         let core = Core::start(config, cluster_id, node, lessor, tracer, peers, &mut tasks);
         peer_port.serve(core.clone());
         tasks.spawn(kv_v2::expire(core.clone()));
-        if core.config.force_new_cluster && core.config.forced_bump > 0 && !is_new {
-            // No client may see the revision before the bump.
+        if core.config.force_new_cluster && !is_new {
+            // No client may see the revision before the bump, or the members of before.
             while matches!(core.node.linearizable().await, Err(ErrorKind::Timeout)) {}
         }
         crate::migration::apply(&core).await.map_err(ServerError::Migration)?;

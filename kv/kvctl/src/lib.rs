@@ -92,7 +92,7 @@ async fn perform(args: Args) -> Result<ExitCode, CliError> {
     }
     let out = Output { format: Format::parse(&args.write_out)?, hex: args.hex };
     if let Command::Snapshot(command @ (Snapshot::Status { .. } | Snapshot::Restore(_))) = &args.command {
-        return snapshot::offline(command, out);
+        return snapshot::offline(command, out).await;
     }
     if let Command::Migrate(command) = &args.command {
         return migrate::migrate(command);

@@ -85,9 +85,9 @@ fn check(file: &Path) -> Result<(), CliError> {
 }
 
 /// What needs no cluster.
-pub(crate) fn offline(command: &Snapshot, out: Output) -> Result<ExitCode, CliError> {
+pub(crate) async fn offline(command: &Snapshot, out: Output) -> Result<ExitCode, CliError> {
     match command {
-        Snapshot::Restore(restore) => restore::restore(restore),
+        Snapshot::Restore(restore) => restore::restore(restore).await,
         Snapshot::Status { args } => {
             status(Path::new(&only(args, "snapshot status requires exactly one argument")?), out)
         }

@@ -21,6 +21,7 @@ const ALLOWED: &[&str] = &[
     "kv/kvd/src/logging/rotation.rs",
     "kv/kv-server/src/restore.rs",
     "kv/kv-config/src/etcd_dir.rs",
+    "kv/kv-offline/src/seed.rs",
     "machine/drivers/machine-driver-qemu/src/disk.rs",
     "machine/machine-kubernetes/src/programs/download.rs",
     "machine/machine-provision/src/emulation/package.rs",

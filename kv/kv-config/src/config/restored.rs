@@ -22,10 +22,10 @@ impl Config {
     }
 
     /// A data directory that `snapshot restore` made says which cluster begins with its data: as with etcd, the
-    /// flags about that do not count then.
-    pub(super) fn take_restored(&mut self) -> Result<(), ConfigError> {
+    /// flags about that do not count then. Returns whether it is one.
+    pub(super) fn take_restored(&mut self) -> Result<bool, ConfigError> {
         let Some(dir) = seed::parent(&self.data_dir) else {
-            let Some(restored) = etcd_dir::cluster(&self.data_dir) else { return Ok(()) };
+            let Some(restored) = etcd_dir::cluster(&self.data_dir) else { return Ok(false) };
             return self.start_from(restored, Some(etcd_dir::database(&self.data_dir)));
         };
         let path = Restored::member(&dir);
@@ -33,7 +33,7 @@ impl Config {
             Ok(text) => text,
             // Otherwise the restore was interrupted, and the member would start empty.
             Err(_) if kv_offline::backup_file(&dir).exists() || role::is_member(&self.data_dir) => {
-                return Ok(());
+                return Ok(false);
             }
             Err(error) => return Err(ConfigError::Restored { path, reason: error.to_string() }),
         };
@@ -46,13 +46,13 @@ impl Config {
         self.start_from(restored, Some(Restored::snapshot(&dir)).filter(|path| path.exists()))
     }
 
-    fn start_from(&mut self, restored: Restored, snapshot: Option<PathBuf>) -> Result<(), ConfigError> {
+    fn start_from(&mut self, restored: Restored, snapshot: Option<PathBuf>) -> Result<bool, ConfigError> {
         self.initial_cluster = parse_cluster(&restored.cluster)?;
         self.advertise_peer = urls("initial-advertise-peer-urls", &restored.peer_urls)?;
         (self.token, self.existing) = (restored.token, false);
         (self.discovery, self.discovery_srv) = (None, None);
         self.discovery_service.discovery_token.clear();
         self.initial_snapshot = snapshot;
-        Ok(())
+        Ok(true)
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn prepare(data_dir: &Path, member_dir: &Path) -> Result<File, Server
     if !format.exists() && is_etcds(member_dir) {
         return Err(ServerError::Etcd(data_dir.into()));
     }
-    if kv_offline::seed::came_too_late(data_dir) || is_restored_over(member_dir) {
+    if kv_offline::seed::came_too_late(data_dir) {
         return Err(failed(io::Error::other(
             "a restored snapshot was copied over this member's data. To use the snapshot, move `member` away and copy it again; \
              to keep the data, remove the copied files (`member/restored`, or `member/snap` and `member/wal/*-*.wal`)",
@@ -56,12 +56,6 @@ pub(super) fn prepare(data_dir: &Path, member_dir: &Path) -> Result<File, Server
         File::open(above.unwrap_or(Path::new("."))).and_then(|dir| dir.sync_all()).map_err(failed)?;
     }
     Ok(lock)
-}
-
-/// Whether etcd's database was written after this member began.
-fn is_restored_over(member_dir: &Path) -> bool {
-    let written = |file| member_dir.join(file).metadata().and_then(|it| it.modified()).ok();
-    written("snap/db").zip(written("format")).is_some_and(|(etcds, ours)| etcds > ours)
 }
 
 /// Whether an etcd keeps its data there: a database below `snap`, or a log whose files have two numbers.

@@ -56,6 +56,18 @@ pub(super) fn open_state(dir: &Path, log: &LogStore) -> Result<(Arc<RedbStore>, 
     Ok((store, machine))
 }
 
+/// For a member with an empty log. One that has peers is refused by them.
+pub(super) fn refuse_lost_log(view: &View, wal_dir: &Path) -> Result<(), ServerError> {
+    if view.members().map_err(ServerError::StateContent)?.len() != 1 {
+        return Ok(());
+    }
+    Err(ServerError::LogContent(io::Error::other(format!(
+        "`{}` is empty, but this member has run before. Give it the --wal-dir that it had. If the log is lost, \
+         --force-new-cluster continues without the last seconds of writes",
+        wal_dir.display()
+    ))))
+}
+
 pub(super) fn options(config: &Config) -> Options {
     let (flags, default) = (&config.storage, Options::default());
     Options {

@@ -17,7 +17,7 @@ use crate::{
     flags::{self, only},
 };
 
-pub(super) fn restore(command: &flags::Restore) -> Result<ExitCode, CliError> {
+pub(super) async fn restore(command: &flags::Restore) -> Result<ExitCode, CliError> {
     let file = only(&command.args, "snapshot restore requires exactly one argument")?;
     let file = Path::new(&file);
     if (command.bump_revision > 0) != command.mark_compacted {
@@ -25,19 +25,23 @@ pub(super) fn restore(command: &flags::Restore) -> Result<ExitCode, CliError> {
             "--mark-compacted required if --revision-bump > 0: give both --bump-revision N and --mark-compacted, or neither",
         ));
     }
-    let restored = cluster(command)?;
-    let description = match command.bump_revision {
-        0 => restored.text(),
-        amount => restored.text_with_bump(amount),
-    };
+    let mut restored = cluster(command).await?;
     let dir = command.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("{}.etcd", command.name)));
     if !is_free(&dir) {
         let text = format!("data-dir {:?} not empty or could not be read", dir.display().to_string());
         return Err(CliError::error(text));
     }
+    if let Some(used) = command.wal_dir.as_deref().filter(|dir| !is_free(dir)) {
+        return Err(CliError::error(format!("wal-dir {:?} exists", used.display().to_string())));
+    }
     let (input, length) = open(file)?;
     let has_checksum = has_checksum(length);
-    if !command.skip_hash_check {
+    if command.skip_hash_check {
+        read_through(file).map_err(|error| CliError {
+            hint: Some("give an uncompressed snapshot, or etcd's `member/snap/db`; `kvctl backup` copies a stopped kvd".to_owned()),
+            ..CliError::error(format!("`{}` cannot be restored: {error}", file.display()))
+        })?;
+    } else {
         if !has_checksum {
             return Err(CliError::error("snapshot missing hash but --skip-hash-check=false"));
         }
@@ -45,7 +49,7 @@ pub(super) fn restore(command: &flags::Restore) -> Result<ExitCode, CliError> {
     }
     eprintln!("restoring snapshot\tpath={} data-dir={}", file.display(), dir.display());
     let body = if has_checksum { length - CHECKSUM } else { length };
-    write(&dir, input.take(body), &description)
+    write(&dir, input.take(body), &mut restored, command.bump_revision)
         .map_err(|error| CliError::error(format!("could not write below {}: {error}", dir.display())))?;
     for member in restored.cluster.split(',') {
         eprintln!("added member\t{member}");
@@ -55,7 +59,7 @@ pub(super) fn restore(command: &flags::Restore) -> Result<ExitCode, CliError> {
 }
 
 /// The new cluster, which must have this member at these URLs.
-fn cluster(command: &flags::Restore) -> Result<Restored, CliError> {
+async fn cluster(command: &flags::Restore) -> Result<Restored, CliError> {
     let members: Vec<(&str, &str)> = command
         .initial_cluster
         .split(',')
@@ -78,7 +82,16 @@ fn cluster(command: &flags::Restore) -> Result<Restored, CliError> {
             format!("couldn't find local name {:?} in the initial cluster configuration", command.name);
         return Err(CliError::error(text));
     }
-    if urls(&ours.join(",")) != urls(&command.initial_advertise_peer_urls) {
+    for (_, url) in &members {
+        kv_api::check_url(url)
+            .map_err(|reason| CliError::arguments(format!("--initial-cluster `{url}`: {reason}")))?;
+    }
+    let (listed, advertised) = (urls(&ours.join(",")), urls(&command.initial_advertise_peer_urls));
+    let mut are_same = listed.len() == advertised.len();
+    for (listed, advertised) in listed.iter().zip(&advertised) {
+        are_same &= kv_config::is_same_address(listed, advertised).await;
+    }
+    if !are_same {
         let text = format!(
             "--initial-cluster has {}={} but missing from --initial-advertise-peer-urls={}",
             command.name,
@@ -90,8 +103,13 @@ fn cluster(command: &flags::Restore) -> Result<Restored, CliError> {
     Ok(Restored {
         cluster: members.iter().map(|(name, url)| format!("{name}={url}")).collect::<Vec<_>>().join(","),
         token: command.initial_cluster_token.clone(),
-        peer_urls: command.initial_advertise_peer_urls.clone(),
+        peer_urls: ours.join(","),
     })
+}
+
+fn read_through(file: &Path) -> io::Result<()> {
+    let snapshot = kv_bolt::Reader::open(File::open(file)?)?;
+    snapshot.buckets()?.iter().try_for_each(|bucket| snapshot.each(bucket, &mut |_, _| Ok(())))
 }
 
 fn is_free(dir: &Path) -> bool {
@@ -101,8 +119,8 @@ fn is_free(dir: &Path) -> bool {
     }
 }
 
-/// The description comes last: without it kvd does not look at the rest.
-fn write(dir: &Path, mut snapshot: impl Read, description: &str) -> io::Result<()> {
+/// The description comes last: without it kvd refuses the directory.
+fn write(dir: &Path, mut snapshot: impl Read, restored: &mut Restored, bump: i64) -> io::Result<()> {
     kv_offline::seed::create(dir)?;
     let (mut out, mut digest) = (File::create(Restored::snapshot(dir))?, Sha256::new());
     let mut piece = vec![0; 1 << 20];
@@ -115,8 +133,13 @@ fn write(dir: &Path, mut snapshot: impl Read, description: &str) -> io::Result<(
             }
         }
     }
-    out.write_all(&digest.finalize())?;
+    let checksum = digest.finalize();
+    out.write_all(&checksum)?;
     out.sync_all()?;
+    // Members with other data, such as those from before the restore, then have another cluster id and are refused.
+    let fingerprint = checksum[..8].iter().fold(0, |all, byte| all << 8 | u64::from(*byte));
+    restored.token = format!("{}-{fingerprint:016x}-{bump}", restored.token);
+    let description = if bump == 0 { restored.text() } else { restored.text_with_bump(bump) };
     let mut member = File::create(Restored::member(dir))?;
     member.write_all(description.as_bytes())?;
     member.sync_all()

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use test_kit::equal;
-
 use crate::{
     cluster::{text, three},
     process::{KVD, Layout, Member, eventually, has, serves},
@@ -37,16 +35,13 @@ fn the_last_member_goes_on_without_the_others_and_takes_new_ones() {
         "another cluster"
     );
 
-    // From now on it is a cluster of one. The others still are a quorum of the old one; it does not follow them.
+    // From now on it is a cluster of one. The others still are a quorum of the old one; they must not go on.
     last.kill();
     let last = Member::start(KVD, &layouts[2], &[]);
     serves(&last.client);
     assert_eq!(text(&last.client, &["put", "after", "disaster"]), "OK\n");
     members[..2].iter_mut().for_each(Member::restart);
-    eventually("the others lead themselves", Duration::from_secs(30), || {
-        equal!(text(&members[0].client, &["put", "k", "theirs"]), "OK\n")
-    });
-    std::thread::sleep(Duration::from_secs(2));
+    eventually("the others stop", Duration::from_secs(30), || members[..2].iter_mut().all(Member::has_ended));
     assert_eq!(text(&last.client, &["get", "k"]), "k\nv\n");
     assert_eq!(text(&last.client, &["get", "after"]), "after\ndisaster\n");
     members.iter_mut().for_each(Member::kill);

@@ -161,3 +161,87 @@ fn members_are_recognised_by_name_or_address() {
         Member::start(KVD, &b, &[&format!("{cluster},b={}", b.peer), "--initial-cluster-state=existing"]);
     serves(&b.client);
 }
+
+#[test]
+fn all_members_can_be_given_new_urls_before_any_moves() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (mut layouts, members) = three(dir.path(), &[]);
+    layouts.iter().for_each(|layout| is_published(&members[0].client, &layout.name));
+    let listed = text(&members[0].client, &["member", "list"]);
+    for layout in &mut layouts {
+        let id =
+            listed.lines().find(|line| line.contains(&layout.peer)).and_then(|line| line.split(',').next());
+        layout.peer = Layout::new("moved", dir.path()).peer;
+        let said =
+            text(&members[0].client, &["member", "update", id.expect("listed"), "--peer-urls", &layout.peer]);
+        assert!(said.contains("updated"), "{said}");
+        // For the leader to take the new URL.
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    members.iter().for_each(|member| serves(&member.client));
+    drop(members);
+    let moved: Vec<_> = layouts.iter().map(|layout| Member::start(KVD, layout, &[])).collect();
+    moved.iter().for_each(|member| serves(&member.client));
+}
+
+#[test]
+fn a_member_whose_disk_was_rolled_back_catches_up() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (layouts, mut members) = three(dir.path(), &[]);
+    members.iter().for_each(|member| serves(&member.client));
+    let (data, copy) = (&layouts[2].data, &dir.path().join("copy"));
+    members[2].kill();
+    serves(&members[0].client);
+    assert!(
+        std::process::Command::new("cp").arg("-a").args([data, copy]).status().expect("it runs").success()
+    );
+    members[2].restart();
+    serves(&members[2].client);
+    assert_eq!(text(&members[2].client, &["put", "k", "v"]), "OK\n");
+    assert_eq!(text(&members[2].client, &["get", "k"]), "k\nv\n");
+    members[2].kill();
+    fs::remove_dir_all(data).and_then(|()| fs::rename(copy, data)).expect("rolled back");
+    members[2].restart();
+    serves(&members[2].client);
+    assert_eq!(text(&members[2].client, &["get", "k"]), "k\nv\n");
+}
+
+#[test]
+fn a_sole_member_without_its_log_starts_only_by_force() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let layout = Layout::new("a", dir.path());
+    let wal_dir = format!("--wal-dir={}/log", dir.path().display());
+    let mut member = crate::kvctl::alone(&layout, &[&wal_dir]);
+    assert_eq!(text(&member.client, &["put", "k", "v"]), "OK\n");
+    // It stores the state.
+    text(&member.client, &["defrag"]);
+    member.kill();
+    assert!(Member::start(KVD, &layout, &[]).error_output().contains("the --wal-dir that it had"));
+    let forced = crate::kvctl::alone(&layout, &["--force-new-cluster"]);
+    assert_eq!(text(&forced.client, &["get", "k"]), "k\nv\n");
+}
+
+#[test]
+fn joining_a_cluster_of_etcds_is_refused() {
+    if !has("etcdctl") || !has("etcd") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let [a, b] = ["a", "b"].map(|name| Layout::new(name, dir.path()));
+    let cluster = format!("--initial-cluster=a={}", a.peer);
+    let etcd = Member::start("etcd", &a, &[&cluster]);
+    serves(&etcd.client);
+    text(&etcd.client, &["member", "add", "b", "--learner", "--peer-urls", &b.peer]);
+    let mut ours =
+        Member::start(KVD, &b, &[&format!("{cluster},b={}", b.peer), "--initial-cluster-state=existing"]);
+    assert!(ours.error_output().contains("that is an etcd"));
+}

@@ -133,3 +133,32 @@ fn a_restored_snapshot_goes_where_the_member_directory_goes() {
     shell("rm -r a new/member/restored/member; mv new a");
     assert!(member.error_output().contains("repeat `kvctl snapshot restore`"));
 }
+
+#[test]
+fn a_restore_begins_another_cluster_under_any_name() {
+    let Some(kvctl) = crate::kvctl::program() else { return };
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let run = |line: &str| {
+        crate::kvctl::shown(std::process::Command::new(&kvctl).args(line.split(' ')).current_dir(dir.path()))
+    };
+    let layout = Layout::new("a", dir.path());
+    let cluster_id = || {
+        let member = crate::kvctl::alone(&layout, &[]);
+        run(&format!("--endpoints {} snapshot save saved", member.client));
+        let status = text(&member.client, &["endpoint", "status", "-w", "fields"]);
+        drop(member);
+        std::fs::remove_dir_all(&layout.data).expect("removed");
+        status.lines().find(|line| line.contains("ClusterID")).expect("reported").to_owned()
+    };
+    let before = cluster_id();
+    let (peer, alias) = (&layout.peer, layout.peer.replace("127.0.0.1", "localhost"));
+    let said = run(&format!(
+        "snapshot restore saved --data-dir a --initial-cluster default={peer} --initial-advertise-peer-urls {alias}"
+    ));
+    assert!(said.contains("restored snapshot"), "{said}");
+    assert_ne!(cluster_id(), before);
+
+    std::fs::write(dir.path().join("empty"), "").expect("written");
+    assert!(run("snapshot restore empty --skip-hash-check").contains("cannot be restored"));
+    assert!(run("snapshot restore saved --wal-dir .").contains("exists"));
+}
