@@ -34,7 +34,7 @@ pub(crate) enum Verdict {
 }
 
 /// Why a unit with this content has failed on some machine. The original fleetd cannot tell.
-async fn failure(client: &Client, name: &str, hash: &str) -> Option<String> {
+pub(crate) async fn failure(client: &Client, name: &str, hash: &str) -> Option<String> {
     let mut reports = client.why(name).await.ok()?.reports?.into_iter();
     Some(reports.find(|report| report.hash == hash && report.outcome == Outcome::Failed)?.sentence)
 }

@@ -7,9 +7,9 @@ use fleet_unit::{TargetState, UnitOptions};
 
 use crate::cli::{Blocking, SubmittingUnits, Units};
 use crate::client::Client;
-use crate::commands::update::report_outdated;
+use crate::commands::update::{dependents_settled, report_outdated};
 use crate::error::CliError;
-use crate::first_result::{Awaited, Verdict};
+use crate::first_result::{Awaited, Verdict, failure};
 use crate::machines::Machines;
 use crate::table::short;
 use crate::unit_args::{is_global, submitted, unit_name};
@@ -194,12 +194,14 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
     for arg in given(&args.units) {
         units.extend(created(submitted(client, arg, None).await)?);
     }
-    let mut is_complete = true;
-    for unit in units {
+    let (mut is_complete, count) = (true, units.len());
+    for (index, unit) in units.into_iter().enumerate() {
         if !is_global(&unit) && unit.desired_state == TargetState::Inactive.as_str() {
             eprintln!("Unable to restart unit {} in state inactive", unit.name);
             continue;
         }
+        let holds_up_others = index + 1 < count && !args.blocking.no_block;
+        let before = if holds_up_others { client.states(None).await? } else { Vec::new() };
         let one = std::slice::from_ref(&unit);
         for target in [TargetState::Loaded, TargetState::Launched] {
             if target == TargetState::Loaded && unit.desired_state == target.as_str() {
@@ -224,6 +226,12 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
         let code = wait_for_all(client, one, TargetState::Launched, "start", &args.blocking).await?;
         if code != 0 {
             return Ok(code);
+        }
+        if holds_up_others
+            && let Err(reason) =
+                dependents_settled(client, &unit.name, &before, &["active"], RESULT_LIMIT).await?
+        {
+            eprintln!("warning: {}", crate::typed(&reason));
         }
     }
     Ok(u8::from(!is_complete))
@@ -338,6 +346,9 @@ async fn wait_for_all(
             awaited.push(Waiting { unit: Awaited::new(unit, STEADY), reached: None, reported: false });
         }
     }
+    if target == TargetState::Launched && !blocking.no_block {
+        warn_of_failed_globals(client, units).await;
+    }
     let (began, mut code) = (Instant::now(), 0);
     loop {
         let is_over = is_over(blocking, began);
@@ -393,6 +404,17 @@ async fn wait_for_all(
             return gave_up(client, &names, target).await;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// As in fleet, global units are not awaited. But most mistakes show at once.
+async fn warn_of_failed_globals(client: &Client, units: &[Unit]) {
+    let first_results = tokio::time::Instant::now() + STEADY * 2;
+    for unit in units.iter().filter(|unit| is_global(unit)) {
+        tokio::time::sleep_until(first_results).await;
+        if let Some(sentence) = failure(client, &unit.name, &UnitOptions(unit.options.clone()).hash()).await {
+            eprintln!("warning: {}", crate::typed(&sentence));
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! `update`: a new content for a template's instances, one after another, each awaited before the next.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use fleet_agent::Dependents;
@@ -48,9 +49,11 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         [stored].into_iter().filter(|unit| differs(unit, &new)).collect()
     };
     let limit = Duration::from_secs(args.wait);
-    if is_repeated && let Err(reason) = check_updated(client, &name, &new, &units, limit).await? {
+    if is_repeated
+        && let Err(reason) = check_updated(client, &name, &new, &units, args.rollback, limit).await?
+    {
         eprintln!("error: {}", crate::typed(&reason));
-        eprintln!("it already has this version: restart or unload it before you continue");
+        eprintln!("the update has already been there: restart or unload it before you continue");
         report_rest(&name, &units, args.rollback);
         return Ok(1);
     }
@@ -63,7 +66,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         let now = Unit { options: new.0.clone(), current_state: String::new(), ..unit.clone() };
         let mut outcome = settled(client, &now, was_running, limit).await?;
         if outcome.is_ok() {
-            outcome = dependents_settled(client, unit, &before, limit).await?;
+            outcome = dependents_settled(client, &unit.name, &before, &["active"], limit).await?;
         }
         if outcome.is_ok() && !args.rollback {
             outcome = check_neighbours(&unit.name, &before, &client.states(None).await?);
@@ -95,30 +98,31 @@ fn has_timer(states: &[UnitState], unit: &Unit) -> bool {
     states.iter().any(|state| Some(&state.name) == timer.as_ref())
 }
 
-/// The units that may share a machine with this one.
-fn beside(units: &[Unit], unit: &Unit) -> Vec<(UnitName, UnitOptions)> {
-    let beside = units
-        .iter()
-        .filter(|other| other.machine_id == unit.machine_id || is_global(other) || is_global(unit));
-    beside.filter_map(|it| Some((it.name.parse().ok()?, UnitOptions(it.options.clone())))).collect()
+fn parsed<'a>(units: impl Iterator<Item = &'a Unit>) -> BTreeMap<UnitName, UnitOptions> {
+    units.filter_map(|it| Some((it.name.parse().ok()?, UnitOptions(it.options.clone())))).collect()
 }
 
-/// Waits for the units that ran `before`, and were restarted with the updated one.
-async fn dependents_settled(
+/// Waits for the units that stopped with `cause`, if they were beside it `before`, in one of the `active_states`.
+pub(super) async fn dependents_settled(
     client: &Client,
-    updated: &Unit,
+    cause: &str,
     before: &[UnitState],
+    active_states: &[&str],
     limit: Duration,
 ) -> Result<Result<(), String>, CliError> {
+    let machines: BTreeSet<_> =
+        before.iter().filter(|it| it.name == cause).map(|it| &it.machine_id).collect();
+    let beside: Vec<_> = before.iter().filter(|it| machines.contains(&it.machine_id)).collect();
     let units = client.units().await?;
-    // The update may have moved it.
-    let parsed = beside(&units, units.iter().find(|it| it.name == updated.name).unwrap_or(updated));
-    let dependents = Dependents::among(parsed.iter().map(|(name, options)| (name, options)))
-        .of(&unit_name(&updated.name)?);
+    let neighbours = parsed(units.iter().filter(|unit| beside.iter().any(|it| it.name == unit.name)));
+    let dependents = Dependents::among(&neighbours).of(&unit_name(cause)?);
     for unit in units.iter().filter(|unit| dependents.iter().any(|name| name.as_str() == unit.name)) {
-        let returns = is_running(before, unit) && (is_launched(unit) || is_wanted(&units, unit));
+        let counts = beside
+            .iter()
+            .any(|it| it.name == unit.name && active_states.contains(&&*it.systemd_active_state));
+        let returns = counts && (is_launched(unit) || is_wanted(&units, unit));
         if returns && let Err(reason) = settled(client, unit, !has_timer(before, unit), limit).await? {
-            return Ok(Err(format!("after the update of {}: {reason}", updated.name)));
+            return Ok(Err(format!("a unit that depends on {cause} is down: {reason}")));
         }
     }
     Ok(Ok(()))
@@ -127,8 +131,10 @@ async fn dependents_settled(
 /// Whether a launched unit of its machine starts it as a dependency.
 fn is_wanted(units: &[Unit], unit: &Unit) -> bool {
     let Ok(name) = unit.name.parse() else { return false };
-    let parsed = beside(units, unit);
-    let wanting = Dependents::pulling(parsed.iter().map(|(name, options)| (name, options))).of(&name);
+    let beside = parsed(
+        units.iter().filter(|it| it.machine_id == unit.machine_id || is_global(it) || is_global(unit)),
+    );
+    let wanting = Dependents::pulling(&beside).of(&name);
     wanting.iter().any(|name| units.iter().any(|it| it.name == name.as_str() && is_launched(it)))
 }
 
@@ -155,6 +161,7 @@ async fn check_updated(
     name: &UnitName,
     new: &UnitOptions,
     outdated: &[Unit],
+    is_rollback: bool,
     limit: Duration,
 ) -> Result<Result<(), String>, CliError> {
     let states = client.states(None).await?;
@@ -164,6 +171,12 @@ async fn check_updated(
     for unit in units.iter().filter(|unit| unit.name.parse().is_ok_and(is_meant) && !differs(unit, new)) {
         let must_run = old_version_runs && (is_launched(unit) || is_wanted(&units, unit));
         if let Err(reason) = settled(client, unit, must_run, limit).await? {
+            return Ok(Err(reason));
+        }
+        if !is_rollback
+            && let Err(reason) =
+                dependents_settled(client, &unit.name, &states, &["activating", "failed"], limit).await?
+        {
             return Ok(Err(reason));
         }
     }

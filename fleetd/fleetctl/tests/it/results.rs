@@ -444,4 +444,15 @@ fn an_update_waits_for_the_dependents_that_it_restarts() {
         let failed = update.join().expect("no panic");
         assert!(failed.code == Some(1) && failed.err.contains("app.service did not start"), "{failed:?}");
     });
+    assert_eq!(world.run(&["update", "--wait=3", "db.service"]).code, Some(1), "also when it is repeated");
+}
+
+#[test]
+fn starting_a_global_unit_that_fails_warns() {
+    let Some(world) = World::start() else { return };
+    world.write("all.service", "[Service]\nExecStart=/bin/false\n[X-Fleet]\nGlobal=true\n");
+    world.ok(&["start", "--no-block", "all"]);
+    eventually("it has failed", LIMIT, || world.ok(&["list-units"]).contains("failed"));
+    let started = world.run(&["start", "all"]);
+    assert!(started.code == Some(0) && started.err.contains("warning: all.service failed"), "{started:?}");
 }
