@@ -96,6 +96,7 @@ impl Services {
         let span = self.core.tracer.as_ref().and_then(|tracer| tracer.begin(path, request.headers()));
         let counted = self.core.metrics.calls.begin(path, request.headers()).map(|call| call.traced(span));
         guard::delay_early_login(&self.core, path).await;
+        let is_watch = path == "/etcdserverpb.Watch/Watch";
         let checked = guard::check(&self.core, path, request.headers());
         let response = match (checked, &counted) {
             (Err(kind), _) => Status::from(kind).into_http(),
@@ -105,6 +106,8 @@ impl Services {
                 let response = self.route(request).await;
                 if bind_to_leader && call.streams() {
                     response.map(|body| self.core.leaderless.bind_to_leader(body).boxed_unsync())
+                } else if is_watch {
+                    response.map(|body| self.core.leaderless.bind_to_disk(body).boxed_unsync())
                 } else {
                     response
                 }

@@ -234,6 +234,7 @@ impl Transport for Wire {
                 .entry(to)
                 .or_default()
                 .clone_from(url);
+            traffic.reached();
             traffic.sent(size);
             traffic.received(answer.as_ref().map_or(0, Bytes::len));
             if kind == Kind::Append {

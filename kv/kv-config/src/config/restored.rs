@@ -47,7 +47,21 @@ impl Config {
     }
 
     fn start_from(&mut self, restored: Restored, snapshot: Option<PathBuf>) -> Result<bool, ConfigError> {
-        self.initial_cluster = parse_cluster(&restored.cluster)?;
+        let cluster = parse_cluster(&restored.cluster)?;
+        let is_split = cluster.len() < self.initial_cluster.len() && !cluster.contains_key(&self.name);
+        if is_split && !self.force_new_cluster && !role::is_member(&self.data_dir) {
+            let reason = format!(
+                "it was restored for the cluster `{}`, and would not join the other members of --initial-cluster. Restore it again \
+                 with --name, --initial-cluster and --initial-advertise-peer-urls, or start alone with --force-new-cluster",
+                restored.cluster
+            );
+            return Err(ConfigError::Url {
+                flag: "data-dir",
+                url: self.data_dir.display().to_string(),
+                reason,
+            });
+        }
+        self.initial_cluster = cluster;
         self.advertise_peer = urls("initial-advertise-peer-urls", &restored.peer_urls)?;
         (self.token, self.existing) = (restored.token, false);
         (self.discovery, self.discovery_srv) = (None, None);

@@ -32,21 +32,26 @@ const FIRST_ELECTIONS: u32 = 10;
 /// Reports when there was no leader for long.
 pub(crate) struct Leaderless {
     times: watch::Sender<u64>,
+    /// How often it was for a full disk.
+    stalls: watch::Sender<u64>,
     started: Instant,
 }
 
 impl Default for Leaderless {
     fn default() -> Self {
-        Self { times: watch::Sender::new(0), started: Instant::now() }
+        Self { times: watch::Sender::new(0), stalls: watch::Sender::new(0), started: Instant::now() }
     }
 }
 
 impl Leaderless {
     /// A body that ends when there is no leader for long.
     pub(super) fn bind_to_leader<B>(&self, body: B) -> LeaderBound<B> {
-        let mut lost = self.times.subscribe();
-        let lost = async move { drop(lost.changed().await) };
-        LeaderBound { body, lost: Box::pin(lost), ended: false }
+        LeaderBound::new(body, self.times.subscribe(), ErrorKind::NoLeader)
+    }
+
+    /// A body that ends when a full disk has kept this member behind for long. An etcd exits then, so its clients move on.
+    pub(super) fn bind_to_disk<B>(&self, body: B) -> LeaderBound<B> {
+        LeaderBound::new(body, self.stalls.subscribe(), ErrorKind::Unhealthy)
     }
 }
 
@@ -84,15 +89,26 @@ pub(crate) async fn watch_leader(core: Arc<Core>) {
         without = if follows_leader(&core) { 0 } else { without + 1 };
         if without >= MAX_ELECTIONS {
             core.leaderless.times.send_modify(|times| *times += 1);
+            if core.node.is_stalled() {
+                core.leaderless.stalls.send_modify(|times| *times += 1);
+            }
         }
     }
 }
 
-/// A response that ends with `no leader` when there is none for long.
+/// A response that ends with an error when the member has followed no leader for long.
 pub(super) struct LeaderBound<B> {
     body: B,
     lost: Pin<Box<dyn Future<Output = ()> + Send>>,
+    error: ErrorKind,
     ended: bool,
+}
+
+impl<B> LeaderBound<B> {
+    fn new(body: B, mut lost: watch::Receiver<u64>, error: ErrorKind) -> Self {
+        let lost = async move { drop(lost.changed().await) };
+        Self { body, lost: Box::pin(lost), error, ended: false }
+    }
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Body for LeaderBound<B> {
@@ -110,7 +126,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for LeaderBound<B> {
         if frame.is_pending() && self.lost.as_mut().poll(cx).is_ready() {
             self.ended = true;
             let mut trailers = HeaderMap::new();
-            let status: Status = ErrorKind::NoLeader.into();
+            let status: Status = self.error.into();
             if status.add_header(&mut trailers).is_ok() {
                 return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
             }
@@ -145,5 +161,16 @@ mod tests {
         let trailers = frame.into_trailers().expect("a status");
         assert_eq!(trailers["grpc-status"], "14");
         assert!(body.frame().await.is_none());
+    }
+
+    #[tokio::test]
+    async fn a_plain_watch_outlasts_the_leader_but_not_a_full_disk() {
+        let silent = futures_util::stream::pending::<Result<Frame<Bytes>, std::convert::Infallible>>();
+        let leaderless = Leaderless::default();
+        let mut body = leaderless.bind_to_disk(StreamBody::new(silent));
+        leaderless.times.send_modify(|times| *times += 1);
+        assert!(futures_util::FutureExt::now_or_never(body.frame()).is_none(), "it goes on");
+        leaderless.stalls.send_modify(|times| *times += 1);
+        assert!(body.frame().await.expect("an end").expect("no error").is_trailers());
     }
 }

@@ -21,12 +21,15 @@ const BOUNDS: [f64; 16] = [
 ];
 /// A member that was not heard of for longer is not active. Followers hear of the leader with every heartbeat.
 const SILENT: Duration = Duration::from_secs(5);
+/// So many calls in a row may fail without a warning while a member is heard of.
+const ONE_WAY_FAILURES: u64 = 30;
 
 /// One other member.
 pub(crate) struct Traffic {
     sent: AtomicU64,
     received: AtomicU64,
     send_failures: AtomicU64,
+    failures_in_a_row: AtomicU64,
     disconnects: AtomicU64,
     /// Snapshots that were sent to it, and that failed to be.
     snapshots: [AtomicU64; 2],
@@ -85,6 +88,7 @@ impl Traffic {
             sent: AtomicU64::new(0),
             received: AtomicU64::new(0),
             send_failures: AtomicU64::new(0),
+            failures_in_a_row: AtomicU64::new(0),
             disconnects: AtomicU64::new(0),
             snapshots: Default::default(),
             trips: Timing::new(&BOUNDS),
@@ -105,13 +109,19 @@ impl Traffic {
         self.is_missed.store(false, Ordering::Relaxed);
     }
 
-    /// Answers whether that is worth a line of the log: one for each time that nothing is heard of the member.
+    /// Answers whether that is worth a line of the log: one for each time that nothing is heard of the member,
+    /// or that it calls but cannot be called.
     pub(crate) fn not_sent(&self) -> bool {
         self.send_failures.fetch_add(1, Ordering::Relaxed);
         let is_lost = !self.is_active() && !self.is_missed.swap(true, Ordering::Relaxed);
         let was_there = self.heard.load(Ordering::Relaxed) > 0;
         self.disconnects.fetch_add(u64::from(is_lost && was_there), Ordering::Relaxed);
-        is_lost
+        let in_a_row = self.failures_in_a_row.fetch_add(1, Ordering::Relaxed) + 1;
+        is_lost || (in_a_row == ONE_WAY_FAILURES && self.is_active())
+    }
+
+    pub(crate) fn reached(&self) {
+        self.failures_in_a_row.store(0, Ordering::Relaxed);
     }
 
     pub(crate) fn count_snapshot(&self, sent: bool) {
@@ -279,6 +289,13 @@ impl Peers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_that_calls_but_cannot_be_called_is_logged_once() {
+        let traffic = Traffic::new();
+        traffic.received(1);
+        assert_eq!((0..100).filter(|_| traffic.not_sent()).count(), 1);
+    }
 
     #[test]
     fn who_was_heard_of_is_active() {

@@ -156,6 +156,8 @@ fn a_restore_begins_another_cluster_under_any_name() {
         "snapshot restore saved --data-dir a --initial-cluster default={peer} --initial-advertise-peer-urls {alias}"
     ));
     assert!(said.contains("restored snapshot"), "{said}");
+    let two = format!("--initial-cluster=a={peer},b={}", Layout::new("b", dir.path()).peer);
+    assert!(Member::start(KVD, &layout, &[&two]).error_output().contains("would not join"));
     assert_ne!(cluster_id(), before);
 
     std::fs::write(dir.path().join("empty"), "").expect("written");
