@@ -51,7 +51,7 @@ impl Awaited {
             hash: options.hash(),
             steady,
             running_since: None,
-            proven: was_launched,
+            proven: was_launched && unit.desired_state == unit.current_state,
             was_launched,
             is_job,
             must_keep_running: false,
@@ -128,5 +128,19 @@ impl Awaited {
             Outcome::Failed => Verdict::Failed(report.sentence),
             Outcome::Loaded | Outcome::Starting | Outcome::Other => Verdict::NotYet(Some(report.sentence)),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_that_was_stopped_must_prove_itself_again() {
+        for (desired, proven) in [("launched", true), ("loaded", false)] {
+            let unit =
+                Unit { current_state: "launched".into(), desired_state: desired.into(), ..Unit::default() };
+            assert_eq!(Awaited::new(&unit, Duration::ZERO).proven, proven);
+        }
     }
 }

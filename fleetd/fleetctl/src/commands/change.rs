@@ -7,10 +7,11 @@ use fleet_unit::{TargetState, UnitOptions};
 
 use crate::cli::{Blocking, SubmittingUnits, Units};
 use crate::client::Client;
-use crate::commands::update::{dependents_settled, report_outdated};
+use crate::commands::update::report_outdated;
 use crate::error::CliError;
 use crate::first_result::{Awaited, Verdict, failure};
 use crate::machines::Machines;
+use crate::settling::dependents_settled;
 use crate::table::short;
 use crate::unit_args::{is_global, submitted, unit_name};
 
@@ -194,15 +195,16 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
     for arg in given(&args.units) {
         units.extend(created(submitted(client, arg, None).await)?);
     }
-    let (mut is_complete, count) = (true, units.len());
-    for (index, unit) in units.into_iter().enumerate() {
+    let mut is_complete = true;
+    let is_rolling = units.len() > 1 && !args.blocking.no_block;
+    let limit = if args.blocking.wait > 0 { Duration::from_secs(args.blocking.wait) } else { RESULT_LIMIT };
+    for unit in units {
         if !is_global(&unit) && unit.desired_state == TargetState::Inactive.as_str() {
             eprintln!("Unable to restart unit {} in state inactive", unit.name);
             continue;
         }
-        let holds_up_others = index + 1 < count && !args.blocking.no_block;
-        let before = if holds_up_others { client.states(None).await? } else { Vec::new() };
-        let one = std::slice::from_ref(&unit);
+        let before = if is_rolling { client.states(None).await? } else { Vec::new() };
+        let one = &[Unit { desired_state: TargetState::Loaded.to_string(), ..unit.clone() }];
         for target in [TargetState::Loaded, TargetState::Launched] {
             if target == TargetState::Loaded && unit.desired_state == target.as_str() {
                 warn_if_started_otherwise(client, &unit.name, "restarted").await?;
@@ -227,11 +229,9 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
         if code != 0 {
             return Ok(code);
         }
-        if holds_up_others
-            && let Err(reason) =
-                dependents_settled(client, &unit.name, &before, &["active"], RESULT_LIMIT).await?
-        {
-            eprintln!("warning: {}", crate::typed(&reason));
+        if is_rolling && let Err(reason) = dependents_settled(client, &unit.name, &before, limit).await? {
+            eprintln!("error: {}", crate::typed(&reason));
+            return Ok(1);
         }
     }
     Ok(u8::from(!is_complete))

@@ -1,22 +1,17 @@
 //! `update`: a new content for a template's instances, one after another, each awaited before the next.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use fleet_agent::Dependents;
-use fleet_api::{Unit, UnitState};
-use fleet_unit::{TargetState, UnitName, UnitOptions};
+use fleet_api::Unit;
+use fleet_unit::{UnitName, UnitOptions};
 
 use crate::cli::UpdateArgs;
 use crate::client::Client;
-use crate::commands::change::{BUSY, is_mount};
 use crate::error::CliError;
-use crate::first_result::{Awaited, Verdict};
-use crate::unit_args::{file_content, is_global, unit_name};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The next instance is only touched when this one has run for so long.
-const STEADY: Duration = Duration::from_secs(2);
+use crate::settling::{
+    check_neighbours, dependents_settled, has_timer, is_launched, is_running, is_wanted, left_behind, settled,
+};
+use crate::unit_args::{file_content, unit_name};
 
 pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliError> {
     let name = unit_name(&args.unit)?;
@@ -53,7 +48,9 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         && let Err(reason) = check_updated(client, &name, &new, &units, args.rollback, limit).await?
     {
         eprintln!("error: {}", crate::typed(&reason));
-        eprintln!("the update has already been there: restart or unload it before you continue");
+        eprintln!(
+            "it has this version already, or depends on a unit that has: restart or unload it before you continue"
+        );
         report_rest(&name, &units, args.rollback);
         return Ok(1);
     }
@@ -66,7 +63,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         let now = Unit { options: new.0.clone(), current_state: String::new(), ..unit.clone() };
         let mut outcome = settled(client, &now, was_running, limit).await?;
         if outcome.is_ok() {
-            outcome = dependents_settled(client, &unit.name, &before, &["active"], limit).await?;
+            outcome = dependents_settled(client, &unit.name, &before, limit).await?;
         }
         if outcome.is_ok() && !args.rollback {
             outcome = check_neighbours(&unit.name, &before, &client.states(None).await?);
@@ -82,77 +79,6 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         say!("{name}: nothing to update");
     }
     Ok(0)
-}
-
-fn is_launched(unit: &Unit) -> bool {
-    unit.desired_state == TargetState::Launched.as_str()
-}
-
-fn is_running(states: &[UnitState], unit: &Unit) -> bool {
-    states.iter().any(|state| state.name == unit.name && state.systemd_active_state == "active")
-}
-
-/// What a timer starts is meant to end.
-fn has_timer(states: &[UnitState], unit: &Unit) -> bool {
-    let timer = unit.name.strip_suffix(".service").map(|stem| format!("{stem}.timer"));
-    states.iter().any(|state| Some(&state.name) == timer.as_ref())
-}
-
-fn parsed<'a>(units: impl Iterator<Item = &'a Unit>) -> BTreeMap<UnitName, UnitOptions> {
-    units.filter_map(|it| Some((it.name.parse().ok()?, UnitOptions(it.options.clone())))).collect()
-}
-
-/// Waits for the units that stopped with `cause`, if they were beside it `before`, in one of the `active_states`.
-pub(super) async fn dependents_settled(
-    client: &Client,
-    cause: &str,
-    before: &[UnitState],
-    active_states: &[&str],
-    limit: Duration,
-) -> Result<Result<(), String>, CliError> {
-    let machines: BTreeSet<_> =
-        before.iter().filter(|it| it.name == cause).map(|it| &it.machine_id).collect();
-    let beside: Vec<_> = before.iter().filter(|it| machines.contains(&it.machine_id)).collect();
-    let units = client.units().await?;
-    let neighbours = parsed(units.iter().filter(|unit| beside.iter().any(|it| it.name == unit.name)));
-    let dependents = Dependents::among(&neighbours).of(&unit_name(cause)?);
-    for unit in units.iter().filter(|unit| dependents.iter().any(|name| name.as_str() == unit.name)) {
-        let counts = beside
-            .iter()
-            .any(|it| it.name == unit.name && active_states.contains(&&*it.systemd_active_state));
-        let returns = counts && (is_launched(unit) || is_wanted(&units, unit));
-        if returns && let Err(reason) = settled(client, unit, !has_timer(before, unit), limit).await? {
-            return Ok(Err(format!("a unit that depends on {cause} is down: {reason}")));
-        }
-    }
-    Ok(Ok(()))
-}
-
-/// Whether a launched unit of its machine starts it as a dependency.
-fn is_wanted(units: &[Unit], unit: &Unit) -> bool {
-    let Ok(name) = unit.name.parse() else { return false };
-    let beside = parsed(
-        units.iter().filter(|it| it.machine_id == unit.machine_id || is_global(it) || is_global(unit)),
-    );
-    let wanting = Dependents::pulling(&beside).of(&name);
-    wanting.iter().any(|name| units.iter().any(|it| it.name == name.as_str() && is_launched(it)))
-}
-
-/// A new version may run, but break the units that use it.
-fn check_neighbours(updated: &str, before: &[UnitState], after: &[UnitState]) -> Result<(), String> {
-    let is_down = |state: &&UnitState| {
-        state.systemd_active_state == "failed" || state.systemd_sub_state.starts_with("auto-restart")
-    };
-    for failed in after.iter().filter(is_down) {
-        let was_active = |name: &str| {
-            let mut beside = before.iter().filter(|state| state.machine_id == failed.machine_id);
-            beside.any(|state| state.name == name && state.systemd_active_state == "active")
-        };
-        if was_active(updated) && was_active(&failed.name) {
-            return Err(format!("{} failed while {updated} was updated on its machine", failed.name));
-        }
-    }
-    Ok(())
 }
 
 /// A repeated update must not go on past the instance at which it has failed.
@@ -173,11 +99,13 @@ async fn check_updated(
         if let Err(reason) = settled(client, unit, must_run, limit).await? {
             return Ok(Err(reason));
         }
-        if !is_rollback
-            && let Err(reason) =
-                dependents_settled(client, &unit.name, &states, &["activating", "failed"], limit).await?
-        {
-            return Ok(Err(reason));
+        if is_rollback || !is_running(&states, unit) {
+            continue;
+        }
+        for dependent in left_behind(unit, &units, &states)? {
+            if let Err(reason) = settled(client, dependent, false, limit).await? {
+                return Ok(Err(reason));
+            }
         }
     }
     Ok(Ok(()))
@@ -188,40 +116,6 @@ async fn replace(client: &Client, unit: &Unit, new: &UnitOptions, is_rollback: b
     let unit = Unit { name, desired_state, options: new.0.clone(), ..Unit::default() };
     let done = if is_rollback { client.roll_back(&unit).await } else { client.put_unit(&unit).await };
     Ok(done?)
-}
-
-/// Waits until the unit runs with its new content, or says why that is given up.
-async fn settled(
-    client: &Client,
-    unit: &Unit,
-    was_running: bool,
-    limit: Duration,
-) -> Result<Result<(), String>, CliError> {
-    if unit.desired_state == TargetState::Inactive.as_str() {
-        return Ok(Ok(()));
-    }
-    let has_one_result = is_launched(unit) && !is_global(unit);
-    let (began, mut awaited) = (Instant::now(), Awaited::new(unit, STEADY));
-    awaited.must_keep_running = was_running && !awaited.is_job;
-    loop {
-        let verdict =
-            if has_one_result { awaited.poll(client).await? } else { awaited.poll_copies(client).await? };
-        let meanwhile = match verdict {
-            Verdict::Well => return Ok(Ok(())),
-            Verdict::Failed(reason) => return Ok(Err(reason)),
-            Verdict::NotYet(meanwhile) => meanwhile,
-        };
-        if began.elapsed() >= limit {
-            let name = &unit.name;
-            let why = match meanwhile {
-                Some(why) => why,
-                None if is_mount(name) && was_running => BUSY.to_owned(),
-                None => format!("{name}: {}", client.why(name).await?.explanation),
-            };
-            return Ok(Err(format!("{name} did not start within {} s: {why}", limit.as_secs())));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
 }
 
 fn report_rest(name: &UnitName, rest: &[Unit], is_rollback: bool) {

@@ -456,3 +456,16 @@ fn starting_a_global_unit_that_fails_warns() {
     let started = world.run(&["start", "all"]);
     assert!(started.code == Some(0) && started.err.contains("warning: all.service failed"), "{started:?}");
 }
+
+#[test]
+fn an_update_that_leaves_a_follower_without_a_machine_fails() {
+    let Some(world) = World::start() else { return };
+    world.write("db.service", PLAIN);
+    world.write("app.service", &format!("{PLAIN}[X-Fleet]\nMachineOf=db.service\n"));
+    world.ok(&["start", "db", "app"]);
+    world.write("db.service", &format!("{PLAIN}[X-Fleet]\nConflicts=app.service\n"));
+    for _ in 0..2 {
+        let failed = world.run(&["update", "--wait=4", "db.service"]);
+        assert!(failed.code == Some(1) && failed.err.contains("app.service"), "{failed:?}");
+    }
+}
