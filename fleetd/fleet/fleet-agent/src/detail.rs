@@ -93,6 +93,7 @@ impl End {
                     programs.first().map_or("its program", String::as_str)
                 )
             }
+            None if text.contains("Type=forking") => "one of its commands failed".to_owned(),
             None => "a command beside its ExecStart= failed".to_owned(),
         }
     }

@@ -137,6 +137,11 @@ impl UnitManager for HostosManager {
     }
 
     async fn start(&mut self, name: &UnitName, _fence: i64) -> Result<(), ManagerError> {
+        // A crash loop, also that of a dependency, may have used up its start limit.
+        match self.request(Method::ResetFailed { units: vec![name.to_string()] }, ANSWER_LIMIT).await {
+            Ok(_) | Err(ManagerError::Refused(_)) => {}
+            Err(error) => return Err(error),
+        }
         let start = JobRequest { units: vec![name.to_string()], ..JobRequest::default() };
         let started = self.request(Method::Start(start), ANSWER_LIMIT).await;
         match &started {

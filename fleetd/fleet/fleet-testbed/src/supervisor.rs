@@ -192,7 +192,15 @@ impl State {
             Method::Enable(_) | Method::Disable(_) => {
                 Answer { changes: Some(Vec::new()), ..Answer::default() }
             }
-            Method::Ping | Method::Subscribe | Method::ResetFailed { .. } => ok,
+            Method::ResetFailed { units } => {
+                for (_, unit) in
+                    self.units.iter_mut().filter(|(name, it)| units.contains(name) && it.active == "failed")
+                {
+                    unit.active = "inactive";
+                }
+                ok
+            }
+            Method::Ping | Method::Subscribe => ok,
             other => refused(ErrorKind::BadRequest, &format!("{other:?} is not known to tests")),
         }
     }
@@ -217,7 +225,8 @@ impl State {
 
     fn start(&mut self, name: &str) {
         let unit = self.units.entry(name.to_owned()).or_default();
-        if unit.active == "active" {
+        let has_limit = unit.text.as_ref().is_some_and(|text| text.contains("StartLimitBurst=1"));
+        if unit.active == "active" || (unit.active == "failed" && has_limit) {
             return;
         }
         unit.active = match unit.text.as_deref().unwrap_or_default() {

@@ -11,7 +11,7 @@ use crate::commands::update::report_outdated;
 use crate::error::CliError;
 use crate::first_result::{Awaited, Verdict, failure};
 use crate::machines::Machines;
-use crate::settling::dependents_settled;
+use crate::settling::{dependents_settled, has_timer, is_running, settled};
 use crate::table::short;
 use crate::unit_args::{is_global, submitted, unit_name};
 
@@ -229,7 +229,17 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
         if code != 0 {
             return Ok(code);
         }
-        if is_rolling && let Err(reason) = dependents_settled(client, &unit.name, &before, limit).await? {
+        if !is_rolling {
+            continue;
+        }
+        let mut outcome = Ok(());
+        if is_running(&before, &unit) && !has_timer(&before, &unit) {
+            outcome = settled(client, &unit, true, limit).await?;
+        }
+        if outcome.is_ok() {
+            outcome = dependents_settled(client, &unit.name, &before, limit).await?;
+        }
+        if let Err(reason) = outcome {
             eprintln!("error: {}", crate::typed(&reason));
             return Ok(1);
         }

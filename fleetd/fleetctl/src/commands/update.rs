@@ -13,6 +13,9 @@ use crate::settling::{
 };
 use crate::unit_args::{file_content, unit_name};
 
+/// How long a dependent that was down before an update gets to return.
+const RECOVERY: Duration = Duration::from_secs(10);
+
 pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliError> {
     let name = unit_name(&args.unit)?;
     if let Some(template) = name.template() {
@@ -72,6 +75,12 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
             eprintln!("error: {}", crate::typed(&reason));
             report_rest(&name, &units[index + 1..], args.rollback);
             return Ok(1);
+        }
+        // They were down before, so they do not speak against this version.
+        for dependent in left_behind(unit, &client.units().await?, &before)? {
+            if let Err(reason) = settled(client, dependent, false, limit.min(RECOVERY)).await? {
+                eprintln!("warning: {}", crate::typed(&reason));
+            }
         }
         say!("Unit {} updated ({} of {})", unit.name, index + 1, units.len());
     }

@@ -469,3 +469,17 @@ fn an_update_that_leaves_a_follower_without_a_machine_fails() {
         assert!(failed.code == Some(1) && failed.err.contains("app.service"), "{failed:?}");
     }
 }
+
+#[test]
+fn a_sidekick_at_its_start_limit_returns_with_its_unit() {
+    let Some(world) = World::start() else { return };
+    world.write("web.service", PLAIN);
+    world.write(
+        "side.service",
+        "[Unit]\nBindsTo=web.service\nStartLimitBurst=1\n[Service]\nExecStart=/bin/sleep 99\n",
+    );
+    world.ok(&["start", "web", "side"]);
+    world.supervisor.fail("side.service");
+    world.ok(&["restart", "web"]);
+    eventually("both run", LIMIT, || equal!(world.supervisor.running().len(), 2));
+}

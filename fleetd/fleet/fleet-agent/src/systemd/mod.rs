@@ -104,7 +104,11 @@ impl UnitManager for SystemdManager {
     }
 
     async fn start(&mut self, name: &UnitName, _fence: i64) -> Result<(), ManagerError> {
-        self.ways.open().await?.call("StartUnit", &[Text(name.as_str()), MODE]).await?;
+        let mut systemd = self.ways.open().await?;
+        // A crash loop, also that of a dependency, may have used up its start limit.
+        let reset = systemd.call("ResetFailedUnit", &[Text(name.as_str())]).await;
+        reset.map(drop).or_else(CallError::unless_refused)?;
+        systemd.call("StartUnit", &[Text(name.as_str()), MODE]).await?;
         Ok(())
     }
 
