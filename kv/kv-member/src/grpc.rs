@@ -98,7 +98,8 @@ impl Services {
         guard::delay_early_login(&self.core, path).await;
         let is_watch = path == "/etcdserverpb.Watch/Watch";
         let checked = guard::check(&self.core, path, request.headers());
-        let response = match (checked, &counted) {
+        let has_old_codes = guard::has_codes_of_3_5(request.headers());
+        let mut response = match (checked, &counted) {
             (Err(kind), _) => Status::from(kind).into_http(),
             (Ok(_), None) => self.route(request).await,
             (Ok(bind_to_leader), Some(call)) => {
@@ -113,6 +114,9 @@ impl Services {
                 }
             }
         };
+        if has_old_codes {
+            guard::refuse_as_learner_of_3_5(response.headers_mut());
+        }
         let Some(call) = counted else { return response };
         let (parts, body) = response.into_parts();
         let body = call.response(&parts.headers, body);

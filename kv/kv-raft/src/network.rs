@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// A call may take a millisecond longer for so many bytes, or a large entry would never arrive in time.
-const BYTES_PER_MILLISECOND: u64 = 500;
+const BYTES_PER_MILLISECOND: u64 = 100;
 
 /// A boxed future, as [`Transport`] returns it.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

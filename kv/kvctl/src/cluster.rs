@@ -246,14 +246,29 @@ struct Health {
     error: String,
 }
 
+/// In etcdctl's words; empty if there are none, or if this client may not list them.
+async fn active_alarms(client: &Client) -> String {
+    let listed = MaintenanceClient::new(client.channel()).alarm(AlarmRequest::default()).await;
+    let alarms = listed.map(|reply| reply.into_inner().alarms).unwrap_or_default();
+    let names: Vec<_> = alarms.iter().map(|raised| alarm_name(raised.alarm())).collect();
+    if names.is_empty() { String::new() } else { format!("Active Alarm(s): {} ", names.join(" ")) }
+}
+
+fn alarm_name(alarm: AlarmType) -> &'static str {
+    match alarm {
+        AlarmType::None => "NONE",
+        AlarmType::Nospace => "NOSPACE",
+        AlarmType::Corrupt => "CORRUPT",
+    }
+}
+
 async fn health(clients: Vec<Client>, out: Output) -> Result<ExitCode, CliError> {
     let mut found = Vec::new();
     for client in clients {
         let started = Instant::now();
         let error = match client.get("health").await {
-            Ok(_) => String::new(),
-            Err(error) if error.kind() == Some(ErrorKind::PermissionDenied) => String::new(),
-            Err(error) => CliError::from(error).text,
+            Err(error) if error.kind() != Some(ErrorKind::PermissionDenied) => CliError::from(error).text,
+            _ => active_alarms(&client).await,
         };
         let took = format!("{:?}", started.elapsed());
         found.push(Health { endpoint: client.endpoints()[0].clone(), took, error });
@@ -419,11 +434,6 @@ pub(crate) async fn alarm(
     let request = AlarmRequest { action: action.into(), ..Default::default() };
     let mut maintenance = MaintenanceClient::new(session.client.reach().await?);
     let reply = maintenance.alarm(request).await.map_err(failed)?.into_inner();
-    let kind = |alarm: AlarmType| match alarm {
-        AlarmType::None => "NONE",
-        AlarmType::Nospace => "NOSPACE",
-        AlarmType::Corrupt => "CORRUPT",
-    };
     let json = || {
         let alarm = |raised: &kv_api::etcdserverpb::AlarmMember| {
             json::object(&[("memberID", raised.member_id.to_string()), ("alarm", raised.alarm.to_string())])
@@ -435,13 +445,13 @@ pub(crate) async fn alarm(
     };
     let simple = || {
         for raised in &reply.alarms {
-            say!("memberID:{} alarm:{} ", raised.member_id, kind(raised.alarm()));
+            say!("memberID:{} alarm:{} ", raised.member_id, alarm_name(raised.alarm()));
         }
     };
     let fields = || {
         header_fields(reply.header.as_ref());
         for raised in &reply.alarms {
-            say!("\"MemberID\" : {}\n\"AlarmType\" : {}\n", raised.member_id, kind(raised.alarm()));
+            say!("\"MemberID\" : {}\n\"AlarmType\" : {}\n", raised.member_id, alarm_name(raised.alarm()));
         }
     };
     out.reply(&reply, json, simple, fields)?;
@@ -468,8 +478,15 @@ pub(crate) async fn defrag(session: &Session, cluster: bool) -> Result<ExitCode,
 pub(crate) async fn move_leader(session: &Session, args: &[String]) -> Result<ExitCode, CliError> {
     let target = only(args, "move-leader command needs 1 argument")?;
     let target_id = unsigned(&target, 16).map_err(CliError::arguments)?;
-    for client in endpoints(session, false).await? {
-        let status = client.status().await?;
+    let mut failure = None;
+    for client in (0..session.client.endpoints().len()).map(|at| session.client.pinned(at)) {
+        let status = match client.status().await {
+            Ok(status) => status,
+            Err(error) => {
+                failure = Some(error.into());
+                continue;
+            }
+        };
         let member = status.header.unwrap_or_default().member_id;
         if status.leader == member {
             let mut maintenance = MaintenanceClient::new(client.channel());
@@ -478,6 +495,6 @@ pub(crate) async fn move_leader(session: &Session, args: &[String]) -> Result<Ex
             return Ok(ExitCode::SUCCESS);
         }
     }
-    let given = session.client.endpoints().join(" ");
-    Err(CliError::arguments(format!("no leader endpoint given at [{given}]")))
+    let given = session.config.endpoints.join(" ");
+    Err(failure.unwrap_or_else(|| CliError::arguments(format!("no leader endpoint given at [{given}]"))))
 }

@@ -76,6 +76,20 @@ pub(super) fn check(core: &Core, path: &str, headers: &HeaderMap) -> Result<bool
     if wants && !follows_leader(core) { Err(ErrorKind::NoLeader) } else { Ok(wants) }
 }
 
+/// Whether the caller is etcd's own client, before 3.6.
+pub(super) fn has_codes_of_3_5(request: &HeaderMap) -> bool {
+    request.get("client-api-version").is_some_and(|version| version == "3.4" || version == "3.5")
+}
+
+/// etcd's client leaves a learner only if the refusal has the code of its own release.
+pub(super) fn refuse_as_learner_of_3_5(response: &mut HeaderMap) {
+    if Status::from_header_map(response)
+        .is_some_and(|it| ErrorKind::of(&it) == Some(ErrorKind::NotSupportedForLearner))
+    {
+        response.insert("grpc-status", (tonic::Code::Unavailable as i32).into());
+    }
+}
+
 /// A member that cannot store what its leader sends is as stale as one without a leader.
 fn follows_leader(core: &Core) -> bool {
     core.node.has_leader() && !core.node.is_stalled()

@@ -1,16 +1,59 @@
 //! Opens the connection that the global flags describe.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use kv_client::{Client, Config, Error, ErrorKind, Tls, Trust, resolve};
+use kv_api::etcdserverpb::{MemberListRequest, cluster_client::ClusterClient};
+use kv_client::{Client, Config, ConfigError, Error, ErrorKind, Tls, Trust, resolve};
+use tokio::task::JoinSet;
+use tonic::Code;
 
 use super::Args;
 use crate::{CliError, password};
+
+/// How long an endpoint has to answer before the next is tried too.
+const HEAD_START: Duration = Duration::from_millis(250);
 
 /// The connection, and what else commands need of the flags.
 pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) config: Config,
+}
+
+/// A client that begins with a voter that answers. A machine that is off would take all of a command's time.
+async fn connect(mut config: Config) -> Result<Client, ConfigError> {
+    let client = Client::new(config.clone())?;
+    if config.endpoints.len() == 1 {
+        return Ok(client);
+    }
+    match tokio::time::timeout(config.connect_timeout, first_voter(&client)).await {
+        Ok(Some(first @ 1..)) => config.endpoints.rotate_left(first),
+        _ => return Ok(client),
+    }
+    Client::new(config)
+}
+
+async fn first_voter(client: &Client) -> Option<usize> {
+    let mut probes = JoinSet::new();
+    for index in 0..client.endpoints().len() {
+        let mut cluster = ClusterClient::new(client.pinned(index).channel());
+        probes.spawn(async move {
+            // A learner refuses this call. A voter may want a login for it.
+            let code = cluster
+                .member_list(MemberListRequest::default())
+                .await
+                .map_or_else(|status| status.code(), |_| Code::Ok);
+            matches!(code, Code::Ok | Code::InvalidArgument | Code::PermissionDenied).then_some(index)
+        });
+        if let Ok(Some(Ok(Some(found)))) = tokio::time::timeout(HEAD_START, probes.join_next()).await {
+            return Some(found);
+        }
+    }
+    loop {
+        if let Ok(Some(found)) = probes.join_next().await? {
+            return Some(found);
+        }
+    }
 }
 
 impl Args {
@@ -23,7 +66,7 @@ impl Args {
         config.request_timeout = self.command_timeout;
         config.tls = self.tls(&endpoints)?;
         let refused = |failure: CliError| failure.with_code(2);
-        let client = Client::new(config.clone()).map_err(|error| refused(error.into()))?;
+        let client = connect(config.clone()).await.map_err(|error| refused(error.into()))?;
         if let Some((user, password)) = self.credentials()? {
             match client.stay_logged_in(&user, &password).await {
                 Ok(token) => config.token = Some(token),

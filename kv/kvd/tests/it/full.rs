@@ -88,6 +88,14 @@ fn reports_full_disk(member: &Member, cause: &str) {
     }
     assert!(text(&member.client, &["alarm", "list"]).contains("NOSPACE"));
     assert!(text(&member.client, &["endpoint", "status"]).contains(cause));
+    let Some(kvctl) = crate::kvctl::program() else { return };
+    let health = crate::kvctl::shown(std::process::Command::new(kvctl).args([
+        "--endpoints",
+        &member.client,
+        "endpoint",
+        "health",
+    ]));
+    assert!(health.contains("is unhealthy"), "{health}");
 }
 
 /// Deletes a key as a client does that checks its revision first.

@@ -245,3 +245,30 @@ fn joining_a_cluster_of_etcds_is_refused() {
         Member::start(KVD, &b, &[&format!("{cluster},b={}", b.peer), "--initial-cluster-state=existing"]);
     assert!(ours.error_output().contains("that is an etcd"));
 }
+
+#[test]
+fn clients_pass_over_a_silent_endpoint_and_a_learner() {
+    let Some(kvctl) = crate::kvctl::program() else { return };
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let [a, b] = ["a", "b"].map(|name| Layout::new(name, dir.path()));
+    let _voter = crate::kvctl::alone(&a, &[]);
+    text(&a.client, &["member", "add", "b", "--learner", "--peer-urls", &b.peer]);
+    let cluster = format!("--initial-cluster=a={},b={}", a.peer, b.peer);
+    let _learner = Member::start(KVD, &b, &[&cluster, "--initial-cluster-state=existing"]);
+    is_published(&a.client, "b");
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let both = format!("{},{}", b.client, a.client);
+    let endpoints = format!("--endpoints={},{both}", silent.local_addr().expect("bound"));
+    let said = crate::kvctl::shown(std::process::Command::new(kvctl).args([
+        &endpoints,
+        "--dial-timeout=20s",
+        "lease",
+        "list",
+    ]));
+    assert!(said.contains("found 0 leases"), "{said}");
+    let refused = text(&b.client, &["put", "k", "v"]);
+    assert!(
+        refused.contains("code = Unavailable"),
+        "the code by which this etcdctl knows a learner: {refused}"
+    );
+}
