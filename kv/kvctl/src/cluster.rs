@@ -199,14 +199,18 @@ pub(crate) async fn endpoint(
         flags::Endpoint::Health { args: _, cluster } => health(endpoints(session, cluster).await?, out).await,
         flags::Endpoint::Status { args: _, cluster } => status(endpoints(session, cluster).await?, out).await,
         flags::Endpoint::Hashkv { args: _, cluster, rev } => {
-            let mut found = Vec::new();
+            let (mut found, mut failure) = (Vec::new(), None);
             for client in endpoints(session, cluster).await? {
-                let request = HashKvRequest { revision: rev };
-                let reply =
-                    MaintenanceClient::new(client.channel()).hash_kv(request).await.map_err(failed)?;
-                found.push((client.endpoints()[0].clone(), reply.into_inner()));
+                match MaintenanceClient::new(client.channel()).hash_kv(HashKvRequest { revision: rev }).await
+                {
+                    Ok(reply) => found.push((client.endpoints()[0].clone(), reply.into_inner())),
+                    Err(status) => failure = Some(failed(status).into()),
+                }
             }
-            hashes(out, &found)
+            if !found.is_empty() {
+                hashes(out, &found)?;
+            }
+            failure.map_or(Ok(ExitCode::SUCCESS), Err)
         }
     }
 }

@@ -12,9 +12,11 @@ use std::{
 
 use bytes::Buf as _;
 use digest_io::IoWrapper;
-use kv_api::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient};
+use kv_api::etcdserverpb::{SnapshotRequest, StatusRequest, maintenance_client::MaintenanceClient};
 use kv_bolt::Reader;
+use kv_client::{Client, ErrorKind, connect::Channel};
 use sha2::{Digest as _, Sha256};
+use tonic::metadata::MetadataValue;
 
 use crate::{
     CliError, cluster,
@@ -34,7 +36,7 @@ pub(crate) async fn save(session: &Session, args: &[String]) -> Result<ExitCode,
     let failed = |error: kv_client::Error| CliError::from(error).with_code(5);
     let io_failed =
         |error: io::Error| CliError::error(format!("could not write {part}: {error}")).with_code(5);
-    let mut client = MaintenanceClient::new(session.client.reach_any().await.map_err(failed)?)
+    let mut client = MaintenanceClient::new(source(&session.client).await.map_err(failed)?)
         .max_decoding_message_size(64 << 20);
     let blobs = client.snapshot(SnapshotRequest {}).await.map_err(|status| failed(status.into()))?;
     // What an interrupted save has left would keep its mode. If it cannot be removed, the next line says so.
@@ -49,6 +51,25 @@ pub(crate) async fn save(session: &Session, args: &[String]) -> Result<ExitCode,
     std::fs::rename(&part, file)?;
     say!("Snapshot saved at {}", file.display());
     Ok(ExitCode::SUCCESS)
+}
+
+/// A member that is up to date if there is one. The snapshot of another may still be all that is left.
+async fn source(client: &Client) -> Result<Channel, kv_client::Error> {
+    if client.endpoints().len() > 1
+        && let Ok(channel) = client.reach().await
+    {
+        return Ok(channel);
+    }
+    let channel = client.reach_any().await?;
+    let mut probe = tonic::Request::new(StatusRequest {});
+    probe.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+    let answer = MaintenanceClient::new(channel.clone()).status(probe).await;
+    if answer.is_err_and(|status| ErrorKind::of(&status) == Some(ErrorKind::NoLeader)) {
+        eprintln!(
+            "warning: this member follows no leader, so its snapshot may lack what the others have written since"
+        );
+    }
+    Ok(channel)
 }
 
 fn open(file: &Path) -> Result<(File, u64), CliError> {

@@ -164,3 +164,25 @@ fn a_restore_begins_another_cluster_under_any_name() {
     assert!(run("snapshot restore empty --skip-hash-check").contains("cannot be restored"));
     assert!(run("snapshot restore saved --wal-dir .").contains("exists"));
 }
+
+#[test]
+fn a_backup_prefers_a_member_with_a_leader_and_warns_otherwise() {
+    let Some(kvctl) = crate::kvctl::program() else { return };
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let save = |endpoints: &str| {
+        let mut command = std::process::Command::new(&kvctl);
+        crate::kvctl::shown(
+            command.args(["--endpoints", endpoints, "snapshot", "save"]).arg(dir.path().join("saved")),
+        )
+    };
+    let (_, mut members) = crate::cluster::three(dir.path(), &[]);
+    serves(&members[0].client);
+    members[1..].iter_mut().for_each(Member::kill);
+    let lonely = &members[0].client;
+    crate::process::eventually("it warns", std::time::Duration::from_secs(30), || {
+        test_kit::contains(&save(lonely), "follows no leader")
+    });
+    let healthy = crate::kvctl::alone(&Layout::new("healthy", dir.path()), &[]);
+    let said = save(&format!("{lonely},{}", healthy.client));
+    assert!(said.contains("Snapshot saved") && !said.contains("warning"), "{said}");
+}
