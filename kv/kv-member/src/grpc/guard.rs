@@ -61,7 +61,21 @@ pub(super) async fn delay_early_login(core: &Core, path: &str) {
     if path != "/etcdserverpb.Auth/Authenticate" {
         return;
     }
-    let deadline = core.leaderless.started + core.config.election * FIRST_ELECTIONS;
+    wait_for_leader(core, core.leaderless.started + core.config.election * FIRST_ELECTIONS).await;
+}
+
+/// A backup must hold every acknowledged write. Only a member without a leader gives what it has, which may be all that is left.
+pub(super) async fn catch_up_for_backup(core: &Core) -> Result<(), Status> {
+    wait_for_leader(core, core.leaderless.started + core.config.election * 2).await;
+    if core.node.has_leader() && core.node.linearizable().await.is_err() && core.node.has_leader() {
+        return Err(Status::failed_precondition(
+            "this member is behind the others: save the snapshot of another, or try again later",
+        ));
+    }
+    Ok(())
+}
+
+async fn wait_for_leader(core: &Core, deadline: Instant) {
     while !core.node.has_leader() && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

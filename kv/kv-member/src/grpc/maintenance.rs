@@ -117,6 +117,7 @@ impl maintenance_server::Maintenance for Maintenance {
         request: Request<SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         self.0.root(&Credentials::by(&request)).await?;
+        super::guard::catch_up_for_backup(&self.0).await?;
         let view = tokio::task::block_in_place(|| self.0.node.view_for_backup()).map_err(storage)?;
         let header = Some(self.0.header(view.revision()));
         let (sender, receiver) = mpsc::channel(4);

@@ -26,16 +26,15 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// A member that cannot write, as on a full disk, still serves reads.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Waits until the cluster has a leader and lists this member's client URLs, and reports that this member is ready.
+/// Waits until this member has caught up and the cluster lists its client URLs, and reports that it is ready.
 pub(super) async fn report(core: Arc<Core>) {
-    let (started, mut limit) = (Instant::now(), core.config.tuning.experimental_wait_cluster_ready_timeout);
-    while core.node.leader().is_none() {
-        if limit.take_if(|limit| started.elapsed() >= *limit).is_some() {
-            tracing::warn!("timed out waiting for a leader; only serializable reads are served");
-            notify_ready();
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
+    if let Some(limit) = core.config.tuning.experimental_wait_cluster_ready_timeout
+        && tokio::time::timeout(limit, catch_up(&core)).await.is_err()
+    {
+        tracing::warn!("timed out waiting for a leader; only serializable reads are served");
+        notify_ready();
     }
+    catch_up(&core).await;
     let deadline = Instant::now() + PUBLISH_TIMEOUT;
     while !core.is_published() && Instant::now() < deadline {
         tokio::time::sleep(RETRY_DELAY).await;
@@ -44,6 +43,14 @@ pub(super) async fn report(core: Arc<Core>) {
     tracing::info!(version = ETCD_CLUSTER_VERSION, "enabled capabilities for version");
     tracing::info!(member, cluster, "ready to serve client requests");
     notify_ready();
+}
+
+/// A rolling restart stops the next member as soon as this one is ready. One with a full disk cannot catch up, but must run.
+async fn catch_up(core: &Core) {
+    let node = &core.node;
+    while !(node.has_leader() && (node.is_disk_full() || node.linearizable().await.is_ok())) {
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
 }
 
 /// Sends `READY=1` to the service manager, if there is one.

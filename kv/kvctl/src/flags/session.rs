@@ -20,7 +20,7 @@ pub(crate) struct Session {
     pub(crate) config: Config,
 }
 
-/// A client that begins with a voter that answers. A machine that is off would take all of a command's time.
+/// A client that begins with a voter that is up to date. A machine that is off would take all of a command's time.
 async fn connect(mut config: Config) -> Result<Client, ConfigError> {
     let client = Client::new(config.clone())?;
     if config.endpoints.len() == 1 {
@@ -40,7 +40,7 @@ async fn first_voter(client: &Client) -> Option<usize> {
         probes.spawn(async move {
             // A learner refuses this call. A voter may want a login for it.
             let code = cluster
-                .member_list(MemberListRequest::default())
+                .member_list(MemberListRequest { linearizable: true })
                 .await
                 .map_or_else(|status| status.code(), |_| Code::Ok);
             matches!(code, Code::Ok | Code::InvalidArgument | Code::PermissionDenied).then_some(index)

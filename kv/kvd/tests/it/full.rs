@@ -169,6 +169,8 @@ fn members_with_full_disks_stay_up_and_recover() {
         eventually("it is behind", TIMEOUT, || {
             contains(&curl(&members[full].client, "/health", &[]), "falls behind")
         });
+        let saved = text(&members[full].client, &["snapshot", "save", &at.join("stale").to_string_lossy()]);
+        assert!(saved.contains("is behind the others"), "{saved}");
         reports_full_disk(&members[full], "is nearly full");
         assert_eq!(text(&members[full].client, &["put", "forwarded", "v"]), "OK\n");
         assert_eq!(text(&members[second].client, &["get", "forwarded"]), "forwarded\nv\n");
