@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use fleet_agent::{Ledger, UnitManager as _, UnitStatus};
+use fleet_registry::RegistryError;
 use fleet_unit::UnitName;
 
 use crate::config::Config;
@@ -23,13 +24,21 @@ pub(crate) async fn if_stopped_for_good(config: &Config, session: &Session) {
     }
     tracing::info!("stopped for good: the units of this machine stop too");
     if stop_units(config).await
-        && let Err(error) = session.registry.sign_off(&config.machine_id).await
+        && let Err(error) = sign_off(config, session).await
     {
         tracing::warn!(%error, "could not sign off; the machine's lease will expire");
     }
     if let Some(node) = &session.node {
         node.remove_tasks_if_removed().await;
     }
+}
+
+/// A clone that was refused must not take the machine with its id off the list.
+async fn sign_off(config: &Config, session: &Session) -> Result<(), RegistryError> {
+    if let Some(registered) = session.registry.machine(&config.machine_id).await? {
+        registered.makes_room_for(&session.record.borrow())?;
+    }
+    session.registry.sign_off(&config.machine_id).await
 }
 
 /// Stops and unloads this machine's units; returns whether all did.

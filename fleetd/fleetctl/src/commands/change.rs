@@ -11,7 +11,7 @@ use crate::commands::update::report_outdated;
 use crate::error::CliError;
 use crate::first_result::{Awaited, Verdict, failure};
 use crate::machines::Machines;
-use crate::settling::{dependents_settled, has_timer, is_running, settled};
+use crate::settling::{dependents_settled, has_timer, is_running, left_behind, settled};
 use crate::table::short;
 use crate::unit_args::{is_global, submitted, unit_name};
 
@@ -232,9 +232,18 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
         if !is_rolling {
             continue;
         }
-        let mut outcome = Ok(());
-        if is_running(&before, &unit) && !has_timer(&before, &unit) {
-            outcome = settled(client, &unit, true, limit).await?;
+        // As after an update, an earlier run proves nothing.
+        let restarted = Unit {
+            desired_state: TargetState::Launched.to_string(),
+            current_state: String::new(),
+            ..unit.clone()
+        };
+        let must_run = is_running(&before, &unit) && !has_timer(&before, &unit);
+        let mut outcome = settled(client, &restarted, must_run, limit).await?;
+        for dependent in left_behind(&unit, &client.units().await?, &before)? {
+            if outcome.is_ok() {
+                outcome = settled(client, dependent, false, limit).await?;
+            }
         }
         if outcome.is_ok() {
             outcome = dependents_settled(client, &unit.name, &before, limit).await?;

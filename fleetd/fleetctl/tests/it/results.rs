@@ -483,3 +483,13 @@ fn a_sidekick_at_its_start_limit_returns_with_its_unit() {
     world.ok(&["restart", "web"]);
     eventually("both run", LIMIT, || equal!(world.supervisor.running().len(), 2));
 }
+
+#[test]
+fn a_rolling_restart_does_not_pass_a_sidekick_that_stays_down() {
+    let Some(world) = World::start() else { return };
+    world.write("w@.service", PLAIN);
+    world.write("side.service", "[Unit]\nBindsTo=w@1.service\n[Service]\nExecStart=/bin/false\n");
+    assert_eq!(world.run(&["start", "w@1", "w@2", "side"]).code, Some(1));
+    let failed = world.run(&["restart", "w@1", "w@2"]);
+    assert!(failed.code == Some(1) && !failed.out.contains("w@2"), "{failed:?}");
+}
