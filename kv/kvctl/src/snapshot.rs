@@ -46,6 +46,7 @@ pub(crate) async fn save(session: &Session, args: &[String]) -> Result<ExitCode,
     while let Some(response) = blobs.message().await.map_err(|status| failed(status.into()))? {
         out.write_all(&response.blob).map_err(io_failed)?;
     }
+    warn_without_leader(&mut client).await;
     out.sync_all().map_err(io_failed)?;
     check(Path::new(&part))?;
     std::fs::rename(&part, file)?;
@@ -60,16 +61,19 @@ async fn source(client: &Client) -> Result<Channel, kv_client::Error> {
     {
         return Ok(channel);
     }
-    let channel = client.reach_any().await?;
+    client.reach_any().await
+}
+
+/// Asks after the snapshot: a member may have noticed only meanwhile that it is cut off.
+async fn warn_without_leader(client: &mut MaintenanceClient<Channel>) {
     let mut probe = tonic::Request::new(StatusRequest {});
     probe.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-    let answer = MaintenanceClient::new(channel.clone()).status(probe).await;
+    let answer = client.status(probe).await;
     if answer.is_err_and(|status| ErrorKind::of(&status) == Some(ErrorKind::NoLeader)) {
         eprintln!(
             "warning: this member follows no leader, so its snapshot may lack what the others have written since"
         );
     }
-    Ok(channel)
 }
 
 fn open(file: &Path) -> Result<(File, u64), CliError> {
