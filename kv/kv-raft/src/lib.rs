@@ -22,6 +22,7 @@ mod contact;
 mod entry;
 mod flush;
 mod follower;
+mod hung_disk;
 pub mod image;
 mod log;
 mod machine;

@@ -31,6 +31,7 @@ use tokio::{sync::oneshot, task::AbortHandle};
 use crate::{
     TypeConfig,
     entry::{decode, encode},
+    hung_disk::CurrentWrite,
     timing::Timing,
     types::{Entry, LogId, Vote},
 };
@@ -123,6 +124,7 @@ pub(crate) struct Writes {
     /// Bytes of entries that were written, and of those that wait.
     pub(crate) bytes: AtomicU64,
     pub(crate) queued: AtomicU64,
+    pub(crate) current: CurrentWrite,
 }
 
 fn entry_bytes(records: &[Record]) -> u64 {
@@ -176,7 +178,7 @@ impl LogStore {
         let shared = Arc::downgrade(&log.0);
         let writer = tokio::spawn(async move {
             while let Some(first) = jobs.recv().await {
-                let frame = Frame::collect_jobs(first, || jobs.try_recv().ok());
+                let frame = Frame::begin(first, || jobs.try_recv().ok(), &shared);
                 tokio::time::sleep(takes()).await;
                 frame.write(&mut wal, &shared, false);
             }
@@ -264,7 +266,7 @@ fn write_all(mut wal: Wal, jobs: &mpsc::Receiver<Job>, shared: &Weak<Shared>) {
             false => jobs.recv().map_err(Into::into),
         };
         match next {
-            Ok(first) => Frame::collect_jobs(first, || jobs.try_recv().ok()).write(&mut wal, shared, true),
+            Ok(first) => Frame::begin(first, || jobs.try_recv().ok(), shared).write(&mut wal, shared, true),
             // A disk that fails is reported by the next write.
             Err(mpsc::RecvTimeoutError::Timeout) => drop(wal.reserve()),
             Err(mpsc::RecvTimeoutError::Disconnected) => return,
@@ -279,7 +281,10 @@ struct Frame {
 }
 
 impl Frame {
-    fn collect_jobs(first: Job, mut next: impl FnMut() -> Option<Job>) -> Self {
+    fn begin(first: Job, mut next: impl FnMut() -> Option<Job>, shared: &Weak<Shared>) -> Self {
+        if let Some(shared) = shared.upgrade() {
+            shared.writes.current.begin();
+        }
         let (mut records, mut done) = (first.records, vec![first.done]);
         while records.len() < FRAME_RECORDS
             && let Some(next) = next()
@@ -302,6 +307,7 @@ impl Frame {
             tracing::error!(error = chain(error), "could not write the log");
         }
         if let Some(shared) = shared.upgrade() {
+            shared.writes.current.end();
             shared.writes.timing.add(started.elapsed());
             settle(&shared, &self.records, &result);
         }

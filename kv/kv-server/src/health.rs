@@ -83,7 +83,10 @@ async fn check(core: &Core, name: &str) -> Result<(), String> {
                 None => Ok(()),
             }
         }
-        "linearizable_read" => read(core, false).await.map_err(|kind| kind.to_string()),
+        "linearizable_read" => match core.sync_problem() {
+            Some(problem) => Err(problem),
+            None => read(core, false).await.map_err(|kind| kind.to_string()),
+        },
         _ => read(core, true).await.map_err(|kind| kind.to_string()),
     }
 }
@@ -113,6 +116,8 @@ async fn health(core: &Core, method: &Method, query: &str) -> Response<Body> {
     } else if let Some(problem) = certificate_problem(&core.config).filter(|_| !has("exclude", "CERTIFICATE"))
     {
         Some(format!("CERTIFICATE: {problem}"))
+    } else if let Some(problem) = core.sync_problem().filter(|_| !serializable) {
+        Some(format!("DISK: {problem}"))
     } else if !serializable && !core.node.has_leader() {
         Some("RAFT NO LEADER".to_owned())
     } else {

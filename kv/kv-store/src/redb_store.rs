@@ -112,6 +112,8 @@ impl RedbStore {
             // The last process may have ended before its sync: what is read now may be in memory only, and the log is cut
             // behind it.
             File::open(&path).and_then(|file| file.sync_all()).map_err(prepare)?;
+        } else {
+            create_empty(&path).map_err(prepare)?;
         }
         let open = Open::new(&path, cache_bytes, true)
             .map_err(|source| OpenError::Open { path, source: source.into() })?;
@@ -123,6 +125,13 @@ impl RedbStore {
     fn lock(&self) -> MutexGuard<'_, Open> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Under another name first: redb takes a file whose creation was interrupted for a damaged one.
+fn create_empty(path: &Path) -> io::Result<()> {
+    let unfinished = path.with_extension("incoming");
+    drop(Database::create(&unfinished).map_err(failed)?);
+    fs::rename(unfinished, path)
 }
 
 fn sync_dir(dir: &Path) -> io::Result<()> {

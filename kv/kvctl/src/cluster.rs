@@ -253,7 +253,13 @@ struct Health {
 /// In etcdctl's words; empty if there are none, or if this client may not list them.
 async fn active_alarms(client: &Client) -> String {
     let listed = MaintenanceClient::new(client.channel()).alarm(AlarmRequest::default()).await;
-    let alarms = listed.map(|reply| reply.into_inner().alarms).unwrap_or_default();
+    let alarms = match listed {
+        Ok(reply) => reply.into_inner().alarms,
+        Err(status) if status.code() == tonic::Code::DeadlineExceeded => {
+            return format!("Unable to fetch the alarm list: {}", status.message());
+        }
+        Err(_) => Vec::new(),
+    };
     let names: Vec<_> = alarms.iter().map(|raised| alarm_name(raised.alarm())).collect();
     if names.is_empty() { String::new() } else { format!("Active Alarm(s): {} ", names.join(" ")) }
 }

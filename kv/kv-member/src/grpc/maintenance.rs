@@ -30,6 +30,10 @@ impl maintenance_server::Maintenance for Maintenance {
         let credentials = Credentials::by(&request);
         let request = request.into_inner();
         if request.action() == AlarmAction::Get {
+            // This is how `endpoint health` notices: etcd lists alarms through its log.
+            if let Some(problem) = self.0.sync_problem() {
+                return Err(Status::deadline_exceeded(problem));
+            }
             // Monitoring asks without a token, and also a member that is behind for its full disk.
             let view = self.0.view(self.0.node.is_stalled()).await?;
             let mut alarms = self.0.alarms(&view).map_err(storage)?;
@@ -62,6 +66,7 @@ impl maintenance_server::Maintenance for Maintenance {
             errors.push(format!("memberID:{} alarm:{kind} ", alarm.member_id));
         }
         errors.extend(self.0.disk_problem().into_iter().chain(self.0.quota_problem(&view)));
+        errors.extend(self.0.sync_problem());
         errors.extend(kv_config::tls::certificate_problem(&self.0.config));
         let learner = view.member(status.id).map_err(storage)?.is_some_and(|member| member.is_learner);
         Ok(Response::new(StatusResponse {

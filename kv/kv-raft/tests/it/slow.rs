@@ -103,6 +103,23 @@ fn stalled_disks_hold_up_only_writes() {
 }
 
 #[test]
+fn a_hung_disk_is_noticed_although_requests_succeed() {
+    simulate(async {
+        let (cluster, leader) = start().await;
+        let follower = cluster.nodes().into_iter().find(|node| !node.is_leader()).expect("there are three");
+        cluster.slow_down(follower.id(), Duration::from_secs(30));
+        assert_eq!(put(&leader).await, Ok(()));
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(follower.disk_hung_for(), None, "it may only be slow");
+        sleep(Duration::from_secs(10)).await;
+        assert!(follower.disk_hung_for().is_some() && leader.disk_hung_for().is_none());
+        cluster.slow_down(follower.id(), Duration::ZERO);
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!(follower.disk_hung_for(), None);
+    });
+}
+
+#[test]
 fn a_pause_of_all_members_causes_no_election() {
     simulate(async {
         let (cluster, leader) = start().await;
