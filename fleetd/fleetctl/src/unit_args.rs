@@ -61,6 +61,13 @@ pub(crate) fn file_content(arg: &str, name: &UnitName) -> Result<Option<UnitOpti
     if file.exists() { read_new_unit(&file, name).map(Some) } else { Ok(None) }
 }
 
+/// Whether an instance has a file beside the one that the argument `template` means. A link to a template is none.
+pub(crate) fn has_own_file(instance: &str, template: &str) -> bool {
+    let template = with_type(template);
+    let Ok(own) = template.with_file_name(instance).canonicalize() else { return false };
+    own.file_name() != template.file_name() && std::fs::read(own).ok() != std::fs::read(template).ok()
+}
+
 /// Finds the content for an argument and submits it if the cluster does not have it: the unit in the
 /// cluster, the file, the template in the cluster, the template's file, in this order. A unit in the
 /// cluster that differs from the file is replaced in the states that `replace` names, if any. Nothing

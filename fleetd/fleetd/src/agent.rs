@@ -355,6 +355,9 @@ impl<M: UnitManager> Agent<M> {
 
     /// A unit whose `[Install]` section is refused is loaded all the same.
     async fn load(&mut self, name: &UnitName, options: &UnitOptions) -> Result<(), ManagerError> {
+        let mut options = options.clone();
+        // To the manager, fleet's stops are manual: a unit that refused them would run twice after a move.
+        options.0.retain(|option| option.section != "Unit" || option.name != "RefuseManualStop");
         let outcome = self.manager.load(name, &options.to_text()).await;
         if let Err(ManagerError::Refused(reason)) = &outcome
             && options.0.iter().any(|option| option.section == "Install")

@@ -17,6 +17,12 @@ pub fn lint(name: &UnitName, text: &str) -> Vec<String> {
     let mut unknown_sections = Vec::new();
     for it in &file.assignments {
         let message = match spelling(&it.section, &it.key) {
+            Spelling::Known
+                if it.key == "RefuseManualStop" && unit_file::parse_bool(&it.value) == Some(true) =>
+            {
+                "RefuseManualStop= is left out on the machines: fleet must be able to stop and move the unit"
+                    .to_owned()
+            }
             Spelling::Known => match without_value(&it.section, &it.key, &it.value) {
                 Some(item) => format!("MachineMetadata `{item}` has no value and is ignored"),
                 None => continue,

@@ -199,7 +199,10 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
     let is_rolling = units.len() > 1 && !args.blocking.no_block;
     let limit = if args.blocking.wait > 0 { Duration::from_secs(args.blocking.wait) } else { RESULT_LIMIT };
     for unit in units {
-        if !is_global(&unit) && unit.desired_state == TargetState::Inactive.as_str() {
+        // It may have lost its machine while the others restarted.
+        let unit = client.unit(&unit.name).await?.ok_or(CliError::NoUnit(unit.name))?;
+        let is_inactive = unit.desired_state == TargetState::Inactive.as_str() || unit.machine_id.is_empty();
+        if is_inactive && !is_global(&unit) {
             eprintln!("Unable to restart unit {} in state inactive", unit.name);
             continue;
         }

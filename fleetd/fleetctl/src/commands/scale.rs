@@ -9,7 +9,7 @@ use crate::cli::ScaleArgs;
 use crate::client::Client;
 use crate::commands::update::report_outdated;
 use crate::error::CliError;
-use crate::unit_args::{submitted, unit_name};
+use crate::unit_args::{has_own_file, submitted, unit_name};
 
 /// As for autoscaling.
 const MAX_INSTANCES: u32 = 10_000;
@@ -25,6 +25,12 @@ pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<u8, CliErro
     let numbered: BTreeSet<u32> = all.iter().filter_map(|unit| number_of(&template, &unit.name)).collect();
     for number in 1..=args.instances {
         let name = instance(&template, number)?;
+        if !numbered.contains(&number) && has_own_file(name.as_str(), &args.template) {
+            let text = format!(
+                "{name} gets the template's text; `fleetctl start --replace {name}` applies its own file"
+            );
+            eprintln!("warning: {}", crate::typed(&text));
+        }
         let options = if numbered.contains(&number) { Vec::new() } else { source.options.clone() };
         let desired_state = TargetState::Launched.to_string();
         client.put_unit(&Unit { name: name.to_string(), desired_state, options, ..Unit::default() }).await?;

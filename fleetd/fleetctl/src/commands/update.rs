@@ -11,7 +11,7 @@ use crate::error::CliError;
 use crate::settling::{
     check_neighbours, dependents_settled, has_timer, is_launched, is_running, is_wanted, left_behind, settled,
 };
-use crate::unit_args::{file_content, unit_name};
+use crate::unit_args::{file_content, has_own_file, unit_name};
 
 /// How long a dependent that was down before an update gets to return.
 const RECOVERY: Duration = Duration::from_secs(10);
@@ -37,15 +37,22 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         return Err(CliError::Usage(format!("{} is not a file: nothing to update with", args.unit)));
     };
     let is_repeated = !differs(&stored, &new);
+    let units = if name.is_template() {
+        without_own_files(outdated(client, &name, &new).await?, &args.unit)
+    } else {
+        [stored.clone()].into_iter().filter(|unit| differs(unit, &new)).collect()
+    };
     if name.is_template() && !is_repeated {
+        let old = UnitOptions(stored.options.clone());
+        for unit in units.iter().filter(|unit| differs(unit, &old)) {
+            eprintln!(
+                "warning: {} differs from the stored template: a rollback will not restore its text",
+                unit.name
+            );
+        }
         replace(client, &stored, &new, args.rollback).await?;
         say!("Unit {name} replaced");
     }
-    let units = if name.is_template() {
-        outdated(client, &name, &new).await?
-    } else {
-        [stored].into_iter().filter(|unit| differs(unit, &new)).collect()
-    };
     let limit = Duration::from_secs(args.wait);
     if is_repeated
         && let Err(reason) = check_updated(client, &name, &new, &units, args.rollback, limit).await?
@@ -88,6 +95,19 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         say!("{name}: nothing to update");
     }
     Ok(0)
+}
+
+/// As with `start`, an instance's own file comes first.
+fn without_own_files(instances: Vec<Unit>, template: &str) -> Vec<Unit> {
+    let (own, rest): (Vec<Unit>, Vec<Unit>) =
+        instances.into_iter().partition(|unit| has_own_file(&unit.name, template));
+    for Unit { name, .. } in own {
+        let text = format!(
+            "{name} has a file of its own and is left alone; `fleetctl start --replace {name}` applies that"
+        );
+        eprintln!("warning: {}", crate::typed(&text));
+    }
+    rest
 }
 
 /// A repeated update must not go on past the instance at which it has failed.

@@ -493,3 +493,36 @@ fn a_rolling_restart_does_not_pass_a_sidekick_that_stays_down() {
     let failed = world.run(&["restart", "w@1", "w@2"]);
     assert!(failed.code == Some(1) && !failed.out.contains("w@2"), "{failed:?}");
 }
+
+#[test]
+fn a_restart_skips_a_unit_without_a_machine() {
+    let Some(world) = World::start() else { return };
+    world.write("far.service", &format!("{PLAIN}[X-Fleet]\nMachineMetadata=zone=moon\n"));
+    world.ok(&["start", "--no-block", "far"]);
+    let skipped = world.run(&["restart", "--wait=5", "far"]);
+    assert_eq!(skipped.err, "Unable to restart unit far.service in state inactive\n");
+    assert!(world.ok(&["list-unit-files"]).contains("launched"));
+}
+
+#[test]
+fn a_unit_cannot_refuse_to_stop() {
+    let Some(world) = World::start() else { return };
+    world.write("db.service", "[Unit]\nRefuseManualStop=yes\n[Service]\nExecStart=/bin/sleep 99\n");
+    assert!(world.run(&["start", "db"]).err.contains("line 2: RefuseManualStop= is left out"));
+    assert_eq!(world.supervisor.text("db.service").as_deref(), Some("[Service]\nExecStart=/bin/sleep 99\n"));
+}
+
+#[test]
+fn an_update_leaves_an_instance_its_own_file() {
+    let Some(world) = World::start() else { return };
+    world.write("w@.service", PLAIN);
+    world.write("w@2.service", &PLAIN.replace("sleeps", "dreams"));
+    world.ok(&["submit", "w@", "w@1", "w@2"]);
+    world.write("w@.service", &PLAIN.replace("sleeps", "snores"));
+    for (args, word) in [(&["update", "w@"][..], "snores"), (&["update", "--rollback", "w@"], "sleeps")] {
+        assert!(world.run(args).err.contains("w@2.service has a file of its own"));
+        assert!(world.ok(&["cat", "w@1"]).contains(word) && world.ok(&["cat", "w@2"]).contains("dreams"));
+    }
+    world.ok(&["scale", "w@", "1"]);
+    assert!(world.run(&["scale", "w@", "2"]).err.contains("w@2.service gets the template's text"));
+}
