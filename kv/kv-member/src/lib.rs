@@ -10,6 +10,7 @@
 pub mod callers;
 mod compactor;
 pub mod corruption;
+mod durability;
 pub mod grpc;
 mod hub;
 pub mod lessor;

@@ -84,16 +84,6 @@ impl Core {
         })
     }
 
-    /// Says so if this member's disk does not answer.
-    pub fn sync_problem(&self) -> Option<String> {
-        let seconds = self.node.disk_hung_for()?.as_secs();
-        let dir = self.config.wal_dir.as_ref().unwrap_or(&self.config.data_dir).display();
-        Some(format!(
-            "a write to `{dir}` has been waiting for {seconds} s, so this member does not count towards the quorum; \
-             check the disk, or stop and replace the member"
-        ))
-    }
-
     /// Gives the space of compacted history back to the file system.
     pub(crate) async fn defragment(&self) -> io::Result<()> {
         let _timed = self.metrics.defrags.begin();

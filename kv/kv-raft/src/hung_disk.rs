@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::Node;
 
-/// When the log's unfinished write began.
+/// When an unfinished write began.
 #[derive(Default)]
 pub(crate) struct CurrentWrite(Mutex<Option<Instant>>);
 
@@ -27,12 +27,31 @@ impl CurrentWrite {
     }
 }
 
+/// The next entry to commit, and when it was first seen waiting.
+#[derive(Default)]
+pub(crate) struct PendingEntry(Mutex<Option<(u64, Instant)>>);
+
 impl Node {
-    /// How long a write to the log has been waiting, if that is longer than a request may take.
+    /// How long a write of the log or the state has been waiting, if that is longer than a request may take.
     #[must_use]
     pub fn disk_hung_for(&self) -> Option<Duration> {
-        let waited = self.0.log_writes.current.began().as_ref()?.elapsed();
+        let writes = [&self.0.log_writes.current, &self.0.machine.0.current_store];
+        let waited = writes.iter().filter_map(|write| *write.began()).min()?.elapsed();
         // A write also waits for room, which has an alarm of its own.
         (waited > self.0.options.request_timeout && !self.is_disk_full()).then_some(waited)
+    }
+
+    /// The same for an entry of this leader that no quorum stores. It counts from the first call that saw the entry.
+    #[must_use]
+    pub fn commit_hung_for(&self) -> Option<Duration> {
+        let status = self.status();
+        let is_waiting = self.is_leader()
+            && self.has_leader()
+            && status.applied_index < status.last_index
+            && !self.lacks_space();
+        let mut pending = self.0.pending.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let same = pending.filter(|(index, _)| *index == status.applied_index);
+        *pending = is_waiting.then(|| same.unwrap_or_else(|| (status.applied_index, Instant::now())));
+        pending.map(|(_, since)| since.elapsed()).filter(|waited| *waited > self.0.options.request_timeout)
     }
 }

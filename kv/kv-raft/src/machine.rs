@@ -28,6 +28,7 @@ use tokio::sync::watch;
 use crate::{
     Image, Replies, Statistics, Tuning, TypeConfig,
     entry::{decode, encode},
+    hung_disk::CurrentWrite,
     image,
     timing::Timing,
     types::{Entry, LogId, Membership, Meta, Snapshot},
@@ -70,6 +71,7 @@ pub(crate) struct Shared {
     /// Taken while the store is written, so that one does it at a time.
     storing: Mutex<()>,
     pub(crate) stores: Timing,
+    pub(crate) current_store: CurrentWrite,
     pub(crate) counts: Applied,
     pub(crate) statistics: Statistics,
     pub(crate) tuning: Mutex<Tuning>,
@@ -103,6 +105,7 @@ impl Machine {
             statistics: Statistics::default(),
             storing: Mutex::new(()),
             stores: Timing::default(),
+            current_store: CurrentWrite::default(),
             counts: Applied::default(),
             tuning: Mutex::default(),
         })))
@@ -158,7 +161,10 @@ impl Machine {
     pub(crate) fn store_holding(&self, storing: &MutexGuard<'_, ()>) -> io::Result<Option<LogId>> {
         let (changes, _, applied) = self.seal(storing)?;
         let started = Instant::now();
-        let base = self.0.store.store(&changes)?;
+        self.0.current_store.begin();
+        let base = self.0.store.store(&changes);
+        self.0.current_store.end();
+        let base = base?;
         self.0.stores.add(started.elapsed());
         self.stored(base, applied);
         Ok(applied)

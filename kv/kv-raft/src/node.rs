@@ -32,6 +32,7 @@ use crate::{
     entry::{decode, encode},
     flush,
     follower::Acknowledged,
+    hung_disk::PendingEntry,
     log::Writes,
     network::Network,
     read, reconcile,
@@ -126,6 +127,7 @@ pub(crate) struct Inner {
     /// Held while this member finds out whether the leader is gone.
     pub(crate) succession: tokio::sync::Mutex<()>,
     pub(crate) log_writes: Arc<Writes>,
+    pub(crate) pending: PendingEntry,
     pub(crate) space: Arc<Space>,
     pub(crate) transfers: Arc<Transfers>,
     tasks: Mutex<JoinSet<()>>,
@@ -179,6 +181,7 @@ impl Node {
             acknowledged: Acknowledged::default(),
             succession: tokio::sync::Mutex::default(),
             log_writes,
+            pending: PendingEntry::default(),
             space,
             transfers,
             tasks,

@@ -109,17 +109,17 @@ fn follows_leader(core: &Core) -> bool {
     core.node.has_leader() && !core.node.is_stalled()
 }
 
-/// Looks for the leader as long as the member runs, and logs when a hung disk keeps it from following.
+/// Looks for the leader as long as the member runs, and logs when writes stop reaching the disk.
 pub(crate) async fn watch_leader(core: Arc<Core>) {
     let (mut pace, mut without) = (kv_raft::Pace::new(&core.node), 0);
-    let mut was_hung = false;
+    let mut is_reported = false;
     loop {
         pace.next_turn(core.config.election.max(Duration::from_millis(10)), core.node.leads_alone()).await;
         let problem = core.sync_problem();
-        if let Some(problem) = problem.as_ref().filter(|_| !was_hung) {
+        if let Some(problem) = problem.as_ref().filter(|_| !is_reported) {
             tracing::error!("{problem}");
         }
-        was_hung = problem.is_some();
+        is_reported = problem.is_some();
         without = if follows_leader(&core) { 0 } else { without + 1 };
         if without >= MAX_ELECTIONS {
             core.leaderless.times.send_modify(|times| *times += 1);

@@ -120,6 +120,21 @@ fn a_hung_disk_is_noticed_although_requests_succeed() {
 }
 
 #[test]
+fn a_leader_notices_that_no_quorum_stores_its_entries() {
+    simulate(async {
+        let (cluster, leader) = start().await;
+        slow_down(&cluster, 30_000, 0);
+        cluster.slow_down(leader.id(), Duration::ZERO);
+        assert_eq!((put(&leader).await, leader.commit_hung_for()), (Err(ErrorKind::Timeout), None));
+        sleep(Duration::from_secs(10)).await;
+        assert!(leader.commit_hung_for().is_some());
+        slow_down(&cluster, 0, 0);
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(leader.commit_hung_for(), None);
+    });
+}
+
+#[test]
 fn a_pause_of_all_members_causes_no_election() {
     simulate(async {
         let (cluster, leader) = start().await;

@@ -33,6 +33,26 @@ fn calls_are_timed_slow_applies_logged_and_the_state_locked() {
 }
 
 #[test]
+fn a_member_whose_files_were_deleted_says_so_and_still_gives_a_backup() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let log = dir.path().join("log").display().to_string();
+    let layout = Layout::new("one", dir.path());
+    let member = alone(&layout, &["--log-outputs", &log]);
+    std::fs::remove_file(layout.data.join("member/state/state.redb")).expect("it exists");
+    text(&member.client, &["put", "k", "v"]);
+    for path in ["/health", "/readyz"] {
+        let answer = curl(&member.client, path, &[]);
+        assert!(answer.contains("was deleted") && answer.ends_with("503"), "{answer}");
+    }
+    logs(&log, "was deleted");
+    let backup = dir.path().join("backup").display().to_string();
+    assert!(etcdctl(&member.client, &["snapshot", "save", &backup], "").status.success());
+}
+
+#[test]
 fn defragmenting_at_start_shrinks_the_file_and_keeps_the_data() {
     if !has("etcdctl") {
         return;
