@@ -61,11 +61,14 @@ pub(crate) fn file_content(arg: &str, name: &UnitName) -> Result<Option<UnitOpti
     if file.exists() { read_new_unit(&file, name).map(Some) } else { Ok(None) }
 }
 
-/// Whether an instance has a file beside the one that the argument `template` means. A link to a template is none.
+/// Whether an instance has a file beside the one that the argument `template` means. A link to the template is none.
 pub(crate) fn has_own_file(instance: &str, template: &str) -> bool {
     let template = with_type(template);
     let Ok(own) = template.with_file_name(instance).canonicalize() else { return false };
-    own.file_name() != template.file_name() && std::fs::read(own).ok() != std::fs::read(template).ok()
+    match std::fs::read(&template) {
+        Ok(text) => std::fs::read(own).ok() != Some(text),
+        Err(_) => own.file_name() != template.file_name(),
+    }
 }
 
 /// Finds the content for an argument and submits it if the cluster does not have it: the unit in the

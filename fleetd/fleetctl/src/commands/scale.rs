@@ -26,8 +26,10 @@ pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<u8, CliErro
     for number in 1..=args.instances {
         let name = instance(&template, number)?;
         if !numbered.contains(&number) && has_own_file(name.as_str(), &args.template) {
+            let file =
+                std::path::Path::new(&args.template).with_file_name(name.as_str()).display().to_string();
             let text = format!(
-                "{name} gets the template's text; `fleetctl start --replace {name}` applies its own file"
+                "{name} gets the template's text; `fleetctl start --replace {file}` applies its own file"
             );
             eprintln!("warning: {}", crate::typed(&text));
         }

@@ -1,5 +1,6 @@
 //! `update`: a new content for a template's instances, one after another, each awaited before the next.
 
+use std::path::Path;
 use std::time::Duration;
 
 use fleet_api::Unit;
@@ -42,14 +43,15 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
     } else {
         [stored.clone()].into_iter().filter(|unit| differs(unit, &new)).collect()
     };
+    let old = if is_repeated { client.previous(name.as_str()).await.ok() } else { Some(stored.clone()) };
+    let old = UnitOptions(old.unwrap_or_default().options);
+    for unit in units.iter().filter(|unit| differs(unit, &old)) {
+        eprintln!(
+            "warning: {} has another text than the template had: a rollback will not restore it",
+            unit.name
+        );
+    }
     if name.is_template() && !is_repeated {
-        let old = UnitOptions(stored.options.clone());
-        for unit in units.iter().filter(|unit| differs(unit, &old)) {
-            eprintln!(
-                "warning: {} differs from the stored template: a rollback will not restore its text",
-                unit.name
-            );
-        }
         replace(client, &stored, &new, args.rollback).await?;
         say!("Unit {name} replaced");
     }
@@ -102,8 +104,9 @@ fn without_own_files(instances: Vec<Unit>, template: &str) -> Vec<Unit> {
     let (own, rest): (Vec<Unit>, Vec<Unit>) =
         instances.into_iter().partition(|unit| has_own_file(&unit.name, template));
     for Unit { name, .. } in own {
+        let file = Path::new(template).with_file_name(&name).display().to_string();
         let text = format!(
-            "{name} has a file of its own and is left alone; `fleetctl start --replace {name}` applies that"
+            "{name} has a file of its own and is left alone; `fleetctl start --replace {file}` applies that"
         );
         eprintln!("warning: {}", crate::typed(&text));
     }

@@ -526,3 +526,13 @@ fn an_update_leaves_an_instance_its_own_file() {
     world.ok(&["scale", "w@", "1"]);
     assert!(world.run(&["scale", "w@", "2"]).err.contains("w@2.service gets the template's text"));
 }
+
+#[test]
+fn an_update_with_an_unchanged_template_names_the_texts_that_it_discards() {
+    let Some(world) = World::start() else { return };
+    world.write("w@.service", PLAIN);
+    world.write("w@1.service", &PLAIN.replace("sleeps", "dreams"));
+    world.ok(&["submit", "w@", "w@1"]);
+    world.write("w@1.service", PLAIN);
+    assert!(world.run(&["update", "w@"]).err.contains("w@1.service has another text"));
+}
