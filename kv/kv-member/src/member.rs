@@ -16,7 +16,9 @@ use kv_raft::Node;
 use tokio::{sync::mpsc, task::JoinSet};
 
 use crate::{
-    compactor, corruption, grpc,
+    compactor, corruption,
+    durability::Directories,
+    grpc,
     hub::{self, HubHandle},
     lessor::Lessor,
     metrics::{Metrics, Peers},
@@ -38,6 +40,7 @@ pub struct Core {
     pub v2: Stats,
     /// The alarm `CORRUPT` was raised when last checked.
     pub(crate) corrupt: AtomicBool,
+    pub(crate) directories: Directories,
 }
 
 impl Core {
@@ -57,6 +60,7 @@ impl Core {
         let (every, reported) = (config.progress_every, metrics.clone());
         tasks.spawn(hub::run(node.clone(), cluster_id, every, most_bytes, reported, hub_requests));
         let core = Arc::new(Self {
+            directories: Directories::of(&config),
             config,
             cluster_id,
             node,

@@ -41,6 +41,20 @@ fn a_member_whose_files_were_deleted_says_so_and_still_gives_a_backup() {
     let log = dir.path().join("log").display().to_string();
     let layout = Layout::new("one", dir.path());
     let member = alone(&layout, &["--log-outputs", &log]);
+    let health_after = |script: &str| {
+        let mut shell = std::process::Command::new("sh");
+        assert!(
+            shell
+                .args(["-ec", script])
+                .current_dir(layout.data.join("member"))
+                .status()
+                .expect("runs")
+                .success()
+        );
+        curl(&member.client, "/health", &[])
+    };
+    assert!(health_after("mv state kept; cp -a kept state").ends_with("503"));
+    assert!(health_after("rm -r state; mv kept state").ends_with("200"));
     std::fs::remove_file(layout.data.join("member/state/state.redb")).expect("it exists");
     text(&member.client, &["put", "k", "v"]);
     for path in ["/health", "/readyz"] {
