@@ -61,6 +61,11 @@ pub(crate) fn file_content(arg: &str, name: &UnitName) -> Result<Option<UnitOpti
     if file.exists() { read_new_unit(&file, name).map(Some) } else { Ok(None) }
 }
 
+/// How a hint names a unit: with the directory that the user typed.
+pub(crate) fn beside(arg: &str, name: &str) -> String {
+    Path::new(arg).with_file_name(name).display().to_string()
+}
+
 /// Whether an instance has a file beside the one that the argument `template` means. A link to the template is none.
 pub(crate) fn has_own_file(instance: &str, template: &str) -> bool {
     let template = with_type(template);

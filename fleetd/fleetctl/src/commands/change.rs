@@ -42,7 +42,7 @@ pub(crate) async fn submit(client: &Client, args: &SubmittingUnits) -> Result<u8
             && let Ok(name) = unit_name(&unit.name)
             && name.is_template()
         {
-            report_outdated(client, &name, &UnitOptions(unit.options)).await?;
+            report_outdated(client, arg, &name, &UnitOptions(unit.options)).await?;
         }
     }
     Ok(0)

@@ -9,7 +9,7 @@ use crate::cli::ScaleArgs;
 use crate::client::Client;
 use crate::commands::update::report_outdated;
 use crate::error::CliError;
-use crate::unit_args::{has_own_file, submitted, unit_name};
+use crate::unit_args::{beside, has_own_file, submitted, unit_name};
 
 /// As for autoscaling.
 const MAX_INSTANCES: u32 = 10_000;
@@ -26,8 +26,7 @@ pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<u8, CliErro
     for number in 1..=args.instances {
         let name = instance(&template, number)?;
         if !numbered.contains(&number) && has_own_file(name.as_str(), &args.template) {
-            let file =
-                std::path::Path::new(&args.template).with_file_name(name.as_str()).display().to_string();
+            let file = beside(&args.template, name.as_str());
             let text = format!(
                 "{name} gets the template's text; `fleetctl start --replace {file}` applies its own file"
             );
@@ -48,7 +47,7 @@ pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<u8, CliErro
             crate::typed("hint: they start in the background; `fleetctl list-units` shows which run")
         );
     }
-    report_outdated(client, &template, &UnitOptions(source.options)).await?;
+    report_outdated(client, &args.template, &template, &UnitOptions(source.options)).await?;
     super::autoscale::warn_of_autoscaler(client, template.as_str()).await;
     Ok(0)
 }

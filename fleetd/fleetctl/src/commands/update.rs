@@ -1,6 +1,5 @@
 //! `update`: a new content for a template's instances, one after another, each awaited before the next.
 
-use std::path::Path;
 use std::time::Duration;
 
 use fleet_api::Unit;
@@ -12,7 +11,7 @@ use crate::error::CliError;
 use crate::settling::{
     check_neighbours, dependents_settled, has_timer, is_launched, is_running, is_wanted, left_behind, settled,
 };
-use crate::unit_args::{file_content, has_own_file, unit_name};
+use crate::unit_args::{beside, file_content, has_own_file, unit_name};
 
 /// How long a dependent that was down before an update gets to return.
 const RECOVERY: Duration = Duration::from_secs(10);
@@ -63,7 +62,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         eprintln!(
             "it has this version already, or depends on a unit that has: restart or unload it before you continue"
         );
-        report_rest(&name, &units, args.rollback);
+        report_rest(args, &name, &units);
         return Ok(1);
     }
     for (index, unit) in units.iter().enumerate() {
@@ -82,7 +81,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
         }
         if let Err(reason) = outcome {
             eprintln!("error: {}", crate::typed(&reason));
-            report_rest(&name, &units[index + 1..], args.rollback);
+            report_rest(args, &name, &units[index + 1..]);
             return Ok(1);
         }
         // They were down before, so they do not speak against this version.
@@ -104,7 +103,7 @@ fn without_own_files(instances: Vec<Unit>, template: &str) -> Vec<Unit> {
     let (own, rest): (Vec<Unit>, Vec<Unit>) =
         instances.into_iter().partition(|unit| has_own_file(&unit.name, template));
     for Unit { name, .. } in own {
-        let file = Path::new(template).with_file_name(&name).display().to_string();
+        let file = beside(template, &name);
         let text = format!(
             "{name} has a file of its own and is left alone; `fleetctl start --replace {file}` applies that"
         );
@@ -150,11 +149,12 @@ async fn replace(client: &Client, unit: &Unit, new: &UnitOptions, is_rollback: b
     Ok(done?)
 }
 
-fn report_rest(name: &UnitName, rest: &[Unit], is_rollback: bool) {
+fn report_rest(args: &UpdateArgs, name: &UnitName, rest: &[Unit]) {
     if !rest.is_empty() {
         eprintln!("{}", still_old(rest));
     }
-    if !is_rollback {
+    if !args.rollback {
+        let name = beside(&args.unit, name.as_str());
         eprintln!(
             "{}",
             crate::typed(&format!("hint: `fleetctl update --rollback {name}` restores the previous version"))
@@ -165,11 +165,14 @@ fn report_rest(name: &UnitName, rest: &[Unit], is_rollback: bool) {
 /// Says on standard error which instances do not run what their template says, if there are any.
 pub(crate) async fn report_outdated(
     client: &Client,
+    argument: &str,
     template: &UnitName,
     new: &UnitOptions,
 ) -> Result<(), CliError> {
-    let units = outdated(client, template, new).await?;
+    let mut units = outdated(client, template, new).await?;
+    units.retain(|unit| !has_own_file(&unit.name, argument));
     if !units.is_empty() {
+        let template = beside(argument, template.as_str());
         eprintln!("{}", still_old(&units));
         eprintln!(
             "{}",
