@@ -329,12 +329,10 @@ impl<M: UnitManager> Agent<M> {
                 let is_launched =
                     |name: &UnitName| contents.get(name).is_some_and(|it| it.target == TargetState::Launched);
                 let pulling = || Dependents::pulling(contents.iter().map(|(name, it)| (name, &it.options)));
-                self.note_launched(name, is_launched(name))?;
-                if !is_launched(name) && !pulling().of(name).into_iter().any(is_launched) {
-                    return Ok(());
-                }
-                if let Some(loaded) = contents.get(name).filter(|_| !is_launched(name)) {
-                    self.ledger.revive(name, &loaded.options)?;
+                if is_launched(name) {
+                    self.ledger.begin_start(name)?;
+                } else if !pulling().of(name).into_iter().any(is_launched) {
+                    return self.note_launched(name, false);
                 }
                 match self.manager.start(name, fence).await {
                     Ok(()) => {}
@@ -346,6 +344,10 @@ impl<M: UnitManager> Agent<M> {
                         self.note_launched(name, false)?;
                         return Err(error.into());
                     }
+                }
+                self.note_launched(name, is_launched(name))?;
+                if let Some(loaded) = contents.get(name).filter(|_| !is_launched(name)) {
+                    self.ledger.revive(name, &loaded.options)?;
                 }
             }
         }

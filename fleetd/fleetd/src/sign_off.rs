@@ -75,6 +75,12 @@ async fn stop_all(units: &mut Units, ledger: &mut Ledger) -> anyhow::Result<()> 
     let mut names: Vec<UnitName> = ledger.units().keys().cloned().collect();
     ledger.sort_for_start(&mut names);
     for name in names.iter().rev() {
+        // If this process ends before the unit is unloaded, the next daemon must not take it for running.
+        if ledger.units()[name].launched
+            && let Err(error) = ledger.interrupt(name, None)
+        {
+            tracing::warn!(unit = %name, %error, "the next daemon may leave the unit stopped");
+        }
         // A machine that is switched off stops them by itself, and refuses.
         let _ = units.stop(name).await;
     }

@@ -132,6 +132,19 @@ impl Ledger {
         self.write()
     }
 
+    /// A unit's start is about to be requested. Until [`Self::set`] confirms it, the unit counts both as launched and as
+    /// resumable: a daemon that takes over cannot know whether the request arrived, and must repeat it or stop the unit.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn begin_start(&mut self, name: &UnitName) -> Result<(), LedgerError> {
+        if let Some(loaded) = self.units.get_mut(name) {
+            loaded.launched = true;
+            self.interrupted.insert(name.clone(), BTreeSet::new());
+        }
+        self.write()
+    }
+
     /// A unit was unloaded.
     ///
     /// # Errors

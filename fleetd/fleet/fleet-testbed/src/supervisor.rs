@@ -48,6 +48,8 @@ struct State {
     units: BTreeMap<String, Unit>,
     operations: Vec<Operation>,
     listeners: Vec<UnixStream>,
+    /// Units whose next start is neither performed nor answered.
+    lost_starts: BTreeSet<String>,
 }
 
 #[derive(Default)]
@@ -125,6 +127,17 @@ impl Supervisor {
         self.lock().units.entry(unit.to_owned()).or_default().is_busy = is_busy;
     }
 
+    /// The next request to start a unit is lost, so that its sender waits.
+    pub fn lose_next_start(&self, unit: &str) {
+        self.lock().lost_starts.insert(unit.to_owned());
+    }
+
+    /// Whether the requests named by [`Self::lose_next_start`] have come.
+    #[must_use]
+    pub fn has_lost_starts(&self) -> bool {
+        self.lock().lost_starts.is_empty()
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().expect("no holder of this lock panics")
     }
@@ -134,6 +147,11 @@ impl Supervisor {
             let Ok(line) = line else { return };
             let Ok(request) = serde_json::from_str::<Request>(&line) else { return };
             let mut state = self.lock();
+            if let Method::Start(job) = &request.method
+                && job.units.iter().any(|unit| state.lost_starts.remove(unit))
+            {
+                continue;
+            }
             let answer = Answer { id: request.id, ..state.answer(&request.method) };
             let mut bytes = serde_json::to_vec(&answer).expect("an answer is plain");
             bytes.push(b'\n');

@@ -185,6 +185,43 @@ fn a_service_that_is_stopped_takes_its_units_along_and_one_that_restarts_does_no
 }
 
 #[test]
+fn a_start_that_a_daemon_did_not_finish_is_made_by_the_next() {
+    let Some(mut world) = World::start(1) else { return };
+    world.put("job.service", "[Service]\nExecStart=/bin/echo\n", "launched");
+    eventually("the job has run", TAKEN_OVER, || {
+        world.machines[0].supervisor.operations().iter().any(|deed| deed.what == What::Started)
+    });
+    world.machines[0].supervisor.lose_next_start("a.service");
+    world.put("a.service", PLAIN, "launched");
+    eventually("the start is under way", TAKEN_OVER, || world.machines[0].supervisor.has_lost_starts());
+    world.machines[0].kill();
+    let killed = Instant::now();
+    world.machines[0].start();
+    assert_eq!(world.runner("a.service"), 0);
+    eventually("it is reported", TAKEN_OVER, || world.state_is("a.service", "m1", "active"));
+    let deeds = world.machines[0].deeds_since(killed);
+    assert!(deeds.iter().all(|deed| deed.unit == "a.service"), "{deeds:#?}");
+}
+
+#[test]
+fn units_return_after_a_stop_of_the_service_that_was_cut_short() {
+    let Some(service) = Service::new("fleet.service") else { return };
+    let Some(mut world) = World::start(1) else { return };
+    world.add(service.behind(), |_| Vec::new());
+    for unit in ["quick.service", "slow.service"] {
+        world.put(unit, &format!("{PLAIN}[X-Fleet]\nMachineID=m2\n"), "launched");
+        assert_eq!(world.runner(unit), 1);
+    }
+    world.machines[1].supervisor.set_busy("slow.service", true);
+    world.machines[1].supervisor.set_job("fleet.service", "stop");
+    world.machines[1].signal("TERM");
+    eventually("the quick one stops", TAKEN_OVER, || world.runners("quick.service").is_empty());
+    world.machines[1].kill();
+    world.machines[1].start();
+    assert_eq!(world.runner("quick.service"), 1);
+}
+
+#[test]
 fn a_machine_that_has_anothers_id_runs_nothing() {
     let Some(mut world) = World::start(1) else { return };
     if !test_kit::can_unshare(&["-m"]) {

@@ -205,7 +205,7 @@ impl Machine {
         self.signal("CONT");
     }
 
-    fn signal(&self, name: &str) {
+    pub(crate) fn signal(&self, name: &str) {
         let daemon = self.daemon.as_ref().expect("it lives");
         let sent = Command::new("kill").args([&format!("-{name}"), &daemon.id().to_string()]).status();
         assert!(sent.is_ok_and(|status| status.success()));
