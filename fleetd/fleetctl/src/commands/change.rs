@@ -208,25 +208,15 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
         }
         let before = if is_rolling { client.states(None).await? } else { Vec::new() };
         let one = &[Unit { desired_state: TargetState::Loaded.to_string(), ..unit.clone() }];
-        for target in [TargetState::Loaded, TargetState::Launched] {
-            if target == TargetState::Loaded && unit.desired_state == target.as_str() {
-                warn_if_started_otherwise(client, &unit.name, "restarted").await?;
-                continue;
-            }
-            set_target(client, &unit, target).await?;
-            // Whatever the flags say: without this wait, the stop would never happen.
-            if target == TargetState::Loaded && is_global(&unit) {
-                is_complete &= stops_everywhere(client, &unit.name).await;
-            } else if target == TargetState::Loaded {
-                let blocking = Blocking { no_block: false, ..args.blocking };
-                let code = wait_for_all(client, one, target, "stop", &blocking).await?;
-                if code != 0 {
-                    return Ok(code);
-                }
-                if is_mount(&unit.name) {
-                    warn_if_mounted(client, &unit.name).await?;
-                }
-            }
+        let outcome = stop_and_launch(client, &unit, &args.blocking).await;
+        if matches!(outcome, Err(_) | Ok(Relaunch::NotRequested)) {
+            let warning = format!("{0} may be left stopped; `fleetctl start {0}` starts it", unit.name);
+            eprintln!("warning: {}", crate::typed(&warning));
+        }
+        match outcome? {
+            Relaunch::Requested => {}
+            Relaunch::MissedSomeMachines => is_complete = false,
+            Relaunch::NotRequested => return Ok(1),
         }
         let code = wait_for_all(client, one, TargetState::Launched, "start", &args.blocking).await?;
         if code != 0 {
@@ -257,6 +247,40 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
         }
     }
     Ok(u8::from(!is_complete))
+}
+
+/// How far the two requests of a restart came.
+enum Relaunch {
+    Requested,
+    /// Some machines did not stop a global unit in time.
+    MissedSomeMachines,
+    /// The unit did not stop in time.
+    NotRequested,
+}
+
+/// Waits for the stop whatever the flags say: otherwise it would never happen.
+async fn stop_and_launch(client: &Client, unit: &Unit, blocking: &Blocking) -> Result<Relaunch, CliError> {
+    let mut outcome = Relaunch::Requested;
+    if unit.desired_state == TargetState::Loaded.as_str() {
+        warn_if_started_otherwise(client, &unit.name, "restarted").await?;
+    } else if is_global(unit) {
+        set_target(client, unit, TargetState::Loaded).await?;
+        if !stops_everywhere(client, &unit.name).await {
+            outcome = Relaunch::MissedSomeMachines;
+        }
+    } else {
+        set_target(client, unit, TargetState::Loaded).await?;
+        let loaded = [Unit { desired_state: TargetState::Loaded.to_string(), ..unit.clone() }];
+        let blocking = Blocking { no_block: false, ..*blocking };
+        if wait_for_all(client, &loaded, TargetState::Loaded, "stop", &blocking).await? != 0 {
+            return Ok(Relaunch::NotRequested);
+        }
+        if is_mount(&unit.name) {
+            warn_if_mounted(client, &unit.name).await?;
+        }
+    }
+    set_target(client, unit, TargetState::Launched).await?;
+    Ok(outcome)
 }
 
 /// Waits until all machines have begun to stop a global unit, and names those that do not.

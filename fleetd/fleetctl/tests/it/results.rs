@@ -505,6 +505,21 @@ fn a_restart_skips_a_unit_without_a_machine() {
 }
 
 #[test]
+fn a_restart_that_ends_half_way_says_how_to_finish_it() {
+    let Some(world) = World::start() else { return };
+    world.write("db.service", PLAIN);
+    world.write("other.service", PLAIN);
+    world.ok(&["start", "db"]);
+    // The agent waits for the supervisor's answer, and so does not come to the stop.
+    world.supervisor.lose_next_start("other.service");
+    world.ok(&["start", "--no-block", "other"]);
+    eventually("the agent waits", LIMIT, || world.supervisor.has_lost_starts());
+    let restart = world.run(&["restart", "--block-attempts=1", "db"]);
+    let warning = "warning: db.service may be left stopped; `fleetctl start db.service` starts it";
+    assert!(restart.code == Some(1) && restart.err.contains(warning), "{restart:?}");
+}
+
+#[test]
 fn a_unit_cannot_refuse_to_stop() {
     let Some(world) = World::start() else { return };
     world.write("db.service", "[Unit]\nRefuseManualStop=yes\n[Service]\nExecStart=/bin/sleep 99\n");
