@@ -23,6 +23,10 @@ pub fn lint(name: &UnitName, text: &str) -> Vec<String> {
                 "RefuseManualStop= is left out on the machines: fleet must be able to stop and move the unit"
                     .to_owned()
             }
+            Spelling::Known if it.key == "Accept" && unit_file::parse_bool(&it.value) == Some(true) => {
+                "Accept= needs the service's template among each machine's own unit files: fleet loads no templates"
+                    .to_owned()
+            }
             Spelling::Known => match without_value(&it.section, &it.key, &it.value) {
                 Some(item) => format!("MachineMetadata `{item}` has no value and is ignored"),
                 None => continue,
@@ -98,6 +102,13 @@ mod tests {
                 "line 5: MachineMetadata `disk=` has no value and is ignored"
             ]
         );
+    }
+
+    #[test]
+    fn a_socket_that_needs_a_template_is_named() {
+        let warnings = of("a.socket", "[Socket]\nListenStream=873\nAccept=yes\n");
+        assert!(matches!(&warnings[..], [only] if only.starts_with("line 3: Accept= needs")), "{warnings:?}");
+        assert_eq!(of("a.socket", "[Socket]\nListenStream=873\nAccept=no\n"), [""; 0]);
     }
 
     #[test]

@@ -127,6 +127,11 @@ pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, CliError> 
         // What is not launched need not be stopped, and must not be loaded by that.
         if unit.desired_state == TargetState::Launched.as_str() {
             set_target(client, &unit, TargetState::Loaded).await?;
+            // It may never get a machine, and so never report that it is loaded.
+            if !is_global(&unit) && unit.machine_id.is_empty() {
+                eprintln!("Unit {} has no machine, and will not start when it gets one", unit.name);
+                continue;
+            }
             units.push(unit);
         } else {
             only_loaded.push(unit.name);

@@ -505,6 +505,18 @@ fn a_restart_skips_a_unit_without_a_machine() {
 }
 
 #[test]
+fn a_stop_does_not_wait_for_a_unit_without_a_machine() {
+    let Some(world) = World::start() else { return };
+    world.write("far.service", &format!("{PLAIN}[X-Fleet]\nMachineMetadata=zone=moon\n"));
+    world.write("near.service", PLAIN);
+    world.ok(&["start", "--no-block", "far"]);
+    world.ok(&["start", "near"]);
+    let stopped = world.run(&["stop", "--block-attempts=40", "far", "near"]);
+    assert!(stopped.code == Some(0) && stopped.err.contains("far.service has no machine"), "{stopped:?}");
+    assert!(!world.ok(&["list-unit-files"]).contains("launched"));
+}
+
+#[test]
 fn a_restart_that_ends_half_way_says_how_to_finish_it() {
     let Some(world) = World::start() else { return };
     world.write("db.service", PLAIN);
