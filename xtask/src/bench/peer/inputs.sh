@@ -53,7 +53,7 @@ create_tools_and_projects() {
         mount --bind projects "$0/mnt"
         mount -t proc -o ro proc "$0/proc"
         mount -t tmpfs tmpfs "$0/tmp"
-        mount -t tmpfs tmpfs "$0/dev"
+        mount -t tmpfs -o mode=755 tmpfs "$0/dev"
         mkdir -m 1777 "$0/dev/shm"
         for device in null urandom; do
             touch "$0/dev/$device"
