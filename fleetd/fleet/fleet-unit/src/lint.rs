@@ -3,6 +3,7 @@
 
 use unit_file::{Spelling, UnitFile, spelling};
 
+use crate::placement::SECTION;
 use crate::{Metadata, UnitName};
 
 /// What makes a service one that can be started: systemd refuses it without any of these.
@@ -16,7 +17,13 @@ pub fn lint(name: &UnitName, text: &str) -> Vec<String> {
         file.problems.iter().map(|it| (it.line, format!("{}, the line is ignored", it.message))).collect();
     let mut unknown_sections = Vec::new();
     for it in &file.assignments {
-        let message = match spelling(&it.section, &it.key) {
+        let is_miscased = it.section != SECTION && it.section.eq_ignore_ascii_case(SECTION);
+        let spelt = if is_miscased {
+            Spelling::UnknownSection(Some(SECTION))
+        } else {
+            spelling(&it.section, &it.key)
+        };
+        let message = match spelt {
             Spelling::Known
                 if it.key == "RefuseManualStop" && unit_file::parse_bool(&it.value) == Some(true) =>
             {
@@ -27,10 +34,11 @@ pub fn lint(name: &UnitName, text: &str) -> Vec<String> {
                 "Accept= needs the service's template among each machine's own unit files: fleet loads no templates"
                     .to_owned()
             }
-            Spelling::Known => match without_value(&it.section, &it.key, &it.value) {
-                Some(item) => format!("MachineMetadata `{item}` has no value and is ignored"),
+            Spelling::Known if it.section == SECTION => match odd_placement(name, &it.key, &it.value) {
+                Some(message) => message,
                 None => continue,
             },
+            Spelling::Known => continue,
             Spelling::UnknownSection(_) if unknown_sections.contains(&&it.section) => continue,
             Spelling::UnknownSection(meant) => {
                 unknown_sections.push(&it.section);
@@ -54,9 +62,26 @@ pub fn lint(name: &UnitName, text: &str) -> Vec<String> {
     sentences
 }
 
-fn without_value(section: &str, key: &str, value: &str) -> Option<String> {
-    let is_metadata = section == "X-Fleet" && key.ends_with("MachineMetadata");
-    is_metadata.then(|| Metadata::without_value(value)).flatten()
+fn odd_placement(name: &UnitName, key: &str, value: &str) -> Option<String> {
+    match key {
+        "MachineMetadata" | "X-ConditionMachineMetadata" => Metadata::without_value(value)
+            .map(|item| format!("MachineMetadata `{item}` has no value and is ignored")),
+        "MachineOf" | "X-ConditionMachineOf" | "Conflicts" | "X-Conflicts" | "Replaces" => {
+            let mut words = value.split_whitespace().map(|word| word.trim_matches('"'));
+            let word = words.find(|word| !can_match(name, word))?;
+            Some(format!(
+                "{key} `{word}` matches no unit: write whole names such as web.service, with blanks between them"
+            ))
+        }
+        _ => None,
+    }
+}
+
+/// Whether a unit can have this name, or one that fits this pattern.
+fn can_match(name: &UnitName, word: &str) -> bool {
+    // An instance may itself be the name of a unit.
+    let is_open = word.contains(['*', '?', '[']) || word.starts_with("%i");
+    !word.contains(',') && (is_open || name.expand(word).parse::<UnitName>().is_ok())
 }
 
 fn question(meant: Option<String>) -> String {
@@ -102,6 +127,36 @@ mod tests {
                 "line 5: MachineMetadata `disk=` has no value and is ignored"
             ]
         );
+    }
+
+    #[test]
+    fn a_placement_section_in_other_letter_case_is_named() {
+        for section in ["X-fleet", "X-FLEET", "x-fleet"] {
+            let text = format!("[Timer]\nOnCalendar=daily\n[{section}]\nGlobal=yes\nX-Conflicts=b.timer\n");
+            assert_eq!(
+                of("a.timer", &text),
+                [format!("line 4: unknown section [{section}], is it [X-Fleet]?")]
+            );
+        }
+    }
+
+    #[test]
+    fn a_name_that_no_unit_can_have_is_named() {
+        let of_line = |line| of("a@.timer", &format!("[X-Fleet]\n{line}\n"));
+        for (line, start) in [
+            ("Conflicts=db", "Conflicts `db`"),
+            ("Conflicts=db.service,web@*.service", "Conflicts `db.service,web@*.service`"),
+            ("MachineOf=db.service web@%i", "MachineOf `web@%i`"),
+            ("Replaces=db.servcie", "Replaces `db.servcie`"),
+        ] {
+            let (warnings, start) = (of_line(line), format!("line 2: {start} matches no unit"));
+            assert!(matches!(&warnings[..], [only] if only.starts_with(&start)), "{warnings:?}");
+        }
+        for line in
+            ["Conflicts=db* %p@?.timer", "MachineOf=\"web@%i.service\" %i", "Conflicts=%n", "Replaces="]
+        {
+            assert_eq!(of_line(line), [""; 0], "{line}");
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use crate::{Metadata, MetadataError, Resources, ResourcesError, UnitName, UnitOptions, glob_matches};
 
-const SECTION: &str = "X-Fleet";
+pub(crate) const SECTION: &str = "X-Fleet";
 
 /// Keys that may stand in the section: fleet's, its legacy forms, and ours.
 const KEYS: [&str; 14] = [
