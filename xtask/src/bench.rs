@@ -28,7 +28,7 @@ use crate::{cargo, image, setup};
 /// Flags of `bench`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Which benchmark [default: the table of all targets, about half an hour]
+    /// Which benchmark [default: the table of all targets, over an hour]
     #[arg(value_enum)]
     name: Option<Name>,
     /// Measure only these parts of the table, and show the last results of the others
