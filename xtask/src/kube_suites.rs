@@ -1,4 +1,4 @@
-//! The programs that only long tests need, in their PATH: Kubernetes' end-to-end tests, Traefik and etcd 3.5.
+//! The programs that only long tests need, in their PATH: Kubernetes' end-to-end tests, Traefik, etcd 3.5 and PostgreSQL.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::{cargo, current_docker, fetch, setup};
+use crate::{cargo, current_docker, fetch, private_apt, setup};
 
 const TRAEFIK: &str = "3.7.1";
 
@@ -42,6 +42,17 @@ pub(crate) fn install_current_etcd() -> Result<()> {
         link(&format!("{program}-3.5"), &Path::new("debian13-etcd/usr/bin").join(program))?;
     }
     Ok(())
+}
+
+/// Debian 13's with its libraries, as `initdb-17`. Installing the package would start a server on this computer.
+pub(crate) fn install_postgresql() -> Result<()> {
+    let initdb = Path::new("debian13-postgresql/usr/lib/postgresql/17/bin/initdb");
+    let dir = setup::references_dir().join("debian13-postgresql");
+    if !setup::references_dir().join(initdb).exists() || dir.join("apt").exists() {
+        let download = ["install", "-y", "--download-only", "--no-install-recommends", "postgresql-17"];
+        private_apt::unpack(&dir, &["trixie"], &download)?;
+    }
+    link("initdb-17", initdb)
 }
 
 /// Has `fill` put a program into a directory of the references, unless it is there, and links it into PATH.

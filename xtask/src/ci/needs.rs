@@ -73,7 +73,7 @@ impl Preparations {
             Need::KubernetesE2e => kube_suites::build_e2e(),
             Need::NewestQemu => qemus::NEWEST.install(),
             Need::Npm => setup::on_demand("npm"),
-            Need::Postgresql => setup::on_demand("postgresql"),
+            Need::Postgresql => kube_suites::install_postgresql(),
             Need::Traefik => kube_suites::install_traefik(),
             Need::Packages => self.packing.take().map_or_else(release::pack_built, Background::finish),
             Need::FlatRelease => release::pack_built_flat(),

@@ -70,14 +70,24 @@ fn npm_ci_works() {
     succeeds(script, "ran\n");
 }
 
+/// Lays the unpacked PostgreSQL and its libraries over `/usr`, for this test alone.
+fn mount_postgresql() {
+    let initdb = test_kit::installed("initdb-17").expect("xtask has unpacked PostgreSQL");
+    let initdb = initdb.canonicalize().expect("the link leads to it");
+    let usr = initdb.ancestors().find(|dir| dir.ends_with("usr")).expect("it is below usr");
+    assert!(test_kit::own_mounts(), "mounting needs root");
+    sh(usr, "mount -t overlay -o lowerdir=.:/usr overlay /usr");
+}
+
 #[test]
-#[ignore = "needs the package postgresql"]
+#[ignore = "needs PostgreSQL"]
 fn postgresql_initialises_a_directory_that_root_gave_it() {
+    mount_postgresql();
     for dir in Mounted::each(false) {
         sh(&dir.here, "mkdir data");
         // initdb refuses root, and a uid without a name.
         as_user(0, || sh(&dir.there, "chown -R 65534:65534 data"));
-        let script = "for bin in /usr/lib/postgresql/*/bin; do PATH=$bin:$PATH; done; initdb -D data > /dev/null
+        let script = "PATH=/usr/lib/postgresql/17/bin:$PATH; initdb -D data > /dev/null
             echo 'select 6 * 7' | postgres --single -D $PWD/data postgres | grep -c '\"42\"'; stat -c '%u %a' data";
         assert_eq!(as_user(65534, || sh(&dir.there, script)), "1\n65534 700\n");
     }
