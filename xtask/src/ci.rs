@@ -51,6 +51,9 @@ pub(crate) struct Args {
     /// Also the tests of xtask/long-tests.toml, as before a release
     #[arg(long)]
     long: bool,
+    /// Only the long ones, for a commit that has passed CI
+    #[arg(long, conflicts_with_all = ["quick", "fast", "arch"])]
+    only_long: bool,
     /// Instead, the tests of arm64: unit tests of engine and store, then machines and a mixed cluster
     #[arg(long, value_parser = ["arm64"], conflicts_with = "long")]
     arch: Option<String>,
@@ -79,7 +82,8 @@ impl Args {
             Ring::System => self.arch.is_none() && !self.fast,
             Ring::Arm64 => self.arch.is_some(),
         };
-        selects_ring && self.selects_name(test) && (!test.is_long || self.includes_long())
+        let selects_length = if test.is_long { self.includes_long() } else { !self.only_long };
+        selects_ring && selects_length && self.selects_name(test)
     }
 
     fn build(&self) -> Build {
@@ -87,11 +91,16 @@ impl Args {
     }
 
     fn is_whole(&self) -> bool {
-        !self.fast && !self.system && self.arch.is_none() && self.filter.is_empty()
+        !self.fast && self.includes_units() && self.filter.is_empty()
+    }
+
+    /// Those of this computer's architecture.
+    fn includes_units(&self) -> bool {
+        !self.system && !self.only_long && self.arch.is_none()
     }
 
     fn includes_long(&self) -> bool {
-        self.long || self.arch.is_some() || !self.filter.is_empty()
+        self.long || self.only_long || self.arch.is_some() || !self.filter.is_empty()
     }
 }
 
@@ -194,7 +203,7 @@ fn stages(args: &Args, runner: &mut Runner) -> Result<()> {
     if let Some((lints, arm64)) = lints.zip(arm64) {
         runner.check("lints, doc examples and arm64", || lints.finish().and(arm64.finish()));
     }
-    let units = if args.system || args.arch.is_some() { Ok(()) } else { unit_tests(args, runner) };
+    let units = if args.includes_units() { unit_tests(args, runner) } else { Ok(()) };
     runner.run("long tests", &suite, &long);
     units
 }
@@ -216,7 +225,7 @@ fn select(args: &Args, suite: &Suite, runner: &mut Runner) -> Result<Vec<Test>> 
     let catalog = Catalog::new()?;
     let mut tests: Vec<Test> =
         suite.list("all()")?.into_iter().filter_map(|test| catalog.classify(test)).collect();
-    if args.long {
+    if args.long || args.only_long {
         for entry in catalog.unmatched(&tests) {
             runner.errors.push(format!("xtask/long-tests.toml: `{entry}` matches no test"));
         }
@@ -309,6 +318,7 @@ mod tests {
         for (line, expected) in [
             ("test", "put life::"),
             ("test --long", "put soak:: life:: rolling::"),
+            ("test --only-long", "soak:: rolling::"),
             ("test --fast", "put"),
             ("test --system --long", "life:: rolling::"),
             ("test soak arm", "soak::"),
