@@ -67,14 +67,17 @@ impl<'a> Laptop<'a> {
         let port = test_kit::free_port();
         // Emulated SVM has no nested paging with five levels.
         let hardware = format!(
-            "-machine q35,sata=off -cpu max,erms=off,fsrm=off,la57=off -smp 2 -m 4096 -kernel kernel \
+            "-machine q35,sata=off -cpu max,erms=off,fsrm=off,la57=off -smp 3 -m 4096 -kernel kernel \
              -device nvme,drive=disk,serial=1 -device virtio-net-pci,netdev=net,romfile= \
              -netdev user,id=net,restrict=on,net=192.168.77.0/24,hostfwd=tcp:127.0.0.1:{port}-:22"
         );
         let mut qemu = Command::new("qemu-11");
+        // `isolcpus` keeps guests off CPU 0. Whenever another CPU restores its FPU, QEMU rewrites without a lock the word of
+        // CPU 0 that says whether nested paging is on. A guest there then ends up with the host's registers, and hangs.
         qemu.args([
             "-append",
-            "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet no_timer_check tsc=reliable mitigations=off",
+            "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet no_timer_check tsc=reliable mitigations=off \
+             isolcpus=0",
         ]);
         let laptop = Self { computer: Computer::start_on(qemu, dir, &hardware)?, dir, port };
         laptop.wait_for("systemctl is-active multi-user.target")?;
@@ -117,6 +120,7 @@ impl<'a> Laptop<'a> {
 
     fn user(&self, script: &str) -> Result<String> {
         self.run("user", &format!("set -e; PATH=~/.local/bin:$PATH\n{script}")).inspect_err(|_| {
+            eprintln!("{}", self.computer.console());
             eprintln!("{}", self.run("root", "journalctl -n 100 _UID=1000").unwrap_or_default());
         })
     }
