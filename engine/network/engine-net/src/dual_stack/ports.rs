@@ -208,7 +208,8 @@ mod tests {
     #[test]
     fn a_port_is_given_once_and_again_after_release() {
         let ports = Ports::new();
-        let port = ports.reserve(Protocol::Tcp, &[LOCAL], None).unwrap();
+        let port = test_kit::free_port();
+        ports.reserve(Protocol::Tcp, &[LOCAL], Some(port..=port)).unwrap();
         let again = ports.reserve(Protocol::Tcp, &[LOCAL], Some(port..=port)).unwrap_err();
         assert_eq!(again.to_string(), format!("Bind for 127.0.0.1:{port} failed: port is already allocated"));
         let any = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
@@ -244,7 +245,8 @@ mod tests {
         for ip in both {
             assert!(ports.reserve(Protocol::Tcp, &[ip], Some(port..=port)).is_err(), "{ip}");
         }
-        let other = ports.reserve(Protocol::Tcp, &both[1..], None).unwrap();
+        let other = test_kit::free_port();
+        ports.reserve(Protocol::Tcp, &both[1..], Some(other..=other)).unwrap();
         assert!(ports.reserve(Protocol::Tcp, &both, Some(other..=other)).is_err());
         ports.reserve(Protocol::Tcp, &both[..1], Some(other..=other)).expect("the first half was given back");
     }

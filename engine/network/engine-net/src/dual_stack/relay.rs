@@ -157,7 +157,8 @@ mod tests {
         }
         let container = TcpListener::bind((V4, 0)).await.unwrap();
         let ports = Ports::new();
-        let port = ports.reserve(Protocol::Tcp, &[V6], None).unwrap();
+        let port = test_kit::free_port();
+        ports.reserve(Protocol::Tcp, &[V6], Some(port..=port)).unwrap();
         ports.relay(Protocol::Tcp, V6, port, container.local_addr().unwrap()).unwrap();
         let mut client = TcpStream::connect((V6, port)).await.unwrap();
         client.write_all(b"question").await.unwrap();
