@@ -23,6 +23,8 @@ services:
       TRAEFIK_PROVIDERS_SWARM_EXPOSEDBYDEFAULT: "false"
       TRAEFIK_PROVIDERS_SWARM_NETWORK: web_front
       TRAEFIK_PROVIDERS_FILE_FILENAME: /tls.yml
+      # Traefik must close an idle connection before a stopping task does, or a POST sent at that moment fails.
+      TRAEFIK_SERVERSTRANSPORT_FORWARDINGTIMEOUTS_IDLECONNTIMEOUT: 2s
       TRAEFIK_METRICS_PROMETHEUS: "true"
       TRAEFIK_GLOBAL_CHECKNEWVERSION: "false"
       TRAEFIK_GLOBAL_SENDANONYMOUSUSAGE: "false"

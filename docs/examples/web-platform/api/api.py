@@ -8,7 +8,8 @@ from pathlib import Path
 from aiohttp import WSCloseCode, web
 from redis.asyncio import Redis
 
-DRAIN_SECONDS = 2
+# Longer than Traefik keeps an idle connection: see stack.yml.
+DRAIN_SECONDS = 4
 
 password = Path(os.environ["REDIS_PASSWORD_FILE"]).read_text().strip()
 redis = Redis(host="redis", password=password, socket_timeout=10)
@@ -57,7 +58,7 @@ async def main() -> None:
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
     app = web.Application()
     app.add_routes(routes)
-    runner = web.AppRunner(app, shutdown_timeout=DRAIN_SECONDS)
+    runner = web.AppRunner(app, shutdown_timeout=2)
     await runner.setup()
     await web.TCPSite(runner, port=8000).start()
 
