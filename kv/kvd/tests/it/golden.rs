@@ -103,28 +103,47 @@ pub(crate) fn normalise(text: &str, layout: &Layout) -> String {
         let text = text.replace(&format!("\"raft_term\":{term},"), "\"raft_term\":TERM,");
         text.replace(&format!("\"RaftTerm\" : {term}\n"), "\"RaftTerm\" : TERM\n")
     });
-    let mut out = String::new();
-    let mut word = String::new();
-    for letter in text.chars().chain(['\0']) {
-        if letter.is_ascii_alphanumeric() {
-            word.push(letter);
-            continue;
-        }
-        let hex = word.len() >= 14 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let number = word.len() >= 15 && word.bytes().all(|byte| byte.is_ascii_digit());
-        out.push_str(if number {
-            "NUMBER"
-        } else if hex {
-            "ID"
-        } else {
-            &word
-        });
-        word.clear();
-        if letter != '\0' {
-            out.push(letter);
-        }
-    }
+    let out = mask_ids(&text);
     let time = |line: &str| line.split_once("took = ").map(|(before, _)| format!("{before}took = TIME"));
     let lines = out.lines().map(|line| time(line).unwrap_or_else(|| line.trim_end().to_owned()));
     lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Replaces random 64-bit IDs: hexadecimal ones by `ID`, and decimal ones by `NUMBER`.
+///
+/// About one hexadecimal ID in 1,500 has no letter. So up to 16 digits are decimal only as a field's value, after a colon.
+fn mask_ids(text: &str) -> String {
+    let is_separator = |letter: char| !letter.is_ascii_alphanumeric();
+    let mut masked = String::new();
+    for piece in text.split_inclusive(is_separator) {
+        let word = piece.trim_end_matches(is_separator);
+        // Hashes and TTLs have up to ten digits.
+        let is_id = word.len() > 10 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_value = masked.trim_end_matches(' ').ends_with(':');
+        let is_decimal = word.bytes().all(|byte| byte.is_ascii_digit()) && (is_value || word.len() > 16);
+        masked += match (is_id, is_decimal) {
+            (true, true) => "NUMBER",
+            (true, false) => "ID",
+            (false, _) => word,
+        };
+        masked += &piece[word.len()..];
+    }
+    masked
+}
+
+#[test]
+fn an_id_is_masked_whatever_its_digits() {
+    for (text, masked) in [
+        ("lease 694d77aa9e38260f revoked", "lease ID revoked"),
+        ("lease 6940771293382601 revoked", "lease ID revoked"),
+        ("lock/d77aa9e38260f", "lock/ID"),
+        (r#"{"ID":6940771293382601}"#, r#"{"ID":NUMBER}"#),
+        (r#""Lease" : 69407712933826"#, r#""Lease" : NUMBER"#),
+        ("CLIENT, 1819444924", "CLIENT, 1819444924"),
+        // An ID in the wrong base still differs from the recording.
+        ("lease 7587852521871320591 revoked", "lease NUMBER revoked"),
+        (r#""Lease" : 694d77aa9e38260f"#, r#""Lease" : ID"#),
+    ] {
+        assert_eq!(mask_ids(text), masked);
+    }
 }

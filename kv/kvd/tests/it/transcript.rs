@@ -58,7 +58,6 @@ struct Session<'s> {
     layout: Layout,
     dir: tempfile::TempDir,
     lease: String,
-    id: String,
 }
 
 impl Session<'_> {
@@ -102,8 +101,6 @@ impl Session<'_> {
             self.lease = id.split(' ').next().unwrap_or("0").to_owned();
         }
         let text = text.replace(&*self.dir.path().to_string_lossy(), "SCRATCH");
-        // One id in 2,000 has no letter, and would be taken for a decimal number.
-        let text = text.replace(&self.id, "ID");
         let shown = normalise(&text, &self.layout);
         let code = status.code().map_or("interrupted".to_owned(), |code| format!("exit {code}"));
         format!("{shown}\n[{code}]")
@@ -156,8 +153,7 @@ fn run_some(program: &str, server: &str, wanted: impl Fn(&str) -> bool) -> Vec<B
         &["--bcrypt-cost=4", "--initial-cluster", &format!("one={}", layout.peer)],
     );
     serves(&member.client);
-    let id = member_id(&member.client);
-    let mut session = Session { program, member, layout, dir, lease: "0".to_owned(), id };
+    let mut session = Session { program, member, layout, dir, lease: "0".to_owned() };
     let wanted = lines(COMMANDS).zip(answer_lengths(transcript)).filter(|(line, _)| wanted(line));
     wanted
         .map(|(line, length)| Block { line: line.to_owned(), answer: session.one(command(line), length) })
