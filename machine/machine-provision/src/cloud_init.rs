@@ -10,7 +10,7 @@ use crate::Shell;
 /// A longer `--timeout` replaces it.
 const LIMIT: Duration = Duration::from_secs(900);
 /// Each command waits briefly, so that Ctrl-C is noticed.
-const WAIT: &str = "timeout 5 cloud-init status --wait >/dev/null 2>&1; echo $?";
+const WAIT: Duration = Duration::from_secs(5);
 /// On a host that has booted without running it, cloud-init would wait forever.
 const NEVER_RAN: &str = "cloud-init status 2>&1 | grep -Eq 'not (run|started)' \
     && systemctl is-system-running | grep -Eqx 'running|degraded'";
@@ -22,15 +22,13 @@ pub(crate) fn wait(shell: &Shell, session: &Session<'_>) -> Result<(), DriverErr
     }
     session.observer.notice(Event::Step("waiting for cloud-init".into()));
     let (start, limit) = (Instant::now(), LIMIT.max(session.ready_limit));
+    let mut timeout = WAIT;
     while start.elapsed() < limit {
         session.cancel.check()?;
-        match shell.root(WAIT)?.lines().last().unwrap_or_default() {
-            // 2: it has finished with warnings.
-            "0" | "2" => return Ok(()),
-            // The exit codes of `timeout` in coreutils and in BusyBox.
-            "124" | "143" if shell.root(NEVER_RAN).is_err() => {}
-            "124" | "143" => return Ok(()),
-            _ => {
+        match poll(|command| shell.root(command), timeout)? {
+            Status::Done => return Ok(()),
+            Status::Pending { next_timeout } => timeout = next_timeout,
+            Status::Failed => {
                 let text = "cloud-init failed; see /var/log/cloud-init-output.log on the host";
                 session.observer.notice(Event::Warning(text.into()));
                 return Ok(());
@@ -44,4 +42,81 @@ pub(crate) fn wait(shell: &Shell, session: &Session<'_>) -> Result<(), DriverErr
     )
     .evidence(log.lines().map(str::to_owned).collect())
     .hint("raise `--timeout`; user data must not wait for the engine, which is installed after it"))
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Status {
+    /// It has finished, or will never run.
+    Done,
+    Failed,
+    Pending {
+        next_timeout: Duration,
+    },
+}
+
+/// Waits up to `timeout` on the host, where `run` runs a command.
+fn poll(run: impl Fn(&str) -> Result<String, DriverError>, timeout: Duration) -> Result<Status, DriverError> {
+    let output =
+        run(&format!("timeout {} cloud-init status --wait >/dev/null 2>&1; echo $?", timeout.as_secs()))?;
+    match output.lines().last().unwrap_or_default() {
+        // 2: it has finished with warnings.
+        "0" | "2" => Ok(Status::Done),
+        // The exit codes of `timeout` in coreutils and in BusyBox.
+        "124" | "143" => {
+            let start = Instant::now();
+            if run(NEVER_RAN).is_ok() {
+                return Ok(Status::Done);
+            }
+            // On a slow host, merely starting `cloud-init status` takes longer than `WAIT`.
+            Ok(Status::Pending { next_timeout: WAIT + start.elapsed() })
+        }
+        _ => Ok(Status::Failed),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+    use std::process::Command;
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Polls a host with this script as its cloud-init, and systemd in this state.
+    fn poll_host(cloud_init: &str, system: &str, timeout: Duration) -> Status {
+        let bin = tempfile::tempdir().unwrap();
+        for (name, script) in [("cloud-init", cloud_init), ("systemctl", &format!("echo {system}"))] {
+            let program = bin.path().join(name);
+            std::fs::write(&program, format!("#!/bin/sh\n{script}\n")).unwrap();
+            std::fs::set_permissions(program, PermissionsExt::from_mode(0o755)).unwrap();
+        }
+        let run = |command: &str| {
+            let script = format!("PATH=$0:$PATH; {command}");
+            let output = Command::new("sh").args(["-c", &script]).arg(bin.path()).output().unwrap();
+            let stdout = String::from_utf8(output.stdout).unwrap();
+            if output.status.success() { Ok(stdout) } else { Err(DriverError::failed(command)) }
+        };
+        poll(run, timeout).unwrap()
+    }
+
+    #[test]
+    fn the_next_wait_allows_for_a_slow_start_of_the_command() {
+        let status = poll_host("sleep 3; echo status: done", "running", SECOND);
+        let Status::Pending { next_timeout } = status else { panic!("{status:?}") };
+        assert!(next_timeout >= WAIT + 3 * SECOND, "{next_timeout:?}");
+    }
+
+    #[test]
+    fn warnings_are_not_a_failure() {
+        let statuses = ["exit 0", "exit 1", "exit 2"].map(|script| poll_host(script, "running", LIMIT));
+        assert_eq!(statuses, [Status::Done, Status::Failed, Status::Done]);
+    }
+
+    #[test]
+    fn one_that_has_not_started_is_waited_for_only_during_the_boot() {
+        let script = r#"[ "$2" != --wait ] || exec sleep 60; echo status: not started"#;
+        assert!(matches!(poll_host(script, "starting", SECOND), Status::Pending { .. }));
+        assert_eq!(poll_host(script, "running", SECOND), Status::Done);
+    }
 }
