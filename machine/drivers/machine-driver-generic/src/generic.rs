@@ -13,6 +13,8 @@ use machine_types::State;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::retry;
+
 /// As docker-machine: how long its ssh port may take to answer.
 const DIAL: Duration = Duration::from_secs(15);
 /// For a host to come back after a restart.
@@ -69,7 +71,11 @@ impl GenericDriver {
         provision_host(&|| first.take().map_or_else(again, Ok), self.program.as_deref(), ignition, session)
     }
 
-    pub(crate) fn shell(&self, place: &MachineDir) -> Result<Shell, DriverError> {
+    pub(crate) fn first_login(&self, session: &Session<'_>) -> Result<Shell, DriverError> {
+        retry::while_sshd_restarts(session.cancel, || self.shell(session.place))
+    }
+
+    fn shell(&self, place: &MachineDir) -> Result<Shell, DriverError> {
         Shell::connect(place, self.address_of_ssh(), &self.ssh_user)
     }
 
@@ -90,16 +96,18 @@ impl Driver for GenericDriver {
         serde_json::to_value(self).expect("an address is plain JSON")
     }
 
-    fn check(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
-        TcpStream::connect_timeout(&self.address_of_ssh(), DIAL).map(drop).map_err(|error| {
-            DriverError::check(format!("nothing answers at {}", self.address_of_ssh()))
-                .source(error)
-                .hint("check `--generic-ip-address` and `--generic-ssh-port`")
+    fn check(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
+        retry::while_sshd_restarts(session.cancel, || {
+            TcpStream::connect_timeout(&self.address_of_ssh(), DIAL).map(drop).map_err(|error| {
+                DriverError::check(format!("nothing answers at {}", self.address_of_ssh()))
+                    .source(error)
+                    .hint("check `--generic-ip-address` and `--generic-ssh-port`")
+            })
         })
     }
 
     fn create(&mut self, session: &Session<'_>, ignition: &[u8]) -> Result<(), DriverError> {
-        self.install(self.shell(session.place)?, session, ignition)
+        self.install(self.first_login(session)?, session, ignition)
     }
 
     fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {

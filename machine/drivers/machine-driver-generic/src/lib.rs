@@ -7,6 +7,7 @@ mod generic;
 mod kind;
 mod named;
 mod none;
+mod retry;
 
 pub use generic::GenericDriver;
 pub use kind::{GENERIC, NONE};

@@ -1,5 +1,7 @@
 //! The built-in clouds: machines of ours and of docker-machine, credentials, and `gc`.
 
+use std::net::{Shutdown, TcpListener, TcpStream};
+
 use machine_testbed::{DigitalOceanMock, Ec2Mock, Fault, HetznerMock, Host, Mock, ProxmoxMock, SECRET};
 use serde_json::json;
 
@@ -142,6 +144,32 @@ fn the_generic_driver_passes_the_conformance_suite() {
     assert!(
         host.file("/etc/docker/rmachine.json").is_some() && host.file("/etc/docker/daemon.json").is_none()
     );
+}
+
+#[test]
+fn an_existing_host_may_drop_the_first_login() {
+    let (home, key) = (Home::new(), machine_ssh::KeyPair::generate("test").unwrap());
+    std::fs::write(home.path("key"), &key.private).unwrap();
+    let host = Host::start("root", &key.public);
+    let address = host.address;
+    let listener = TcpListener::bind((address, 0)).unwrap();
+    let port = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        // The first connection only checks the port.
+        for client in listener.incoming().flatten().skip(2) {
+            let server = TcpStream::connect((address, Host::SSH_PORT)).unwrap();
+            let replies = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            for (mut from, mut to) in [(client, server), replies] {
+                std::thread::spawn(move || {
+                    std::io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Write))
+                });
+            }
+        }
+    });
+    home.ok(&format!(
+        "create -d generic --generic-ip-address {address} --generic-ssh-port {port} --generic-ssh-key key web"
+    ));
+    assert!(host.file("/etc/docker/rmachine.json").is_some());
 }
 
 /// The ELF header of a program for arm64.
