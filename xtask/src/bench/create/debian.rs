@@ -17,12 +17,12 @@ use super::{Ended, Timing, cpu_seconds};
 use crate::cargo;
 
 const PACKAGES: &str = "systemd,systemd-sysv,dbus,udev,kmod,ifupdown,isc-dhcp-client,iproute2,iptables,\
-    openssh-server,ca-certificates,netbase,python3-cffi-backend,cloud-init,docker.io,initramfs-tools";
+    openssh-server,ca-certificates,netbase,python3-cffi-backend,cloud-init,docker.io,initramfs-tools,e2fsprogs";
 const DISK: &str = "2G";
 const LIMIT: Duration = Duration::from_secs(600);
 
 /// A disk image, and the initramfs that finds it.
-pub(super) struct Debian {
+pub(crate) struct Debian {
     disk: PathBuf,
     initramfs: PathBuf,
     kernel: PathBuf,
@@ -30,7 +30,7 @@ pub(super) struct Debian {
 
 impl Debian {
     /// Builds the guest unless it is there already. Takes minutes, root and a Debian mirror.
-    pub(super) fn build(release: &Path, manifest: &Manifest) -> Result<Self> {
+    pub(crate) fn build(release: &Path, manifest: &Manifest) -> Result<Self> {
         let dir = cargo::target_dir().join("bench-debian");
         let (root, disk) = (dir.join("root"), dir.join("disk.img"));
         if !disk.exists() {
@@ -128,6 +128,11 @@ fn configure(root: &Path) -> Result<()> {
     write(
         "var/lib/cloud/seed/nocloud/user-data",
         "#cloud-config\nusers:\n  - default\nssh_pwauth: false\nlocale: C.UTF-8\n",
+    )?;
+    // By default cloud-init adds DHCPv6. QEMU leases no such address, and the boot would wait five minutes for one.
+    write(
+        "var/lib/cloud/seed/nocloud/network-config",
+        "version: 1\nconfig:\n  - { type: physical, name: enp0s1, subnets: [{ type: dhcp4 }] }\n",
     )?;
     // Sought among all clouds, cloud-init would wait much longer.
     write("etc/cloud/cloud.cfg.d/90-source.cfg", "datasource_list: [ NoCloud, None ]\n")?;
