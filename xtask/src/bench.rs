@@ -22,6 +22,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
+pub(crate) use self::create::debian::Debian;
 use crate::progress::Progress;
 use crate::{cargo, image, setup};
 

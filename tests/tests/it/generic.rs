@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use system_tests::{Workstation, eventually, image, ran, stock_client};
 
 #[test]
-#[ignore = "needs the Debian guest that `cargo xtask bench create` builds, and two minutes"]
+#[ignore = "needs a Debian guest: `cargo xtask test --long` runs it"]
 fn a_debian_host_is_adopted_secured_and_forgotten() -> Result<()> {
     let here = Workstation::new()?;
     let (guest, ssh, engine) = (guest()?, test_kit::free_port(), test_kit::free_port());
@@ -38,6 +38,9 @@ fn a_debian_host_is_adopted_secured_and_forgotten() -> Result<()> {
         "HTTP_PROXY=http://10.9.8.5:3128",
         "host1",
     ])?;
+    // A broken guest would distort `cargo xtask bench create`, which uses it too.
+    let failed = here.rmachine(&["ssh", "host1", "systemctl --failed --no-legend"])?;
+    ensure!(failed.trim().is_empty(), "units of the host have failed: {failed}");
     let info = here.docker("host1", &["info"])?;
     for wanted in ["zone=a", "provider=generic", "10.9.8.5:3128", "Debian"] {
         ensure!(info.contains(wanted), "docker info does not show {wanted}: {info}");
@@ -87,5 +90,5 @@ fn guest() -> Result<PathBuf> {
     let program = std::env::current_exe()?;
     let built = |dir: &Path| [dir.join("bench-debian"), dir.join("target/bench-debian")];
     let found = program.ancestors().flat_map(built).find(|dir| dir.join("disk.img").exists());
-    found.context("build the guest with `cargo xtask bench create`")
+    found.context("no Debian guest: `cargo xtask test --only-long generic::` builds it")
 }

@@ -76,14 +76,14 @@ fn packages_and_archive_make_machines_on_a_clean_debian() -> Result<()> {
 }
 
 #[test]
-#[ignore = "compiles rmachine once more, with the newest versions of its dependencies"]
+#[ignore = "compiles the last commit once more: `cargo xtask test --long` runs it"]
 fn cargo_install_gives_a_program_that_fetches_its_image() -> Result<()> {
     let debian = Debian::new("qemu-system-x86,busybox")?;
     let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the root of the checkout")?;
     let (url, root) = (format!("file://{}", checkout.display()), debian.path().join("usr"));
     run(
         env!("CARGO"),
-        &["install", "--debug", "--git", &url, "--root", &root.to_string_lossy(), "rmachine"],
+        &["install", "--locked", "--debug", "--git", &url, "--root", &root.to_string_lossy(), "rmachine"],
     )?;
     let message = debian.sh(USER, "! rmachine create -d qemu w1 2>&1")?;
     ensure!(message.contains("rmachine image pull URL"), "{message}");

@@ -7,6 +7,7 @@ use hostos_api::Arch;
 use serde::Deserialize;
 
 use crate::background::Background;
+use crate::bench::Debian;
 use crate::progress::Progress;
 use crate::{arm64, current_docker, image, kube_suites, new_kernel, previous_release, qemus, release, setup};
 
@@ -24,6 +25,7 @@ pub(super) enum Need {
     Traefik,
     Packages,
     FlatRelease,
+    DebianGuest,
     MetalImage,
     OlderKernel,
     PreviousRelease,
@@ -77,6 +79,10 @@ impl Preparations {
             Need::Traefik => kube_suites::install_traefik(),
             Need::Packages => self.packing.take().map_or_else(release::pack_built, Background::finish),
             Need::FlatRelease => release::pack_built_flat(),
+            Need::DebianGuest => {
+                let release = image::build(&image::Args::default(), &mut Progress::new())?;
+                Debian::build(&release.dir, &release.manifest).map(drop)
+            }
             Need::MetalImage => build_image(image::Args::metal(Arch::NATIVE, None)),
             Need::OlderKernel => new_kernel::older_series(),
             Need::PreviousRelease => previous_release::build(),

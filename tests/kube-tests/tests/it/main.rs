@@ -16,12 +16,12 @@ fn a_manager_and_a_worker_run_everyday_workloads() {
     story.finish();
 }
 
+/// Checks the steps rather than the product.
 #[test]
-#[ignore = "starts two control planes, and checks the steps rather than the product"]
 fn the_steps_hold_on_containerd_and_kube_proxy() {
     let Some(cluster) = Cluster::start(1, 1, settings()) else { return };
     let story = cluster.story();
-    if story.run(&["nodes"], 1) && cluster.become_reference() {
+    if story.run(&["nodes"], 1) && cluster.become_reference() && story.run(&["reference"], 1) {
         story.run(&["services", "streams", "probes", "mounts", "limits", "eviction"], 6);
     }
     story.finish();

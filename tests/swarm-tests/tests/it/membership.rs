@@ -138,7 +138,6 @@ fn the_hosts_own_client_forms_a_swarm() {
 }
 
 #[test]
-#[ignore = "repeats a race for a minute"]
 fn a_manager_leaves_right_after_its_successor_joined() {
     let Some(lab) = Lab::new() else { return };
     let ([mut old], mut new) = (lab.swarm(), lab.node());
