@@ -230,7 +230,7 @@ fn acceptor(tls: &Tls) -> anyhow::Result<TlsAcceptor> {
             for cert in read_certs(path)? {
                 roots.add(cert).with_context(unusable)?;
             }
-            Some(net_tls::clients_of(Arc::new(roots)).build().with_context(unusable)?)
+            Some(net_tls::engine_clients_of(Arc::new(roots)).with_context(unusable)?)
         }
     };
     let config = net_tls::server(clients).with_single_cert(certs, key).with_context(|| {

@@ -48,7 +48,7 @@ pub fn lacks_names(machine: &Machine) -> bool {
 pub fn install(context: &Context, machine: &mut Machine, renew: bool) -> Result<(), Failure> {
     if renew {
         let (ca, _) = store_keys(context)?;
-        server_pair(&machine.place.dir, &ca, &certificate_names(machine), true)?;
+        server_pair(machine, &ca, true)?;
     }
     let keys = own_keys(context, machine)?;
     let extra = ignition::stored(machine)?;

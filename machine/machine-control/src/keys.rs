@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use machine_core::driver::MachineDir;
-use machine_pki::{Certificate, Pair, authority, check_key, client, key_matches, server};
+use machine_pki::{Certificate, Pair, authority, check_key, client, key_matches, server, swarm_master};
+use machine_provision::is_from_docker_machine;
 use machine_ssh::{HostKey, KeyPair};
 use machine_store::{read, write_unsynced};
 use machine_types::MachineName;
@@ -101,25 +101,20 @@ pub fn renew_client_copy(context: &Context, dir: &Path) {
     }
 }
 
-/// A machine's own keys in its directory, and copies of what a client of it needs. The caller ensures
-/// that they reach the disk before the machine counts as created.
+/// A machine's own keys in its directory, and copies of what a client of it needs. Missing ones are created. The caller
+/// ensures that they reach the disk before the machine counts as created.
 ///
-/// With `own_ssh` the machine had an ssh server before us: there is no host key to make, and the key
-/// to log in with is in the directory already.
-pub(crate) fn machine_keys(
-    context: &Context,
-    place: &MachineDir,
-    names: &[String],
-    own_ssh: bool,
-) -> Result<MachineKeys, Failure> {
+/// A machine that had an ssh server before us gets no host key, and the key to log in with is in the directory already.
+pub fn own_keys(context: &Context, machine: &Machine) -> Result<MachineKeys, Failure> {
+    let place = &machine.place;
     let (ca, user) = store_keys(context)?;
     let dir = &place.dir;
     context.store.make_dir(dir)?;
     write_if_changed(&dir.join("ca.pem"), &ca.cert, 0o644)?;
     write_if_changed(&dir.join("cert.pem"), &user.cert, 0o644)?;
     write_if_changed(&dir.join("key.pem"), &user.key, 0o600)?;
-    let server = server_pair(dir, &ca, names, false)?;
-    if own_ssh {
+    let server = server_pair(machine, &ca, false)?;
+    if machine.driver.has_own_ssh() {
         let ssh_host_key = String::new();
         let ssh_authorized_key = String::new();
         return Ok(MachineKeys { ca: ca.cert, server, ssh_host_key, ssh_authorized_key });
@@ -149,7 +144,9 @@ pub fn login_keys(context: &Context, dir: &Path, name: &MachineName) -> Result<L
 }
 
 /// The machine's certificate: the one that is there if it is good and not to be renewed.
-pub(crate) fn server_pair(dir: &Path, ca: &Pair, names: &[String], renew: bool) -> Result<Pair, Failure> {
+pub(crate) fn server_pair(machine: &Machine, ca: &Pair, renew: bool) -> Result<Pair, Failure> {
+    let dir = &machine.place.dir;
+    let names = &certificate_names(machine);
     let cert = dir.join("server.pem");
     let key = dir.join("server-key.pem");
     let now = OffsetDateTime::now_utc();
@@ -160,7 +157,10 @@ pub(crate) fn server_pair(dir: &Path, ca: &Pair, names: &[String], renew: bool) 
             return Ok(pair);
         }
     }
-    let pair = server(ca, &organization(), names, now).map_err(|error| pki(&error))?;
+    let runs_classic_manager =
+        machine.record.host_options.swarm_options.master && is_from_docker_machine(&machine.place);
+    let issue = if runs_classic_manager { swarm_master } else { server };
+    let pair = issue(ca, &organization(), names, now).map_err(|error| pki(&error))?;
     write_unsynced(&key, pair.key.as_bytes(), 0o600)?;
     write_unsynced(&cert, pair.cert.as_bytes(), 0o644)?;
     Ok(pair)
@@ -235,11 +235,6 @@ fn organization() -> String {
 
 pub(crate) fn pki(error: &machine_pki::PkiError) -> Failure {
     Failure::because("could not create a certificate", error)
-}
-
-/// A machine's keys, which are created if they are missing.
-pub fn own_keys(context: &Context, machine: &Machine) -> Result<MachineKeys, Failure> {
-    machine_keys(context, &machine.place, &certificate_names(machine), machine.driver.has_own_ssh())
 }
 
 /// A machine counts as created once its keys, and those it trusts, outlive a crash.

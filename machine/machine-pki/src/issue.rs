@@ -71,20 +71,41 @@ pub fn client(authority: &Pair, organization: &str, now: OffsetDateTime) -> Resu
     sign(authority, params)
 }
 
-/// A certificate for a machine under all these names and addresses. Machines also speak to each
-/// other, so it is good for clients as well.
+/// A certificate for a machine's engine under all these names and addresses. It cannot authenticate a client.
 pub fn server(
     authority: &Pair,
     organization: &str,
     names: &[String],
     now: OffsetDateTime,
 ) -> Result<Pair, PkiError> {
+    sign(authority, server_params(organization, names, now)?)
+}
+
+/// A certificate for a classic swarm's master that docker-machine created. Its manager presents the machine's certificate to the
+/// other engines, so this one is also a client's.
+pub fn swarm_master(
+    authority: &Pair,
+    organization: &str,
+    names: &[String],
+    now: OffsetDateTime,
+) -> Result<Pair, PkiError> {
+    let mut params = server_params(organization, names, now)?;
+    params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
+    // Our engines refuse a certificate with the subject of an ordinary machine.
+    params.distinguished_name.push(DnType::OrganizationalUnitName, "classic swarm master");
+    sign(authority, params)
+}
+
+fn server_params(
+    organization: &str,
+    names: &[String],
+    now: OffsetDateTime,
+) -> Result<CertificateParams, PkiError> {
     let common = names.first().map_or("rmachine", String::as_str);
     let mut params = params(common, organization, now, CERTIFICATE_LIFE);
-    params.extended_key_usages =
-        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     add_names(&mut params, names)?;
-    sign(authority, params)
+    Ok(params)
 }
 
 fn add_names(params: &mut CertificateParams, names: &[String]) -> Result<(), PkiError> {
@@ -122,4 +143,47 @@ fn sign(authority: &Pair, mut params: CertificateParams) -> Result<Pair, PkiErro
     let key = KeyPair::generate().map_err(PkiError::MakeKey)?;
     let cert = params.signed_by(&key, &issuer).map_err(PkiError::Sign)?;
     Ok(Pair { cert: cert.pem(), key: key.serialize_pem() })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use rustls::RootCertStore;
+    use rustls_pki_types::pem::PemObject as _;
+    use rustls_pki_types::{CertificateDer, UnixTime};
+
+    use super::*;
+
+    #[test]
+    fn engines_admit_clients_and_swarm_masters_but_no_machine() {
+        let since_epoch = std::time::Duration::from_secs(1_800_000_000);
+        let now = OffsetDateTime::UNIX_EPOCH + since_epoch;
+        let ca = authority("me", now).unwrap();
+        let der = |pair: &Pair| CertificateDer::from_pem_slice(pair.cert.as_bytes()).unwrap();
+        let mut roots = RootCertStore::empty();
+        roots.add(der(&ca)).unwrap();
+        let roots = Arc::new(roots);
+        let standard = net_tls::clients_of(roots.clone()).build().unwrap();
+        let ours = net_tls::engine_clients_of(roots).unwrap();
+        let names = ["w1".to_owned()];
+        let mut both_purposes = server_params("me", &names, now).unwrap();
+        both_purposes.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
+        let mut users_own = both_purposes.clone();
+        users_own.not_before = now;
+
+        for (holder, pair, expected) in [
+            ("a client", client(&ca, "me", now), [true, true]),
+            ("a swarm master", swarm_master(&ca, "me", &names, now), [true, true]),
+            ("a user with both purposes", sign(&ca, users_own), [true, true]),
+            ("a machine", server(&ca, "me", &names, now), [false, false]),
+            ("a machine of 0.4.0", sign(&ca, both_purposes), [true, false]),
+        ] {
+            let certificate = der(&pair.unwrap());
+            let time = UnixTime::since_unix_epoch(since_epoch);
+            let admitted =
+                [&standard, &ours].map(|engine| engine.verify_client_cert(&certificate, &[], time).is_ok());
+            assert_eq!(admitted, expected, "{holder}");
+        }
+    }
 }

@@ -7,7 +7,7 @@ mod issue;
 mod key;
 mod look;
 
-pub use issue::{Pair, PkiError, authority, client, server};
+pub use issue::{Pair, PkiError, authority, client, server, swarm_master};
 pub use key::check_key;
 pub use look::{Certificate, key_matches};
 

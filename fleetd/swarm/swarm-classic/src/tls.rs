@@ -43,6 +43,12 @@ impl TlsFlags {
             .as_ref()
             .map(|path| ["ca.pem", "cert.pem", "key.pem"].map(|name| path.join(name)));
         let Some([ca, cert, key]) = own.or_else(|| self.files()) else { return Ok(None) };
+        if CertificateDer::from_pem_file(&cert).is_ok_and(|der| net_tls::is_machine_certificate(&der)) {
+            tracing::warn!(
+                file = %cert.display(),
+                "engines refuse a machine's server certificate: name a client's with --engine-cert-path"
+            );
+        }
         Ok(Some(Tls::reloading(Trust::Ca(&ca), Some((&cert, &key)))?))
     }
 
@@ -53,7 +59,7 @@ impl TlsFlags {
         roots.add_parsable_certificates(
             CertificateDer::pem_file_iter(&ca).with_context(unusable)?.map_while(Result::ok),
         );
-        let clients = net_tls::clients_of(roots.into()).build().with_context(unusable)?;
+        let clients = net_tls::engine_clients_of(roots.into()).with_context(unusable)?;
         let config = net_tls::server(Some(clients)).with_cert_resolver(net_tls::identity(&cert, &key)?);
         Ok(Some(Arc::new(config).into()))
     }

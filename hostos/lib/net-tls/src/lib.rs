@@ -1,12 +1,14 @@
 //! Every rustls configuration starts here, and every rule by which a certificate is accepted is here.
 //!
 //! [`client`] takes a [`ServerCheck`]. [`server`] takes the verifier of clients: rustls's own from [`clients_of`], or
-//! kvd's [`ClientCheck`] around it. The caller adds its own certificate, and reports errors in its own words. [`Tls`] is a
+//! kvd's [`ClientCheck`] or the engine's [`engine_clients_of`] around it.
+//! The caller adds its own certificate, and reports errors in its own words. [`Tls`] is a
 //! client configuration read from PEM files. Cryptography is ring's, and the versions are TLS 1.2 and 1.3 unless the caller
 //! restricts them. This crate opens no connection: see `net-transport`.
 
 mod application;
 mod client_check;
+mod engine_clients;
 mod error;
 mod files;
 mod server_check;
@@ -26,6 +28,7 @@ use x509_parser::time::ASN1Time;
 
 pub use application::Application;
 pub use client_check::{AllowedNames, ClientCheck, common_name};
+pub use engine_clients::{engine_clients_of, is_machine_certificate};
 pub use error::ConfigError;
 pub use files::{PEER_PROTOCOL, Tls, Trust, identity};
 pub use server_check::{Authorities, ServerCheck};
