@@ -31,6 +31,16 @@ pub(crate) fn start(machine: &Machine, before: &str, after: &str) -> Result<(), 
     Ok(())
 }
 
+/// Makes room for an empty store. If the machine has one, which may be a cluster's last copy, returns where that is now.
+pub(crate) fn set_store_aside(machine: &Machine) -> Result<Option<String>, Failure> {
+    // A new host does not have the unit yet.
+    let script = r#"systemctl stop kv.service >/dev/null
+        test -n "$(ls -A /var/lib/kv)" || exit 0
+        kept=$(mktemp -d /var/lib/rmachine-former-$(date -u +%Y%m%d)-XXXXXX) && mv /var/lib/kv $kept/ && echo $kept"#;
+    let output = shell(machine)?.root(script)?;
+    Ok(output.lines().find(|line| line.starts_with("/var/lib/rmachine-former-")).map(str::to_owned))
+}
+
 /// Stops the daemons of a former member and deletes its keys, or warns.
 pub fn stop(machine: &Machine) {
     let command = "systemctl disable --now fleet.service kv.service && rm -rf /var/lib/fleet/tls";

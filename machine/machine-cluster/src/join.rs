@@ -178,7 +178,12 @@ fn become_member(
         }
         start(context, machine, printer, READY_LIMIT)?;
     }
-    daemons::start(machine, "systemctl stop kv.service; rm -rf /var/lib/kv", "true")?;
+    if let Some(directory) = daemons::set_store_aside(machine)? {
+        printer.step(&format!(
+            "its former store is kept in {directory}; delete that when you no longer need it"
+        ));
+    }
+    daemons::start(machine, "true", "true")?;
     wait_until_voting(context, &plan, machine, printer)
 }
 

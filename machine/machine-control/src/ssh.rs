@@ -130,6 +130,7 @@ pub fn ssh_failure(error: &SshError) -> Failure {
 }
 
 /// A session that can run commands as root: by `sudo` on other systems, by root's login on ours if that is allowed.
+/// It is refused if another machine has taken the host over.
 pub fn shell(machine: &Machine) -> Result<Shell, Failure> {
     let target = target(machine)?;
     let connect = |user| Shell::connect(&machine.place, target.address, user);
@@ -139,8 +140,13 @@ pub fn shell(machine: &Machine) -> Result<Shell, Failure> {
             Some(SshError::Denied { .. })
         )
     };
-    match (!machine.driver.has_own_ssh()).then(|| connect("root")) {
-        Some(result) if !result.as_ref().is_err_and(is_denied) => Ok(result?),
-        _ => Ok(connect(&target.user)?),
+    if machine.driver.has_own_ssh() {
+        let shell = connect(&target.user)?;
+        machine_provision::check_owner(&shell, &machine.place)?;
+        return Ok(shell);
+    }
+    match connect("root") {
+        Err(error) if is_denied(&error) => Ok(connect(&target.user)?),
+        result => Ok(result?),
     }
 }

@@ -9,6 +9,7 @@ use sha2::{Digest, Sha256};
 
 use crate::hostbox::{hostbox_for, of_system, require_hostbox};
 use crate::login::is_from_docker_machine;
+use crate::owner::{self, Claim};
 use crate::shell::quote;
 use crate::{Shell, cloud_init, host, settings};
 
@@ -26,9 +27,20 @@ pub fn provision_host(
     ignition: &[u8],
     session: &Session<'_>,
 ) -> Result<(), DriverError> {
+    claim_and_provision(login, Claim::by_programs(hostbox), hostbox, ignition, session)
+}
+
+/// As [`provision_host`], for a host that may belong to another machine.
+pub fn claim_and_provision(
+    login: &dyn Fn() -> Result<Shell, DriverError>,
+    claim: Claim,
+    hostbox: Option<&Path>,
+    ignition: &[u8],
+    session: &Session<'_>,
+) -> Result<(), DriverError> {
     for _ in 1..ATTEMPTS {
         let shell = login()?;
-        let result = provision(&shell, hostbox, ignition, session);
+        let result = attempt(&shell, claim, hostbox, ignition, session);
         let is_up =
             || shell.run("systemctl is-system-running || true").is_ok_and(|state| state != "stopping");
         if result.is_ok() || session.cancel.is_cancelled() || is_up() {
@@ -37,13 +49,23 @@ pub fn provision_host(
         session.observer.notice(Event::Step("the host went away during the installation; retrying".into()));
         std::thread::sleep(RETRY_DELAY);
     }
-    provision(&login()?, hostbox, ignition, session)
+    attempt(&login()?, claim, hostbox, ignition, session)
 }
 
 /// Installs the engine with the keys and settings in `ignition`, and starts it. Without `hostbox`, the programs that the
 /// host has are kept. A machine that docker-machine created keeps Docker's engine and only gets new certificates.
 pub fn provision(
     shell: &Shell,
+    hostbox: Option<&Path>,
+    ignition: &[u8],
+    session: &Session<'_>,
+) -> Result<(), DriverError> {
+    attempt(shell, Claim::by_programs(hostbox), hostbox, ignition, session)
+}
+
+fn attempt(
+    shell: &Shell,
+    claim: Claim,
     hostbox: Option<&Path>,
     ignition: &[u8],
     session: &Session<'_>,
@@ -58,6 +80,7 @@ pub fn provision(
     let hostbox = hostbox.map(|given| hostbox_for(Some(given), arch)).transpose()?;
     session.observer.notice(Event::Step(format!("found {}", inspect(shell, system, session)?)));
     session.cancel.check()?;
+    owner::claim(shell, session, claim)?;
     install(shell, hostbox.as_deref(), ignition, session)
 }
 

@@ -9,16 +9,18 @@ mod hostbox;
 mod install;
 mod login;
 mod member;
+mod owner;
 mod settings;
 mod shell;
 mod upgrade;
 
 pub use emulation::{Emulators, remove_emulators};
 pub use hostbox::{find_hostbox, host_arch, hostbox_for, require_hostbox};
-pub use install::{check_engine, provision, provision_host};
+pub use install::{check_engine, claim_and_provision, provision, provision_host};
 pub use login::{
     generate_login_key, is_from_docker_machine, read_private_key, replace_login_key, wait_for_login,
 };
 pub use member::{install_member_units, write_member_files};
+pub use owner::{Claim, check_owner};
 pub use shell::Shell;
 pub use upgrade::{has_daemons, upgrade};

@@ -6,6 +6,7 @@ use clap::Args;
 use machine_core::driver::{Driver, DriverError};
 use machine_driver::Arch;
 use machine_driver::flags::invalid;
+use machine_provision::Claim;
 use machine_ssh::LoginKey;
 use machine_types::MachineName;
 
@@ -33,6 +34,9 @@ pub(crate) struct Generic {
     #[arg(long, default_value_t = 2376, value_name = "PORT", env = "GENERIC_ENGINE_PORT")]
     #[arg(hide_env_values = true)]
     generic_engine_port: u16,
+    /// Take the host even from another machine or a cluster
+    #[arg(long)]
+    generic_take_over: bool,
 }
 
 impl Generic {
@@ -54,7 +58,8 @@ impl Generic {
             engine_port: self.generic_engine_port,
             program: machine_provision::find_hostbox(),
         };
-        named::at(address, arch, driver)
+        let claim = if self.generic_take_over { Claim::TakeOver } else { Claim::Adopt };
+        named::at(address, arch, claim, driver)
     }
 
     /// The text of the user's private key; empty for the keys of ssh-agent.

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use machine_core::driver::{Driver, DriverError, ErrorKind, MachineDir, Session, SshEndpoint};
-use machine_provision::{Shell, check_engine, provision_host, wait_for_login};
+use machine_provision::{Claim, Shell, check_engine, check_owner, claim_and_provision, wait_for_login};
 use machine_types::State;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -63,12 +63,14 @@ impl GenericDriver {
     pub(crate) fn install(
         &self,
         first: Shell,
+        claim: Claim,
         session: &Session<'_>,
         ignition: &[u8],
     ) -> Result<(), DriverError> {
         let first = Cell::new(Some(first));
         let again = || wait_for_login(session, self.address_of_ssh(), &self.ssh_user);
-        provision_host(&|| first.take().map_or_else(again, Ok), self.program.as_deref(), ignition, session)
+        let login = || first.take().map_or_else(again, Ok);
+        claim_and_provision(&login, claim, self.program.as_deref(), ignition, session)
     }
 
     pub(crate) fn first_login(&self, session: &Session<'_>) -> Result<Shell, DriverError> {
@@ -107,7 +109,8 @@ impl Driver for GenericDriver {
     }
 
     fn create(&mut self, session: &Session<'_>, ignition: &[u8]) -> Result<(), DriverError> {
-        self.install(self.first_login(session)?, session, ignition)
+        let claim = if self.program.is_some() { Claim::Adopt } else { Claim::Installed };
+        self.install(self.first_login(session)?, claim, session, ignition)
     }
 
     fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
@@ -141,6 +144,7 @@ impl Driver for GenericDriver {
     fn restart(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         let boot = |shell: &Shell| shell.run("cat /proc/sys/kernel/random/boot_id");
         let shell = self.shell(session.place)?;
+        check_owner(&shell, session.place)?;
         let before = boot(&shell)?;
         // The connection may be gone before the answer comes.
         let _ = shell.root("shutdown -r now");

@@ -29,6 +29,10 @@ impl DriverKind for GenericKind {
     }
 
     fn configure(&self, request: &CreateRequest<'_>) -> Result<Box<dyn Driver>, DriverError> {
+        if request.count > 1 {
+            return Err(DriverError::check("one host can be only one machine")
+                .hint("run `create` once for each host, with its `--generic-ip-address`"));
+        }
         parse::<Generic>(request.flags)?.driver(&request.machine.name, request.workstation.requested_arch())
     }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use machine_core::driver::{Driver, DriverError, MachineDir, Session, SshEndpoint};
 use machine_driver::Arch;
+use machine_provision::Claim;
 use machine_types::State;
 use serde_json::Value;
 
@@ -21,6 +22,7 @@ struct Host {
     name: Option<String>,
     /// Until the first login, what `--arch` says.
     arch: Option<Arch>,
+    claim: Claim,
     driver: GenericDriver,
 }
 
@@ -28,10 +30,16 @@ struct Host {
 pub(crate) fn at(
     host: &str,
     arch: Option<Arch>,
+    claim: Claim,
     driver: GenericDriver,
 ) -> Result<Box<dyn Driver>, DriverError> {
     if let Ok(ip_address) = host.trim_matches(['[', ']']).parse() {
-        return Ok(Box::new(Host { name: None, arch, driver: GenericDriver { ip_address, ..driver } }));
+        return Ok(Box::new(Host {
+            name: None,
+            arch,
+            claim,
+            driver: GenericDriver { ip_address, ..driver },
+        }));
     }
     let name = host.strip_suffix('.').unwrap_or(host);
     let is_label = |label: &str| {
@@ -41,14 +49,19 @@ pub(crate) fn at(
         return Err(DriverError::failed(format!("`{host}` is not a valid IP address or host name"))
             .hint("the user and the port have their own flags: `--generic-ssh-user`, `--generic-ssh-port`"));
     }
-    Ok(Box::new(Host { name: Some(name.to_owned()), arch, driver }))
+    Ok(Box::new(Host { name: Some(name.to_owned()), arch, claim, driver }))
 }
 
 /// The driver for what `config.json` stores.
 pub(crate) fn load(mut data: Value) -> Result<Box<dyn Driver>, DriverError> {
     let stored = data.get_mut(ADDRESS).map(|it| std::mem::replace(it, UNRESOLVED.to_string().into()));
     let arch = data[ARCH].as_str().and_then(Arch::from_name);
-    at(stored.as_ref().and_then(Value::as_str).unwrap_or_default(), arch, GenericDriver::load(data)?)
+    at(
+        stored.as_ref().and_then(Value::as_str).unwrap_or_default(),
+        arch,
+        Claim::Installed,
+        GenericDriver::load(data)?,
+    )
 }
 
 impl Host {
@@ -82,7 +95,7 @@ impl Driver for Host {
         if driver.program.is_some() {
             self.arch = machine_provision::host_arch(&shell, self.arch)?;
         }
-        driver.install(shell, session, ignition)
+        driver.install(shell, self.claim, session, ignition)
     }
 
     fn check(&mut self, session: &Session<'_>) -> Result<(), DriverError> {

@@ -74,8 +74,11 @@ fn control_plane(context: &Context, cluster: &MachineName) -> Result<Vec<Machine
     Ok(names.filter_map(|(name, _)| Machine::load(context, &name).ok()).collect())
 }
 
-/// Fails for a machine that does not run.
+/// Fails for a machine that does not run, or whose host another machine has taken over.
 fn manager(machine: &Machine) -> Result<Manager, Failure> {
+    if machine.driver.has_own_ssh() {
+        ssh::shell(machine)?;
+    }
     let name = &machine.record.name;
     Ok(Manager {
         name: name.to_string(),

@@ -2,6 +2,7 @@
 //! NAT and their security groups. All of it is in private namespaces, where rmachine runs as an unprivileged user.
 
 mod kubernetes;
+mod owners;
 mod rig;
 
 use rig::Cloud;
@@ -38,6 +39,8 @@ fn a_cluster_on_ec2_works_and_is_closed_to_strangers() {
     assert!(output.contains("region eu-central-1") && output.contains("went away"), "{output}");
 
     hosts_are_provisioned(&cloud);
+    owners::a_member_is_refused_to_a_new_machine(&cloud);
+    owners::a_server_key_opens_no_engine(&cloud);
     daemons_that_do_not_start_are_rolled_back(&cloud);
     an_overlay_carries_traffic(&cloud);
     let [a, b] = ["a", "b"].map(|name| cloud.ok(&format!("rmachine ip {name}")) + "/32");
@@ -107,7 +110,8 @@ fn a_host_is_reached_by_name(cloud: &Cloud) {
     std::fs::write(&hosts, format!("{} box.example\n", cloud.ok("rmachine ip b"))).unwrap();
     cloud.configure(&format!("mount --bind {} /etc/hosts", hosts.display()));
     cloud.ok("rmachine create -d generic --generic-ip-address box.example --generic-ssh-user ubuntu \
-         --generic-ssh-key .rmachine/machines/b/id_ed25519 box");
+         --generic-ssh-key .rmachine/machines/b/id_ed25519 --generic-take-over box");
+    assert!(cloud.ok("! rmachine provision b 2>&1").contains("was taken over"));
     assert_eq!(cloud.ok("rmachine url box; rmachine ssh box hostname"), "tcp://box.example:2376\nbox");
 }
 
