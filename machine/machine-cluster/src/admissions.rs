@@ -6,7 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use kv_client::pb::{RangeRequest, RequestOp};
 use kv_client::{Client, Txn, op, prefix_end};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
+use swarm_node::record::Record;
+
+use crate::keyring::{Keyring, Secrets};
 
 const JOIN: &str = "/_coreos.com/fleet/join/";
 const MEMBERS: &str = "/_coreos.com/fleet/join/member/";
@@ -33,7 +36,7 @@ pub(crate) struct Corrections {
     writes: BTreeMap<String, Option<String>>,
     /// The ids of the backup's managers that are no longer in the cluster.
     pub(crate) former_managers: Vec<String>,
-    /// The backup was taken under another CA.
+    /// The backup was taken under another CA, and no former CA of the cluster has opened it.
     pub(crate) has_other_ca: bool,
 }
 
@@ -106,6 +109,10 @@ impl Admissions {
         writes
     }
 
+    fn record(&self) -> Option<Record> {
+        serde_json::from_str(self.0.get(RECORD)?).ok()
+    }
+
     fn below(&self, prefix: &'static str) -> impl Iterator<Item = &str> {
         self.0.keys().filter_map(move |key| key.strip_prefix(prefix))
     }
@@ -116,6 +123,23 @@ fn removed_id(key: &str) -> Option<&str> {
 }
 
 impl Corrections {
+    /// Keeps the secrets of a backup readable that was taken under a former CA of the cluster.
+    pub(crate) fn open_secrets(&mut self, keyring: &Keyring, before: &Admissions, restored: &Admissions) {
+        if !self.has_other_ca {
+            return;
+        }
+        let Some(backup) = restored.record() else { return };
+        match keyring.open(backup, before.record().as_ref()) {
+            Secrets::Unreadable => return,
+            Secrets::InPresentRecord => {}
+            Secrets::Resealed(record) => {
+                self.writes.insert(ROOTS.into(), Some(json!(record.roots()).to_string()));
+                self.writes.insert(RECORD.into(), Some(json!(record).to_string()));
+            }
+        }
+        self.has_other_ca = false;
+    }
+
     pub(crate) async fn write(&self, client: &Client) -> kv_client::Result<()> {
         let op = |(key, value): (&String, &Option<String>)| match value {
             Some(value) => op::put(key.clone(), value.clone()),

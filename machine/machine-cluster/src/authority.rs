@@ -3,6 +3,9 @@
 //! A new CA is copied over ssh, whose host keys are pinned. More than half of the cluster's machines must have
 //! it, so that a former manager cannot pass off its own. A recovery trusts the one machine that the user names.
 //! A signature by the old key would prove nothing, because a former manager has that key.
+//!
+//! A host counts only while its certificate names the machine that rmachine created there: otherwise it is in another cluster
+//! by now. The CA that is replaced stays in the `keyring`.
 
 use std::fs::File;
 use std::path::Path;
@@ -17,10 +20,12 @@ use machine_control::ssh::shell;
 use machine_provision::Shell;
 use machine_store::write_atomic;
 use machine_types::{MachineName, State};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
 use time::OffsetDateTime;
 
-use crate::cluster;
 use crate::kv::Kv;
+use crate::{cluster, keyring};
 
 const STATE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -58,13 +63,16 @@ pub(crate) fn lock_keys(directory: &Path) -> Result<File, Failure> {
 pub(crate) fn copy(context: &Context, cluster: &MachineName, machines: &[Machine]) -> Result<(), Failure> {
     let failed = format!("could not copy the new certificate authority of cluster `{cluster}`");
     let authority = of_majority(machines).ok_or_else(|| {
-        Failure::new(format!("{failed}: more than half of its machines must run and have it"))
+        Failure::new(format!(
+            "{failed}: more than half of its machines must run, have it, and not be taken over"
+        ))
     })?;
     let user = authority.issue("rmachine client", Holder::Admin, OffsetDateTime::now_utc());
     let ca = authority.pair();
     let user = user.map_err(|error| Failure::because(failed, &error))?;
     let directory = context.store.cluster(cluster);
     let _lock = lock_keys(&directory)?;
+    keyring::retire(&directory)?;
     // The root goes last: until then the next command starts again.
     for (name, text, mode) in [
         ("ca-key.pem", &ca.key, 0o600),
@@ -82,7 +90,7 @@ fn of_majority(machines: &[Machine]) -> Option<Authority> {
     let read = |machine| {
         let shell = shell(machine).ok()?;
         let root = canonical_pem(&shell.root("cat /var/lib/fleet/tls/ca.pem").ok()?).ok()?;
-        Some((root, shell))
+        is_still_itself(machine, &shell).then_some((root, shell))
     };
     let roots: Vec<_> = machines.iter().filter(runs).filter_map(read).collect();
     let has_majority =
@@ -91,4 +99,10 @@ fn of_majority(machines: &[Machine]) -> Option<Authority> {
     holders.find_map(|(root, shell)| {
         Authority::load(root, &shell.root("cat /var/lib/fleet/tls/ca-key.pem").ok()?).ok()
     })
+}
+
+fn is_still_itself(machine: &Machine, shell: &Shell) -> bool {
+    let Ok(pem) = shell.root("cat /var/lib/fleet/tls/cert.pem") else { return false };
+    let Ok(certificate) = CertificateDer::from_pem_slice(pem.as_bytes()) else { return false };
+    net_tls::common_name(&certificate) == Some(machine.record.id.simple().to_string())
 }

@@ -25,6 +25,7 @@ pub mod discovery;
 pub mod firewall;
 pub mod health;
 pub mod join;
+mod keyring;
 pub mod keys;
 pub mod kubernetes;
 pub mod kv;

@@ -19,6 +19,7 @@ use uuid::Uuid;
 
 use crate::admissions::Admissions;
 use crate::daemons::run_as_root;
+use crate::keyring::Keyring;
 use crate::kv::{Kv, eventually};
 use crate::member::wait_for_fleet;
 use crate::quorum::{Observation, machine_of, observe};
@@ -138,6 +139,7 @@ fn replace(
     let name = &record.name;
     let dir = context.store.cluster(&record.name);
     let printer = Printer::new(name);
+    let keyring = Keyring::load(&dir)?;
     let before = save_present(context, name, observation)?;
     for machine in machines {
         ssh::shell(machine)?.write(SNAPSHOT, 0o600, snapshot)?;
@@ -163,7 +165,7 @@ fn replace(
         }
     })?;
     printer.step("the backup is in the store");
-    correct(context, record, machines, &before)?;
+    correct(context, record, machines, &before, &keyring)?;
     let has_copy = machine_store::is_there(&dir.join(NEW_COPY))?;
     for machine in machines {
         let keep = if has_copy { "true" } else { KEEP_OLD };
@@ -247,20 +249,21 @@ fn correct(
     record: &Cluster,
     machines: &[Machine],
     before: &Admissions,
+    keyring: &Keyring,
 ) -> Result<(), Failure> {
     let name = &record.name;
-    let ca = machine_store::read(&context.store.cluster(name).join("ca.pem"))?;
     let ids = record.members.values().filter_map(|member| Some(member.machine?.simple().to_string()));
     let ids: Vec<String> = ids.collect();
     let corrections = with_client(context, name, &machines[0], async |client| {
-        let corrections =
-            before.corrections(&Admissions::read(client).await?, &ids, &String::from_utf8_lossy(&ca));
+        let restored = Admissions::read(client).await?;
+        let mut corrections = before.corrections(&restored, &ids, &keyring.present.pair().cert);
+        corrections.open_secrets(keyring, before, &restored);
         corrections.write(client).await.map(|()| corrections)
     })?;
     if corrections.has_other_ca {
         eprintln!(
-            "warning: the backup was taken under another CA: unless that was an earlier CA of this swarm, its secrets \
-             and configs cannot be read and must be created again"
+            "warning: this storage path lacks the CA under which the backup was taken: unless these machines once had that CA, \
+             its secrets and configs cannot be read and must be created again"
         );
     }
     // A manager enters itself in the swarm at its start. Units and containers keep running.

@@ -148,6 +148,17 @@ impl Record {
         Ok(())
     }
 
+    /// Makes `new` the only root at once, and keeps the data key. This is for a backup whose nodes have moved on to `new`.
+    ///
+    /// # Errors
+    /// `old` is not an authority of this record.
+    pub fn replace_root(&mut self, old: &Authority, new: &Authority) -> Result<()> {
+        self.roots = vec![Root::new(new, &self.data_key(old)?, false)];
+        self.swarm.tls_info = tls_info(&new.pair().cert);
+        self.swarm.root_rotation_in_progress = false;
+        Ok(())
+    }
+
     /// Takes the next step if the reports of all nodes allow it; returns whether it did.
     pub fn advance_rotation(&mut self, reports: &[TrustReport]) -> bool {
         let prints: Vec<String> = self.roots.iter().map(|root| fingerprint(&root.certificate)).collect();

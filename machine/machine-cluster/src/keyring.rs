@@ -1,0 +1,136 @@
+//! The CAs that a cluster has had. The secrets in a backup are sealed under the CA of its time, so no CA's key is ever deleted.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use fleet_join::Authority;
+use machine_control::failure::Failure;
+use swarm_node::record::Record;
+
+/// In a cluster's directory. It has one file for each former CA, with its certificate and its key.
+const FORMER: &str = "former-cas";
+const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
+
+/// The present CA of a cluster, and its former ones.
+pub(crate) struct Keyring {
+    pub(crate) present: Authority,
+    former: Vec<Authority>,
+}
+
+/// What a restored store needs so that the present managers can read its secrets.
+pub(crate) enum Secrets {
+    /// The swarm's present record has the backup's data key, as after a rotation.
+    InPresentRecord,
+    /// The backup's record, sealed under the present CA.
+    Resealed(Box<Record>),
+    /// No CA of this cluster opens the backup.
+    Unreadable,
+}
+
+impl Keyring {
+    /// Reads the CAs in a cluster's directory. A damaged former one causes only a warning, because few backups need it.
+    pub(crate) fn load(directory: &Path) -> Result<Self, Failure> {
+        let present = parse(&present_pem(directory)?, directory)?;
+        let path = directory.join(FORMER);
+        let unreadable =
+            |error: std::io::Error| Failure::because(format!("could not read {}", path.display()), &error);
+        let entries = match std::fs::read_dir(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                return Ok(Self { present, former: Vec::new() });
+            }
+            entries => entries.map_err(unreadable)?,
+        };
+        let mut former = Vec::new();
+        for entry in entries {
+            let file = entry.map_err(unreadable)?.path();
+            match read(&file).and_then(|pem| parse(&pem, &file)) {
+                Ok(authority) => former.push(authority),
+                Err(failure) => eprintln!("warning: {}", failure.message),
+            }
+        }
+        Ok(Self { present, former })
+    }
+
+    /// Decides for a backup that was taken under another CA than the present one.
+    pub(crate) fn open(&self, mut backup: Record, present: Option<&Record>) -> Secrets {
+        if !self.former.iter().any(|former| backup.replace_root(former, &self.present).is_ok()) {
+            return Secrets::Unreadable;
+        }
+        let data_key = |record: &Record| record.data_key(&self.present).ok();
+        if present.and_then(data_key) == data_key(&backup) {
+            return Secrets::InPresentRecord;
+        }
+        Secrets::Resealed(Box::new(backup))
+    }
+}
+
+/// Keeps the CA in a cluster's directory as a former one. The caller is about to replace it, and holds the lock of the keys.
+pub(crate) fn retire(directory: &Path) -> Result<(), Failure> {
+    let former = directory.join(FORMER);
+    std::fs::create_dir_all(&former)
+        .map_err(|error| Failure::because(format!("could not create {}", former.display()), &error))?;
+    let name = swarm_node::fingerprint(&read(&directory.join("ca.pem"))?);
+    let file = former.join(name).with_extension("pem");
+    // After an interrupted replacement, the file exists, and the key beside the old certificate is already the new one.
+    if machine_store::is_there(&file)? || !machine_store::is_there(&directory.join("ca-key.pem"))? {
+        return Ok(());
+    }
+    Ok(machine_store::write_atomic(&file, present_pem(directory)?.as_bytes(), 0o600)?)
+}
+
+fn present_pem(directory: &Path) -> Result<String, Failure> {
+    let certificate = read(&directory.join("ca.pem"))?;
+    let key = read(&directory.join("ca-key.pem"))?;
+    Ok(format!("{}\n{key}", certificate.trim_end()))
+}
+
+fn parse(pem: &str, source: &Path) -> Result<Authority, Failure> {
+    let key = pem.rsplit(CERTIFICATE_END).next().unwrap_or_default();
+    Authority::load(pem, key.trim_start())
+        .map_err(|error| Failure::because(format!("the CA in {} is unusable", source.display()), &error))
+}
+
+fn read(file: &Path) -> Result<String, Failure> {
+    Ok(String::from_utf8_lossy(&machine_store::read(file)?).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn authority(name: &str) -> Authority {
+        Authority::create(name, time::OffsetDateTime::now_utc()).unwrap()
+    }
+
+    fn record(authority: &Authority) -> Record {
+        Record::new(Default::default(), authority, false)
+    }
+
+    #[test]
+    fn a_backup_opens_after_its_ca_was_replaced_even_with_an_interruption() {
+        let directory = tempfile::tempdir().unwrap();
+        let write = |name, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
+        let old = authority("old");
+        let new = authority("new");
+        write("ca.pem", &old.pair().cert);
+        write("ca-key.pem", &old.pair().key);
+        retire(directory.path()).unwrap();
+        write("ca-key.pem", &new.pair().key);
+        retire(directory.path()).unwrap();
+        write("ca.pem", &new.pair().cert);
+        let keyring = Keyring::load(directory.path()).unwrap();
+
+        let backup = record(&old);
+        for present in [None, Some(&record(&new))] {
+            let Secrets::Resealed(resealed) = keyring.open(backup.clone(), present) else {
+                panic!("the backup's record was not sealed again");
+            };
+            assert!(resealed.data_key(&new).unwrap() == backup.data_key(&old).unwrap());
+            assert_eq!(resealed.roots(), [new.pair().cert.clone()]);
+        }
+        let mut rotated = backup.clone();
+        rotated.begin_rotation(&old, &new).unwrap();
+        assert!(matches!(keyring.open(backup, Some(&rotated)), Secrets::InPresentRecord));
+        assert!(matches!(keyring.open(record(&authority("other")), None), Secrets::Unreadable));
+    }
+}
