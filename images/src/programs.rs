@@ -17,6 +17,9 @@ pub const TARGET: &str = Arch::NATIVE.rust_target();
 /// RDRAND or virtio-rng. The system call makes the kernel gather entropy.
 const RANDOM_BY_SYSTEM_CALL: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
 
+/// The terminal's sequence with which cargo removes its progress bar.
+const ERASE_LINE: &str = "\x1b[K";
+
 /// What matters more: how fast the programs run, or how soon they are there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -190,35 +193,75 @@ pub fn cargo(arch: Arch, workspace: &Path, target: &Path) -> Result<Command, Pro
 }
 
 fn run(mut command: Command, packages: &[&str], progress: crate::Progress<'_>) -> Result<(), ProgramsError> {
-    command.env("CARGO_TERM_COLOR", "never");
     for package in packages {
         command.args(["--package", package]);
     }
-    let mut child = command
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(ProgramsError::Cargo)?;
-    let mut first_error = None;
-    let stderr = child.stderr.take().expect("it was asked for");
-    for line in BufReader::new(stderr).lines().map_while(Result::ok) {
-        if line.trim_start().starts_with("Compiling") {
-            progress(line.trim());
-        } else if line.starts_with("error") && first_error.is_none() {
-            first_error = Some(line);
-        }
-    }
-    if child.wait().map_err(ProgramsError::Cargo)?.success() {
+    compile(command, &packages.join(", "), progress)
+}
+
+/// Runs a build of cargo's. All that cargo prints goes to `progress`, and each crate is shown with how far the build is.
+pub fn compile(mut cargo: Command, what: &str, progress: crate::Progress<'_>) -> Result<(), ProgramsError> {
+    cargo.env("CARGO_TERM_COLOR", "never");
+    // Only cargo's progress bar knows how many steps there are.
+    cargo.env("CARGO_TERM_PROGRESS_WHEN", "always").env("CARGO_TERM_PROGRESS_WIDTH", "80");
+    cargo.env("CARGO_TERM_PROGRESS_TERM_INTEGRATION", "false");
+    cargo.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = cargo.spawn().map_err(ProgramsError::Cargo)?;
+    let first_error = relay(BufReader::new(child.stderr.take().expect("it is piped")), progress);
+    let status = child.wait().map_err(ProgramsError::Cargo)?;
+    if status.success() {
         return Ok(());
     }
-    let reason = first_error.unwrap_or_else(|| "it gave no reason".to_owned());
-    Err(ProgramsError::Build { packages: packages.join(", "), reason })
+    let reason = first_error.unwrap_or_else(|| format!("it ended with {status}"));
+    Err(ProgramsError::Build { packages: what.to_owned(), reason })
+}
+
+/// Passes cargo's messages on without its progress bars, which end in a carriage return. Returns the first error.
+fn relay(messages: impl BufRead, progress: crate::Progress<'_>) -> Option<String> {
+    let mut first_error = None;
+    let mut steps = String::new();
+    for line in messages.split(b'\n').map_while(Result::ok) {
+        let line = String::from_utf8_lossy(&line).replace(ERASE_LINE, "");
+        let line = line.trim_end();
+        let (bars, message) = line.rsplit_once('\r').unwrap_or(("", line));
+        if let Some(count) = bars.rsplit('\r').find_map(steps_of_bar) {
+            steps = format!("[{count}] ");
+        }
+        if message.trim_start().starts_with("Compiling ") {
+            progress(&format!("{steps}{}", message.trim_start()));
+        } else {
+            progress(message);
+        }
+        if message.starts_with("error") {
+            first_error.get_or_insert_with(|| message.to_owned());
+        }
+    }
+    first_error
+}
+
+/// The `12/800` of `Building [=>   ] 12/800: serde, syn`.
+fn steps_of_bar(bar: &str) -> Option<&str> {
+    let (_, after_bar) = bar.trim_start().strip_prefix("Building [")?.split_once("] ")?;
+    after_bar.split([':', ' ']).next()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_build_shows_its_steps_and_the_whole_error() {
+        let messages = b"    Building [=>  ] 1/9: a\r    Building [==> ] 2/9: a, b  \r\x1b[K   Compiling c v1\n\
+            error: failed to run custom build command for `c`\n  \xff: No space left on device\nerror: again\n";
+        let shown = std::sync::Mutex::new(String::new());
+        let first_error = relay(&messages[..], &|line| *shown.lock().unwrap() += &format!("{line}\n"));
+        assert_eq!(first_error.unwrap(), "error: failed to run custom build command for `c`");
+        assert_eq!(
+            shown.into_inner().unwrap(),
+            "[2/9] Compiling c v1\nerror: failed to run custom build command for `c`\n  \u{fffd}: No space left on device\n\
+             error: again\n"
+        );
+    }
 
     #[test]
     fn only_a_foreign_build_has_a_linker_and_a_sysroot_of_its_own() {

@@ -131,7 +131,9 @@ impl Build {
 
     /// Compiles the programs, and the contract and system tests that run them.
     fn integration_tests(self) -> Result<Suite> {
-        cargo::run(self.cargo(&["build", "--quiet", "--lib", "--bins"])?.args(INTEGRATION))?;
+        let mut build = self.cargo(&["build", "--lib", "--bins"])?;
+        build.args(INTEGRATION);
+        programs::compile(build, "the programs and their tests", &|line| eprintln!("    {line}"))?;
         self.tests("integration", INTEGRATION)
     }
 
