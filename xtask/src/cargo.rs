@@ -36,12 +36,12 @@ pub(crate) fn git<const N: usize>(args: [&str; N]) -> Command {
     command
 }
 
-/// Lets clippy compile the crates of the workspace, as `cargo clippy` does, with warnings as errors: what is
+/// Lets clippy compile the crates of the workspace, as `cargo clippy` does: what is
 /// built for the tests is checked in the same breath. Whoever shares its results calls cargo the same way.
 pub(crate) fn checked(command: &mut Command) -> &mut Command {
     command
         .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
-        .env("CLIPPY_ARGS", ["--deny", "warnings", ""].join("__CLIPPY_HACKERY__"))
+        .env("CLIPPY_ARGS", [crate::toolchain::lint_flag(), ""].join("__CLIPPY_HACKERY__"))
 }
 
 /// Runs a program to its end; any exit but 0 is an error that names the command.

@@ -27,7 +27,7 @@ use self::nextest::Suite;
 use self::runner::Runner;
 use crate::background::Background;
 use crate::progress::Progress;
-use crate::{arm64, cargo, docs, image, quick, setup, tidy};
+use crate::{arm64, cargo, docs, image, quick, setup, tidy, toolchain};
 
 /// Cargo's flags for the targets of each ring. Contract and system tests lie in `tests/` of their crates.
 const UNIT: &[&str] = &["--workspace", "--all-targets"];
@@ -124,6 +124,7 @@ impl Build {
                 command = programs::cargo(Arch::NATIVE, &cargo::root(), &cargo::target_dir())?;
                 command.args(words).args(["--release", "--target", programs::TARGET]);
                 command.env("RUSTC_WRAPPER", cargo::root().join("xtask/rustc-for-tests"));
+                command.env("LINT_FLAG", toolchain::lint_flag());
             }
         }
         Ok(command)

@@ -28,6 +28,7 @@ mod release;
 mod setup;
 mod startup_order;
 mod tidy;
+mod toolchain;
 mod workspace;
 
 use clap::{Parser, Subcommand};

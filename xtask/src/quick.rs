@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 
 use crate::progress::Progress;
 use crate::workspace::{Package, Workspace};
-use crate::{cargo, tidy};
+use crate::{cargo, tidy, toolchain};
 
 pub(crate) fn run(since: Option<&str>, progress: &mut Progress) -> Result<()> {
     let files = changed_files(since)?;
@@ -26,8 +26,18 @@ pub(crate) fn run(since: Option<&str>, progress: &mut Progress) -> Result<()> {
 }
 
 pub(crate) fn format_and_tidy(progress: &mut Progress) -> Result<()> {
-    progress.stage("format", || cargo::run(&mut cargo::cargo(["fmt", "--all", "--check"])))?;
+    progress.stage("format", check_format)?;
     progress.stage("tidy", tidy::run)
+}
+
+fn check_format() -> Result<()> {
+    match cargo::run(&mut cargo::cargo(["fmt", "--all", "--check"])) {
+        Err(error) if !toolchain::is_reference() => {
+            eprintln!("warning: {error:#}; only the rustfmt of Rust {} decides", toolchain::REFERENCE);
+            Ok(())
+        }
+        outcome => outcome,
+    }
 }
 
 /// Committed or not, separated by NUL.
