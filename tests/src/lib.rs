@@ -120,8 +120,7 @@ impl Workstation {
     /// # Errors
     /// There is no `hostbox` beside `RMACHINE_BIN`.
     pub fn add_cluster_clients(&self) -> Result<()> {
-        let rmachine = PathBuf::from(std::env::var_os("RMACHINE_BIN").context("set RMACHINE_BIN")?);
-        self.user().add_neighbour(&rmachine.with_file_name("hostbox"))
+        self.user().add_neighbour(&rmachine_under_test().with_file_name("hostbox"))
     }
 
     /// The ordinary user's id.
@@ -165,7 +164,7 @@ impl Workstation {
     pub fn command(&self, words: &[&str]) -> Command {
         let mut command = match &self.user {
             Some(user) => user.command(user.rmachine()),
-            None => Command::new(std::env::var_os("RMACHINE_BIN").unwrap_or_else(|| "rmachine".into())),
+            None => Command::new(rmachine_under_test()),
         };
         command.envs(SMALL_MACHINES).arg("-s").arg(self.store()).args(words).stdin(Stdio::null());
         command
@@ -462,4 +461,10 @@ impl Cluster {
         std::fs::write(&path, text)?;
         Ok(path.display().to_string())
     }
+}
+
+/// The program that `cargo xtask test` has built. An installed `rmachine` is never used, because it may be any release.
+fn rmachine_under_test() -> PathBuf {
+    let path = std::env::var_os("RMACHINE_BIN");
+    path.expect("run system tests with `cargo xtask test --system NAME`, or set RMACHINE_BIN").into()
 }

@@ -42,8 +42,7 @@ impl User {
                 chown(user.home.join(below), Some(ID), Some(ID))?;
             }
         }
-        let rmachine = std::env::var_os("RMACHINE_BIN").map(PathBuf::from).or_else(|| installed("rmachine"));
-        symlink(reachable(&rmachine.context("no rmachine: set RMACHINE_BIN")?, dir)?, user.rmachine())?;
+        symlink(reachable(&crate::rmachine_under_test(), dir)?, user.rmachine())?;
         let docker =
             installed("docker-current").context("no docker-current: `cargo xtask setup --references`")?;
         let clients = reachable(docker.canonicalize()?.parent().context("a directory")?, dir)?;

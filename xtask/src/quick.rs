@@ -2,8 +2,9 @@
 //!
 //! It does not test the crates that depend on a changed one; `--fast` does.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, Result};
 
@@ -80,15 +81,35 @@ fn unit_tests(packages: &[&Package]) -> Result<()> {
         eprintln!("    there are none");
         return Ok(());
     }
+    // Only a test itself knows that it needs root or a program. It then adds its name and its reason to this list, and fails.
+    let list = tempfile::NamedTempFile::new()?;
+    let outcome = cargo::run(test_command(&flags).env("TESTS_NOT_RUN", list.path()));
+    let not_run = std::fs::read_to_string(list.path())?;
+    let not_run: BTreeMap<&str, &str> = not_run.lines().filter_map(|line| line.split_once(' ')).collect();
+    if not_run.is_empty() {
+        return outcome;
+    }
+    eprintln!("    running again without the tests that cannot run here");
+    let skips = not_run.keys().flat_map(|name| ["--skip", name]);
+    let outcome = cargo::run(test_command(&flags).arg("--exact").args(skips));
+    for (name, reason) in not_run {
+        eprintln!("    not run: {name}: {reason}");
+    }
+    outcome
+}
+
+/// Further arguments go to the test harness.
+fn test_command(flags: &BTreeSet<String>) -> Command {
     if cargo::which("cargo-nextest").is_some() {
-        return cargo::run(cargo::cargo(["nextest", "run", "--no-fail-fast", "--no-tests=pass"]).args(flags));
+        let mut command =
+            cargo::cargo(["nextest", "run", "--no-fail-fast", "--no-tests=pass", "--retries=0"]);
+        command.args(flags).arg("--");
+        return command;
     }
     // Compiling nextest would take longer than all of this. The tests expect a process to themselves, hence one thread.
-    cargo::run(cargo::cargo(["test", "--no-fail-fast"]).args(flags).args([
-        "--",
-        "--quiet",
-        "--test-threads=1",
-    ]))
+    let mut command = cargo::cargo(["test", "--no-fail-fast"]);
+    command.args(flags).args(["--", "--quiet", "--test-threads=1"]);
+    command
 }
 
 #[cfg(test)]

@@ -1,17 +1,25 @@
-//! How a test says that it cannot run here: by hand it is skipped, and where everything was set up
-//! for the tests that is a failure.
+//! How a test says that it cannot run here. Rust's test harness cannot skip a test that has started, and would report an early
+//! return as passed. So such a test fails, and says what it lacks.
 
 use std::fmt::Display;
+use std::fs::File;
+use std::io::Write as _;
 
-/// Set by `cargo xtask test`, which installs what the tests need.
-const SET_UP: &str = "TESTS_MUST_RUN";
+/// Names a file that gets a line for each test that cannot run. `cargo xtask test --quick` leaves those tests out.
+const LIST: &str = "TESTS_NOT_RUN";
 
-/// Prints the reason; the caller returns then.
+/// Ends the test, which lacks a program or a right.
 ///
 /// # Panics
-/// `TESTS_MUST_RUN` is set.
+/// Always.
 #[track_caller]
 pub fn skip(reason: impl Display) {
-    assert!(std::env::var_os(SET_UP).is_none(), "this test must run here, but: {reason}");
-    println!("skipped: {reason}");
+    if let Some(path) = std::env::var_os(LIST) {
+        let line = format!("{} {reason}\n", std::thread::current().name().unwrap_or("unnamed"));
+        let mut list = File::options().append(true).open(path).expect("the list exists");
+        list.write_all(line.as_bytes()).expect("the list is writable");
+    }
+    panic!(
+        "this test cannot run here: {reason}\nhint: as root, `cargo xtask test NAME` provides what a test needs"
+    );
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 
-/// Whether this thread has private mounts now; otherwise the test is skipped.
+/// Whether this thread has private mounts now; otherwise the test fails.
 #[must_use]
 #[track_caller]
 pub fn own_mounts() -> bool {
@@ -26,7 +26,7 @@ pub fn own_mounts_and_network() -> bool {
     true
 }
 
-/// Whether the program `unshare` works with these flags; otherwise the test is skipped.
+/// Whether the program `unshare` works with these flags; otherwise the test fails.
 #[must_use]
 #[track_caller]
 pub fn can_unshare(flags: &[&str]) -> bool {

@@ -19,7 +19,7 @@ pub fn installed(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?).map(|it| it.join(program)).find(|it| it.is_file())
 }
 
-/// Whether a program is in `PATH`; otherwise the test is skipped.
+/// Whether a program is in `PATH`; otherwise the test fails.
 #[must_use]
 #[track_caller]
 pub fn has(program: &str) -> bool {

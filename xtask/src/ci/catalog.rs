@@ -57,6 +57,10 @@ impl Catalog {
 
     /// Fills in whether a contract or system test is long, and its needs. Returns nothing if it stays ignored.
     pub(super) fn classify(&self, mut test: Test) -> Option<Test> {
+        // A plain `cargo test` runs the default members, so they ignore their tests that need the setup.
+        if test.package == "rmachine" || crate::tidy::PURE.contains(&test.package.as_str()) {
+            test.is_ignored = false;
+        }
         for (prefix, needs) in self.0.get(&test.package).into_iter().flatten() {
             if test.name.starts_with(prefix) {
                 test.is_long = true;
@@ -113,6 +117,11 @@ mod tests {
     fn an_ignored_test_runs_only_under_its_whole_name() {
         assert!(classify("machine-directories", "work::npm_ci_works", true).unwrap().is_long);
         assert!(classify("system-tests", "updates::in_turn::slowly", true).is_none());
+    }
+
+    #[test]
+    fn ci_runs_what_a_plain_cargo_test_ignores() {
+        assert!(!classify("rmachine", "drivers::moto::a_cluster", true).unwrap().is_long);
     }
 
     #[test]

@@ -153,8 +153,6 @@ impl Suite {
             Self::Arm64Units => arm64::nextest(verb)?,
         };
         command.arg("--run-ignored=all").env("PATH", setup::path_with_references());
-        // Everything was set up: a test that cannot run is a failure.
-        command.env("TESTS_MUST_RUN", "1");
         Ok(command)
     }
 }

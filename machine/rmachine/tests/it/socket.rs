@@ -144,6 +144,7 @@ fn streams_pass_at_once_and_each_half_closes_by_itself() {
 }
 
 #[test]
+#[ignore = "needs the Docker client: `cargo xtask test` provides for it"]
 fn the_context_comes_and_goes_and_leaves_the_configuration_as_it_was() {
     let user = User::new();
     let docker = |words: &[&str]| {

@@ -62,6 +62,7 @@ fn a_different_verdict_than_the_reference_has_a_reason() {
 }
 
 #[test]
+#[ignore = "needs ignition-validate: `cargo xtask test` provides for it"]
 fn the_reference_says_what_is_written_down() {
     if Command::new("ignition-validate").arg("-h").stderr(Stdio::null()).status().is_err() {
         must_run::skip("ignition-validate is not installed (apt-get install ignition)");

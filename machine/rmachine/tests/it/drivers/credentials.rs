@@ -78,6 +78,7 @@ fn a_role_is_looked_up_once_and_despite_throttling() {
 }
 
 #[test]
+#[ignore = "needs openssl: `cargo xtask test` provides for it"]
 fn a_private_ca_is_trusted_when_it_is_named() {
     let (mut home, (mock, ca)) = (Home::new(), Mock::<Ec2Mock>::start_with_ca());
     let mut openssl = Command::new("openssl");

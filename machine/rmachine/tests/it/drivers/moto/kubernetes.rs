@@ -19,6 +19,7 @@ chmod +x tools/on tools/docker-on
 mkdir -p root/bin root/etc root/tmp; cp /bin/busybox root/bin; chroot root /bin/busybox --install -s /bin"#;
 
 #[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
 fn kubernetes_on_ec2_goes_through_its_life_cycle() {
     if !["kube-apiserver", "docker-current"].into_iter().all(test_kit::has) {
         return;
@@ -49,6 +50,7 @@ fn kubernetes_on_ec2_goes_through_its_life_cycle() {
 }
 
 #[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
 fn machines_beyond_the_number_of_managers_become_workers() {
     if !["kube-apiserver", "docker-current"].into_iter().all(test_kit::has) {
         return;

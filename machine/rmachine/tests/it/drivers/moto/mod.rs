@@ -17,6 +17,7 @@ const OFFICE: &str = "IpPermissions.1.IpProtocol=tcp&IpPermissions.1.FromPort=0&
     &IpPermissions.1.IpRanges.1.CidrIp=198.51.100.0/24";
 
 #[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
 fn a_cluster_on_ec2_works_and_is_closed_to_strangers() {
     let Some(cloud) = Cloud::start() else { return };
     let group = cloud.ec2("CreateSecurityGroup&GroupName=office&GroupDescription=ours", "groupId").remove(0);

@@ -31,6 +31,7 @@ pub(super) fn a_server_key_opens_no_engine(cloud: &Cloud) {
 }
 
 #[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
 fn secrets_survive_a_rotation_and_the_take_over_of_the_only_manager() {
     let Some(cloud) = Cloud::start() else { return };
     let docker = test_kit::installed("docker-current").expect("the setup provides the Docker client");
