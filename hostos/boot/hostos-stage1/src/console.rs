@@ -2,14 +2,17 @@
 //!
 //! `/dev/console` is only one of them, so messages are written to each. A console that is missing or stopped never
 //! holds up or fails the writer.
+#![allow(unsafe_code, reason = "a speed is set by ioctl, which nix has no wrapper for")]
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
+use nix::errno::Errno;
 use nix::sys::termios::{self, BaudRate, ControlFlags, InputFlags, LocalFlags, OutputFlags, SetArg};
 
 const SCREEN: &str = "tty1";
@@ -84,10 +87,30 @@ pub fn reset(terminal: &File, speed: Option<BaudRate>) -> io::Result<()> {
         | LocalFlags::ECHOK
         | LocalFlags::ECHOKE
         | LocalFlags::ECHOCTL;
+    termios::tcsetattr(terminal, SetArg::TCSANOW, &modes)?;
     if let Some(speed) = speed {
-        termios::cfsetspeed(&mut modes, speed)?;
+        set_speed(terminal, speed)?;
     }
-    Ok(termios::tcsetattr(terminal, SetArg::TCSANOW, &modes)?)
+    Ok(())
+}
+
+/// Sets the speed of both directions. A `BaudRate` is the kernel's code, which the `cfsetspeed` of glibc 2.42 and newer
+/// would take for a number of baud.
+fn set_speed(terminal: &File, speed: BaudRate) -> io::Result<()> {
+    let mut modes = kernel_modes(terminal)?;
+    modes.c_cflag &= !(libc::CBAUD | libc::CIBAUD);
+    modes.c_cflag |= speed as libc::tcflag_t;
+    // SAFETY: the descriptor is open, and the request reads one `termios2`.
+    Errno::result(unsafe { libc::ioctl(terminal.as_raw_fd(), libc::TCSETS2, &raw const modes) })?;
+    Ok(())
+}
+
+fn kernel_modes(terminal: &File) -> io::Result<libc::termios2> {
+    // SAFETY: the structure consists of integers.
+    let mut modes: libc::termios2 = unsafe { std::mem::zeroed() };
+    // SAFETY: the descriptor is open, and the request writes one `termios2`.
+    Errno::result(unsafe { libc::ioctl(terminal.as_raw_fd(), libc::TCGETS2, &raw mut modes) })?;
+    Ok(modes)
 }
 
 /// The speed that `text` begins with, as in `115200n8`.
@@ -150,6 +173,16 @@ fn has_screen() -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reset_sets_the_given_speed_and_otherwise_keeps_it() {
+        let terminal = open(Path::new("/dev/ptmx")).unwrap();
+        for (options, baud) in [("115200n8", 115_200), ("9600", 9600), ("", 9600)] {
+            reset(&terminal, speed(options)).unwrap();
+            let modes = kernel_modes(&terminal).unwrap();
+            assert_eq!([modes.c_ispeed, modes.c_ospeed], [baud; 2], "{options}");
+        }
+    }
 
     #[test]
     fn each_port_counts_once_with_its_last_speed() {
