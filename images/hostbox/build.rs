@@ -11,8 +11,14 @@ use std::env;
 use std::path::Path;
 use std::process::Command;
 
-/// The crate `libc` names these with the version that they have in a shared glibc. The static one has no versions.
-const UNVERSIONED: [&str; 5] = ["cfgetispeed", "cfgetospeed", "cfsetispeed", "cfsetospeed", "cfsetspeed"];
+/// The crate `libc` names these with a version that only a shared glibc has. `src/terminal_speed.rs` replaces them.
+const REPLACED: [(&str, &str); 5] = [
+    ("cfgetispeed", "hostbox_get_speed"),
+    ("cfgetospeed", "hostbox_get_speed"),
+    ("cfsetispeed", "hostbox_set_input_speed"),
+    ("cfsetospeed", "hostbox_set_speed"),
+    ("cfsetspeed", "hostbox_set_speed"),
+];
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
@@ -43,7 +49,7 @@ fn main() {
         arguments.extend([format!("-B{}", linkers.display()), "-fuse-ld=lld".to_owned()]);
     }
     let glibc = if is_x86 { "2.2.5" } else { "2.17" };
-    arguments.extend(UNVERSIONED.map(|name| format!("-Wl,--defsym=\"{name}@GLIBC_{glibc}\"={name}")));
+    arguments.extend(REPLACED.map(|(name, ours)| format!("-Wl,--defsym=\"{name}@GLIBC_{glibc}\"={ours}")));
     for argument in arguments {
         println!("cargo:rustc-link-arg-bins={argument}");
     }

@@ -16,6 +16,8 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("printf '%(%F)T\\n' 86400", "1970-01-02\n"),
     ("TZ=CET-1CEST date -d @0 +%H:%M", "01:00\n"),
     ("type top stty getent diff cmp ss ping lsblk blkid systemd-run su && echo all", "\nall\n"),
+    ("sudo stty -F /dev/console", "speed 115200 baud"),
+    ("sudo stty -F /dev/console 57600 && sudo stty -F /dev/console", "speed 57600 baud"),
     ("sudo nope", "sudo: nope: command not found\n"),
     ("stat -c '%U %a' /run/from-tmpfiles", "ops 750\n"),
     ("sudo -u ops sudo id -un", "root\n"),
