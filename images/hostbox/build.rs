@@ -6,9 +6,11 @@
 //!
 //! The price is that the program itself is at a known address. There are no libraries, and stack, heap and mappings
 //! stay random.
+//!
+//! Only lld merges and orders the functions. Without it the program works, but is larger and starts more slowly.
 
 use std::env;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The crate `libc` names these with a version that only a shared glibc has. `src/terminal_speed.rs` replaces them.
@@ -22,12 +24,38 @@ const REPLACED: [(&str, &str); 5] = [
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
-    let variable = |name| env::var(name).unwrap_or_default();
     if !variable("CARGO_CFG_TARGET_FEATURE").split(',').any(|feature| feature == "crt-static") {
         return;
     }
-    let is_x86 = variable("CARGO_CFG_TARGET_ARCH") == "x86_64";
     let mut arguments = ["-static", "-no-pie"].map(String::from).to_vec();
+    if let Some(dir) = lld_dir() {
+        arguments.extend([format!("-B{}", dir.display()), "-fuse-ld=lld".to_owned()]);
+        arguments.extend(layout_arguments());
+    } else {
+        println!("cargo:warning=lld is not installed, so the image will be larger and boot more slowly");
+    }
+    let glibc = if variable("CARGO_CFG_TARGET_ARCH") == "x86_64" { "2.2.5" } else { "2.17" };
+    arguments.extend(REPLACED.map(|(name, ours)| format!("-Wl,--defsym=\"{name}@GLIBC_{glibc}\"={ours}")));
+    for argument in arguments {
+        println!("cargo:rustc-link-arg-bins={argument}");
+    }
+}
+
+/// The directory with `ld.lld`. The toolchains of rustup include that linker, while distributions package it separately.
+fn lld_dir() -> Option<PathBuf> {
+    let shown = Command::new(variable("RUSTC")).args(["--print", "sysroot"]).output().expect("rustc runs");
+    let sysroot = String::from_utf8_lossy(&shown.stdout);
+    let bundled = Path::new(sysroot.trim()).join("lib/rustlib").join(variable("HOST")).join("bin");
+    // `gcc-ld/ld.lld` only starts `rust-lld`, which a distribution may leave out.
+    if bundled.join("rust-lld").is_file() && bundled.join("gcc-ld/ld.lld").is_file() {
+        return Some(bundled.join("gcc-ld"));
+    }
+    env::split_paths(&variable("PATH")).find(|dir| dir.join("ld.lld").is_file())
+}
+
+/// The arguments with which lld merges and orders sections.
+fn layout_arguments() -> Vec<String> {
+    let mut arguments = Vec::new();
     let mut scripts = vec!["sorted.ld"];
     // These cost the linker most of a minute, and the order is that of optimised code.
     if variable("PROFILE") == "release" {
@@ -40,17 +68,9 @@ fn main() {
         println!("cargo:rerun-if-changed={script}");
         arguments.push(format!("-T{}/{script}", variable("CARGO_MANIFEST_DIR")));
     }
-    // GNU ld cannot merge functions. The toolchain's own linker can, but is the default only on and for x86.
-    if !is_x86 || variable("HOST") != variable("TARGET") {
-        let shown =
-            Command::new(variable("RUSTC")).args(["--print", "sysroot"]).output().expect("rustc runs");
-        let sysroot = String::from_utf8_lossy(&shown.stdout);
-        let linkers = Path::new(sysroot.trim()).join("lib/rustlib").join(variable("HOST")).join("bin/gcc-ld");
-        arguments.extend([format!("-B{}", linkers.display()), "-fuse-ld=lld".to_owned()]);
-    }
-    let glibc = if is_x86 { "2.2.5" } else { "2.17" };
-    arguments.extend(REPLACED.map(|(name, ours)| format!("-Wl,--defsym=\"{name}@GLIBC_{glibc}\"={ours}")));
-    for argument in arguments {
-        println!("cargo:rustc-link-arg-bins={argument}");
-    }
+    arguments
+}
+
+fn variable(name: &str) -> String {
+    env::var(name).unwrap_or_default()
 }
