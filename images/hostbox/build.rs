@@ -62,13 +62,19 @@ fn layout_arguments() -> Vec<String> {
         scripts.push("startup.ld");
         arguments.extend(["-Wl,--icf=all", "-Wl,-O2"].map(String::from));
         // Beside the program, for `cargo xtask startup-order`.
-        arguments.push(format!("-Wl,-Map={}/../../../hostbox.map", variable("OUT_DIR")));
+        arguments.push(format!("-Wl,-Map={}/hostbox.map", profile_dir().display()));
     }
     for script in scripts {
         println!("cargo:rerun-if-changed={script}");
         arguments.push(format!("-T{}/{script}", variable("CARGO_MANIFEST_DIR")));
     }
     arguments
+}
+
+/// The directory of the finished program. How far below its `build` directory `OUT_DIR` is depends on Cargo's version.
+fn profile_dir() -> PathBuf {
+    let out_dir = PathBuf::from(variable("OUT_DIR"));
+    out_dir.ancestors().find(|dir| dir.join("build").is_dir()).unwrap_or(&out_dir).to_owned()
 }
 
 fn variable(name: &str) -> String {

@@ -83,13 +83,28 @@ fn compile(arch: Arch, verb: &str, source: &Path, work: &Path) -> Result<PathBuf
     let sysroot = work.join("sysroot");
     let libraries = libraries(&sysroot, arch);
     fs::create_dir_all(&libraries)?;
-    for entry in fs::read_dir(work.join(arch.rust_target()).join("release/deps"))? {
-        let entry = entry?;
-        if entry.path().extension().is_some_and(|extension| extension == "rlib" || extension == "rmeta") {
-            fs::rename(entry.path(), libraries.join(entry.file_name()))?;
+    for entry in fs::read_dir(work.join(arch.rust_target()).join("release"))? {
+        let path = entry?.path();
+        // The files at the top are copies without a hash in their names.
+        if path.is_dir() {
+            move_libraries(&path, &libraries)?;
         }
     }
     Ok(sysroot)
+}
+
+/// Moves the compiled crates at any depth below `from`, since their place depends on Cargo's version.
+fn move_libraries(from: &Path, to: &Path) -> Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let path = entry.path();
+        if entry.file_type()?.is_dir() {
+            move_libraries(&path, to)?;
+        } else if path.extension().is_some_and(|extension| extension == "rlib" || extension == "rmeta") {
+            fs::rename(path, to.join(entry.file_name()))?;
+        }
+    }
+    Ok(())
 }
 
 fn libraries(sysroot: &Path, arch: Arch) -> PathBuf {
@@ -112,4 +127,24 @@ fn remove(dir: &Path) -> Result<()> {
         return Ok(());
     }
     fs::remove_dir_all(dir).with_context(|| format!("could not remove {}", dir.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn libraries_are_found_in_each_layout_of_cargo() {
+        let from = tempfile::tempdir().unwrap();
+        let to = tempfile::tempdir().unwrap();
+        for file in ["deps/libcore-1.rlib", "deps/core-1.d", "build/std/2/out/libstd-2.rmeta"] {
+            let path = from.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "").unwrap();
+        }
+        move_libraries(from.path(), to.path()).unwrap();
+        let mut moved: Vec<_> = fs::read_dir(to.path()).unwrap().map(|it| it.unwrap().file_name()).collect();
+        moved.sort();
+        assert_eq!(moved, ["libcore-1.rlib", "libstd-2.rmeta"]);
+    }
 }

@@ -1,16 +1,22 @@
 //! Where a test finds the programs that it runs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Where cargo puts a program of this workspace. It is there only if its crate was built.
 ///
 /// # Panics
-/// The test's own path is unknown.
+/// The test does not run from cargo's target directory.
 #[must_use]
 pub fn built(program: &str) -> PathBuf {
     let test = std::env::current_exe().expect("the test has a path");
-    test.parent().expect("tests are in deps/").with_file_name(program)
+    profile_dir(&test).expect("the test runs from cargo's target directory").join(program)
+}
+
+/// The directory of a test's profile, such as `target/debug`. How far below it the test is depends on Cargo's version,
+/// but every version creates `build` in it.
+fn profile_dir(test: &Path) -> Option<&Path> {
+    test.ancestors().find(|dir| dir.join("build").is_dir())
 }
 
 /// A program in `PATH`.
@@ -37,4 +43,19 @@ pub fn command_behind(behind: &[String], program: &str) -> Command {
     let mut command = Command::new(words.next().expect("the program is one"));
     command.args(words);
     command
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_profile_is_found_in_each_layout_of_cargo() {
+        let dir = tempfile::tempdir().unwrap();
+        let profile = dir.path().join("build/target/debug");
+        std::fs::create_dir_all(profile.join("build")).unwrap();
+        for test in ["deps/it-0123", "build/kvd/0123/out/it-0123", "kube-lab"] {
+            assert_eq!(profile_dir(&profile.join(test)), Some(profile.as_path()), "{test}");
+        }
+    }
 }

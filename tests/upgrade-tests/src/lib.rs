@@ -27,8 +27,7 @@ pub fn isolate() -> Option<tempfile::TempDir> {
 
 /// The directory with the programs of the current build.
 pub fn current_build() -> PathBuf {
-    let test = std::env::current_exe().expect("the test's own path");
-    test.ancestors().nth(2).expect("tests are in target/PROFILE/deps").to_owned()
+    test_kit::built("")
 }
 
 /// A file that was recorded from the first release.
