@@ -5,7 +5,7 @@ use std::path::Path;
 use regex::Regex;
 
 /// The patterns of a `.dockerignore`.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ignore {
     patterns: Vec<Pattern>,
 }
@@ -17,6 +17,15 @@ struct Pattern {
     path: Regex,
     taken_back: bool,
 }
+
+/// The regular expression follows from the text, so it is not compared.
+impl PartialEq for Pattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text && self.taken_back == other.taken_back
+    }
+}
+
+impl Eq for Pattern {}
 
 impl Ignore {
     /// Reads the file, in whatever encoding an editor saved it.
@@ -126,6 +135,14 @@ fn class(chars: &mut impl Iterator<Item = char>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn files_with_the_same_patterns_are_equal() {
+        let parse = |text: &str| Ignore::parse(text).expect("the patterns are valid");
+        assert_eq!(parse("# A comment.\n*.log\n!a\n"), parse("*.log\n! a"));
+        assert_ne!(parse("a"), parse("!a"));
+        assert_ne!(parse("a"), parse("b"));
+    }
 
     #[test]
     fn patterns() {
