@@ -25,6 +25,11 @@ fn the_store_of_b5a5d753_opens_whole_and_its_machines_upgrade() -> Result<()> {
     opens_whole_and_upgrades("b5a5d753")
 }
 
+#[test]
+fn the_store_of_25b80520_opens_whole_and_its_machines_upgrade() -> Result<()> {
+    opens_whole_and_upgrades("25b80520")
+}
+
 fn opens_whole_and_upgrades(release: &str) -> Result<()> {
     let expected: Value =
         serde_json::from_slice(&std::fs::read(released::file(release, "machine-store.expected.json"))?)?;

@@ -30,6 +30,11 @@ fn what_b5a5d753_stored_opens_whole() {
 }
 
 #[test]
+fn what_25b80520_stored_opens_whole() {
+    opens_whole("25b80520");
+}
+
+#[test]
 fn the_build_cache_of_b5a5d753_keeps_its_records_and_mounts() {
     let release = "b5a5d753";
     let prepare = |dir: &Path| {

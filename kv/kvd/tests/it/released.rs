@@ -12,7 +12,7 @@ use crate::{
     sandbox::{alone, block_on, run},
 };
 
-const RELEASES: [&str; 3] = ["099d3b7", "8b7df3c8", "b5a5d753"];
+const RELEASES: [&str; 4] = ["099d3b7", "8b7df3c8", "b5a5d753", "25b80520"];
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// Runs a check on the archive `name` of each release, which it gets as `RELEASE/NAME`.

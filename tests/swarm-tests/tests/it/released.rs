@@ -14,6 +14,11 @@ fn the_swarm_of_b5a5d753_opens_whole_and_its_tasks_run_again() {
     opens_whole("b5a5d753");
 }
 
+#[test]
+fn the_swarm_of_25b80520_opens_whole_and_its_tasks_run_again() {
+    opens_whole("25b80520");
+}
+
 fn opens_whole(release: &str) {
     let Some(lab) = Lab::new() else { return };
     let expected = std::fs::read(released::file(release, "swarm.expected.json")).unwrap();

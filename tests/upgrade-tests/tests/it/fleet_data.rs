@@ -23,6 +23,11 @@ fn units_of_b5a5d753_open_whole_and_run_again() {
     open_whole_and_run_again("b5a5d753");
 }
 
+#[test]
+fn units_of_25b80520_open_whole_and_run_again() {
+    open_whole_and_run_again("25b80520");
+}
+
 fn open_whole_and_run_again(release: &str) {
     let released = |name| released_by(release, name);
     let Some(dir) = isolate() else { return };
