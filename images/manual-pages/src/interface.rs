@@ -7,6 +7,7 @@ const RELEASED: &str = concat!(
     include_str!("../../../tests/released/099d3b7/commands.txt"),
     include_str!("../../../tests/released/8b7df3c8/commands.txt"),
     include_str!("../../../tests/released/b5a5d753/commands.txt"),
+    include_str!("../../../tests/released/25b80520/commands.txt"),
 );
 
 /// Fails with the list of what these programs lack.

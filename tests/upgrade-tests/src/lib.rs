@@ -30,11 +30,6 @@ pub fn current_build() -> PathBuf {
     test_kit::built("")
 }
 
-/// A file that was recorded from the first release.
-pub fn released(name: &str) -> PathBuf {
-    released_by("099d3b7", name)
-}
-
 /// A file that was recorded from a release.
 pub fn released_by(release: &str, name: &str) -> PathBuf {
     test_kit::released::file(release, name)

@@ -7,7 +7,10 @@ use std::path::Path;
 use std::process::Command;
 
 use fleet_testbed::eventually;
-use upgrade_tests::{Daemon, Machine, TIMEOUT, current_build, isolate, released, store_member};
+use upgrade_tests::{Daemon, Machine, TIMEOUT, current_build, isolate, released_by, store_member};
+
+/// The releases whose routes were recorded.
+const RELEASES: [&str; 2] = ["099d3b7", "25b80520"];
 
 #[test]
 fn every_released_route_is_served() {
@@ -34,15 +37,21 @@ fn every_released_route_is_served() {
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         has_no_handler(stream, request)
     };
-    for unknown in
-        ["engined POST /containers/x/y", "kvd POST /v3/kv/y", "kvd GET /y", "fleetd GET /fleet/v1/y"]
-    {
+    for unknown in [
+        "engined POST /containers/x/y",
+        "kvd POST /v3/kv/y",
+        "kvd GET /y",
+        "fleetd GET /fleet/v1/y",
+        "fleetd GET /fleet/v1/updates/y",
+    ] {
         assert!(is_missing(&unknown), "{unknown} counts as served");
     }
-    let routes = std::fs::read_to_string(released("routes.txt")).unwrap();
-    let missing: Vec<&str> =
-        routes.lines().filter(|line| !line.starts_with('#')).filter(is_missing).collect();
-    assert!(missing.is_empty(), "the previous release served {missing:#?}");
+    for release in RELEASES {
+        let routes = std::fs::read_to_string(released_by(release, "routes.txt")).unwrap();
+        let missing: Vec<&str> =
+            routes.lines().filter(|line| !line.starts_with('#')).filter(is_missing).collect();
+        assert!(missing.is_empty(), "release {release} served {missing:#?}");
+    }
 }
 
 /// Sends a body that is not JSON, so that handlers refuse it instead of acting or waiting.
@@ -58,5 +67,7 @@ fn has_no_handler(mut stream: impl Read + Write, request: &str) -> bool {
     let mut rest = String::new();
     stream.read_to_string(&mut rest).unwrap_or_else(|error| panic!("{request}: {error}"));
     let (_, body) = rest.split_once("\r\n\r\n").unwrap();
-    ["page not found", "Not Found", r#"{"code":404}"#].iter().any(|generic| body.contains(generic))
+    ["page not found", "Not Found", "no such route", r#"{"code":404}"#]
+        .iter()
+        .any(|generic| body.contains(generic))
 }
