@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::{Interface, Sources};
 
 /// The oldest first. The record of each has what it added.
-const RELEASES: [&str; 3] = ["099d3b7", "8b7df3c8", "b5a5d753"];
+const RELEASES: [&str; 4] = ["099d3b7", "8b7df3c8", "b5a5d753", "25b80520"];
 
 #[test]
 fn every_released_item_is_still_there() {
