@@ -84,11 +84,6 @@ fn create_with_previous_release(workload: &dyn Workload) -> Result<Machines> {
     let cluster = Cluster { here: Workstation::new()?, name: CLUSTER };
     let mut rmachine = Command::new(previous.join("rmachine"));
     rmachine.env("RMACHINE_IMAGE", previous.join("image/vm")).arg("-s").arg(cluster.here.store());
-    // That release boots no emulated machine on a newer QEMU.
-    let qemu =
-        test_kit::installed("qemu-7").context("no qemu-7: `cargo xtask test` unpacks it")?.canonicalize()?;
-    let directory = qemu.parent().context("a directory")?;
-    rmachine.env("PATH", format!("{}:{}", directory.display(), std::env::var("PATH")?));
     ran(rmachine.args(create(workload, &NODES)))?.stdout_if_ok("the previous rmachine's create")?;
     Machines::of(cluster, SLOWDOWN)
 }

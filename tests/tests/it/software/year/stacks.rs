@@ -15,7 +15,7 @@ impl Workload for Stacks {
         &["--memory=1536M", "--disk=4G", "--ignition", DAEMONS_FIRST]
     }
 
-    /// The previous release's store accepts no application's certificate, so the database begins with a manager's.
+    /// The database begins with a manager's certificate, and gets its own when the certificates are renewed.
     fn deploy(&self, site: &Machines) -> Result<()> {
         database::deploy(site, &database::node_credentials(site)?)?;
         web::deploy(site)
