@@ -19,11 +19,14 @@ mod misuse;
 mod start;
 mod swarm;
 mod table;
+mod version;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
+
+pub use version::built_from;
 
 /// The definition of all commands and flags, for help pages, man pages and completions.
 #[must_use]

@@ -3,5 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    rmachine::built_from(option_env!("RMACHINE_COMMIT"));
     rmachine::run(std::env::args_os().collect())
 }

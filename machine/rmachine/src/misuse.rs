@@ -16,6 +16,10 @@ pub(crate) fn report(mut error: clap::Error, command: &mut clap::Command) -> Exi
     command_guide::explain(&mut error, crate::command(), SYNONYMS);
     let error = &error;
     match (error.kind(), sentence(error)) {
+        (ErrorKind::DisplayVersion, _) => {
+            say!("{}", crate::version::line());
+            ExitCode::SUCCESS
+        }
         (ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand, _) => {
             let help = error.render().to_string();
             // The program's name alone: its help is the answer. A subcommand is missing: it is a reminder.

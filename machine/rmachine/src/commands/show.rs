@@ -67,7 +67,7 @@ pub(crate) fn url(context: &Context, args: &One) -> Result<ExitCode, Failure> {
 
 pub(crate) fn version(context: &Context, args: &Optional) -> Result<ExitCode, Failure> {
     let Some(name) = &args.name else {
-        say!("rmachine version {}", env!("CARGO_PKG_VERSION"));
+        say!("{}", crate::version::line());
         return Ok(ExitCode::SUCCESS);
     };
     let machine = Machine::load(context, &known(name)?)?;

@@ -1,0 +1,41 @@
+//! The version and the commit that this program reports.
+
+use std::io::IsTerminal as _;
+use std::sync::OnceLock;
+
+static COMMIT: OnceLock<Option<&str>> = OnceLock::new();
+
+/// Names the commit that the program was built from. `main` passes it in, so that a new commit does not rebuild this library.
+pub fn built_from(commit: Option<&'static str>) {
+    COMMIT.get_or_init(|| commit);
+}
+
+/// The commit, if `cargo xtask` built this program.
+pub(crate) fn commit() -> Option<&'static str> {
+    COMMIT.get().copied().flatten()
+}
+
+/// What `--version` and `version` print.
+pub(crate) fn line() -> String {
+    describe(env!("CARGO_PKG_VERSION"), commit(), std::io::stdout().is_terminal())
+}
+
+/// Scripts take the last word for the version, so only a terminal shows the commit.
+fn describe(version: &str, commit: Option<&str>, is_terminal: bool) -> String {
+    match commit {
+        Some(commit) if is_terminal => format!("rmachine version {version} (commit {commit})"),
+        _ => format!("rmachine version {version}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_terminal_shows_the_commit() {
+        assert_eq!(describe("1.2.3", Some("abc"), true), "rmachine version 1.2.3 (commit abc)");
+        assert_eq!(describe("1.2.3", Some("abc"), false), "rmachine version 1.2.3");
+        assert_eq!(describe("1.2.3", None, true), "rmachine version 1.2.3");
+    }
+}
