@@ -17,6 +17,7 @@ mod kube_suites;
 mod kubernetes;
 mod moto;
 mod new_kernel;
+mod newest_toolchain;
 mod prerequisites;
 mod previous_release;
 mod private_apt;

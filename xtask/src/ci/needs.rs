@@ -9,7 +9,10 @@ use serde::Deserialize;
 use crate::background::Background;
 use crate::bench::Debian;
 use crate::progress::Progress;
-use crate::{arm64, current_docker, image, kube_suites, new_kernel, previous_release, qemus, release, setup};
+use crate::{
+    arm64, current_docker, image, kube_suites, new_kernel, newest_toolchain, previous_release, qemus,
+    release, setup,
+};
 
 /// `long-tests.toml` has these names in lower case, with hyphens. They are prepared in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -28,6 +31,7 @@ pub(super) enum Need {
     DebianGuest,
     MetalImage,
     OlderKernel,
+    NewestToolchain,
     PreviousRelease,
     Arm64Machines,
 }
@@ -85,6 +89,7 @@ impl Preparations {
             }
             Need::MetalImage => build_image(image::Args::metal(Arch::NATIVE, None)),
             Need::OlderKernel => new_kernel::older_series(),
+            Need::NewestToolchain => newest_toolchain::build_image(),
             Need::PreviousRelease => previous_release::build(),
             Need::Arm64Machines => {
                 for arch in Arch::ALL.into_iter().filter(|arch| *arch != Arch::NATIVE) {
