@@ -29,7 +29,7 @@ pub fn require_hostbox(hostbox: Option<&Path>) -> Result<(), DriverError> {
         return Ok(());
     }
     Err(DriverError::check("there is no `hostbox` to install on the host").hint(
-        "install rmachine's package, build one with `cargo xtask image`, or name one with RMACHINE_HOSTBOX",
+        "install rmachine's package, or build one with `rmachine image build` and name it with RMACHINE_HOSTBOX",
     ))
 }
 

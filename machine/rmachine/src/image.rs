@@ -1,5 +1,7 @@
 //! Which image a new machine boots, and where images come from.
 
+pub(crate) mod from_source;
+
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -163,6 +165,7 @@ fn find(context: &Context, wanted: Option<&str>, arch: Option<Arch>) -> Result<I
     }
     let images = Image::list(&context.store)?;
     if let Some(same) = newest_usable(&images, Some(VERSION), arch) {
+        from_source::warn_if_of_other_commit(context, same);
         return Ok(Image::find(&context.store, &same.id)?);
     }
     if let Some(server) = server() {
@@ -171,20 +174,7 @@ fn find(context: &Context, wanted: Option<&str>, arch: Option<Arch>) -> Result<I
     if let Some(newest) = newest_usable(&images, None, arch) {
         return Ok(Image::find(&context.store, &newest.id)?);
     }
-    if arch != Arch::NATIVE {
-        return Err(Failure::new(format!("there is no image to boot {arch} machines from"))
-            .hint(format!(
-                "fetch one with `rmachine image pull --arch {arch}`, add one with `rmachine image add DIR`, or build one \
-                 with `cargo xtask image --arch {arch}` in the source of rmachine"
-            ))
-            .code(3));
-    }
-    Err(Failure::new("there is no image to boot machines from")
-        .hint(format!(
-            "in the source of rmachine {VERSION}, run `cargo xtask image && rmachine image add target/image/{}`; or fetch \
-             a published one with `rmachine image pull URL`", arch.release_directory(Flavor::Vm)
-        ))
-        .code(3))
+    from_source::offer(context, arch)
 }
 
 /// An image that the user did not name must be signed by one of `keys`.
@@ -202,7 +192,9 @@ fn check_signature(dir: &Path, keys: &[PublicKey]) -> Result<(), Failure> {
 
 /// The address of releases, if one is set or built in. An empty variable turns the latter off.
 pub(crate) fn server() -> Option<String> {
-    let built_in = Origin::built_in(BUILT_IN_KEY).map(|origin| origin.server.to_owned());
+    // The publisher has no image of a development version.
+    let publisher = if VERSION.ends_with("-dev") { None } else { Origin::built_in(BUILT_IN_KEY) };
+    let built_in = publisher.map(|origin| origin.server.to_owned());
     std::env::var(SERVER).ok().or(built_in).filter(|value| !value.is_empty())
 }
 

@@ -10,7 +10,7 @@ pub fn built_from(commit: Option<&'static str>) {
     COMMIT.get_or_init(|| commit);
 }
 
-/// The commit, if `cargo xtask` built this program.
+/// The commit, if the build knew it.
 pub(crate) fn commit() -> Option<&'static str> {
     COMMIT.get().copied().flatten()
 }

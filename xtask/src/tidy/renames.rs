@@ -25,6 +25,7 @@ const ALLOWED: &[&str] = &[
     "machine/drivers/machine-driver-qemu/src/disk.rs",
     "machine/machine-kubernetes/src/programs/download.rs",
     "machine/machine-provision/src/emulation/package.rs",
+    "machine/rmachine/src/image/from_source.rs",
     "machine/machine-store/src/draft.rs",
     "machine/machine-store/src/image.rs",
     "machine/machine-store/src/leftovers.rs",

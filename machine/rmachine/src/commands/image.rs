@@ -37,6 +37,15 @@ enum Command {
         #[arg(value_name = "DIR")]
         dir: PathBuf,
     },
+    /// Build the host image from rmachine's source, and add it
+    Build {
+        /// A clone of rmachine [default: this program's source]
+        #[arg(long, value_name = "DIR")]
+        source: Option<PathBuf>,
+        /// amd64 or arm64 [default: this workstation's]
+        #[arg(long)]
+        arch: Option<Arch>,
+    },
     /// Download a host image from a web server
     Pull {
         /// Where its manifest.json is [default: the one of this version below RMACHINE_RELEASE_URL]
@@ -75,6 +84,10 @@ pub(crate) fn run(context: &Context, args: &ImageArgs) -> Result<ExitCode, Failu
     match &args.command {
         Command::Ls { format } => ls(context, format)?,
         Command::Add { dir } => say!("{}", Image::add(&context.store, dir)?.id),
+        Command::Build { source, arch } => {
+            let built = image::from_source::build(context, source.as_deref(), arch.unwrap_or(Arch::NATIVE))?;
+            say!("{}", built.id);
+        }
         Command::Pull { url, arch } => say!("{}", pull(context, url.as_deref(), *arch)?.id),
         Command::Disk(args) => disk::run(context, args)?,
         Command::Publish(args) => publish::run(context, args)?,

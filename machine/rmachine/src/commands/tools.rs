@@ -12,9 +12,11 @@ use std::process::{Command, ExitCode};
 
 use clap::Args;
 use command_guide::complete::{COMMAND, Position};
+use hostos_api::Arch;
 use machine_cluster::{cluster, moved};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
+use machine_provision::{find_hostbox, hostbox_for};
 use machine_types::MachineName;
 
 use crate::commands::env::cluster_variables;
@@ -141,17 +143,22 @@ fn find_program(program: &str) -> Result<Command, Failure> {
     if let Some(path) = beside.map(|dir| dir.join(program)).filter(|path| path.is_file()) {
         return Ok(Command::new(path));
     }
-    if let Some(hostbox) = beside.map(|dir| dir.join("hostbox")).filter(|path| path.is_file()) {
+    let in_hostbox = |hostbox: PathBuf| {
         let mut command = Command::new(hostbox);
         command.arg0(program);
-        return Ok(command);
+        command
+    };
+    if let Some(hostbox) = beside.map(|dir| dir.join("hostbox")).filter(|path| path.is_file()) {
+        return Ok(in_hostbox(hostbox));
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found: Option<PathBuf> =
         std::env::split_paths(&path).map(|dir| dir.join(program)).find(|path| path.is_file());
-    found.map(Command::new).ok_or_else(|| {
-        Failure::new(format!("there is no `{program}` on this workstation"))
-            .hint(format!("build it with `cargo build --release --bin {program}`, or put it into PATH"))
+    let installed = hostbox_for(find_hostbox().as_deref(), Arch::NATIVE).ok();
+    found.map(Command::new).or(installed.map(in_hostbox)).ok_or_else(|| {
+        Failure::new(format!("there is no `{program}` on this workstation")).hint(format!(
+            "put `{program}` into PATH, or set RMACHINE_HOSTBOX to the `hostbox` of `rmachine image build`"
+        ))
     })
 }
 

@@ -1,4 +1,4 @@
-//! `image disk`, `image publish` and `image keys`.
+//! `image build`, `image disk`, `image publish` and `image keys`.
 
 use std::fs;
 
@@ -16,6 +16,37 @@ fn with_image(file: &str) -> (Workstation, String) {
     here.ok(&["image", "add", &release.dir().to_string_lossy()]);
     let path = here.store().join(file).display().to_string();
     (here, path)
+}
+
+#[test]
+fn a_failed_build_of_the_image_is_continued_and_a_finished_one_is_cleaned_up() {
+    let here = Workstation::new();
+    let release = boot_disk::testing::release(&here.store().join("built"), "1.0.0").unwrap();
+    // `cargo` is the shell here, so `cargo run` runs the script `run` in the source. It fails at its first call.
+    let source = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink("/bin/sh", source.path().join("cargo")).unwrap();
+    let script = r#"cd "$CARGO_TARGET_DIR"; echo progress
+        test -d image || { mkdir -p image $PROGRAMS; echo 'No space left' >&2; exit 101; }
+        cp -r "$RELEASE" image/$NAME; touch $PROGRAMS/hostbox"#;
+    fs::write(source.path().join("run"), script).unwrap();
+    let build = || {
+        let mut command = here.command(&["image", "build", "--arch", "amd64", "--source"]);
+        command.arg(source.path()).env("RELEASE", release.dir());
+        command.envs([("PROGRAMS", "x86_64-unknown-linux-gnu/release"), ("NAME", "vm")]);
+        command.env("PATH", format!("{}:{}", source.path().display(), std::env::var("PATH").unwrap()));
+        crate::decode_output(command.output().unwrap())
+    };
+    assert!(build().err.contains("is not the source of rmachine"));
+    for package in ["xtask", "images/hostbox"] {
+        fs::create_dir_all(source.path().join(package)).unwrap();
+        fs::write(source.path().join(package).join("Cargo.toml"), "").unwrap();
+    }
+    let failed = build();
+    assert!(failed.code == 1 && failed.err.contains("No space left"), "{}", failed.err);
+    let built = build();
+    assert!(built.out.starts_with("1.0.0"), "{}{}", built.out, built.err);
+    assert!(here.ok(&["image", "ls"]).contains(built.out.trim()));
+    assert!(!here.store().join("cache/build").exists());
 }
 
 #[test]
