@@ -142,8 +142,10 @@ impl BootServer {
         }
         // A machine may be approved between our offer of a waiting address and its request for it.
         let mut addresses = known.address.into_iter().chain(self.waiting_address(question.mac));
-        let address = addresses.find(|address| question.wants(*address))?;
-        Some(question.lease(self.config.server, address, &loader))
+        Some(match addresses.find(|address| question.wants(*address)) {
+            Some(address) => question.lease(self.config.server, address, &loader),
+            None => question.deny(self.config.server),
+        })
     }
 
     /// Why we have nothing that this client can start.

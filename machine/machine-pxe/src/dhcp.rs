@@ -14,6 +14,8 @@ use crate::Mac;
 
 /// Seconds; a machine that boots needs an address for minutes.
 const LEASE: u32 = 3600;
+/// The option by which a relay finds the client's port again (RFC 3046).
+const RELAY_INFORMATION: u8 = 82;
 
 /// What a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -166,6 +168,13 @@ impl Question {
         self.finish(answer, server, loader)
     }
 
+    /// The answer to a request for a wrong address, after which the client starts again at once.
+    pub(crate) fn deny(&self, server: Ipv4Addr) -> Vec<u8> {
+        let mut answer = self.packet.reply(MessageType::Nak, server);
+        answer.flags = dhcp_packet::BROADCAST;
+        self.encode(answer)
+    }
+
     fn begin(&self, server: Ipv4Addr, loader: &Loader) -> Packet {
         let kind = match self.kind {
             Kind::Discover => MessageType::Offer,
@@ -183,12 +192,23 @@ impl Question {
         answer.add(option::VENDOR_CLASS, class);
         answer.add(option::TFTP_SERVER, server.to_string().as_bytes());
         answer.add(option::BOOT_FILE, name(loader).as_bytes());
+        if matches!(loader, Loader::Tftp(_)) {
+            // Some ROMs read the name as a C string, and would append the next option to it.
+            answer.add(option::BOOT_FILE, &[0]);
+        }
         if !self.guid.is_empty() {
             answer.add(option::GUID, &self.guid);
         }
         if self.is_ipxe {
             // iPXE need not wait for a proxy: it has been told everything.
             answer.add(option::IPXE, &[0xb0, 1, 1]);
+        }
+        self.encode(answer)
+    }
+
+    fn encode(&self, mut answer: Packet) -> Vec<u8> {
+        if let Some(information) = self.packet.option(RELAY_INFORMATION) {
+            answer.add(RELAY_INFORMATION, information);
         }
         answer.encode()
     }

@@ -35,7 +35,7 @@ impl ReadRequest {
         if datagram.get(..2)? != READ.to_be_bytes() {
             return None;
         }
-        let text = std::str::from_utf8(&datagram[2..]).ok()?;
+        let text = String::from_utf8_lossy(&datagram[2..]);
         let mut words = text.split_terminator('\0');
         let file = words.next()?.trim_start_matches('/').to_owned();
         let _mode = words.next()?;

@@ -266,3 +266,20 @@ fn only_assets_are_files() {
         assert_eq!(get(target).status, 404, "{target}");
     }
 }
+
+#[test]
+fn relays_and_old_roms_get_the_answers_that_they_rely_on() {
+    use dhcp_packet::{MessageType, Packet};
+    let dir = tempfile::tempdir().unwrap();
+    let server = server(dir.path(), true);
+    let answer = |wanted: [u8; 4]| {
+        let request = ask(MAC, 3, &[(60, b"PXEClient"), (50, &wanted), (82, b"\x01\x02p7")]);
+        let answer = Packet::decode(&server.dhcp(&request).unwrap()).unwrap();
+        assert_eq!(answer.option(82).unwrap(), b"\x01\x02p7");
+        answer
+    };
+    assert_eq!(answer(MINE.octets()).option(67).unwrap(), b"undionly.kpxe\0");
+    assert_eq!(answer([192, 0, 2, 7]).kind, MessageType::Nak);
+    let garbled = tftp::ReadRequest::parse(b"\0\x01undionly.kpxe\xff\0octet\0").unwrap();
+    assert!(server.tftp(&garbled).unwrap_err().starts_with("there is no file"));
+}
