@@ -57,6 +57,9 @@ pub struct Known {
     pub held: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     secret: Option<Secret>,
+    /// Entries of 0.4.0 and before have none, and keep their firmware's UUID as their id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    id: Option<Uuid>,
 }
 
 /// Whether a machine may boot.
@@ -241,17 +244,15 @@ impl Known {
             trouble: None,
             held: false,
             secret: None,
+            id: Some(id_of(mac)),
         }
     }
 
     /// What fleet and the journal call it.
     #[must_use]
     pub fn machine_id(&self) -> Uuid {
-        self.uuid.filter(|uuid| !uuid.is_nil()).unwrap_or_else(|| {
-            let mut bytes = [0; 16];
-            bytes.copy_from_slice(&Sha256::digest(self.mac.0)[..16]);
-            Uuid::from_bytes(bytes)
-        })
+        let firmware = self.uuid.filter(|uuid| !uuid.is_nil());
+        self.id.or(firmware).unwrap_or_else(|| id_of(self.mac))
     }
 
     /// Notes that it came so far.
@@ -260,6 +261,13 @@ impl Known {
         self.did = what.to_owned();
         self.seen = now;
     }
+}
+
+/// Boards of one model often share their firmware's UUID, but no two on a network share a hardware address.
+fn id_of(mac: Mac) -> Uuid {
+    let mut bytes = [0; 16];
+    bytes.copy_from_slice(&Sha256::digest(mac.0)[..16]);
+    Uuid::from_bytes(bytes)
 }
 
 fn digest(secret: &str) -> String {
@@ -271,6 +279,18 @@ mod tests {
     use super::*;
 
     const MAC: Mac = Mac([2, 0, 0, 0, 0, 1]);
+
+    #[test]
+    fn boards_with_one_uuid_are_two_machines_and_stored_ones_keep_their_ids() {
+        let uuid = Uuid::from_u128(7);
+        let mut inventory = Inventory::default();
+        let [first, second] = [MAC, Mac([2; 6])].map(|mac| inventory.hear(mac, Some(uuid), 0).machine_id());
+        assert_ne!(first, second);
+        let mut stored = serde_json::to_value(&inventory.machines[&MAC]).unwrap();
+        assert_eq!(Known::deserialize(&stored).unwrap().machine_id(), first);
+        stored.as_object_mut().unwrap().remove("id");
+        assert_eq!(Known::deserialize(&stored).unwrap().machine_id(), uuid);
+    }
 
     #[test]
     fn an_unknown_machine_is_noted_and_not_served() {
