@@ -174,6 +174,19 @@ impl BootServer {
         });
     }
 
+    /// Keeps the server's own reason for `pxe ls`, until the machine asks again or makes progress.
+    fn note_failure(&self, mac: Mac, trouble: String) {
+        tracing::warn!(%mac, trouble, "a machine was not served");
+        self.update(|inventory| {
+            // A running member may request an optional file.
+            if let Some(known) = inventory.machines.get_mut(&mac)
+                && known.progress != Progress::Joined
+            {
+                known.trouble = Some(trouble);
+            }
+        });
+    }
+
     /// The address of a machine that waits for its approval.
     fn hold(&self, mac: Mac) -> Option<Ipv4Addr> {
         let hold = self.hold.as_ref()?;
@@ -218,7 +231,7 @@ impl BootServer {
                 Some(known.clone())
             })?,
             Err(reason) => {
-                tracing::warn!(%mac, reason, "a machine has no place");
+                self.note_failure(mac, format!("got no name or address: {reason}"));
                 None
             }
         }
@@ -323,7 +336,10 @@ impl BootServer {
                 *label = value;
             }
         }
-        answer(&known, &request).unwrap_or_else(|reason| Answer::text(404, format!("{reason}\n")))
+        answer(&known, &request).unwrap_or_else(|reason| {
+            self.note_failure(mac, format!("was refused: {reason}"));
+            Answer::text(404, format!("{reason}\n"))
+        })
     }
 
     /// What a machine loads. Unless its profile names a config by itself, the kernel command line has the URL of the one
@@ -415,7 +431,7 @@ impl BootServer {
             }
             Ok(None) => {}
             Err(reason) => {
-                tracing::warn!(mac = %known.mac, reason, "a machine got no config");
+                self.note_failure(known.mac, format!("got no config: {reason}"));
                 return Answer::text(404, format!("{reason}\n"));
             }
         }
@@ -435,7 +451,7 @@ impl BootServer {
         let config = match self.host.config(&known) {
             Ok(config) => config,
             Err(reason) => {
-                tracing::warn!(mac = %known.mac, reason, "a machine got no config");
+                self.note_failure(known.mac, format!("got no config: {reason}"));
                 return Answer::text(500, format!("{reason}\n"));
             }
         };

@@ -258,6 +258,7 @@ impl Known {
     /// Notes that it came so far.
     pub fn did(&mut self, progress: Progress, what: &str, now: u64) {
         self.progress = progress;
+        self.trouble = None;
         self.did = what.to_owned();
         self.seen = now;
     }

@@ -283,3 +283,16 @@ fn relays_and_old_roms_get_the_answers_that_they_rely_on() {
     let garbled = tftp::ReadRequest::parse(b"\0\x01undionly.kpxe\xff\0octet\0").unwrap();
     assert!(server.tftp(&garbled).unwrap_err().starts_with("there is no file"));
 }
+
+#[test]
+fn the_inventory_has_the_reason_for_a_missing_config_until_the_config_is_served() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = server_of(dir.path(), true, Box::new(Away(true.into())));
+    let script = body(&server.http(&format!("/ipxe?mac={MAC}"), MINE.into()));
+    let secret = &script.split_once("secret=").unwrap().1[..32];
+    for (status, trouble) in [(500, Some("got no config: nobody answers")), (200, None)] {
+        assert_eq!(server.http(&format!("/secret?secret={secret}"), MINE.into()).status, status);
+        let inventory = Inventory::read(&dir.path().join("pxe.json")).unwrap();
+        assert_eq!(inventory.machines[&MAC].trouble.as_deref(), trouble);
+    }
+}
