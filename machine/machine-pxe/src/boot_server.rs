@@ -11,10 +11,11 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::dhcp::{ARM64_LOADER, Kind, Question};
+use crate::file_cache::FileCache;
 use crate::groups::{Groups, Labels};
 use crate::hold::Hold;
 use crate::inventory::{Approval, Inventory, Known, Progress, Refused};
-use crate::releases::{INITRAMFS, KERNEL, Release, Releases, asset, read_loader};
+use crate::releases::{INITRAMFS, KERNEL, Release, Releases, asset, cached_loader};
 use crate::script::{self, Boot, Initrd};
 use crate::templates::{self, Request};
 use crate::{Answer, Mac, tftp};
@@ -62,6 +63,7 @@ pub struct BootServer {
     releases: Releases,
     host: Box<dyn Host>,
     hold: Option<Mutex<Hold>>,
+    files: FileCache,
 }
 
 impl BootServer {
@@ -69,7 +71,7 @@ impl BootServer {
     #[must_use]
     pub fn new(config: Config, groups: Groups, release: Release, host: Box<dyn Host>) -> Self {
         let releases = Releases { by_arch: [(Arch::Amd64, release)].into(), dirs: BTreeMap::new() };
-        Self { config, groups, releases, host, hold: None }
+        Self { config, groups, releases, host, hold: None, files: FileCache::default() }
     }
 
     /// A server for the machines of these architectures, each with its release and that release's directory.
@@ -82,7 +84,14 @@ impl BootServer {
     ) -> Self {
         let (by_arch, dirs) =
             all.into_iter().map(|(arch, (release, dir))| ((arch, release), (arch, dir))).unzip();
-        Self { config, groups, releases: Releases { by_arch, dirs }, host, hold: None }
+        Self {
+            config,
+            groups,
+            releases: Releases { by_arch, dirs },
+            host,
+            hold: None,
+            files: FileCache::default(),
+        }
     }
 
     /// The same, serving the release's directory as `/assets/release` for `hostos install`.
@@ -157,7 +166,7 @@ impl BootServer {
                 Some(format!("it has {firmware}, and no image for {arch} is served; add one with --image"))
             }
             // Few workstations have this file, and the firmware would only show that its download failed.
-            Some(Arch::Arm64) if !question.is_ipxe => read_loader(&self.config.loaders, ARM64_LOADER).err(),
+            Some(Arch::Arm64) if !question.is_ipxe => self.loader(ARM64_LOADER).err(),
             Some(_) => None,
         }
     }
@@ -242,7 +251,11 @@ impl BootServer {
     /// # Errors
     /// The message for the client.
     pub fn tftp(&self, read_request: &tftp::ReadRequest) -> Result<Arc<[u8]>, String> {
-        read_loader(&self.config.loaders, &read_request.file)
+        self.loader(&read_request.file)
+    }
+
+    fn loader(&self, file: &str) -> Result<Arc<[u8]>, String> {
+        cached_loader(&self.config.loaders, file, &self.files)
     }
 
     /// The answer to `GET target` from this address.
@@ -276,12 +289,10 @@ impl BootServer {
             },
             "/secret" => self.secret(request.labels.get("secret").map(String::as_str).unwrap_or_default()),
             _ => match path.split_once("/assets/").or_else(|| path.split_once("/loader/")) {
-                Some(("", file)) if path.starts_with("/loader/") => {
-                    match read_loader(&self.config.loaders, file) {
-                        Ok(body) => Answer::binary(body),
-                        Err(_) => Answer::text(404, "404 page not found\n"),
-                    }
-                }
+                Some(("", file)) if path.starts_with("/loader/") => match self.loader(file) {
+                    Ok(body) => Answer::binary(body),
+                    Err(_) => Answer::text(404, "404 page not found\n"),
+                },
                 Some(("", file)) => self.asset(file),
                 _ => Answer::text(404, "404 page not found\n"),
             },
@@ -289,16 +300,18 @@ impl BootServer {
     }
 
     fn asset(&self, file: &str) -> Answer {
-        if let Some(body) = self.releases.file(file) {
+        if let Some(body) = self.releases.file(file, &self.files) {
             return Answer::binary(body);
         }
         let path = Path::new(file);
         let inside = path.components().all(|part| matches!(part, std::path::Component::Normal(_)));
         let read = self.config.matchbox.as_ref().filter(|_| inside).and_then(|dir| {
             let whole = dir.join("assets").join(path).canonicalize().ok()?;
-            whole.starts_with(dir.join("assets").canonicalize().ok()?).then(|| std::fs::read(whole).ok())?
+            whole
+                .starts_with(dir.join("assets").canonicalize().ok()?)
+                .then(|| self.files.read(&whole).ok())?
         });
-        read.map_or_else(|| Answer::text(404, "404 page not found\n"), |bytes| Answer::binary(bytes.into()))
+        read.map_or_else(|| Answer::text(404, "404 page not found\n"), Answer::binary)
     }
 
     /// For a machine that may boot and asks from its own address.

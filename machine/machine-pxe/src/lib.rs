@@ -20,6 +20,7 @@ mod answer;
 mod boot_server;
 pub mod dhcp;
 mod ether;
+mod file_cache;
 pub mod groups;
 mod hold;
 mod install;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use hostos_api::Arch;
 
 use crate::dhcp::{ARM64_LOADER, BIOS_LOADER, EFI_LOADER};
+use crate::file_cache::FileCache;
 use crate::templates::Request;
 
 /// What machines boot when no profile says otherwise.
@@ -51,7 +52,7 @@ impl Releases {
     }
 
     /// A file of a release, by its path below `/assets`.
-    pub(crate) fn file(&self, path: &str) -> Option<Arc<[u8]>> {
+    pub(crate) fn file(&self, path: &str, cache: &FileCache) -> Option<Arc<[u8]>> {
         for (arch, release) in &self.by_arch {
             if path == asset(KERNEL, *arch) {
                 return Some(Arc::clone(&release.kernel));
@@ -61,7 +62,7 @@ impl Releases {
         }
         let (directory, name) = path.split_once('/').filter(|(_, name)| !name.contains('/'))?;
         let (_, dir) = self.dirs.iter().find(|(arch, _)| directory == asset("release", **arch))?;
-        std::fs::read(dir.join(name)).ok().map(Into::into)
+        cache.read(&dir.join(name)).ok()
     }
 }
 
@@ -75,6 +76,10 @@ pub(crate) fn asset(name: &str, arch: Arch) -> String {
 /// # Errors
 /// A sentence that says how to install it.
 pub fn read_loader(dirs: &[PathBuf], file: &str) -> Result<Arc<[u8]>, String> {
+    cached_loader(dirs, file, &FileCache::default())
+}
+
+pub(crate) fn cached_loader(dirs: &[PathBuf], file: &str, cache: &FileCache) -> Result<Arc<[u8]>, String> {
     let (names, package) = match file {
         BIOS_LOADER | EFI_LOADER => (vec![file], "the Debian package `ipxe`"),
         // The second name is Fedora's.
@@ -82,6 +87,6 @@ pub fn read_loader(dirs: &[PathBuf], file: &str) -> Result<Arc<[u8]>, String> {
         _ => return Err(format!("there is no file {file}")),
     };
     let mut paths = dirs.iter().flat_map(|dir| names.iter().map(move |name| dir.join(name)));
-    let bytes = paths.find_map(|path| std::fs::read(path).ok());
-    bytes.map(Into::into).ok_or_else(|| format!("{file} is not installed; it is in {package}"))
+    let bytes = paths.find_map(|path| cache.read(&path).ok());
+    bytes.ok_or_else(|| format!("{file} is not installed; it is in {package}"))
 }

@@ -296,3 +296,21 @@ fn the_inventory_has_the_reason_for_a_missing_config_until_the_config_is_served(
         assert_eq!(inventory.machines[&MAC].trouble.as_deref(), trouble);
     }
 }
+
+#[test]
+fn simultaneous_downloads_share_one_copy_of_a_file_until_it_changes() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("assets")).unwrap();
+    let mut server = server(dir.path(), true);
+    server.releases.dirs.insert(Arch::Amd64, dir.path().to_owned());
+    for (file, target) in
+        [("root", "/assets/release/root"), ("assets/own", "/assets/own"), ("ipxe.efi", "/loader/ipxe.efi")]
+    {
+        std::fs::write(dir.path().join(file), "old").unwrap();
+        let downloads: Vec<Answer> = (0..200).map(|_| server.http(target, MINE.into())).collect();
+        assert!(downloads.iter().all(|answer| Arc::ptr_eq(&answer.body, &downloads[0].body)), "{target}");
+        std::fs::write(dir.path().join(file), "newer").unwrap();
+        assert_eq!(body(&server.http(target, MINE.into())), "newer");
+        assert_eq!(body(&downloads[0]), "old");
+    }
+}

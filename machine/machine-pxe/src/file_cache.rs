@@ -1,0 +1,41 @@
+//! Keeps one copy in memory of a file that many machines download at once.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::SystemTime;
+
+#[derive(Default)]
+pub(crate) struct FileCache {
+    contents: Mutex<BTreeMap<Version, Arc<[u8]>>>,
+}
+
+/// A file that the user replaces is read again, while running downloads finish with its old contents.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Version {
+    path: PathBuf,
+    length: u64,
+    modified: SystemTime,
+}
+
+impl FileCache {
+    /// The file's contents. Files that no download uses any longer are dropped first.
+    pub(crate) fn read(&self, path: &Path) -> io::Result<Arc<[u8]>> {
+        let metadata = std::fs::metadata(path)?;
+        // Reading a pipe would hold the lock for ever.
+        if !metadata.is_file() {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let version =
+            Version { path: path.to_owned(), length: metadata.len(), modified: metadata.modified()? };
+        let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
+        contents.retain(|_, bytes| Arc::strong_count(bytes) > 1);
+        if let Some(bytes) = contents.get(&version) {
+            return Ok(Arc::clone(bytes));
+        }
+        let bytes: Arc<[u8]> = std::fs::read(path)?.into();
+        contents.insert(version, Arc::clone(&bytes));
+        Ok(bytes)
+    }
+}
