@@ -10,7 +10,7 @@ use hostos_api::manifest::Flavor;
 use crate::firmware::Firmware;
 use crate::module_list::Wanted;
 use crate::modules::{Module, Modules, ModulesError};
-use crate::package::{self, Lists, PackageError};
+use crate::package::{self, Lists, Package, PackageError};
 use crate::{Progress, Series, series};
 
 /// Why there is no kernel.
@@ -85,13 +85,9 @@ pub(crate) fn take(
     cache: &Path,
     progress: Progress<'_>,
 ) -> Result<Kernel, KernelError> {
-    let meta = match flavor {
-        Flavor::Vm => format!("linux-image-cloud-{arch}"),
-        Flavor::Metal => format!("linux-image-{arch}"),
-    };
     progress(&format!("refreshing the package lists of {}", series.suite));
     let cache = &package::of_suite(series.suite, arch.name(), lists, cache)?;
-    let package = package::resolve(&meta, "linux-image-", cache)?;
+    let package = newest(flavor, arch, cache)?;
     let dir = package::unpacked(&package, cache, progress)?;
     let release = package.name.trim_start_matches("linux-image-").to_owned();
     let shape = |what| KernelError::Shape { dir: dir.clone(), what };
@@ -149,6 +145,33 @@ pub(crate) fn take(
         firmware,
         microcode,
     })
+}
+
+/// Downloads and unpacks the packages that [`take`] needs with the module lists of this source.
+pub(crate) fn fetch(
+    flavor: Flavor,
+    arch: Arch,
+    series: Series,
+    cache: &Path,
+    progress: Progress<'_>,
+) -> Result<(), KernelError> {
+    let mut wanted = Wanted::default();
+    if flavor == Flavor::Metal {
+        wanted.add(include_str!("../modules/metal.list"), Path::new("metal.list"), arch)?;
+    }
+    wanted.add(include_str!("../modules/common.list"), Path::new("common.list"), arch)?;
+    let cache = &package::of_suite(series.suite, arch.name(), Lists::MayBeOld, cache)?;
+    package::unpacked(&newest(flavor, arch, cache)?, cache, progress)?;
+    Firmware::fetch(&wanted.firmware, cache, progress)?;
+    Ok(())
+}
+
+fn newest(flavor: Flavor, arch: Arch, cache: &Path) -> Result<Package, PackageError> {
+    let meta = match flavor {
+        Flavor::Vm => format!("linux-image-cloud-{arch}"),
+        Flavor::Metal => format!("linux-image-{arch}"),
+    };
+    package::resolve(&meta, "linux-image-", cache)
 }
 
 /// Names of what other configurations have as modules and this kernel has inside.

@@ -30,7 +30,7 @@ mod zones;
 pub use facts::Facts;
 pub use package::{PackageError, check_archive, foreign_package, uses_apt};
 pub use rebuild::{Rebuild, RebuildError};
-pub use release::{BuildError, Options, Release, build, build_with, signing_key};
+pub use release::{BuildError, Options, Release, build, build_with, fetch, signing_key};
 pub use series::Series;
 pub use sign::{SignError, Signer, VerifyError, verify};
 

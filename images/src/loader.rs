@@ -11,35 +11,47 @@ use std::process::Command;
 use hostos_api::Arch;
 use hostos_api::manifest::{BIOS_LOADER_FILE, EFI_LOADER_FILE, SHIM_FILE};
 
-use crate::package::{BASE_SUITE, Lists, PackageError, candidate, of_suite, unpacked};
+use crate::package::{BASE_SUITE, Lists, PackageError, Unpacked, candidate, of_suite, unpacked};
 use crate::{BuildError, Progress, bios_core};
 
 /// The packages of the libraries that `grub-mkimage` links, besides the C library.
 const LIBRARIES: [&str; 5] = ["libdevmapper1.02.1", "liblzma5", "libpcre2-8-0", "libselinux1", "libudev1"];
 
-/// The loader's files with their names in the release. Only amd64 has one for BIOS.
+/// The unpacked packages that the boot loader is taken from.
+pub(crate) struct Packages {
+    shim: Unpacked,
+    efi: Unpacked,
+    /// GRUB's modules for BIOS and the program that links them. Only amd64 has a BIOS.
+    bios: Option<(Unpacked, Command)>,
+}
+
+/// Downloads and unpacks the packages that [`take`] needs.
+pub(crate) fn fetch(arch: Arch, cache: &Path, progress: Progress<'_>) -> Result<Packages, PackageError> {
+    let packages = of_suite(BASE_SUITE, arch.name(), Lists::MayBeOld, cache)?;
+    let newest = |name: &str| Unpacked::newest(name, &packages, progress);
+    let mut bios = None;
+    if arch == Arch::Amd64 {
+        let native = of_suite(BASE_SUITE, Arch::NATIVE.name(), Lists::MayBeOld, cache)?;
+        bios = Some((newest("grub-pc-bin")?, grub_mkimage(&native, progress)?));
+    }
+    Ok(Packages { shim: newest("shim-signed")?, efi: newest(&format!("grub-efi-{arch}-signed"))?, bios })
+}
+
+/// The loader's files with their names in the release.
 pub(crate) fn take(
+    packages: Packages,
     arch: Arch,
     level: i32,
-    cache: &Path,
     progress: Progress<'_>,
 ) -> Result<Vec<(String, Vec<u8>)>, BuildError> {
-    let failed = |error: PackageError| BuildError::Kernel(error.into());
-    let packages_of = |arch: Arch| of_suite(BASE_SUITE, arch.name(), Lists::MayBeOld, cache).map_err(failed);
-    let find = |cache: &Path, package: &str, path: &str| {
-        let dir = candidate(package, cache).and_then(|package| unpacked(&package, cache, progress));
-        dir.map(|dir| dir.join(path)).map_err(failed)
-    };
-    let packages = packages_of(arch)?;
-    let (suffix, platform) = (arch.efi_suffix(), arch.grub_platform());
-    let shim = find(&packages, "shim-signed", &format!("usr/lib/shim/shim{suffix}.efi.signed"))?;
-    let grub = format!("usr/lib/grub/{platform}-signed/grub{suffix}.efi.signed");
-    let grub = find(&packages, &format!("grub-efi-{arch}-signed"), &grub)?;
+    let suffix = arch.efi_suffix();
+    let platform = arch.grub_platform();
+    let shim = packages.shim.dir.join(format!("usr/lib/shim/shim{suffix}.efi.signed"));
+    let grub = packages.efi.dir.join(format!("usr/lib/grub/{platform}-signed/grub{suffix}.efi.signed"));
     let mut files = vec![(SHIM_FILE, read(&shim)?), (EFI_LOADER_FILE, read(&grub)?)];
-    if arch == Arch::Amd64 {
-        let modules = find(&packages, "grub-pc-bin", "usr/lib/grub/i386-pc")?;
-        let native = if arch == Arch::NATIVE { packages } else { packages_of(Arch::NATIVE)? };
-        let core = bios_core::build(grub_mkimage(&native, progress).map_err(failed)?, &modules)
+    if let Some((bios, mkimage)) = packages.bios {
+        let modules = bios.dir.join("usr/lib/grub/i386-pc");
+        let core = bios_core::build(mkimage, &modules)
             .map_err(|source| BuildError::Read { path: modules.clone(), source })?;
         files.push((BIOS_LOADER_FILE, [read(&modules.join("boot.img"))?, core].concat()));
     }

@@ -72,6 +72,22 @@ pub(crate) struct Package {
     pub(crate) version: String,
 }
 
+/// A package whose files are in the cache.
+pub(crate) struct Unpacked {
+    pub(crate) dir: PathBuf,
+}
+
+impl Unpacked {
+    pub(crate) fn newest(
+        name: &str,
+        cache: &Path,
+        progress: crate::Progress<'_>,
+    ) -> Result<Self, PackageError> {
+        let package = candidate(name, cache)?;
+        Ok(Self { dir: unpacked(&package, cache, progress)? })
+    }
+}
+
 /// The package that the meta package `meta` stands for: its first dependency whose name starts with
 /// `prefix`.
 pub(crate) fn resolve(meta: &str, prefix: &str, cache: &Path) -> Result<Package, PackageError> {
@@ -141,6 +157,8 @@ pub(crate) enum Lists {
 pub(crate) fn of_suite(suite: &str, arch: &str, lists: Lists, cache: &Path) -> Result<PathBuf, PackageError> {
     let sources = apt_sources(suite, arch, cache);
     let cache = cache.join(if arch == "amd64" { suite.to_owned() } else { format!("{suite}-{arch}") });
+    // apt fails instead of waiting while another thread or process refreshes the same lists.
+    let _lock = lock(&cache).map_err(|source| PackageError::Cache { path: cache.clone(), source })?;
     match sources {
         Some(sources) => {
             mirror::remove_index(&cache)?;
@@ -149,6 +167,13 @@ pub(crate) fn of_suite(suite: &str, arch: &str, lists: Lists, cache: &Path) -> R
         None => Mirrors::from_environment().refresh(suite, arch, lists, &cache)?,
     }
     Ok(cache)
+}
+
+fn lock(dir: &Path) -> io::Result<fs::File> {
+    fs::create_dir_all(dir)?;
+    let file = fs::File::create(dir.join("lock"))?;
+    file.lock()?;
+    Ok(file)
 }
 
 /// Whether packages come through this host's apt. Otherwise fetching them needs `curl` and `gpgv`.

@@ -151,6 +151,20 @@ pub enum BuildError {
     },
 }
 
+/// Downloads and unpacks all of Debian's packages that [`build_with`] will need. It does not need the programs, so it
+/// can run while they compile.
+pub fn fetch(
+    cache: &Path,
+    flavor: Flavor,
+    arch: Arch,
+    series: Series,
+    progress: Progress<'_>,
+) -> Result<(), KernelError> {
+    kernel::fetch(flavor, arch, series, cache, progress)?;
+    loader::fetch(arch, cache, progress)?;
+    Ok(())
+}
+
 /// Builds the release that `options` describe and replaces the one in `options.output`.
 pub fn build(options: &Options, progress: Progress<'_>) -> Result<Release, BuildError> {
     build_with(options, Arch::NATIVE, Series::default(), Profile::Release, progress)
@@ -170,7 +184,8 @@ pub fn build_with(
     let cache =
         options.cache.join(format!("blocks-{}-{}", arch.release_directory(options.flavor), profile.name()));
     let packing = Packing { profile, cache: Some(cache) };
-    let loader = loader::take(arch, profile.zstd_level(), &options.cache, progress)?;
+    let packages = loader::fetch(arch, &options.cache, progress).map_err(KernelError::from)?;
+    let loader = loader::take(packages, arch, profile.zstd_level(), progress)?;
     assemble(options, arch, kernel, loader, &packing, progress)
 }
 
