@@ -85,7 +85,7 @@ pub(crate) fn take(
     cache: &Path,
     progress: Progress<'_>,
 ) -> Result<Kernel, KernelError> {
-    progress(&format!("refreshing the package lists of {}", series.suite));
+    progress(&format!("looking for the newest kernel of {}", series.suite));
     let cache = &package::of_suite(series.suite, arch.name(), lists, cache)?;
     let package = newest(flavor, arch, cache)?;
     let dir = package::unpacked(&package, cache, progress)?;

@@ -11,6 +11,7 @@ mod facts;
 mod firmware;
 mod initramfs;
 pub mod kernel;
+mod last_build;
 mod loader;
 mod modinfo;
 mod module_list;
@@ -28,7 +29,7 @@ mod tree;
 mod zones;
 
 pub use facts::Facts;
-pub use package::{PackageError, check_archive, foreign_package, uses_apt};
+pub use package::{PackageError, check_archive, expire_lists, foreign_package, uses_apt};
 pub use rebuild::{Rebuild, RebuildError};
 pub use release::{BuildError, Options, Release, build, build_with, fetch, signing_key};
 pub use series::Series;

@@ -6,6 +6,7 @@
 mod apt;
 mod deb;
 mod mirror;
+mod recent;
 mod signed;
 mod version;
 
@@ -15,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use mirror::Mirrors;
+pub use recent::expire_lists;
 
 /// The release of Debian for whatever does not belong to a kernel series, such as the boot loader.
 pub(crate) const BASE_SUITE: &str = "bookworm";
@@ -121,7 +123,11 @@ pub(crate) fn unpacked(
     let uses_mirror = mirror::has_index(cache);
     let download = if uses_mirror { mirror::download } else { apt::download };
     let unpack = if uses_mirror { deb::unpack } else { apt::unpack };
-    let archive = download(package, cache, work.path())?;
+    let archive = download(package, cache, work.path()).or_else(|error| {
+        // Debian may have replaced this version since the lists were refreshed.
+        recent::expire(cache)?;
+        Err(error)
+    })?;
     progress(&format!("unpacking {}", package.name));
     let content = work.path().join("content");
     unpack(&archive, &content)?;
@@ -144,29 +150,45 @@ pub fn foreign_package(
     unpacked(&candidate(name, &cache)?, &cache, progress)
 }
 
-/// What to do if package lists cannot be refreshed.
+/// How current package lists must be.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lists {
-    /// Use those of the last build.
+    /// Those of the last build will do if they are recent, or if they cannot be refreshed.
     MayBeOld,
-    /// Fail.
+    /// They must be refreshed now.
     Current,
 }
 
-/// A cache for the packages of one release and architecture of Debian. This call refreshes its package lists.
+/// A cache for the packages of one release and architecture of Debian. This call refreshes its lists as needed.
 pub(crate) fn of_suite(suite: &str, arch: &str, lists: Lists, cache: &Path) -> Result<PathBuf, PackageError> {
     let sources = apt_sources(suite, arch, cache);
     let cache = cache.join(if arch == "amd64" { suite.to_owned() } else { format!("{suite}-{arch}") });
     // apt fails instead of waiting while another thread or process refreshes the same lists.
     let _lock = lock(&cache).map_err(|source| PackageError::Cache { path: cache.clone(), source })?;
-    match sources {
-        Some(sources) => {
-            mirror::remove_index(&cache)?;
-            apt::refresh(&sources, suite, arch, lists, &cache)?;
-        }
-        None => Mirrors::from_environment().refresh(suite, arch, lists, &cache)?,
+    let mirrors = Mirrors::from_environment();
+    let origin = sources.clone().unwrap_or_else(|| mirrors.addresses());
+    if lists == Lists::MayBeOld && recent::is_recent(&cache, &origin) {
+        return Ok(cache);
+    }
+    recent::expire(&cache)?;
+    let is_complete = if let Some(sources) = sources {
+        mirror::remove_index(&cache)?;
+        apt::refresh(&sources, suite, arch, lists, &cache)?
+    } else {
+        mirrors.refresh(suite, arch, lists, &cache)?;
+        true
+    };
+    if is_complete {
+        recent::record(&cache, &origin)?;
     }
     Ok(cache)
+}
+
+/// A text that changes whenever the package lists of a suite do. They are refreshed first, unless they are recent.
+pub(crate) fn lists_version(suite: &str, arch: &str, cache: &Path) -> Result<String, PackageError> {
+    let cache = of_suite(suite, arch, Lists::MayBeOld, cache)?;
+    let lists = if mirror::has_index(&cache) { mirror::LISTS } else { "lists" };
+    Ok(crate::last_build::fingerprint(&cache.join(lists)))
 }
 
 fn lock(dir: &Path) -> io::Result<fs::File> {

@@ -134,7 +134,7 @@ impl Original {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::release::tests::{kernel, module, options};
+    use crate::release::tests::{assembled, kernel, module, options};
 
     fn newer() -> Kernel {
         Kernel {
@@ -150,17 +150,10 @@ mod tests {
     fn a_rebuild_has_the_bytes_of_a_build_with_that_kernel() {
         let dir = tempfile::tempdir().unwrap();
         let options = options(dir.path(), &dir.path().join("key.pem"), &["etc/shadow", "usr/lib/a"]);
-        let loader = || vec![("loader".to_owned(), b"grub".to_vec())];
-        let old = release::assemble(&options, Arch::NATIVE, kernel(), loader(), &Packing::default(), &|_| {})
-            .unwrap();
+        let old = assembled(&options, kernel()).unwrap();
         let rebuild = Original::read(&old.dir).unwrap().with(newer());
         let rebuilt = rebuild.write(&dir.path().join("new"), &options.signing_key, &|_| {}).unwrap();
-        assert_eq!(
-            rebuilt.manifest,
-            release::assemble(&options, Arch::NATIVE, newer(), loader(), &Packing::default(), &|_| {})
-                .unwrap()
-                .manifest
-        );
+        assert_eq!(rebuilt.manifest, assembled(&options, newer()).unwrap().manifest);
 
         assert_eq!(rebuilt.manifest.version, "1.2.3+6.1.10.1.20270101");
         let root = Original::read(&rebuilt.dir).unwrap().root;

@@ -15,7 +15,8 @@ use hostos_api::manifest::{
 use sha2::{Digest, Sha256};
 
 use crate::kernel::{self, Kernel, KernelError};
-use crate::package::Lists;
+use crate::last_build::LastBuild;
+use crate::package::{self, BASE_SUITE, Lists};
 use crate::programs::{Profile, Programs};
 use crate::rootfs::{self, Identity, RootError};
 use crate::sign::{self, SignError};
@@ -171,6 +172,8 @@ pub fn build(options: &Options, progress: Progress<'_>) -> Result<Release, Build
 }
 
 /// The same for programs of `arch`, with the newest kernel of `series`, compressed as `profile` asks.
+///
+/// If nothing has changed since the last build, its release is returned as it is.
 pub fn build_with(
     options: &Options,
     arch: Arch,
@@ -178,15 +181,40 @@ pub fn build_with(
     profile: Profile,
     progress: Progress<'_>,
 ) -> Result<Release, BuildError> {
+    progress("checking Debian's package lists");
+    let mut settings = format!("{arch} {series:?} {profile:?}");
+    for suite in [series.suite, BASE_SUITE] {
+        settings += &package::lists_version(suite, arch.name(), &options.cache).map_err(KernelError::from)?;
+    }
+    // The key is an input, so it must exist before the inputs are examined.
+    sign::load_or_make(&options.signing_key)?;
+    let name = format!("{}-{}", arch.release_directory(options.flavor), profile.name());
+    let last_build =
+        LastBuild::new(options.cache.join(format!("last-build-{name}.json")), options, &settings);
+    if let Some(release) = last_build.unchanged_release() {
+        progress("the release is up to date");
+        return Ok(release);
+    }
+    let packing = Packing { profile, cache: Some(options.cache.join(format!("blocks-{name}"))) };
+    let release = gather_and_assemble(options, arch, series, &packing, progress)?;
+    // Without the record, the next build only takes longer.
+    let _ = last_build.record(&release);
+    Ok(release)
+}
+
+fn gather_and_assemble(
+    options: &Options,
+    arch: Arch,
+    series: Series,
+    packing: &Packing,
+    progress: Progress<'_>,
+) -> Result<Release, BuildError> {
     let wanted = kernel::wanted(options.flavor, arch, &options.recipes.join("modules"))?;
     let kernel =
         kernel::take(options.flavor, arch, series, Lists::MayBeOld, &wanted, &options.cache, progress)?;
-    let cache =
-        options.cache.join(format!("blocks-{}-{}", arch.release_directory(options.flavor), profile.name()));
-    let packing = Packing { profile, cache: Some(cache) };
     let packages = loader::fetch(arch, &options.cache, progress).map_err(KernelError::from)?;
-    let loader = loader::take(packages, arch, profile.zstd_level(), progress)?;
-    assemble(options, arch, kernel, loader, &packing, progress)
+    let loader = loader::take(packages, arch, packing.profile.zstd_level(), progress)?;
+    assemble(options, arch, kernel, loader, packing, progress)
 }
 
 /// Everything of [`build`] that does not come from outside: the same kernel, programs, recipes, date
@@ -414,19 +442,22 @@ pub(crate) mod tests {
         }
     }
 
+    pub(crate) fn assembled(options: &Options, kernel: Kernel) -> Result<Release, BuildError> {
+        let loader = vec![("loader".to_owned(), b"grub".to_vec())];
+        assemble(options, Arch::NATIVE, kernel, loader, &Packing::default(), &|_| {})
+    }
+
     #[test]
     fn two_builds_in_two_places_give_the_same_bytes() {
         let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let key = one.path().join("key.pem");
         let first = options(one.path(), &key, &["etc/passwd", "etc/shadow", "usr/lib/a"]);
         let second = options(other.path(), &key, &["usr/lib/a", "etc/shadow", "etc/passwd"]);
-        let first =
-            assemble(&first, Arch::NATIVE, kernel(), Vec::new(), &Packing::default(), &|_| {}).unwrap();
-        let second =
-            assemble(&second, Arch::NATIVE, kernel(), Vec::new(), &Packing::default(), &|_| {}).unwrap();
+        let first = assembled(&first, kernel()).unwrap();
+        let second = assembled(&second, kernel()).unwrap();
         assert!(first.manifest.features.contains(&format!("arch={}", Arch::NATIVE)));
         let mut names: Vec<_> = first.manifest.files.keys().map(String::as_str).collect();
-        assert_eq!(names, [PXE_SCRIPT, DISK_INITRAMFS_FILE, INITRAMFS_FILE, KERNEL_FILE]);
+        assert_eq!(names, [PXE_SCRIPT, DISK_INITRAMFS_FILE, INITRAMFS_FILE, "loader", KERNEL_FILE]);
         let initramfs = fs::read(first.dir.join(INITRAMFS_FILE)).unwrap();
         assert!(initramfs[hostos_api::manifest::ROOT_OFFSET as usize..].starts_with(b"hsqs"));
         names.extend([MANIFEST_FILE, SIGNATURE_FILE]);

@@ -14,7 +14,7 @@ use hostos_api::manifest::{FORMAT, MANIFEST_FILE, Manifest, SIGNATURE_FILE};
 use sha2::{Digest, Sha256};
 
 /// Extension of the spare key's public half.
-const SPARE_PUBLIC: &str = "spare.pub";
+pub(crate) const SPARE_PUBLIC: &str = "spare.pub";
 
 /// Why there is no key.
 #[derive(Debug, thiserror::Error)]

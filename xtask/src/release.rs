@@ -55,6 +55,7 @@ pub(crate) struct Args {
 /// Builds everything, and replaces the release of this version.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut progress = Progress::new();
+    images::expire_lists(&image::package_cache())?;
     progress.stage("prerequisites", || prerequisites::check(&[Need::Dpkg, Need::Git]))?;
     let arches = args.arch.map_or(Arch::ALL.to_vec(), |arch| vec![arch]);
     // The pages are the same for both.

@@ -41,14 +41,14 @@ pub(super) fn host_sources(suite: &str, arch: &str, cache: &Path) -> Option<Stri
     sources(&String::from_utf8_lossy(&mirrors.stdout), suite, arch)
 }
 
-/// Brings the package lists in `cache` up to date. Those of the host stay as they are.
+/// Brings the package lists in `cache` up to date, and returns whether all of them arrived. Those of the host stay as they are.
 pub(super) fn refresh(
     sources: &str,
     suite: &str,
     arch: &str,
     lists: Lists,
     cache: &Path,
-) -> Result<(), PackageError> {
+) -> Result<bool, PackageError> {
     let fail = |reason| PackageError::Download { name: format!("package lists of {suite}"), reason };
     let settings = OWN_STATE.replace("$ARCH", arch);
     let write = || {
@@ -59,11 +59,12 @@ pub(super) fn refresh(
     write().map_err(|source| PackageError::Cache { path: cache.to_owned(), source })?;
     let strict = (lists == Lists::Current).then_some("--error-on=any");
     let updated = run(apt("apt-get", cache)?.args(FETCHING).args(strict).arg("update"))?;
+    let errors = String::from_utf8_lossy(&updated.stderr);
     if updated.status.success() {
-        return Ok(());
+        // apt reports an unreachable mirror only in this warning.
+        return Ok(!errors.contains("Failed to fetch"));
     }
     // Its last line only says that something failed.
-    let errors = String::from_utf8_lossy(&updated.stderr);
     Err(fail(errors.lines().collect::<Vec<_>>().join(" ")))
 }
 

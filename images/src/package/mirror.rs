@@ -24,7 +24,7 @@ const COMPONENTS: [&str; 2] = ["main", "non-free-firmware"];
 /// In a cache: a line for each package list, with its digest and the URL of its archive.
 const INDEX: &str = "mirror-index";
 /// In a cache: those lists, named by their digests, and reduced to [`FIELDS`].
-const LISTS: &str = "mirror-lists";
+pub(super) const LISTS: &str = "mirror-lists";
 const FIELDS: [&str; 6] = ["Package", "Version", "Depends", "Filename", "Size", "SHA256"];
 /// Debian's has 150 kB.
 const MAX_RELEASE_BYTES: u64 = 10 << 20;
@@ -62,6 +62,10 @@ impl Mirrors {
             security,
             keys: signed::DEBIAN_KEYS.to_vec(),
         }
+    }
+
+    pub(super) fn addresses(&self) -> String {
+        format!("{} {}", self.main, self.security)
     }
 
     /// Replaces all package lists in `cache`, or none.
