@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::modules::{Module, ModulesError};
-use crate::package::{self, PackageError};
+use crate::notices::debian::Control;
+use crate::notices::{Notices, Part};
+use crate::package::{PackageError, Unpacked};
 use crate::{Progress, cpio};
 
 /// Directories of the packages, and the files in which the kernel looks for their content at its very start.
@@ -17,8 +20,8 @@ const MICROCODE: [(&str, &str); 2] = [
 /// CPUs read their microcode in place, from an address that is a multiple of this.
 pub(crate) const ALIGNMENT: usize = 16;
 
-/// The `lib/firmware` directories of unpacked packages.
-pub(crate) struct Firmware(Vec<PathBuf>);
+/// Unpacked packages of firmware.
+pub(crate) struct Firmware(Vec<Unpacked>);
 
 impl Firmware {
     pub(crate) fn fetch(
@@ -26,16 +29,14 @@ impl Firmware {
         cache: &Path,
         progress: Progress<'_>,
     ) -> Result<Self, PackageError> {
-        let mut dirs = Vec::new();
+        let mut packages = Vec::new();
         for name in names {
-            let package = match package::candidate(name.trim_start_matches('?'), cache) {
-                Err(PackageError::Unknown { .. }) if name.starts_with('?') => continue,
-                found => found?,
-            };
-            let dir = package::unpacked(&package, cache, progress)?;
-            dirs.extend([dir.join("usr/lib/firmware"), dir.join("lib/firmware")]);
+            match Unpacked::newest(name.trim_start_matches('?'), cache, progress) {
+                Err(PackageError::Unknown { .. }) if name.starts_with('?') => {}
+                found => packages.push(found?),
+            }
         }
-        Ok(Self(dirs))
+        Ok(Self(packages))
     }
 
     /// The files that the modules name, by that name. Debian does not distribute all of them.
@@ -64,8 +65,38 @@ impl Firmware {
     }
 
     fn find(&self, name: &str) -> Option<PathBuf> {
-        self.0.iter().map(|dir| dir.join(name)).find(|path| path.exists())
+        self.0.iter().find_map(|package| find_in(package, name))
     }
+
+    /// Adds the notices of the packages that provide microcode or one of `files`.
+    pub(crate) fn add_notices(
+        &self,
+        notices: &mut Notices,
+        files: &BTreeMap<String, Vec<u8>>,
+        suite: &str,
+    ) -> io::Result<()> {
+        for package in &self.0 {
+            let names = files.keys().map(String::as_str).chain(MICROCODE.map(|(dir, _)| dir));
+            let provided = names.filter(|name| find_in(package, name).is_some());
+            let paths: Vec<String> = provided.map(|name| format!("usr/lib/firmware/{name}")).collect();
+            if paths.is_empty() {
+                continue;
+            }
+            let control = Control::of_debian(&package.fields, suite);
+            let component = control
+                .component(Part::Kernel, control.name(), None)
+                .with_note("This firmware is not free software. Its makers' terms apply to each file.");
+            notices.add(component.covering(&paths), control.texts(&package.dir)?)?;
+        }
+        Ok(())
+    }
+}
+
+fn find_in(package: &Unpacked, name: &str) -> Option<PathBuf> {
+    ["usr/lib/firmware", "lib/firmware"]
+        .iter()
+        .map(|dir| package.dir.join(dir).join(name))
+        .find(|path| path.exists())
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, ModulesError> {
@@ -78,18 +109,19 @@ mod tests {
 
     #[test]
     fn named_files_are_taken_and_microcode_is_joined_and_aligned() {
-        let dir = tempfile::tempdir().unwrap();
+        let package = tempfile::tempdir().unwrap();
+        let dir = package.path().join("lib/firmware");
         for (name, text) in [
             ("amd-ucode/a.bin", "<amd>"),
             ("intel-ucode/06-02.initramfs", "two>"),
             ("intel-ucode/06-01", "<one"),
             ("nic/1.2.fw", "code"),
         ] {
-            fs::create_dir_all(dir.path().join(name).parent().unwrap()).unwrap();
-            fs::write(dir.path().join(name), text).unwrap();
+            fs::create_dir_all(dir.join(name).parent().unwrap()).unwrap();
+            fs::write(dir.join(name), text).unwrap();
         }
-        std::os::unix::fs::symlink("1.2.fw", dir.path().join("nic/latest.fw")).unwrap();
-        let firmware = Firmware(vec![dir.path().to_owned()]);
+        std::os::unix::fs::symlink("1.2.fw", dir.join("nic/latest.fw")).unwrap();
+        let firmware = Firmware(vec![Unpacked { dir: package.path().to_owned(), fields: String::new() }]);
         let module = Module { firmware: vec!["nic/latest.fw".into(), "absent".into()], ..Module::default() };
         assert_eq!(
             firmware.files_of(&[module]).unwrap(),

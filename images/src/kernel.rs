@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use hostos_api::Arch;
@@ -10,6 +11,8 @@ use hostos_api::manifest::Flavor;
 use crate::firmware::Firmware;
 use crate::module_list::Wanted;
 use crate::modules::{Module, Modules, ModulesError};
+use crate::notices::debian::Control;
+use crate::notices::{Notices, Part};
 use crate::package::{self, Lists, Package, PackageError};
 use crate::{Progress, Series, series};
 
@@ -63,6 +66,8 @@ pub(crate) struct Kernel {
     pub(crate) firmware: BTreeMap<String, Vec<u8>>,
     /// Uncompressed archives for an initramfs.
     pub(crate) microcode: Vec<u8>,
+    /// The notices of the kernel, the firmware and the microcode.
+    pub(crate) notices: Notices,
 }
 
 /// What the lists in the directory `lists` request for `flavor`.
@@ -128,6 +133,10 @@ pub(crate) fn take(
     let mut firmware = packages.files_of(&devices)?;
     firmware.extend(packages.files_of(&spare)?);
     let microcode = packages.microcode()?;
+    let unreadable = |source| ModulesError::Read { path: cache.clone(), source };
+    let mut notices =
+        notices(flavor, &Control::of_debian(&package.fields, series.suite), &dir).map_err(unreadable)?;
+    packages.add_notices(&mut notices, &firmware, series.suite).map_err(unreadable)?;
     Ok(Kernel {
         release,
         stamp,
@@ -144,7 +153,26 @@ pub(crate) fn take(
         built_in,
         firmware,
         microcode,
+        notices,
     })
+}
+
+fn notices(flavor: Flavor, control: &Control, dir: &Path) -> io::Result<Notices> {
+    let note = match flavor {
+        Flavor::Vm => {
+            "The kernel is Debian's, unchanged. Its modules were altered when this release was built: they are \
+             decompressed, and their signatures and most BTF type information are removed. The code that does so is \
+             images/src/kernel.rs in rmachine's source."
+        }
+        Flavor::Metal => {
+            "The kernel and its modules are Debian's, unchanged except that the modules are decompressed."
+        }
+    };
+    let mut component = control.component(Part::Kernel, "linux", Some("GPL-2.0-only")).with_note(note);
+    component.sources = control.sources("linux");
+    let mut notices = Notices::default();
+    notices.add(component.covering(&["usr/lib/modules"]), control.texts(dir)?)?;
+    Ok(notices)
 }
 
 /// Downloads and unpacks the packages that [`take`] needs with the module lists of this source.

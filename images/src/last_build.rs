@@ -33,6 +33,8 @@ impl LastBuild {
     /// Examines the inputs as they are now. `settings` describes those that `options` does not name.
     pub(crate) fn new(file: PathBuf, options: &Options, settings: &str) -> Self {
         let mut paths = vec![
+            options.workspace().join("Cargo.lock"),
+            options.workspace().join("LICENSE"),
             options.recipes.join("modules"),
             options.recipes.join("rootfs"),
             options.programs.stage1.clone(),

@@ -1,8 +1,9 @@
 //! Assembles releases: kernel, initramfs, read-only root and manifest.
 //!
 //! A release is a directory of files that any machine boots as they are. Building one needs no root rights, installs
-//! nothing and starts nothing but `cargo`, Debian's `grub-mkimage`, apt and dpkg or else `curl` and `gpgv`, and qemu-user
-//! for a foreign architecture. The same inputs give the same bytes. Nothing is printed: progress goes to the caller.
+//! nothing and starts nothing but the toolchain, Debian's `grub-mkimage`, apt and dpkg or else `curl` and `gpgv`, and
+//! qemu-user for a foreign architecture. The same inputs give the same bytes.
+//! Nothing is printed: progress goes to the caller.
 
 mod bios_core;
 mod blocks;
@@ -16,6 +17,7 @@ mod loader;
 mod modinfo;
 mod module_list;
 mod modules;
+pub mod notices;
 mod package;
 mod packed;
 pub mod programs;

@@ -11,6 +11,8 @@ use std::process::Command;
 use hostos_api::Arch;
 use hostos_api::manifest::{BIOS_LOADER_FILE, EFI_LOADER_FILE, SHIM_FILE};
 
+use crate::notices::debian::Control;
+use crate::notices::{Notices, Part};
 use crate::package::{BASE_SUITE, Lists, PackageError, Unpacked, candidate, of_suite, unpacked};
 use crate::{BuildError, Progress, bios_core};
 
@@ -21,6 +23,10 @@ const LIBRARIES: [&str; 5] = ["libdevmapper1.02.1", "liblzma5", "libpcre2-8-0", 
 pub(crate) struct Packages {
     shim: Unpacked,
     efi: Unpacked,
+    /// The package with the copyright file of shim's code, which the signed package lacks.
+    shim_copyright: Unpacked,
+    /// The package with the copyright file of GRUB's code.
+    grub_copyright: Unpacked,
     /// GRUB's modules for BIOS and the program that links them. Only amd64 has a BIOS.
     bios: Option<(Unpacked, Command)>,
 }
@@ -34,7 +40,29 @@ pub(crate) fn fetch(arch: Arch, cache: &Path, progress: Progress<'_>) -> Result<
         let native = of_suite(BASE_SUITE, Arch::NATIVE.name(), Lists::MayBeOld, cache)?;
         bios = Some((newest("grub-pc-bin")?, grub_mkimage(&native, progress)?));
     }
-    Ok(Packages { shim: newest("shim-signed")?, efi: newest(&format!("grub-efi-{arch}-signed"))?, bios })
+    Ok(Packages {
+        shim: newest("shim-signed")?,
+        efi: newest(&format!("grub-efi-{arch}-signed"))?,
+        shim_copyright: newest("shim-unsigned")?,
+        grub_copyright: newest("grub-common")?,
+        bios,
+    })
+}
+
+pub(crate) fn notices(packages: &Packages) -> io::Result<Notices> {
+    let control = |package: &Unpacked| Control::of_debian(&package.fields, BASE_SUITE);
+    let texts = |package: &Unpacked| control(package).texts(&package.dir);
+    let mut notices = Notices::default();
+    let shim = control(&packages.shim).component(Part::BootLoader, "shim", Some("BSD-2-Clause"));
+    notices.add(shim.covering(&[SHIM_FILE]), texts(&packages.shim_copyright)?)?;
+    let mut grubs = vec![("grub", &packages.efi, EFI_LOADER_FILE)];
+    grubs.extend(packages.bios.iter().map(|(package, _)| ("grub-pc", package, BIOS_LOADER_FILE)));
+    for (name, package, file) in grubs {
+        let mut grub = control(package).component(Part::BootLoader, name, Some("GPL-3.0-or-later"));
+        grub.sources = control(package).sources("grub2");
+        notices.add(grub.covering(&[file]), texts(&packages.grub_copyright)?)?;
+    }
+    Ok(notices)
 }
 
 /// The loader's files with their names in the release.

@@ -72,11 +72,14 @@ pub enum PackageError {
 pub(crate) struct Package {
     pub(crate) name: String,
     pub(crate) version: String,
+    /// Its entry in the package lists.
+    pub(crate) fields: String,
 }
 
 /// A package whose files are in the cache.
 pub(crate) struct Unpacked {
     pub(crate) dir: PathBuf,
+    pub(crate) fields: String,
 }
 
 impl Unpacked {
@@ -86,7 +89,7 @@ impl Unpacked {
         progress: crate::Progress<'_>,
     ) -> Result<Self, PackageError> {
         let package = candidate(name, cache)?;
-        Ok(Self { dir: unpacked(&package, cache, progress)? })
+        Ok(Self { dir: unpacked(&package, cache, progress)?, fields: package.fields })
     }
 }
 
@@ -103,7 +106,7 @@ pub(crate) fn resolve(meta: &str, prefix: &str, cache: &Path) -> Result<Package,
 pub(crate) fn candidate(name: &str, cache: &Path) -> Result<Package, PackageError> {
     let text = show(name, cache)?;
     let version = field(&text, "Version").ok_or_else(|| PackageError::Unknown { name: name.to_owned() })?;
-    Ok(Package { name: name.to_owned(), version: version.to_owned() })
+    Ok(Package { name: name.to_owned(), version: version.to_owned(), fields: text })
 }
 
 /// The directory below `cache` into which `package` is unpacked; fetched once, kept for ever.
@@ -224,7 +227,7 @@ fn run(command: &mut Command) -> Result<Output, PackageError> {
     command.env("LC_ALL", "C").output().map_err(|source| PackageError::Tool { tool, source })
 }
 
-fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
 }
 

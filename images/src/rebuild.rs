@@ -10,6 +10,7 @@ use hostos_api::manifest::{FORMAT, MANIFEST_FILE, Manifest, ROOT_OFFSET};
 
 use crate::kernel::{self, Kernel, KernelError};
 use crate::module_list::Wanted;
+use crate::notices::{self, Notices, Part};
 use crate::package::Lists;
 use crate::release::{self, Parts};
 use crate::squashfs::Packing;
@@ -48,6 +49,7 @@ struct Original {
     stage1: Vec<u8>,
     arch: Arch,
     wanted: Wanted,
+    notices: Notices,
 }
 
 impl Rebuild {
@@ -78,6 +80,12 @@ impl Rebuild {
     #[must_use]
     pub fn manifest(&self) -> &Manifest {
         &self.parts.manifest
+    }
+
+    /// The notices that the new release will have.
+    #[must_use]
+    pub fn notices(&self) -> &Notices {
+        &self.parts.notices
     }
 
     /// Replaces `output` with the new release. The key signs its manifest; it is made if there is none.
@@ -118,23 +126,30 @@ impl Original {
         wanted
             .add(&String::from_utf8_lossy(list), rootfs::MODULE_LIST.as_ref(), arch)
             .map_err(KernelError::from)?;
-        Ok(Self { manifest, files, root, date, stage1, arch, wanted })
+        let notices = match files.get(notices::LIST_FILE) {
+            Some(file) => Notices::decode(file)
+                .map_err(|error| unusable(format!("its notices are not valid: {error}")))?,
+            None => Notices::default(),
+        };
+        Ok(Self { manifest, files, root, date, stage1, arch, wanted, notices })
     }
 
     fn with(self, kernel: Kernel) -> Rebuild {
-        let Self { mut manifest, files, mut root, date, stage1, .. } = self;
+        let Self { mut manifest, files, mut root, date, stage1, notices, .. } = self;
+        let mut notices = notices.of_parts(|part| part != Part::Kernel);
+        notices.extend(kernel.notices.clone());
         manifest.version = series::with_kernel(&manifest.version, &kernel.stamp);
         manifest.kernel_version.clone_from(&kernel.release);
         manifest.cmdline.truncate(manifest.cmdline.find(OTHER_VERSION).unwrap_or(manifest.cmdline.len()));
         rootfs::set_kernel(&mut root, &kernel, &manifest.version);
-        Rebuild { parts: Parts { manifest, files, root, date, stage1, kernel } }
+        Rebuild { parts: Parts { manifest, files, root, date, stage1, kernel, notices } }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::release::tests::{assembled, kernel, module, options};
+    use crate::release::tests::{assembled, kernel, module, notice, options};
 
     fn newer() -> Kernel {
         Kernel {
@@ -142,8 +157,20 @@ mod tests {
             stamp: "6.1.10.1.20270101".into(),
             image: vec![8; 100_000],
             late: vec![module("other")],
+            notices: notice(Part::Kernel, "the next linux", &["usr/lib/modules"]),
             ..kernel()
         }
+    }
+
+    #[test]
+    fn a_release_without_notices_gets_those_of_its_new_kernel() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = options(dir.path(), &dir.path().join("key.pem"), &["etc/shadow"]);
+        let mut old = assembled(&options, kernel()).unwrap();
+        old.manifest.files.remove(notices::LIST_FILE).unwrap();
+        fs::write(old.dir.join(MANIFEST_FILE), serde_json::to_vec(&old.manifest).unwrap()).unwrap();
+        let text = Original::read(&old.dir).unwrap().with(newer()).notices().to_text();
+        assert!(text.contains("only its new kernel is listed") && text.contains("Terms of the next linux"));
     }
 
     #[test]
@@ -159,6 +186,9 @@ mod tests {
         let root = Original::read(&rebuilt.dir).unwrap().root;
         let Some(Node::File(text)) = root.get("usr/lib/os-release") else { panic!("no os-release") };
         assert!(String::from_utf8_lossy(text).contains("VERSION_ID=\"1.2.3+6.1.10.1.20270101\"\n"));
+        let Some(Node::File(text)) = root.get(notices::IN_ROOT) else { panic!("no notices") };
+        let has_terms_of = |name| String::from_utf8_lossy(text).contains(&format!("Terms of {name}"));
+        assert_eq!(["the rest", "the next linux", "linux"].map(has_terms_of), [true, true, false]);
 
         fs::write(rebuilt.dir.join("loader"), "other").unwrap();
         let error = Original::read(&rebuilt.dir).err().unwrap().to_string();

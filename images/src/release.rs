@@ -16,6 +16,7 @@ use sha2::{Digest, Sha256};
 
 use crate::kernel::{self, Kernel, KernelError};
 use crate::last_build::LastBuild;
+use crate::notices::{self, Notices};
 use crate::package::{self, BASE_SUITE, Lists};
 use crate::programs::{Profile, Programs};
 use crate::rootfs::{self, Identity, RootError};
@@ -41,6 +42,16 @@ fn cmdline(arch: Arch) -> &'static str {
 const KERNEL_FILE: &str = "vmlinuz";
 const INITRAMFS_FILE: &str = "initrd.zst";
 const PXE_SCRIPT: &str = "boot.ipxe";
+
+/// The files that a build writes itself. All others, except for the recipes, need a licence notice.
+const GENERATED: [&str; 6] = [
+    PXE_SCRIPT,
+    rootfs::MODULE_LIST,
+    "usr/lib/build-date",
+    "usr/lib/os-release",
+    "usr/lib/rmachine/release.pub",
+    "usr/lib/rmachine/spare.pub",
+];
 
 /// What to build from what.
 #[derive(Clone, Debug)]
@@ -80,6 +91,13 @@ impl Options {
             date: commit_date(workspace).unwrap_or(FLOOR),
             signing_key: signing_key(target),
         }
+    }
+
+    /// The workspace of the programs: the one that has the recipes, or else the one that has this crate.
+    pub(crate) fn workspace(&self) -> PathBuf {
+        let is_in_workspace = self.recipes.join("hostbox/Cargo.toml").exists();
+        let images = if is_in_workspace { &self.recipes } else { Path::new(env!("CARGO_MANIFEST_DIR")) };
+        images.join("..")
     }
 }
 
@@ -210,11 +228,25 @@ fn gather_and_assemble(
     progress: Progress<'_>,
 ) -> Result<Release, BuildError> {
     let wanted = kernel::wanted(options.flavor, arch, &options.recipes.join("modules"))?;
-    let kernel =
-        kernel::take(options.flavor, arch, series, Lists::MayBeOld, &wanted, &options.cache, progress)?;
+    let (kernel, notices) = std::thread::scope(|scope| {
+        let notices = scope.spawn(|| notices_of_workspace(&options.workspace(), arch));
+        let kernel =
+            kernel::take(options.flavor, arch, series, Lists::MayBeOld, &wanted, &options.cache, progress);
+        (kernel, notices.join().expect("reading licence files does not panic"))
+    });
+    let kernel = kernel?;
+    let incomplete = |source| BuildError::Write { path: options.output.clone(), source };
+    let mut notices = notices.map_err(incomplete)?;
     let packages = loader::fetch(arch, &options.cache, progress).map_err(KernelError::from)?;
+    notices.extend(loader::notices(&packages).map_err(incomplete)?);
     let loader = loader::take(packages, arch, packing.profile.zstd_level(), progress)?;
-    assemble(options, arch, kernel, loader, packing, progress)
+    assemble(options, arch, kernel, loader, notices, packing, progress)
+}
+
+fn notices_of_workspace(workspace: &Path, arch: Arch) -> io::Result<Notices> {
+    let mut notices = notices::toolchain::collect(workspace, arch)?;
+    notices.extend(notices::crates::collect(workspace, arch)?);
+    Ok(notices)
 }
 
 /// Everything of [`build`] that does not come from outside: the same kernel, programs, recipes, date
@@ -224,6 +256,7 @@ pub(crate) fn assemble(
     arch: Arch,
     kernel: Kernel,
     loader: Vec<(String, Vec<u8>)>,
+    mut notices: Notices,
     packing: &Packing,
     progress: Progress<'_>,
 ) -> Result<Release, BuildError> {
@@ -239,6 +272,9 @@ pub(crate) fn assemble(
     let path = &options.programs.stage1;
     let stage1 = fs::read(path).map_err(|source| BuildError::Read { path: path.clone(), source })?;
     let files = loader.into_iter().chain([(PXE_SCRIPT.to_owned(), pxe_script(arch).into_bytes())]).collect();
+    notices.extend(kernel.notices.clone());
+    check_notices(&notices, &root, &files, &options.recipes.join("rootfs"))
+        .map_err(|source| BuildError::Write { path: options.output.clone(), source })?;
     let mut manifest = Manifest {
         format: FORMAT,
         version,
@@ -258,7 +294,7 @@ pub(crate) fn assemble(
     };
     manifest.set_arch(arch);
     finish(
-        Parts { manifest, files, root, date: options.date, stage1, kernel },
+        Parts { manifest, files, root, date: options.date, stage1, kernel, notices },
         &options.output,
         &key,
         packing,
@@ -266,16 +302,30 @@ pub(crate) fn assemble(
     )
 }
 
+/// Fails if the root or the release has a file that is neither ours nor covered by a notice.
+fn check_notices(
+    notices: &Notices,
+    root: &Tree,
+    files: &BTreeMap<String, Vec<u8>>,
+    recipes: &Path,
+) -> io::Result<()> {
+    let in_root = root.iter().filter(|(_, entry)| matches!(entry.node, Node::File(_))).map(|(path, _)| path);
+    let all = in_root.chain(files.keys().map(String::as_str));
+    notices.check_covers(all.filter(|path| !GENERATED.contains(path) && !recipes.join(path).exists()))
+}
+
 /// A release before it is compressed.
 pub(crate) struct Parts {
     /// Complete but for its list of files.
     pub(crate) manifest: Manifest,
-    /// Finished files; kernel and initramfs are added or replaced.
+    /// Finished files; kernel, initramfs and notices are added or replaced.
     pub(crate) files: BTreeMap<String, Vec<u8>>,
     pub(crate) root: Tree,
     pub(crate) date: u32,
     pub(crate) stage1: Vec<u8>,
     pub(crate) kernel: Kernel,
+    /// The notices of the whole release, including its kernel.
+    pub(crate) notices: Notices,
 }
 
 /// Compresses and signs a release, and replaces the one in `output`.
@@ -286,7 +336,9 @@ pub(crate) fn finish(
     packing: &Packing,
     progress: Progress<'_>,
 ) -> Result<Release, BuildError> {
-    let Parts { mut manifest, mut files, root, date, stage1, kernel } = parts;
+    let Parts { mut manifest, mut files, mut root, date, stage1, kernel, notices } = parts;
+    root.file(notices::IN_ROOT, 0o644, notices.to_text().into_bytes());
+    files.extend(notices.files().map_err(|source| BuildError::Write { path: output.to_owned(), source })?);
     let components = components(&root);
     progress("compressing the root");
     let root = squashfs::write(&root, date, packing).map_err(BuildError::Squashfs)?;
@@ -385,6 +437,14 @@ fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 pub(crate) mod tests {
     use super::*;
     use crate::modules::Module;
+    use crate::notices::{Component, Part};
+
+    pub(crate) fn notice(part: Part, name: &str, paths: &[&str]) -> Notices {
+        let mut notices = Notices::default();
+        let files = vec![("LICENSE".to_owned(), format!("Terms of {name}"))];
+        notices.add(Component::new(part, name, "1", None).covering(paths), files).unwrap();
+        notices
+    }
 
     pub(crate) fn module(name: &str) -> Module {
         Module {
@@ -411,6 +471,7 @@ pub(crate) mod tests {
             spare: Vec::new(),
             firmware: BTreeMap::new(),
             microcode: Vec::new(),
+            notices: notice(Part::Kernel, "linux", &["usr/lib/modules"]),
             built_in: "kernel/fs/binfmt_script.ko\n".to_owned(),
         }
     }
@@ -444,7 +505,8 @@ pub(crate) mod tests {
 
     pub(crate) fn assembled(options: &Options, kernel: Kernel) -> Result<Release, BuildError> {
         let loader = vec![("loader".to_owned(), b"grub".to_vec())];
-        assemble(options, Arch::NATIVE, kernel, loader, &Packing::default(), &|_| {})
+        let notices = notice(Part::Programs, "the rest", &["usr/bin", "usr/share", "loader"]);
+        assemble(options, Arch::NATIVE, kernel, loader, notices, &Packing::default(), &|_| {})
     }
 
     #[test]
@@ -457,7 +519,18 @@ pub(crate) mod tests {
         let second = assembled(&second, kernel()).unwrap();
         assert!(first.manifest.features.contains(&format!("arch={}", Arch::NATIVE)));
         let mut names: Vec<_> = first.manifest.files.keys().map(String::as_str).collect();
-        assert_eq!(names, [PXE_SCRIPT, DISK_INITRAMFS_FILE, INITRAMFS_FILE, "loader", KERNEL_FILE]);
+        assert_eq!(
+            names,
+            [
+                notices::TEXT_FILE,
+                PXE_SCRIPT,
+                notices::LIST_FILE,
+                DISK_INITRAMFS_FILE,
+                INITRAMFS_FILE,
+                "loader",
+                KERNEL_FILE
+            ]
+        );
         let initramfs = fs::read(first.dir.join(INITRAMFS_FILE)).unwrap();
         assert!(initramfs[hostos_api::manifest::ROOT_OFFSET as usize..].starts_with(b"hsqs"));
         names.extend([MANIFEST_FILE, SIGNATURE_FILE]);
@@ -467,6 +540,20 @@ pub(crate) mod tests {
         }
         let public = sign::public_pem(&sign::load_or_make(&key).unwrap()).unwrap();
         assert_eq!(crate::verify(&second.dir, &public).unwrap(), second.manifest);
+    }
+
+    #[test]
+    fn nothing_ships_without_a_notice() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = options(dir.path(), &dir.path().join("key.pem"), &["etc/passwd"]);
+        let firmware = [("nic.bin".to_owned(), vec![1])].into();
+        let error = assembled(&options, Kernel { firmware, ..kernel() }).unwrap_err();
+        assert!(format!("{error:?}").contains("usr/lib/firmware/nic.bin has no licence notice"), "{error:?}");
+        assert!(!options.output.exists());
+
+        let files = [("ipxe.efi".to_owned(), vec![1])].into();
+        let error = check_notices(&kernel().notices, &Tree::default(), &files, &options.recipes).unwrap_err();
+        assert!(error.to_string().starts_with("ipxe.efi has no licence notice"), "{error}");
     }
 
     #[test]

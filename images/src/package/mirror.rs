@@ -22,10 +22,11 @@ use super::{Lists, Package, PackageError, field, last_line, run, signed, version
 const SECURITY_VARIABLE: &str = "RMACHINE_DEBIAN_SECURITY_MIRROR";
 const COMPONENTS: [&str; 2] = ["main", "non-free-firmware"];
 /// In a cache: a line for each package list, with its digest and the URL of its archive.
-const INDEX: &str = "mirror-index";
-/// In a cache: those lists, named by their digests, and reduced to [`FIELDS`].
-pub(super) const LISTS: &str = "mirror-lists";
-const FIELDS: [&str; 6] = ["Package", "Version", "Depends", "Filename", "Size", "SHA256"];
+const INDEX: &str = "mirror-index-2";
+/// In a cache: those lists, named by their digests, and reduced to [`FIELDS`]. Both names change with those fields.
+pub(super) const LISTS: &str = "mirror-lists-2";
+const FIELDS: [&str; 8] =
+    ["Package", "Version", "Source", "Built-Using", "Depends", "Filename", "Size", "SHA256"];
 /// Debian's has 150 kB.
 const MAX_RELEASE_BYTES: u64 = 10 << 20;
 
@@ -175,7 +176,7 @@ fn versions(name: &str, cache: &Path) -> Result<Vec<String>, PackageError> {
         let mut lines = list.lines();
         while lines.any(|line| line == first_line) {
             let fields: Vec<&str> = lines.by_ref().take_while(|line| !line.is_empty()).collect();
-            found.push(format!("Archive: {archive}\n{}", fields.join("\n")));
+            found.push(format!("{first_line}\nArchive: {archive}\n{}", fields.join("\n")));
         }
     }
     Ok(found)
