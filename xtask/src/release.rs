@@ -3,6 +3,7 @@
 //!
 //! Dates are the commit's and names are sorted, so that the same source under the same key gives the same bytes.
 
+mod copyright;
 mod flat;
 mod sbom;
 
@@ -15,6 +16,7 @@ use anyhow::{Context, Result, ensure};
 use hostos_api::Arch;
 use hostos_api::manifest::Flavor;
 use images::Signer;
+use images::notices::Notices;
 use images::programs::Profile;
 
 use crate::prerequisites::{self, Need};
@@ -115,7 +117,7 @@ struct Parts {
 fn pack(arches: &[Arch], output: &Path) -> Result<()> {
     replace(output)?;
     for &arch in arches {
-        pack_one(arch, output)?;
+        pack_one(arch, &[Flavor::Vm], output)?;
         copy_all(&image::vm_dir(arch), &output.join(arch.release_directory(Flavor::Vm)))?;
     }
     sign(output, &images::signing_key(&cargo::target_dir()))
@@ -124,13 +126,13 @@ fn pack(arches: &[Arch], output: &Path) -> Result<()> {
 fn pack_flat(arches: &[Arch], flavors: &[Flavor], writer: Arch, output: &Path) -> Result<()> {
     replace(output)?;
     for &arch in arches {
-        pack_one(arch, output)?;
+        pack_one(arch, flavors, output)?;
         flavors.iter().try_for_each(|flavor| flat::add_image(arch, *flavor, writer, output))?;
     }
     sign(output, &images::signing_key(&cargo::target_dir()))
 }
 
-fn pack_one(arch: Arch, output: &Path) -> Result<()> {
+fn pack_one(arch: Arch, flavors: &[Flavor], output: &Path) -> Result<()> {
     let target = cargo::target_dir();
     let date = cargo::output(&mut cargo::git(["log", "-1", "--format=%ct"]))?;
     let parts = Parts {
@@ -149,8 +151,14 @@ fn pack_one(arch: Arch, output: &Path) -> Result<()> {
         debian_package(&parts, root, output)?;
     }
     archive(&parts, &[&daemons, &rmachine], output)?;
-    sbom::write(arch, &parts.image, output, &parts.date)?;
+    for &flavor in flavors {
+        sbom::write(arch, &image_dir(arch, flavor), output, &parts.date)?;
+    }
     fs::remove_dir_all(&parts.staging).context("could not remove what the packages were made of")
+}
+
+fn image_dir(arch: Arch, flavor: Flavor) -> PathBuf {
+    cargo::target_dir().join("image").join(arch.release_directory(flavor))
 }
 
 /// An empty directory in place of whatever was there.
@@ -223,8 +231,7 @@ fn manual(parts: &Parts, root: &Path, program: &str) -> Result<()> {
 
 fn debian_package(parts: &Parts, root: &Path, output: &Path) -> Result<()> {
     let name = root.file_name().context("a package has a name")?.to_string_lossy().into_owned();
-    let doc = root.join("usr/share/doc").join(&name);
-    place(&parts.recipes.join("copyright"), &doc.join("copyright"), 0o644)?;
+    copyright::write(root, &name, &Notices::read(&parts.image)?)?;
     let recipe = parts.recipes.join(&name);
     let size = installed_kib(root)?;
     let control = fs::read_to_string(recipe.join("control")).context("a package without a recipe")?;

@@ -14,7 +14,7 @@ use crate::{cargo, image};
 /// Adds the files of an image that is built, and a boot disk, which the rmachine for `writer` creates.
 pub(super) fn add_image(arch: Arch, flavor: Flavor, writer: Arch, output: &Path) -> Result<()> {
     let name = arch.release_directory(flavor);
-    let dir = cargo::target_dir().join("image").join(&name);
+    let dir = super::image_dir(arch, flavor);
     for entry in fs::read_dir(&dir).with_context(|| format!("could not read {}", dir.display()))? {
         let entry = entry?;
         super::place(&entry.path(), &output.join(format!("{name}-{}", entry.file_name().display())), 0o644)?;
