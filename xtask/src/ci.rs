@@ -19,6 +19,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use hostos_api::Arch;
+use hostos_api::manifest::Flavor;
+use images::Series;
 use images::programs::{self, Profile};
 
 use self::catalog::{Catalog, Ring, Test};
@@ -183,6 +185,9 @@ fn stages(args: &Args, runner: &mut Runner) -> Result<()> {
     let (suite, arm64) = std::thread::scope(|scope| {
         let references = scope.spawn(|| {
             setup::references()?;
+            if !args.fast {
+                image::prefetch(Flavor::Vm, Arch::NATIVE, Series::default());
+            }
             args.is_whole().then(|| Background::start("check-arm64")).transpose()
         });
         let suite = gates_and_build(args, runner)?;

@@ -78,17 +78,20 @@ pub(crate) fn build_also(args: &Args, also: &[&str], progress: &mut Progress) ->
         progress.stage(&format!("toolchain for {arch}"), || cross::prepare(arch))?;
     }
     let report = |what: &str| eprintln!("    {what}");
-    let built = progress.stage("programs", || {
-        programs::build_as(arch, profile, &cargo::root(), &[&["rmachine"], also].concat(), &report)
-            .context("could not build the programs")
+    let series = args.kernel.unwrap_or_default();
+    let built = std::thread::scope(|scope| {
+        scope.spawn(|| prefetch(flavor, arch, series));
+        progress.stage("programs", || {
+            programs::build_as(arch, profile, &cargo::root(), &[&["rmachine"], also].concat(), &report)
+                .context("could not build the programs")
+        })
     })?;
     let release = progress.stage("release", || {
         let mut options = Options::for_workspace(&cargo::root(), &cargo::target_dir(), flavor, built);
         // A quick one goes beside this computer's quick `rmachine`, where no other one takes it for a release.
         let parent = if args.quick { programs_dir(Arch::NATIVE, profile) } else { cargo::target_dir() };
         options.output = parent.join("image").join(arch.release_directory(flavor));
-        images::build_with(&options, arch, args.kernel.unwrap_or_default(), profile, &report)
-            .context("could not assemble the release")
+        images::build_with(&options, arch, series, profile, &report).context("could not assemble the release")
     })?;
     let size: u64 = release.manifest.files.values().map(|file| file.size).sum();
     eprintln!(
@@ -98,6 +101,14 @@ pub(crate) fn build_also(args: &Args, also: &[&str], progress: &mut Progress) ->
         release.dir.display()
     );
     Ok(release)
+}
+
+/// Downloads Debian's packages for a release, which mostly waits for servers. The assembly repeats what fails here.
+pub(crate) fn prefetch(flavor: Flavor, arch: Arch, series: Series) {
+    if let Err(error) = images::fetch(&package_cache(), flavor, arch, series, &|what| eprintln!("    {what}"))
+    {
+        eprintln!("warning: a download failed, and will be tried again: {error}");
+    }
 }
 
 /// Where [`build`] leaves the programs.

@@ -5,7 +5,7 @@
 use std::fs;
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use hostos_api::Arch;
 
 use crate::{cargo, image, setup};
@@ -42,7 +42,6 @@ pub(crate) fn check(also: &[Need]) -> Result<()> {
         missing.retain(|need| !need.is_met());
     }
     ensure!(missing.is_empty(), "{}", advice(&missing));
-    check_linker()?;
     eprintln!("    reading Debian's package lists, for the image's kernel and boot loader");
     Ok(images::check_archive(&image::package_cache())?)
 }
@@ -133,18 +132,6 @@ fn os_release() -> String {
     fs::read_to_string("/etc/os-release")
         .or_else(|_| fs::read_to_string("/usr/lib/os-release"))
         .unwrap_or_default()
-}
-
-/// `hostbox` is linked last, and needs LLD (see its build script). A distribution's Rust may come without it.
-fn check_linker() -> Result<()> {
-    let mut rustc = Command::new("rustc");
-    rustc.args(["-Ctarget-feature=+crt-static", "-Cstrip=symbols", "-Clink-arg=-Wl,--icf=all"]);
-    if Arch::NATIVE != Arch::Amd64 {
-        let libraries = cargo::output(Command::new("rustc").args(["--print", "target-libdir"]))?;
-        rustc.arg(format!("-Clink-arg=-B{}/../bin/gcc-ld", libraries.trim())).arg("-Clink-arg=-fuse-ld=lld");
-    }
-    compile(&mut rustc, "probe.rs", "fn main() {}\n")
-        .context("this Rust cannot link a static program with LLD; use the toolchain of https://rustup.rs")
 }
 
 fn compile(compiler: &mut Command, file: &str, source: &str) -> Result<()> {
