@@ -53,6 +53,7 @@ pub(crate) fn set_publisher(args: &PublisherArgs) -> Result<()> {
 /// Checks all that it can before the long build.
 pub(crate) fn run(args: &Args) -> Result<()> {
     ensure!(args.tag == TAG, "the tag is {}, but the version in Cargo.toml needs {TAG}", args.tag);
+    ensure!(!TAG.ends_with("-dev"), "{TAG} is a development version: remove `-dev` in Cargo.toml");
     let url = fs::read_to_string(publisher_file("url"))?;
     let repository = url.trim().strip_suffix(DOWNLOADS);
     let repository = repository.context("the source names no repository: run `cargo xtask publisher URL`")?;

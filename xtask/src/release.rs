@@ -238,8 +238,10 @@ fn debian_package(parts: &Parts, root: &Path, output: &Path) -> Result<()> {
     let arch = parts.arch;
     let qemu = if arch == Arch::Amd64 { "qemu-system-x86" } else { "qemu-system-arm, qemu-efi-aarch64" };
     let control = control.replace("EMULATOR", qemu);
-    let head = format!("Version: {VERSION}\nArchitecture: {arch}\nInstalled-Size: {size}\n");
-    let control = control.replace("VERSION", VERSION).replacen("Section:", &format!("{head}Section:"), 1);
+    // For dpkg, only a tilde sorts a pre-release before its release.
+    let version = VERSION.replacen('-', "~", 1);
+    let head = format!("Version: {version}\nArchitecture: {arch}\nInstalled-Size: {size}\n");
+    let control = control.replace("VERSION", &version).replacen("Section:", &format!("{head}Section:"), 1);
     let maintainer = std::env::var(MAINTAINER).unwrap_or_else(|_| "rmachine developers".to_owned());
     let control = control.replace("MAINTAINER", &maintainer);
     let info = root.join("DEBIAN");
