@@ -21,6 +21,8 @@ mod targets;
 use std::process::Command;
 
 use anyhow::Result;
+use hostos_api::Arch;
+use images::programs::{self, Profile};
 
 pub(crate) use self::create::debian::Debian;
 use crate::progress::Progress;
@@ -128,11 +130,24 @@ fn projects() -> Result<Command> {
 /// Builds a benchmark and the daemons together with the image's programs, so that what is measured is what ships.
 fn program(name: &str) -> Result<Command> {
     setup::run(&setup::Args { references: true })?;
-    let packages = ["rmachine", "engined", "kvd", "engine-bench", "kv-bench", "fleet-sim"];
-    let built = images::programs::build(&cargo::root(), &packages, &|what| eprintln!("    {what}"))?;
-    let mut bench = Command::new(built.hostbox.with_file_name(name));
+    let mut build = programs::cargo(Arch::NATIVE, &cargo::root(), &cargo::target_dir())?;
+    build.args(["build", "--release", "--target", programs::TARGET]);
+    for package in ["hostos-stage1", "hostbox", "engine-shim", "rmachine", "engined", "kvd", "fleet-sim"] {
+        build.args(["--package", package]);
+    }
+    for package in ["engine-bench", "kv-bench"] {
+        build.args([
+            "--package",
+            package,
+            "--config",
+            &format!("profile.release.package.{package}.opt-level=2"),
+        ]);
+    }
+    programs::compile(build, "the benchmarks", &|what| eprintln!("    {what}"))?;
+    let built = crate::image::programs_dir(Arch::NATIVE, Profile::Release);
+    let mut bench = Command::new(built.join(name));
     if name == "fleet-sim" {
-        bench.arg("--start").arg(built.hostbox.with_file_name("kvd"));
+        bench.arg("--start").arg(built.join("kvd"));
     }
     if name == "kv-bench" {
         let etcd = crate::current_docker::debian13("debian13-etcd", &["etcd-server"], "usr/bin/etcd")?;

@@ -9,6 +9,7 @@
 //! that are short of CPU spend what they get on heartbeats.
 
 mod catalog;
+mod doc_examples;
 mod needs;
 mod nextest;
 mod results;
@@ -150,7 +151,8 @@ impl Build {
     }
 
     fn doc_examples(self, filter: &[String]) -> Result<()> {
-        let mut examples = self.cargo(&["test", "--quiet", "--workspace", "--doc"])?;
+        let mut examples = self.cargo(&["test", "--quiet", "--doc"])?;
+        examples.args(doc_examples::packages()?);
         cargo::output(examples.arg("--").args(filter)).map(drop)
     }
 }

@@ -40,7 +40,7 @@ pub(crate) fn run() -> Result<()> {
 }
 
 /// Those that git knows or would add.
-fn files() -> Result<Files> {
+pub(crate) fn files() -> Result<Files> {
     let mut list = cargo::git(["ls-files", "--cached", "--others", "--exclude-standard", "*.rs", "*.md"]);
     let read = |path: &str| Some((path.to_owned(), std::fs::read_to_string(cargo::root().join(path)).ok()?));
     Ok(cargo::output(&mut list)?.lines().filter_map(read).collect())
