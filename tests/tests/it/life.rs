@@ -1,9 +1,11 @@
 //! The life of one machine.
 
-use std::time::Duration;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Command, Stdio};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Result, ensure};
-use system_tests::{Workstation, eventually};
+use anyhow::{Context as _, Result, ensure};
+use system_tests::{Workstation, eventually, ran};
 
 #[test]
 fn a_machine_is_made_used_stopped_started_and_removed() -> Result<()> {
@@ -20,9 +22,7 @@ fn a_machine_is_made_used_stopped_started_and_removed() -> Result<()> {
     here.as_root("worker1", include_str!("../../nesting/busybox.sh"))?;
     here.as_root("worker1", "mkdir -p /data/db /work/a /workspace/a && chmod 700 /work/")?;
 
-    here.rmachine(&["stop", "worker1"])?;
-    ensure!(here.rmachine(&["status", "worker1"])?.trim() == "Stopped");
-    here.rmachine(&["start", "worker1"])?;
+    it_stops_and_starts_in_a_moved_store(&here)?;
     ensure!(here.docker("worker1", &["info", "--format", "{{.Name}}"])?.trim() == "worker1");
     let modes = here.rmachine(&["ssh", "worker1", "stat -c %a /data/db /work/ /workspace/a"])?;
     ensure!(modes == "755\n700\n755\n", "{modes}");
@@ -30,6 +30,26 @@ fn a_machine_is_made_used_stopped_started_and_removed() -> Result<()> {
     ensure!(here.rmachine(&["ls", "-q"])?.is_empty());
     ensure!(!here.machine_dir("worker1").exists());
     Ok(())
+}
+
+fn it_stops_and_starts_in_a_moved_store(here: &Workstation) -> Result<()> {
+    let moved = here.store().with_extension("moved");
+    std::fs::rename(here.store(), &moved)?;
+    let rmachine = |words: &[&str]| {
+        let mut command = Command::new(here.command(&[]).get_program());
+        ran(command.arg("-s").arg(&moved).args(words).stdin(Stdio::null()))
+    };
+    let story = || {
+        ensure!(rmachine(&["ssh", "worker1", "exit 3"])?.code == Some(3));
+        for (subcommand, state) in [("stop", "Stopped"), ("start", "Running")] {
+            rmachine(&[subcommand, "worker1"])?.stdout_if_ok(subcommand)?;
+            ensure!(rmachine(&["status", "worker1"])?.stdout.trim() == state);
+        }
+        Ok(())
+    };
+    let outcome = story();
+    std::fs::rename(&moved, here.store()).context("the store did not move back")?;
+    outcome
 }
 
 /// Through `rmachine env`, with buildx as a plugin.
@@ -45,9 +65,9 @@ fn build_with_todays_client(here: &Workstation, machine: &str) -> Result<()> {
         "$client" run --rm app"#;
     let env = here.rmachine(&["env", "--shell", "sh", machine])?;
     let project = tempfile::tempdir()?;
-    let mut shell = std::process::Command::new("sh");
+    let mut shell = Command::new("sh");
     shell.args(["-ec", &format!("{env}\n{SCRIPT}")]).current_dir(&project).env_remove("DOCKER_BUILDKIT");
-    let printed = system_tests::ran(&mut shell)?.stdout_if_ok("docker build")?;
+    let printed = ran(&mut shell)?.stdout_if_ok("docker build")?;
     ensure!(printed.trim() == "from the client", "{printed}");
     Ok(())
 }
@@ -55,21 +75,44 @@ fn build_with_todays_client(here: &Workstation, machine: &str) -> Result<()> {
 #[test]
 fn a_killed_machine_is_stopped_at_once_and_starts_again() -> Result<()> {
     let here = Workstation::new()?;
-    // On the oldest supported QEMU: all other tests of CI use the current one.
-    let created =
-        here.try_rmachine(&["create", "--qemu-program", "qemu-7", "--qemu-accel", "tcg", "worker1"])?;
+    // On the oldest supported QEMU, which no other test of CI uses, and with a clock that has lost its battery.
+    let qemu = here.store().join("qemu-of-1970");
+    std::fs::write(&qemu, "#!/bin/sh\nexec qemu-7 -rtc base=1970-01-01T00:00:00 \"$@\"\n")?;
+    std::fs::set_permissions(&qemu, std::fs::Permissions::from_mode(0o755))?;
+    let created = here.try_rmachine(&[
+        "create",
+        "--qemu-program",
+        &qemu.to_string_lossy(),
+        "--qemu-accel",
+        "tcg",
+        "worker1",
+    ])?;
     for said in [created, here.try_rmachine(&["ls"])?] {
         ensure!(said.code == Some(0), "{said:?}");
         ensure!(said.stderr.contains("emulated") && said.stderr.contains("--qemu-accel tcg"), "{said:?}");
     }
-    let killed = system_tests::ran(
-        std::process::Command::new("kill").args(["-9", &here.qemu_pid("worker1")?.to_string()]),
-    )?;
+    a_clock_of_1970_keeps_no_client_out(&here)?;
+    let killed = ran(Command::new("kill").args(["-9", &here.qemu_pid("worker1")?.to_string()]))?;
     ensure!(killed.code == Some(0), "{killed:?}");
     eventually("ls says Stopped", Duration::from_secs(10), || {
         here.rmachine(&["ls", "--format", "{{.State}}"]).is_ok_and(|state| state.trim() == "Stopped")
     })?;
     here.rmachine(&["start", "worker1"])?;
     ensure!(here.docker("worker1", &["version"])?.contains("Server:"));
+    Ok(())
+}
+
+fn a_clock_of_1970_keeps_no_client_out(here: &Workstation) -> Result<()> {
+    ensure!(here.docker("worker1", &["version"])?.contains("Server:"));
+    let seconds = |command: &str| -> Result<u64> {
+        let text = here.rmachine(&["ssh", "worker1", command])?;
+        text.trim().parse().with_context(|| format!("`{command}` says {text}"))
+    };
+    let now = seconds("date +%s")?;
+    let built = seconds("cat /usr/lib/build-date")?;
+    ensure!(now >= built, "the clock shows {now}, the image was built at {built}");
+    // However old the image is: the machine's certificate is of today.
+    let right = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
+    ensure!(right - now < 2 * 3600, "the clock shows {now}, it is {right}");
     Ok(())
 }

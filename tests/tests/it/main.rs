@@ -45,4 +45,3 @@ mod swarm;
 mod updates;
 mod workstation;
 mod workstation_network;
-mod wrong_clock;

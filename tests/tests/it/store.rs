@@ -32,27 +32,3 @@ fn eight_parallel_creates_on_a_fresh_store_share_one_authority() -> Result<()> {
     }
     Ok(())
 }
-
-#[test]
-fn a_moved_store_still_works() -> Result<()> {
-    let here = Workstation::new()?;
-    here.rmachine(&["create", "-d", "qemu", "worker1"])?;
-    let elsewhere = here.store().with_extension("moved");
-    std::fs::rename(here.store(), &elsewhere)?;
-    let there = |words: &[&str]| {
-        let mut moved = std::process::Command::new(here.command(&[]).get_program());
-        moved.arg("-s").arg(&elsewhere).args(words).stdin(Stdio::null());
-        system_tests::ran(&mut moved)
-    };
-    let output = (|| {
-        ensure!(there(&["ssh", "worker1", "exit 3"])?.code == Some(3));
-        for subcommand in ["stop", "start"] {
-            let output = there(&[subcommand, "worker1"])?;
-            ensure!(output.code == Some(0), "{subcommand}: {output:?}");
-        }
-        ensure!(there(&["status", "worker1"])?.stdout.trim() == "Running");
-        Ok(())
-    })();
-    let back = std::fs::rename(&elsewhere, here.store());
-    output.and(back.context("the store did not move back"))
-}
