@@ -28,6 +28,8 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      # The programs contain this glibc, and Debian's archive has the source of its current version only.
+      - run: apt-get update && apt-get install --yes libc6-dev
       - run: cargo xtask publish "$GITHUB_REF_NAME"
         env:
           GH_TOKEN: ${{ github.token }}

@@ -8,6 +8,7 @@ mod deb;
 mod mirror;
 mod recent;
 mod signed;
+mod source;
 mod version;
 
 use std::fs;
@@ -17,6 +18,7 @@ use std::process::{Command, Output};
 
 use mirror::Mirrors;
 pub use recent::expire_lists;
+pub use source::source_package;
 
 /// The release of Debian for whatever does not belong to a kernel series, such as the boot loader.
 pub(crate) const BASE_SUITE: &str = "bookworm";

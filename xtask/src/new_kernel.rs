@@ -10,6 +10,7 @@ use hostos_api::Arch;
 use hostos_api::manifest::{Flavor, MANIFEST_FILE};
 use images::{Rebuild, Series};
 
+use crate::release::sources::{self, Sources};
 use crate::{cargo, image};
 
 /// Where the package `rmachine` has its images.
@@ -30,6 +31,8 @@ pub(crate) struct Args {
     /// Add it to this release source, unless that has its version
     #[arg(long, value_name = "DIR")]
     publish: Option<PathBuf>,
+    #[command(flatten)]
+    sources: Sources,
     /// Further flags of `rmachine image publish`
     #[arg(last = true, requires = "publish")]
     publish_flags: Vec<OsString>,
@@ -46,6 +49,11 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let manifest = rebuild.manifest();
     let (version, name) =
         (&manifest.version, manifest.arch_name().parse::<Arch>()?.release_directory(manifest.flavor));
+    // This comes first, so that it also adds what an earlier run could not fetch.
+    if let Some(source) = &args.publish {
+        let notices = std::slice::from_ref(rebuild.notices());
+        args.sources.add_packages(notices, &image::package_cache(), &source.join(sources::DIR))?;
+    }
     // The files of a withdrawn release stay, so it is not offered again.
     if let Some(source) = &args.publish
         && source.join(version).join(&name).join(MANIFEST_FILE).exists()

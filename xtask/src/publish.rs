@@ -63,7 +63,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         .with_context(|| format!("the source is not that of {TAG}: check out that tag"))?;
     setup::on_demand("gh")?;
 
-    let mut build = cargo::cargo(["xtask", "release", "--flat"]);
+    let mut build = cargo::cargo(["xtask", "release", "--flat", "--require-sources"]);
     cargo::run(build.env(KEY_FILE, key).env_remove(KEY_TEXT).env_remove("GH_TOKEN"))?;
 
     // gh keeps the release a draft until all files are there.

@@ -1,11 +1,13 @@
 //! `cargo xtask release`: what users install. Two Debian packages, an archive for other systems, the image by itself for
-//! `rmachine image pull` and a list of all that is in them, for each architecture; then their digests with a signature.
+//! `rmachine image pull` and a list of all that is in them, for each architecture; then the source code, and the
+//! digests of all files with a signature.
 //!
 //! Dates are the commit's and names are sorted, so that the same source under the same key gives the same bytes.
 
 mod copyright;
 mod flat;
 mod sbom;
+pub(crate) mod sources;
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -19,6 +21,7 @@ use images::Signer;
 use images::notices::Notices;
 use images::programs::Profile;
 
+use self::sources::Sources;
 use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
 use crate::{cargo, docs, image};
@@ -52,6 +55,8 @@ pub(crate) struct Args {
     /// Add the metal image and boot disks, and write all files into one directory, VERSION-flat
     #[arg(long)]
     flat: bool,
+    #[command(flatten)]
+    sources: Sources,
 }
 
 /// Builds everything, and replaces the release of this version.
@@ -63,6 +68,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     // The pages are the same for both.
     let writer = args.arch.unwrap_or(Arch::NATIVE);
     for &arch in &arches {
+        sources::remove_programs_with_older_glibc(arch)?;
         let also: &[&str] = if arch == writer { &[docs::MANUAL_PAGES] } else { &[] };
         image::build_also(&image::Args::vm(arch, args.kernel), also, &mut progress)?;
         if args.flat {
@@ -74,23 +80,25 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let mut output = args.output.as_ref().map_or_else(default_dir, |dir| dir.join(VERSION));
     if args.flat {
         output.set_file_name(FLAT);
-        progress.stage("packages", || pack_flat(&arches, &[Flavor::Vm, Flavor::Metal], writer, &output))?;
+        progress.stage("packages", || {
+            pack_flat(&arches, &[Flavor::Vm, Flavor::Metal], writer, &args.sources, &output)
+        })?;
     } else {
-        progress.stage("packages", || pack(&arches, &output))?;
+        progress.stage("packages", || pack(&arches, &args.sources, &output))?;
     }
     progress.print_table();
     println!("{}", output.display());
     Ok(())
 }
 
-/// Packs the image, programs and manual pages that are there already, for tests.
+/// Packs the image, programs and manual pages that are there already, for tests. It downloads no sources.
 pub(crate) fn pack_built() -> Result<()> {
-    pack(&[Arch::NATIVE], &default_dir())
+    pack(&[Arch::NATIVE], &Sources::NONE, &default_dir())
 }
 
 /// The same under flat names.
 pub(crate) fn pack_built_flat() -> Result<()> {
-    pack_flat(&[Arch::NATIVE], &[Flavor::Vm], Arch::NATIVE, &flat_dir())
+    pack_flat(&[Arch::NATIVE], &[Flavor::Vm], Arch::NATIVE, &Sources::NONE, &flat_dir())
 }
 
 pub(crate) fn flat_dir() -> PathBuf {
@@ -114,27 +122,50 @@ struct Parts {
     date: String,
 }
 
-fn pack(arches: &[Arch], output: &Path) -> Result<()> {
+fn pack(arches: &[Arch], sources: &Sources, output: &Path) -> Result<()> {
     replace(output)?;
     for &arch in arches {
         pack_one(arch, &[Flavor::Vm], output)?;
         copy_all(&image::vm_dir(arch), &output.join(arch.release_directory(Flavor::Vm)))?;
     }
+    add_sources(arches, &[Flavor::Vm], sources, &output.join(sources::DIR))?;
     sign(output, &images::signing_key(&cargo::target_dir()))
 }
 
-fn pack_flat(arches: &[Arch], flavors: &[Flavor], writer: Arch, output: &Path) -> Result<()> {
+fn pack_flat(
+    arches: &[Arch],
+    flavors: &[Flavor],
+    writer: Arch,
+    sources: &Sources,
+    output: &Path,
+) -> Result<()> {
     replace(output)?;
     for &arch in arches {
         pack_one(arch, flavors, output)?;
         flavors.iter().try_for_each(|flavor| flat::add_image(arch, *flavor, writer, output))?;
     }
+    add_sources(arches, flavors, sources, output)?;
     sign(output, &images::signing_key(&cargo::target_dir()))
+}
+
+fn add_sources(arches: &[Arch], flavors: &[Flavor], sources: &Sources, dir: &Path) -> Result<()> {
+    let mut notices = Vec::new();
+    for &arch in arches {
+        for &flavor in flavors {
+            notices.push(Notices::read(&image_dir(arch, flavor))?);
+        }
+    }
+    sources.add_packages(&notices, &image::package_cache(), dir)?;
+    sources.add_workspace(dir)
+}
+
+/// The date of the last commit, in seconds since 1970.
+fn commit_date() -> Result<String> {
+    Ok(cargo::output(&mut cargo::git(["log", "-1", "--format=%ct"]))?.trim().to_owned())
 }
 
 fn pack_one(arch: Arch, flavors: &[Flavor], output: &Path) -> Result<()> {
     let target = cargo::target_dir();
-    let date = cargo::output(&mut cargo::git(["log", "-1", "--format=%ct"]))?;
     let parts = Parts {
         arch,
         image: image::vm_dir(arch),
@@ -142,7 +173,7 @@ fn pack_one(arch: Arch, flavors: &[Flavor], output: &Path) -> Result<()> {
         docs: target.join("docs"),
         recipes: cargo::root().join("images/packages"),
         staging: target.join("dist.new"),
-        date: date.trim().to_owned(),
+        date: commit_date()?,
     };
     replace(&parts.staging)?;
     let daemons = daemons(&parts)?;
@@ -283,7 +314,12 @@ fn archive(parts: &Parts, roots: &[&PathBuf], output: &Path) -> Result<()> {
     for file in ["LICENSE", "README.md"] {
         place(&cargo::root().join(file), &tree.join("share/doc/rmachine").join(file), 0o644)?;
     }
-    normalize_modes(&tree)?;
+    tar(&parts.staging, &name, &parts.date, &output.join(format!("{name}.tar.gz")))
+}
+
+/// Writes the directory `name` in `parent` to a compressed archive that does not depend on the builder.
+fn tar(parent: &Path, name: &str, date: &str, file: &Path) -> Result<()> {
+    normalize_modes(&parent.join(name))?;
     let mut tar = Command::new("tar");
     tar.args([
         "--sort=name",
@@ -293,8 +329,8 @@ fn archive(parts: &Parts, roots: &[&PathBuf], output: &Path) -> Result<()> {
         "--format=gnu",
         "--use-compress-program",
     ]);
-    tar.args(["gzip --no-name", "--directory"]).arg(&parts.staging).arg(format!("--mtime=@{}", parts.date));
-    cargo::run(tar.arg("--create").arg("--file").arg(output.join(format!("{name}.tar.gz"))).arg(&name))
+    tar.args(["gzip --no-name", "--directory"]).arg(parent).arg(format!("--mtime=@{date}"));
+    cargo::run(tar.arg("--create").arg("--file").arg(file).arg(name))
 }
 
 pub(crate) fn place(from: &Path, to: &Path, mode: u32) -> Result<()> {

@@ -4,7 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{Lists, Package, PackageError, last_line, run};
+use super::{Lists, Package, PackageError, last_line, run, source};
+use crate::notices::Source;
 
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 /// In a cache that does not use the host's sources.
@@ -50,6 +51,7 @@ pub(super) fn refresh(
     cache: &Path,
 ) -> Result<bool, PackageError> {
     let fail = |reason| PackageError::Download { name: format!("package lists of {suite}"), reason };
+    let arch = if arch == source::ARCH { hostos_api::Arch::NATIVE.name() } else { arch };
     let settings = OWN_STATE.replace("$ARCH", arch);
     let write = || {
         fs::create_dir_all(cache.join("lists/partial"))?;
@@ -85,12 +87,11 @@ pub(super) fn unpack(archive: &Path, into: &Path) -> Result<(), PackageError> {
 
 /// The sources of `suite`. Each line of `mirrors` has an address and the label of its archive.
 fn sources(mirrors: &str, suite: &str, arch: &str) -> Option<String> {
+    let start = if arch == source::ARCH { "deb-src [".to_owned() } else { format!("deb [arch={arch} ") };
     let line = |label: &str, suffix: &str| {
         let (address, _) =
             mirrors.lines().filter_map(|line| line.split_once(' ')).find(|it| it.1 == label)?;
-        Some(format!(
-            "deb [arch={arch} signed-by={KEYRING}] {address} {suite}{suffix} main non-free-firmware\n"
-        ))
+        Some(format!("{start}signed-by={KEYRING}] {address} {suite}{suffix} main non-free-firmware\n"))
     };
     Some(line("Debian", "")? + &line("Debian-Security", "-security")?)
 }
@@ -109,6 +110,19 @@ pub(super) fn download(package: &Package, cache: &Path, into: &Path) -> Result<P
             entry.ok().map(|entry| entry.path()).filter(|path| path.extension() == Some("deb".as_ref()))
         })
         .ok_or_else(|| fail("it left no archive behind".to_owned()))
+}
+
+pub(super) fn download_source(source: &Source, cache: &Path, into: &Path) -> Result<(), PackageError> {
+    let wanted = format!("{}={}", source.name, source.version);
+    let words = ["source", "--download-only", "--only-source", &wanted];
+    let output = run(apt("apt-get", cache)?.args(FETCHING).args(words).current_dir(into))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    // The first error has the reason, and the last one only says that something failed.
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let reason = errors.lines().find_map(|line| line.strip_prefix("E: ")).unwrap_or(errors.trim());
+    Err(PackageError::Download { name: wanted, reason: reason.to_owned() })
 }
 
 /// Containers turn apt's index cache off, and each call then reads all package lists for seconds. This one has its own.

@@ -17,7 +17,8 @@ use std::time::SystemTime;
 
 use sha2::{Digest, Sha256};
 
-use super::{Lists, Package, PackageError, field, last_line, run, signed, version};
+use super::{Lists, Package, PackageError, field, last_line, run, signed, source, version};
+use crate::notices::Source;
 
 const SECURITY_VARIABLE: &str = "RMACHINE_DEBIAN_SECURITY_MIRROR";
 const COMPONENTS: [&str; 2] = ["main", "non-free-firmware"];
@@ -27,6 +28,8 @@ const INDEX: &str = "mirror-index-2";
 pub(super) const LISTS: &str = "mirror-lists-2";
 const FIELDS: [&str; 8] =
     ["Package", "Version", "Source", "Built-Using", "Depends", "Filename", "Size", "SHA256"];
+/// The list of source packages, which is stored with all its fields.
+const SOURCE_LIST: &str = "Sources.xz";
 /// Debian's has 150 kB.
 const MAX_RELEASE_BYTES: u64 = 10 << 20;
 
@@ -99,12 +102,21 @@ impl Mirrors {
                 signed::verify(&String::from_utf8_lossy(&file), &self.keys, work.path()).map_err(unusable)?;
             signed::check_current(&release, &suite, SystemTime::now()).map_err(unusable)?;
             for component in COMPONENTS {
-                let directory = format!("{component}/binary-{arch}");
-                let (digest, size) = signed::listed(&release, &format!("{directory}/Packages.xz"))
+                let (directory, name) = match arch {
+                    source::ARCH => (format!("{component}/source"), SOURCE_LIST),
+                    _ => (format!("{component}/binary-{arch}"), "Packages.xz"),
+                };
+                let (digest, size) = signed::listed(&release, &format!("{directory}/{name}"))
                     .ok_or_else(|| unusable(format!("it has no {directory}")))?;
                 let list = cache.join(LISTS).join(digest);
                 if !list.exists() {
-                    fetch_list(&format!("{archive}/dists/{suite}/{directory}"), digest, size, &scratch)?;
+                    fetch_list(
+                        &format!("{archive}/dists/{suite}/{directory}"),
+                        name,
+                        digest,
+                        size,
+                        &scratch,
+                    )?;
                     fs::rename(&scratch, list)?;
                 }
                 index += &format!("{digest} {archive}\n");
@@ -165,6 +177,27 @@ pub(super) fn download(package: &Package, cache: &Path, into: &Path) -> Result<P
     Ok(path)
 }
 
+pub(super) fn download_source(source: &Source, cache: &Path, into: &Path) -> Result<(), PackageError> {
+    let all = versions(&source.name, cache)?;
+    let find = || {
+        let fields = all.iter().find(|fields| field(fields, "Version") == Some(source.version.as_str()))?;
+        let directory = format!("{}/{}", field(fields, "Archive")?, field(fields, "Directory")?);
+        Some((directory, fields.split_once("\nChecksums-Sha256:")?.1))
+    };
+    let (directory, files) = find().ok_or_else(|| source::unknown(source))?;
+    for line in files.lines().skip(1).take_while(|line| line.starts_with(' ')) {
+        let invalid =
+            || FetchError::Unusable(format!("`{line}` is not a valid entry")).about(source.name.clone());
+        let [digest, size, name] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+            return Err(invalid());
+        };
+        let size = size.parse().map_err(|_| invalid())?;
+        fetch_checked(&format!("{directory}/{name}"), digest, size, &into.join(name))
+            .map_err(|error| error.about(source.name.clone()))?;
+    }
+    Ok(())
+}
+
 /// The control fields of each version of a package, with the URL of its `Archive`.
 fn versions(name: &str, cache: &Path) -> Result<Vec<String>, PackageError> {
     let read =
@@ -182,11 +215,14 @@ fn versions(name: &str, cache: &Path) -> Result<Vec<String>, PackageError> {
     Ok(found)
 }
 
-fn fetch_list(directory: &str, digest: &str, size: u64, path: &Path) -> Result<(), FetchError> {
+fn fetch_list(directory: &str, name: &str, digest: &str, size: u64, path: &Path) -> Result<(), FetchError> {
     // The name by digest stays right while a mirror is being updated, but not every mirror has it.
     let packed = fetch_checked(&format!("{directory}/by-hash/SHA256/{digest}"), digest, size, path)
-        .or_else(|_| fetch_checked(&format!("{directory}/Packages.xz"), digest, size, path))?;
+        .or_else(|_| fetch_checked(&format!("{directory}/{name}"), digest, size, path))?;
     let list = io::read_to_string(lzma_rust2::XzReader::new(packed.as_slice(), true))?;
+    if name == SOURCE_LIST {
+        return Ok(fs::write(path, list)?);
+    }
     let is_needed =
         |line: &&str| line.is_empty() || line.split_once(':').is_some_and(|(name, _)| FIELDS.contains(&name));
     Ok(fs::write(path, list.lines().filter(is_needed).collect::<Vec<_>>().join("\n"))?)

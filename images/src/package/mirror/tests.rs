@@ -20,10 +20,11 @@ package() {
     printf '%s\n' "Filename: ${deb#*/}" "Size: $(wc -c <$deb)" "SHA256: $(sha256sum $deb | cut -c-64)" '' >>$1/list
 }
 publish() (
-    mkdir -p $1/dists/$2/{main,non-free-firmware}/binary-amd64; cd $1/dists/$2
+    mkdir -p $1/dists/$2/{main,non-free-firmware}/{binary-amd64,source}; touch $1/sources; cd $1/dists/$2
+    xz -0 <../../sources >main/source/Sources.xz; xz -0 </dev/null >non-free-firmware/source/Sources.xz
     xz -0 <../../list >main/binary-amd64/Packages.xz; xz -0 </dev/null >non-free-firmware/binary-amd64/Packages.xz
     printf '%s\n' "Codename: $2" "${3:-Origin: Debian}" SHA256: >Release
-    for list in */*/Packages.xz; do echo " $(sha256sum $list | cut -c-64) $(wc -c <$list) $list"; done >>Release
+    for list in */*/*.xz; do echo " $(sha256sum $list | cut -c-64) $(wc -c <$list) $list"; done >>Release
     gpg -u unlisted -u archive --clearsign <Release >InRelease
 )
 "#;
@@ -127,4 +128,33 @@ fn only_what_is_signed_and_current_is_accepted() {
         assert!(error.contains(expected), "{change}: {error}");
         assert_eq!(candidate("linux", &archive.cache()).unwrap().version, "2");
     }
+}
+
+#[test]
+fn a_source_package_is_fetched_whole_in_its_exact_version() {
+    let Some(archive) = Archive::serve() else { return };
+    let add_sources = r#"
+        mkdir main/pool
+        for version in 1 2; do
+            printf '%s\n' 'Package: linux' "Version: $version" Checksums-Sha256:
+            for file in linux_$version.{tar.xz,dsc}; do
+                echo $version >main/pool/$file; echo " $(sha256sum main/pool/$file | cut -c-64) 2 $file"
+            done
+            printf '%s\n' 'Directory: pool' ''
+        done >main/sources
+        publish main test; echo damaged >main/pool/linux_2.dsc"#;
+    shell(archive.dir.path(), add_sources);
+    archive.mirrors.refresh("test", source::ARCH, Lists::Current, &archive.cache()).unwrap();
+    let file = archive.dir.path().join("source.tar");
+    let download = |version: &str| {
+        let wanted = Source { name: "linux".to_owned(), version: version.to_owned(), suite: None };
+        source::download(&wanted, &archive.cache(), &file)
+    };
+    assert!(matches!(download("3"), Err(PackageError::Unknown { .. })));
+    assert!(download("2").unwrap_err().to_string().contains("does not have the digest"));
+    assert!(!file.exists());
+    download("1").unwrap();
+    let mut packed = tar::Archive::new(fs::File::open(&file).unwrap());
+    let names = packed.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().display().to_string());
+    assert_eq!(Vec::from_iter(names), ["linux_1.dsc", "linux_1.tar.xz"]);
 }
