@@ -140,10 +140,11 @@ fn replace(
     let dir = context.store.cluster(&record.name);
     let printer = Printer::new(name);
     let keyring = Keyring::load(&dir)?;
-    let before = save_present(context, name, observation)?;
     for machine in machines {
         ssh::shell(machine)?.write(SNAPSHOT, 0o600, snapshot)?;
     }
+    // This marks the restore as begun, so a host that refuses the upload must not get here.
+    let before = save_present(context, name, observation)?;
     printer.step("replacing the store");
     let settings = settings(record, machines, &new_token(context, name, machines)?);
     let bump = observation.newest().map_or(0, |(_, revision)| revision) + REVISION_BUMP;

@@ -61,7 +61,7 @@ fn secrets_survive_a_rotation_and_the_take_over_of_the_only_manager() {
 
     cloud.ok(&format!("rmachine rm -f a; {create} b; rmachine ssh b '{IMPORT_BUSYBOX}'"));
     let output = cloud.ok("rmachine cluster restore -f prod prod.db 2>&1");
-    assert!(!output.contains("cannot be read"), "{output}");
+    assert!(!output.contains("cannot be read") && output.contains("before-restore.db"), "{output}");
     cloud.eventually(
         "eval docker $(rmachine config b) service create -d --no-resolve-image --secret password box busybox sleep 600",
     );
