@@ -14,6 +14,9 @@ use crate::states::{ActiveState, JobKind, StartError};
 use crate::unit::Detail;
 use crate::units::Units;
 
+/// A persistent timer does not repeat its last run when the clock is set back by up to this much.
+const SMALL_CORRECTION: Duration = Duration::from_secs(60);
+
 #[derive(Debug)]
 pub(crate) struct Timer {
     pub(crate) config: TimerConfig,
@@ -81,9 +84,13 @@ impl<H: Host> Units<H> {
     /// After the clock, the time zone or the files have changed.
     pub fn rearm_timers(&mut self) {
         let all = (0..self.units.len()).filter_map(|index| u32::try_from(index).ok()).map(UnitId);
-        let waiting: Vec<_> = all
-            .filter(|id| matches!(self.unit(*id).detail, Detail::Timer(_)) && self.unit(*id).sub == "waiting")
-            .collect();
+        let is_waiting = |id: &UnitId| match (&self.unit(*id).detail, self.unit(*id).sub) {
+            (Detail::Timer(_), "waiting") => true,
+            // Its dates may have been over only by a wrong clock.
+            (Detail::Timer(timer), "elapsed") => !timer.has_elapsed && !timer.config.calendars.is_empty(),
+            _ => false,
+        };
+        let waiting: Vec<_> = all.filter(is_waiting).collect();
         for id in waiting {
             self.arm_timer(id, false);
         }
@@ -92,6 +99,7 @@ impl<H: Host> Units<H> {
     /// Finds the next moment and waits for it. `first`: the timer was just started, so a moment
     /// that has passed already counts once.
     fn arm_timer(&mut self, id: UnitId, first: bool) {
+        self.correct_last_run(id);
         let now = self.host.now();
         match self.next_elapse(id, now, first) {
             Some((at, wall)) => {
@@ -111,6 +119,16 @@ impl<H: Host> Units<H> {
                     self.set_state(id, ActiveState::Inactive, "dead");
                 }
             }
+        }
+    }
+
+    /// A last run in the future was recorded by a wrong clock, and a persistent timer would rest until then.
+    fn correct_last_run(&mut self, id: UnitId) {
+        let wall = self.host.wall_clock();
+        let timer = self.timer_mut(id);
+        if timer.config.persistent && timer.last > wall.saturating_add(micros(SMALL_CORRECTION)) {
+            timer.last = wall;
+            self.host.perform(Effect::StampTimer(&self.units[id.0 as usize].name));
         }
     }
 

@@ -33,6 +33,7 @@ pub(crate) enum Notice {
 #[derive(Default)]
 pub(crate) struct Fake {
     pub(crate) now: Moment,
+    pub(crate) clock_ahead: std::time::Duration,
     /// Directories and mount points are empty files.
     pub(crate) files: BTreeMap<PathBuf, String>,
     pub(crate) processes: BTreeMap<i32, Process>,
@@ -104,7 +105,7 @@ impl Host for Fake {
     }
 
     fn wall_clock(&self) -> u64 {
-        1_700_000_000_000_000 + self.now.0
+        1_700_000_000_000_000 + self.now.after(self.clock_ahead).0
     }
 
     fn random_id(&mut self) -> String {

@@ -171,3 +171,22 @@ fn connections_leave_only_the_latest_failed_instances_behind() {
         assert!(ids.len() <= kept + 5, "{service}: {} ids were used", ids.len());
     }
 }
+
+#[test]
+fn a_timer_follows_a_clock_that_is_set_back() {
+    for (setting, runs) in
+        [("*-*-* 00:00 UTC\nPersistent=yes", 4), ("*-*-* 00:00 UTC", 4), ("2023-11-17 UTC", 1)]
+    {
+        let mut simulation = Simulation::new(&[
+            ("a.timer", format!("[Timer]\nOnCalendar={setting}")),
+            ("a.service", "[Service]\nType=oneshot\nExecStart=/say run".to_owned()),
+        ]);
+        simulation.units.host.clock_ahead = 7000 * DAY;
+        simulation.systemctl(&["start", "a.timer"]);
+        simulation.sleep(DAY);
+        simulation.units.host.clock_ahead = Duration::ZERO;
+        simulation.units.rearm_timers();
+        simulation.sleep(3 * DAY);
+        assert_eq!(simulation.read(Path::new("/log")).lines().count(), runs, "{setting}");
+    }
+}
