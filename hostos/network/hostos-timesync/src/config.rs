@@ -39,7 +39,14 @@ impl Config {
         drop_ins.sort_by(|a, b| a.file_name().cmp(&b.file_name()));
         for path in main.into_iter().chain(drop_ins) {
             match text_input::read(&path).map(|text| UnitFile::parse(&text)) {
-                Ok(Ok(file)) => merged.merge(file),
+                Ok(Ok(file)) => {
+                    for setting in
+                        file.assignments.iter().filter(|it| !matches!(it.key.as_str(), "NTP" | "FallbackNTP"))
+                    {
+                        tracing::warn!(path = %path.display(), key = setting.key, "setting has no effect");
+                    }
+                    merged.merge(file);
+                }
                 Ok(Err(error)) => tracing::warn!(path = %path.display(), %error, "not read"),
                 Err(error) => tracing::warn!(path = %path.display(), %error, "not read"),
             }

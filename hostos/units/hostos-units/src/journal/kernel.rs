@@ -1,4 +1,4 @@
-//! The kernel's messages, from /dev/kmsg.
+//! The messages of the kernel and of PID 1, from /dev/kmsg.
 
 use std::fs::{File, OpenOptions};
 use std::io::Read as _;
@@ -30,27 +30,33 @@ pub(crate) fn next_message(log: &mut File) -> Option<Entry> {
     None
 }
 
-/// `6,339,5140900,-;message`; what user space wrote there itself is left out.
+/// `6,339,5140900,-;message`; what other processes than PID 1 wrote there is left out.
 fn parse(text: &str) -> Option<Entry> {
     let (prefix, message) = text.split_once(';')?;
     let mut fields = prefix.split(',');
     let level: u32 = fields.next()?.parse().ok()?;
     let monotonic: u64 = fields.nth(1)?.parse().ok()?;
-    if level >> 3 != 0 {
-        return None;
-    }
-    let message = message.lines().next().unwrap_or_default().to_owned();
+    let line = message.lines().next().unwrap_or_default();
+    let (transport, pid, identifier, message) = match level >> 3 {
+        0 => (Transport::Kernel, 0, "kernel", line),
+        _ => (Transport::Syslog, 1, "hostos-init", line.strip_prefix("hostos-init: ")?),
+    };
+    let unit = match message.split(':').next() {
+        Some("hostos_net") => "systemd-networkd.service",
+        Some("hostos_timesync") => "systemd-timesyncd.service",
+        _ => "",
+    };
     let age = crate::clock::now().0.saturating_sub(monotonic);
     Some(Entry {
         realtime: wall_clock().saturating_sub(age),
         monotonic,
         fields: Vec::new(),
         priority: u8::try_from(level & 7).unwrap_or(6),
-        transport: Transport::Kernel,
-        pid: 0,
-        unit: String::new(),
-        identifier: "kernel".into(),
-        message,
+        transport,
+        pid,
+        unit: unit.into(),
+        identifier: identifier.into(),
+        message: message.into(),
     })
 }
 
@@ -59,7 +65,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_of_the_kernel_only() {
+    fn messages_of_the_kernel_and_of_init_only() {
+        let lease =
+            parse("30,9,1,-;hostos-init: hostos_net::manager::link: lease granted\n").expect("a message");
+        assert_eq!((lease.priority, lease.pid, lease.unit.as_str()), (6, 1, "systemd-networkd.service"));
         let entry = parse("3,12,345,-;usb 1-1: no\n SUBSYSTEM=usb\n").expect("a message");
         assert_eq!((entry.priority, entry.monotonic, entry.message.as_str()), (3, 345, "usb 1-1: no"));
         assert_eq!(parse("30,13,346,-;systemd[1]: hello"), None);
