@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
+use rtnetlink::packet_core::DefaultNla;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags};
 use rtnetlink::{Handle, LinkUnspec};
@@ -12,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::devices::Device;
-use crate::file::StaticAddress;
+use crate::file::{Prefix, StaticAddress};
 
 /// Why the network is not as configured.
 #[derive(Debug, thiserror::Error)]
@@ -148,6 +149,21 @@ impl Links {
             source,
         };
         self.handle.address().add(link.index, address, prefix).replace().execute().await.map_err(failed)
+    }
+
+    /// Changes the metric of the route that the kernel keeps for an address's network.
+    pub(crate) async fn set_network_metric(
+        &self,
+        link: &Link,
+        prefix: Prefix,
+        metric: u32,
+    ) -> Result<(), NetworkError> {
+        const IFA_RT_PRIORITY: u16 = 9;
+        let mut request = self.handle.address().add(link.index, prefix.address, prefix.bits).replace();
+        let attribute = DefaultNla::new(IFA_RT_PRIORITY, metric.to_ne_bytes().to_vec());
+        request.message_mut().attributes.push(AddressAttribute::Other(attribute));
+        let what = format!("change the metric of {} on {}", prefix.address, link.name);
+        request.execute().await.map_err(|source| NetworkError::Request { what, source })
     }
 
     /// Undoes [`Links::add_address`].

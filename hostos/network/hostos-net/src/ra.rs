@@ -1,5 +1,5 @@
-//! Router advertisements: the name servers and search domains in them (RFC 8106). Their addresses and
-//! routes are the kernel's business.
+//! Router advertisements: the name servers and search domains in them (RFC 8106). The kernel adds their
+//! addresses and routes; those are read only so that they can be removed on another network.
 
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv6Addr, SocketAddrV6};
@@ -15,11 +15,13 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
 use crate::domains;
+use crate::file::Prefix;
 
 const ALL_ROUTERS: Ipv6Addr = Ipv6Addr::new(0xFF02, 0, 0, 0, 0, 0, 0, 2);
 const SOLICITATION: u8 = 133;
 const ADVERTISEMENT: u8 = 134;
 const OPTION_PREFIX: u8 = 3;
+const OPTION_ROUTE: u8 = 24;
 const OPTION_SERVERS: u8 = 25;
 const OPTION_DOMAINS: u8 = 31;
 
@@ -67,22 +69,12 @@ pub fn parse(message: &[u8]) -> Option<Names> {
         return None;
     }
     let mut names = Names::default();
-    for option in options(message) {
-        let lifetime = u32::from_be_bytes(option[4..8].try_into().ok()?);
-        match option[0] {
-            OPTION_SERVERS if lifetime > 0 => {
-                names.servers.extend(option[8..].chunks_exact(16).map(|bytes| {
-                    let bytes: [u8; 16] = bytes.try_into().expect("chunks of 16");
-                    IpAddr::V6(Ipv6Addr::from(bytes))
-                }));
-                names.lifetime = names.lifetime.max(Duration::from_secs(lifetime.into()));
-            }
-            OPTION_DOMAINS if lifetime > 0 => {
-                names.domains.extend(domains::decode(&option[8..]));
-                names.lifetime = names.lifetime.max(Duration::from_secs(lifetime.into()));
-            }
-            _ => {}
+    for (name, lifetime) in entries(message).into_iter().filter(|(_, lifetime)| !lifetime.is_zero()) {
+        match name {
+            Name::Server(server) => names.servers.push(server.into()),
+            Name::Domain(domain) => names.domains.push(domain),
         }
+        names.lifetime = names.lifetime.max(lifetime);
     }
     (!names.servers.is_empty() || !names.domains.is_empty()).then_some(names)
 }
@@ -96,10 +88,70 @@ fn options(message: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The prefixes of 64 bits, from which addresses can be formed.
-fn prefixes(message: &[u8]) -> Vec<Ipv6Addr> {
-    let options = options(message).filter(|option| option.starts_with(&[OPTION_PREFIX, 4, 64]));
-    options.filter_map(|option| option.last_chunk::<16>().copied().map(Ipv6Addr::from)).collect()
+/// An entry of the resolver's configuration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Name {
+    Server(Ipv6Addr),
+    Domain(String),
+}
+
+/// A route that the kernel takes from an advertisement. One without a router is a prefix of the link itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Route {
+    pub(crate) network: Ipv6Addr,
+    pub(crate) bits: u8,
+    pub(crate) router: Option<Ipv6Addr>,
+}
+
+impl Route {
+    /// Whether an address with this prefix needs the same route.
+    pub(crate) fn belongs_to(&self, prefix: Prefix) -> bool {
+        let IpAddr::V6(address) = prefix.address else { return false };
+        let common = (address.to_bits() ^ self.network.to_bits()).leading_zeros();
+        self.router.is_none() && self.bits == prefix.bits && common >= self.bits.into()
+    }
+}
+
+/// The parts of an advertisement that come and go one by one.
+#[derive(Debug)]
+pub(crate) struct Contents {
+    /// A lifetime of zero withdraws its entry.
+    pub(crate) names: Vec<(Name, Duration)>,
+    pub(crate) routes: Vec<Route>,
+}
+
+fn entries(message: &[u8]) -> Vec<(Name, Duration)> {
+    let mut entries = Vec::new();
+    for option in options(message) {
+        let seconds = u32::from_be_bytes([option[4], option[5], option[6], option[7]]);
+        let names = match option[0] {
+            OPTION_SERVERS => option[8..].chunks_exact(16).map(padded).map(Name::Server).collect(),
+            OPTION_DOMAINS => domains::decode(&option[8..]).into_iter().map(Name::Domain).collect(),
+            _ => Vec::new(),
+        };
+        entries.extend(names.into_iter().map(|name| (name, Duration::from_secs(seconds.into()))));
+    }
+    entries
+}
+
+fn routes(message: &[u8], sender: Ipv6Addr) -> Vec<Route> {
+    let router = Some(sender);
+    let listed = options(message).filter_map(|option| match *option {
+        [OPTION_PREFIX, 4, bits @ ..=128, ..] => {
+            Some(Route { network: padded(&option[16..]), bits, router: None })
+        }
+        [OPTION_ROUTE, 1..=3, bits @ ..=128, ..] => {
+            Some(Route { network: padded(&option[8..]), bits, router })
+        }
+        _ => None,
+    });
+    let default = Route { network: Ipv6Addr::UNSPECIFIED, bits: 0, router };
+    listed.filter(|route| !route.network.is_unicast_link_local()).chain([default]).collect()
+}
+
+/// The address that begins with these bytes.
+fn padded(bytes: &[u8]) -> Ipv6Addr {
+    std::array::from_fn::<u8, 16, _>(|index| bytes.get(index).copied().unwrap_or(0)).into()
 }
 
 /// Hears the advertisements on one link.
@@ -141,7 +193,7 @@ impl Listener {
     /// # Errors
     /// The socket is of no use any more.
     pub async fn receive(&self) -> io::Result<Advertisement> {
-        Ok(self.receive_with_prefixes().await?.0)
+        Ok(self.receive_with_contents().await?.0)
     }
 
     /// Requests an advertisement from every router.
@@ -151,7 +203,7 @@ impl Listener {
         Ok(())
     }
 
-    pub(crate) async fn receive_with_prefixes(&self) -> io::Result<(Advertisement, Vec<Ipv6Addr>)> {
+    pub(crate) async fn receive_with_contents(&self) -> io::Result<(Advertisement, Contents)> {
         let mut buffer = [0; 2048];
         loop {
             let received = self.socket.async_io(Interest::READABLE, || {
@@ -167,9 +219,14 @@ impl Listener {
             });
             match received.await {
                 Ok((length, from, hops)) => {
-                    let parsed = Advertisement::parse(&buffer[..length]);
-                    if let Some(parsed) = parsed.filter(|_| is_from_the_link(from, hops)) {
-                        return Ok((parsed, prefixes(&buffer[..length])));
+                    let message = &buffer[..length];
+                    if is_from_the_link(from, hops)
+                        && let Some((parsed, sender)) = Advertisement::parse(message).zip(from)
+                    {
+                        return Ok((
+                            parsed,
+                            Contents { names: entries(message), routes: routes(message, sender) },
+                        ));
                     }
                 }
                 // A link that goes down says so once.
@@ -231,10 +288,11 @@ mod tests {
         let whole = advertisement();
         for end in 0..whole.len() {
             let _ = parse(&whole[..end]);
-            for byte in [0, 1, 255] {
+            for byte in [0, 1, OPTION_PREFIX, OPTION_ROUTE, 255] {
                 let mut changed = whole.clone();
                 changed[end] = byte;
                 let _ = parse(&changed);
+                routes(&changed, Ipv6Addr::LOCALHOST);
             }
         }
     }

@@ -8,8 +8,14 @@ use rtnetlink::packet_route::route::{
     RouteAttribute, RouteHeader, RouteMessage, RouteMetric, RouteProtocol, RouteScope,
 };
 
-use crate::file::StaticRoute;
+use crate::file::{Prefix, StaticRoute};
 use crate::links::{Link, Links, NetworkError};
+use crate::ra;
+
+/// The metric that the kernel gives to the prefixes of a link.
+const PREFIX_METRIC: u32 = 256;
+/// In a request to remove a route, this matches every metric.
+const ANY_METRIC: u32 = 0;
 
 impl Links {
     /// Sends what `route` says through `link`. `metric` counts unless the route has its own; lower wins.
@@ -37,6 +43,23 @@ impl Links {
             what: format!("forget the {}", describe(link, route)),
             source,
         })
+    }
+
+    /// Removes a route that the kernel took from an advertisement.
+    pub(crate) async fn remove_advertised(&self, link: &Link, route: ra::Route) -> Result<(), NetworkError> {
+        let (metric, protocol) = match route.router {
+            Some(_) => (ANY_METRIC, RouteProtocol::Ra),
+            None => (PREFIX_METRIC, RouteProtocol::Unspec),
+        };
+        let route = StaticRoute {
+            destination: Some(Prefix { address: route.network.into(), bits: route.bits }),
+            gateway: route.router.map(IpAddr::V6),
+            metric: None,
+            source: None,
+            on_link: false,
+            mtu: None,
+        };
+        self.remove_route(link, &route, metric, protocol).await
     }
 
     /// Forgets the IPv4 routes that [`Links::add_route`] made on `link`.

@@ -117,6 +117,11 @@ impl Client {
         self.held.as_ref().map(|(grant, _)| grant)
     }
 
+    /// Whether a lease is held although the request to confirm it went unanswered.
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.held.is_some() && self.phase == Phase::Discovering
+    }
+
     pub(crate) fn awaits_answer(&self) -> bool {
         !matches!(self.phase, Phase::Disconnected | Phase::Bound)
     }

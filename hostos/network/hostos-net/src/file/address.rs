@@ -146,6 +146,14 @@ pub(super) fn route(settings: &[Setting], warnings: &mut Vec<Warning>) -> Option
                 let bytes = unit_file::parse_size(&setting.value).and_then(|size| u32::try_from(size).ok());
                 bytes.map(|bytes| route.mtu = Some(bytes)).ok_or_else(|| setting.bad("a number of bytes"))
             }
+            "Table" if matches!(setting.value.as_str(), "main" | "254") => Ok(()),
+            "Type" if setting.value == "unicast" => Ok(()),
+            // IPv4 has no routes by source, so the route is the same without the key.
+            "Source" if !setting.value.contains(':') => Err(setting.unknown("Route")),
+            "Table" | "Type" | "Source" | "NextHop" | "MultiPathRoute" => {
+                bad = true;
+                Err(format!("{}={} is not supported, so the route is skipped", setting.key, setting.value))
+            }
             // What it says follows from the rest.
             "Scope" => Ok(()),
             _ => Err(setting.unknown("Route")),

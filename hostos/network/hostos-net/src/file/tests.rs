@@ -95,3 +95,16 @@ fn drop_ins_come_after_and_empty_words_forget() {
     assert_eq!(file.dns, ["9.9.9.9".parse::<IpAddr>().expect("an address")]);
     assert!(!file.dhcp4);
 }
+
+#[test]
+fn a_route_is_skipped_rather_than_given_another_meaning() {
+    let counts = |line| {
+        let (file, warnings) = parse(&format!("[Match]\nName=*\n[Route]\nDestination=fd00::/8\n{line}\n"));
+        (file.routes.len(), warnings.len())
+    };
+    for line in ["Table=100", "Type=blackhole", "Source=fd01::/64", "NextHop=1", "MultiPathRoute=fe80::1"] {
+        assert_eq!(counts(line), (0, 1), "{line}");
+    }
+    assert_eq!(counts("Table=main\nType=unicast"), (1, 0));
+    assert_eq!(counts("QuickAck=yes"), (1, 1));
+}

@@ -14,7 +14,7 @@ use tracing::{debug, info, warn};
 
 use super::learned::Learned;
 use super::running::Plan;
-use super::state::{Action, Input, LEASE, LinkState, Setting, Status};
+use super::state::{Action, DOUBTED_METRIC, Input, LEASE, LinkState, Setting, Status};
 use super::{LinkEvent, NetworkUpError, Online, setup};
 use crate::backoff::{Backoff, Pace};
 use crate::dhcp::DhcpError;
@@ -22,7 +22,7 @@ use crate::dhcp::client::Output;
 use crate::events::{Event, Events};
 use crate::file::{DhcpSettings, Prefix};
 use crate::links::{Link, Links, NetworkError};
-use crate::ra::Listener;
+use crate::ra::{Listener, Route};
 use crate::routes::greet;
 use crate::{Lease, LeaseStore, dhcp, dhcp6, sleep_until};
 
@@ -38,6 +38,8 @@ pub(super) struct Shared {
     pub(super) sender: mpsc::Sender<LinkEvent>,
     /// The address that each link was granted last.
     pub(super) leased: Arc<Mutex<BTreeMap<String, Ipv4Addr>>>,
+    /// The prefixes that were advertised last on each link.
+    pub(super) advertised: Arc<Mutex<BTreeMap<String, Vec<Route>>>>,
 }
 
 impl Shared {
@@ -47,6 +49,20 @@ impl Shared {
         let mut leased = self.leased.lock().unwrap_or_else(PoisonError::into_inner);
         leased.insert(link.to_owned(), lease.address);
         let neighbours = leased.iter().filter(|(_, address)| lease.is_near(**address));
+        if neighbours.clone().count() > 1 {
+            neighbours.for_each(|(link, _)| setup::yield_when_unplugged(link));
+        }
+    }
+
+    /// The same for a network that is known by an advertised prefix.
+    fn note_prefixes(&self, link: &str, routes: &[Route]) {
+        let prefixes: Vec<Route> = routes.iter().copied().filter(|route| route.router.is_none()).collect();
+        if prefixes.is_empty() {
+            return;
+        }
+        let mut advertised = self.advertised.lock().unwrap_or_else(PoisonError::into_inner);
+        advertised.insert(link.to_owned(), prefixes);
+        let neighbours = advertised.iter().filter(|(_, theirs)| theirs.iter().any(|it| routes.contains(it)));
         if neighbours.clone().count() > 1 {
             neighbours.for_each(|(link, _)| setup::yield_when_unplugged(link));
         }
@@ -201,6 +217,9 @@ impl Task<'_> {
     }
 
     async fn step(&mut self, input: Input) {
+        if let Input::Advertisement(_, contents) = &input {
+            self.shared.note_prefixes(&self.plan.link.name, &contents.routes);
+        }
         for action in self.state.step(input, Instant::now()) {
             self.perform(action).await;
         }
@@ -229,8 +248,11 @@ impl Task<'_> {
                     warn!(link, %error, cause = error.source(), "setting not removed");
                 }
             }
-            Action::LeavePrefix(prefix) => match self.links.remove_formed(&self.link, prefix).await {
-                Ok(()) => info!(link, %prefix, "prefix is no longer advertised"),
+            Action::Leave(route) => match self.leave(route).await {
+                Ok(()) => {
+                    info!(link, network = %route.network, bits = route.bits, "route is no longer advertised")
+                }
+                Err(error) if error.is(libc::ESRCH) => {}
                 Err(error) => warn!(link, %error, cause = error.source(), "setting not removed"),
             },
             Action::Dhcp(output) => self.perform_dhcp(output),
@@ -291,10 +313,24 @@ impl Task<'_> {
         }
     }
 
+    async fn leave(&self, route: Route) -> Result<(), NetworkError> {
+        if route.router.is_none() && route.bits == 64 {
+            self.links.remove_formed(&self.link, route.network).await?;
+        }
+        if self.plan.file.addresses.iter().any(|address| route.belongs_to(address.prefix)) {
+            return Ok(());
+        }
+        self.links.remove_advertised(&self.link, route).await
+    }
+
     async fn add(&self, setting: &Setting) -> Result<(), NetworkError> {
         let Self { links, link, plan, .. } = self;
         match setting {
             Setting::Address(address) => links.add_static_address(link, address).await,
+            Setting::DoubtedNetwork(prefix) => links.set_network_metric(link, *prefix, DOUBTED_METRIC).await,
+            Setting::DoubtedRoute(route) => {
+                links.add_route(link, route, plan.metric() + DOUBTED_METRIC, RouteProtocol::Dhcp).await
+            }
             Setting::Mtu(mtu) => links.reshape(link, None, Some(*mtu)).await,
             Setting::StaticRoute(route) => {
                 links.add_route(link, route, plan.metric(), RouteProtocol::Static).await
@@ -309,6 +345,11 @@ impl Task<'_> {
         let Self { links, link, plan, .. } = self;
         match setting {
             Setting::Address(address) => links.remove_address(link, address.prefix.address).await,
+            // The address is either removed too, or added again without a metric.
+            Setting::DoubtedNetwork(_) => Ok(()),
+            Setting::DoubtedRoute(route) => {
+                links.remove_route(link, route, plan.metric() + DOUBTED_METRIC, RouteProtocol::Dhcp).await
+            }
             Setting::Mtu(_) => links.reshape(link, None, self.own_mtu).await,
             Setting::StaticRoute(route) => {
                 links.remove_route(link, route, plan.metric(), RouteProtocol::Static).await
@@ -322,8 +363,8 @@ impl Task<'_> {
 
 async fn advertisement(routers: Option<&Listener>) -> Input {
     if let Some(routers) = routers {
-        match routers.receive_with_prefixes().await {
-            Ok((advertisement, prefixes)) => return Input::Advertisement(advertisement, prefixes),
+        match routers.receive_with_contents().await {
+            Ok((advertisement, contents)) => return Input::Advertisement(advertisement, contents),
             Err(error) => warn!(%error, "routers are not heard"),
         }
     }

@@ -149,6 +149,7 @@ impl Network {
             leases: LeaseStore::new(&places.leases),
             sender: sender.clone(),
             leased: Arc::default(),
+            advertised: Arc::default(),
         };
         let mut running = Running::new(shared, events.clone());
         let (plans, warnings) = running.apply(configuration, &[]).await?;

@@ -25,6 +25,8 @@ pub(super) async fn prepare(
         // With 2, also when the machine forwards packets for its containers.
         set_parameter("ipv6", &link.name, "accept_ra", if accepts { "2" } else { "0" });
     }
+    // By default, the kernel takes no route but the default one from a router (RFC 4191).
+    set_parameter("ipv6", &link.name, "accept_ra_rt_info_max_plen", "128");
     // A port was shaped before it became one.
     if plan.controller.is_none() && (file.mac.is_some() || file.mtu.is_some()) {
         links.reshape(&links.device(link).await?.link, file.mac.as_deref(), file.mtu).await?;

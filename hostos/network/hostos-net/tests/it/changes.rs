@@ -22,7 +22,9 @@ for_both_clients!(
     slow_dhcpd_refuses_a_renewal,
     slow_dnsmasq_gets_another_range,
     slow_dhcp6_backs_off_until_there_is_a_range,
-    slow_a_moved_cable_leaves_its_prefix
+    slow_a_moved_cable_leaves_its_prefix,
+    slow_two_cables_are_swapped,
+    slow_a_cable_with_only_ipv6_moves_to_another_card
 );
 
 const STATE: &str = "ip -o address; ip route";
@@ -128,6 +130,43 @@ fn slow_a_moved_cable_leaves_its_prefix(client: Client) {
     move_cable();
     shows("ip -o address", &["fd00:2:"], &["fd00:1:"]);
     shows(NAMES, &[], &["fe80::1"]);
+}
+
+/// The first network has only IPv6, and the second only IPv4.
+fn slow_two_cables_are_swapped(client: Client) {
+    enter();
+    let _router = radvd(&["prefix fd00:1::/64 {}; route fd99::/48 {};"]);
+    let _server = dnsmasq("dhcp-range=10.2.0.50,10.2.0.59\n");
+    add_card(0);
+    add_card(1);
+    sh("ip -n lan link set port1 master br2");
+    let _client = client.start();
+    for (six, four) in [(0, 1), (1, 0), (0, 1)] {
+        sh(&format!(
+            "ip -n lan link set port0 down; ip -n lan link set port1 down; sleep 1.1
+             ip -n lan link set port{six} master br1 up; ip -n lan link set port{four} master br2 up"
+        ));
+        let routes = ["fd00:1::/64", "default via", "fd99::/48 via"];
+        // dhcpcd 9 ignores the route option.
+        let expected = if client == Client::Ours { &routes[..] } else { &routes[..2] };
+        shows(&format!("ip -6 route show dev card{six}"), expected, &[]);
+        shows(&format!("ip -6 route show dev card{four}"), &[], &routes);
+        for address in ["10.2.0.1", "192.0.2.1"] {
+            shows(&format!("ip route get {address} || true"), &[&format!("card{four}")], &[]);
+        }
+        shows(&format!("ip route show dev card{four}"), &[], &["metric 1000"]);
+    }
+}
+
+fn slow_a_cable_with_only_ipv6_moves_to_another_card(client: Client) {
+    enter();
+    let _router = radvd(&["prefix fd00:1::/64 {};"]);
+    add_card(0);
+    let _client = client.start();
+    shows("ip -6 route", &["fd00:1::/64 dev card0"], &[]);
+    sh("ip -n lan link set port0 down");
+    add_card(1);
+    shows("ip route get fd00:1::7 || true", &["card1"], &[]);
 }
 
 #[test]

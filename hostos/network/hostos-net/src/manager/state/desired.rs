@@ -10,6 +10,8 @@ use crate::{Lease, LeaseRoute};
 
 /// Every IPv4 host must accept packets of this size.
 const SMALLEST_MTU: u16 = 576;
+/// Added to the metrics of an unconfirmed lease.
+pub(crate) const DOUBTED_METRIC: u32 = 1_000_000;
 
 /// One thing that the kernel holds for a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +20,10 @@ pub(crate) enum Setting {
     Mtu(u32),
     StaticRoute(StaticRoute),
     LeasedRoute(StaticRoute),
+    /// A route of an unconfirmed lease. It ranks behind the routes of other links.
+    DoubtedRoute(StaticRoute),
+    /// The same rank for the route to the network of that lease's address.
+    DoubtedNetwork(Prefix),
 }
 
 impl Setting {
@@ -28,15 +34,35 @@ impl Setting {
     pub(super) fn address(&self) -> Option<IpAddr> {
         match self {
             Self::Address(address) => Some(address.prefix.address),
-            Self::Mtu(_) | Self::StaticRoute(_) | Self::LeasedRoute(_) => None,
+            Self::Mtu(_)
+            | Self::StaticRoute(_)
+            | Self::LeasedRoute(_)
+            | Self::DoubtedRoute(_)
+            | Self::DoubtedNetwork(_) => None,
         }
     }
 }
 
 /// In the order in which they can be added: a static route may need a leased address.
-pub(super) fn settings(file: &NetworkFile, grant: Option<&Grant>, answer: Option<&Answer>) -> Vec<Setting> {
+pub(super) fn settings(
+    file: &NetworkFile,
+    grant: Option<&Grant>,
+    is_doubted: bool,
+    answer: Option<&Answer>,
+) -> Vec<Setting> {
     let mut settings: Vec<Setting> = file.addresses.iter().cloned().map(Setting::Address).collect();
-    settings.extend(grant.into_iter().flat_map(|grant| leased(&grant.lease, &file.dhcp)));
+    for setting in grant.into_iter().flat_map(|grant| leased(&grant.lease, &file.dhcp)) {
+        match setting {
+            Setting::Address(StaticAddress { prefix, .. }) if is_doubted => {
+                settings.extend([setting, Setting::DoubtedNetwork(prefix)])
+            }
+            Setting::LeasedRoute(route) if is_doubted => {
+                let metric = route.metric.map(|metric| metric.saturating_add(DOUBTED_METRIC));
+                settings.push(Setting::DoubtedRoute(StaticRoute { metric, ..route }));
+            }
+            other => settings.push(other),
+        }
+    }
     let granted = answer.into_iter().flat_map(|answer| &answer.addresses);
     settings.extend(granted.map(|it| Setting::plain_address(it.address.into(), 128)));
     settings.extend(file.routes.iter().cloned().map(Setting::StaticRoute));

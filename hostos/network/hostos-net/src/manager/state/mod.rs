@@ -10,14 +10,14 @@ mod routers;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
-pub(super) use self::desired::Setting;
 use self::desired::only_if;
+pub(super) use self::desired::{DOUBTED_METRIC, Setting};
 use self::routers::Routers;
 use super::learned::{Facts, Source};
 use crate::backoff::{Backoff, Pace};
@@ -25,7 +25,7 @@ use crate::dhcp::client::Output;
 use crate::dhcp6::client::Wanted;
 use crate::file::{Dhcp6Start, NetworkFile, Prefix};
 use crate::lease::Grant;
-use crate::ra::Advertisement;
+use crate::ra::{Advertisement, Contents, Route};
 use crate::{dhcp, dhcp6};
 
 /// How long a boot waits for a cable.
@@ -56,8 +56,7 @@ pub(super) enum Input {
     Status(Status),
     Dhcp(Vec<u8>),
     Dhcp6(Vec<u8>),
-    /// With the prefixes from which the kernel forms addresses.
-    Advertisement(Advertisement, Vec<Ipv6Addr>),
+    Advertisement(Advertisement, Contents),
     /// The link has a usable global IPv6 address.
     Ipv6(Prefix),
 }
@@ -66,8 +65,8 @@ pub(super) enum Input {
 pub(super) enum Action {
     Add(Setting),
     Remove(Setting),
-    /// Remove the addresses that the kernel formed from this prefix.
-    LeavePrefix(Ipv6Addr),
+    /// Remove an advertised route, and the addresses that the kernel formed from it.
+    Leave(Route),
     Dhcp(Output),
     SendDhcp6(Vec<u8>),
     Solicit,
@@ -106,6 +105,8 @@ pub(super) struct LinkState {
     dhcp: dhcp::client::Client,
     dhcp6: dhcp6::client::Client,
     routers: Routers,
+    /// No server has confirmed the lease, so the cable may lead to another network.
+    is_lease_doubted: bool,
     /// The address of the stored lease, which an earlier configuration may have left on the link.
     inherited: Option<Ipv4Addr>,
     /// What we added, and must remove once it is no longer desired.
@@ -143,6 +144,7 @@ impl LinkState {
             dhcp,
             dhcp6: dhcp6::client::Client::new(random.random(), now),
             routers: Routers::default(),
+            is_lease_doubted: false,
             inherited,
             owned: Vec::new(),
             settled: Vec::new(),
@@ -163,8 +165,8 @@ impl LinkState {
             Input::Status(status) => self.observe(status, now, &mut actions),
             Input::Dhcp(packet) => outputs.extend(self.dhcp.receive(&packet, now)),
             Input::Dhcp6(packet) => self.dhcp6.receive(&packet, now),
-            Input::Advertisement(advertisement, prefixes) => {
-                self.routers.hear(advertisement, &prefixes, self.file.dhcp6.start, now);
+            Input::Advertisement(advertisement, contents) => {
+                self.routers.hear(advertisement, contents, self.file.dhcp6.start, now);
             }
             Input::Ipv6(prefix) => {
                 self.has_ipv6 = true;
@@ -175,6 +177,7 @@ impl LinkState {
         for output in &outputs {
             self.follow_lease(output, now, &mut actions);
         }
+        self.is_lease_doubted |= self.dhcp.is_unconfirmed();
         self.routers.poll(now, &mut self.random, &mut actions);
         let is_alone = self.file.dhcp6.start == Dhcp6Start::Alone;
         self.dhcp6.want(if is_alone { Wanted::Addresses } else { self.routers.wanted() }, now);
@@ -271,9 +274,11 @@ impl LinkState {
             Output::Send(_) => return,
             Output::Granted(Grant { lease, .. }) => {
                 self.start = Start::Done;
-                if !self.owned.iter().any(|it| it.address() == Some(lease.address.into())) {
+                let is_new = !self.owned.iter().any(|it| it.address() == Some(lease.address.into()));
+                if is_new || self.is_lease_doubted {
                     self.routers.doubt(now);
                 }
+                self.is_lease_doubted = false;
                 // A renewal repairs what was removed by hand.
                 let leased = desired::leased(lease, &self.file.dhcp);
                 self.settled.retain(|setting| !leased.contains(setting));
@@ -318,7 +323,7 @@ impl LinkState {
 
     /// Returns the addresses that it adds.
     fn reconcile(&mut self, now: Instant, actions: &mut Vec<Action>) -> Vec<IpAddr> {
-        let desired = desired::settings(&self.file, self.grant(), self.dhcp6.answer());
+        let desired = desired::settings(&self.file, self.grant(), self.is_lease_doubted, self.dhcp6.answer());
         let outdated: Vec<Setting> = self.owned.extract_if(.., |it| !desired.contains(it)).collect();
         if !outdated.is_empty() {
             // An address takes its routes with it, and the later addresses of its network.
@@ -341,16 +346,11 @@ impl LinkState {
     }
 
     fn learn(&mut self, actions: &mut Vec<Action>) {
-        let advertised = self.routers.names().map(|(names, _)| Facts {
-            dns: names.servers.clone(),
-            domains: names.domains.clone(),
-            ..Facts::default()
-        });
         for (source, facts) in [
             (Source::File, only_if(self.has_started(), desired::file_facts(&self.file))),
             (Source::Dhcp, self.grant().map(|grant| desired::dhcp_facts(grant, &self.file.dhcp))),
             (Source::Dhcp6, self.dhcp6.answer().map(|answer| desired::dhcp6_facts(answer, &self.file))),
-            (Source::Router, only_if(self.file.ra_dns, advertised)),
+            (Source::Router, only_if(self.file.ra_dns, self.routers.facts())),
         ] {
             if self.facts.remove(&source) != facts {
                 actions.push(Action::Learn(source, facts.clone().unwrap_or_default()));

@@ -4,7 +4,6 @@
 //! network has answered, forget what no router has repeated.
 
 use std::collections::BTreeSet;
-use std::net::Ipv6Addr;
 use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
@@ -13,21 +12,22 @@ use super::Action;
 use crate::backoff::{Backoff, Pace};
 use crate::dhcp6::client::Wanted;
 use crate::file::Dhcp6Start;
-use crate::ra::{Advertisement, Names};
+use crate::manager::learned::Facts;
+use crate::ra::{Advertisement, Contents, Name, Route};
 
 /// They span a minute, since a switch may block a new port for half of that.
 const SOLICITATIONS: u32 = 7;
 /// A router answers within 3.5 s (RFC 4861, section 6.2.6).
 const ANSWERS: Duration = Duration::from_secs(5);
-/// The kernel forms no more addresses on a link.
-const MAX_PREFIXES: usize = 16;
+/// How many names, and how many routes, are remembered for a link.
+const MAX_ENTRIES: usize = 128;
 
 #[derive(Debug, Default)]
 struct Heard {
     wanted: Wanted,
-    /// With the end of their lifetime.
-    names: Option<(Names, Instant)>,
-    prefixes: BTreeSet<Ipv6Addr>,
+    /// Each with the end of its lifetime, in the order of their arrival.
+    names: Vec<(Name, Instant)>,
+    routes: BTreeSet<Route>,
 }
 
 #[derive(Debug, Default)]
@@ -44,8 +44,8 @@ impl Routers {
     pub(super) fn connect(&mut self, now: Instant) {
         let heard = std::mem::take(&mut self.current);
         self.earlier.wanted = self.earlier.wanted.max(heard.wanted);
-        self.earlier.names = heard.names.or(self.earlier.names.take());
-        self.earlier.prefixes.extend(heard.prefixes);
+        self.earlier.names.splice(..0, heard.names);
+        self.earlier.routes.extend(heard.routes);
         self.solicit = Some(Backoff::new(Pace::NORMAL, now));
     }
 
@@ -57,7 +57,7 @@ impl Routers {
     pub(super) fn hear(
         &mut self,
         advertisement: Advertisement,
-        prefixes: &[Ipv6Addr],
+        contents: Contents,
         start: Dhcp6Start,
         now: Instant,
     ) {
@@ -68,15 +68,18 @@ impl Routers {
             Dhcp6Start::Advertised | Dhcp6Start::Never | Dhcp6Start::Alone => Wanted::Nothing,
         };
         self.current.wanted = self.current.wanted.max(wanted);
-        if let Some(names) = advertisement.names {
-            let end = now + names.lifetime;
-            self.current.names = Some((names, end));
-            self.earlier.names = None;
+        for (name, lifetime) in contents.names {
+            self.earlier.names.retain(|(known, _)| *known != name);
+            if let Some((_, end)) = self.current.names.iter_mut().find(|(known, _)| *known == name) {
+                *end = now + lifetime;
+            } else if self.current.names.len() < MAX_ENTRIES {
+                self.current.names.push((name, now + lifetime));
+            }
         }
-        for prefix in prefixes {
-            self.earlier.prefixes.remove(prefix);
-            if self.current.prefixes.len() < MAX_PREFIXES {
-                self.current.prefixes.insert(*prefix);
+        for route in contents.routes {
+            self.earlier.routes.remove(&route);
+            if self.current.routes.len() < MAX_ENTRIES {
+                self.current.routes.insert(route);
             }
         }
         if self.forget_at.is_none() {
@@ -87,8 +90,8 @@ impl Routers {
 
     /// Gives routers a last chance to repeat what was heard before the carrier came.
     pub(super) fn doubt(&mut self, now: Instant) {
-        let Heard { wanted, names, prefixes } = &self.earlier;
-        let is_unconfirmed = *wanted > self.current.wanted || names.is_some() || !prefixes.is_empty();
+        let Heard { wanted, names, routes } = &self.earlier;
+        let is_unconfirmed = *wanted > self.current.wanted || !names.is_empty() || !routes.is_empty();
         if is_unconfirmed && self.forget_at.is_none() {
             self.forget_at = Some(now + ANSWERS);
             self.solicit = Some(Backoff::new(Pace::NORMAL, now));
@@ -99,21 +102,32 @@ impl Routers {
         self.current.wanted.max(self.earlier.wanted)
     }
 
-    pub(super) fn names(&self) -> Option<&(Names, Instant)> {
-        self.current.names.as_ref().or(self.earlier.names.as_ref())
+    pub(super) fn facts(&self) -> Option<Facts> {
+        let mut facts = Facts::default();
+        for (name, _) in self.names() {
+            match name {
+                Name::Server(server) => facts.dns.push((*server).into()),
+                Name::Domain(domain) => facts.domains.push(domain.clone()),
+            }
+        }
+        (facts != Facts::default()).then_some(facts)
+    }
+
+    fn names(&self) -> impl Iterator<Item = &(Name, Instant)> {
+        self.current.names.iter().chain(&self.earlier.names)
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let names_end = self.names().map(|(_, end)| *end);
+        let names_end = self.names().map(|(_, end)| *end).min();
         [self.solicit.as_ref().map(Backoff::due), self.forget_at, names_end].into_iter().flatten().min()
     }
 
     pub(super) fn poll(&mut self, now: Instant, random: &mut SmallRng, actions: &mut Vec<Action>) {
-        self.current.names.take_if(|(_, end)| *end <= now);
-        self.earlier.names.take_if(|(_, end)| *end <= now);
+        self.current.names.retain(|(_, end)| *end > now);
+        self.earlier.names.retain(|(_, end)| *end > now);
         if self.forget_at.is_some_and(|at| at <= now) {
             self.forget_at = None;
-            actions.extend(std::mem::take(&mut self.earlier).prefixes.into_iter().map(Action::LeavePrefix));
+            actions.extend(std::mem::take(&mut self.earlier).routes.into_iter().map(Action::Leave));
         }
         if let Some(backoff) = self.solicit.as_mut().filter(|it| it.due() <= now) {
             backoff.attempt(now, random);

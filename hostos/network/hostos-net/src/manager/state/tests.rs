@@ -3,6 +3,7 @@
 use dhcp_packet::{MessageType, Packet, option};
 
 use super::*;
+use crate::ra::Name;
 
 type Server<'a> = &'a dyn Fn(&Packet) -> Option<Packet>;
 
@@ -204,4 +205,41 @@ fn after_any_history_the_link_has_only_the_lease_of_its_network() {
         world.run(2, &server(3, 600));
         assert_eq!((world.addresses(), world.kernel.len()), (vec!["10.0.3.9".to_owned()], 2), "seed {seed}");
     }
+}
+
+#[test]
+fn an_unconfirmed_lease_yields_until_its_server_answers() {
+    let mut world = World::new(0);
+    world.run(1, &server(1, 86_400));
+    let confirmed = world.kernel.clone();
+    world.status.carrier_changes += 2;
+    world.run(1, SILENT);
+    assert_eq!(world.kernel, confirmed);
+    world.run(2, SILENT);
+    assert!(matches!(
+        world.kernel[..],
+        [Setting::Address(_), Setting::DoubtedNetwork(_), Setting::DoubtedRoute(_)]
+    ));
+    world.run(10, &server(1, 86_400));
+    assert_eq!(world.kernel, confirmed);
+}
+
+#[test]
+fn each_advertised_name_has_its_own_lifetime() {
+    let mut world = World::new(0);
+    let mut hear = |pause, name, seconds| {
+        world.run(pause, SILENT);
+        let contents = Contents { names: vec![(name, Duration::from_secs(seconds))], routes: Vec::new() };
+        world.step(Input::Advertisement(Advertisement::default(), contents), SILENT);
+        let facts = &world.state.facts[&Source::Router];
+        format!("{:?} {}", facts.dns, facts.domains.join(" "))
+    };
+    let server = |number| Name::Server(std::net::Ipv6Addr::from_bits(number));
+    assert_eq!(hear(0, Name::Domain("lan".into()), 100), "[] lan");
+    assert_eq!(hear(0, server(1), 600), "[::1] lan");
+    assert_eq!(hear(0, server(2), 600), "[::1, ::2] lan");
+    assert_eq!(hear(50, server(1), 600), "[::1, ::2] lan");
+    assert_eq!(hear(0, server(2), 0), "[::1] lan");
+    assert_eq!(hear(599, server(3), 9), "[::1, ::3] ");
+    assert_eq!(hear(1, server(3), 9), "[::3] ");
 }
