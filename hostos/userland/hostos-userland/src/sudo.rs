@@ -3,8 +3,9 @@
 //! No program on a machine is set-uid. Root runs the command itself; anyone else sends it to `sudo.service`, which
 //! decides by `sudoers`. The command takes its input and output from this process, a terminal too. It is not the
 //! terminal's own program, so a shell in it has no job control.
-//! The service knows the caller by the credentials of its socket.
+//! The service knows the caller by the credentials of its socket, and keeps the command in the caller's sandbox.
 
+mod caller;
 mod client;
 mod permit;
 mod service;

@@ -23,7 +23,7 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg}
 use rustix::process::{PidfdFlags, pidfd_open};
 
 use super::permit::{self, Permit};
-use super::{Call, Reply};
+use super::{Call, Reply, caller};
 
 /// What a caller may send its command.
 pub(super) const SIGNALS: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
@@ -79,9 +79,10 @@ fn answer(stream: &UnixStream, peer: UnixCredentials) -> io::Result<Reply> {
     if call.list && call.command.is_empty() {
         return Ok(permit::list(peer.uid()).map_or_else(Reply::Refused, Reply::Rules));
     }
-    let directory = std::fs::read_link(format!("/proc/{}/cwd", peer.pid())).ok().filter(|path| path.is_dir());
-    let directory = directory.unwrap_or_else(|| "/".into());
-    let permit = permit::check(peer.uid(), &call, &directory);
+    let (permit, directory) = match caller::enter_sandbox(peer) {
+        Ok(directory) => (permit::check(peer.uid(), &call, &directory), directory),
+        Err(error) => (Err(error.to_string()), "/".into()),
+    };
     let outcome = permit.as_ref().map_or_else(Clone::clone, |permit| format!("USER={}", permit.user.name));
     let record = format!(
         "uid {} : {outcome} ; PWD={} ; COMMAND={}",

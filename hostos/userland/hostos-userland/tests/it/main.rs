@@ -2,5 +2,6 @@
 
 mod installers;
 mod options;
+mod sudo;
 mod text;
 mod tmpfiles;
