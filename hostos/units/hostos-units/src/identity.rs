@@ -5,6 +5,7 @@ use unit_file::UnitName;
 use units_core::config::exec::ExecConfig;
 use units_core::exit;
 
+use crate::dynamic_users::DynamicUsers;
 use crate::host::find_user;
 
 #[derive(Debug)]
@@ -16,7 +17,11 @@ pub(crate) struct Identity {
 
 impl Identity {
     /// `None` if the service runs as the supervisor does. An error has the exit code and the message.
-    pub(crate) fn of(unit: &UnitName, exec: &ExecConfig) -> Result<Option<Self>, (i32, String)> {
+    pub(crate) fn of(
+        unit: &UnitName,
+        exec: &ExecConfig,
+        dynamic: &mut DynamicUsers,
+    ) -> Result<Option<Self>, (i32, String)> {
         if !names_user(exec) && exec.group.is_none() && exec.supplementary_groups.is_empty() {
             return Ok(None);
         }
@@ -24,16 +29,23 @@ impl Identity {
         let group_file = std::fs::read_to_string("/etc/group").unwrap_or_default();
         // A dynamic user without a name has the unit's.
         let name = exec.user.as_deref().unwrap_or(if exec.dynamic_user { unit.prefix() } else { "root" });
-        let user = find_user(&passwd, name)
-            .or_else(|| exec.dynamic_user.then(|| dynamic_user(name)))
-            .ok_or_else(|| (exit::USER, format!("There is no user `{name}` in /etc/passwd.")))?;
+        let exhausted = || (exit::USER, "All numbers for dynamic users are taken.".to_owned());
+        let user = match find_user(&passwd, name) {
+            Some(user) => user,
+            None if exec.dynamic_user => {
+                dynamic_user(name, dynamic.acquire(unit, name).ok_or_else(exhausted)?)
+            }
+            None => return Err((exit::USER, format!("There is no user `{name}` in /etc/passwd."))),
+        };
         let find_group = |name: &str| {
             passwd_file::gid(&group_file, name)
                 .ok_or_else(|| (exit::GROUP, format!("There is no group `{name}` in /etc/group.")))
         };
         let gid = match &exec.group {
             None => user.gid,
-            Some(name) if exec.dynamic_user => find_group(name).unwrap_or_else(|_| dynamic_id(name)),
+            Some(name) if exec.dynamic_user => {
+                find_group(name).or_else(|_| dynamic.find(name).ok_or_else(exhausted))?
+            }
             Some(name) => find_group(name)?,
         };
         let mut groups = passwd_file::group_list(&group_file, &user.name, gid);
@@ -49,12 +61,6 @@ pub(crate) fn names_user(exec: &ExecConfig) -> bool {
     exec.user.is_some() || exec.dynamic_user
 }
 
-fn dynamic_user(name: &str) -> User {
-    let uid = dynamic_id(name);
+fn dynamic_user(name: &str, uid: u32) -> User {
     User { name: name.to_owned(), uid, gid: uid, home: "/".into(), shell: "/usr/sbin/nologin".into() }
-}
-
-/// The same name always gets the same number, in the range that is reserved for it.
-fn dynamic_id(name: &str) -> u32 {
-    61_184 + crc32fast::hash(name.as_bytes()) % (65_519 - 61_184)
 }

@@ -49,7 +49,7 @@ impl System {
         plan.apply(exec, privileged);
         self.open_files.apply(&mut plan.limits, crate::host::open_files_maximum());
         self.log.set_rate(unit.as_str(), launch.config.log_rate);
-        let identity = Identity::of(unit, exec).unwrap_or_else(|(code, message)| {
+        let identity = Identity::of(unit, exec, &mut self.dynamic_users).unwrap_or_else(|(code, message)| {
             // A privileged command may be the one that creates the user.
             if !privileged {
                 self.fail(unit, &mut plan, code, &message);
@@ -166,11 +166,25 @@ impl System {
         let mut errors = Vec::new();
         for (directories, base, variable) in exec.directories(&self.options) {
             let owner = if variable == "CONFIGURATION_DIRECTORY" { Owner::default() } else { owner };
+            // systemd moves these below a closed directory, where an earlier image could not reach them after a rollback.
+            let is_private =
+                exec.dynamic_user && !matches!(variable, "CONFIGURATION_DIRECTORY" | "RUNTIME_DIRECTORY");
+            let mode = if is_private { directories.mode & !0o077 } else { directories.mode };
+            if is_private
+                && !directories.names.is_empty()
+                && let Err(error) = self.dynamic_users.keep(launch.name)
+            {
+                self.log.write(
+                    4,
+                    launch.name.as_str(),
+                    &format!("Failed to reserve the number of its user: {error}"),
+                );
+            }
             let mut made = Vec::new();
             for name in &directories.names {
                 let path = base.join(name);
                 made.push(path.display().to_string());
-                match crate::directories::create(base, name, directories.mode, owner) {
+                match crate::directories::create(base, name, mode, owner) {
                     Ok(foreign) => plan.hand_over.extend(foreign.map(|directory| (path, directory, owner))),
                     Err(error) => errors.push(format!("Failed to set up {}: {error}", path.display())),
                 }
@@ -319,6 +333,9 @@ impl System {
                 &self.options.runtime_dir,
                 unit.as_str(),
             ));
+        }
+        if !restarts {
+            self.dynamic_users.release(unit);
         }
         if let Some(path) = &config.pid_file {
             let _ = fs::remove_file(path);

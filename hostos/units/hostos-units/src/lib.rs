@@ -32,6 +32,7 @@ mod containers;
 mod control;
 mod credentials;
 mod directories;
+mod dynamic_users;
 mod error;
 mod fstab;
 mod glob;

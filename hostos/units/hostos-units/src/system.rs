@@ -22,6 +22,7 @@ use units_core::{Event, Moment, Options, UnitId};
 use crate::capture::Captures;
 use crate::cgroup::{self, Cgroups};
 use crate::control::clients::Control;
+use crate::dynamic_users::DynamicUsers;
 use crate::install::LinkDirectories;
 use crate::log::Log;
 use crate::open_files::OpenFiles;
@@ -48,6 +49,7 @@ pub(crate) struct System {
     pub(crate) exec_reports: HashMap<UnitId, OwnedFd>,
     /// The directories made for `PrivateTmp=`.
     pub(crate) private_tmp: BTreeMap<UnitName, PathBuf>,
+    pub(crate) dynamic_users: DynamicUsers,
     /// Submitted units that have just become inactive or failed.
     pub(crate) stopped: Vec<String>,
     pub(crate) listener: Option<Box<dyn FnMut(&Event)>>,
@@ -66,6 +68,7 @@ impl System {
             open_files: OpenFiles::take_over(options.pid1),
             link_directories: None,
             log: Log::open(&options),
+            dynamic_users: DynamicUsers::new(&options.state_dir),
             options,
             poller,
             cgroups,

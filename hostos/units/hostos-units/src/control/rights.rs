@@ -29,12 +29,18 @@ impl Rights {
         }
         let file = |name: &str| fs::read_to_string(format!("/etc/{name}")).unwrap_or_default();
         let member = is_member(&file("passwd"), &file("group"), groups, peer.uid(), peer.gid());
-        if member { Self::Change } else { Self::Read }
+        if member && may_gain_privileges(peer.pid()) { Self::Change } else { Self::Read }
     }
 
     pub(super) fn allow(self, method: &Method) -> bool {
         self == Self::Change || is_read_only(method)
     }
+}
+
+/// To start a unit is as good as `sudo`, so `NoNewPrivileges=` forbids both.
+fn may_gain_privileges(pid: i32) -> bool {
+    let status = fs::read(format!("/proc/{pid}/status")).unwrap_or_default();
+    status.split(|byte| *byte == b'\n').any(|line| line == b"NoNewPrivs:\t0")
 }
 
 /// Whether a user is in one of the groups, by its own group or by being listed.

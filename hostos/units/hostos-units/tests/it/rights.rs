@@ -42,6 +42,13 @@ fn all_users_query_and_administrators_change() {
     for subcommand in ["daemon-reload", "reset-failed", "poweroff"] {
         assert!(!run(NOBODY, &[subcommand]).status.success(), "{subcommand}");
     }
+    let confined = Command::new("setpriv")
+        .args(["--no-new-privs", env!("CARGO_BIN_EXE_hostos-units"), "systemctl", "start", "a.service"])
+        .env("UNITS_SOCKET", &socket)
+        .uid(ADMIN)
+        .gid(ADMIN)
+        .status();
+    assert_eq!(confined.expect("it runs").code(), Some(4));
     assert_eq!(run(ADMIN, &["start", "a.service"]).status.code(), Some(0));
     assert_eq!(world.property("a.service", "ActiveState"), "active");
     assert_eq!(run(NOBODY, &["stop", "a.service"]).status.code(), Some(4));
@@ -69,4 +76,26 @@ fn queries_for_missing_units_fill_no_memory() {
     let after: usize =
         world.systemctl(&["show", "--value", "-p", "NNames"]).1.trim().to_owned().parse().expect("a number");
     assert!(after <= before.parse::<usize>().expect("a number") + 45, "{before} became {after}");
+}
+
+#[test]
+fn the_directories_of_a_dynamic_user_keep_their_data_and_admit_no_other_user() {
+    let Some(world) = World::ours("dynamic") else { return };
+    let root = world.units.parent().expect("it has one");
+    fs::set_permissions(root, fs::Permissions::from_mode(0o755)).expect("ours");
+    fs::create_dir_all(root.join("lib/a")).expect("created");
+    fs::write(root.join("lib/a/db"), "old").expect("written");
+    let is_open = |path| {
+        Command::new("ls").arg(root.join(path)).uid(NOBODY).gid(NOBODY).status().expect("ls runs").success()
+    };
+    assert!(is_open("lib/a"));
+    world.write_unit(
+        "a.service",
+        "[Service]\nType=oneshot\nRemainAfterExit=yes\nDynamicUser=yes\nStateDirectory=a\nCacheDirectory=a\n\
+         LogsDirectory=a\nRuntimeDirectory=a\nExecStart=/bin/sh -c 'echo er >> %S/a/db'\n",
+    );
+    assert_eq!(world.systemctl(&["start", "a.service"]).0, 0, "{}", world.log_of("a.service"));
+    assert_eq!(fs::read_to_string(root.join("lib/a/db")).expect("it stays"), "older\n");
+    assert_eq!(["lib/a", "cache/a", "log/a", "run/a"].map(is_open), [false, false, false, true]);
+    assert_eq!(fs::read_dir(root.join("lib/hostos/dynamic-users")).expect("it exists").count(), 1);
 }
