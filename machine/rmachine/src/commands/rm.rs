@@ -42,6 +42,10 @@ pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
         each(&removal.machines, |name| check_erase(context, name, args.force))?;
     }
     if answer == Answer::Open && !removal.machines.is_empty() && !confirmed(context, args)? {
+        // A declined `rm` succeeds, as in docker-machine, but no script may take a disk for erased.
+        if args.erase {
+            return Err(Failure::new("nothing was erased").hint("`-y` erases without the question"));
+        }
         return Ok(ExitCode::SUCCESS);
     }
     removal.perform(context)
