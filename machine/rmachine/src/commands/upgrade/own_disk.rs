@@ -15,7 +15,8 @@ use super::Job;
 
 const UPLOAD: &str = "/var/lib/hostos/update/upload";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Each poll is a login, which takes time from a slow machine that is still booting.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// For each step after the upload. It covers three tries that end by the watchdog.
 const STEP_TIMEOUT: Duration = Duration::from_secs(40 * 60);
 
