@@ -9,7 +9,7 @@ use tracing_subscriber::fmt::MakeWriter;
 
 /// Starts logging; without /dev/kmsg there is no log.
 pub(crate) fn start() {
-    let Ok(file) = OpenOptions::new().write(true).open("/dev/kmsg") else { return };
+    let Ok(file) = open() else { return };
     let _ = tracing_subscriber::fmt()
         .with_ansi(false)
         .without_time()
@@ -18,6 +18,10 @@ pub(crate) fn start() {
         .with_max_level(Level::INFO)
         .with_writer(KernelLog { file })
         .try_init();
+}
+
+fn open() -> io::Result<File> {
+    OpenOptions::new().write(true).open("/dev/kmsg")
 }
 
 struct KernelLog {
@@ -52,7 +56,9 @@ impl Write for Line<'_> {
         // One write is one record, and its facility is "daemon".
         let mut record = format!("<{}>hostos-init: ", 24 + self.priority).into_bytes();
         record.extend_from_slice(&bytes[..bytes.len().min(900)]);
-        self.file.write_all(&record)?;
+        // The kernel drops what exceeds ten records in five seconds on one descriptor.
+        let fresh = open();
+        fresh.as_ref().unwrap_or(self.file).write_all(&record)?;
         Ok(bytes.len())
     }
 
