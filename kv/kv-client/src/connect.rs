@@ -78,7 +78,7 @@ impl Service<http::Request<Body>> for Channel {
 /// # Errors
 /// When it cannot be parsed, or is https and the configuration has no TLS.
 pub fn channel(endpoint: &str, config: &Config) -> Result<Channel, ConfigError> {
-    let target = parse(endpoint, config)?;
+    let target = parse(endpoint, config)?.for_store();
     let connector =
         Connector { name: endpoint.into(), target: Arc::new(target), deadline: config.connect_timeout };
     let endpoint = Endpoint::from_static("http://kv.invalid")
@@ -100,6 +100,17 @@ pub fn channel(endpoint: &str, config: &Config) -> Result<Channel, ConfigError> 
 /// Outer: the endpoint cannot be parsed. Inner: it cannot be reached within the connect timeout.
 pub async fn stream(endpoint: &str, config: &Config) -> Result<io::Result<Box<dyn Wire>>, ConfigError> {
     Ok(parse(endpoint, config)?.open(HTTP1, config.connect_timeout).await)
+}
+
+/// As [`stream`], to a member of the store: a cluster's worker is refused, as by [`channel`].
+///
+/// # Errors
+/// As [`stream`].
+pub async fn stream_to_member(
+    endpoint: &str,
+    config: &Config,
+) -> Result<io::Result<Box<dyn Wire>>, ConfigError> {
+    Ok(parse(endpoint, config)?.for_store().open(HTTP1, config.connect_timeout).await)
 }
 
 fn parse(endpoint: &str, config: &Config) -> Result<Target, ConfigError> {

@@ -46,5 +46,5 @@ async fn connect(address: Option<SocketAddr>, tls: Tls) -> io::Result<Stream> {
     let named = |error: io::Error| io::Error::new(error.kind(), format!("{address}: {error}"));
     let stream = TcpStream::connect(address).await.map_err(named)?;
     stream.set_nodelay(true)?;
-    dial::tls(stream, tls.for_protocol(b"h2"), address.ip().into()).await.map_err(named)
+    dial::tls_to_store(stream, tls.for_protocol(b"h2"), address.ip().into()).await.map_err(named)
 }

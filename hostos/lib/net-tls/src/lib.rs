@@ -13,6 +13,7 @@ mod error;
 mod files;
 mod server_check;
 mod version1;
+mod worker;
 
 use std::sync::Arc;
 
@@ -32,6 +33,7 @@ pub use engine_clients::{engine_clients_of, is_machine_certificate};
 pub use error::ConfigError;
 pub use files::{PEER_PROTOCOL, Tls, Trust, identity};
 pub use server_check::{Authorities, ServerCheck};
+pub use worker::is_worker_certificate;
 
 /// A client's configuration, which still needs its own certificate or `with_no_client_auth`.
 pub type ClientBuilder = ConfigBuilder<ClientConfig, WantsClientCert>;

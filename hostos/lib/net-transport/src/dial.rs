@@ -47,6 +47,7 @@ impl std::fmt::Debug for Dialer {
 pub struct Target {
     address: Address,
     tls: Option<(Tls, ServerName<'static>)>,
+    is_store: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -75,7 +76,11 @@ impl Target {
                 let file = path.rsplit('/').next().unwrap_or(path);
                 let host = file.rsplit_once(':').map_or("localhost", |(host, _)| host);
                 let tls = tls.filter(|_| scheme == "unixs").map(|tls| handshake(tls, host));
-                return Ok(Self { address: Address::Unix(path.into()), tls: tls.transpose()? });
+                return Ok(Self {
+                    address: Address::Unix(path.into()),
+                    tls: tls.transpose()?,
+                    is_store: false,
+                });
             }
             Some(_) => return Err(bad()),
             None => (tls.is_some(), endpoint),
@@ -91,7 +96,13 @@ impl Target {
             (true, None) => return Err(ConfigError::TlsMissing(endpoint.into())),
             (true, Some(tls)) => Some(handshake(tls, &host)?),
         };
-        Ok(Self { address: Address::Tcp { host, port, dialer: dialer.cloned() }, tls })
+        Ok(Self { address: Address::Tcp { host, port, dialer: dialer.cloned() }, tls, is_store: false })
+    }
+
+    /// The same for a member of the store, whose handshake is [`tls_to_store`].
+    #[must_use]
+    pub fn for_store(self) -> Self {
+        Self { is_store: true, ..self }
     }
 
     /// A new connection. With TLS it offers the ALPN name `protocol`.
@@ -115,6 +126,9 @@ impl Target {
 
     async fn secure(&self, stream: impl Wire + 'static, protocol: &[u8]) -> io::Result<Stream> {
         match &self.tls {
+            Some((config, name)) if self.is_store => {
+                tls_to_store(stream, config.for_protocol(protocol), name.clone()).await
+            }
             Some((config, name)) => tls(stream, config.for_protocol(protocol), name.clone()).await,
             None => Ok(Box::new(stream)),
         }
@@ -146,4 +160,22 @@ pub async fn tls(
     name: ServerName<'static>,
 ) -> io::Result<Stream> {
     Ok(Box::new(TlsConnector::from(config).connect(name, stream).await?))
+}
+
+/// As [`tls`], with a member of the store, which a cluster's worker never is.
+///
+/// # Errors
+/// As [`tls`], and when the server presents a worker's certificate.
+pub async fn tls_to_store(
+    stream: impl Wire + 'static,
+    config: Arc<ClientConfig>,
+    name: ServerName<'static>,
+) -> io::Result<Stream> {
+    let stream = TlsConnector::from(config).connect(name, stream).await?;
+    let (_, session) = stream.get_ref();
+    let certificate = session.peer_certificates().and_then(<[_]>::first);
+    if certificate.is_some_and(|certificate| net_tls::is_worker_certificate(certificate)) {
+        return Err(io::Error::other("a worker answers at this address, not a member of the store"));
+    }
+    Ok(Box::new(stream))
 }

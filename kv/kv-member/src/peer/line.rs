@@ -160,7 +160,7 @@ impl Lines {
 }
 
 async fn greet(url: &str, config: &kv_client::Config, parties: Parties) -> io::Result<Line> {
-    let mut wire = kv_client::connect::stream(url, config).await.map_err(io::Error::other)??;
+    let mut wire = kv_client::connect::stream_to_member(url, config).await.map_err(io::Error::other)??;
     let mut greeting = BytesMut::from(&GREETING[..]);
     for id in [parties.cluster, parties.to, parties.from] {
         greeting.put_u64(id);

@@ -11,7 +11,7 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::Method;
-use kv_client::{Tls, fetch};
+use kv_client::{Client, Config, Tls, connect, fetch};
 use test_kit::Authority;
 
 use crate::process::{KVD, Layout, Member, eventually, has};
@@ -235,4 +235,34 @@ fn json_and_the_members_port_are_no_way_around_the_rules() {
     let members = format!("{}/members", layout.peer);
     assert_eq!(manager.fetch(Method::GET, &members, "").map(|(status, _)| status), Ok(200));
     assert!(worker.fetch(Method::GET, &members, "").is_err(), "a worker passes for a member");
+}
+
+#[test]
+fn a_worker_at_a_members_address_does_not_pass_for_the_store() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let authority = Authority::new(dir.path(), "ca");
+    let worker = Identity::issue(&authority, "m1", "swarm-worker");
+    let manager = Identity::issue(&authority, "m2", "swarm-manager");
+    let mut layout = Layout::new("a", dir.path());
+    layout.client = layout.client.replace("http://", "https://");
+    let cert = format!("--cert-file={}", worker.cert.display());
+    let key = format!("--key-file={}", worker.key.display());
+    let _member = Member::start(KVD, &layout, &[&cert, &key]);
+    let version = format!("{}/version", layout.client);
+    eventually("it serves", LIMIT, || manager.fetch(Method::GET, &version, "").is_ok());
+
+    let tls = Tls::from_files(&manager.ca, None, None).expect("files");
+    let config = Config {
+        request_timeout: Duration::from_secs(1),
+        ..Config::new([layout.client.as_str()]).with_tls(tls)
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(async {
+        let stream = connect::stream_to_member(&layout.client, &config).await.expect("a URL");
+        let refusal = stream.err().expect("a refusal").to_string();
+        assert_eq!(refusal, "a worker answers at this address, not a member of the store");
+        let refusal =
+            Client::new(config).expect("a client").get("key").await.expect_err("a refusal").to_string();
+        assert!(refusal.contains("a worker answers"), "{refusal}");
+    });
 }
