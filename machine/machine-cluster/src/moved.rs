@@ -8,6 +8,7 @@ mod relocate;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use machine_control::address::{self, can_move, has_moved};
@@ -66,10 +67,16 @@ pub fn follow_cluster(context: &Context, name: &MachineName) {
     let machines = cluster::machines(context, name).unwrap_or_default();
     let names: Vec<MachineName> = machines.into_iter().filter(can_move).map(|it| it.record.name).collect();
     let is_shut_out = AtomicBool::new(false);
+    // A new certificate restarts the engine, so the members take turns.
+    let turn = Mutex::new(());
+    let follow_in_turn = |machine: &Machine| {
+        let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
+        follow(context, machine)
+    };
     let followed = each(&names, |name| {
         let machine = Machine::load(context, name)?;
         if address::stored(&machine).is_some() {
-            return follow(context, &machine);
+            return follow_in_turn(&machine);
         }
         let is_reached = connect(&machine, FLEET_PORT).is_ok() && !has_moved(&machine);
         if is_reached || !machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running) {
@@ -82,7 +89,7 @@ pub fn follow_cluster(context: &Context, name: &MachineName) {
         {
             is_shut_out.store(true, Ordering::Relaxed);
         }
-        follow(context, &machine)
+        follow_in_turn(&machine)
     });
     if let Err(failure) = followed {
         eprintln!("warning: {}", failure.message);
