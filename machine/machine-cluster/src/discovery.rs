@@ -147,7 +147,7 @@ pub(crate) fn addresses(entries: &[String]) -> Result<Vec<Ipv4Addr>, Failure> {
 
 fn empty_list() -> Failure {
     Failure::new("the discovery list is empty")
-        .hint("write HOST:PORT lines into it")
+        .hint("write one machine on each line, such as 192.168.1.11:2376")
         .code(Failure::CHECK_FAILED)
 }
 
