@@ -95,7 +95,10 @@ impl Removal {
                 eprintln!("warning: {still}");
             } else {
                 self.machines.retain(|machine| *machine != name);
-                let hint = format!("`rmachine rm -f {name}` removes the machine anyway");
+                let hint = format!(
+                    "first start or remove the members that are down; `rmachine rm -f {name}` removes the machine \
+                     anyway, which can cost the cluster its majority"
+                );
                 self.errors.push(Failure::new(still).hint(hint));
             }
         }
@@ -178,7 +181,7 @@ fn check_erase(context: &Context, name: &MachineName, force: bool) -> Result<(),
         return Err(Failure::new(format!(
             "the driver `{driver}` cannot erase `{name}`; nothing was removed"
         ))
-        .hint("leave out `--erase`, which is for real computers"));
+        .hint("leave out `--erase`, which is for machines of the driver `metal`"));
     };
     if force {
         return Ok(());
