@@ -12,6 +12,7 @@ mod service;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,8 @@ const SOCKET: &str = "/run/sudo.sock";
 struct Call {
     user: Option<String>,
     list: bool,
+    /// Whether the command starts in its user's home.
+    login: bool,
     keep_environment: bool,
     /// That of the caller.
     environment: Vec<(String, String)>,
@@ -61,7 +64,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if nix::unistd::geteuid().is_root() && !call.list {
-        return execute(&call.command, call.user.as_deref(), &call.variables);
+        return execute(&call);
     }
     match client::send(call) {
         Ok(Reply::Exited(code)) => ExitCode::from(code),
@@ -76,13 +79,21 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Becomes the command, which belongs to `user` if one is named.
-fn execute(words: &[String], user: Option<&str>, variables: &[String]) -> ExitCode {
+/// Becomes the command, which belongs to the call's user if one is named.
+fn execute(call: &Call) -> ExitCode {
+    let words = &call.command;
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]);
-    if let Some(name) = user.filter(|name| *name != "root") {
-        // `#500` is a number, as in the original.
-        let Some(user) = accounts::user(name.trim_start_matches('#')) else {
+    let name = call.user.as_deref().unwrap_or("root");
+    // `#500` is a number, as in the original.
+    let user = accounts::user(name.trim_start_matches('#'));
+    if call.login
+        && let Some(user) = &user
+    {
+        start_in_home(&mut command, user.home.as_ref());
+    }
+    if name != "root" {
+        let Some(user) = user else {
             return crate::failed("sudo", &format!("unknown user {name}"));
         };
         if let Err(error) = accounts::become_user(&user) {
@@ -90,9 +101,16 @@ fn execute(words: &[String], user: Option<&str>, variables: &[String]) -> ExitCo
         }
         accounts::name_user(&mut command, &user);
     }
-    let error = command.envs(variables.iter().filter_map(|pair| pair.split_once('='))).exec();
+    let error = command.envs(call.variables.iter().filter_map(|pair| pair.split_once('='))).exec();
     crate::not_started("sudo", &words[0], &error);
     ExitCode::FAILURE
+}
+
+/// A user without a home stays in the caller's directory, as with the original.
+fn start_in_home(command: &mut Command, home: &Path) {
+    if home.is_dir() {
+        command.current_dir(home);
+    }
 }
 
 fn parse(words: &[String]) -> Result<Call, String> {
@@ -100,6 +118,7 @@ fn parse(words: &[String]) -> Result<Call, String> {
     let mut words = words.iter().peekable();
     let mut shell = false;
     while let Some(word) = words.next_if(|word| word.starts_with('-')) {
+        call.login |= matches!(word.as_str(), "-i" | "-iu" | "--login");
         match word.as_str() {
             "--" => break,
             "-n" | "-H" | "-S" | "-k" | "-K" | "-v" | "--non-interactive" | "--set-home" => {}

@@ -1,4 +1,5 @@
-//! The sandbox of a caller. A set-uid program would inherit it, so the thread that serves a call enters it.
+//! The sandbox and process state of a caller. A set-uid program would inherit them, so the thread that serves a call
+//! takes them on.
 
 use std::fs::{self, File};
 use std::io;
@@ -7,13 +8,18 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::sched::{CloneFlags, setns, unshare};
+use nix::sys::signal::Signal;
 use nix::sys::socket::UnixCredentials;
+use rustix::fs::{Mode, OFlags};
+use rustix::process::{Pid, fchdir, getpriority_process, setpriority_process, umask};
 use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
 
 const SERVICE: &str = "/proc/self";
+/// A caller cannot make the files of its command writable for others.
+const LEAST_UMASK: u32 = 0o022;
 
-/// Gives this thread the caller's namespaces and bounding set for good, and returns the caller's working directory.
-/// It fails for a caller that may not gain privileges.
+/// Gives this thread the caller's namespaces, bounding set, working directory, umask and priority for good, and returns
+/// the directory's name. It fails for a caller that may not gain privileges.
 pub(super) fn enter_sandbox(peer: UnixCredentials) -> io::Result<PathBuf> {
     // Unlike its number, the descriptor never comes to mean another process.
     let handle = File::open(format!("/proc/{}", peer.pid()))?;
@@ -22,6 +28,9 @@ pub(super) fn enter_sandbox(peer: UnixCredentials) -> io::Result<PathBuf> {
     let status = fs::read_to_string(process.join("status"))?;
     let lost = lost_capabilities(&status, &own_status, peer.uid()).map_err(io::Error::other)?;
     let directory = fs::read_link(process.join("cwd"))?;
+    // Its name may lead elsewhere by now, or nowhere.
+    let directory_handle =
+        rustix::fs::open(process.join("cwd"), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let mut namespaces = Vec::new();
     for name in ["ns/net", "ns/ipc", "ns/uts", "ns/mnt"] {
         if differs(&process, name)? {
@@ -38,10 +47,21 @@ pub(super) fn enter_sandbox(peer: UnixCredentials) -> io::Result<PathBuf> {
     for namespace in namespaces {
         setns(namespace, CloneFlags::empty())?;
     }
+    fchdir(directory_handle)?;
+    let mask = u32::from_str_radix(field(&status, "Umask:"), 8).map_err(io::Error::other)?;
+    umask(Mode::from_raw_mode(mask | LEAST_UMASK));
+    setpriority_process(None, getpriority_process(Pid::from_raw(peer.pid()))?)?;
     for capability in (0..u64::BITS).map(|bit| 1 << bit).filter(|capability| lost & capability != 0) {
         remove_capability_from_bounding_set(CapabilitySet::from_bits_retain(capability))?;
     }
-    Ok(if directory.is_dir() { directory } else { "/".into() })
+    Ok(directory)
+}
+
+/// Whether this process ignores a signal, as it does SIGHUP under `nohup`.
+pub(super) fn ignores(signal: Signal) -> bool {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    u64::from_str_radix(field(&status, "SigIgn:"), 16)
+        .is_ok_and(|mask| mask & (1 << (signal as u32 - 1)) != 0)
 }
 
 fn differs(process: &Path, link: &str) -> io::Result<bool> {

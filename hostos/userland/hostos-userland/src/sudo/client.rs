@@ -9,7 +9,7 @@ use nix::sys::signal::SigSet;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 
 use super::service::SIGNALS;
-use super::{Call, Reply, SOCKET};
+use super::{Call, Reply, SOCKET, caller};
 
 pub(super) fn send(mut call: Call) -> io::Result<Reply> {
     let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
@@ -18,7 +18,7 @@ pub(super) fn send(mut call: Call) -> io::Result<Reply> {
     call.environment = std::env::vars_os().filter_map(text).collect();
     let mut stream = UnixStream::connect(SOCKET)?;
     // The thread to come must not take signals either.
-    let signals: SigSet = SIGNALS.into_iter().collect();
+    let signals: SigSet = SIGNALS.into_iter().filter(|signal| !caller::ignores(*signal)).collect();
     signals.thread_block()?;
     let sent = send_descriptors(&stream)
         .and_then(|()| stream.write_all(format!("{}\n", serde_json::to_string(&call)?).as_bytes()));

@@ -98,7 +98,7 @@ fn answer(stream: &UnixStream, peer: UnixCredentials) -> io::Result<Reply> {
             [std::slice::from_ref(&permit.program), &call.command[1..]].concat().join(" "),
         ]));
     }
-    let child = command(&permit, &call, descriptors).current_dir(directory).spawn();
+    let child = command(&permit, &call, descriptors).spawn();
     let child = child.map_err(|error| io::Error::other(format!("{}: {error}", permit.program)))?;
     wait(child, &mut reader).map(Reply::Exited)
 }
@@ -119,6 +119,9 @@ fn command(permit: &Permit, call: &Call, [stdin, stdout, stderr]: [OwnedFd; 3]) 
     // One executable is many programs, so the caller must not choose what it is called.
     command.arg0(permit.program.rsplit('/').next().unwrap_or_default()).args(&call.command[1..]);
     command.env_clear().envs(&permit.environment).stdin(stdin).stdout(stdout).stderr(stderr);
+    if call.login {
+        super::start_in_home(&mut command, permit.user.home.as_ref());
+    }
     let groups: Vec<Gid> = permit.groups.iter().copied().map(Gid::from_raw).collect();
     let (uid, gid) = (Uid::from_raw(permit.user.uid), Gid::from_raw(permit.user.gid));
     let prepare = move || {

@@ -7,7 +7,7 @@ use std::process::Command;
 const FILES: &str = r#"
     mount -t tmpfs none /run; mkdir /run/etc /run/data
     touch /run/box; mount --bind "$0" /run/box
-    printf 'root:x:0:0::/:/bin/sh\ndeploy:x:700:700::/:/bin/sh\n' > /run/etc/passwd
+    printf 'root:x:0:0::/usr/lib:/bin/sh\ndeploy:x:700:700::/:/bin/sh\n' > /run/etc/passwd
     echo 'deploy ALL=(ALL) NOPASSWD: ALL' > /run/etc/sudoers; chmod 440 /run/etc/sudoers
     mount --bind /run/etc /etc
     echo 'mount --bind -o ro /run/data /run/data; cd /run/data; exec "$@"' > /run/protect"#;
@@ -21,7 +21,7 @@ fn sh(script: &str) -> String {
 }
 
 #[test]
-fn a_command_does_not_leave_the_sandbox_of_its_caller() {
+fn a_command_keeps_the_sandbox_and_state_of_its_caller() {
     assert!(test_kit::own_mounts());
     assert_eq!(sh(FILES), "");
     let listener = UnixListener::bind("/run/sudo.sock").expect("bound");
@@ -38,6 +38,12 @@ fn a_command_does_not_leave_the_sandbox_of_its_caller() {
         ("", "unshare --user", "id", "user namespace"),
         ("unshare --mount sh /run/protect", "", "touch file", "Read-only"),
         ("unshare --net", "", "sh -c 'grep -q 127.0.0.1 /proc/net/fib_trie || echo alone'", "alone"),
+        ("mkdir gone; cd gone; rmdir ../gone;", "", "ls -d usr", "No such file"),
+        ("umask 077;", "", "sh -c umask", "0077"),
+        ("umask 0;", "", "sh -c umask", "0022"),
+        ("nice -n 39", "", "nice", "19"),
+        ("", "", "-i pwd", "/usr/lib"),
+        ("exec nohup", "", "sh -c \"kill -HUP $$; sleep 0.2; echo alive\"", "alive"),
         ("", "", "sh -ec 'touch /run/data/file; chown 1 /run/data; id'", "uid=0"),
     ]
     .map(|(outer, inner, command, expected)| {
