@@ -22,6 +22,8 @@ pub(super) struct Facts {
     pub(super) domains: Vec<String>,
     pub(super) ntp: Vec<String>,
     pub(super) hostname: Option<String>,
+    /// The servers may be out of reach, so those of other sources come first.
+    pub(super) is_doubted: bool,
 }
 
 /// Where facts come from; what a person wrote comes first.
@@ -80,7 +82,10 @@ impl Learned {
 }
 
 fn text(all: &BTreeMap<(Source, String), Facts>) -> String {
-    let servers = all.iter().flat_map(|((_, link), facts)| facts.dns.iter().map(|it| with_zone(*it, link)));
+    let mut ranked = Vec::from_iter(all);
+    ranked.sort_by_key(|(_, facts)| facts.is_doubted);
+    let servers =
+        ranked.into_iter().flat_map(|((_, link), facts)| facts.dns.iter().map(|it| with_zone(*it, link)));
     let mut servers = unique(servers);
     if all.keys().any(|(source, _)| *source == Source::Workstation) {
         servers.retain(|server| server.parse() != Ok(QEMU_SERVER6));

@@ -170,6 +170,28 @@ fn slow_a_cable_with_only_ipv6_moves_to_another_card(client: Client) {
 }
 
 #[test]
+fn slow_an_unplugged_uplink_yields_its_routes_and_name_servers() {
+    enter();
+    let _server = dnsmasq(
+        "dhcp-range=set:first,10.1.0.50,10.1.0.59\ndhcp-option=tag:first,6,10.1.0.2,10.1.0.3,10.1.0.4\n\
+         dhcp-range=set:second,10.2.0.50,10.2.0.59\ndhcp-option=tag:second,6,10.2.0.2\n",
+    );
+    add_card(0);
+    add_card(1);
+    sh("ip -n lan link set port1 master br2");
+    let _client = Client::Ours.start();
+    shows("ip route", &["via 10.1.0.1", "via 10.2.0.1"], &[]);
+    for (cable, card, server) in [("down", "card1", "10.2.0.2"), ("up", "card0", "10.1.0.2")] {
+        sh(&format!("ip -n lan link set port0 {cable}"));
+        shows("ip route get 192.0.2.1 || true", &[card], &[]);
+        shows("head -n 1 /run/resolv.conf", &[server], &[]);
+        // Its own network is never sought behind the other router.
+        shows("ip route get 10.1.0.9 || true", &["card0"], &[]);
+        shows("ip route", &["via 10.1.0.1"], &[]);
+    }
+}
+
+#[test]
 fn the_kernel_command_line_sets_up_a_card_without_a_server() {
     enter();
     add_card(0);

@@ -20,7 +20,7 @@ pub(crate) enum Setting {
     Mtu(u32),
     StaticRoute(StaticRoute),
     LeasedRoute(StaticRoute),
-    /// A route of an unconfirmed lease. It ranks behind the routes of other links.
+    /// A route of a lease that is unconfirmed, or whose cable is pulled. It ranks behind the routes of other links.
     DoubtedRoute(StaticRoute),
     /// The same rank for the route to the network of that lease's address.
     DoubtedNetwork(Prefix),
@@ -83,8 +83,12 @@ pub(super) fn leased(lease: &Lease, dhcp: &DhcpSettings) -> Vec<Setting> {
 }
 
 pub(super) fn file_facts(file: &NetworkFile) -> Option<Facts> {
-    let facts =
-        Facts { dns: file.dns.clone(), domains: file.domains.clone(), ntp: file.ntp.clone(), hostname: None };
+    let facts = Facts {
+        dns: file.dns.clone(),
+        domains: file.domains.clone(),
+        ntp: file.ntp.clone(),
+        ..Facts::default()
+    };
     (facts != Facts::default()).then_some(facts)
 }
 
@@ -94,6 +98,7 @@ pub(super) fn dhcp_facts(Grant { lease, search }: &Grant, dhcp: &DhcpSettings) -
         domains: only_if(dhcp.use_domains, search.iter().chain(&lease.domain).cloned().collect()),
         ntp: only_if(dhcp.use_ntp, lease.ntp.iter().map(ToString::to_string).collect()),
         hostname: only_if(dhcp.use_hostname, lease.hostname.clone()),
+        ..Facts::default()
     }
 }
 
@@ -102,7 +107,7 @@ pub(super) fn dhcp6_facts(answer: &Answer, file: &NetworkFile) -> Facts {
         dns: only_if(file.dhcp6.use_dns, answer.dns.clone()),
         domains: only_if(file.dhcp.use_domains, answer.domains.clone()),
         ntp: only_if(file.dhcp6.use_ntp, answer.ntp.iter().map(ToString::to_string).collect()),
-        hostname: None,
+        ..Facts::default()
     }
 }
 

@@ -186,7 +186,9 @@ impl LinkState {
         let added = self.reconcile(now, &mut actions);
         self.learn(&mut actions);
         actions.extend(outputs.into_iter().map(Action::Dhcp));
-        self.announce(&added, &mut actions);
+        if self.is_usable() {
+            self.announce(&added, &mut actions);
+        }
         actions
     }
 
@@ -229,6 +231,10 @@ impl LinkState {
 
     fn is_usable(&self) -> bool {
         self.status.is_up && (self.status.has_carrier || self.without_carrier)
+    }
+
+    fn has_lost_carrier(&self) -> bool {
+        self.has_started() && self.status.is_up && !self.is_usable()
     }
 
     fn observe(&mut self, status: Status, now: Instant, actions: &mut Vec<Action>) {
@@ -323,14 +329,15 @@ impl LinkState {
 
     /// Returns the addresses that it adds.
     fn reconcile(&mut self, now: Instant, actions: &mut Vec<Action>) -> Vec<IpAddr> {
-        let desired = desired::settings(&self.file, self.grant(), self.is_lease_doubted, self.dhcp6.answer());
+        let is_doubted = self.is_lease_doubted || self.has_lost_carrier();
+        let desired = desired::settings(&self.file, self.grant(), is_doubted, self.dhcp6.answer());
         let outdated: Vec<Setting> = self.owned.extract_if(.., |it| !desired.contains(it)).collect();
         if !outdated.is_empty() {
             // An address takes its routes with it, and the later addresses of its network.
             self.settled.clear();
         }
         actions.extend(outdated.into_iter().rev().map(Action::Remove));
-        let is_changed = self.is_usable() && desired != self.settled;
+        let is_changed = (self.is_usable() || self.has_lost_carrier()) && desired != self.settled;
         if is_changed {
             self.retry = Backoff::new(Pace::NORMAL, now);
         } else if self.retry_at().is_none_or(|at| at > now) {
@@ -352,6 +359,8 @@ impl LinkState {
             (Source::Dhcp6, self.dhcp6.answer().map(|answer| desired::dhcp6_facts(answer, &self.file))),
             (Source::Router, only_if(self.file.ra_dns, self.routers.facts())),
         ] {
+            let is_doubted = self.has_lost_carrier() || (source == Source::Dhcp && self.is_lease_doubted);
+            let facts = facts.map(|facts| Facts { is_doubted, ..facts });
             if self.facts.remove(&source) != facts {
                 actions.push(Action::Learn(source, facts.clone().unwrap_or_default()));
             }

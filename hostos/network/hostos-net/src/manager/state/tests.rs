@@ -121,7 +121,12 @@ fn a_lease_lasts_until_its_end_with_or_without_a_carrier() {
         world.run(0, &server(1, 600));
         world.status.has_carrier = has_carrier;
         world.run(599, SILENT);
-        assert_eq!(world.kernel.len(), 2);
+        assert_eq!(world.addresses(), ["10.0.1.9"]);
+        match world.kernel.last() {
+            Some(Setting::LeasedRoute(_)) => assert!(has_carrier),
+            Some(Setting::DoubtedRoute(_)) => assert!(!has_carrier),
+            other => panic!("{other:?} is not the lease's route"),
+        }
         world.run(1, SILENT);
         assert_eq!(world.kernel, []);
     }
