@@ -11,7 +11,8 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::Method;
-use kv_client::{Client, Config, Tls, connect, fetch};
+use kv_api::etcdserverpb::{RangeRequest, kv_client::KvClient};
+use kv_client::{Config, Tls, connect, fetch};
 use test_kit::Authority;
 
 use crate::process::{KVD, Layout, Member, eventually, has};
@@ -252,17 +253,14 @@ fn a_worker_at_a_members_address_does_not_pass_for_the_store() {
     eventually("it serves", LIMIT, || manager.fetch(Method::GET, &version, "").is_ok());
 
     let tls = Tls::from_files(&manager.ca, None, None).expect("files");
-    let config = Config {
-        request_timeout: Duration::from_secs(1),
-        ..Config::new([layout.client.as_str()]).with_tls(tls)
-    };
+    let config = Config { connect_timeout: LIMIT, ..Config::new([layout.client.as_str()]).with_tls(tls) };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let stream = connect::stream_to_member(&layout.client, &config).await.expect("a URL");
         let refusal = stream.err().expect("a refusal").to_string();
         assert_eq!(refusal, "a worker answers at this address, not a member of the store");
-        let refusal =
-            Client::new(config).expect("a client").get("key").await.expect_err("a refusal").to_string();
-        assert!(refusal.contains("a worker answers"), "{refusal}");
+        let mut client = KvClient::new(connect::channel(&layout.client, &config).expect("a URL"));
+        let refusal = client.range(RangeRequest::default()).await.expect_err("a refusal");
+        assert!(format!("{refusal:?}").contains("a worker answers"), "{refusal:?}");
     });
 }
