@@ -85,10 +85,17 @@ impl Reader {
     }
 
     /// Passes over the records before `start`.
-    pub(crate) fn seek(&mut self, start: Cursor) {
+    pub(crate) fn seek(&mut self, mut start: Cursor) {
         let all = files(&self.dir);
+        let last_of_boot =
+            all.iter().rfind(|(_, path)| open(path).is_some_and(|(_, boot)| boot == start.boot));
         // Then the numbers are those that the cursor means, and no time has to be trusted.
-        if all.iter().any(|(_, path)| open(path).is_some_and(|(_, boot)| boot == start.boot)) {
+        if let Some((last, _)) = last_of_boot {
+            if *last < start.file {
+                // A failed disk or a power cut has lost the cursor's file, and later boots reuse its number.
+                start.file = *last;
+                start.offset = u64::MAX;
+            }
             self.position = (start.file, 0);
         }
         self.start = Some(start);

@@ -161,6 +161,22 @@ fn a_cursor_loses_and_repeats_nothing_through_rotation_vacuum_and_a_clock_that_r
     assert_eq!(behind(dir.path(), &cursor), []);
 }
 
+#[test]
+fn a_cursor_whose_file_never_reached_the_disk_continues_with_the_next_boot() {
+    let dir = tempfile::tempdir().expect("temp dir");
+    Writer::open(Some(dir.path()), 1 << 20).append(&entry(5, "shipped"));
+    let (_, path) = files(dir.path()).remove(0);
+    let former_boot = "0".repeat(32);
+    let mut bytes = std::fs::read(&path).expect("read");
+    bytes[MAGIC.len()..HEADER].copy_from_slice(former_boot.as_bytes());
+    std::fs::write(&path, bytes).expect("written");
+    Writer::open(Some(dir.path()), 1 << 20).append(&entry(1, "new"));
+
+    let cursor = Cursor { file: 10, offset: 99, boot: former_boot, realtime: 6_000_000 };
+    let found = behind(dir.path(), &cursor.to_string());
+    assert_eq!(Vec::from_iter(found.into_iter().map(|stored| stored.entry.message)), ["new"]);
+}
+
 proptest::proptest! {
     #[test]
     fn any_bytes_are_read_without_harm(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
