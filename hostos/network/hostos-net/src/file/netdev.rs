@@ -13,6 +13,7 @@ const KINDS: [&str; 4] = ["bond", "bridge", "dummy", "vlan"];
 
 const BOND_MODE: u16 = 1;
 const BOND_MII_MONITOR: u16 = 3;
+const BOND_ARP_INTERVAL: u16 = 7;
 const BOND_ARP_TARGETS: u16 = 8;
 const VLAN_ID: u16 = 1;
 
@@ -33,6 +34,7 @@ enum Value {
 }
 
 const MODES: &str = "balance-rr active-backup balance-xor broadcast 802.3ad balance-tlb balance-alb";
+const ACTIVE_BACKUP: u8 = 1;
 
 /// Section, key, and the attribute's number in `if_link.h`.
 const OPTIONS: &[(&str, &str, u16, Value)] = &[
@@ -40,7 +42,7 @@ const OPTIONS: &[(&str, &str, u16, Value)] = &[
     ("Bond", "MIIMonitorSec", BOND_MII_MONITOR, Value::Span(1)),
     ("Bond", "UpDelaySec", 4, Value::Span(1)),
     ("Bond", "DownDelaySec", 5, Value::Span(1)),
-    ("Bond", "ARPIntervalSec", 7, Value::Span(1)),
+    ("Bond", "ARPIntervalSec", BOND_ARP_INTERVAL, Value::Span(1)),
     ("Bond", "ARPIPTargets", BOND_ARP_TARGETS, Value::Addresses),
     ("Bond", "ARPValidate", 9, Value::Choice("none active backup all", 4)),
     ("Bond", "ARPAllTargets", 10, Value::Choice("any all", 4)),
@@ -118,7 +120,23 @@ impl NetDev {
                 });
             }
         }
+        if device.is_unmonitored_backup() {
+            warnings.push(Warning {
+                line: line_of("Mode"),
+                message: "this bond does not fail over without a monitor; add MIIMonitorSec=100ms".to_owned(),
+            });
+        }
         (Some(device), warnings)
+    }
+
+    fn is_unmonitored_backup(&self) -> bool {
+        let is_backup =
+            self.kind == "bond" && self.options.get(&BOND_MODE).is_some_and(|mode| mode[0] == ACTIVE_BACKUP);
+        is_backup && !self.is_set(BOND_MII_MONITOR) && !self.is_set(BOND_ARP_INTERVAL)
+    }
+
+    fn is_set(&self, option: u16) -> bool {
+        self.options.get(&option).is_some_and(|value| value.iter().any(|byte| *byte != 0))
     }
 
     /// The options with which the kernel would refuse this bond, and what they need.
@@ -130,7 +148,7 @@ impl NetDev {
         if self.options.get(&BOND_MODE).is_none_or(|mode| mode[0] != 4) {
             found.push(("LACPTransmitRate", 21, "Mode=802.3ad"));
         }
-        if self.options.get(&BOND_MII_MONITOR).is_none_or(|span| span.iter().all(|byte| *byte == 0)) {
+        if !self.is_set(BOND_MII_MONITOR) {
             found.extend([("UpDelaySec", 4, "MIIMonitorSec="), ("DownDelaySec", 5, "MIIMonitorSec=")]);
         }
         found
@@ -221,6 +239,13 @@ mod tests {
         let (device, warnings) = parse(&text.replace("802.3ad", "active-backup"));
         assert_eq!(device.unwrap().options.len(), 2);
         assert_eq!(warnings, "line 4: LACPTransmitRate= has no effect without Mode=802.3ad\n");
+    }
+
+    #[test]
+    fn a_backup_bond_without_a_monitor_is_a_warning() {
+        let text = "[NetDev]\nName=bond0\nKind=bond\n[Bond]\nMode=active-backup\n";
+        assert!(parse(text).1.starts_with("line 5: this bond does not fail over"));
+        assert_eq!(parse(&format!("{text}ARPIntervalSec=1\n")).1, "");
     }
 
     #[test]
