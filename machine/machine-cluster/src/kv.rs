@@ -229,7 +229,8 @@ impl Kv {
 
     /// Adds or removes a floating address.
     pub(crate) fn change_address(&self, method: Method, address: std::net::Ipv4Addr) -> Result<(), Failure> {
-        match self.call_fleet(Request::new(method, &format!("/addresses/{address}"))) {
+        // The manager first probes the network for another user of the address.
+        match self.call_fleet_within(Request::new(method, &format!("/addresses/{address}")), CHANGE_TIMEOUT) {
             Ok(_) => Ok(()),
             Err(RequestError::Unknown { .. }) => {
                 Err(Failure::new("a manager is too old for floating addresses")
@@ -276,6 +277,11 @@ impl Kv {
     }
 
     fn call_fleet(&self, request: Request) -> Result<Value, RequestError> {
+        self.call_fleet_within(request, READ_TIMEOUT)
+    }
+
+    /// `limit` is the time that each member has for its answer.
+    fn call_fleet_within(&self, request: Request, limit: Duration) -> Result<Value, RequestError> {
         let Request { method, target: path, body, .. } = request;
         let body = Some(String::from_utf8_lossy(&body).into_owned());
         let mut last = RequestError::NoFleet { cluster: self.name.clone() };
@@ -289,9 +295,7 @@ impl Kv {
                     let method = method.clone();
                     let body = body.clone();
                     let tls = self.tls.clone();
-                    pending.spawn(
-                        async move { (fetch(method, &url, body, Some(&tls), READ_TIMEOUT).await, url) },
-                    );
+                    pending.spawn(async move { (fetch(method, &url, body, Some(&tls), limit).await, url) });
                 }
                 let Ok(joined) = tokio::time::timeout(delay, pending.join_next()).await else { continue };
                 let Some(Ok((response, url))) = joined else { return Err(last) };
