@@ -42,6 +42,16 @@ pub trait Workstation {
         None
     }
 
+    /// Whether `--hostos` asks for our image. A driver that cannot boot it creates a Linux, which `create` then replaces.
+    fn wants_hostos(&self) -> bool {
+        false
+    }
+
+    /// The name of the cluster that the machine is created in.
+    fn cluster(&self) -> Option<String> {
+        None
+    }
+
     /// As [`Self::release`], for this architecture. Without one it is that of the requested release, or else the
     /// workstation's own.
     fn release_for(

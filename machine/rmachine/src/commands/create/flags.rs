@@ -31,6 +31,9 @@ pub(crate) struct Create {
     /// of the image or the server]
     #[arg(long)]
     pub(super) arch: Option<Arch>,
+    /// Run rmachine's own image: it replaces the Linux that the server has
+    #[arg(long)]
+    pub(super) hostos: bool,
     #[command(flatten)]
     pub(crate) resources: Resources,
     /// Ignition, Butane or cloud-config file to merge into the machine's own

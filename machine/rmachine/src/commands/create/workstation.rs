@@ -34,6 +34,14 @@ impl Workstation for ThisWorkstation<'_> {
         self.args.arch
     }
 
+    fn wants_hostos(&self) -> bool {
+        self.args.hostos
+    }
+
+    fn cluster(&self) -> Option<String> {
+        self.args.cluster_name().map(|name| name.to_string())
+    }
+
     fn release_for(
         &self,
         requested: Option<&str>,
