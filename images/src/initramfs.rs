@@ -24,7 +24,6 @@ pub(crate) fn with_root(kernel: &Kernel, stage1: &[u8], root: Vec<u8>, level: i3
 /// For the boot loader: disk drivers instead of the root.
 pub(crate) fn for_disks(kernel: &Kernel, stage1: &[u8], level: i32) -> io::Result<Vec<u8>> {
     let mut tree = base(kernel, stage1);
-    add_modules(&mut tree, "load.trial", rootfs::load_list(&kernel.trial), &kernel.trial);
     let table = device_table(&kernel.disk, &kernel.disk.iter().collect::<Vec<_>>());
     add_modules(&mut tree, "load.devices", table, &kernel.disk);
     Ok([kernel.microcode.clone(), compress(&tree, level)?].concat())
@@ -44,6 +43,7 @@ fn base(kernel: &Kernel, stage1: &[u8]) -> Tree {
     }
     tree.file("init", 0o755, stage1.to_vec());
     add_modules(&mut tree, "load", rootfs::load_list(&kernel.root), &kernel.root);
+    add_modules(&mut tree, "load.trial", rootfs::load_list(&kernel.trial), &kernel.trial);
     tree
 }
 

@@ -70,6 +70,20 @@ pub(crate) struct Kernel {
     pub(crate) notices: Notices,
 }
 
+impl Kernel {
+    /// The names by which a workstation checks a server's hardware.
+    pub(crate) fn drivers(&self) -> install_api::takeover::Drivers {
+        let with_built_in = |lists: &[&[Module]]| {
+            let modules = lists.iter().copied().flatten();
+            modules.map(|module| module.name.clone()).chain(names(&self.built_in)).collect()
+        };
+        let mut drivers = install_api::takeover::Drivers::default();
+        drivers.boot = with_built_in(&[&self.root, &self.disk]);
+        drivers.devices = with_built_in(&[&self.root, &self.early, &self.devices]);
+        drivers
+    }
+}
+
 /// What the lists in the directory `lists` request for `flavor`.
 pub(crate) fn wanted(flavor: Flavor, arch: Arch, lists: &Path) -> Result<Wanted, KernelError> {
     let mut wanted = Wanted::default();

@@ -12,6 +12,7 @@ use hostos_api::Arch;
 use hostos_api::manifest::{
     DISK_INITRAMFS_FILE, FORMAT, Flavor, MANIFEST_FILE, Manifest, NEW_IDENTITY, ReleaseFile, SIGNATURE_FILE,
 };
+use install_api::takeover;
 use sha2::{Digest, Sha256};
 
 use crate::kernel::{self, Kernel, KernelError};
@@ -301,6 +302,7 @@ fn assemble(
             boot_disk::root_drive::FEATURE.to_owned(),
             sleep_core::FEATURE.to_owned(),
             install_api::IMAGE_FEATURE.to_owned(),
+            takeover::IMAGE_FEATURE.to_owned(),
         ],
     };
     manifest.set_arch(arch);
@@ -357,6 +359,15 @@ pub(crate) fn finish(
     let level = packing.profile.zstd_level();
     let initramfs = initramfs::with_root(&kernel, &stage1, root, level).map_err(BuildError::Compress)?;
     let for_disks = initramfs::for_disks(&kernel, &stage1, level).map_err(BuildError::Compress)?;
+    // An older release that only gets a new kernel does not have the feature.
+    if manifest.features.iter().any(|feature| feature == takeover::IMAGE_FEATURE) {
+        let program = zstd::bulk::compress(&stage1, level).map_err(BuildError::Compress)?;
+        let drivers = serde_json::to_vec(&kernel.drivers()).expect("names are plain JSON");
+        files.extend([
+            (takeover::KEXEC_FILE.to_owned(), program),
+            (takeover::DRIVERS_FILE.to_owned(), drivers),
+        ]);
+    }
     files.extend([
         (manifest.kernel.clone(), kernel.image),
         (manifest.initramfs.clone(), initramfs),
@@ -546,8 +557,10 @@ pub(crate) mod tests {
                 notices::TEXT_FILE,
                 PXE_SCRIPT,
                 notices::LIST_FILE,
+                takeover::DRIVERS_FILE,
                 DISK_INITRAMFS_FILE,
                 INITRAMFS_FILE,
+                takeover::KEXEC_FILE,
                 "loader",
                 KERNEL_FILE
             ]

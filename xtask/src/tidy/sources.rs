@@ -25,6 +25,7 @@ const ARCH_SPECIFIC: &[&str] =
 const UNCHECKED: &[&str] = &[
     "engine/engine-image/src/platform.rs",
     "engine/engine-daemon/src/shutdown.rs",
+    "hostos/boot/hostos-stage1/src/kexec.rs",
     "hostos/network/hostos-sshd/src/identity.rs",
 ];
 

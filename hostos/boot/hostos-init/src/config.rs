@@ -64,6 +64,9 @@ fn find_source(command_line: &str) -> Result<Option<Layers>, ConfigError> {
     if let Some(found) = own_disk::reset_config()? {
         return Ok(Some(found.into()));
     }
+    if let Some(found) = crate::takeover::config(command_line)? {
+        return Ok(Some(found.into()));
+    }
     if let Some(found) = Layers::passed_in(command_line)? {
         return Ok(Some(found));
     }
@@ -74,6 +77,9 @@ fn find_source(command_line: &str) -> Result<Option<Layers>, ConfigError> {
 
 /// The units that apply a cloud's metadata, if the machine is in one.
 pub(crate) fn metadata_units() -> &'static [&'static str] {
+    if crate::takeover::ignores_provider(&crate::system::COMMAND_LINE) {
+        return &[];
+    }
     let command_line = std::fs::read_to_string("/proc/cmdline").unwrap_or_default();
     match Platform::detect(&command_line, &Firmware::read(Path::new("/sys"))) {
         Some(_) => &["coreos-metadata-hostname.service", "coreos-metadata-sshkeys@core.service"],

@@ -17,7 +17,7 @@ pub(crate) fn failure(stage: Stage, error: &dyn Error, hint: &str) -> Failure {
     Failure { stage, message: error_causes::with_causes(error), hint: hint.to_owned() }
 }
 
-/// Says why and powers the machine off; an update on trial restarts into the old release instead.
+/// Says why and powers the machine off; an update on trial or a takeover restarts into the old system instead.
 pub(crate) fn give_up(reporter: &Reporter, failure: Failure) -> ! {
     console::say(&format!("rmachine: failed: {}", failure.message));
     if !failure.hint.is_empty() {
@@ -25,6 +25,9 @@ pub(crate) fn give_up(reporter: &Reporter, failure: Failure) -> ! {
     }
     if own_disk::is_on_trial() {
         own_disk::fail_trial(&failure.message);
+        system::end(RebootMode::RB_AUTOBOOT);
+    }
+    if crate::installer::replaces_a_system() {
         system::end(RebootMode::RB_AUTOBOOT);
     }
     remember(&failure);

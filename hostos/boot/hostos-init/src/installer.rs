@@ -21,15 +21,25 @@ pub(crate) fn is_running() -> bool {
     install_api::is_installer(&COMMAND_LINE)
 }
 
+/// Whether another Linux has started this installer, and boots again after a restart.
+pub(crate) fn replaces_a_system() -> bool {
+    is_running() && hostos_stage1::watchdog::trial_seconds().is_some()
+}
+
 /// The lines that the consoles show of it.
 pub(crate) fn banner() -> String {
-    let mut lines = vec!["This is the installer. It waits for `rmachine create -d metal`.".to_owned()];
+    let flags = if replaces_a_system() { "--hostos" } else { "-d metal" };
+    let mut lines = vec![format!("This is the installer. It waits for `rmachine create {flags}`.")];
     lines.extend(cards::all().iter().map(|card| format!("{}: MAC {}", card.name, card.mac)));
     lines.join("\n")
 }
 
 /// Answers on a thread that ends with the process. The ssh server must be listening.
 pub(crate) fn answer_searches() -> io::Result<()> {
+    if replaces_a_system() {
+        // Its address is known, and faces the internet.
+        return Ok(());
+    }
     // This creates the key.
     hostos_sshd::host_key_fingerprint()?;
     let mut announcement = Announcement::default();

@@ -33,6 +33,7 @@ mod space;
 mod state;
 mod state_disk;
 mod system;
+mod takeover;
 mod units;
 mod watchdog;
 mod wipe;

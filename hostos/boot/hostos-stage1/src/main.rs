@@ -1,10 +1,13 @@
 //! `/init` of the initramfs: loads the modules that the root needs, mounts the root read-only and
 //! becomes its PID 1. It prints only when it must give up.
 
+mod kexec;
+
 use std::convert::Infallible;
 use std::error::Error;
 use std::ffi::CString;
 use std::path::Path;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use hostos_stage1::{INIT, ROOT_IMAGE, console, loopdev, modules, mounts, own_disk, root, watchdog};
@@ -14,20 +17,20 @@ use nix::sys::reboot::{RebootMode, reboot};
 use nix::unistd::execv;
 use update_core::Boot;
 
-fn main() {
+fn main() -> ExitCode {
     if std::process::id() != 1 {
-        eprintln!("hostos-stage1: this is the first program of an initramfs, it runs as PID 1 only");
-        std::process::exit(2);
+        return kexec::main();
     }
     let Err(error) = boot();
     console::say(&format!("rmachine: cannot start: {}", error_causes::with_causes(error.as_ref())));
     std::thread::sleep(Duration::from_millis(200));
-    // After a failed trial the loader has another slot to offer.
+    // After a failed trial the loader has another slot to offer, or the system that was to be replaced.
     let on_trial = watchdog::trial_seconds().is_some();
     if !on_trial {
         console::leave_time_to_read();
     }
     let _ = reboot(if on_trial { RebootMode::RB_AUTOBOOT } else { RebootMode::RB_POWER_OFF });
+    ExitCode::FAILURE
 }
 
 fn boot() -> Result<Infallible, Box<dyn Error>> {
@@ -36,6 +39,7 @@ fn boot() -> Result<Infallible, Box<dyn Error>> {
         watchdog::arm(Path::new("/modules"), seconds)
             .map_err(|error| format!("cannot arm the watchdog: {error}"))?;
     }
+    kexec::receive().map_err(|error| format!("cannot keep the release to install: {error}"))?;
     modules::load_list(Path::new("/modules"), Path::new("/modules/load")).map_err(explain_secure_boot)?;
     let (new, tree) = (Path::new("/newroot"), Path::new("/modules"));
     match Boot::parse(&std::fs::read_to_string("/proc/cmdline")?) {

@@ -6,6 +6,7 @@
 
 mod hardware;
 pub mod search;
+pub mod takeover;
 
 pub use hardware::{Card, Content, Disk, Firmware, Hardware};
 
