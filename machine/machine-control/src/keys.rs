@@ -171,7 +171,7 @@ fn is_ours(context: &Context, certs: &Certs) -> bool {
     certs.client.starts_with(context.store.root())
 }
 
-fn ssh_pair(dir: &Path, name: &str, comment: &str) -> Result<KeyPair, Failure> {
+pub(crate) fn ssh_pair(dir: &Path, name: &str, comment: &str) -> Result<KeyPair, Failure> {
     let private = dir.join(name);
     let public = dir.join(format!("{name}.pub"));
     if is_there(&private) && is_there(&public) {

@@ -15,6 +15,7 @@ pub mod drivers;
 pub mod emulation;
 pub mod engine;
 pub mod failure;
+pub mod first_keys;
 pub mod identity;
 pub mod ignition;
 mod interrupt;

@@ -16,7 +16,7 @@ const NEVER_RAN: &str = "cloud-init status 2>&1 | grep -Eq 'not (run|started)' \
     && systemctl is-system-running | grep -Eqx 'running|degraded'";
 
 /// Returns when cloud-init has finished, at once if the host has none.
-pub(crate) fn wait(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError> {
+pub fn wait(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError> {
     if shell.root("command -v cloud-init || true")?.is_empty() {
         return Ok(());
     }

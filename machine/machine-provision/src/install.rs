@@ -77,11 +77,7 @@ fn attempt(
     let arch = of_system(&system).ok_or_else(|| {
         DriverError::failed(format!("the host is {system}, our daemons need Linux x86_64 or aarch64"))
     })?;
-    shell.root("true").map_err(|error| {
-        DriverError::failed("the user may not become root on the host")
-            .source(error)
-            .hint("log in as root, or let the user `sudo` without a password")
-    })?;
+    shell.check_root()?;
     if our_image::is_on(shell)? {
         return our_image::adopt(shell, claim, ignition, session);
     }

@@ -4,6 +4,7 @@
 
 mod cloud_init;
 mod emulation;
+pub mod first_config;
 mod host;
 mod hostbox;
 mod install;
@@ -16,6 +17,7 @@ mod settings;
 mod shell;
 mod upgrade;
 
+pub use cloud_init::wait as wait_for_cloud_init;
 pub use emulation::{Emulators, remove_emulators};
 pub use hostbox::{find_hostbox, host_arch, hostbox_for, require_hostbox};
 pub use install::{check_engine, claim_and_provision, provision, provision_host};
@@ -24,6 +26,6 @@ pub use login::{
 };
 pub use member::{install_member_units, write_member_files};
 pub use our_image::{mark_our_image, runs_our_image};
-pub use owner::{Claim, check_owner};
-pub use shell::Shell;
+pub use owner::{Claim, check_owner, check_unclaimed};
+pub use shell::{Shell, quote};
 pub use upgrade::{has_daemons, upgrade};

@@ -47,6 +47,8 @@ pub(crate) fn adopt(
         return Err(DriverError::check("the computer runs our image from memory, and would lose its keys at its next boot")
             .hint("install it with `rmachine create -d metal`, or serve it as a diskless worker with `rmachine pxe serve`"));
     }
+    // `--hostos` marks a host before it is adopted.
+    let has_config = matches!(claim, Claim::Created | Claim::Installed) || runs_our_image(session.place);
     owner::claim(shell, session, claim)?;
     mark_our_image(session.place)?;
     if claim != Claim::Installed {
@@ -57,7 +59,7 @@ pub(crate) fn adopt(
         set_identity(shell, session.place)?;
     }
     let is_of_engine = |path: &str| path.starts_with("/etc/docker/") || path.starts_with(DROP_INS);
-    for mut file in files(&without_fetched_files(ignition, claim), is_of_engine)? {
+    for mut file in files(&without_fetched_files(ignition, has_config), is_of_engine)? {
         if file.path == engine_settings::PATH {
             add_former_settings(shell, &mut file)?;
         }
@@ -82,11 +84,11 @@ fn correct_clock(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError
 
 /// A computer that was installed with this config has fetched its remote files itself. For an adopted one they stay in the
 /// config, and are refused.
-fn without_fetched_files(ignition: &[u8], claim: Claim) -> Vec<u8> {
+fn without_fetched_files(ignition: &[u8], has_config: bool) -> Vec<u8> {
     let Ok(mut config) = serde_json::from_slice::<serde_json::Value>(ignition) else {
         return ignition.to_vec();
     };
-    if matches!(claim, Claim::Created | Claim::Installed)
+    if has_config
         && let Some(files) = config.pointer_mut("/storage/files").and_then(|files| files.as_array_mut())
     {
         let is_inline = |file: &serde_json::Value| {

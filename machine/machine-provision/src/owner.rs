@@ -157,6 +157,11 @@ fn adopt(shell: &Shell, session: &Session<'_>, claim: Claim) -> Result<(), Drive
     )))
 }
 
+/// Fails if the host belongs to another machine or to a cluster. Changes nothing.
+pub fn check_unclaimed(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError> {
+    adopt(shell, session, Claim::Adopt)
+}
+
 /// Fails if the host of an existing machine has since been installed as another machine.
 pub fn check_owner(shell: &Shell, machine: &MachineDir) -> Result<(), DriverError> {
     if is_from_docker_machine(machine) {

@@ -27,21 +27,38 @@ pub struct Shell {
 impl Shell {
     /// Logs in. The first time, the host's key is trusted and pinned.
     pub fn connect(place: &MachineDir, address: SocketAddr, user: &str) -> Result<Self, DriverError> {
+        let known_hosts = place.dir.join(files::KNOWN_HOSTS);
+        let pinned =
+            fs::read_to_string(&known_hosts).ok().and_then(|text| HostKey::from_known_hosts(&text).ok());
+        let shell = Self::log_in(place, address, user, pinned.clone())?;
+        if let (None, Some(key)) = (pinned, shell.session.host_key()) {
+            pin(&known_hosts, &key, address)?;
+        }
+        Ok(shell)
+    }
+
+    /// Logs in to a host that must have this key instead of the pinned one.
+    pub fn connect_with_key(
+        place: &MachineDir,
+        address: SocketAddr,
+        user: &str,
+        host_key: HostKey,
+    ) -> Result<Self, DriverError> {
+        Self::log_in(place, address, user, Some(host_key))
+    }
+
+    fn log_in(
+        place: &MachineDir,
+        address: SocketAddr,
+        user: &str,
+        host_key: Option<HostKey>,
+    ) -> Result<Self, DriverError> {
         let failed = |what: &str| {
             let message = format!("{what} for the host at {address}");
             move |error: std::io::Error| DriverError::failed(message).source(error)
         };
         let key = fs::read_to_string(login_key(place)).map_err(failed("no ssh key"))?;
-        let known_hosts = place.dir.join(files::KNOWN_HOSTS);
-        let pinned =
-            fs::read_to_string(&known_hosts).ok().and_then(|text| HostKey::from_known_hosts(&text).ok());
-        let target = Target {
-            address,
-            user: user.to_owned(),
-            private_key: key,
-            host_key: pinned.clone(),
-            limit: CONNECT,
-        };
+        let target = Target { address, user: user.to_owned(), private_key: key, host_key, limit: CONNECT };
         let runtime = Builder::new_current_thread().enable_all().build().map_err(failed("no runtime"))?;
         let session = runtime.block_on(Session::connect(&target)).map_err(|error| {
             let hint = match &error {
@@ -52,15 +69,21 @@ impl Shell {
             };
             DriverError::failed(format!("could not log in at {address}")).source(error).hint(hint)
         })?;
-        if let (None, Some(key)) = (pinned, session.host_key()) {
-            pin(&known_hosts, &key, address)?;
-        }
         Ok(Self { runtime, session, is_root: user == "root" })
     }
 
     /// Runs a command and returns its output. An error includes its stderr.
     pub fn run(&self, command: &str) -> Result<String, DriverError> {
         self.run_with(command, &[])
+    }
+
+    /// Fails unless [`Self::root`] works.
+    pub fn check_root(&self) -> Result<(), DriverError> {
+        self.root("true").map(drop).map_err(|error| {
+            DriverError::failed("the user may not become root on the host")
+                .source(error)
+                .hint("log in as root, or let the user `sudo` without a password")
+        })
     }
 
     /// As root.
@@ -119,7 +142,8 @@ fn pin(path: &std::path::Path, key: &HostKey, address: SocketAddr) -> Result<(),
 }
 
 /// One word for a POSIX shell.
-pub(crate) fn quote(text: &str) -> String {
+#[must_use]
+pub fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', "'\\''"))
 }
 

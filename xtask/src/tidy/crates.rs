@@ -39,6 +39,7 @@ pub(crate) const PURE: &[&str] = &[
     "sleep-core",
     "swarm-api",
     "swarm-core",
+    "takeover-core",
     "unit-file",
     "units-core",
     "update-core",

@@ -35,6 +35,8 @@ pub struct ServerDriver {
     secrets: Secrets,
     /// The programs to install; `None` keeps those that the server has.
     hostbox: Option<PathBuf>,
+    /// Whether this create replaces the server's Linux with our image, which has all programs.
+    gets_our_image: bool,
     /// What `--arch` says.
     requested_arch: Option<Arch>,
 }
@@ -51,7 +53,13 @@ impl ServerDriver {
         let driver =
             Self::with_record(name, Box::new(provider), ServerRecord::new(request.machine, settings));
         let (hostbox, requested_arch) = (request.workstation.hostbox(), request.workstation.requested_arch());
-        Self { secrets, hostbox, requested_arch, ..driver }
+        Self {
+            secrets,
+            hostbox,
+            gets_our_image: request.workstation.wants_hostos(),
+            requested_arch,
+            ..driver
+        }
     }
 
     /// For a stored machine.
@@ -73,6 +81,7 @@ impl ServerDriver {
             timing: Timing::DEFAULT,
             secrets: Secrets::new(),
             hostbox: None,
+            gets_our_image: false,
             requested_arch: None,
         }
     }
@@ -213,7 +222,7 @@ impl Driver for ServerDriver {
             error if error.kind == ErrorKind::Cancelled => error,
             error => DriverError { kind: ErrorKind::Check, ..error },
         })?;
-        if self.has_own_ssh() {
+        if self.has_own_ssh() && !self.gets_our_image {
             hostbox_for(self.hostbox.as_deref(), self.arch())?;
         }
         Ok(())
@@ -231,7 +240,7 @@ impl Driver for ServerDriver {
         let login = || {
             let shell = self.login(session)?;
             // An external driver does not say what it has created.
-            if self.hostbox.is_some()
+            if (self.hostbox.is_some() || self.gets_our_image)
                 && let Some(arch) = host_arch(&shell, self.requested_arch)?
             {
                 self.record.borrow_mut().set_arch(arch);

@@ -36,7 +36,7 @@ pub(crate) struct Generic {
     generic_engine_port: u16,
     /// Take the host even from another machine or a cluster
     #[arg(long)]
-    generic_take_over: bool,
+    pub(crate) generic_take_over: bool,
 }
 
 impl Generic {

@@ -40,6 +40,10 @@ impl DriverKind for GenericKind {
         named::load(data)
     }
 
+    fn takes_from_owner(&self, flags: &ArgMatches) -> bool {
+        parse::<Generic>(flags).is_ok_and(|flags| flags.generic_take_over)
+    }
+
     fn login_key(&self, flags: &ArgMatches) -> Result<Option<Vec<u8>>, DriverError> {
         parse::<Generic>(flags)?.login_key().map(Some)
     }

@@ -41,6 +41,11 @@ pub trait DriverKind: Sync {
         Ok(None)
     }
 
+    /// Whether the flags allow taking an existing host from another machine or from a cluster.
+    fn takes_from_owner(&self, _flags: &ArgMatches) -> bool {
+        false
+    }
+
     /// Present if its machines run on this workstation.
     fn hypervisor(&self) -> Option<&dyn Hypervisor> {
         None

@@ -15,6 +15,8 @@ const INVISIBLE: &str = "invisible";
 /// One account.
 #[derive(Default)]
 pub struct DigitalOceanMock {
+    /// The user data of the last droplet that booted our image.
+    pub user_data: String,
     /// Droplets ignore the power button.
     pub ignores_shutdown: bool,
     /// The type of each accepted action.
@@ -147,6 +149,7 @@ impl DigitalOceanMock {
         let key = &self.keys.get(&body["ssh_keys"][0].as_u64()?)?["public_key"];
         let host = match body["image"].as_u64().and_then(|id| self.images.get(&id)) {
             Some(image) if image["status"] == "available" => {
+                self.user_data = body["user_data"].as_str()?.to_owned();
                 Host::boot(Host::random_address(), body["user_data"].as_str()?)
             }
             None if body["image"] == "ubuntu-24-04-x64" => Host::start("root", key.as_str()?),

@@ -14,9 +14,14 @@ const APPLY_FIREWALL: u64 = 1000;
 /// Other ids below 1000 are images for x86.
 const ARM_IMAGE: u64 = 64;
 
+/// Gets a new server's description and its login key, and returns its address.
+type StartGuest = Box<dyn FnMut(&Value, &str) -> std::net::Ipv4Addr + Send>;
+
 /// One project.
 #[derive(Default)]
 pub struct HetznerMock {
+    /// Starts a real guest for each server, in place of a fake host.
+    pub start_guest: Option<StartGuest>,
     /// Servers ignore the power button.
     pub ignores_shutdown: bool,
     /// How many requests are rejected from now on, because those of this hour are used up.
@@ -145,6 +150,7 @@ impl HetznerMock {
         let Some(key) = body["ssh_keys"][0].as_u64().and_then(|id| self.keys.get(&id)) else {
             return error(422, "invalid_input");
         };
+        let login_key = key["public_key"].as_str().unwrap_or_default().to_owned();
         let is_arm = body["image"].as_str().and_then(|id| id.parse().ok()) == Some(ARM_IMAGE);
         let host = Host::start("root", &key["public_key"].to_string()).on_arm(is_arm);
         let mut object = self.with_id(body);
@@ -153,6 +159,9 @@ impl HetznerMock {
         object["private_net"] =
             if object["networks"] == json!([7]) { json!([{ "ip": "10.0.0.2" }]) } else { json!([]) };
         let upcoming = vec!["running", "starting", "off", "off", "off", "off", "initializing"];
+        if let Some(start) = &mut self.start_guest {
+            object["public_net"]["ipv4"]["ip"] = json!(start(&object, &login_key));
+        }
         self.servers.insert(self.last_id, Server { object, upcoming, _host: host });
         let (action, next) = (self.describe(self.last_id), self.describe(self.last_id + APPLY_FIREWALL));
         Response::ok(json!({ "action": action, "next_actions": [next] }))

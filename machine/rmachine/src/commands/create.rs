@@ -9,6 +9,7 @@ mod membership;
 mod mounts;
 pub(crate) mod prepare;
 mod resources;
+mod takeover;
 mod undo;
 mod workers;
 mod workstation;
@@ -28,7 +29,7 @@ use machine_control::keys::{own_keys, sync_keys};
 use machine_control::machine::Machine;
 use machine_control::progress::Printer;
 use machine_control::tasks::each;
-use machine_control::{drivers, ignition};
+use machine_control::{drivers, first_keys, ignition};
 pub(crate) use machine_core::size;
 use machine_store::Lock;
 use machine_types::{MachineName, Progress};
@@ -153,7 +154,8 @@ fn create_one(
             }
             Ok(())
         }
-        Err(failure) => {
+        Err(mut failure) => {
+            takeover::add_closing_note(args, &machine, &mut failure);
             // The error itself is printed when all machines have ended, and a real computer may be awaited for long.
             let others_may_wait = machine.kind.bare_metal().is_some() && args.names.len() > 1;
             if others_may_wait && failure.code != Failure::INTERRUPTED {
@@ -195,7 +197,7 @@ fn finish(
         return save_progress(context, machine, Progress::Done);
     }
     if let Some(extra) = extra {
-        if machine.driver.has_own_ssh() && machine.kind.bare_metal().is_none() {
+        if takeover::has_other_system(machine) && !args.hostos {
             printer
                 .step("warning: this system has no Ignition; only the engine's files of `--ignition` apply");
         }
@@ -218,9 +220,15 @@ fn finish(
     if let Some(plan) = plan {
         member::register(context, plan, machine, printer)?;
     }
-    let config = ignition::render(machine, &keys, extra)?;
+    takeover::run(context, args, machine, printer)?;
+    let first =
+        first_keys::are_needed(machine).then(|| first_keys::instead_of(&keys, machine)).transpose()?;
+    let config = ignition::render(machine, first.as_ref().unwrap_or(&keys), extra)?;
     save_progress(context, machine, Progress::Driver)?;
     machine.drive(context, printer, limit, |driver, session| driver.create(session, config.as_bytes()))?;
+    if first.is_some() {
+        first_keys::replace(context, machine, &keys, printer, limit)?;
+    }
     let dir = machine.place.dir.clone();
     if args.ssh_agent {
         ports::agent::allow(&dir)?;

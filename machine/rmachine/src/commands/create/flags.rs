@@ -34,6 +34,15 @@ pub(crate) struct Create {
     /// Run rmachine's own image: it replaces the Linux that the server has
     #[arg(long)]
     pub(super) hostos: bool,
+    /// Disk that --hostos erases [default: that of the server's system]
+    #[arg(long, value_name = "DEVICE", requires = "hostos")]
+    pub(super) hostos_disk: Option<String>,
+    /// Image that --hostos installs [default: vm or metal, by the hardware]
+    #[arg(long, value_name = "DIR|ID", requires = "hostos")]
+    pub(super) hostos_image: Option<String>,
+    /// Let --hostos erase the disk of an existing server without asking
+    #[arg(long, short, requires = "hostos")]
+    pub(super) yes: bool,
     #[command(flatten)]
     pub(crate) resources: Resources,
     /// Ignition, Butane or cloud-config file to merge into the machine's own

@@ -141,6 +141,7 @@ pub(crate) fn prepare_from(
         })?;
     }
     check_arch(args, &machine, resumed)?;
+    super::takeover::check(context, args, &machine)?;
     if is_bare_metal || !machine.driver.arch().is_amd64() {
         // The check has found out the computer or the architecture, which a resumed create relies on.
         machine.record.driver = machine.driver.data();

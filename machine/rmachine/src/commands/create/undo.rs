@@ -1,5 +1,5 @@
 //! Removes what a failed create made. What explains the failure is kept, and shown below the error.
-//! The installation of a real computer cannot be undone, so its machine stays, unfinished.
+//! The installation of a real computer or an existing host cannot be undone, so its machine stays, unfinished.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const JOURNAL_LIMIT: Duration = Duration::from_secs(20);
 /// Removes the machine, and returns its error with what explains it.
 pub(super) fn undo(context: &Context, mut machine: Machine, mut failure: Failure) -> Failure {
     let name = machine.record.name.clone();
-    if machine.kind.bare_metal().is_some() {
+    if machine.kind.bare_metal().is_some() || super::takeover::must_stay(&machine) {
         add_hint(&mut failure, &format!("the same command continues; `rmachine rm {name}` gives it up"));
         return failure.within(&format!("`{name}` is not finished"));
     }
@@ -88,7 +88,7 @@ fn unit_to_look_at(hint: &str) -> Option<&str> {
     (!unit.is_empty() && unit.chars().all(allowed)).then_some(unit)
 }
 
-fn add_hint(failure: &mut Failure, hint: &str) {
+pub(super) fn add_hint(failure: &mut Failure, hint: &str) {
     if !failure.hint.is_empty() {
         failure.hint.push_str("\nhint: ");
     }

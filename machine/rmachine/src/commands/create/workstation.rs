@@ -95,7 +95,7 @@ impl Workstation for ThisWorkstation<'_> {
 }
 
 /// The error keeps its exit code on the way through the driver.
-fn for_driver(failure: Failure) -> DriverError {
+pub(super) fn for_driver(failure: Failure) -> DriverError {
     let kind = match failure.code {
         Failure::CHECK_FAILED => ErrorKind::Check,
         Failure::INTERRUPTED => ErrorKind::Cancelled,

@@ -61,6 +61,29 @@ fn droplets_boot_our_image_or_a_distribution() {
 }
 
 #[test]
+fn user_data_holds_no_key_that_lasts() {
+    let (home, mock) = (Home::new(), Mock::<DigitalOceanMock>::start());
+    let driver = format!("-d digitalocean {}", mock.flags().join(" "));
+    home.ok(&format!("create {driver} --digitalocean-image https://releases.example/hostos.qcow2.gz web"));
+    let config: serde_json::Value = serde_json::from_str(&mock.world().service.user_data).unwrap();
+    let sent = |path: &str| {
+        let file =
+            config["storage"]["files"].as_array().unwrap().iter().find(|file| file["path"] == path).unwrap();
+        String::from_utf8(
+            hostos_config::data_url::decode(file["contents"]["source"].as_str().unwrap()).unwrap(),
+        )
+        .unwrap()
+    };
+    let stored = |name: &str| std::fs::read_to_string(home.machine("web").join(name)).unwrap();
+    assert_ne!(sent("/etc/ssh/ssh_host_ed25519_key"), stored("ssh_host_ed25519_key"));
+    assert_ne!(sent("/etc/docker/server-key.pem"), stored("server-key.pem"));
+    let certificate =
+        machine_pki::Certificate::read(&sent("/etc/docker/server.pem"), &stored("ca.pem")).unwrap();
+    assert!(!certificate.signed_by_authority);
+    assert_eq!(home.ok("ssh web uname -sm"), "Linux x86_64");
+}
+
+#[test]
 fn a_proxmox_machine_boots_our_disk_image() {
     let (home, (mock, fingerprint)) = (Home::new(), Mock::<ProxmoxMock>::start_with_tls());
     let release = boot_disk::testing::release(&home.path("image"), "1.0.0").unwrap();

@@ -1,0 +1,91 @@
+//! Makes the installer write the disk.
+
+use std::time::{Duration, Instant};
+
+use install_api::takeover::DIRECTORY as RELEASE;
+use machine_core::driver::{DriverError, ErrorKind, Session};
+use machine_provision::{Shell, first_config, quote};
+use takeover_core::Stage;
+
+use crate::record::Record;
+use crate::{refused, step, survey, warn};
+
+/// Where `install.sh` runs, in the installer's memory.
+const DIRECTORY: &str = "/run/takeover";
+/// A controller's disks may appear after the ssh server has started.
+const DISK_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Whether the disk is being written, or is finished.
+pub(crate) fn is_under_way(shell: &Shell) -> Result<bool, DriverError> {
+    exists(shell, "under-way")
+}
+
+/// Also succeeds if the connection breaks once the installer has its order.
+pub(crate) fn install(shell: &Shell, record: &mut Record, session: &Session<'_>) -> Result<(), DriverError> {
+    // A disk that an earlier attempt has begun to write can no longer be recognised.
+    if !exists(shell, "disk")? {
+        // This begins the deadline again.
+        shell.run("echo >/dev/watchdog0")?;
+        step(session, "our system answers");
+        let path = find_disk(shell, record)?;
+        shell.run(&format!("mkdir -p {DIRECTORY} && ln -s {} {DIRECTORY}/disk", quote(&path)))?;
+    }
+    let config = record.kept.for_disk(session.place)?;
+    record.config_digest = first_config::digest(&config);
+    shell.write(&format!("{DIRECTORY}/config.ign"), 0o600, config.as_bytes())?;
+    shell.write(&format!("{DIRECTORY}/install.sh"), 0o600, include_bytes!("install.sh"))?;
+    session.cancel.check()?;
+    record.save(Stage::Writing, session.place)?;
+    step(session, format!("installing on {}", record.disk));
+    let command = format!(
+        "cd {DIRECTORY} && setsid -w sh install.sh {RELEASE} </dev/null >/dev/null 2>&1; cat result log"
+    );
+    match shell.run(&command) {
+        Ok(output) => conclude(&output, record, session),
+        Err(error) => {
+            warn(session, error.message);
+            Ok(())
+        }
+    }
+}
+
+/// Why an installer is idle after the connection broke. Without a result, it never got its order.
+pub(crate) fn failure(shell: &Shell, record: &mut Record, session: &Session<'_>) -> DriverError {
+    let read = format!("cd {DIRECTORY} && cat result log || printf 'untouched\\nthe connection broke'");
+    let concluded = shell.run(&read).and_then(|output| conclude(&output, record, session));
+    concluded.err().unwrap_or_else(|| DriverError::failed("the installer has not restarted"))
+}
+
+/// Records the result of `install.sh`, which its log follows in `output`.
+fn conclude(output: &str, record: &mut Record, session: &Session<'_>) -> Result<(), DriverError> {
+    let mut lines = output.lines();
+    let result = lines.next();
+    if result == Some("written") {
+        lines.filter_map(|line| line.strip_prefix("warning: ")).for_each(|warning| warn(session, warning));
+        return record.save(Stage::Written, session.place);
+    }
+    record.save(if result == Some("untouched") { Stage::Jumped } else { Stage::Damaged }, session.place)?;
+    Err(DriverError::new(ErrorKind::Guest, "the installation failed")
+        .evidence(lines.map(str::to_owned).collect()))
+}
+
+/// The disk's path under our kernel, whose names for its drivers also settle whether it can boot from there.
+fn find_disk(shell: &Shell, record: &Record) -> Result<String, DriverError> {
+    let start = Instant::now();
+    let disk = loop {
+        match record.disk.find_again(&survey(shell)?) {
+            Err(_) if start.elapsed() < DISK_TIMEOUT => std::thread::sleep(Duration::from_secs(2)),
+            result => break result.map_err(refused)?,
+        }
+    };
+    let missing = disk.missing_drivers(&record.drivers);
+    if missing.is_empty() {
+        return Ok(disk.path());
+    }
+    Err(DriverError::check(format!("the image could not boot without {}", missing.join(", ")))
+        .hint("use a `metal` image, or another disk"))
+}
+
+fn exists(shell: &Shell, name: &str) -> Result<bool, DriverError> {
+    Ok(shell.run(&format!("test ! -e {DIRECTORY}/{name} || echo yes"))? == "yes")
+}

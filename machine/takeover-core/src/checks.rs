@@ -1,0 +1,102 @@
+//! What must hold before the old system is stopped, and which flavor suits a server.
+
+use hostos_api::Arch;
+use hostos_api::manifest::{Flavor, Manifest};
+use install_api::takeover::Drivers;
+
+use crate::disk::Disk;
+use crate::network::Network;
+use crate::{Facts, Obstacle};
+
+/// The ways that remain where kexec is forbidden.
+pub const WITHOUT_KEXEC: &str = "boot the provider's rescue system, and write the file of `rmachine image disk` to the \
+     disk there; or leave out `--hostos`, which installs our daemons on the present system";
+
+const MIB: u64 = 1 << 20;
+/// For the installer's kernel and programs.
+const INSTALLER_MEMORY: u64 = 128 * MIB;
+
+/// The server's architecture, if it is ours and the `requested` one.
+pub fn architecture(facts: &Facts, requested: Option<Arch>) -> Result<Arch, Obstacle> {
+    let system = facts.text("system");
+    let Some(found) = system.strip_prefix("Linux ").and_then(|name| name.parse::<Arch>().ok()) else {
+        return Err(Obstacle::new(
+            format!("the server is {system}"),
+            "use one with Linux for x86_64 or aarch64",
+        ));
+    };
+    match requested {
+        Some(requested) if requested != found => {
+            Err(Obstacle::new(format!("the server is {found}, not {requested}"), "leave out `--arch`"))
+        }
+        _ => Ok(found),
+    }
+}
+
+/// Fails if kexec is known to. A locked-down kernel may trust our kernel's signature, which only loading it shows.
+pub fn kexec(facts: &Facts) -> Result<(), Obstacle> {
+    if facts.has("container") {
+        let hint = "use a virtual machine or a real computer, or leave out `--hostos`";
+        return Err(Obstacle::new("the server is a container, which cannot have a kernel of its own", hint));
+    }
+    match facts.text("kexec-disabled") {
+        "0" => Ok(()),
+        "" => Err(Obstacle::new("the server's kernel has no kexec", WITHOUT_KEXEC)),
+        _ => Err(Obstacle::new(
+            "kexec is forbidden on the server by kernel.kexec_load_disabled",
+            WITHOUT_KEXEC,
+        )),
+    }
+}
+
+/// The smallest flavor that can suit the server. If that is `vm` and lacks drivers, `metal` is next.
+#[must_use]
+pub fn smallest_flavor(facts: &Facts) -> Flavor {
+    if facts.has("virtual") && !has_secure_boot(facts) { Flavor::Vm } else { Flavor::Metal }
+}
+
+/// The drivers that the server uses for this disk and network, and that a release does not have.
+#[must_use]
+pub fn missing_drivers(drivers: &Drivers, disk: &Disk, network: &Network) -> Vec<String> {
+    let mut missing = disk.missing_drivers(drivers);
+    for (card, modules) in &network.cards {
+        let lacking = modules.iter().filter(|module| !drivers.devices.contains(*module));
+        missing.extend(lacking.map(|module| format!("{module} for {card}")));
+    }
+    missing
+}
+
+/// Fails unless the server can load this release, and boot it later.
+pub fn release(facts: &Facts, manifest: &Manifest) -> Result<(), Obstacle> {
+    if manifest.flavor == Flavor::Vm && has_secure_boot(facts) {
+        return Err(Obstacle::new(
+            "the server has Secure Boot, which refuses a `vm` image",
+            "name a `metal` image",
+        ));
+    }
+    let initramfs = manifest.files.get(&manifest.initramfs).map_or(0, |file| file.size);
+    memory(facts, initramfs + manifest.files.values().map(|file| file.size).sum::<u64>())
+}
+
+/// Each kernel holds the initramfs twice for a moment: the old one to load it, and ours to unpack it.
+pub(crate) fn memory(facts: &Facts, initramfs: u64) -> Result<(), Obstacle> {
+    let needs = [
+        ("MemTotal:", "memory", 2 * initramfs + INSTALLER_MEMORY, "use a larger server"),
+        ("MemAvailable:", "free memory", 2 * initramfs + 32 * MIB, "stop some of its services first"),
+    ];
+    for (key, what, bytes, hint) in needs {
+        let found = facts.text(key).parse::<u64>().unwrap_or(0) / 1024;
+        let needed = bytes.div_ceil(MIB);
+        if found < needed {
+            return Err(Obstacle::new(
+                format!("the server has {found} MiB of {what}, and needs {needed}"),
+                hint,
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn has_secure_boot(facts: &Facts) -> bool {
+    facts.text("secure-boot") == "1"
+}

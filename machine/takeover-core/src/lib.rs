@@ -1,0 +1,30 @@
+//! Decides whether and how our image can replace the Linux of a server: the flavor, the disk, and the network to keep.
+//!
+//! All decisions follow from the output of [`SURVEY`], so a bug report is that text. `machine-takeover` performs them.
+
+pub mod checks;
+pub mod disk;
+mod facts;
+pub mod network;
+mod stage;
+#[cfg(test)]
+mod tests;
+
+pub use facts::{Facts, SURVEY};
+pub use stage::Stage;
+
+/// Why a server cannot be taken over as it is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Obstacle {
+    /// What is in the way.
+    pub message: String,
+    /// What the user can do instead.
+    pub hint: &'static str,
+}
+
+impl Obstacle {
+    fn new(message: impl Into<String>, hint: &'static str) -> Self {
+        Self { message: message.into(), hint }
+    }
+}

@@ -1,0 +1,275 @@
+//! Turns the running network of the old system into networkd's files.
+//!
+//! The kernel's state is the same whichever tool has set it, so no distribution's files are read. What a server has leased
+//! or advertised is requested again instead of copied.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde_json::Value;
+
+use crate::facts::modules;
+use crate::{Facts, Obstacle};
+
+/// Files of the user's config usually sort before these, and so take precedence.
+const PREFIX: &str = "/etc/systemd/network/70-kept-";
+/// Links are stacked no deeper than a VLAN on a bridge on a VLAN on a bond on a card.
+const DEPTH: usize = 5;
+const USUAL_RULES: [&str; 3] = ["from all lookup local", "from all lookup main", "from all lookup default"];
+
+/// The network of the new system.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Network {
+    /// The text of each file, by its path.
+    pub files: BTreeMap<String, String>,
+    /// What the old system has and the new one will not.
+    pub warnings: Vec<String>,
+    /// The modules of each card that is in use.
+    pub(crate) cards: BTreeMap<String, Vec<String>>,
+}
+
+/// Keeps the cards that are in use, and the bonds, bridges and VLANs on them. `login` is the server's end of the ssh
+/// connection, which must be among them.
+pub fn keep(facts: &Facts, login: Option<IpAddr>) -> Result<Network, Obstacle> {
+    let old = Old {
+        facts,
+        links: json(facts, "links")?,
+        routes: [json(facts, "routes4")?, json(facts, "routes6")?],
+    };
+    let mut network = Network::default();
+    for link in &old.links {
+        let name = text(&link["ifname"]);
+        if old.is_kept(link) {
+            old.add(link, &mut network);
+        } else if login.is_some()
+            && addresses(link).any(|address| text(&address["local"]).parse().ok() == login)
+        {
+            let message = format!("rmachine reaches the server by {name}, which our image would not have");
+            return Err(Obstacle::new(message, "connect to the address of one of its network cards"));
+        } else if addresses(link).next().is_some() {
+            network.warnings.push(format!("the addresses of {name} are not kept"));
+        }
+    }
+    if network.cards.is_empty() {
+        return Err(Obstacle::new("no network card of the server has an address", "leave out `--hostos`"));
+    }
+    let rules = facts.rows("rule").filter(|[rule]| !USUAL_RULES.contains(rule));
+    network.warnings.extend(rules.map(|[rule]| format!("the routing rule `{rule}` is not kept")));
+    let special = old.routes.iter().flatten().filter(|route| is_static(route) && !is_plain(route));
+    network.warnings.extend(special.map(|route| format!("the route to {} is not kept", text(&route["dst"]))));
+    if name_servers(facts).is_empty() {
+        network
+            .warnings
+            .push("the server names no name server other than itself, so none is kept".to_owned());
+    }
+    Ok(network)
+}
+
+/// What `ip -j` has printed.
+struct Old<'a> {
+    facts: &'a Facts,
+    links: Vec<Value>,
+    /// Those of IPv4, and those of IPv6.
+    routes: [Vec<Value>; 2],
+}
+
+impl Old<'_> {
+    fn is_kept(&self, link: &Value) -> bool {
+        self.rests_on_card(link, DEPTH) && self.carries_address(link, DEPTH)
+    }
+
+    fn rests_on_card(&self, link: &Value, depth: usize) -> bool {
+        let mut lower = self.links.iter().filter(|lower| is_on(link, lower));
+        self.card(link).is_some() || depth > 0 && lower.any(|lower| self.rests_on_card(lower, depth - 1))
+    }
+
+    fn carries_address(&self, link: &Value, depth: usize) -> bool {
+        let mut upper = self.links.iter().filter(|upper| is_on(upper, link));
+        addresses(link).next().is_some()
+            || depth > 0 && upper.any(|upper| self.carries_address(upper, depth - 1))
+    }
+
+    /// Its modules, if it is a card.
+    fn card(&self, link: &Value) -> Option<Vec<String>> {
+        self.facts.rows("card").find(|[name, _]| link["ifname"] == *name).map(|[_, drivers]| modules(drivers))
+    }
+
+    fn add(&self, link: &Value, network: &mut Network) {
+        let name = text(&link["ifname"]);
+        let mut file = "[Match]\n".to_owned();
+        let mut settings = line("MTUBytes", &link["mtu"]);
+        if let Some(modules) = self.card(link) {
+            // Our kernel may give it another name.
+            let known = [&link["permaddr"], &link["linkinfo"]["info_slave_data"]["perm_hwaddr"]];
+            let permanent = known.into_iter().find(|address| address.is_string()).unwrap_or(&link["address"]);
+            file += &line("PermanentMACAddress", permanent);
+            if modules.iter().any(|module| module == "hv_netvsc") {
+                // Its accelerator has the same address.
+                file += "Driver=hv_netvsc\n";
+            }
+            if *permanent != link["address"] && link["master"].is_null() {
+                settings += &line("MACAddress", &link["address"]);
+            }
+            network.cards.insert(name.to_owned(), modules);
+        } else {
+            file += &line("Name", &link["ifname"]);
+            network.files.insert(format!("{PREFIX}{name}.netdev"), netdev(link));
+        }
+        file += &format!("\n[Link]\n{settings}\n[Network]\n");
+        for upper in self.links.iter().filter(|upper| is_on(upper, link) && self.is_kept(upper)) {
+            file += &line(section(upper), &upper["ifname"]);
+        }
+        if addresses(link).next().is_some() {
+            file += &self.addressing(link);
+        }
+        network.files.insert(format!("{PREFIX}{name}.network"), file);
+    }
+
+    /// The rest of `[Network]`, and the sections after it.
+    fn addressing(&self, link: &Value) -> String {
+        let (learned, fixed): (Vec<_>, Vec<_>) =
+            addresses(link).partition(|address| address["dynamic"] == true);
+        let has_lease = learned.iter().any(|address| address["family"] == "inet");
+        let routes =
+            |family: usize| self.routes[family].iter().filter(|route| route["dev"] == link["ifname"]);
+        let mut file = if has_lease { "DHCP=ipv4\n".to_owned() } else { String::new() };
+        file.extend(name_servers(self.facts).iter().map(|server| format!("DNS={server}\n")));
+        let domains = self.facts.text("search");
+        if !["", "."].contains(&domains) {
+            file += &format!("Domains={domains}\n");
+        }
+        if has_lease && let Some(route) = routes(0).find(|route| route["dst"] == "default") {
+            // It decides between the default routes of several cards.
+            file += &format!("\n[DHCPv4]\nRouteMetric={}\n", route["metric"].as_u64().unwrap_or(0));
+        }
+        for address in fixed {
+            let bits = &address["prefixlen"];
+            file += &format!("\n[Address]\nAddress={}/{bits}\n", text(&address["local"]));
+            file.extend(address["address"].as_str().map(|peer| format!("Peer={peer}/{bits}\n")));
+        }
+        // dhclient does not mark the routes that it adds.
+        let is_leased =
+            |route: &Value| has_lease && route["dst"] == "default" && route["protocol"] != "static";
+        // Some clients set a lease as if it were for ever. Its routes then stay with it.
+        let is_orphan = |route: &Value| !has_lease && route["protocol"] == "dhcp";
+        let of_ipv4 = routes(0).filter(|route| is_orphan(route) || is_static(route) && !is_leased(route));
+        file.extend(of_ipv4.filter_map(|it| route(it, "0.0.0.0/0")));
+        file.extend(routes(1).filter(|it| is_static(it)).filter_map(|it| route(it, "::/0")));
+        file
+    }
+}
+
+fn route(route: &Value, everywhere: &str) -> Option<String> {
+    if !is_plain(route) {
+        return None;
+    }
+    let destination = if route["dst"] == "default" { everywhere } else { text(&route["dst"]) };
+    let mut file = format!("\n[Route]\nDestination={destination}\n");
+    // A gateway that works is on the link, even if the address is a /32.
+    file.extend(route["gateway"].as_str().map(|gateway| format!("Gateway={gateway}\nGatewayOnLink=yes\n")));
+    file += &line("Metric", &route["metric"]);
+    file += &line("PreferredSource", &route["prefsrc"]);
+    Some(file + &line("MTUBytes", &route["metrics"][0]["mtu"]))
+}
+
+fn is_static(route: &Value) -> bool {
+    !["kernel", "dhcp", "ra", "redirect"].contains(&text(&route["protocol"]))
+}
+
+/// Whether it has one next hop, of its own family.
+fn is_plain(route: &Value) -> bool {
+    route["dev"].is_string() && route["via"].is_null() && ["", "unicast"].contains(&text(&route["type"]))
+}
+
+fn netdev(link: &Value) -> String {
+    let data = &link["linkinfo"]["info_data"];
+    let options = match section(link) {
+        "Bond" => [
+            line("Mode", &data["mode"]),
+            format!("MIIMonitorSec={}ms\n", data["miimon"].as_u64().unwrap_or(0)),
+            line("TransmitHashPolicy", &data["xmit_hash_policy"]),
+            if data["mode"] == "802.3ad" {
+                line("LACPTransmitRate", &data["ad_lacp_rate"])
+            } else {
+                String::new()
+            },
+        ]
+        .concat(),
+        "VLAN" => {
+            line("Id", &data["id"]) + if data["protocol"] == "802.1ad" { "Protocol=802.1ad\n" } else { "" }
+        }
+        _ => format!("STP={}\n", data["stp_state"].as_u64() > Some(0)),
+    };
+    let head = [
+        ("Name", &link["ifname"]),
+        ("Kind", &link["linkinfo"]["info_kind"]),
+        ("MACAddress", &link["address"]),
+    ];
+    format!(
+        "[NetDev]\n{}\n[{}]\n{options}",
+        head.map(|(key, value)| line(key, value)).concat(),
+        section(link)
+    )
+}
+
+/// networkd's word for a kind of link that can be kept, or an empty text.
+fn section(link: &Value) -> &'static str {
+    match text(&link["linkinfo"]["info_kind"]) {
+        "bond" => "Bond",
+        "bridge" => "Bridge",
+        "vlan" => "VLAN",
+        _ => "",
+    }
+}
+
+fn is_on(upper: &Value, lower: &Value) -> bool {
+    match section(upper) {
+        "" => false,
+        "VLAN" => upper["link"] == lower["ifname"],
+        _ => lower["master"] == upper["ifname"],
+    }
+}
+
+fn addresses(link: &Value) -> impl Iterator<Item = &Value> {
+    let all = link["addr_info"].as_array().into_iter().flatten();
+    all.filter(|address| ["global", "site"].contains(&text(&address["scope"])))
+}
+
+/// A resolver on the server itself ends with the old system.
+fn name_servers(facts: &Facts) -> Vec<IpAddr> {
+    let mut servers = Vec::new();
+    for server in facts.rows("nameserver").filter_map(|[text]| text.split(' ').next()?.parse::<IpAddr>().ok())
+    {
+        if !server.is_loopback() && !servers.contains(&server) {
+            servers.push(server);
+        }
+    }
+    servers
+}
+
+fn json(facts: &Facts, key: &str) -> Result<Vec<Value>, Obstacle> {
+    match facts.text(key) {
+        // A kernel without IPv6 has no such table.
+        "" if key == "routes6" => Ok(Vec::new()),
+        output => serde_json::from_str(output).map_err(|_| {
+            Obstacle::new(
+                "the server's `ip` does not describe its network as JSON",
+                "install iproute2 5.0 or later there",
+            )
+        }),
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// `Key=value` with its line end, or nothing for a missing value.
+fn line(key: &str, value: &Value) -> String {
+    match value {
+        Value::String(text) => format!("{key}={text}\n"),
+        Value::Number(number) => format!("{key}={number}\n"),
+        _ => String::new(),
+    }
+}
