@@ -20,6 +20,20 @@ fn the_example_driver_passes_the_conformance_suite() -> Result<()> {
 }
 
 #[test]
+fn the_keys_that_a_driver_has_seen_are_replaced() -> Result<()> {
+    let lan = Lan::new("true")?;
+    lan.rmachine("create -d example --timeout 300 a")?;
+    let seen = lan.rmachine("ssh a sudo cat /etc/ssh/ssh_host_ed25519_key /etc/docker/server-key.pem")?;
+    for (name, is_in_use) in
+        [("first_host_key", false), ("ssh_host_ed25519_key", true), ("server-key.pem", true)]
+    {
+        let key = std::fs::read_to_string(lan.here.machine_dir("a").join(name))?;
+        ensure!(seen.contains(&key) == is_in_use, "{name}");
+    }
+    Ok(())
+}
+
+#[test]
 fn machines_of_three_drivers_form_a_cluster() -> Result<()> {
     let lan = Lan::new(BRIDGE)?;
     std::thread::scope(|scope| {

@@ -5,6 +5,7 @@ mod controllers;
 mod guide;
 mod life;
 mod servers;
+mod takeover;
 mod unattended;
 
 use std::path::PathBuf;
