@@ -1,6 +1,6 @@
 //! Keeps the ports of a routed cluster open between its members only, where drivers manage a firewall.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
@@ -10,10 +10,12 @@ use machine_control::machine::{Machine, READY_LIMIT};
 use machine_control::progress::Printer;
 use machine_control::tasks::each;
 use machine_core::cluster::Cluster;
-use machine_core::driver::{Event, Observer, Session};
+use machine_core::driver::{DriverError, Event, Observer, Session};
+use machine_core::ports::ENGINE_PORT;
+use machine_store::Lock;
 use machine_types::MachineName;
 
-use crate::cluster;
+use crate::{cluster, moved};
 
 /// Another command's requests may be retried for minutes.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
@@ -66,11 +68,13 @@ fn update_all(context: &Context, name: &MachineName, required: Option<&MachineNa
         return Ok(());
     }
     // The record is read again under the lock, so that the last of several commands writes the newest list.
-    let _lock = context.store.lock_firewalls(name, LOCK_TIMEOUT, &|| context.cancel().is_cancelled())?;
+    let _lock = lock(context, name)?;
     let Some(record) = routed()? else { return Ok(()) };
     let machines = members(&record);
-    let guarded = machines.iter().filter(|it| it.driver.manages_firewall());
-    let plans: Vec<_> = guarded.map(|it| (&it.record.name, sources(&record, it, &machines))).collect();
+    let mut guarded: Vec<_> = machines.iter().filter(|it| it.driver.manages_firewall()).collect();
+    guarded.retain(|machine| machine.driver.cluster_network().is_none());
+    guarded.extend(by_shared_firewall(name, &machines).iter().map(|group| representative(group, required)));
+    let plans: Vec<_> = guarded.iter().map(|it| (&it.record.name, sources(&record, it, &machines))).collect();
     let updated = each(&plans, |(name, sources)| {
         match Machine::load(context, name).and_then(|machine| set_peers(context, &machine, sources)) {
             Err(failure) if required != Some(*name) => warn(name, &failure),
@@ -79,6 +83,29 @@ fn update_all(context: &Context, name: &MachineName, required: Option<&MachineNa
         Ok(())
     });
     updated.map(drop)
+}
+
+pub(crate) fn lock(context: &Context, cluster: &MachineName) -> Result<Lock, Failure> {
+    Ok(context.store.lock_firewalls(cluster, LOCK_TIMEOUT, &|| context.cancel().is_cancelled())?)
+}
+
+/// The machines behind each of the cluster's own firewalls, of which it has one at each provider. No group is empty.
+pub(crate) fn by_shared_firewall<'a>(
+    cluster: &MachineName,
+    machines: &'a [Machine],
+) -> Vec<Vec<&'a Machine>> {
+    let mut groups: BTreeMap<&str, Vec<&Machine>> = BTreeMap::new();
+    for machine in machines.iter().filter(|machine| machine.driver.cluster_network() == Some(cluster)) {
+        groups.entry(&machine.record.driver_name).or_default().push(machine);
+    }
+    groups.into_values().collect()
+}
+
+/// The machine through which a shared firewall is updated. It should answer, since it reports the workstation's address.
+fn representative<'a>(group: &[&'a Machine], joining: Option<&MachineName>) -> &'a Machine {
+    let answers = |machine: &Machine| moved::connect(machine, ENGINE_PORT).is_ok();
+    let joining = group.iter().find(|machine| Some(&machine.record.name) == joining);
+    joining.or_else(|| group.iter().find(|machine| answers(machine))).unwrap_or(&group[0])
 }
 
 /// The addresses from which `machine` sees the members: behind NAT, a packet to a private address comes from a private
@@ -103,10 +130,22 @@ fn sources(cluster: &Cluster, machine: &Machine, members: &[Machine]) -> Vec<IpA
 }
 
 fn set_peers(context: &Context, machine: &Machine, peers: &[IpAddr]) -> Result<(), Failure> {
+    in_session(context, machine, |session| machine.driver.set_cluster_peers(session, peers))
+}
+
+/// For a driver's call that changes nothing in the machine's record.
+pub(crate) fn in_session<T>(
+    context: &Context,
+    machine: &Machine,
+    call: impl FnOnce(&Session<'_>) -> Result<T, DriverError>,
+) -> Result<T, Failure> {
     let observer = &Printer::new(&machine.record.name);
-    let session =
-        Session { place: &machine.place, observer, cancel: context.cancel(), ready_limit: READY_LIMIT };
-    Ok(machine.driver.set_cluster_peers(&session, peers)?)
+    Ok(call(&Session {
+        place: &machine.place,
+        observer,
+        cancel: context.cancel(),
+        ready_limit: READY_LIMIT,
+    })?)
 }
 
 fn warn(name: &MachineName, failure: &Failure) {

@@ -94,7 +94,7 @@ pub fn join_with(
     if crate::joined::membership_of(context, name).is_none() {
         start(context, &mut machine, &printer, READY_LIMIT)?;
     }
-    let address = choose_address(context, &machine, terms.address, is_node)?;
+    let address = choose_address(context, cluster, &machine, terms.address, is_node)?;
     add(context, cluster, &mut machine, Some(address), terms.role, &printer, start)
 }
 
@@ -126,17 +126,20 @@ pub fn join_new_with(
         // An interrupted create got this far.
         return Ok(());
     }
-    let address = choose_address(context, machine, terms.address, is_node)?;
+    let address = choose_address(context, cluster, machine, terms.address, is_node)?;
     add(context, cluster, machine, Some(address), terms.role, printer, start)
 }
 
 /// `is_node` says that the machine is to run Kubernetes.
 fn choose_address(
     context: &Context,
+    cluster: &MachineName,
     machine: &Machine,
     flag: Option<PeerAddress>,
     is_node: bool,
 ) -> Result<Ipv4Addr, Failure> {
+    let record = cluster::find(context, cluster)?.unwrap_or_else(|| cluster::new(cluster));
+    let flag = routing::address_in(context, &record, machine, flag)?;
     if is_node {
         kubernetes::setup::node_address(context, machine, flag)
     } else {

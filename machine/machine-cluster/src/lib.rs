@@ -8,7 +8,7 @@
 //! | removing machines | [`membership`], [`leave`] |
 //! | state | [`quorum`], [`health`], [`liveness`], [`roles`] |
 //! | certificates | [`keys`], [`authority`], [`applications`] |
-//! | network | [`switch`], [`routing`], [`firewall`], [`addresses`], [`moved`] |
+//! | network | [`switch`], [`routing`], [`firewall`], [`ports`], [`addresses`], [`moved`] |
 //! | disasters | [`backup`], [`restore`], [`recover`], [`detached`] |
 //! | Kubernetes on a cluster | [`kubernetes`] |
 //!
@@ -38,6 +38,7 @@ pub mod membership;
 pub mod moved;
 mod pages;
 pub mod plan;
+pub mod ports;
 pub mod quorum;
 pub mod recover;
 pub mod restore;

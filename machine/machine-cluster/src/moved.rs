@@ -121,7 +121,7 @@ pub fn advice(context: &Context, quorum: &Quorum) -> String {
     advice
 }
 
-fn connect(machine: &Machine, port: u16) -> Result<(), ErrorKind> {
+pub(crate) fn connect(machine: &Machine, port: u16) -> Result<(), ErrorKind> {
     let address =
         machine.driver.address().and_then(|address| address.parse().ok()).ok_or(ErrorKind::NotFound)?;
     TcpStream::connect_timeout(&SocketAddr::new(address, port), CONNECT_TIMEOUT)

@@ -4,6 +4,7 @@
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
+use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_core::cluster::Cluster;
@@ -58,6 +59,50 @@ impl PeerAddress {
     }
 }
 
+/// `--cluster-address`, or else what a private network of the cluster implies: its machines use it, unless the cluster
+/// began with other addresses. Fails for a machine outside that network, which could not reach them.
+pub fn address_in(
+    context: &Context,
+    cluster: &Cluster,
+    machine: &Machine,
+    flag: Option<PeerAddress>,
+) -> Result<Option<PeerAddress>, Failure> {
+    let name = &machine.record.name;
+    let is_in_network = machine.driver.cluster_network().is_some();
+    let private_at = cluster.others(name).find_map(|(other, member)| {
+        let other = Machine::load(context, other).ok()?;
+        other.driver.cluster_network()?;
+        (other.driver.private_address()? == member.address.to_string()).then_some(other.record.driver_name)
+    });
+    let has_other_network =
+        private_at.is_none() && cluster.others(name).any(|(_, it)| it.address.is_private());
+    if is_in_network && has_other_network && matches!(flag, None | Some(PeerAddress::Private)) {
+        let message = format!(
+            "cluster `{}` uses another private network than the one that `{name}` gets",
+            cluster.name
+        );
+        let hint = format!("create it with `--{}-no-cluster-network`", machine.record.driver_name);
+        return Err(Failure::new(message).hint(hint));
+    }
+    if flag.is_some() {
+        return Ok(flag);
+    }
+    match private_at {
+        None => Ok((is_in_network && cluster.others(name).next().is_none()).then_some(PeerAddress::Private)),
+        Some(driver) if is_in_network && driver == machine.record.driver_name => {
+            Ok(Some(PeerAddress::Private))
+        }
+        Some(driver) => {
+            let cluster = &cluster.name;
+            Err(Failure::new(format!("cluster `{cluster}` uses its private network at {driver}, which `{name}` is not in"))
+                .hint(format!(
+                    "add machines with `rmachine create -d {driver} --cluster {cluster}`; if this one has a route to that \
+                     network, admit it with `rmachine cluster port add`, and name its `--cluster-address`"
+                )))
+        }
+    }
+}
+
 /// Whether an existing machine joins this cluster through its switch.
 pub(crate) fn joins_on_switch(cluster: &Cluster, machine: &Machine) -> bool {
     match machine.local_network() {
@@ -77,6 +122,12 @@ pub fn check(cluster: &Cluster, machine: &Machine, on_switch: bool) -> Result<()
     if driver.scope == Scope::Record {
         return Err(Failure::new(format!("machines of the driver `{}` cannot be in a cluster", driver.name))
             .hint("a member needs rmachine's daemons: use a driver that installs them"));
+    }
+    if let Some(own) = machine.driver.cluster_network().filter(|own| **own != cluster.name) {
+        return Err(Failure::new(format!(
+            "`{name}` is in the network and behind the firewall of cluster `{own}`"
+        ))
+        .hint(format!("create another machine with `--cluster {}`", cluster.name)));
     }
     if machine.local_network() == Some(LocalNetwork::Isolated) {
         return Err(Failure::new(format!("no other machine could reach `{name}` on that network"))

@@ -20,6 +20,7 @@ use uuid::Uuid;
 
 pub use self::error::{DriverError, ErrorKind};
 use crate::directory::Directory;
+use crate::firewall::Rules;
 use crate::resources::{Change, Resources};
 
 /// Creates, runs and removes one machine.
@@ -113,6 +114,28 @@ pub trait Driver: Send {
     /// members they are closed to the workstation too.
     fn set_cluster_peers(&self, _session: &Session<'_>, _members: &[IpAddr]) -> Result<(), DriverError> {
         Ok(())
+    }
+
+    /// The cluster in whose private network, and behind whose firewall, the machine was created. All such machines of
+    /// one driver share that firewall, so [`Self::set_cluster_peers`] is needed on only one of them.
+    fn cluster_network(&self) -> Option<&MachineName> {
+        None
+    }
+
+    /// What the firewall of [`Self::cluster_network`] admits.
+    fn firewall_rules(&self, _session: &Session<'_>) -> Result<Rules, DriverError> {
+        Err(DriverError::unsupported(self.name(), "firewall for a cluster"))
+    }
+
+    /// Adds and removes rules of that firewall, and keeps all others. The caller holds the lock of the cluster's
+    /// firewalls.
+    fn change_firewall(
+        &self,
+        _session: &Session<'_>,
+        _add: &Rules,
+        _remove: &Rules,
+    ) -> Result<(), DriverError> {
+        Err(DriverError::unsupported(self.name(), "firewall for a cluster"))
     }
 
     /// URL of its engine, whether it runs or not.

@@ -13,6 +13,7 @@ pub mod directory;
 pub mod driver;
 pub mod emulator;
 pub mod files;
+pub mod firewall;
 pub mod ignition;
 pub mod ports;
 pub mod published;

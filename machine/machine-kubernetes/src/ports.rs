@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use kube_client::Client;
 use kube_client::objects::{Object as _, Service};
-use machine_core::driver::Protocol;
+use machine_core::driver::{Cancel, DriverError, Protocol};
 use machine_core::published::{Bindings, MachinePort};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::Directory;
+use crate::{Directory, Result, block_on};
 
 const LOCK: &str = "ports.lock";
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -39,6 +39,16 @@ pub async fn follow(directory: &Directory, server: SocketAddr, ports: &watch::Se
         }
         sleep(RETRY_DELAY * 2).await;
     }
+}
+
+/// The ports that the Services have now.
+pub fn published(client: &Client) -> Result<Bindings> {
+    block_on(&Cancel::default(), async {
+        let services = client.list::<Service>(Service::PATH).await;
+        let services =
+            services.map_err(|error| DriverError::failed("could not list the Services").source(error))?;
+        Ok(bindings(&mut services.iter()))
+    })
 }
 
 async fn serve(client: &Client, ports: &watch::Sender<Bindings>) {

@@ -35,6 +35,18 @@ impl Store {
             .map_err(|source| StoreError::Write { path: dir, source })
     }
 
+    /// The root of the store that this one is a leftover of, or else its own.
+    #[must_use]
+    pub fn main_root(&self) -> &std::path::Path {
+        let root = self.root();
+        let is_id =
+            root.file_name().is_some_and(|name| Uuid::try_parse_ascii(name.as_encoded_bytes()).is_ok());
+        match root.parent() {
+            Some(dir) if is_id && dir.ends_with(LEFTOVERS) => dir.parent().unwrap_or(root),
+            _ => root,
+        }
+    }
+
     /// Every leftover machine with the store that holds it.
     pub fn leftovers(&self) -> Result<Vec<(Self, Record)>, StoreError> {
         let dir = self.root().join(LEFTOVERS);

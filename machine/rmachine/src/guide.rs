@@ -116,6 +116,11 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
          rmachine cluster cert revoke demo db",
     ),
     ("cluster address", "rmachine cluster address add home 192.168.1.50"),
+    (
+        "cluster port",
+        "rmachine cluster port add prod 80 443
+         rmachine cluster port add prod 5432 --from 198.51.100.0/24",
+    ),
     ("cluster backup", "rmachine cluster backup demo demo.db"),
     ("cluster restore", "rmachine cluster restore demo demo.db"),
     (

@@ -44,6 +44,14 @@ impl MemoryDisk {
         Self { size: size.next_multiple_of(512), written: BTreeMap::new() }
     }
 
+    /// The numbers of the blocks that were written to, even with zeros, in order. `size` is a multiple of 64 KiB.
+    #[must_use]
+    pub fn written_blocks(&self, size: usize) -> Vec<usize> {
+        let mut blocks: Vec<usize> = self.written.keys().map(|cluster| cluster * CLUSTER / size).collect();
+        blocks.dedup();
+        blocks
+    }
+
     /// The same content on a disk that is `bytes` larger.
     #[must_use]
     pub fn enlarged(self, bytes: u64) -> Self {

@@ -6,15 +6,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use machine_core::driver::{Cancel, Driver, DriverError, ErrorKind, MachineDir, Session, SshEndpoint};
+use machine_core::firewall::Rules;
 use machine_core::ports::CLUSTER_PORTS;
 use machine_driver::{Arch, CreateRequest};
 use machine_provision::{
     Shell, check_engine, generate_login_key, host_arch, hostbox_for, provision_host, wait_for_login,
 };
-use machine_types::State;
+use machine_types::{MachineName, State};
 use serde_json::Value;
 
 use crate::credentials::{self, Secrets};
+use crate::firewall::ClusterFirewall;
 use crate::record::ServerRecord;
 use crate::{ApiResult, Call, Launch, Owner, Power, Provider, Server, System, Timing, account, cleanup};
 
@@ -185,6 +187,17 @@ impl ServerDriver {
         let connection = self.run(machine, "echo $SSH_CONNECTION")?;
         // Login scripts may have written before.
         Some(connection.lines().last()?.split(' ').next()?.parse::<IpAddr>().ok()?.to_canonical())
+    }
+
+    fn firewall<'a>(&'a self, session: &Session<'a>) -> Result<ClusterFirewall<'a>, DriverError> {
+        let missing = || DriverError::unsupported(self.name, "firewall for this machine's cluster");
+        let (network, provider) = self.provider.cluster_network().ok_or_else(missing)?;
+        Ok(ClusterFirewall {
+            call: Call::of(session, self.timing),
+            machine: session.place,
+            network,
+            provider,
+        })
     }
 
     fn boot_id(&self, machine: &MachineDir) -> Option<String> {
@@ -363,12 +376,30 @@ impl Driver for ServerDriver {
     }
 
     fn manages_firewall(&self) -> bool {
-        self.provider.manages_firewall()
+        self.provider.manages_firewall() || self.cluster_network().is_some()
+    }
+
+    fn cluster_network(&self) -> Option<&MachineName> {
+        self.provider.cluster_network().map(|(network, _)| network.cluster())
+    }
+
+    fn firewall_rules(&self, session: &Session<'_>) -> Result<Rules, DriverError> {
+        let mut firewall = self.firewall(session)?;
+        // A status should not wait for minutes.
+        firewall.call.timing.call = self.timing.request;
+        Ok(firewall.rules()?)
+    }
+
+    fn change_firewall(&self, session: &Session<'_>, add: &Rules, remove: &Rules) -> Result<(), DriverError> {
+        Ok(self.firewall(session)?.change(add, remove)?)
     }
 
     fn set_cluster_peers(&self, session: &Session<'_>, members: &[IpAddr]) -> Result<(), DriverError> {
         let needs_workstation = self.manages_firewall() && !members.is_empty();
         let workstation = needs_workstation.then(|| self.workstation_address(session.place)).flatten();
+        if self.cluster_network().is_some() {
+            return Ok(self.firewall(session)?.set_peers(members, workstation)?);
+        }
         let call = Call::of(session, self.timing);
         Ok(self.provider.set_cluster_peers(&call, session.place, members, workstation)?)
     }

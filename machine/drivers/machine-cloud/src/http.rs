@@ -53,7 +53,7 @@ pub struct Response {
     /// The body.
     pub body: String,
     retry_after: Option<Duration>,
-    etag: Option<String>,
+    headers: reqwest::header::HeaderMap,
     context: String,
 }
 
@@ -140,7 +140,7 @@ impl Http {
                 .ok()
         };
         let retry_after = requested_delay(header, SystemTime::now());
-        let etag = header("etag").map(str::to_owned);
+        let headers = response.headers().clone();
         let reason = match response.extensions().get::<hyper::ext::ReasonPhrase>() {
             Some(reason) => String::from_utf8_lossy(reason.as_bytes()).into_owned(),
             None => response.status().canonical_reason().unwrap_or_default().to_owned(),
@@ -153,7 +153,7 @@ impl Http {
             }
         }
         let body = String::from_utf8_lossy(&body).into_owned();
-        Ok(Response { status: response.status().as_u16(), reason, body, retry_after, etag, context })
+        Ok(Response { status: response.status().as_u16(), reason, body, retry_after, headers, context })
     }
 
     fn transport_error(&self, context: &str, error: &reqwest::Error) -> ApiError {
@@ -174,7 +174,7 @@ impl Http {
                 "Redfish" => {
                     "name its CA with SSL_CERT_FILE, or pin its certificate with `--metal-controller-fingerprint`"
                 }
-                "EC2" | "STS" => {
+                "EBS" | "EC2" | "STS" => {
                     "check the endpoint, and name a private CA with AWS_CA_BUNDLE or SSL_CERT_FILE"
                 }
                 _ => "check the endpoint, and name a private CA with SSL_CERT_FILE",
@@ -198,7 +198,13 @@ impl Response {
     /// The version of the resource, if the server names one.
     #[must_use]
     pub fn etag(&self) -> Option<&str> {
-        self.etag.as_deref()
+        self.header("etag")
+    }
+
+    /// The value of a header.
+    #[must_use]
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
     }
 
     /// The body as JSON. An unreadable response counts as lost.

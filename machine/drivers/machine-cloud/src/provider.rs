@@ -8,7 +8,7 @@ use machine_driver::Arch;
 use machine_types::State;
 use serde::{Deserialize, Serialize};
 
-use crate::{ApiResult, Call, Owner};
+use crate::{ApiResult, Call, ClusterNetwork, Firewall, Owner};
 
 /// Creates and controls the server of one machine. Waiting, ssh and the engine are [`crate::ServerDriver`]'s job.
 pub trait Provider: Send {
@@ -61,6 +61,11 @@ pub trait Provider: Send {
         _workstation: Option<IpAddr>,
     ) -> ApiResult<()> {
         Ok(())
+    }
+
+    /// The network of the machine's cluster and the calls for its firewall, which replace [`Self::set_cluster_peers`].
+    fn cluster_network(&self) -> Option<(&ClusterNetwork, &dyn Firewall)> {
+        None
     }
 
     /// The account that the credentials belong to, if the provider names it.

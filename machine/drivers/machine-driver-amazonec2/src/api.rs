@@ -1,4 +1,4 @@
-//! Signed requests to the query APIs of EC2 and STS: parameters, errors and pages.
+//! Signed requests to AWS, and the query APIs of EC2 and STS: parameters, errors and pages.
 
 use machine_cloud::{ApiError, ApiResult, Call, Http, Owner, Request, Response, check_endpoint, form};
 use machine_core::driver::DriverError;
@@ -14,6 +14,8 @@ use crate::config::Config;
 use crate::credentials::{self, Credentials};
 use crate::signature::{Signed, authorization};
 use crate::{AmazonEc2, xml};
+
+pub(crate) const IAM_HINT: &str = "docs/guides/cloud-drivers.md lists the IAM actions that the driver needs";
 
 /// One action with its parameters.
 #[derive(Clone)]
@@ -123,31 +125,46 @@ impl Service {
         Ok(Self { name, region: settings.region.clone(), http, url })
     }
 
-    /// Sends one request, signed if there are credentials.
+    /// Sends one request, signed if there are credentials. Its path is empty, or below that of the endpoint.
+    pub(crate) fn exchange(
+        &self,
+        call: &Call<'_>,
+        request: &Request<'_>,
+        credentials: Option<&Credentials>,
+    ) -> ApiResult<Response> {
+        let Request { operation, method, body, .. } = *request;
+        let path = &match request.path {
+            "" => self.url.path().to_owned(),
+            below => format!("{}{below}", self.url.path().trim_end_matches('/')),
+        };
+        let format = format_description!("[year][month][day]T[hour][minute][second]Z");
+        let time = &OffsetDateTime::now_utc().format(format).expect("the present has a date");
+        let mut headers = request.headers.to_vec();
+        headers.push(("host", self.url[Position::BeforeHost..Position::AfterPort].to_owned()));
+        headers.push(("x-amz-date", time.clone()));
+        if let Some(credentials) = credentials {
+            headers.extend(credentials.token.clone().map(|token| ("x-amz-security-token", token)));
+            headers.sort();
+            let service = &self.name.to_lowercase();
+            let signed =
+                Signed { method, path, headers: &headers, body, time, region: &self.region, service };
+            headers.push(("authorization", authorization(&signed, credentials)));
+        }
+        self.http.send(call, &Request { operation, method, path, headers: &headers, body })
+    }
+
+    /// Sends one action of a query API.
     pub(crate) fn send(
         &self,
         call: &Call<'_>,
         query: &Query,
         credentials: Option<&Credentials>,
     ) -> ApiResult<Value> {
-        let format = format_description!("[year][month][day]T[hour][minute][second]Z");
-        let time = OffsetDateTime::now_utc().format(format).expect("the present has a date");
-        let mut headers = vec![
-            ("content-type", "application/x-www-form-urlencoded".to_owned()),
-            ("host", self.url[Position::BeforeHost..Position::AfterPort].to_owned()),
-            ("x-amz-date", time.clone()),
-        ];
         let body = form(&query.parameters);
-        let (method, path, body, region) = ("POST", self.url.path(), body.as_bytes(), &self.region);
-        if let Some(credentials) = credentials {
-            headers.extend(credentials.token.clone().map(|token| ("x-amz-security-token", token)));
-            let service = &self.name.to_lowercase();
-            let signed = Signed { method, path, headers: &headers, body, time: &time, region, service };
-            headers.push(("authorization", authorization(&signed, credentials)));
-        }
-        let response = self
-            .http
-            .send(call, &Request { operation: query.action, method, path, headers: &headers, body })?;
+        let headers = &[("content-type", "application/x-www-form-urlencoded".to_owned())];
+        let request =
+            Request { operation: query.action, method: "POST", path: "", headers, body: body.as_bytes() };
+        let response = self.exchange(call, &request, credentials)?;
         if !response.is_success() {
             return Err(error(&response));
         }
@@ -159,7 +176,7 @@ impl Service {
 pub(crate) struct Api<'a> {
     pub(crate) call: &'a Call<'a>,
     pub(crate) settings: &'a AmazonEc2,
-    config: Config,
+    pub(crate) config: Config,
     service: Service,
 }
 
@@ -200,6 +217,11 @@ impl<'a> Api<'a> {
     }
 }
 
+/// Whether EC2 has rejected a request for good with this error code.
+pub(crate) fn has_code(error: &ApiError, code: &str) -> bool {
+    matches!(error, ApiError::Fatal(error) if error.message.contains(code))
+}
+
 fn error(response: &Response) -> ApiError {
     let of_ec2 = xml::parse(&response.body, "Response").map(|body| body["Errors"].clone());
     let errors = of_ec2.or_else(|| xml::parse(&response.body, "ErrorResponse")).unwrap_or_default();
@@ -209,15 +231,15 @@ fn error(response: &Response) -> ApiError {
     let fatal = |hint: &str| DriverError::failed(response.describe(&reason)).hint(hint).into();
     match code {
         _ if code.ends_with(".NotFound") => ApiError::NotFound(response.describe(&reason)),
+        "InvalidAMIID.Unavailable" => ApiError::NotFound(response.describe(&reason)),
+        "InvalidSnapshot.InUse" => response.busy(&reason),
         _ if code.ends_with(".Duplicate") => ApiError::Exists(response.describe(&reason)),
         _ if code.contains("Throttl") => response.busy(&reason),
         "RequestLimitExceeded" | "DependencyViolation" | "IncorrectInstanceState" => response.busy(&reason),
         "AuthFailure" | "SignatureDoesNotMatch" | "RequestExpired" => {
             fatal("check the credentials and this computer's clock")
         }
-        "UnauthorizedOperation" => {
-            fatal("docs/guides/cloud-drivers.md lists the IAM actions that the driver needs")
-        }
+        "UnauthorizedOperation" => fatal(IAM_HINT),
         "InsufficientInstanceCapacity" | "Unsupported" => fatal("try another zone or instance type"),
         "AccessDenied" => fatal("check the role's trust policy"),
         "RulesPerSecurityGroupLimitExceeded" => {

@@ -6,15 +6,18 @@ use machine_driver::Arch;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::api::{Api, Query};
+use crate::api::{Api, Query, Tags, has_code};
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 pub(crate) struct Image {
     pub(crate) image_id: String,
     architecture: String,
     pub(crate) root_device_name: String,
     creation_date: Option<String>,
+    pub(crate) name: String,
+    pub(crate) image_state: String,
+    pub(crate) tag_set: Tags,
 }
 
 /// The image that the flags name, or the newest Ubuntu. It fits the instance type.
@@ -61,7 +64,7 @@ pub(crate) fn architecture(api: &Api<'_>) -> ApiResult<Arch> {
     };
     let query = Query::new("DescribeInstanceTypes").with("InstanceType.1", name);
     let types: Vec<Value> = match api.list(&query, "instanceTypeSet") {
-        Err(ApiError::Fatal(error)) if error.message.contains("InvalidInstanceType") => {
+        Err(error) if has_code(&error, "InvalidInstanceType") => {
             return refuse(format!("{region} has no instance type `{name}`"));
         }
         // The next request reports wrong credentials.
@@ -71,12 +74,16 @@ pub(crate) fn architecture(api: &Api<'_>) -> ApiResult<Arch> {
     };
     let Some(listed) = types.first().and_then(|it| it["processorInfo"]["supportedArchitectures"].as_array())
     else {
-        return Ok(if is_arm(name) { Arch::Arm64 } else { Arch::Amd64 });
+        return Ok(architecture_by_name(name));
     };
     match listed.iter().find_map(|it| it.as_str()?.parse().ok()) {
         Some(arch) => Ok(arch),
         None => refuse(format!("`{name}` instances do not run Linux for amd64 or arm64")),
     }
+}
+
+pub(crate) fn architecture_by_name(instance_type: &str) -> Arch {
+    if is_arm(instance_type) { Arch::Arm64 } else { Arch::Amd64 }
 }
 
 /// Graviton's families have a `g` after the generation, as `t4g` and `c7gn`.

@@ -15,7 +15,11 @@ pub(crate) const MAX_USER_DATA: usize = 16 * 1024;
 pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
     let (settings, machine) = (api.settings, launch.machine);
     let user_data = binary_user_data(launch.ignition, settings.userdata.as_deref(), MAX_USER_DATA)?;
-    let (image, subnet) = (image::find(api)?, network::subnet(api)?);
+    let subnet = network::subnet(api)?;
+    let image = match &settings.own_image {
+        Some(own) => own.ensure(api, machine)?,
+        None => image::find(api)?,
+    };
     let mut query = run_instances(settings, &image)
         // EC2 itself then answers a repeated request with the first instance.
         .with("ClientToken", machine.id)

@@ -1,14 +1,16 @@
 //! Machines as instances of Amazon EC2, with docker-machine's flags.
 //!
-//! By default the daemons are installed on Canonical's newest Ubuntu 24.04. Importing images is not done here.
+//! By default the daemons are installed on Canonical's newest Ubuntu 24.04. With `--hostos`, instances boot our own image.
 
 mod api;
 mod config;
 mod credentials;
+mod ebs;
 mod firewall;
 mod image;
 mod launch;
 mod network;
+mod own_image;
 mod provider;
 mod rules;
 mod settings;

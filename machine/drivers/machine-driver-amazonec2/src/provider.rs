@@ -17,11 +17,14 @@ use uuid::Uuid;
 
 use crate::api::{Api, Query, Tags};
 use crate::firewall::{self, Group};
+use crate::own_image::{self, OwnImage};
 use crate::{AmazonEc2, image, launch, network};
 
 pub(crate) const INSTANCE: &str = "instance";
 pub(crate) const KEY_PAIR: &str = "key-pair";
 pub(crate) const GROUP: &str = "security-group";
+pub(crate) const IMAGE: &str = "image";
+pub(crate) const SNAPSHOT: &str = "snapshot";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -94,10 +97,12 @@ fn instance_of(api: &Api<'_>, machine: &MachineDir) -> ApiResult<Option<Instance
     Ok(instances(api, query_of(api.settings, machine))?.pop())
 }
 
-fn delete(api: &Api<'_>, kind: &str, id: &str) -> ApiResult<()> {
+pub(crate) fn delete(api: &Api<'_>, kind: &str, id: &str) -> ApiResult<()> {
     let query = match kind {
         INSTANCE => Query::new("TerminateInstances").with("InstanceId.1", id),
         KEY_PAIR => Query::new("DeleteKeyPair").with("KeyName", id),
+        IMAGE => Query::new("DeregisterImage").with("ImageId", id),
+        SNAPSHOT => Query::new("DeleteSnapshot").with("SnapshotId", id),
         _ => {
             // A group cannot be deleted before its instance has terminated.
             let users = Query::new("DescribeInstances").filter("instance.group-id", id);
@@ -108,6 +113,21 @@ fn delete(api: &Api<'_>, kind: &str, id: &str) -> ApiResult<()> {
         }
     };
     optional(api.call.retry(|| api.send(&query))).map(drop)
+}
+
+fn choose_release(settings: &AmazonEc2, request: &CreateRequest<'_>) -> Result<OwnImage, DriverError> {
+    if settings.userdata.is_some() {
+        return Err(invalid("rmachine's image takes --ignition instead of --amazonec2-userdata"));
+    }
+    if settings.http_endpoint == "disabled" {
+        return Err(invalid("rmachine's image reads its config from the metadata service")
+            .hint("leave out `--amazonec2-http-endpoint disabled`"));
+    }
+    let workstation = request.workstation;
+    let arch =
+        workstation.requested_arch().unwrap_or_else(|| image::architecture_by_name(&settings.instance_type));
+    let (release, arch) = workstation.release_for(None, Some(arch))?;
+    Ok(OwnImage { release, arch })
 }
 
 impl Provider for AmazonEc2 {
@@ -124,7 +144,10 @@ impl Provider for AmazonEc2 {
     fn check(&self, call: &Call<'_>, _machine: &MachineDir) -> ApiResult<()> {
         let api = Api::new(self, call)?;
         firewall::check(&api, &network::subnet(&api)?.vpc_id)?;
-        image::find(&api).map(drop)
+        match &self.own_image {
+            Some(own) => own.check(&api),
+            None => image::find(&api).map(drop),
+        }
     }
 
     fn create(&self, call: &Call<'_>, launch: &Launch<'_>) -> ApiResult<()> {
@@ -272,8 +295,9 @@ impl Cloud for AmazonEc2 {
         if self.keypair_name.is_some() && self.ssh_keypath.is_none() {
             return Err(invalid("using --amazonec2-keypair-name also requires --amazonec2-ssh-keypath"));
         }
-        if self.hostos && self.ami.is_none() {
-            return Err(invalid("--amazonec2-hostos requires --amazonec2-ami"));
+        if self.ami.is_none() && (self.hostos || request.workstation.wants_hostos()) {
+            self.own_image = Some(choose_release(self, request)?);
+            self.hostos = true;
         }
         binary_user_data(None, self.userdata.as_deref(), launch::MAX_USER_DATA)?;
         firewall::public_rules(self).map(drop)
@@ -296,6 +320,9 @@ impl Cloud for AmazonEc2 {
         }
         for it in firewall::groups(&api, |query| query.owned_by(machine))? {
             add(&it.tag_set, GROUP, &it.group_id, &it.group_name);
+        }
+        if machine.is_none() {
+            resources.extend(own_image::resources(&api)?);
         }
         Ok(resources)
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::config::{Config, default_endpoint};
+use crate::own_image::OwnImage;
 
 const REGION: &str = "us-east-1";
 
@@ -48,9 +49,13 @@ pub struct AmazonEc2 {
     /// Image [default: the newest Ubuntu 24.04]
     #[arg(id = "amazonec2-ami", long, env = "AWS_AMI", value_name = "ID")]
     pub(crate) ami: Option<String>,
-    /// The image holds a disk from `rmachine image disk`
+    /// The image holds a disk from `rmachine image disk`; without one, as --hostos
     #[arg(id = "amazonec2-hostos", long)]
     pub(crate) hostos: bool,
+    /// The release to upload, in place of `ami`.
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) own_image: Option<OwnImage>,
     /// Instance type; the image follows its architecture
     #[arg(id = "amazonec2-instance-type", long, env = "AWS_INSTANCE_TYPE")]
     #[arg(default_value = "t3.micro", value_name = "TYPE")]

@@ -5,6 +5,9 @@ use ring::hmac;
 
 use crate::credentials::Credentials;
 
+/// Its value is signed in place of the body's digest.
+pub(crate) const PAYLOAD_HEADER: &str = "x-amz-content-sha256";
+
 /// The parts of a request that are signed.
 pub(crate) struct Signed<'a> {
     pub(crate) method: &'a str,
@@ -24,7 +27,9 @@ pub(crate) fn authorization(request: &Signed<'_>, credentials: &Credentials) -> 
     let hash = |bytes: &[u8]| hex::encode(digest(&SHA256, bytes));
     let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
     let lines: String = headers.iter().flat_map(|(name, value)| [*name, ":", value.trim(), "\n"]).collect();
-    let canonical = format!("{method}\n{path}\n\n{lines}\n{names}\n{}", hash(body));
+    let declared = headers.iter().find(|(name, _)| *name == PAYLOAD_HEADER);
+    let payload = declared.map_or_else(|| hash(body), |(_, value)| value.clone());
+    let canonical = format!("{method}\n{path}\n\n{lines}\n{names}\n{payload}");
     let scope = format!("{}/{region}/{service}/aws4_request", &time[..8]);
     let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hash(canonical.as_bytes()));
     let sign = |key: Vec<u8>, part: &str| {

@@ -111,7 +111,8 @@ impl Api {
         user_data: &str,
     ) -> Result<Droplet, ApiError> {
         let (config, user_data) = (config.clone(), user_data.to_owned());
-        self.run("create the droplet", move |client| client.create_droplet(&config, key, &user_data)).await
+        self.run("create the droplet", move |client| client.create_droplet(&config, key, &user_data, None))
+            .await
     }
 
     /// Removes all droplets with this tag, if there are any.

@@ -56,7 +56,9 @@ impl<'a> Client<'a> {
         for page in 1..=MAX_PAGES {
             let (items, links): (Vec<T>, Value) = self.call.retry(|| {
                 let response = self.send("GET", &format!("{path}per_page=200&page={page}"), &Value::Null)?;
-                Ok((response.field(field)?, response.field("links")?))
+                // Some empty lists are `null`.
+                let is_null = response.json::<Value>()?.get(field).is_some_and(Value::is_null);
+                Ok((if is_null { Vec::new() } else { response.field(field)? }, response.field("links")?))
             })?;
             all.extend(items);
             if links["pages"]["next"].is_null() {
@@ -64,6 +66,14 @@ impl<'a> Client<'a> {
             }
         }
         Ok(all)
+    }
+
+    /// As [`Self::list`], but empty for a token without that scope, which cannot have created any.
+    pub(crate) fn list_if_allowed<T: DeserializeOwned>(&self, path: &str, field: &str) -> ApiResult<Vec<T>> {
+        match self.list(path, field) {
+            Err(error) if Rejection::of(&error).is_some_and(|cause| cause.status == 403) => Ok(Vec::new()),
+            result => result,
+        }
     }
 
     /// Deletes what is at `path`, if anything is.
@@ -79,8 +89,17 @@ fn classify(operation: &str, response: &Response) -> ApiError {
         408 | 429 | 500.. => return response.error(&message, ""),
         // A droplet performs one action at a time.
         422 if message.to_lowercase().contains("pending") => return response.busy(&message),
-        422 if message.contains("already in use") => return ApiError::Exists(response.describe(&message)),
+        409 | 422
+            if ["already in use", "already exists", "duplicate name"]
+                .iter()
+                .any(|it| message.contains(it)) =>
+        {
+            return ApiError::Exists(response.describe(&message));
+        }
         401 => "check DIGITALOCEAN_ACCESS_TOKEN",
+        403 if operation.contains("/firewalls") || operation.contains("/vpcs") => {
+            "for a cluster's network, the token must read, create, change and remove firewalls, VPCs and tags"
+        }
         403 => {
             "the token must read, create, change and remove droplets and ssh keys, and create images and tags"
         }

@@ -1,18 +1,21 @@
 //! A [`ServerDriver`] whose record has the layout of [`DropletConfig`], which earlier releases and scripts read.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use machine_cloud::credentials::Secrets;
 use machine_cloud::{ServerDriver, Timing};
 use machine_core::driver::{Driver, DriverError, MachineDir, Session, SshEndpoint};
+use machine_core::firewall::Rules;
 use machine_driver::CreateRequest;
-use machine_types::State;
+use machine_types::{MachineName, State};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::config::{Adopted, DropletConfig};
 use crate::provider::DropletProvider;
 
+const CLUSTER_NETWORK: &str = "ClusterNetwork";
 const PRIVATE_ADDRESS: &str = "PrivateIPAddress";
 
 /// One machine as a droplet.
@@ -44,9 +47,10 @@ impl DigitalOceanDriver {
     }
 
     pub(crate) fn load_with_token(data: Value, token: Option<String>) -> Result<Self, DriverError> {
-        let config = DropletConfig::deserialize(&data)
-            .map_err(|error| DriverError::failed("config.json does not describe a droplet").source(error))?;
+        let invalid = |error| DriverError::failed("config.json does not describe a droplet").source(error);
+        let config = DropletConfig::deserialize(&data).map_err(invalid)?;
         let mut provider = DropletProvider::new(config, token);
+        provider.cluster_network = Option::deserialize(&data[CLUSTER_NETWORK]).map_err(invalid)?;
         provider.adopted = Adopted::deserialize(&data).ok();
         Ok(Self::with_record(data, provider))
     }
@@ -56,7 +60,10 @@ impl DigitalOceanDriver {
         request: &CreateRequest<'_>,
         secrets: Secrets,
     ) -> Self {
-        let record = json!(provider.config);
+        let mut record = json!(provider.config);
+        if let Some(network) = &provider.cluster_network {
+            record[CLUSTER_NETWORK] = json!(network);
+        }
         Self { server: ServerDriver::new(crate::NAME, provider, request, json!({}), secrets), record }
     }
 
@@ -137,6 +144,26 @@ impl Driver for DigitalOceanDriver {
 
     fn address(&self) -> Option<String> {
         self.server.address()
+    }
+
+    fn manages_firewall(&self) -> bool {
+        self.server.manages_firewall()
+    }
+
+    fn set_cluster_peers(&self, session: &Session<'_>, members: &[IpAddr]) -> Result<(), DriverError> {
+        self.server.set_cluster_peers(session, members)
+    }
+
+    fn cluster_network(&self) -> Option<&MachineName> {
+        self.server.cluster_network()
+    }
+
+    fn firewall_rules(&self, session: &Session<'_>) -> Result<Rules, DriverError> {
+        self.server.firewall_rules(session)
+    }
+
+    fn change_firewall(&self, session: &Session<'_>, add: &Rules, remove: &Rules) -> Result<(), DriverError> {
+        self.server.change_firewall(session, add, remove)
     }
 
     fn private_address(&self) -> Option<String> {

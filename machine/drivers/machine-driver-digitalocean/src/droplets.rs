@@ -65,14 +65,16 @@ impl Client<'_> {
         self.list(&format!("{DROPLETS}?tag_name={tag}&"), "droplets")
     }
 
-    /// The droplets of one machine. Those with GPUs are listed only on request, and then not by tag.
+    /// The droplets of one machine.
     pub(crate) fn droplets_of(&self, config: &DropletConfig) -> ApiResult<Vec<Droplet>> {
         let tag = config.tag();
-        if !config.size.starts_with("gpu-") {
-            return self.droplets(&tag);
-        }
+        if config.size.starts_with("gpu-") { self.gpu_droplets(&tag) } else { self.droplets(&tag) }
+    }
+
+    /// Droplets with GPUs are listed only on request, and then not by tag.
+    pub(crate) fn gpu_droplets(&self, tag: &str) -> ApiResult<Vec<Droplet>> {
         let mut all: Vec<Droplet> = self.list(&format!("{DROPLETS}?type=gpus&"), "droplets")?;
-        all.retain(|droplet| droplet.tags.as_ref().is_some_and(|tags| tags.contains(&tag)));
+        all.retain(|droplet| droplet.tags.iter().flatten().any(|own| own == tag));
         Ok(all)
     }
 
@@ -97,15 +99,19 @@ impl Client<'_> {
         config: &DropletConfig,
         key: u64,
         user_data: &str,
+        vpc: Option<&str>,
     ) -> ApiResult<Droplet> {
         let mut tags = config.tags.clone();
         tags.push(config.tag());
         let image = config.image.parse::<u64>().map_or_else(|_| json!(config.image), |id| json!(id));
-        let request = json!({
+        let mut request = json!({
             "name": config.machine_name, "region": config.region, "size": config.size, "image": image,
             "ssh_keys": [key], "backups": config.backups, "ipv6": config.ipv6,
             "monitoring": config.monitoring, "tags": tags, "user_data": user_data,
         });
+        if let Some(vpc) = vpc {
+            request["vpc_uuid"] = vpc.into();
+        }
         self.send("POST", DROPLETS, &request)?.field("droplet")
     }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use machine_cloud::{check_endpoint, credentials, user_data};
+use machine_cloud::{ClusterNetwork, check_endpoint, credentials, user_data};
 use machine_core::driver::DriverError;
 use machine_driver::CreateRequest;
 use machine_driver::flags::invalid;
@@ -59,6 +59,13 @@ pub(crate) struct DigitalOcean {
     /// File with user data for a distribution's cloud-init
     #[arg(long, env = "DIGITALOCEAN_USERDATA", value_name = "FILE")]
     digitalocean_userdata: Option<PathBuf>,
+    /// Give the cluster a firewall and a VPC [default: with --hostos, or if the
+    /// cluster has them]
+    #[arg(long)]
+    digitalocean_cluster_network: bool,
+    /// Create the droplet without those
+    #[arg(long, conflicts_with = "digitalocean_cluster_network")]
+    digitalocean_no_cluster_network: bool,
     /// Accepted for compatibility: every droplet has a private address
     #[arg(long, hide = true)]
     digitalocean_private_networking: bool,
@@ -72,7 +79,9 @@ impl DigitalOcean {
     /// The driver of a new machine.
     pub(crate) fn driver(&self, request: &CreateRequest<'_>) -> Result<DigitalOceanDriver, DriverError> {
         let (machine, workstation) = (request.machine, request.workstation);
-        let ours = || workstation.disk_image_url().filter(|_| !workstation.is_docker_machine());
+        // `--hostos` replaces a distribution, which needs no import and allows IPv6.
+        let prefers_distribution = workstation.is_docker_machine() || workstation.wants_hostos();
+        let ours = || if prefers_distribution { None } else { workstation.disk_image_url() };
         let image = self.digitalocean_image.clone().or_else(ours).unwrap_or_else(|| UBUNTU.into());
         let tags = self.digitalocean_tags.iter().map(|tag| tag.trim().to_owned());
         let mut config = DropletConfig {
@@ -102,6 +111,10 @@ impl DigitalOcean {
         let mut provider = self.in_account(config)?;
         provider.user_data = user_data(None, self.digitalocean_userdata.as_deref(), MAX_USER_DATA)?;
         provider.existing_key = self.fingerprint().map(str::to_owned);
+        if !self.digitalocean_no_cluster_network {
+            provider.cluster_network =
+                ClusterNetwork::choose(request, crate::NAME, self.digitalocean_cluster_network)?;
+        }
         // Callers of docker-machine pass the token to `create` only.
         let stored = workstation.is_docker_machine().then_some(("digitalocean_access_token", TOKEN));
         let secrets = credentials::from_command_line(request.flags, stored.as_slice());

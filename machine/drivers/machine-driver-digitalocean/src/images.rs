@@ -1,13 +1,17 @@
-//! Imports our disk image as a custom image, once for each URL and region. All machines share it, so `rm` keeps it.
+//! Imports our disk image as a custom image, once for each URL and region. All machines share it, so `rm` keeps it,
+//! and `gc` removes it once no machine of the store was created from it.
 
 use std::time::Duration;
 
-use machine_cloud::ApiResult;
-use machine_core::driver::{DriverError, ErrorKind};
+use machine_cloud::{ApiResult, Owner, claims};
+use machine_core::driver::{DriverError, ErrorKind, MachineDir};
+use machine_driver::Resource;
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::client::Client;
+
+pub(crate) const IMAGE: &str = "image";
 
 #[derive(Deserialize)]
 struct Image {
@@ -15,6 +19,7 @@ struct Image {
     name: String,
     status: String,
     error_message: Option<String>,
+    tags: Option<Vec<String>>,
 }
 
 impl Image {
@@ -26,8 +31,8 @@ impl Image {
 
 impl Client<'_> {
     /// The id of the image at `url`, once it is available in `region`.
-    pub(crate) fn import_image(&self, url: &str, region: &str) -> ApiResult<u64> {
-        let Image { id, name, status, .. } = self.find_or_import(url, region)?;
+    pub(crate) fn import_image(&self, machine: &MachineDir, url: &str, region: &str) -> ApiResult<u64> {
+        let Image { id, name, status, .. } = self.find_or_import(machine, url, region)?;
         if status == "available" {
             return Ok(id);
         }
@@ -47,9 +52,25 @@ impl Client<'_> {
         })
     }
 
-    fn find_or_import(&self, url: &str, region: &str) -> ApiResult<Image> {
+    /// The imported images of all stores. A snapshot may carry a machine's tags, but no id that follows from its name.
+    pub(crate) fn imported_images(&self) -> ApiResult<Vec<Resource>> {
+        let resource = |image: Image| {
+            let owner = Owner::from_tags(&image.tags?.join(" "))?;
+            (owner.machine == claims::id(&image.name)).then(|| owner.resource(IMAGE, &image.id, &image.name))
+        };
+        Ok(self
+            .list_if_allowed("/v2/images?private=true&", "images")?
+            .into_iter()
+            .filter_map(resource)
+            .collect())
+    }
+
+    fn find_or_import(&self, machine: &MachineDir, url: &str, region: &str) -> ApiResult<Image> {
         let name = format!("hostos-{region}-{:x}", md5::compute(url));
-        let request = json!({ "name": name, "url": url, "region": region, "distribution": "Unknown", "tags": ["rmachine"] });
+        let mut tags = claims::add(machine, claims::id(&name))?.tags();
+        tags.push("rmachine".into());
+        let request =
+            json!({ "name": name, "url": url, "region": region, "distribution": "Unknown", "tags": tags });
         let find = || {
             let images: Vec<Image> = self.list("/v2/images?private=true&", "images")?;
             Ok(images.into_iter().find(|image| image.name == name && image.error().is_none()))

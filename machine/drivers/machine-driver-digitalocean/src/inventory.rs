@@ -1,11 +1,13 @@
-//! The droplets and ssh keys of an account that belong to machines, for `rmachine gc`.
+//! What belongs to machines and clusters in an account, for `rmachine gc`.
 
 use machine_cloud::{Call, Owner, Timing};
 use machine_core::driver::{Cancel, DriverError};
 use machine_driver::{Inventory, Resource};
 use serde::Deserialize;
 
+use crate::cluster::in_use;
 use crate::droplets::DROPLETS;
+use crate::images::IMAGE;
 use crate::keys::KEYS;
 use crate::provider::{DROPLET, DropletProvider, KEY};
 
@@ -31,20 +33,25 @@ impl Inventory for Account {
                 resources.extend(owner.map(|owner| owner.resource(kind, &id, &name)));
             }
         }
+        resources.extend(client.imported_images()?);
+        resources.extend(client.cluster_resources()?);
         Ok(resources)
     }
 
-    fn delete(
-        &self,
-        cancel: &Cancel,
-        Resource { kind, id, machine, .. }: &Resource,
-    ) -> Result<(), DriverError> {
+    fn delete(&self, cancel: &Cancel, resource: &Resource) -> Result<(), DriverError> {
+        let Resource { kind, id, machine, .. } = resource;
         let call = Call { cancel, observer: None, timing: self.1 };
         let client = self.0.client(&call)?;
-        if kind != DROPLET {
-            return Ok(client.delete_key(id)?);
+        match kind.as_str() {
+            DROPLET => client.delete_droplet(id)?,
+            IMAGE => client.delete(&format!("/v2/images/{id}"))?,
+            KEY => return Ok(client.delete_key(id)?),
+            _ => {
+                let is_gone = client.delete_unused(resource)?;
+                let hint = "DigitalOcean's control panel shows what uses it";
+                return if is_gone { Ok(()) } else { Err(DriverError::failed(in_use(resource)).hint(hint)) };
+            }
         }
-        client.delete_droplet(id)?;
         Ok(client.delete_tag(&Owner { machine: *machine, store: None }.unique_name())?)
     }
 }

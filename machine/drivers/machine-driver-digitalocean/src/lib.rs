@@ -5,9 +5,11 @@
 
 mod api;
 mod client;
+mod cluster;
 mod config;
 mod driver;
 mod droplets;
+mod firewall;
 mod flags;
 mod images;
 mod inventory;

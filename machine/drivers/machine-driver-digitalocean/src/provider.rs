@@ -4,7 +4,10 @@ use std::cell::Cell;
 use std::fs;
 
 use machine_cloud::cleanup::{create_once, remove_listed};
-use machine_cloud::{ApiResult, Call, Launch, Owner, Power, Provider, Server, System, optional, user_data};
+use machine_cloud::{
+    ApiResult, Call, ClusterNetwork, Firewall, Launch, Owner, Power, Provider, Server, System, optional,
+    user_data,
+};
 use machine_core::driver::{DriverError, MachineDir};
 use machine_driver::Resource;
 use machine_types::State;
@@ -26,6 +29,7 @@ pub(crate) struct DropletProvider {
     pub(crate) user_data: String,
     /// The fingerprint of a key of the account, which is used instead of a new one.
     pub(crate) existing_key: Option<String>,
+    pub(crate) cluster_network: Option<ClusterNetwork>,
     token: Option<String>,
     /// While it is unknown, the droplet is found by its tag.
     droplet: Cell<Option<u64>>,
@@ -34,7 +38,15 @@ pub(crate) struct DropletProvider {
 impl DropletProvider {
     pub(crate) fn new(config: DropletConfig, token: Option<String>) -> Self {
         let droplet = Cell::new(Some(config.droplet_id).filter(|id| *id != 0));
-        Self { config, adopted: None, user_data: String::new(), existing_key: None, token, droplet }
+        Self {
+            config,
+            adopted: None,
+            user_data: String::new(),
+            existing_key: None,
+            cluster_network: None,
+            token,
+            droplet,
+        }
     }
 
     pub(crate) fn client<'a>(&self, call: &'a Call<'a>) -> ApiResult<Client<'a>> {
@@ -90,7 +102,7 @@ impl Provider for DropletProvider {
         &self.config.ssh_user
     }
 
-    fn check(&self, call: &Call<'_>, _machine: &MachineDir) -> ApiResult<()> {
+    fn check(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
         if self.config.image.is_empty() {
             let hint = "put the file of `rmachine image disk hostos.qcow2.gz` on a web server and add \
                 `--digitalocean-image URL`, or use a distribution: `--digitalocean-image ubuntu-24-04-x64`";
@@ -100,6 +112,9 @@ impl Provider for DropletProvider {
         }
         let client = self.client(call)?;
         self.existing_key.as_deref().map(|fingerprint| client.existing_key(fingerprint)).transpose()?;
+        if let Some(network) = &self.cluster_network {
+            client.check_cluster(machine, network, &self.config)?;
+        }
         self.find_droplet(&client).map(drop)
     }
 
@@ -110,8 +125,12 @@ impl Provider for DropletProvider {
         config.tags.extend(launch.owner.tags().into_iter().filter(|other| *other != tag));
         if config.image.contains("://") {
             let _lock = call.lock_imports(machine)?;
-            config.image = client.import_image(&config.image, &config.region)?.to_string();
+            config.image = client.import_image(machine, &config.image, &config.region)?.to_string();
         }
+        let vpc = match &self.cluster_network {
+            Some(network) => Some(client.prepare_cluster(machine, network, &mut config)?),
+            None => None,
+        };
         // Keys have no tags, so the name holds them. Without a key DigitalOcean sends a password by mail.
         let key_name = launch.owner.tags().join(" ");
         self.mark_for_cleanup(machine, &key_name)?;
@@ -122,7 +141,7 @@ impl Provider for DropletProvider {
                 create_once(call, machine, KEY, find_key, || client.create_key(&key_name, launch.public_key))?
             }
         };
-        let create = || Ok(client.create_droplet(&config, key, &user_data)?.id);
+        let create = || Ok(client.create_droplet(&config, key, &user_data, vpc.as_deref())?.id);
         let id = create_once(call, machine, DROPLET, || self.find_droplet(&client), create)?;
         self.droplet.set(Some(id));
         // Names are not unique here, so a request that took effect very late leaves a second droplet.
@@ -170,6 +189,10 @@ impl Provider for DropletProvider {
         })
     }
 
+    fn cluster_network(&self) -> Option<(&ClusterNetwork, &dyn Firewall)> {
+        Some((self.cluster_network.as_ref()?, self))
+    }
+
     fn knows(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<bool> {
         Ok(self.adopted.is_some()
             || !machine.dir.join(files::CLEANUP).exists()
@@ -188,6 +211,7 @@ impl Provider for DropletProvider {
                 .map_err(|error| DriverError::failed("could not delete the cleanup list").source(error))?;
         }
         self.droplet.set(None);
-        Ok(())
+        let Some(network) = &self.cluster_network else { return Ok(()) };
+        network.leave(call, machine, |owner| self.client(call)?.remove_cluster(owner))
     }
 }

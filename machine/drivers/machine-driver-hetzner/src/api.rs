@@ -24,7 +24,7 @@ pub(crate) struct Object {
     pub(crate) id: u64,
     pub(crate) name: String,
     #[serde(default)]
-    labels: BTreeMap<String, String>,
+    pub(crate) labels: BTreeMap<String, String>,
     pub(crate) status: Option<String>,
     pub(crate) architecture: Option<String>,
     /// Of an ssh key.
@@ -32,6 +32,9 @@ pub(crate) struct Object {
     pub(crate) public_net: Option<PublicNet>,
     #[serde(default)]
     pub(crate) private_net: Vec<Address>,
+    /// The fields of other kinds of resource.
+    #[serde(flatten)]
+    pub(crate) other: Value,
 }
 
 #[derive(Deserialize)]
@@ -74,6 +77,11 @@ struct ErrorBody {
 }
 
 impl Object {
+    /// A field that is a list.
+    pub(crate) fn items(&self, field: &str) -> &[Value] {
+        self.other[field].as_array().map_or(&[], Vec::as_slice)
+    }
+
     pub(crate) fn owner(&self) -> Option<Owner> {
         Owner::from_labels(|key| self.labels.get(key).map(String::as_str))
     }
@@ -124,6 +132,14 @@ impl<'a> Api<'a> {
         self.list(collection, ("label_selector", &format!("{}{value}", Owner::MACHINE_LABEL)))
     }
 
+    /// The object of this kind that belongs to a cluster.
+    pub(crate) fn shared(&self, kind: &str, owner: Owner) -> ApiResult<Option<Object>> {
+        Ok(self
+            .owned(&format!("{kind}s"), Some(owner.machine))?
+            .into_iter()
+            .find(|it| it.owner() == Some(owner)))
+    }
+
     pub(crate) fn named(&self, collection: &str, name: &str) -> ApiResult<Object> {
         self.list(collection, ("name", name))?.pop().ok_or_else(|| {
             let kind = collection.trim_end_matches('s');
@@ -154,12 +170,15 @@ fn error(response: &Response) -> ApiError {
     let hint = match code.as_str() {
         "not_found" => return ApiError::NotFound(response.describe(&message)),
         "uniqueness_error" => return ApiError::Exists(response.describe(&message)),
-        "locked" | "conflict" => return response.busy(&message),
+        "locked" | "conflict" | "resource_in_use" => return response.busy(&message),
         "unauthorized" => "check the API token",
         "token_readonly" | "forbidden" => "the token needs read and write permission",
         "resource_unavailable" | "placement_error" => "try another server type or location",
         "resource_limit_exceeded" => {
             "raise the project's limit, or free resources with `rmachine gc -d hetzner`"
+        }
+        "networks_overlap" => {
+            "a cluster's network is 172.16.0.0/16; `--hetzner-no-cluster-network` does without it"
         }
         "protected" => "turn off its protection in Hetzner's console",
         _ => "",

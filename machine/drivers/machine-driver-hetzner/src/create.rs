@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::api::{Action, Api, Object};
 use crate::provider::{KEY, SERVER};
-use crate::{Hetzner, image};
+use crate::{Hetzner, cluster, image};
 
 const MAX_USER_DATA: usize = 32 * 1024;
 
@@ -21,17 +21,17 @@ pub(crate) struct NewServer<'a> {
     server_type: &'a str,
     image: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    location: Option<&'a str>,
+    pub(crate) location: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    placement_group: Option<u64>,
+    pub(crate) placement_group: Option<u64>,
     #[serde(skip_serializing_if = "String::is_empty")]
     user_data: String,
     ssh_keys: Vec<u64>,
     labels: BTreeMap<String, String>,
-    networks: Vec<u64>,
+    pub(crate) networks: Vec<u64>,
     volumes: Vec<u64>,
-    firewalls: Vec<Value>,
-    public_net: Value,
+    pub(crate) firewalls: Vec<Value>,
+    pub(crate) public_net: Value,
 }
 
 /// Resolves the names in the flags.
@@ -49,7 +49,7 @@ pub(crate) fn describe<'a>(
         name,
         server_type: &settings.server_type,
         image: image::find(settings, api)?,
-        location: settings.server_location.as_deref(),
+        location: settings.server_location.clone(),
         placement_group: ids("placement_groups", settings.placement_group.as_slice())?.pop(),
         user_data: user_data(text, settings.user_data_file.as_deref(), MAX_USER_DATA)?,
         ssh_keys: settings.existing_key_id.into_iter().collect(),
@@ -76,6 +76,15 @@ pub(crate) fn create(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> 
         let key = if settings.existing_key_path.is_some() { users_key } else { create_key };
         server.ssh_keys.push(key(settings, api, launch)?.id);
     }
+    // The lock is held until the server has taken its place in the placement group.
+    let lock = match &settings.cluster_network {
+        Some(network) => {
+            let (owner, lock) = network.enter(api.call, machine)?;
+            cluster::prepare(settings, api, network, owner, &mut server)?;
+            Some(lock)
+        }
+        None => None,
+    };
     // Starting the server, attaching networks and applying firewalls are actions of their own, and each may fail.
     let find = || {
         let Some(Object { id, .. }) = api.owned("servers", Some(machine.id))?.pop() else { return Ok(None) };
@@ -89,7 +98,9 @@ pub(crate) fn create(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> 
         actions.extend(response.field::<Option<Vec<Action>>>("next_actions")?.into_iter().flatten());
         Ok(actions)
     };
-    create_once(api.call, machine, SERVER, find, create)?.iter().try_for_each(|action| api.finish(action))
+    let actions = create_once(api.call, machine, SERVER, find, create)?;
+    drop(lock);
+    actions.iter().try_for_each(|action| api.finish(action))
 }
 
 /// A project can have a key only once, so machines share this one. It has no owner, and `rm` keeps it.

@@ -3,7 +3,9 @@
 //! Hetzner has no image upload, so by default the daemons are installed on one of its system images.
 
 mod api;
+mod cluster;
 mod create;
+mod firewall;
 mod image;
 mod provider;
 mod settings;

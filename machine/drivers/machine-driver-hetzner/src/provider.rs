@@ -1,6 +1,9 @@
 //! Hetzner as a provider of servers and of tagged resources.
 
-use machine_cloud::{ApiResult, Call, Cloud, Launch, Power, Provider, Server, System, cleanup, optional};
+use machine_cloud::{
+    ApiResult, Call, Cloud, ClusterNetwork, Firewall, Launch, Power, Provider, Server, System, cleanup,
+    optional,
+};
 use machine_core::driver::{DriverError, MachineDir};
 use machine_driver::flags::invalid;
 use machine_driver::{Arch, CreateRequest, DriverInfo, Resource, Scope, Sizing};
@@ -10,7 +13,7 @@ use uuid::Uuid;
 
 use crate::api::{Api, Object};
 use crate::settings::IMAGE;
-use crate::{Hetzner, create, image};
+use crate::{Hetzner, cluster, create, image};
 
 pub(crate) const SERVER: &str = "server";
 pub(crate) const KEY: &str = "ssh_key";
@@ -32,6 +35,9 @@ impl Provider for Hetzner {
                 .hint(hint)
                 .into());
         }
+        if let Some(network) = &self.cluster_network {
+            cluster::check(self, &api, machine, network)?;
+        }
         create::describe(self, &api, name, None).map(drop)
     }
 
@@ -46,12 +52,19 @@ impl Provider for Hetzner {
             None => api.owned("servers", Some(machine.id))?.pop(),
         };
         let Some(server) = found else { return Ok(None) };
-        let private_address = server.private_net.first().map(|network| network.ip);
+        let has_cluster = self.cluster_network.is_some();
+        let (in_cluster, in_others): (Vec<_>, Vec<_>) = server
+            .private_net
+            .iter()
+            .map(|network| network.ip)
+            .partition(|ip| has_cluster && cluster::contains(*ip));
+        let private_address = if has_cluster { in_cluster.first() } else { in_others.first() }.copied();
         let public_address = server
             .public_net
             .and_then(|network| network.ipv4.as_ref().map(|it| it.ip).or_else(|| network.ipv6_address()));
+        let address = if self.use_private_network { in_others.first().copied() } else { public_address };
         // Networks are attached after the server has started.
-        let is_attached = self.networks.is_empty() || private_address.is_some();
+        let is_attached = self.networks.is_empty() && !has_cluster || private_address.is_some();
         Ok(Some(Server {
             id: server.id.to_string(),
             state: match server.status.as_deref() {
@@ -61,11 +74,7 @@ impl Provider for Hetzner {
                 Some("off") => State::Stopped,
                 _ => State::Error,
             },
-            address: if self.use_private_network {
-                private_address
-            } else {
-                public_address.filter(|_| is_attached)
-            },
+            address: if is_attached { address } else { None },
             private_address,
             ssh_port: self.ssh_port,
             ssh_user: self.ssh_user.clone(),
@@ -84,6 +93,10 @@ impl Provider for Hetzner {
         api.finish(&response.field("action")?)
     }
 
+    fn cluster_network(&self) -> Option<(&ClusterNetwork, &dyn Firewall)> {
+        Some((self.cluster_network.as_ref()?, self))
+    }
+
     fn knows(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<bool> {
         Ok(self.adopted.is_some() || cleanup::is_known(call, machine, self)?)
     }
@@ -93,7 +106,11 @@ impl Provider for Hetzner {
     }
 
     fn remove(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
-        let Some(adopted) = self.adopted else { return cleanup::remove_all(call, machine, self) };
+        let Some(adopted) = self.adopted else {
+            cleanup::remove_all(call, machine, self)?;
+            let Some(network) = &self.cluster_network else { return Ok(()) };
+            return network.leave(call, machine, |owner| cluster::remove(&Api::new(self, call)?, owner));
+        };
         let api = Api::new(self, call)?;
         delete(&api, SERVER, &adopted.server.to_string())?;
         adopted.key.map_or(Ok(()), |key| delete(&api, KEY, &key.to_string()))
@@ -110,7 +127,7 @@ impl Cloud for Hetzner {
     const SECRETS: &'static [(&'static str, &'static str)] =
         &[("hetzner-api-token", "ApiToken"), ("hetzner-user-data", "UserData")];
 
-    fn configure(&mut self, _request: &CreateRequest<'_>) -> Result<(), DriverError> {
+    fn configure(&mut self, request: &CreateRequest<'_>) -> Result<(), DriverError> {
         // To the plugin, 0 means that there is no id.
         for id in [&mut self.existing_key_id, &mut self.image_id] {
             id.take_if(|id| *id == 0);
@@ -129,6 +146,12 @@ impl Cloud for Hetzner {
         if self.hostos && (self.image_id.is_none() || self.user_data.is_some()) {
             return Err(invalid("--hetzner-hostos requires --hetzner-image-id and takes no user data"));
         }
+        if !self.no_cluster_network {
+            self.cluster_network =
+                ClusterNetwork::choose(request, Self::INFO.name, self.wants_cluster_network)?;
+        }
+        let is_manager = self.cluster_network.is_some() && !request.workstation.is_worker(request.machine);
+        self.spread = is_manager && self.placement_group.is_none();
         create::labels(&self.key_label).map(drop)
     }
 
@@ -138,7 +161,8 @@ impl Cloud for Hetzner {
 
     fn resources(&self, call: &Call<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Resource>> {
         let (api, mut resources) = (Api::new(self, call)?, Vec::new());
-        for kind in [SERVER, KEY] {
+        let shared: &[&str] = if machine.is_none() { &cluster::KINDS } else { &[] };
+        for kind in [SERVER, KEY].iter().chain(shared) {
             let objects = api.owned(&format!("{kind}s"), machine)?;
             resources
                 .extend(objects.iter().filter_map(|it| Some(it.owner()?.resource(kind, &it.id, &it.name))));
@@ -147,7 +171,16 @@ impl Cloud for Hetzner {
     }
 
     fn delete(&self, call: &Call<'_>, resource: &Resource) -> ApiResult<()> {
-        delete(&Api::new(self, call)?, &resource.kind, &resource.id)
+        let Resource { kind, id, name, .. } = resource;
+        let api = Api::new(self, call)?;
+        if !cluster::KINDS.contains(&kind.as_str()) {
+            return delete(&api, kind, id);
+        }
+        if cluster::delete_unused(&api, kind, id)? {
+            return Ok(());
+        }
+        let hint = "detach its servers and load balancers in Hetzner's console";
+        Err(DriverError::failed(cluster::in_use(kind, name)).hint(hint).into())
     }
 
     fn login_key(&self) -> Result<Option<Vec<u8>>, DriverError> {
@@ -155,7 +188,7 @@ impl Cloud for Hetzner {
     }
 }
 
-fn delete(api: &Api<'_>, kind: &str, id: &str) -> ApiResult<()> {
+pub(crate) fn delete(api: &Api<'_>, kind: &str, id: &str) -> ApiResult<()> {
     api.call.retry(|| match optional(api.send("DELETE", &format!("/{kind}s/{id}"), &Value::Null))? {
         Some(response) if kind == SERVER => api.finish(&response.field("action")?),
         _ => Ok(()),

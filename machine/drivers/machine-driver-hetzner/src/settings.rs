@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use machine_cloud::ClusterNetwork;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -63,6 +64,22 @@ pub struct Hetzner {
     /// Existing placement group, by name or id
     #[arg(id = "hetzner-placement-group", long, env = "HETZNER_PLACEMENT_GROUP", value_name = "NAME")]
     pub(crate) placement_group: Option<String>,
+    /// Give the cluster a firewall, a private network and managers on separate
+    /// hosts [default: with --hostos, or if the cluster has them]
+    #[arg(id = "hetzner-cluster-network", long)]
+    #[serde(skip)]
+    pub(crate) wants_cluster_network: bool,
+    /// Create the server without those
+    #[arg(id = "hetzner-no-cluster-network", long, conflicts_with = "hetzner-cluster-network")]
+    #[serde(skip)]
+    pub(crate) no_cluster_network: bool,
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster_network: Option<ClusterNetwork>,
+    /// The server goes into the placement group of its cluster.
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) spread: bool,
     /// Reach the server at its private address
     #[arg(id = "hetzner-use-private-network", long, env = "HETZNER_USE_PRIVATE_NETWORK")]
     pub(crate) use_private_network: bool,

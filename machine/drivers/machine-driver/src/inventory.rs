@@ -13,7 +13,7 @@ pub struct Resource {
     pub id: String,
     /// The name shown in the provider's console.
     pub name: String,
-    /// The id of the machine.
+    /// The id of the machine, or one that stands for all machines that share the resource.
     pub machine: Uuid,
     /// The id of the store that created it. Several workstations may share an account.
     pub store: Option<Uuid>,

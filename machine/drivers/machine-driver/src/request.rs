@@ -91,6 +91,11 @@ pub trait Workstation {
 
     /// Whether the program was started under the name `docker-machine`.
     fn is_docker_machine(&self) -> bool;
+
+    /// Whether the machine is to join its cluster as a worker.
+    fn is_worker(&self, _machine: &MachineDir) -> bool {
+        false
+    }
 }
 
 fn only_amd64(arch: Arch) -> Result<(), DriverError> {

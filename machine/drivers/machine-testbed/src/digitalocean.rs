@@ -1,6 +1,8 @@
 //! DigitalOcean: a new droplet that is invisible at first, one action at a time, a shutdown that is completed before the
 //! droplet is off, unique keys, custom images that are imported from a URL, and pages.
 
+mod cluster;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
@@ -27,6 +29,12 @@ pub struct DigitalOceanMock {
     pub images: BTreeMap<u64, Value>,
     /// The tags, which outlive their droplets.
     pub tags: BTreeSet<String>,
+    /// The token lacks the scopes for firewalls and VPCs.
+    pub has_narrow_token: bool,
+    /// The firewalls.
+    pub firewalls: Vec<Value>,
+    /// The VPCs.
+    pub vpcs: Vec<Value>,
     droplets: BTreeMap<u64, Droplet>,
     keys: BTreeMap<u64, Value>,
     last_id: u64,
@@ -60,7 +68,8 @@ impl Service for DigitalOceanMock {
     }
 
     fn resources(&self) -> Vec<&'static str> {
-        self.droplets.keys().map(|_| "droplet").chain(self.keys.keys().map(|_| "key")).collect()
+        let own = self.droplets.keys().map(|_| "droplet").chain(self.keys.keys().map(|_| "key"));
+        own.chain(self.shared_resources()).collect()
     }
 }
 
@@ -87,6 +96,9 @@ impl DigitalOceanMock {
                 page(request, "droplets", all.filter(|it| has_gpu(it) == (request.field("type") == "gpus")))
             }
             ("DELETE", ["tags", name]) => self.tags.remove(*name).then(no_content)?,
+            (_, ["firewalls" | "vpcs" | "tags", ..]) if !self.has_narrow_token => {
+                self.route_shared(request, &path, body)?
+            }
             ("GET", ["droplets", _]) => Response::ok(json!({ "droplet": selected.next()?.object })),
             ("GET", ["droplets", _, "actions", _]) => selected.next()?.action(),
             ("POST", ["droplets"]) => self.create(body)?,
@@ -146,6 +158,10 @@ impl DigitalOceanMock {
 
     /// In the region `stuck` a droplet never runs, and in `offline` it gets no address.
     fn create(&mut self, body: Value) -> Option<Response> {
+        if let Some(id) = body.get("vpc_uuid") {
+            self.vpcs.iter_mut().find(|vpc| vpc["id"] == *id && vpc["region"] == body["region"])?["was_used"] =
+                true.into();
+        }
         let key = &self.keys.get(&body["ssh_keys"][0].as_u64()?)?["public_key"];
         let host = match body["image"].as_u64().and_then(|id| self.images.get(&id)) {
             Some(image) if image["status"] == "available" => {

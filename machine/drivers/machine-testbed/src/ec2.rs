@@ -1,6 +1,8 @@
 //! EC2: signatures, client tokens, new resources that are unknown at first, terminated instances that stay listed, groups
 //! that are in use, a new public address at each start, and pages. It is also the metadata service of an instance's role.
 
+mod images;
+
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
@@ -13,9 +15,13 @@ use crate::{Host, Request, Response, SECRET, Service};
 const INSTANCE: &str = "instance";
 const KEY: &str = "key-pair";
 const GROUP: &str = "security-group";
+const IMAGE: &str = "image";
+const SNAPSHOT: &str = "snapshot";
 const PAGE: usize = 2;
 /// Filters and the attributes that they compare.
-const FILTERS: [(&str, &str); 5] = [
+const FILTERS: [(&str, &str); 7] = [
+    ("name", "name"),
+    ("snapshot-id", "snapshotId"),
     ("instance-id", "instanceId"),
     ("group-id", "groupId"),
     ("instance.group-id", "groupId"),
@@ -35,6 +41,14 @@ pub struct Ec2Mock {
     pub throttled_lookups: u32,
     /// How many requests the metadata service has answered.
     pub lookups: u32,
+    /// The parameters of the last `RegisterImage`.
+    pub last_registration: BTreeMap<String, String>,
+    /// The blocks of the last snapshot, by their index.
+    pub blocks: BTreeMap<u64, Vec<u8>>,
+    /// EBS accepts the first block of a snapshot, and loses it.
+    pub loses_a_block: bool,
+    /// As under a policy that lacks `DescribeSnapshots`.
+    pub hides_snapshots: bool,
     /// As under a policy that lacks `DescribeInstanceTypes`.
     hides_types: bool,
     objects: Vec<Object>,
@@ -47,10 +61,12 @@ struct Object {
     created: u64,
     attributes: BTreeMap<&'static str, String>,
     tags: BTreeMap<String, String>,
-    /// An instance's states to come, the current one last.
+    /// Its states to come, the current one last.
     states: Vec<&'static str>,
     ports: Vec<(String, String)>,
     public_key: String,
+    /// The user data of an instance with an uploaded image.
+    ignition: Option<String>,
     is_arm: bool,
     host: Option<Host>,
 }
@@ -81,9 +97,12 @@ impl Service for Ec2Mock {
         for object in self.objects.iter_mut().filter(|object| object.states.len() > 1) {
             object.states.pop();
         }
+        if request.path.starts_with("/snapshots") {
+            return self.handle_ebs(request);
+        }
         let (root, namespace) =
             (format!("{}Response", request.field("Action")), "http://ec2.amazonaws.com/doc/2016-11-15/");
-        match verify(request).ok_or("AuthFailure").and_then(|()| self.act(request)) {
+        match verify(request, "ec2").ok_or("AuthFailure").and_then(|()| self.act(request)) {
             Ok(xml) => Response::ok(format!(
                 "<?xml version=\"1.0\"?>\n<{root} xmlns=\"{namespace}\">\n  {xml}\n</{root}>"
             )),
@@ -129,6 +148,20 @@ impl Ec2Mock {
             "DescribeSubnets" => {
                 Ok(xml("subnetSet/item", &(xml("subnetId", "subnet-1") + &xml("vpcId", "vpc-1"))))
             }
+            "DescribeImages" if field("Owner.1") == "self" => {
+                Ok(self.describe(request, IMAGE, "imagesSet", "item"))
+            }
+            "DescribeSnapshots" if self.hides_snapshots => Err("UnauthorizedOperation"),
+            "DescribeSnapshots" => Ok(self.describe(request, SNAPSHOT, "snapshotSet", "item")),
+            "RegisterImage" => self.register(request),
+            "DeregisterImage" => {
+                self.find(IMAGE, "imageId", field("ImageId")).ok_or("InvalidAMIID.Unavailable")?;
+                Ok(self.delete(IMAGE, "imageId", field("ImageId")))
+            }
+            "DeleteSnapshot" => match self.find(IMAGE, "snapshotId", field("SnapshotId")) {
+                Some(_) => Err("InvalidSnapshot.InUse"),
+                None => Ok(self.delete(SNAPSHOT, "snapshotId", field("SnapshotId"))),
+            },
             "DescribeImages" => {
                 let is_arm = [field("Filter.1.Value.1"), field("ImageId.1")].concat().contains("-arm64-");
                 Ok(xml("imagesSet", &["2025", "2026", "2024"].map(|year| image(year, is_arm)).concat()))
@@ -204,6 +237,11 @@ impl Ec2Mock {
             .ok_or("InvalidKeyPair.NotFound")?
             .public_key
             .clone();
+        let ignition = match self.find(IMAGE, "imageId", request.field("ImageId")) {
+            Some(image) if image.states != ["available"] => return Err("InvalidAMIID.Pending"),
+            Some(_) => String::from_utf8(STANDARD.decode(request.field("UserData")).expect("base64")).ok(),
+            None => None,
+        };
         self.last_launch = request.fields.clone();
         let token = request.fields.get("ClientToken").cloned().unwrap_or_else(|| self.clock.to_string());
         let Some(instance) = self.add(request, INSTANCE, ("clientToken", &token)) else {
@@ -217,6 +255,7 @@ impl Ec2Mock {
             ("privateIpAddress", "172.31.0.5".into()),
         ]);
         (instance.public_key, instance.states) = (key, vec!["stopped"]);
+        instance.ignition = ignition;
         instance.is_arm = request.field("ImageId").starts_with("ami-arm64");
         instance.change("StartInstances")
     }
@@ -296,7 +335,10 @@ impl Object {
             _ => return Err("IncorrectInstanceState"),
         };
         self.states = vec![after, during, during, during];
-        self.host = (after == "running").then(|| Host::start("ubuntu", &self.public_key).on_arm(self.is_arm));
+        self.host = (after == "running").then(|| match &self.ignition {
+            Some(config) => Host::boot(Host::random_address(), config),
+            None => Host::start("ubuntu", &self.public_key).on_arm(self.is_arm),
+        });
         Ok(xml("instancesSet/item", &self.xml()))
     }
 
@@ -320,7 +362,12 @@ impl Object {
             (INSTANCE, "groupId") => xml("groupSet/item/groupId", value),
             _ => xml(name, value),
         }));
-        parts.extend(self.states.last().map(|state| xml("instanceState/name", state)));
+        let element = match self.kind {
+            IMAGE => "imageState",
+            SNAPSHOT => "status",
+            _ => "instanceState/name",
+        };
+        parts.extend(self.states.last().map(|state| xml(element, state)));
         parts.extend(self.host.as_ref().map(|host| xml("ipAddress", &host.address.to_string())));
         parts.join("\n")
     }
@@ -344,19 +391,19 @@ fn image(year: &str, is_arm: bool) -> String {
 }
 
 /// Recomputes the signature from what arrived.
-fn verify(request: &Request) -> Option<()> {
+fn verify(request: &Request, service: &str) -> Option<()> {
     let part =
         |name: &str| request.header("authorization").split([' ', ',']).find_map(|it| it.strip_prefix(name));
     let (names, (id, scope)) = (part("SignedHeaders=")?, part("Credential=")?.split_once('/')?);
     let headers: Vec<String> =
         names.split(';').map(|name| format!("{name}:{}", request.header(name))).collect();
+    let payload = if request.method == "PUT" { "UNSIGNED-PAYLOAD".into() } else { sha256(&request.body) };
     let canonical =
-        [request.method.as_str(), &request.path, "", &headers.join("\n"), "", names, &sha256(&request.body)]
-            .join("\n");
+        [request.method.as_str(), &request.path, "", &headers.join("\n"), "", names, &payload].join("\n");
     let text =
         ["AWS4-HMAC-SHA256", request.header("x-amz-date"), scope, &sha256(canonical.as_bytes())].join("\n");
     let mut key = hmac::Key::new(hmac::HMAC_SHA256, format!("AWS4{SECRET}").as_bytes());
-    for step in [request.header("x-amz-date").get(..8)?, "us-east-1", "ec2", "aws4_request"] {
+    for step in [request.header("x-amz-date").get(..8)?, "us-east-1", service, "aws4_request"] {
         key = hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&key, step.as_bytes()).as_ref());
     }
     (id == "AKID" || request.header("x-amz-security-token") == "of-the-role").then_some(())?;

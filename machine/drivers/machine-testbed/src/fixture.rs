@@ -1,6 +1,7 @@
 //! One machine in a temporary store, for calling a driver without the command line.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{ArgMatches, Command};
@@ -8,7 +9,8 @@ use machine_cloud::Timing;
 use machine_core::contract::{self, Subject};
 use machine_core::directory::Directory;
 use machine_core::driver::{Cancel, Driver, DriverError, Event, MachineDir, Observer, Session};
-use machine_driver::{CreateRequest, DriverKind, Workstation};
+use machine_driver::{Arch, CreateRequest, DriverKind, Workstation};
+use machine_store::{Image, Store};
 use tempfile::TempDir;
 
 /// Short delays and generous timeouts.
@@ -32,18 +34,36 @@ pub struct Fixture {
     pub ignition: Vec<u8>,
     /// Whether the program was started under that name, as it is by default.
     pub is_docker_machine: bool,
+    /// `--hostos`.
+    pub hostos: bool,
+    /// `--cluster`.
+    pub cluster: Option<&'static str>,
+    /// Whether `--managers` leaves the machine out.
+    pub is_worker: bool,
     cancel: Cancel,
-    _store: TempDir,
+    store: Arc<TempDir>,
 }
 
 impl Default for Fixture {
     fn default() -> Self {
         // In memory where possible: drivers sync a file before each request.
         let store = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
-        let (dir, name) = (store.path().join("machines/w1"), "w1".parse().expect("a name"));
-        std::fs::create_dir_all(&dir)
-            .and_then(|()| std::fs::write(store.path().join(PAYLOAD), "QFI"))
-            .expect("room");
+        std::fs::write(store.path().join(PAYLOAD), "QFI").expect("room");
+        Self::in_store(store.into(), "w1")
+    }
+}
+
+impl Fixture {
+    /// Another machine of the same store and cluster.
+    #[must_use]
+    pub fn beside(&self, name: &str) -> Self {
+        Self { cluster: self.cluster, ..Self::in_store(self.store.clone(), name) }
+    }
+
+    fn in_store(store: Arc<TempDir>, name: &str) -> Self {
+        let dir = store.path().join("machines").join(name);
+        std::fs::create_dir_all(&dir).expect("room");
+        let name = name.parse().expect("a name");
         let machine = MachineDir { store: store.path().into(), dir, name, id: uuid::Uuid::new_v4() };
         let key = machine_provision::generate_login_key(&machine).expect("a key");
         let ignition =
@@ -53,12 +73,13 @@ impl Default for Fixture {
             ignition: ignition.to_string().into(),
             is_docker_machine: true,
             cancel: Cancel::default(),
-            _store: store,
+            hostos: false,
+            cluster: None,
+            is_worker: false,
+            store,
         }
     }
-}
 
-impl Fixture {
     /// For a driver's calls.
     #[must_use]
     pub fn session(&self) -> Session<'_> {
@@ -108,6 +129,29 @@ impl Observer for Fixture {
 impl Workstation for Fixture {
     fn release(&self, _requested: Option<&str>) -> Result<String, DriverError> {
         Ok("1.0.0".into())
+    }
+
+    fn release_for(
+        &self,
+        _requested: Option<&str>,
+        arch: Option<Arch>,
+    ) -> Result<(String, Arch), DriverError> {
+        let arch = arch.unwrap_or_default();
+        let dir = self.machine.store.join(arch.name());
+        boot_disk::testing::release_for(arch, &dir, "1.0.0").expect("room");
+        Ok((Image::add(&Store::at(&self.machine.store).expect("a store"), &dir).expect("a release").id, arch))
+    }
+
+    fn wants_hostos(&self) -> bool {
+        self.hostos
+    }
+
+    fn cluster(&self) -> Option<String> {
+        self.cluster.map(str::to_owned)
+    }
+
+    fn is_worker(&self, _machine: &MachineDir) -> bool {
+        self.is_worker
     }
 
     fn disk_image(&self, _requested: Option<&str>) -> Result<PathBuf, DriverError> {

@@ -1,6 +1,8 @@
 //! Hetzner Cloud: unique names, a server that is locked during an action and passes through `off` when it is new, a
 //! shutdown that succeeds before the server is off, actions that fail with HTTP 200, and pages.
 
+mod cluster;
+
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
@@ -28,6 +30,8 @@ pub struct HetznerMock {
     pub over_limit: u32,
     servers: BTreeMap<u64, Server>,
     keys: BTreeMap<u64, Value>,
+    /// Firewalls, networks and placement groups, each with its kind.
+    shared: BTreeMap<u64, (&'static str, Value)>,
     last_id: u64,
 }
 
@@ -64,6 +68,9 @@ impl Service for HetznerMock {
         let path: Vec<&str> = request.path.split('/').skip(2).collect();
         let id = path.get(1).map_or(0, |id| id.parse().expect("an id"));
         let body: Value = serde_json::from_slice(&request.body).unwrap_or_default();
+        if let Some(response) = self.handle_shared(&request.method, &path, id, &body) {
+            return response;
+        }
         match (request.method.as_str(), path.as_slice()) {
             ("GET", [collection]) => self.list(collection, request),
             ("GET", ["images", _]) if id < 1000 => {
@@ -96,7 +103,8 @@ impl Service for HetznerMock {
     }
 
     fn resources(&self) -> Vec<&'static str> {
-        [vec!["server"; self.servers.len()], vec!["key"; self.keys.len()]].concat()
+        let shared = self.shared.values().map(|(kind, _)| *kind).collect();
+        [vec!["server"; self.servers.len()], vec!["key"; self.keys.len()], shared].concat()
     }
 }
 
@@ -121,10 +129,12 @@ impl HetznerMock {
                 vec![json!({ "id": ARM_IMAGE, "name": "ubuntu-24.04" })]
             }
             "server_types" => [("cx23", "x86"), ("cax11", "arm")]
-                .map(|(name, it)| json!({ "id": 1, "name": name, "architecture": it }))
+                .map(|(name, it)| json!({ "id": 1, "name": name, "architecture": it, "prices": cluster::prices() }))
                 .into(),
+            "locations" => cluster::locations(),
             _ => Vec::new(),
         };
+        all.extend(self.list_shared(collection));
         let selector = request.field("label_selector");
         all.retain(|object| match selector.split_once('=') {
             Some((key, value)) => object["labels"][key] == value,
@@ -144,6 +154,9 @@ impl HetznerMock {
         if self.servers.values().any(|server| server.object["name"] == body["name"]) {
             return error(409, "uniqueness_error");
         }
+        if let Some(code) = self.misfit(&body) {
+            return error(422, code);
+        }
         if body["location"] == "full" {
             return error(412, "resource_unavailable");
         }
@@ -156,8 +169,7 @@ impl HetznerMock {
         let mut object = self.with_id(body);
         let ipv4 = (object["public_net"]["enable_ipv4"] == true).then(|| json!({ "ip": host.address }));
         object["public_net"] = json!({ "ipv4": ipv4, "ipv6": { "ip": "2001:db8::/64" } });
-        object["private_net"] =
-            if object["networks"] == json!([7]) { json!([{ "ip": "10.0.0.2" }]) } else { json!([]) };
+        object["private_net"] = cluster::private_addresses(&object);
         let upcoming = vec!["running", "starting", "off", "off", "off", "off", "initializing"];
         if let Some(start) = &mut self.start_guest {
             object["public_net"]["ipv4"]["ip"] = json!(start(&object, &login_key));

@@ -1,6 +1,8 @@
 //! Serves a provider's mock over HTTP, and injects a fault at a chosen request.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use rustls::pki_types::CertificateDer;
@@ -149,6 +151,7 @@ fn certificates() -> (machine_pki::Pair, machine_pki::Pair) {
 impl<S: Service> World<S> {
     /// `None` hangs.
     fn respond(&mut self, request: &Request) -> Option<String> {
+        request.log();
         let number = self.requests.len();
         self.requests.push(request.method != "GET" && !request.field("Action").starts_with("Describe"));
         let page = |status: &str| Some(Response(status.into(), "<html></html>".into()).encode());
@@ -211,6 +214,17 @@ impl Request {
             .into_owned()
             .collect();
         Some(Self { method: head.method?.into(), path: path.into(), headers, fields, body })
+    }
+
+    /// Appends it to the file `MOCK_REQUESTS`, for `check_requests.py`.
+    fn log(&self) {
+        let Some(file) = std::env::var_os("MOCK_REQUESTS") else { return };
+        let Self { method, path, headers, fields, body } = self;
+        let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+        let line = serde_json::json!({ "method": method, "path": path, "headers": headers, "fields": fields, "body": body });
+        let file = File::options().append(true).create(true).open(file);
+        file.and_then(|mut file| file.write_all(format!("{line}\n").as_bytes()))
+            .expect("MOCK_REQUESTS is writable");
     }
 
     pub(crate) fn field(&self, name: &str) -> &str {

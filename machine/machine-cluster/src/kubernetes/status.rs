@@ -6,6 +6,7 @@ use engine_node_api::encryption::is_public;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_core::cluster::Cluster;
+use machine_core::published::Bindings;
 use machine_kubernetes::health::{self, Health};
 use machine_kubernetes::{Network, Settings, setup};
 use machine_types::{MachineName, State};
@@ -21,6 +22,19 @@ const MAX_FINDINGS: usize = 12;
 pub fn observe(context: &Context, name: &MachineName, network: Network) -> Result<Health, Failure> {
     let client = directory(context, name).client(forwarder::ensure(context, name)?)?;
     Ok(health::observe(&client, network, TIMEOUT)?)
+}
+
+/// The ports of its Services, if the cluster has Kubernetes.
+pub(crate) fn published_ports(
+    context: &Context,
+    name: &MachineName,
+    limit: Duration,
+) -> Result<Bindings, Failure> {
+    if super::installed(context, name)?.is_none() {
+        return Ok(Bindings::new());
+    }
+    let client = directory(context, name).client(forwarder::ensure(context, name)?)?;
+    Ok(machine_kubernetes::ports::published(&client.with_timeout(limit))?)
 }
 
 /// `None` for a cluster without Kubernetes. Without a quorum it is not queried, since all its problems follow from that.

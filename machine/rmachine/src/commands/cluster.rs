@@ -3,6 +3,7 @@
 mod address;
 mod backup;
 mod cert;
+mod port;
 mod power;
 
 use std::path::PathBuf;
@@ -43,6 +44,8 @@ enum Action {
     Cert(cert::Cert),
     /// Manage floating addresses, which survive the loss of a machine
     Address(address::Address),
+    /// Open and close ports in a cloud cluster's firewall
+    Port(port::Port),
     /// Add existing machines to a cluster; local ones restart once
     Join(Join),
     /// Remove machines from their cluster; they keep running
@@ -100,7 +103,8 @@ struct Join {
     machines: Vec<MachineName>,
     /// Address at which other members reach a machine that is not on the
     /// cluster's switch: public, private or an IPv4 address
-    /// [default: public; for Kubernetes behind NAT, private]
+    /// [default: public; in a cluster's own network, and for Kubernetes behind
+    /// NAT, private]
     #[arg(long, value_name = "ADDRESS")]
     cluster_address: Option<routing::PeerAddress>,
     /// manager or worker [default: the role in which a machine last left a
@@ -167,6 +171,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Action::Token(args) => token(context, args),
         Action::Cert(args) => cert::run(context, args),
         Action::Address(args) => address::run(context, args),
+        Action::Port(args) => port::run(context, args),
         Action::Join(args) => {
             args.cluster_address.unwrap_or_default().check_count(args.machines.len())?;
             for machine in &args.machines {

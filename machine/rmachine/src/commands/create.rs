@@ -78,6 +78,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
         }
     }
 
+    let has_firewall = prepared.iter().any(|it| it.machine.driver.cluster_network().is_some());
     let on_switch = prepared.iter().any(|it| it.machine.switch().is_some());
     let plan = if on_switch { membership::plan(context, args, &names)? } else { None };
     let cluster = match &plan {
@@ -88,6 +89,12 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
 
     let Some(cluster) = cluster else { return Ok(ExitCode::SUCCESS) };
     member::wait_for_fleet(context, &cluster, &names)?;
+    if has_firewall {
+        machine_cluster::ports::warn_of_outsiders(context, &cluster);
+        eprintln!(
+            "hint: the cluster's firewall closes published ports until you open them: `rmachine cluster port add {cluster} 80`"
+        );
+    }
     drop(locks);
     kubernetes::finish(context, args, request.as_ref(), &all)
 }

@@ -72,7 +72,7 @@ fn retry_removals(context: &Context, args: &Gc) -> Result<Vec<Failure>, Failure>
 fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec<Failure>, Failure> {
     // A record is saved before its resources are created. In this order, a concurrent create is never a leftover.
     let resources = inventory.list(&Default::default())?;
-    let (in_use, store) = (machine_ids(context)?, context.store.id()?);
+    let (in_use, store) = (ids_in_use(context)?, context.store.id()?);
     let unused = resources.into_iter().filter(|resource| !in_use.contains(&resource.machine));
     let (ours, others): (Vec<_>, Vec<_>) = unused.partition(|it| args.all_stores || it.store == Some(store));
     if !others.is_empty() {
@@ -83,6 +83,11 @@ fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec
         return Ok(Vec::new());
     }
     let results = ours.iter().map(|resource| {
+        // A create may have begun to use it while the question was open.
+        if machine_cloud::claims::all(context.store.root())?.contains(&resource.machine) {
+            eprintln!("Kept {}, which is in use again", describe(resource));
+            return Ok(());
+        }
         inventory.delete(context.cancel(), resource)?;
         eprintln!("Removed {}", describe(resource));
         Ok(())
@@ -90,8 +95,9 @@ fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec
     Ok(results.filter_map(Result::err).collect())
 }
 
-/// Fails if a record is unreadable: that machine's resources would look unused.
-fn machine_ids(context: &Context) -> Result<BTreeSet<Uuid>, Failure> {
+/// Those of machines, and of what they share. Fails if a record is unreadable: that machine's resources would look
+/// unused.
+fn ids_in_use(context: &Context) -> Result<BTreeSet<Uuid>, Failure> {
     let mut ids = BTreeSet::new();
     for name in context.store.names()? {
         match context.store.load(&name) {
@@ -102,6 +108,7 @@ fn machine_ids(context: &Context) -> Result<BTreeSet<Uuid>, Failure> {
             }
         }
     }
+    ids.extend(machine_cloud::claims::all(context.store.root())?);
     Ok(ids)
 }
 

@@ -73,6 +73,12 @@ fn add(context: &Context, change: &Change) -> Result<(), Failure> {
     let wanted = change.ports.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>()?;
     let name = known(&change.name)?;
     let (mut machine, _lock) = locked(context, &name)?;
+    if let Some(cluster) = machine.driver.cluster_network() {
+        return Err(Failure::new(format!(
+            "`{name}` has no port forwards: it is behind the firewall of its cluster"
+        ))
+        .hint(format!("open a port there with `rmachine cluster port add {cluster} PORT`")));
+    }
     let printer = Printer::new(&name);
     for wanted in wanted {
         let opened = match existing(&machine.driver.forwards(), &wanted) {

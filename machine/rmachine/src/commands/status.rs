@@ -85,6 +85,7 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
             return Err(Failure::new(format!("`{other}` is not a valid format of status")).hint("use json"));
         }
     }
+    machine_cluster::ports::warn_of_closed(context, name);
     Ok(if seen["Healthy"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

@@ -18,7 +18,7 @@ use machine_testbed::{
 
 use crate::launch;
 
-const TRANSIENT: [Fault; 6] = [
+pub(crate) const TRANSIENT: [Fault; 6] = [
     Fault::Unavailable,
     Fault::RateLimit(0),
     Fault::ErrorAfter,
@@ -27,7 +27,7 @@ const TRANSIENT: [Fault; 6] = [
     Fault::Garbage,
 ];
 
-fn assert_one_of_each<S: Service>(mock: &Mock<S>) {
+pub(crate) fn assert_one_of_each<S: Service>(mock: &Mock<S>) {
     let resources = mock.resources();
     assert!(
         !resources.is_empty() && BTreeSet::from_iter(&resources).len() == resources.len(),
@@ -117,7 +117,7 @@ fn another_account<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
     assert_eq!([mock.resources(), other.resources()].concat(), [""; 0]);
 }
 
-fn collect_garbage(kind: &dyn DriverKind, flags: &[String]) {
+pub(crate) fn collect_garbage(kind: &dyn DriverKind, flags: &[String]) {
     let (inventory, cancel) = (kind.inventory(&Fixture::parse(kind, flags)).unwrap(), Cancel::default());
     // Lets the mock's time pass.
     inventory.list(&cancel).unwrap();

@@ -91,7 +91,8 @@ pub(crate) struct Create {
     discovery: Option<String>,
     /// Address at which other members reach a machine that is not on the
     /// cluster's switch: public, private or an IPv4 address
-    /// [default: public; for Kubernetes behind NAT, private]
+    /// [default: public; in a cluster's own network, and for Kubernetes behind
+    /// NAT, private]
     #[arg(long, value_name = "ADDRESS", requires = "cluster")]
     pub(crate) cluster_address: Option<PeerAddress>,
     /// Run Kubernetes on the cluster, and point kubectl and docker to it;

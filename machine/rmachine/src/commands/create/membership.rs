@@ -65,7 +65,9 @@ pub(super) fn check_network(context: &Context, args: &Create, machine: &Machine)
         discovery::routed::check(context, name, url)?;
     }
     let cluster = cluster::find(context, name)?.unwrap_or_else(|| cluster::new(name));
-    routing::check(&cluster, machine, on_switch).map_err(|failure| failure.code(Failure::CHECK_FAILED))
+    routing::check(&cluster, machine, on_switch)
+        .and_then(|()| routing::address_in(context, &cluster, machine, args.cluster_address).map(drop))
+        .map_err(|failure| failure.code(Failure::CHECK_FAILED))
 }
 
 /// For machines on a cluster's switch, which are members from their first boot.

@@ -6,7 +6,7 @@ use boot_disk::{Format, ImageOptions, Release, write_image};
 use machine_control::context::{Context, is_docker_machine};
 use machine_control::failure::Failure;
 use machine_core::directory::Directory;
-use machine_core::driver::{DriverError, ErrorKind};
+use machine_core::driver::{DriverError, ErrorKind, MachineDir};
 use machine_driver::{Arch, Workstation};
 
 use super::{Create, mounts};
@@ -91,6 +91,10 @@ impl Workstation for ThisWorkstation<'_> {
 
     fn is_docker_machine(&self) -> bool {
         is_docker_machine(std::env::args_os().next())
+    }
+
+    fn is_worker(&self, machine: &MachineDir) -> bool {
+        super::workers::role(self.args, &machine.name) == fleet_join::MemberRole::Worker
     }
 }
 

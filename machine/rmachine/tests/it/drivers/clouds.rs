@@ -58,6 +58,25 @@ fn droplets_boot_our_image_or_a_distribution() {
     home.exercise("web");
     home.ok("rm -y web");
     assert_eq!(mock.resources(), [""; 0]);
+    assert!(home.ok(&format!("gc {driver} -y")).starts_with("image hostos-nyc3-"));
+    assert!(mock.world().service.images.is_empty());
+}
+
+#[test]
+fn instances_boot_one_uploaded_image_which_gc_removes_after_the_last() {
+    let mut home = Home::new();
+    let mock = Mock::<Ec2Mock>::start();
+    let release = boot_disk::testing::release(&home.path("image"), "1.0.0").unwrap();
+    home.variables.push(("RMACHINE_IMAGE", release.dir().display().to_string()));
+    let driver = format!("-d amazonec2 {}", mock.flags().join(" "));
+    home.ok(&format!("create {driver} --hostos a b"));
+    assert_eq!(home.ok("ls -f {{.DockerVersion}}"), "v20.10.99\nv20.10.99");
+    home.ok("rm -y a");
+    assert_eq!(home.ok(&format!("gc {driver} -y")), "");
+    home.ok("rm -y b");
+    assert_eq!(mock.resources(), ["snapshot", "image"]);
+    home.ok(&format!("gc {driver} -y"));
+    assert_eq!(mock.resources(), [""; 0]);
 }
 
 #[test]

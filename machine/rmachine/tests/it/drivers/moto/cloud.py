@@ -8,50 +8,20 @@ its security groups do not allow.
 import itertools
 import logging
 import os
-import subprocess
 import sys
 import threading
 import traceback
 from base64 import b64decode
-from pathlib import Path
 from typing import Iterable, Iterator
 from wsgiref.types import StartResponse, WSGIEnvironment
 
+from hosts import hosts, load_rules, start_host, start_router
 from moto.ec2.models import ec2_backends, elastic_network_interfaces
 from moto.ec2.models.instances import Instance
 from moto.moto_server.werkzeug_app import DomainDispatcherApplication, create_backend_app
 from werkzeug.serving import make_server
 
 ACCOUNT, REGION, PORT = "123456789012", "eu-central-1", 5000
-ROUTER = "192.0.2.1"
-
-hosts: dict[str, subprocess.Popen[bytes]] = {}
-loaded_rules: dict[str, str] = {}
-
-
-def shell(script: str, network: str | None = None, stdin: str = "") -> None:
-    enter = ["nsenter", f"--net=/run/netns/{network}"] if network else []
-    subprocess.run([*enter, "sh", "-ec", script], input=stdin, text=True, check=True)
-
-
-def plug_in(network: str, address: str, route: str) -> None:
-    port = network[:15]
-    shell(
-        f"""ip link add {port} up type veth peer name eth0 netns {network}
-        ip address add {ROUTER} dev {port}; ip route replace {route} dev {port}""",
-        "router",
-    )
-    shell(
-        f"""ip link set lo up; ip link set eth0 up; ip address add {address} dev eth0
-        ip route add default via {ROUTER} dev eth0 onlink""",
-        network,
-    )
-
-
-def load_rules(network: str, chains: str) -> None:
-    if loaded_rules.get(network) != chains:
-        shell("nft -f -", network, f"table ip cloud\ndelete table ip cloud\ntable ip cloud {{\n{chains}\n}}\n")
-        loaded_rules[network] = chains
 
 
 def allowed(instance: Instance) -> Iterator[str]:
@@ -61,17 +31,8 @@ def allowed(instance: Instance) -> Iterator[str]:
 
 
 def boot(instance: Instance) -> None:
-    shell(f"ip netns add {instance.id}")
-    plug_in(instance.id, instance.private_ip, instance.private_ip)
-    Path(f"{instance.id}.pub").write_bytes(
-        instance.ec2_backend.describe_key_pairs([instance.key_name])[0].material_public
-    )
-    Path(f"{instance.id}.data").write_bytes(b64decode(str(instance.user_data or "")))
-    namespaces = ["unshare", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]
-    script = ["sh", "-e", str(Path(__file__).with_name("host.sh")), instance.id]
-    hosts[instance.id] = subprocess.Popen(
-        ["nsenter", f"--net=/run/netns/{instance.id}", *namespaces, *script], stdin=subprocess.DEVNULL
-    )
+    key = instance.ec2_backend.describe_key_pairs([instance.key_name])[0].material_public
+    start_host(instance.id, instance.private_ip, key, b64decode(str(instance.user_data or "")))
 
 
 def follow_moto() -> None:
@@ -97,9 +58,7 @@ def follow_moto() -> None:
 
 
 def main() -> None:
-    shell("mount -t tmpfs run /run; ip netns add router; ip netns attach workstation 1")
-    shell("ip link set lo up; echo 1 > /proc/sys/net/ipv4/ip_forward", "router")
-    plug_in("workstation", "198.51.100.2", "198.51.100.0/24")
+    start_router()
     public = (f"203.0.113.{host}" for host in itertools.count(1))
     elastic_network_interfaces.random_public_ip = lambda: next(public)
     moto = DomainDispatcherApplication(create_backend_app)

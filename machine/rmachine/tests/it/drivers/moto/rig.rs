@@ -1,4 +1,4 @@
-//! Starts `cloud.py`, and runs commands on its workstation.
+//! Starts `cloud.py` or `hetzner.py`, and runs commands on its workstation.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const START: &str = r#"chmod 755 .; mkdir -p bin home/.aws; mount --bind "$PROGRAMS" bin
 printf '#!/bin/bash\nexec -a "${0##*/}" %s/bin/hostbox "$@"\n' "$PWD" > hostbox
 printf '[default]\naws_access_key_id = a\naws_secret_access_key = s\n' > home/.aws/credentials
-chown -R 65534 home; exec /usr/bin/python3 -S "$0""#;
+chown -R 65534 home; exec /usr/bin/python3 -BS "$0""#;
 
 pub(super) struct Cloud {
     holder: Child,
@@ -22,6 +22,10 @@ pub(super) struct Cloud {
 
 impl Cloud {
     pub(super) fn start() -> Option<Self> {
+        Self::start_with("cloud.py")
+    }
+
+    pub(super) fn start_with(script: &str) -> Option<Self> {
         let programs = Path::new(env!("CARGO_BIN_EXE_rmachine")).parent().unwrap();
         let references = programs
             .ancestors()
@@ -40,7 +44,7 @@ impl Cloud {
         let dir = tempfile::Builder::new().prefix("moto-").tempdir_in("/tmp").unwrap();
         let mut holder = Command::new("unshare")
             .args(["--net", "--mount", "--pid", "--fork", "--mount-proc", "sh", "-ec", START])
-            .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/drivers/moto/cloud.py"))
+            .arg(format!("{}/tests/it/drivers/moto/{script}", env!("CARGO_MANIFEST_DIR")))
             .current_dir(dir.path())
             .env_clear()
             .env("PATH", "/usr/sbin:/usr/bin")
@@ -56,7 +60,7 @@ impl Cloud {
         let mut line = String::new();
         BufReader::new(holder.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
         let cloud = Self { holder, dir, references };
-        assert_eq!(line, "ready\n", "moto did not start");
+        assert_eq!(line, "ready\n", "{script} did not start");
         Some(cloud)
     }
 
@@ -94,6 +98,8 @@ impl Cloud {
             ("AWS_ENDPOINT_URL", ENDPOINT),
             ("AWS_REGION", "eu-central-1"),
             ("AWS_EC2_METADATA_DISABLED", "true"),
+            ("HCLOUD_ENDPOINT", ENDPOINT),
+            ("HCLOUD_TOKEN", "t"),
         ]);
         let output = crate::decode_output(command.output().unwrap());
         println!("$ {script:.200} ({:.1?})\n{:.2000}{}", start.elapsed(), output.out, output.err);

@@ -1,0 +1,97 @@
+//! Resources that several machines use: an uploaded image, or the network of a cluster.
+//!
+//! They are tagged like a machine's own, with an id that follows from their name in place of the machine's. Before a
+//! machine creates or uses one, it *claims* that id by a file in its directory. `gc` spares whatever is claimed.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use machine_core::driver::{DriverError, MachineDir};
+use machine_store::Store;
+use ring::digest::{SHA256, digest};
+use uuid::{Builder, Uuid};
+
+use crate::{ApiError, ApiResult, Call, Owner};
+
+const CLAIM_PREFIX: &str = "uses-";
+
+/// The id for a name. Tags at providers depend on it.
+#[must_use]
+pub fn id(name: &str) -> Uuid {
+    let hash = digest(&SHA256, name.as_bytes());
+    Builder::from_custom_bytes(*hash.as_ref().first_chunk().expect("a digest has 32 bytes")).into_uuid()
+}
+
+/// The owner that the machine has claimed, or would claim.
+pub fn owner(machine: &MachineDir, id: Uuid) -> Result<Owner, DriverError> {
+    // A claim names its store, because a leftover machine is moved to a store of its own.
+    let store = match fs::read_to_string(file(&machine.dir, id)).ok().and_then(|text| text.parse().ok()) {
+        Some(store) => Some(store),
+        None => Owner::of(machine)?.store,
+    };
+    Ok(Owner { machine: id, store })
+}
+
+/// Records that the machine uses the resources with this id, and returns their tags.
+pub fn add(machine: &MachineDir, id: Uuid) -> Result<Owner, DriverError> {
+    let owner = owner(machine, id)?;
+    let store = owner.store.unwrap_or_default().to_string();
+    machine_store::write_atomic(&file(&machine.dir, id), store.as_bytes(), 0o600)
+        .map_err(|error| DriverError::failed("could not record what the machine uses").source(error))?;
+    Ok(owner)
+}
+
+/// The claims of all machines in the store. An id occurs once for each machine that uses it.
+pub fn all(store: &Path) -> Result<Vec<Uuid>, DriverError> {
+    let failed = || DriverError::failed("cannot determine which resources are in use");
+    let store = Store::at(store).map_err(|error| failed().source(error))?;
+    let mut claims = Vec::new();
+    for name in store.names().map_err(|error| failed().source(error))? {
+        let dir = store.machine(&name);
+        let entries = match fs::read_dir(&dir).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
+            // It has just been removed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            entries => entries.map_err(|error| failed().source(error))?,
+        };
+        let ids = entries
+            .iter()
+            .filter_map(|it| it.file_name().to_str()?.strip_prefix(CLAIM_PREFIX)?.parse::<Uuid>().ok());
+        claims.extend(ids);
+    }
+    Ok(claims)
+}
+
+pub(crate) fn file(machine: &Path, id: Uuid) -> PathBuf {
+    machine.join(format!("{CLAIM_PREFIX}{id}"))
+}
+
+/// Returns what `find` finds, after `create` has sent its one request if that is needed. The caller holds a lock, and
+/// since the resource is listed by the end, the next holder finds it.
+pub fn find_or_create<T>(
+    call: &Call<'_>,
+    what: &str,
+    find: impl Fn() -> ApiResult<Option<T>>,
+    create: impl Fn() -> ApiResult<()>,
+) -> ApiResult<T> {
+    let mut may_appear_within = Duration::ZERO;
+    call.retry(|| {
+        if let Some(found) = call.poll(may_appear_within, &find)? {
+            return Ok(found);
+        }
+        match create() {
+            Ok(()) => call.wait_for(&format!("the new {what} to be listed"), &find),
+            Err(error @ ApiError::Exists(_)) => call.poll(call.timing.settle, &find)?.ok_or(error),
+            Err(error @ ApiError::Lost(_)) => {
+                may_appear_within = call.timing.settle;
+                Err(error)
+            }
+            Err(error) => Err(error),
+        }
+    })
+}
+
+#[test]
+fn an_id_is_the_beginning_of_the_names_digest() {
+    assert_eq!(id("abc").to_string(), "ba7816bf-8f01-8fea-8141-40de5dae2223");
+}

@@ -1,0 +1,164 @@
+//! What the machines of one cluster share at one provider: a firewall, a private network, perhaps a placement group.
+//!
+//! The first machine creates them, and the last one removes them. Both happen under one lock, and the claims of
+//! [`crate::claims`] decide which machine is the last: a provider may not list a new server yet.
+
+use machine_core::driver::{DriverError, MachineDir, Protocol};
+use machine_core::firewall::{Ports, Rules, Source, admitting, is_open};
+use machine_core::ports::ENGINE_PORT;
+use machine_driver::CreateRequest;
+use machine_driver::flags::invalid;
+use machine_store::{Lock, Store};
+use machine_types::MachineName;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::{ApiResult, Call, Owner, claims};
+
+/// Keeps the names of resources below 64 characters.
+const MAX_NAME: usize = 40;
+
+/// A machine's reference to them, which is stored with its settings.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ClusterNetwork {
+    pub(crate) cluster: MachineName,
+    pub(crate) id: Uuid,
+}
+
+impl ClusterNetwork {
+    /// That of a new machine: with the driver's flag, with `--hostos`, or if its cluster has one already.
+    pub fn choose(
+        request: &CreateRequest<'_>,
+        driver: &str,
+        has_flag: bool,
+    ) -> Result<Option<Self>, DriverError> {
+        let cluster: MachineName = match request.workstation.cluster().and_then(|name| name.parse().ok()) {
+            Some(cluster) => cluster,
+            None if has_flag => {
+                return Err(invalid(&format!("--{driver}-cluster-network requires --cluster")));
+            }
+            None => return Ok(None),
+        };
+        let network = Self { id: claims::id(&format!("{driver} cluster {cluster}")), cluster };
+        let exists = claims::all(&request.machine.store)?.contains(&network.id);
+        Ok((has_flag || exists || request.workstation.wants_hostos()).then_some(network))
+    }
+
+    /// The cluster's name.
+    #[must_use]
+    pub fn cluster(&self) -> &MachineName {
+        &self.cluster
+    }
+
+    /// The tags of the resources.
+    pub fn owner(&self, machine: &MachineDir) -> Result<Owner, DriverError> {
+        claims::owner(machine, self.id)
+    }
+
+    /// The name of each resource.
+    #[must_use]
+    pub fn name(&self, owner: Owner) -> String {
+        let cluster = self.cluster.as_str().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        format!("rmachine-{cluster:.MAX_NAME$}{}", Self::name_suffix(owner))
+    }
+
+    /// The end of that name, in which the clusters of two stores differ.
+    #[must_use]
+    pub fn name_suffix(owner: Owner) -> String {
+        format!("-{:08x}", owner.machine.as_fields().0 ^ owner.store.unwrap_or_default().as_fields().0)
+    }
+
+    /// The rules of a new firewall.
+    #[must_use]
+    pub fn first_rules(ssh_port: u16) -> Rules {
+        admitting(&needed_ports(ssh_port), &Source::ANYWHERE)
+    }
+
+    /// Fails if a new machine behind these rules could not be reached.
+    pub fn check_rules(&self, rules: &Rules, ssh_port: u16) -> Result<(), DriverError> {
+        let Some(port) = needed_ports(ssh_port).into_iter().find(|port| !is_open(rules, *port)) else {
+            return Ok(());
+        };
+        let cluster = &self.cluster;
+        Err(DriverError::check(format!("the firewall of cluster `{cluster}` has no rule for {port}")).hint(format!(
+            "use the flags of the cluster's other machines, or `rmachine cluster port add {cluster} {port}`"
+        )))
+    }
+
+    /// Claims the resources. While the lock is held, the caller may create those that are missing.
+    pub fn enter(&self, call: &Call<'_>, machine: &MachineDir) -> Result<(Owner, Lock), DriverError> {
+        let lock = self.lock(call, machine)?;
+        Ok((claims::add(machine, self.id)?, lock))
+    }
+
+    /// Gives up the claim of a machine whose server is gone, and calls `remove` first if it is the last claim.
+    pub fn leave(
+        &self,
+        call: &Call<'_>,
+        machine: &MachineDir,
+        remove: impl FnOnce(Owner) -> ApiResult<()>,
+    ) -> ApiResult<()> {
+        let claim = claims::file(&machine.dir, self.id);
+        if !claim.exists() {
+            return Ok(());
+        }
+        let _lock = self.lock(call, machine)?;
+        if self.other_users(machine)?.is_empty() {
+            remove(self.owner(machine)?)?;
+        }
+        Ok(std::fs::remove_file(&claim).map_err(|error| {
+            DriverError::failed(format!("could not delete {}", claim.display())).source(error)
+        })?)
+    }
+
+    /// For a provider that lists no network: fails if a finished machine is in it, which is then in another account.
+    pub fn check_is_new(&self, machine: &MachineDir) -> Result<(), DriverError> {
+        let store = main_store(machine)?;
+        let is_finished = |name: &MachineName| store.load(name).is_ok_and(|record| record.is_complete());
+        let Some(user) = self.other_users(machine)?.into_iter().find(is_finished) else { return Ok(()) };
+        Err(DriverError::check(format!(
+            "the provider lists no network of cluster `{}`, which `{user}` is in",
+            self.cluster
+        ))
+        .hint(format!(
+            "use the credentials of its account or project; if it was deleted there, `rmachine rm -f {user}`"
+        )))
+    }
+
+    fn other_users(&self, machine: &MachineDir) -> Result<Vec<MachineName>, DriverError> {
+        let store = main_store(machine)?;
+        let mut names = store
+            .names()
+            .map_err(|error| DriverError::failed("could not list the machines").source(error))?;
+        names.retain(|name| {
+            store.machine(name) != machine.dir && claims::file(&store.machine(name), self.id).exists()
+        });
+        Ok(names)
+    }
+
+    fn lock(&self, call: &Call<'_>, machine: &MachineDir) -> Result<Lock, DriverError> {
+        let is_cancelled = || call.cancel.is_cancelled();
+        let lock = main_store(machine)?.lock_firewalls(&self.cluster, call.timing.import(), &is_cancelled);
+        call.cancel.check()?;
+        lock.map_err(|error| DriverError::failed("could not change the cluster's network").source(error))
+    }
+
+    /// The error for a firewall that the provider does not list.
+    #[must_use]
+    pub fn missing_firewall(&self) -> DriverError {
+        DriverError::failed(format!("the provider lists no firewall of cluster `{}`", self.cluster))
+            .hint("check that the credentials are those of its account; if it was deleted, its machines are unprotected until you add another machine")
+    }
+}
+
+/// A leftover machine has a store of its own, while the rest of its cluster may live on.
+fn main_store(machine: &MachineDir) -> Result<Store, DriverError> {
+    Store::at(&machine.store)
+        .and_then(|store| Store::at(store.main_root()))
+        .map_err(|error| DriverError::failed("could not open the storage path").source(error))
+}
+
+fn needed_ports(ssh_port: u16) -> [Ports; 2] {
+    [ssh_port, ENGINE_PORT].map(|port| Ports::one(Protocol::Tcp, port))
+}

@@ -1,0 +1,164 @@
+//! Writes a snapshot through the EBS direct API, which needs neither a bucket nor a role.
+//!
+//! A snapshot is started, gets its blocks with their digests, and is completed with the digest of those digests. On an
+//! encrypted volume, a block that was left out reads as noise, so blocks that the installer has zeroed are sent too.
+
+use std::thread;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use boot_disk::{Medium as _, MemoryDisk};
+use machine_cloud::{ApiError, ApiResult, Request, Response};
+use machine_core::driver::DriverError;
+use ring::digest::{SHA256, digest};
+use serde_json::{Value, json};
+use url::Url;
+use uuid::Uuid;
+
+use crate::api::{Api, IAM_HINT, Service};
+use crate::config::default_endpoint;
+use crate::credentials;
+use crate::signature::PAYLOAD_HEADER;
+
+const BLOCK: usize = 512 << 10;
+const CONNECTIONS: usize = 8;
+/// After so long without a block, EBS gives up the snapshot of a killed upload.
+const IDLE_MINUTES: u32 = 10;
+
+pub(crate) struct Ebs<'a> {
+    api: &'a Api<'a>,
+    service: Service,
+}
+
+impl<'a> Ebs<'a> {
+    pub(crate) fn new(api: &'a Api<'a>) -> ApiResult<Self> {
+        let Api { settings, config, .. } = api;
+        let endpoint = config
+            .endpoint("ebs")
+            .unwrap_or_else(|| endpoint_beside(&settings.endpoint_url(), &settings.region));
+        Ok(Self { api, service: Service::new("EBS", &endpoint, settings, config)? })
+    }
+
+    /// Returns the id of a new, pending snapshot.
+    pub(crate) fn start(&self, disk: &MemoryDisk, tags: &[(String, String)]) -> ApiResult<String> {
+        let tags: Vec<Value> =
+            tags.iter().map(|(key, value)| json!({ "Key": key, "Value": value })).collect();
+        let body = json!({
+            "VolumeSize": disk.size().div_ceil(1 << 30),
+            "Tags": tags,
+            "Timeout": IDLE_MINUTES,
+            // EBS then answers a repeated request with the first snapshot.
+            "ClientToken": Uuid::new_v4(),
+        })
+        .to_string();
+        let headers = &[("content-type", "application/json".to_owned())];
+        let request = Request {
+            operation: "StartSnapshot",
+            method: "POST",
+            path: "/snapshots",
+            headers,
+            body: body.as_bytes(),
+        };
+        self.api.call.retry(|| self.send(&request)?.field("SnapshotId"))
+    }
+
+    /// Sends the blocks and completes the snapshot. Its state at EC2 shows whether EBS has accepted them.
+    pub(crate) fn write(&self, snapshot: &str, disk: &MemoryDisk) -> ApiResult<()> {
+        let blocks = disk.written_blocks(BLOCK);
+        let put_all = |share: &[usize]| -> ApiResult<Vec<Vec<u8>>> {
+            share.iter().map(|index| self.put(snapshot, disk, *index)).collect()
+        };
+        let digests: ApiResult<Vec<_>> = thread::scope(|scope| {
+            let shares = blocks.chunks(blocks.len().div_ceil(CONNECTIONS).max(1));
+            let running: Vec<_> = shares.map(|share| scope.spawn(move || put_all(share))).collect();
+            running.into_iter().map(|thread| thread.join().expect("an upload does not panic")).collect()
+        });
+        self.complete(snapshot, &digests?.concat())
+    }
+
+    /// Returns the block's digest.
+    fn put(&self, snapshot: &str, disk: &MemoryDisk, index: usize) -> ApiResult<Vec<u8>> {
+        let body = &disk
+            .read_at(BLOCK, (index * BLOCK) as u64)
+            .map_err(|error| DriverError::failed("could not read the disk image").source(error))?;
+        let checksum = digest(&SHA256, body);
+        let headers = &[
+            ("content-type", "application/octet-stream".to_owned()),
+            ("x-amz-checksum", STANDARD.encode(checksum)),
+            ("x-amz-checksum-algorithm", "SHA256".into()),
+            ("x-amz-data-length", BLOCK.to_string()),
+            (PAYLOAD_HEADER, "UNSIGNED-PAYLOAD".into()),
+        ];
+        let path = &format!("/snapshots/{snapshot}/blocks/{index}");
+        let request = Request { operation: "PutSnapshotBlock", method: "PUT", path, headers, body };
+        self.api.call.retry(|| {
+            let response = self.send(&request)?;
+            if response.header("x-amz-checksum") == Some(STANDARD.encode(checksum).as_str()) {
+                return Ok(());
+            }
+            Err(ApiError::Lost(response.describe("the response does not confirm the block's checksum")))
+        })?;
+        Ok(checksum.as_ref().to_vec())
+    }
+
+    fn complete(&self, snapshot: &str, digests: &[Vec<u8>]) -> ApiResult<()> {
+        let headers = &[
+            ("x-amz-changedblockscount", digests.len().to_string()),
+            ("x-amz-checksum", STANDARD.encode(digest(&SHA256, &digests.concat()))),
+            ("x-amz-checksum-aggregation-method", "LINEAR".into()),
+            ("x-amz-checksum-algorithm", "SHA256".into()),
+        ];
+        let path = &format!("/snapshots/completion/{snapshot}");
+        let request = Request { operation: "CompleteSnapshot", method: "POST", path, headers, body: b"" };
+        let mut may_be_complete = false;
+        self.api.call.retry(|| match self.send(&request) {
+            Err(ApiError::Fatal(_)) if may_be_complete => Ok(self.api.call.cancel.check()?),
+            result => {
+                may_be_complete |= matches!(result, Err(ApiError::Lost(_)));
+                result.map(drop)
+            }
+        })
+    }
+
+    fn send(&self, request: &Request<'_>) -> ApiResult<Response> {
+        let Api { call, settings, config, .. } = self.api;
+        let response =
+            self.service.exchange(call, request, Some(&credentials::resolve(settings, config, call)?))?;
+        if response.is_success() { Ok(response) } else { Err(error(&response)) }
+    }
+}
+
+/// AWS has a host for each service. Anything else that serves EC2 is expected to serve EBS too, so that its requests
+/// never go to AWS.
+fn endpoint_beside(ec2: &str, region: &str) -> String {
+    let is_aws = |host: &str| host.contains(".amazonaws.") || host.ends_with(".api.aws");
+    if Url::parse(ec2).is_ok_and(|url| url.host_str().is_some_and(is_aws)) {
+        default_endpoint("ebs", region)
+    } else {
+        ec2.to_owned()
+    }
+}
+
+fn error(response: &Response) -> ApiError {
+    let Some(code) = response.header("x-amzn-errortype").and_then(|text| text.split(':').next()) else {
+        return response.error("", "");
+    };
+    let body: Value = response.json().unwrap_or_default();
+    let reason =
+        format!("{code}: {}", body["Message"].as_str().or(body["message"].as_str()).unwrap_or_default());
+    match (code, body["Reason"].as_str()) {
+        // A new snapshot can be unknown for two minutes.
+        ("ResourceNotFoundException", None | Some("SNAPSHOT_NOT_FOUND"))
+        | ("RequestThrottledException" | "ThrottlingException" | "ConcurrentLimitExceededException", _)
+        | (_, Some("WRITE_REQUEST_TIMEOUT" | "CONFLICTING_BLOCK_UPDATE")) => response.busy(&reason),
+        ("AccessDeniedException", _) => response.error(&reason, IAM_HINT),
+        _ => response.error(&reason, ""),
+    }
+}
+
+#[test]
+fn only_an_endpoint_of_aws_leads_to_aws() {
+    let beside = |ec2| endpoint_beside(ec2, "cn-north-1");
+    assert_eq!(beside("https://ec2.cn-north-1.amazonaws.com.cn"), "https://ebs.cn-north-1.amazonaws.com.cn");
+    assert_eq!(beside("http://127.0.0.1:5000"), "http://127.0.0.1:5000");
+}

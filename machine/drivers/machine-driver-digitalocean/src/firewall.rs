@@ -1,0 +1,141 @@
+//! A cluster's firewall. It applies to the droplets with the cluster's tag, filters their VPC too, and drops even
+//! outbound traffic that no rule allows.
+
+use machine_cloud::{ApiResult, Call, ClusterNetwork, Firewall, Owner, RuleFormat};
+use machine_core::driver::{DriverError, MachineDir};
+use machine_core::firewall::{Ports, Rules, Source};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::cluster::owner_of_tag;
+use crate::provider::DropletProvider;
+
+pub(crate) const FIREWALLS: &str = "/v2/firewalls";
+const ALL_PORTS: &str = "1-65535";
+
+/// An update resets every field that it leaves out.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CloudFirewall {
+    #[serde(skip_serializing)]
+    pub(crate) id: String,
+    #[serde(skip_serializing)]
+    status: String,
+    pub(crate) name: String,
+    pub(crate) droplet_ids: Option<Vec<u64>>,
+    pub(crate) tags: Option<Vec<String>>,
+    inbound_rules: Option<Vec<Value>>,
+    outbound_rules: Option<Vec<Value>>,
+}
+
+impl CloudFirewall {
+    /// The name counts too, since users may apply their own firewalls to a cluster's tag.
+    pub(crate) fn owner(&self) -> Option<Owner> {
+        let mut owners = self.tags.iter().flatten().filter_map(|tag| owner_of_tag(tag));
+        owners.find(|owner| {
+            self.name.starts_with("rmachine-") && self.name.ends_with(&ClusterNetwork::name_suffix(*owner))
+        })
+    }
+
+    pub(crate) fn rules(&self) -> Rules {
+        Format::read(self.inbound())
+    }
+
+    fn inbound(&self) -> &[Value] {
+        self.inbound_rules.as_deref().unwrap_or_default()
+    }
+}
+
+struct Format;
+
+impl RuleFormat for Format {
+    const SOURCES: &'static str = "/sources/addresses";
+
+    fn ports(entry: &Value) -> Option<Ports> {
+        let range =
+            entry["ports"].as_str().filter(|range| !["0", "all"].contains(range)).unwrap_or(ALL_PORTS);
+        format!("{range}/{}", entry["protocol"].as_str()?).parse().ok()
+    }
+
+    fn entry(ports: Ports, source: Source) -> Value {
+        json!({ "protocol": ports.protocol(), "ports": ports.range(), "sources": { "addresses": [source.to_string()] } })
+    }
+
+    fn has_other_sources(entry: &Value) -> bool {
+        let mut kinds = entry["sources"].as_object().into_iter().flatten();
+        kinds.any(|(kind, list)| kind != "addresses" && list.get(0).is_some())
+    }
+}
+
+/// The request for a new firewall.
+pub(crate) fn describe(name: &str, tag: &str, ssh_port: u16) -> Value {
+    let anywhere = json!({ "addresses": Source::ANYWHERE.map(|source| source.to_string()) });
+    let mut inbound = vec![json!({ "protocol": "icmp", "sources": anywhere })];
+    let mut outbound = vec![json!({ "protocol": "icmp", "destinations": anywhere })];
+    for protocol in ["tcp", "udp"] {
+        inbound.push(json!({ "protocol": protocol, "ports": ALL_PORTS, "sources": { "tags": [tag] } }));
+        outbound.push(json!({ "protocol": protocol, "ports": ALL_PORTS, "destinations": anywhere }));
+    }
+    let inbound = Format::edit(&inbound, &ClusterNetwork::first_rules(ssh_port), &Rules::new());
+    json!({ "name": name, "tags": [tag], "inbound_rules": inbound, "outbound_rules": outbound })
+}
+
+impl Client<'_> {
+    pub(crate) fn firewall(&self, owner: Owner) -> ApiResult<Option<CloudFirewall>> {
+        let all: Vec<CloudFirewall> = self.list(&format!("{FIREWALLS}?"), "firewalls")?;
+        Ok(all.into_iter().find(|firewall| firewall.owner() == Some(owner)))
+    }
+
+    fn wait_until_applied(&self, CloudFirewall { id, name, .. }: &CloudFirewall) -> ApiResult<()> {
+        let status = self.call.poll(self.call.timing.shutdown(), || {
+            let firewall: CloudFirewall = self.get(&format!("{FIREWALLS}/{id}"), "firewall")?;
+            Ok(Some(firewall.status).filter(|status| status != "waiting"))
+        })?;
+        match status.as_deref() {
+            Some("failed") => {
+                let error = DriverError::failed(format!("DigitalOcean could not apply the firewall {name}"));
+                return Err(error.hint("see its droplets in DigitalOcean's control panel").into());
+            }
+            Some(_) => {}
+            None => self
+                .call
+                .warn(format!("DigitalOcean has not yet applied the firewall {name} to every droplet")),
+        }
+        Ok(())
+    }
+}
+
+impl Firewall for DropletProvider {
+    fn rules(&self, call: &Call<'_>, machine: &MachineDir, network: &ClusterNetwork) -> ApiResult<Rules> {
+        let firewall = self.client(call)?.firewall(network.owner(machine)?)?;
+        Ok(firewall.ok_or_else(|| network.missing_firewall())?.rules())
+    }
+
+    fn change(
+        &self,
+        call: &Call<'_>,
+        machine: &MachineDir,
+        network: &ClusterNetwork,
+        add: &Rules,
+        remove: &Rules,
+    ) -> ApiResult<()> {
+        let client = self.client(call)?;
+        let mut firewall =
+            client.firewall(network.owner(machine)?)?.ok_or_else(|| network.missing_firewall())?;
+        let inbound = Format::edit(firewall.inbound(), add, remove);
+        if inbound != firewall.inbound() {
+            firewall.inbound_rules = Some(inbound);
+            // All ports are reported as "0", which requests have been refused for. ICMP takes no ports.
+            for entry in firewall.inbound_rules.iter_mut().chain(&mut firewall.outbound_rules).flatten() {
+                if let Some(ports) = Format::ports(entry) {
+                    entry["ports"] = ports.range().into();
+                } else if let Some(fields) = entry.as_object_mut() {
+                    fields.remove("ports");
+                }
+            }
+            call.retry(|| client.send("PUT", &format!("{FIREWALLS}/{}", firewall.id), &json!(firewall)))?;
+        }
+        // Even without a change: a droplet that joins has just been added to it.
+        client.wait_until_applied(&firewall)
+    }
+}

@@ -1,0 +1,186 @@
+//! The firewall, the network and the placement group of a cluster. The request for a server names all three, so the
+//! server is never without its firewall.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use machine_cloud::{ApiResult, ClusterNetwork, Owner, RuleFormat as _, claims, optional};
+use machine_core::driver::{DriverError, MachineDir};
+use serde_json::{Value, json};
+
+use crate::Hetzner;
+use crate::api::{Api, Object};
+use crate::create::NewServer;
+use crate::firewall::{Format, first_entries};
+use crate::provider::delete;
+
+pub(crate) const FIREWALL: &str = "firewall";
+const NETWORK: &str = "network";
+const GROUP: &str = "placement_group";
+pub(crate) const KINDS: [&str; 3] = [FIREWALL, NETWORK, GROUP];
+
+/// The one private /16 from which neither bridges, overlays nor Kubernetes take addresses by default.
+const RANGE: Ipv4Addr = Ipv4Addr::new(172, 16, 0, 0);
+/// Hetzner's limit on the servers of a placement group.
+const MAX_SPREAD: usize = 10;
+/// On a network: where its first server was created.
+const LOCATION_LABEL: &str = "rmachine-location";
+const DEFAULT_ZONE: &str = "eu-central";
+
+/// Whether the address is in a cluster's network.
+pub(crate) fn contains(address: IpAddr) -> bool {
+    matches!(address, IpAddr::V4(address) if address.octets()[..2] == RANGE.octets()[..2])
+}
+
+/// Fails if the server would not fit what the cluster has.
+pub(crate) fn check(
+    settings: &Hetzner,
+    api: &Api<'_>,
+    machine: &MachineDir,
+    cluster: &ClusterNetwork,
+) -> ApiResult<()> {
+    let owner = cluster.owner(machine)?;
+    if api.shared(NETWORK, owner)?.is_none() {
+        cluster.check_is_new(machine)?;
+    }
+    if let Some(firewall) = api.shared(FIREWALL, owner)? {
+        let rules = Format::read(firewall.items("rules"));
+        let has_own_firewall = !settings.firewalls.is_empty();
+        if has_own_firewall && !rules.is_disjoint(&ClusterNetwork::first_rules(settings.ssh_port)) {
+            api.call.warn(
+                "the cluster's firewall admits every address to ssh or the engine, whatever --hetzner-firewalls admit; \
+                 `rmachine cluster port` restricts that",
+            );
+        }
+        if !has_own_firewall && !settings.use_private_network {
+            cluster.check_rules(&rules, settings.ssh_port)?;
+        }
+    }
+    location(settings, api, owner).map(drop)
+}
+
+/// Creates what the cluster lacks, and adds it to the request for a server.
+pub(crate) fn prepare(
+    settings: &Hetzner,
+    api: &Api<'_>,
+    cluster: &ClusterNetwork,
+    owner: Owner,
+    server: &mut NewServer<'_>,
+) -> ApiResult<()> {
+    let ensure = |kind: &str, mut body: Value| {
+        let name = cluster.name(owner);
+        body["name"] = json!(name);
+        for (key, value) in owner.labels() {
+            body["labels"][key] = value.into();
+        }
+        let what = kind.replace('_', " ");
+        let create = || {
+            api.call.step(format!("creating the {what} {name}"));
+            api.send("POST", &format!("/{kind}s"), &body).map(drop)
+        };
+        claims::find_or_create(api.call, &what, || api.shared(kind, owner), create)
+    };
+
+    let location = location(settings, api, owner)?;
+    let range = format!("{RANGE}/16");
+    let subnet =
+        json!({ "type": "cloud", "ip_range": range, "network_zone": location.other["network_zone"] });
+    let network =
+        json!({ "ip_range": range, "subnets": [subnet], "labels": { LOCATION_LABEL: location.name } });
+    let network = ensure(NETWORK, network)?;
+    server.networks.push(network.id);
+    server.location = Some(location.name);
+
+    let firewall = match api.shared(FIREWALL, owner)? {
+        Some(firewall) => firewall,
+        None => ensure(
+            FIREWALL,
+            json!({ "rules": first_entries(settings), "apply_to": exposed(api, &network)? }),
+        )?,
+    };
+    // Hetzner refuses a firewall for a server without a public interface.
+    if server.public_net["enable_ipv4"] == true || server.public_net["enable_ipv6"] == true {
+        server.firewalls.push(json!({ "firewall": firewall.id }));
+    }
+
+    if settings.spread {
+        let group = ensure(GROUP, json!({ "type": "spread" }))?;
+        if group.items("servers").len() < MAX_SPREAD {
+            server.placement_group = Some(group.id);
+        } else {
+            api.call.warn(format!(
+                "Hetzner keeps {MAX_SPREAD} servers apart, so this manager may share its host with another"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Our servers in the network that have a public address. There are some if the firewall was deleted in the console.
+fn exposed(api: &Api<'_>, network: &Object) -> ApiResult<Vec<Value>> {
+    let mut servers = api.owned("servers", None)?;
+    servers.retain(|server| network.items("servers").contains(&Value::from(server.id)));
+    servers.retain(|server| {
+        server.public_net.as_ref().is_some_and(|it| it.ipv4.is_some() || it.ipv6_address().is_some())
+    });
+    Ok(servers.iter().map(|server| json!({ "type": "server", "server": { "id": server.id } })).collect())
+}
+
+/// A network spans one zone, so the choice cannot be left to Hetzner.
+fn location(settings: &Hetzner, api: &Api<'_>, owner: Owner) -> ApiResult<Object> {
+    let network = api.shared(NETWORK, owner)?;
+    let zone = network.as_ref().and_then(|network| network.other["subnets"][0]["network_zone"].as_str());
+    let first = network.as_ref().and_then(|network| network.labels.get(LOCATION_LABEL));
+    let mut locations = api.list("locations", ("sort", "id"))?;
+    let wanted = if let Some(name) = settings.server_location.as_ref().or(first) {
+        locations.retain(|it| it.name == *name || name.parse() == Ok(it.id));
+        format!("`{name}`")
+    } else {
+        let kind = api.named("server_types", &settings.server_type)?;
+        locations.retain(|it| kind.items("prices").iter().any(|price| price["location"] == it.name));
+        format!("with `{}` servers", kind.name)
+    };
+    let best =
+        locations.into_iter().min_by_key(|it| it.other["network_zone"] != zone.unwrap_or(DEFAULT_ZONE));
+    let message = match (best, zone) {
+        (None, _) => format!("Hetzner has no location {wanted}"),
+        (Some(location), Some(zone)) if location.other["network_zone"] != zone => {
+            format!("the cluster's network is in the zone {zone}, and {} is not", location.name)
+        }
+        (Some(location), _) => return Ok(location),
+    };
+    Err(DriverError::check(message)
+        .hint("choose a `--hetzner-server-location` from `hcloud location list`")
+        .into())
+}
+
+/// Deletes the resources of a cluster that has lost its last machine, except those that are used by something else.
+pub(crate) fn remove(api: &Api<'_>, owner: Owner) -> ApiResult<()> {
+    for kind in KINDS {
+        let Some(object) = api.shared(kind, owner)? else { continue };
+        if !delete_unused(api, kind, &object.id.to_string())? {
+            api.call
+                .warn(format!("{}; `rmachine gc -d hetzner` removes it later", in_use(kind, &object.name)));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether it is gone. Hetzner itself would delete a network that the user's own servers are attached to.
+pub(crate) fn delete_unused(api: &Api<'_>, kind: &str, id: &str) -> ApiResult<bool> {
+    let has_users = |it: Object| {
+        ["servers", "load_balancers", "applied_to"].iter().any(|field| !it.items(field).is_empty())
+    };
+    // A deleted server is detached a little later.
+    let unused = api.call.poll(api.call.timing.settle, || {
+        let object = optional(api.get(&format!("/{kind}s/{id}"), kind))?;
+        Ok((!object.is_some_and(has_users)).then_some(()))
+    })?;
+    if unused.is_some() {
+        delete(api, kind, id)?;
+    }
+    Ok(unused.is_some())
+}
+
+pub(crate) fn in_use(kind: &str, name: &str) -> String {
+    format!("the {} {name} is still in use", kind.replace('_', " "))
+}

@@ -1,0 +1,157 @@
+//! The ports that users open in a cluster's firewalls, and the published ports that are still closed there.
+//!
+//! The rules are stored only at the provider, and changing them needs no machine that answers.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::thread;
+use std::time::Duration;
+
+use machine_control::context::Context;
+use machine_control::engine;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_core::driver::Protocol;
+use machine_core::firewall::{Ports, Rules, Source, admitting, closing, is_open};
+use machine_core::ports::{ENGINE_PORT, SSH_PORT};
+use machine_core::published::{Bindings, bindings_of_ingress, bindings_of_list};
+use machine_types::MachineName;
+use serde_json::Value;
+
+use crate::firewall::{self, by_shared_firewall, in_session};
+use crate::{cluster, kubernetes};
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The rules of each firewall, by the name of its driver.
+pub fn list(context: &Context, name: &MachineName) -> Result<BTreeMap<String, Rules>, Failure> {
+    let machines = one_for_each_firewall(context, name)?;
+    machines
+        .iter()
+        .map(|machine| Ok((machine.record.driver_name.clone(), rules(context, machine)?)))
+        .collect()
+}
+
+/// Opens ports to these sources in each firewall.
+pub fn open(
+    context: &Context,
+    name: &MachineName,
+    ports: &[Ports],
+    sources: &[Source],
+) -> Result<(), Failure> {
+    let machines = one_for_each_firewall(context, name)?;
+    let _lock = firewall::lock(context, name)?;
+    machines
+        .iter()
+        .try_for_each(|machine| change(context, machine, &admitting(ports, sources), &Rules::new()))
+}
+
+/// Removes the rules for these ports: those of `sources`, or without any, all. Nothing changes if one is refused.
+pub fn close(
+    context: &Context,
+    name: &MachineName,
+    ports: &[Ports],
+    sources: &[Source],
+) -> Result<(), Failure> {
+    let machines = one_for_each_firewall(context, name)?;
+    let _lock = firewall::lock(context, name)?;
+    let mut removals = Vec::new();
+    for machine in &machines {
+        let ssh = machine.driver.ssh().map_or(SSH_PORT, |ssh| ssh.port);
+        let needed = [ssh, ENGINE_PORT].map(|port| Ports::one(Protocol::Tcp, port));
+        removals.push(closing(&rules(context, machine)?, ports, sources, &needed).map_err(|port| {
+            Failure::new(format!("rmachine needs {port}, which would be closed to every address")).hint(format!(
+                "to restrict it: `rmachine cluster port add {name} {port} --from NETWORK`, then `rm` with `--from 0.0.0.0/0,::/0`"
+            ))
+        })?);
+    }
+    if let Some(missing) = ports.iter().find(|ports| removals.iter().flatten().all(|rule| rule.0 != **ports))
+    {
+        return Err(Failure::new(format!("cluster `{name}` has no such rule for {missing}"))
+            .hint(format!("see `rmachine cluster port ls {name}`")));
+    }
+    machines
+        .iter()
+        .zip(&removals)
+        .try_for_each(|(machine, remove)| change(context, machine, &Rules::new(), remove))
+}
+
+/// Prints a warning if the cluster has machines to which its rules do not apply.
+pub fn warn_of_outsiders(context: &Context, name: &MachineName) {
+    let machines = cluster::all_machines(context, name).unwrap_or_default();
+    let outside = machines.iter().filter(|machine| machine.driver.cluster_network().is_none());
+    let names: Vec<&str> = outside.map(|machine| machine.record.name.as_str()).collect();
+    if !names.is_empty() {
+        eprintln!("warning: the cluster's firewall does not apply to {}", names.join(", "));
+    }
+}
+
+/// Prints a warning for each port that a container or a service publishes, and a firewall of the cluster closes.
+pub fn warn_of_closed(context: &Context, name: &MachineName) {
+    let machines = cluster::machines(context, name).unwrap_or_default();
+    let mut closed: BTreeMap<Ports, String> = BTreeMap::new();
+    for group in by_shared_firewall(name, &machines) {
+        let mut published = published_by_engines(&group);
+        // `status` reports an API that does not answer.
+        published.extend(kubernetes::status::published_ports(context, name, TIMEOUT).unwrap_or_default());
+        if published.is_empty() {
+            continue;
+        }
+        let published =
+            published.into_iter().map(|((it, _), owner)| (Ports::one(it.protocol, it.port), owner));
+        match rules(context, group[0]) {
+            Ok(rules) => closed.extend(published.filter(|(port, _)| !is_open(&rules, *port))),
+            Err(failure) => eprintln!("warning: published ports are not checked: {}", failure.message),
+        }
+    }
+    for (port, owner) in closed {
+        eprintln!(
+            "warning: `{owner}` publishes {port}, which the firewall closes: `rmachine cluster port add {name} {port}`"
+        );
+    }
+}
+
+/// What the machines publish at their public addresses. One that does not answer serves nothing.
+fn published_by_engines(machines: &[&Machine]) -> Bindings {
+    thread::scope(|scope| {
+        let mut queries = Vec::new();
+        for machine in machines {
+            let Some(url) = machine.driver.engine_url() else { continue };
+            let public: Option<IpAddr> = machine.driver.address().and_then(|address| address.parse().ok());
+            let keys = &machine.place.dir;
+            queries.push(scope.spawn(move || {
+                let get = |path| {
+                    serde_json::from_slice::<Value>(&engine::get(&url, keys, path, TIMEOUT).ok()?).ok()
+                };
+                let mut bindings = bindings_of_list(&get("/containers/json")?);
+                bindings.retain(|(_, only_at), _| only_at.is_none() || *only_at == public);
+                bindings.extend(bindings_of_ingress(&get("/_node/ports").unwrap_or_default()));
+                Some(bindings)
+            }));
+        }
+        queries.into_iter().filter_map(|query| query.join().ok()?).flatten().collect()
+    })
+}
+
+fn one_for_each_firewall(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {
+    cluster::load(context, name)?;
+    // A machine that has left the cluster is still behind its firewall.
+    let machines: Vec<Machine> =
+        context.store.names()?.iter().filter_map(|machine| Machine::load(context, machine).ok()).collect();
+    let groups = by_shared_firewall(name, &machines);
+    if groups.is_empty() {
+        return Err(Failure::new(format!("cluster `{name}` has no firewall of its own")).hint(
+            "clusters at Hetzner and DigitalOcean get one with `create --hostos`; EC2 has `--amazonec2-open-port`, and \
+             local machines have `rmachine port`",
+        ));
+    }
+    groups.iter().map(|group| Machine::load(context, &group[0].record.name)).collect()
+}
+
+fn rules(context: &Context, machine: &Machine) -> Result<Rules, Failure> {
+    in_session(context, machine, |session| machine.driver.firewall_rules(session))
+}
+
+fn change(context: &Context, machine: &Machine, add: &Rules, remove: &Rules) -> Result<(), Failure> {
+    in_session(context, machine, |session| machine.driver.change_firewall(session, add, remove))
+}

@@ -1,0 +1,62 @@
+//! A cluster's own firewall and network, with real packets: the same hosts behind `hetzner.py`.
+
+use super::IMPORT_BUSYBOX;
+use super::rig::Cloud;
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_cluster_is_closed_until_a_port_is_opened_and_follows_its_workstation() {
+    let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
+    let prints = |script: &str, text: &str| {
+        let output = cloud.ok(&format!("{script} 2>&1"));
+        assert!(output.contains(text), "{output}");
+    };
+    // curl's exit code for a timeout.
+    let is_dropped =
+        |port: u16| cloud.ok(&format!("curl -so /dev/null -m 2 $(rmachine ip a):{port} || echo $?")) == "28";
+    let create = format!(
+        "rmachine create -d hetzner --hetzner-ssh-user ubuntu --engine-opt cgroup-parent={} --cluster prod",
+        cloud.cgroup()
+    );
+    prints(&format!("{create} --hetzner-cluster-network a"), "rmachine cluster port add prod 80");
+    cloud.ok(&format!("{create} b"));
+    prints(&format!("! {create} --hetzner-no-cluster-network c"), "which `c` is not in");
+    prints(&format!("! HCLOUD_TOKEN=other {create} c"), "lists no network of cluster `prod`");
+    assert_eq!(cloud.ok("rmachine cluster show prod").matches("172.16.0.").count(), 2);
+    assert!(is_dropped(2380) && !is_dropped(2379));
+    prints("rmachine gc -d hetzner -y", "Nothing to remove");
+
+    cloud.ok(&format!("rmachine ssh b '{IMPORT_BUSYBOX}'"));
+    cloud.eventually(
+        "rmachine ssh a docker service create -d --no-resolve-image --name web --constraint node.hostname==b -p 80:80 \
+         box busybox httpd -f -h /bin",
+    );
+    cloud.eventually(
+        "rmachine status --cluster prod 2>&1 | grep '.web. publishes 80/tcp, which the firewall closes'",
+    );
+    assert!(is_dropped(80));
+    prints("rmachine cluster port add prod 80", "80/tcp is open to anywhere");
+    // Full packets cross the private network in both directions, although its MTU is below the overlay's.
+    cloud.eventually("curl -sfI -m 5 $(rmachine ip a)/busybox");
+    cloud.ok(
+        "curl -sSf -m 20 -H \"Long: $(printf %03000d 0)\" $(rmachine ip a)/busybox | cmp - /usr/bin/busybox",
+    );
+
+    cloud.configure("ip address add 198.51.100.3 dev eth0; ip address del 198.51.100.2/32 dev eth0");
+    assert!(is_dropped(2379));
+    prints("rmachine status --cluster prod", "admitting this workstation's address");
+    assert_eq!(
+        cloud.ok("rmachine cluster port ls prod 2>&1 | awk 'NR > 1 { print $1, $2 }'"),
+        "22/tcp anywhere\n80/tcp anywhere\n2376/tcp anywhere\n\
+         2379/tcp 198.51.100.3/32\n6443/tcp 198.51.100.3/32\n49153/tcp 198.51.100.3/32"
+    );
+    prints("! rmachine cluster port rm prod 80 22", "rmachine needs 22/tcp");
+    prints("! rmachine cluster port rm prod 80 81", "no such rule for 81/tcp");
+    prints("rmachine cluster port rm prod 80", "80/tcp is closed");
+    assert!(is_dropped(80));
+
+    cloud.ok("rmachine cluster rm -f prod");
+    for collection in ["servers", "ssh_keys", "firewalls", "networks", "placement_groups"] {
+        prints(&format!("curl -sS $HCLOUD_ENDPOINT/{collection}"), &format!("{{\"{collection}\": []}}"));
+    }
+}
