@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use hostos_api::FW_CFG_IDENTITY;
 use hostos_config::Diagnostic;
-use hostos_metadata::{Firmware, MetadataError, Platform, Service};
+use hostos_metadata::{MetadataError, Platform, Service};
 use hostos_provision::{ApplyError, Drive, Layers, LoadError, RESULT_FILE, Root, Source, SourceError};
 
 use crate::{keep, own_disk};
@@ -81,15 +81,15 @@ pub(crate) fn metadata_units() -> &'static [&'static str] {
         return &[];
     }
     let command_line = std::fs::read_to_string("/proc/cmdline").unwrap_or_default();
-    match Platform::detect(&command_line, &Firmware::read(Path::new("/sys"))) {
+    match Platform::of_machine(&command_line, Path::new("/sys")) {
         Some(_) => &["coreos-metadata-hostname.service", "coreos-metadata-sshkeys@core.service"],
         None => &[],
     }
 }
 
 /// The user data of the cloud that the machine is in, if it is in one.
-fn from_cloud(command_line: &str) -> Result<Option<Source>, MetadataError> {
-    let Some(platform) = Platform::detect(command_line, &Firmware::read(Path::new("/sys"))) else {
+fn from_cloud(command_line: &str) -> Result<Option<Layers>, MetadataError> {
+    let Some(platform) = Platform::of_machine(command_line, Path::new("/sys")) else {
         return Ok(None);
     };
     let service = Service::new(platform, CLOUD_LIMIT);
@@ -97,7 +97,15 @@ fn from_cloud(command_line: &str) -> Result<Option<Source>, MetadataError> {
     if let Err(error) = store_cloud_network(&service) {
         tracing::warn!(%error, "only DHCP configures the network");
     }
-    Ok(data.map(|bytes| Source { bytes, name: format!("user data of {}", platform.name()) }))
+    let network = service.network_data().unwrap_or_else(|error| {
+        tracing::warn!(%error, "only DHCP configures the network");
+        None
+    });
+    Ok(Layers::of_cloud(
+        data.map(|bytes| Source { bytes, name: format!("user data of {}", platform.name()) }),
+        network
+            .map(|text| Source { bytes: text.into(), name: format!("network data of {}", platform.name()) }),
+    ))
 }
 
 fn store_cloud_network(service: &Service) -> io::Result<()> {
@@ -111,7 +119,7 @@ pub(crate) enum Early {
     Settled(Outcome),
     /// It, or a part of it, is to be fetched.
     Remote,
-    /// No place has one so far.
+    /// No place has one so far, or only its vendor data has something to fetch.
     Unknown,
 }
 
@@ -129,11 +137,9 @@ pub(crate) fn apply_without_network() -> Result<Early, ConfigError> {
         Some(layers) if !layers.needs_network() => apply_source(&layers).map(Early::Settled),
         Some(layers) => {
             layers.prepare_network(&Root::open("/").map_err(ConfigError::Root)?).map_err(ApplyError::from)?;
-            Ok(Early::Remote)
+            Ok(if layers.user_needs_network() { Early::Remote } else { Early::Unknown })
         }
-        None if Platform::detect(&command_line, &Firmware::read(Path::new("/sys"))).is_none() => {
-            Ok(Early::Unknown)
-        }
+        None if Platform::of_machine(&command_line, Path::new("/sys")).is_none() => Ok(Early::Unknown),
         None => Ok(Early::Remote),
     }
 }
@@ -143,7 +149,7 @@ pub(crate) fn apply() -> Result<Outcome, ConfigError> {
     let command_line = std::fs::read_to_string("/proc/cmdline").unwrap_or_default();
     let found = match find_source(&command_line)? {
         Some(found) => Some(found),
-        None => from_cloud(&command_line)?.map(Layers::from),
+        None => from_cloud(&command_line)?,
     };
     found.as_ref().map_or(Ok(Outcome::None), apply_source)
 }
@@ -161,7 +167,21 @@ fn take_identity() -> Result<Outcome, ConfigError> {
     Ok(Outcome::NewIdentity)
 }
 
+/// Some faults of vendor data show only when it is merged or written, so any failure is followed by an attempt without it.
 fn apply_source(layers: &Layers) -> Result<Outcome, ConfigError> {
+    apply_layers(layers).or_else(|error| {
+        // This one only calls for a restart.
+        if matches!(error, ConfigError::Apply(ApplyError::KernelArguments { .. })) {
+            return Err(error);
+        }
+        match layers.without_vendor_data(&error_causes::with_causes(&error)) {
+            Some(rest) => apply_layers(&rest),
+            None => Err(error),
+        }
+    })
+}
+
+fn apply_layers(layers: &Layers) -> Result<Outcome, ConfigError> {
     let (loaded, source) = (layers.load()?, layers.name());
     let root = Root::open("/").map_err(ConfigError::Root)?;
     let report = hostos_provision::apply(&loaded.config, &root)?;

@@ -1,4 +1,5 @@
-//! The network settings that a cloud announces only in its metadata: at Hetzner, a server's IPv6 address.
+//! The network settings that a cloud announces only in its metadata: at Hetzner, a server's IPv6 address, and at
+//! OpenStack, the addresses in networks without DHCP.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -11,6 +12,17 @@ use crate::service::{MetadataError, Service};
 const HETZNER: &str = "/hetzner/v1/metadata/network-config";
 
 impl Service {
+    /// OpenStack's `network_data.json`, if the cloud has one.
+    ///
+    /// # Errors
+    /// No response, or an invalid one.
+    pub fn network_data(&self) -> Result<Option<String>, MetadataError> {
+        if self.platform != Platform::OpenStack {
+            return Ok(None);
+        }
+        Ok(Some(self.text("/openstack/latest/network_data.json", None)?).filter(|text| !text.is_empty()))
+    }
+
     /// A `.network` file for the public link, if DHCP alone does not configure it.
     ///
     /// # Errors

@@ -3,6 +3,12 @@
 use std::fs;
 use std::path::Path;
 
+const ARGUMENT: &str = "ignition.platform.id=";
+
+/// The product names and chassis asset tags of OpenStack's instances. Their vendor is that of the distribution.
+const OPENSTACK: [&str; 5] =
+    ["OpenStack Nova", "OpenStack Compute", "OpenTelekomCloud", "SAP CCloud VM", "HUAWEICLOUD"];
+
 /// A cloud with a metadata service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Platform {
@@ -31,20 +37,32 @@ impl Firmware {
     /// Of this machine.
     #[must_use]
     pub fn read(sys: &Path) -> Self {
-        let line = |name: &str| {
-            let text = fs::read_to_string(sys.join("class/dmi/id").join(name)).unwrap_or_default();
-            text.trim().to_owned()
-        };
+        let line = |name| dmi(sys, name);
         Self { vendor: line("sys_vendor"), asset: line("board_asset_tag"), bios: line("bios_version") }
     }
 }
 
+fn dmi(sys: &Path, name: &str) -> String {
+    fs::read_to_string(sys.join("class/dmi/id").join(name)).unwrap_or_default().trim().to_owned()
+}
+
 impl Platform {
+    /// As [`Self::detect`], with all that the firmware shows below the directory `sys`.
+    #[must_use]
+    pub fn of_machine(command_line: &str, sys: &Path) -> Option<Self> {
+        let detected = Self::detect(command_line, &Firmware::read(sys));
+        if detected.is_some() || command_line.split_whitespace().any(|word| word.starts_with(ARGUMENT)) {
+            return detected;
+        }
+        let names = ["product_name", "chassis_asset_tag"].map(|field| dmi(sys, field));
+        names.iter().any(|name| OPENSTACK.contains(&name.as_str())).then_some(Self::OpenStack)
+    }
+
     /// The one that the kernel command line names, or else the firmware.
     #[must_use]
     pub fn detect(command_line: &str, firmware: &Firmware) -> Option<Self> {
         let words = command_line.split_whitespace();
-        match words.filter_map(|word| word.strip_prefix("ignition.platform.id=")).next_back() {
+        match words.filter_map(|word| word.strip_prefix(ARGUMENT)).next_back() {
             Some("digitalocean") => return Some(Self::DigitalOcean),
             Some("aws" | "ec2") => return Some(Self::Ec2),
             Some("hetzner") => return Some(Self::Hetzner),
@@ -97,5 +115,22 @@ mod tests {
         assert_eq!(Platform::detect("", &firmware("Amazon EC2", "1.0")), Some(Platform::Ec2));
         assert_eq!(Platform::detect("", &firmware("Xen", "4.11.amazon")), Some(Platform::Ec2));
         assert_eq!(Platform::detect("", &firmware("QEMU", "1.16.0-debian")), None);
+    }
+
+    #[test]
+    fn openstack_is_recognised_under_any_vendor() {
+        for (field, value, expected) in [
+            ("product_name", "OpenStack Compute\n", Some(Platform::OpenStack)),
+            ("chassis_asset_tag", "OpenTelekomCloud\n", Some(Platform::OpenStack)),
+            ("product_name", "KVM\n", None),
+        ] {
+            let sys = tempfile::tempdir().unwrap();
+            let fields = sys.path().join("class/dmi/id");
+            fs::create_dir_all(&fields).unwrap();
+            fs::write(fields.join("sys_vendor"), "Red Hat\n").unwrap();
+            fs::write(fields.join(field), value).unwrap();
+            assert_eq!(Platform::of_machine("quiet", sys.path()), expected);
+            assert_eq!(Platform::of_machine("ignition.platform.id=qemu", sys.path()), None);
+        }
     }
 }

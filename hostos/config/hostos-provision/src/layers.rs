@@ -1,7 +1,10 @@
 //! A machine's config when it has several parts, as on a cloud-init drive: metadata, network, vendor data, user data.
+//!
+//! A customer cannot correct what the provider writes. So only the user's parts can fail a boot, and any other part that
+//! cannot be used is skipped with a warning.
 
-use hostos_config::{Config, Rejected, data_url, merge, validate};
-use hostos_translate::{Format, Parsed, parse_meta_data, parse_network_config};
+use hostos_config::{Config, Diagnostic, Rejected, Severity, data_url, merge, validate};
+use hostos_translate::{Format, Parsed, parse_meta_data, parse_network_config, parse_network_data};
 
 use crate::disks::find_device;
 use crate::load::{LoadError, Loaded, load};
@@ -17,6 +20,7 @@ const CIDATA: [&str; 2] = ["/dev/disk/by-label/cidata", "/dev/disk/by-label/CIDA
 pub struct Drive {
     meta_data: Option<Source>,
     network_config: Option<Source>,
+    network_data: Option<Source>,
     vendor_data: Option<Source>,
     user_data: Option<Source>,
 }
@@ -27,19 +31,13 @@ impl Drive {
     /// # Errors
     /// There is one and it cannot be read.
     pub fn find() -> Result<Option<Self>, SourceError> {
-        let kinds: [(_, &[&str]); 2] = [
-            (CONFIG_DRIVES, &[USER_DATA, "openstack/latest/meta_data.json"]),
-            (CIDATA, &["user-data", "meta-data", "network-config", "vendor-data"]),
-        ];
-        for (names, paths) in kinds {
-            if let Some(device) = names.into_iter().find_map(|name| find_device(name).ok()) {
-                let mut files = read_files(&device, paths)?.into_iter();
-                let mut next = || files.next().flatten().filter(|file| !file.bytes.trim_ascii().is_empty());
-                let (user_data, meta_data, network_config, vendor_data) = (next(), next(), next(), next());
-                return Ok(Some(Self { meta_data, network_config, vendor_data, user_data }));
-            }
+        let paths = [USER_DATA, "openstack/latest/meta_data.json", "openstack/latest/network_data.json"];
+        if let Some([user_data, meta_data, network_data]) = read_drive(CONFIG_DRIVES, paths)? {
+            return Ok(Some(Self { meta_data, network_data, user_data, ..Self::default() }));
         }
-        Ok(None)
+        let files = read_drive(CIDATA, ["user-data", "meta-data", "network-config", "vendor-data"])?;
+        let Some([user_data, meta_data, network_config, vendor_data]) = files else { return Ok(None) };
+        Ok(Some(Self { meta_data, network_config, network_data: None, vendor_data, user_data }))
     }
 
     /// Whether its user data replaces the config of a boot disk. A cloud-config does not: hypervisors generate one
@@ -52,33 +50,90 @@ impl Drive {
     /// Its layers, with the config of the boot disk below the user data. `None` if there are none.
     ///
     /// # Errors
-    /// The metadata or the network config is invalid.
+    /// None: invalid metadata becomes a warning of [`Layers::load`].
     pub fn with(self, boot_disk: Option<Source>) -> Result<Option<Layers>, LoadError> {
-        let sources: Vec<_> = [boot_disk, self.vendor_data, self.user_data].into_iter().flatten().collect();
-        let Some(top) = sources.last().or(self.meta_data.as_ref()).or(self.network_config.as_ref()) else {
-            return Ok(None);
+        Ok(self.layers(boot_disk))
+    }
+
+    fn layers(mut self, boot_disk: Option<Source>) -> Option<Layers> {
+        let parts = [
+            &self.user_data,
+            &boot_disk,
+            &self.meta_data,
+            &self.network_config,
+            &self.network_data,
+            &self.vendor_data,
+        ];
+        let name = parts.into_iter().flatten().next()?.name.clone();
+        let mut skipped = Vec::new();
+        if let Some(script) = self.vendor_data.take_if(|data| is_script_or_archive(&data.bytes)) {
+            skipped.push(skip(&script, "scripts and MIME archives are not supported"));
+        }
+        let mut read = |source: Option<Source>, parse: fn(&[u8], &str) -> Result<Parsed, Rejected>| {
+            let source = source?;
+            let parsed = parse(&source.bytes, &source.name);
+            parsed.map_err(|rejected| skipped.push(skip(&source, &rejected.to_string()))).ok()
         };
-        Ok(Some(Layers {
-            name: top.name.clone(),
-            meta_data: self.meta_data.map(|it| parse_meta_data(&it.bytes, &it.name)).transpose()?,
-            network: self.network_config.map(|it| parse_network_config(&it.bytes, &it.name)).transpose()?,
-            sources,
-        }))
+        let meta_data = read(self.meta_data, parse_meta_data);
+        let network =
+            read(self.network_config, parse_network_config).or(read(self.network_data, parse_network_data));
+        let mut sources = Vec::from_iter(boot_disk);
+        let vendor_index = self.vendor_data.is_some().then_some(sources.len());
+        sources.extend(self.vendor_data.into_iter().chain(self.user_data));
+        Some(Layers { name, meta_data, network, sources, vendor_index, skipped })
+    }
+}
+
+/// The files of the first of these devices that exists. A blank file counts as missing.
+fn read_drive<const N: usize>(
+    devices: [&str; 2],
+    paths: [&str; N],
+) -> Result<Option<[Option<Source>; N]>, SourceError> {
+    let Some(device) = devices.into_iter().find_map(|name| find_device(name).ok()) else { return Ok(None) };
+    let mut files = read_files(&device, &paths)?.into_iter();
+    Ok(Some(std::array::from_fn(|_| {
+        files.next().flatten().filter(|file| !file.bytes.trim_ascii().is_empty())
+    })))
+}
+
+fn is_script_or_archive(bytes: &[u8]) -> bool {
+    ["#!", "Content-Type:", "MIME-Version:"].iter().any(|start| bytes.starts_with(start.as_bytes()))
+}
+
+fn skip(source: &Source, reason: &str) -> Diagnostic {
+    Diagnostic {
+        severity: Severity::Warning,
+        file: String::new(),
+        line: 0,
+        column: 0,
+        path: String::new(),
+        message: format!("{} is skipped: {reason}", source.name),
+        hint: String::new(),
     }
 }
 
 /// Configs of which each is merged over those before it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Layers {
     name: String,
     meta_data: Option<Parsed>,
     network: Option<Parsed>,
     sources: Vec<Source>,
+    /// Which of the sources is vendor data.
+    vendor_index: Option<usize>,
+    skipped: Vec<Diagnostic>,
 }
 
 impl From<Source> for Layers {
     fn from(source: Source) -> Self {
-        Self { name: source.name.clone(), meta_data: None, network: None, sources: vec![source] }
+        Self {
+            name: source.name.clone(),
+            meta_data: None,
+            network: None,
+            sources: vec![source],
+            vendor_index: None,
+            skipped: Vec::new(),
+        }
     }
 }
 
@@ -89,6 +144,29 @@ impl Layers {
     /// There is one and it cannot be read.
     pub fn passed_in(command_line: &str) -> Result<Option<Self>, SourceError> {
         Ok(passed_in(command_line)?.map(Self::from))
+    }
+
+    /// What a metadata service supplies: user data, and OpenStack's `network_data.json`.
+    #[must_use]
+    pub fn of_cloud(user_data: Option<Source>, network_data: Option<Source>) -> Option<Self> {
+        Drive { network_data, user_data, ..Drive::default() }.layers(None)
+    }
+
+    /// The layers to try after these have failed for `reason`. `None` if they have no vendor data.
+    #[must_use]
+    pub fn without_vendor_data(&self, reason: &str) -> Option<Self> {
+        let index = self.vendor_index?;
+        let mut rest = Self { vendor_index: None, ..self.clone() };
+        let vendor_data = rest.sources.remove(index);
+        rest.skipped.push(skip(&vendor_data, reason));
+        Some(rest)
+    }
+
+    /// Whether the user's own parts have anything to fetch.
+    #[must_use]
+    pub fn user_needs_network(&self) -> bool {
+        let mut sources = self.sources.iter().enumerate();
+        sources.any(|(index, source)| Some(index) != self.vendor_index && needs_network(&source.bytes))
     }
 
     /// That of the top layer.
@@ -122,7 +200,7 @@ impl Layers {
     /// # Errors
     /// As [`load`].
     pub fn load(&self) -> Result<Loaded, LoadError> {
-        let mut whole = Loaded { config: Config::default(), warnings: Vec::new() };
+        let mut whole = Loaded { config: Config::default(), warnings: self.skipped.clone() };
         for parsed in self.meta_data.iter().chain(&self.network) {
             whole.config = merge(&whole.config, &parsed.config);
             whole.warnings.extend_from_slice(&parsed.warnings);
@@ -156,6 +234,7 @@ mod tests {
                 "network-config",
                 "version: 2\nethernets: {eth0: {addresses: [10.0.0.5/24]}}",
             ),
+            network_data: None,
             vendor_data: None,
             user_data: source("user-data", "#cloud-config\nhostname: web\nssh_authorized_keys: [key-c]"),
         };
@@ -172,5 +251,35 @@ mod tests {
         assert_eq!((layers.name().as_str(), read("etc/hostname").as_str()), ("user-data", "web\n"));
         assert_eq!(read("home/core/.ssh/authorized_keys.d/ignition"), "key-a\nkey-b\nkey-c\n");
         assert!(Drive::default().with(None).unwrap().is_none());
+    }
+
+    #[test]
+    fn unusable_parts_of_the_provider_become_warnings() {
+        let drive = Drive {
+            meta_data: source("meta-data", "{"),
+            network_config: source("network-config", "version: 2\nbonds: {bond0: {}}"),
+            network_data: source("network_data.json", "{\"links\": ["),
+            vendor_data: source("vendor-data", "#!/bin/sh\necho provider\n"),
+            user_data: source("user-data", "#cloud-config\nhostname: web"),
+        };
+        let loaded = drive.layers(None).unwrap().load().unwrap();
+        assert_eq!(loaded.warnings.len(), 4, "{:?}", loaded.warnings);
+        assert_eq!(loaded.config.storage.files[0].path, "/etc/hostname");
+    }
+
+    #[test]
+    fn only_vendor_data_can_be_left_out() {
+        for (user_data, is_valid) in [("#cloud-config\nhostname: web", true), ("#!/bin/sh", false)] {
+            let drive = Drive {
+                vendor_data: source("vendor-data", "#cloud-config\nmounts: [[a, /b]]"),
+                user_data: source("user-data", user_data),
+                ..Drive::default()
+            };
+            let layers = drive.layers(source("boot disk", "#cloud-config\ntimezone: UTC")).unwrap();
+            let rest = layers.without_vendor_data(&layers.load().unwrap_err().to_string()).unwrap();
+            assert_eq!(Vec::from_iter(rest.sources.iter().map(|it| &it.name)), ["boot disk", "user-data"]);
+            assert_eq!(rest.load().is_ok(), is_valid);
+            assert!(rest.without_vendor_data("again").is_none());
+        }
     }
 }

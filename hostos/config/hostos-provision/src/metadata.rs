@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
-use hostos_metadata::{Firmware, Metadata, MetadataError, Platform, Service};
+use hostos_metadata::{Metadata, MetadataError, Platform, Service};
 use replace_file::Durability;
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -37,7 +37,7 @@ pub(crate) enum Error {
 
 pub(crate) fn run(command: Command) -> Result<(), Error> {
     let command_line = fs::read_to_string("/proc/cmdline").unwrap_or_default();
-    let platform = Platform::detect(&command_line, &Firmware::read(Path::new("/sys")));
+    let platform = Platform::of_machine(&command_line, Path::new("/sys"));
     let service = platform.map(|platform| Service::new(platform, LIMIT));
     match (command, service) {
         (Command::Attributes, service) => write_attributes(service.as_ref(), Path::new("/")),

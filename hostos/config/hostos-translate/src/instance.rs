@@ -15,7 +15,11 @@ pub fn parse_meta_data(source: &[u8], name: &str) -> Result<Parsed, Rejected> {
     translate(source, name, Format::CloudConfig, |root| {
         let mut out = Output::new(MINOR);
         if let Some(node) = root.get("local-hostname").or(root.get("hostname")) {
-            set_host_name(&mut out, valid_host_name(node)?, &node.at);
+            match valid_host_name(node) {
+                Ok(name) => set_host_name(&mut out, name, &node.at),
+                // Providers take any text as a name, and that must not cost the machine its keys.
+                Err(error) => out.warnings.push(node.at.warning(error.message)),
+            }
         }
         match root.get("public-keys").or(root.get("public_keys")) {
             Some(keys) if keys.is_map() => {

@@ -17,5 +17,6 @@ mod yaml;
 
 pub use files::{Entry, Files, NoFiles};
 pub use instance::parse_meta_data;
+pub use network_config::openstack::parse_network_data;
 pub use network_config::parse_network_config;
 pub use parse::{Format, MAX_SIZE, Parsed, parse};

@@ -1,6 +1,8 @@
 //! cloud-init's `network-config`, versions 1 (which Proxmox writes) and 2, as `.network` files for Ethernet links.
 
-use std::net::Ipv4Addr;
+pub(crate) mod openstack;
+
+use std::net::IpAddr;
 
 use hostos_config::Rejected;
 
@@ -136,8 +138,11 @@ fn with_prefix(node: &Node, key: &str) -> Result<String> {
     let Some(mask) = node.get("netmask").filter(|_| !address.contains('/')) else {
         return Ok(address.into());
     };
-    let bits = mask.text()?.parse::<Ipv4Addr>().ok().map(Ipv4Addr::to_bits);
-    let length = bits.filter(|bits| bits.leading_ones() == bits.count_ones()).map(u32::count_ones);
+    let bits = mask.text()?.parse().ok().map(|mask| match mask {
+        IpAddr::V4(mask) => u128::from(mask.to_bits()) << 96,
+        IpAddr::V6(mask) => mask.to_bits(),
+    });
+    let length = bits.filter(|bits| bits.leading_ones() == bits.count_ones()).map(u128::count_ones);
     let length =
         length.or(mask.text()?.parse().ok()).ok_or_else(|| mask.at.error("this is not a valid netmask"))?;
     Ok(format!("{address}/{length}"))

@@ -6,7 +6,9 @@
 use std::io::{self, Read as _, Write as _};
 
 use hostos_config::{Diagnostic, Rejected, data_url};
-use hostos_translate::{Entry, Files, NoFiles, Parsed, parse, parse_meta_data, parse_network_config};
+use hostos_translate::{
+    Entry, Files, NoFiles, Parsed, parse, parse_meta_data, parse_network_config, parse_network_data,
+};
 use serde_json::Value;
 
 const HEADER: &str = "variant: fcos\nversion: 1.5.0\n";
@@ -61,6 +63,11 @@ fn cloud_config() {
 #[test]
 fn network_config() {
     check("network-config", parse_network_config);
+}
+
+#[test]
+fn network_data() {
+    check("network-data", parse_network_data);
 }
 
 #[test]
