@@ -106,6 +106,7 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, Option<StateDisk>), Fa
         tracing::warn!(%error, "devices that are plugged in later get no driver");
     }
     early::mount_firmware_variables();
+    crate::disk_timeout::raise();
     let state = state::mount_state(reporter).map_err(|error| failure(Stage::State, &error, error.hint()));
     recovery::rescue_if_requested(state.as_ref().err());
     let state = state?;

@@ -54,6 +54,9 @@ fn follow(events: &OwnedFd, writes: &Inotify) {
     let (mut links, mut changed) = (Links::default(), devices());
     let mut watched: BTreeMap<String, WatchDescriptor> = BTreeMap::new();
     loop {
+        if changed.iter().any(|name| name.starts_with("nvme")) {
+            crate::disk_timeout::raise();
+        }
         for name in &changed {
             match writes.add_watch(&Path::new("/dev").join(name), AddWatchFlags::IN_CLOSE_WRITE) {
                 Ok(watch) => watched.insert(name.clone(), watch),

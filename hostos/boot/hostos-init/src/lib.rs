@@ -9,6 +9,7 @@ mod certificates;
 mod clock;
 mod config;
 mod disk_links;
+mod disk_timeout;
 mod early;
 mod etc;
 mod failure;
