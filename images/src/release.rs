@@ -300,6 +300,7 @@ fn assemble(
             hostos_api::shares::FEATURE.to_owned(),
             kube_core::layout::IMAGE_FEATURE.to_owned(),
             boot_disk::root_drive::FEATURE.to_owned(),
+            boot_disk::GUEST_AGENT_FEATURE.to_owned(),
             sleep_core::FEATURE.to_owned(),
             install_api::IMAGE_FEATURE.to_owned(),
             takeover::IMAGE_FEATURE.to_owned(),

@@ -29,6 +29,7 @@ const MAIN: &[Program] = &[
     program("halt", systemctl),
     program("hostos", hostos),
     program("hostos-directories", hostos_directories::run),
+    program("hostos-guest-agent", hostos_init::guest_agent),
     program("hostos-init", hostos_init::run),
     program("ip", hostos_ip::run),
     program("ip6tables-restore", iptables_restore::run),

@@ -13,6 +13,7 @@ mod disk_timeout;
 mod early;
 mod etc;
 mod failure;
+mod guest_agent;
 mod identity;
 mod installer;
 mod keep;
@@ -47,6 +48,7 @@ use nix::sys::signal::SigSet;
 
 pub use certificates::update_ca_certificates;
 pub use disk_links::udevadm;
+pub use guest_agent::guest_agent;
 pub use hostos_net::networkctl;
 pub use kernel_settings::sysctl;
 

@@ -17,6 +17,9 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::system::uptime_ms;
 
+/// Where the kernel lists the virtio-serial ports.
+pub(crate) const PORTS: &str = "/sys/class/virtio-ports";
+
 /// More lines than a boot has; without a reader, further ones are dropped.
 const QUEUE: usize = 256;
 
@@ -112,7 +115,7 @@ fn write_line(port: &mut Option<File>, mut line: &[u8]) {
         let Some(file) = port else {
             // Machines of clouds and real ones never get the port.
             thread::sleep(Duration::from_millis(if start.elapsed() < PORT_EXPECTED { 10 } else { 5000 }));
-            *port = find_port(Path::new("/sys/class/virtio-ports")).and_then(|path| open(&path));
+            *port = find_port(Path::new(PORTS), PORT_NAME).and_then(|path| open(&path));
             continue;
         };
         match file.write(line) {
@@ -139,11 +142,11 @@ fn open(path: &Path) -> Option<File> {
     OpenOptions::new().write(true).custom_flags(libc::O_NONBLOCK | libc::O_CLOEXEC).open(path).ok()
 }
 
-/// The device of the port called [`PORT_NAME`].
-fn find_port(class: &Path) -> Option<PathBuf> {
+/// The device of the port with this name.
+pub(crate) fn find_port(class: &Path, wanted: &str) -> Option<PathBuf> {
     fs::read_dir(class).ok()?.flatten().find_map(|entry| {
         let name = fs::read_to_string(entry.path().join("name")).ok()?;
-        (name.trim() == PORT_NAME).then(|| Path::new("/dev").join(entry.file_name()))
+        (name.trim() == wanted).then(|| Path::new("/dev").join(entry.file_name()))
     })
 }
 
@@ -158,7 +161,7 @@ mod tests {
             fs::create_dir_all(dir.join(port)).unwrap();
             fs::write(dir.join(port).join("name"), name).unwrap();
         }
-        assert_eq!(find_port(&dir), Some(PathBuf::from("/dev/vport1p2")));
+        assert_eq!(find_port(&dir, PORT_NAME), Some(PathBuf::from("/dev/vport1p2")));
         fs::remove_dir_all(dir).unwrap();
     }
 

@@ -122,7 +122,7 @@ pub(crate) fn start(
             reporter.warn(format!("{unit} does not start: {error}"));
         }
     }
-    for unit in crate::config::metadata_units() {
+    for unit in crate::config::metadata_units().iter().copied().chain(crate::guest_agent::unit()) {
         // Masking one is the way to turn it off.
         if let Err(error) = supervisor.start(unit) {
             tracing::info!(unit, %error, "not started");
