@@ -56,6 +56,25 @@ impl<'a> Api<'a> {
         self.call.retry(|| self.send("GET", path, &[]))
     }
 
+    /// Queries the guest agent of a virtual machine. `None` if the agent does not answer.
+    pub(crate) fn query_agent<T: DeserializeOwned>(&self, vm: &str, command: &str) -> ApiResult<Option<T>> {
+        let path = &format!("/nodes/{vm}/agent/{command}");
+        let headers = &[("authorization", self.authorization.clone())];
+        let request = Request { operation: &format!("GET {path}"), method: "GET", path, headers, body: &[] };
+        self.call.retry(|| {
+            let response = self.http.send(self.call, &request)?;
+            match response.status {
+                200 => response.field("data"),
+                403 => Err(response.error(
+                    "",
+                    "for DHCP, the token needs VM.GuestAgent.Audit, or VM.Monitor on Proxmox VE 8",
+                )),
+                500 => Ok(None),
+                _ => Err(error(&response)),
+            }
+        })
+    }
+
     /// Sends one request.
     pub(crate) fn send<T: DeserializeOwned>(
         &self,

@@ -10,8 +10,8 @@ use serde::de::IgnoredAny;
 use uuid::Uuid;
 
 use crate::api::Api;
-use crate::config_drive;
 use crate::provider::{UPLOAD, VM, delete_upload, vm_of};
+use crate::{agent, config_drive};
 
 /// As in Proxmox's own dialog: it runs on every node, so the machine can migrate.
 const CPU_TYPE: &str = "x86-64-v2-AES";
@@ -34,6 +34,7 @@ pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
         ("memory", settings.memory.to_string()),
         ("cores", settings.cpus.to_string()),
         ("cpu", settings.cpu_type.as_deref().unwrap_or(CPU_TYPE).into()),
+        ("agent", u8::from(!agent::is_missing(settings, machine)).to_string()),
         ("ostype", "l26".into()),
         ("serial0", "socket".into()),
         ("boot", "order=virtio0".into()),

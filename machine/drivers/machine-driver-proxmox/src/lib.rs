@@ -1,8 +1,9 @@
 //! Machines as virtual machines of Proxmox VE 8.4 or newer that boot our own disk image.
 //!
-//! An API token may neither pass firmware files nor upload snippets, so the Ignition config is a second, tiny disk. The
-//! image has no guest agent that could report an address, so addresses are static.
+//! An API token may neither pass firmware files nor upload snippets, so the Ignition config is a second, tiny disk. An
+//! address is static, or comes by DHCP and is reported by the guest agent.
 
+mod agent;
 mod api;
 mod config_drive;
 mod create;

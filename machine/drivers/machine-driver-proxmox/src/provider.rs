@@ -4,13 +4,14 @@ use machine_cloud::{
     ApiResult, Call, Cloud, Launch, Owner, Power, Provider, Server, System, cleanup, optional,
 };
 use machine_core::driver::{DriverError, MachineDir};
+use machine_driver::flags::invalid;
 use machine_driver::{CreateRequest, DriverInfo, Resource, Scope, Sizing};
 use machine_types::State;
 use serde::Deserialize;
 use uuid::Uuid;
 
 use crate::api::{Api, Task, escape};
-use crate::{Proxmox, create};
+use crate::{Proxmox, agent, create};
 
 pub(crate) const VM: &str = "vm";
 pub(crate) const UPLOAD: &str = "upload";
@@ -103,7 +104,12 @@ impl Provider for Proxmox {
         System::Hostos
     }
 
-    fn check(&self, call: &Call<'_>, _machine: &MachineDir) -> ApiResult<()> {
+    fn check(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
+        if self.address.is_none() && agent::is_missing(self, machine) {
+            return Err(DriverError::check("this image has no guest agent to report an address from DHCP")
+                .hint("choose a newer image, or give `--proxmox-address`")
+                .into());
+        }
         let storages: Vec<Storage> = Api::new(self, call)?.get(&format!("/nodes/{}/storage", self.node))?;
         for (name, content, flag) in
             [(&self.storage, "images", "storage"), (&self.image_storage, "import", "image-storage")]
@@ -132,7 +138,11 @@ impl Provider for Proxmox {
         let Some(id) = vm_of(&api, machine)?.map(|vm| vm.id()) else { return Ok(None) };
         let Some(is_running) = optional(is_running(&api, &id))? else { return Ok(None) };
         let state = if is_running { State::Running } else { State::Stopped };
-        let address = Some(self.nth_address(0)?.0.into());
+        let address = match self.address {
+            Some(_) => Some(self.nth_address(0)?.0.into()),
+            None if is_running => agent::address(&api, &id, machine)?,
+            None => None,
+        };
         Ok(Some(Server {
             id,
             state,
@@ -174,8 +184,12 @@ impl Cloud for Proxmox {
     const SECRETS: &'static [(&'static str, &'static str)] = &[("proxmox-token-secret", "TokenSecret")];
 
     fn configure(&mut self, request: &CreateRequest<'_>) -> Result<(), DriverError> {
-        let (address, bits) = self.nth_address(request.index)?;
-        self.address = Some(format!("{address}/{bits}"));
+        if self.address.is_some() {
+            let (address, bits) = self.nth_address(request.index)?;
+            self.address = Some(format!("{address}/{bits}"));
+        } else if self.gateway.is_some() {
+            return Err(invalid("--proxmox-gateway requires --proxmox-address; leave both out for DHCP"));
+        }
         self.memory = request.size.memory.unwrap_or(self.memory);
         self.cpus = request.size.cpus.unwrap_or(self.cpus);
         self.disk = request.size.disk.unwrap_or(self.disk);

@@ -58,12 +58,13 @@ pub struct Proxmox {
     #[arg(id = "proxmox-vlan", long, env = "PROXMOX_VLAN", value_name = "TAG")]
     pub(crate) vlan: Option<u16>,
     /// Address; further machines of the command get the following ones
+    /// [default: DHCP]
     #[arg(id = "proxmox-address", long, value_name = "ADDRESS/BITS")]
     pub(crate) address: Option<String>,
     /// Default gateway
     #[arg(id = "proxmox-gateway", long, env = "PROXMOX_GATEWAY", value_name = "ADDRESS")]
     pub(crate) gateway: Option<Ipv4Addr>,
-    /// Name server [default: the gateway]
+    /// Name server [default: the gateway, or DHCP's]
     #[arg(id = "proxmox-dns", long, env = "PROXMOX_DNS", value_name = "ADDRESS")]
     pub(crate) dns: Option<Ipv4Addr>,
     /// Port of the ssh server, if the Ignition config changes it

@@ -20,6 +20,8 @@ pub struct ProxmoxMock {
     pub has_ha: bool,
     /// Only root may add an RNG, as before Proxmox VE 8.4.
     pub refuses_rng: bool,
+    /// The token may not query guest agents.
+    pub refuses_agent: bool,
     files: BTreeMap<String, Vec<u8>>,
     vms: BTreeMap<u32, Vm>,
     /// When each task ends, and its exit status.
@@ -33,7 +35,30 @@ struct Vm {
     is_running: bool,
     /// When a queued stop takes effect.
     stops_at: Option<u64>,
-    _host: Host,
+    /// How often its guest agent was queried since it started.
+    queries: u32,
+    host: Host,
+}
+
+impl Vm {
+    /// The agent is silent at first, and then answers once before the card has its lease.
+    fn interfaces(&mut self) -> Outcome {
+        if self.config.get("agent").is_none_or(|agent| agent != "1") {
+            return Err("No QEMU guest agent configured".into());
+        }
+        self.queries += 1;
+        let address = match self.queries {
+            1 => return Err("QEMU guest agent is not running".into()),
+            2 => "fe80::1".to_owned(),
+            _ => self.host.address.to_string(),
+        };
+        let card = self.config["net0"].split(['=', ',']).nth(1);
+        Ok(json!({ "result": [
+            { "name": "lo", "hardware-address": "00:00:00:00:00:00", "ip-addresses": [{ "ip-address": "127.0.0.1" }] },
+            { "name": "tun0" },
+            { "name": "eth0", "hardware-address": card, "ip-addresses": [{ "ip-address": address }] },
+        ] }))
+    }
 }
 
 impl Service for ProxmoxMock {
@@ -62,6 +87,9 @@ impl Service for ProxmoxMock {
         }
         if self.refuses_rng && request.fields.contains_key("rng0") {
             return Response("500 only root can set 'rng0' config".into(), String::new());
+        }
+        if self.refuses_agent && request.path.contains("/agent/") {
+            return Response("403 Permission check failed".into(), String::new());
         }
         match self.route(request) {
             Ok(data) => Response::ok(json!({ "data": data })),
@@ -161,6 +189,7 @@ impl ProxmoxMock {
         let config = String::from_utf8_lossy(&drive[..64 << 10]);
         let address =
             config.split_once("%0AAddress=").and_then(|(_, rest)| rest.split('/').next()?.parse().ok());
+        let address = address.or_else(|| config.contains("%0ADHCP=").then(Host::random_address));
         let ignition = config.split('\0').find(|text| text.starts_with("{\"")).expect("a config");
         let host = Host::boot(address.expect("an address"), ignition);
         self.vms.insert(
@@ -170,7 +199,8 @@ impl ProxmoxMock {
                 created: self.clock + 2,
                 is_running: false,
                 stops_at: None,
-                _host: host,
+                queries: 0,
+                host,
             },
         );
         Ok(self.task("WARNINGS: 1"))
@@ -190,13 +220,15 @@ impl ProxmoxMock {
                 let status = if vm.is_running { "running" } else { "stopped" };
                 return Ok(json!({ "status": status, "ha": { "managed": u8::from(self.has_ha) } }));
             }
+            ("GET", ["agent", "network-get-interfaces"]) => return vm.interfaces(),
             _ if self.clock < vm.created => return Err("VM is locked (create)".into()),
             ("POST", ["status", "start"]) if !vm.config["net0"].contains("bridge=vmbr0") => {
                 return Ok(self.task("bridge does not exist"));
             }
             ("POST", ["status", "stop"]) if self.has_ha => vm.stops_at = Some(self.clock + 8),
             ("POST", ["status", action @ ("start" | "stop" | "shutdown")]) => {
-                vm.is_running = *action == "start"
+                vm.is_running = *action == "start";
+                vm.queries = 0;
             }
             ("PUT", ["config"]) => {
                 vm.config.extend(request.fields.clone());

@@ -118,6 +118,33 @@ fn a_proxmox_machine_boots_our_disk_image() {
 }
 
 #[test]
+fn a_proxmox_machine_with_dhcp_is_found_by_its_guest_agent() {
+    let home = Home::new();
+    let mock = Mock::<ProxmoxMock>::start();
+    let mut flags = mock.flags();
+    flags.retain(|flag| !flag.starts_with("--proxmox-address"));
+    let create = format!("create -d proxmox {} web --proxmox-image", flags.join(" "));
+    let old = boot_disk::testing::release(&home.path("old"), "1.0.0").unwrap();
+    home.fails(&format!("{create} {}", old.dir().display()), 3, "has no guest agent");
+
+    let new = boot_disk::testing::release(&home.path("new"), "2.0.0").unwrap();
+    let mut manifest = new.manifest().clone();
+    manifest.features.push(boot_disk::GUEST_AGENT_FEATURE.to_owned());
+    std::fs::write(new.dir().join("manifest.json"), serde_json::to_vec(&manifest).unwrap()).unwrap();
+    let create = format!("{create} {}", new.dir().display());
+    home.fails(&format!("{create} --proxmox-gateway 127.0.0.1"), 1, "requires --proxmox-address");
+    mock.world().service.refuses_agent = true;
+    home.fails(&create, 1, "VM.GuestAgent.Audit");
+    assert_eq!(mock.resources(), [""; 0]);
+
+    mock.world().service.refuses_agent = false;
+    home.ok(&create);
+    home.exercise("web");
+    home.ok("rm -y web");
+    assert_eq!(mock.resources(), [""; 0]);
+}
+
+#[test]
 fn droplets_with_gpus_are_found_and_the_users_key_stays() {
     let (home, mock) = (Home::new(), Mock::<DigitalOceanMock>::start());
     let driver = format!("-d digitalocean {} --digitalocean-size gpu-h100x1-80gb", mock.flags().join(" "));
