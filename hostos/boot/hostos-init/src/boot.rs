@@ -60,6 +60,7 @@ pub(crate) fn boot(reporter: &Reporter) -> ExitCode {
             clock::remember();
             // Again, for cards that were plugged in since the boot.
             power::arm_wake_on_lan();
+            crate::template::at_shutdown();
             state::unmount();
             watchdog::stop();
             wipe::at_shutdown(mode)
@@ -122,6 +123,7 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, Option<StateDisk>), Fa
     if let Some(last) = failure::last() {
         reporter.warn(format!("the boot before this one failed: {last}"));
     }
+    crate::template::at_boot(reporter);
     let late = task::spawn_blocking(|| load_modules("late"));
     early::set_kernel_parameters();
     // A config that takes no network decides what the network is.

@@ -9,7 +9,7 @@ use crate::keep;
 const MACHINE_ID: &str = "/etc/machine-id";
 
 /// The maker's number of this machine; QEMU's `-uuid`.
-const PRODUCT: &str = "/sys/class/dmi/id/product_uuid";
+pub(crate) const PRODUCT: &str = "/sys/class/dmi/id/product_uuid";
 
 /// The number that many cheap boards share, in both byte orders.
 const PLACEHOLDERS: [&str; 2] = ["03000200040005000006000700080009", "00020003000400050006000700080009"];

@@ -36,6 +36,7 @@ mod state;
 mod state_disk;
 mod system;
 mod takeover;
+mod template;
 mod units;
 mod watchdog;
 mod wipe;

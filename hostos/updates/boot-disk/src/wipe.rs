@@ -49,6 +49,13 @@ impl<M: Medium> BootDisk<M> {
         Ok(BOOT_VOLUME.read(&self.medium, RESET_CONFIG)?.filter(|config| !config.is_empty()))
     }
 
+    /// Drops the configs, which may hold keys, and the disk's id. Each copy gets its own from [`Self::adopt`].
+    pub fn forget_identity(&mut self) -> Result<(), DiskError> {
+        BOOT_VOLUME.write(&mut self.medium, CONFIG, b"")?;
+        BOOT_VOLUME.write(&mut self.medium, RESET_CONFIG, b"")?;
+        self.change_state(|state| state.disk.clear())
+    }
+
     /// Drops the state filesystem and the former config. The old files' blocks are not overwritten.
     pub fn reset(&mut self) -> Result<(), DiskError> {
         let mut first_block = UNFORMATTED.to_vec();

@@ -47,6 +47,12 @@ enum Command {
         #[arg(long)]
         yes: bool,
     },
+    /// Remove the machine's identity and power off, so its disk can be copied
+    Template {
+        /// Confirm that the name, ids and ssh host key are to be lost
+        #[arg(long)]
+        yes: bool,
+    },
     /// Update the host, or return to its previous release
     #[command(subcommand, after_help = SETTINGS)]
     Update(Update),
@@ -121,6 +127,7 @@ fn dispatch(command: Command) -> Result<()> {
         Command::Install(args) => install::run(host, args)?,
         Command::Reset(args) => wipe::reset(host, &args)?,
         Command::Erase { yes } => wipe::erase(host, yes)?,
+        Command::Template { yes } => crate::template::run(host, yes)?,
         Command::Update(update) => match update {
             Update::Status { format: Format::Text } => host.status()?.to_string(),
             Update::Status { format: Format::Json } => serde_json::to_string(&host.status()?)?,

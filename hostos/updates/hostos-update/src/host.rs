@@ -83,7 +83,7 @@ impl Host {
         }
     }
 
-    fn user_file(&self, path: &str) -> Result<Option<String>> {
+    pub(crate) fn user_file(&self, path: &str) -> Result<Option<String>> {
         match text_input::read(self.path(path)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             result => result.map(Some).with_context(|| format!("cannot read {path}")),

@@ -17,6 +17,7 @@ mod logins;
 mod observe;
 mod record;
 mod source;
+mod template;
 #[cfg(test)]
 mod tests;
 mod updater;

@@ -44,7 +44,10 @@ pub(crate) fn erase(host: &Host, is_confirmed: bool) -> Result<String> {
     Ok("the machine erases its boot disk and then turns off; its console shows the progress".to_owned())
 }
 
-fn request(host: &Host, record: impl FnOnce(&mut BootDisk<Device>) -> Result<(), DiskError>) -> Result<()> {
+pub(crate) fn request(
+    host: &Host,
+    record: impl FnOnce(&mut BootDisk<Device>) -> Result<(), DiskError>,
+) -> Result<()> {
     let boot =
         host.boot().ok().context("this machine did not boot from its own disk, so nothing was changed")?;
     let _lock = updater::lock(host)?;

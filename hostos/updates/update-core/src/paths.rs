@@ -1,4 +1,4 @@
-//! The files through which PID 1 informs the updater.
+//! The files through which PID 1 and the updater inform each other.
 
 /// A link to the disk that the machine booted from.
 pub const BOOT_DISK: &str = "/run/hostos/boot-disk";
@@ -11,3 +11,6 @@ pub const STATE_DIRECTORY: &str = "/var/lib/hostos/update";
 
 /// In [`STATE_DIRECTORY`]: why the release on trial gave up, for the old release to read.
 pub const TRIAL_FAILURE: &str = "trial-failure";
+
+/// From `hostos template` to PID 1: the paths to remove at this shutdown, one on each line.
+pub const TEMPLATE_REQUEST: &str = "/run/hostos/template";

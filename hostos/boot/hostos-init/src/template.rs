@@ -1,0 +1,83 @@
+//! Fulfils the request of `hostos template` once the units have stopped, so that the disk holds no identity.
+//!
+//! The request is in memory until then, so an earlier power cut or snapshot of the disk leaves the machine as it was.
+//! After a later power cut, the next boot finishes the work.
+
+use std::path::Path;
+use std::{fs, io};
+
+use hostos_stage1::console;
+use update_core::paths;
+
+use crate::report::Reporter;
+use crate::{identity, keep, own_disk};
+
+/// The request, while it is being fulfilled.
+const UNFINISHED: &str = "/var/lib/hostos/template-unfinished";
+/// The firmware's UUID at the last boot.
+const COMPUTER: &str = "/var/lib/hostos/computer";
+/// It sorts between the presets of a copy's config and those of the image, which would disable the template's units.
+const PRESET: &str = "/etc/systemd/system-preset/80-template.preset";
+
+pub(crate) fn at_shutdown() {
+    let Ok(request) = fs::read_to_string(paths::TEMPLATE_REQUEST) else { return };
+    match keep::replace(Path::new(UNFINISHED), &request).and_then(|()| fulfil(&request)) {
+        Ok(()) => console::say("rmachine: this disk is a template now"),
+        Err(error) => console::say(&format!("rmachine: failed: this disk is not a template: {error}")),
+    }
+}
+
+/// Runs before the config is looked for.
+pub(crate) fn at_boot(reporter: &Reporter) {
+    if own_disk::boot().is_none() {
+        return;
+    }
+    if let Ok(request) = fs::read_to_string(UNFINISHED)
+        && let Err(error) = fulfil(&request)
+    {
+        reporter.warn(format!("this machine keeps a part of its template's identity: {error}"));
+    }
+    notice_move(reporter);
+}
+
+/// Continues after an error and drops the request anyway: no later boot may remove the new identity.
+fn fulfil(request: &str) -> io::Result<()> {
+    let mut result = keep::replace(Path::new(PRESET), "ignore *\n");
+    for path in request.lines().chain([COMPUTER]) {
+        result = result.and(remove(path));
+    }
+    let disk = own_disk::open(paths::BOOT_DISK).and_then(|mut disk| disk.forget_identity());
+    result = result.and(disk.map_err(io::Error::other));
+    nix::unistd::sync();
+    result = result.and(remove(UNFINISHED));
+    nix::unistd::sync();
+    result
+}
+
+fn remove(path: &str) -> io::Result<()> {
+    let removed = if Path::new(path).is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result.map_err(|error| io::Error::other(format!("cannot remove {path}: {error}"))),
+    }
+}
+
+/// Explains once why a plain copy ignores its config.
+fn notice_move(reporter: &Reporter) {
+    let Ok(now) = fs::read_to_string(identity::PRODUCT) else { return };
+    let before = fs::read_to_string(COMPUTER).ok();
+    if before.as_ref() == Some(&now) {
+        return;
+    }
+    // rmachine gives its own copies their identity.
+    let is_managed = Path::new("/etc/docker/server-key.pem").exists();
+    if before.is_some() && !is_managed {
+        reporter.warn(
+            "this disk last ran on another computer, and keeps its identity; \
+             if it is a copy that needs its own, run `sudo hostos template`",
+        );
+    }
+    if let Err(error) = keep::replace_secret(Path::new(COMPUTER), now.as_bytes()) {
+        tracing::warn!(%error, "could not record the firmware's UUID");
+    }
+}

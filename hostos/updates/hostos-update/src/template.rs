@@ -1,0 +1,118 @@
+//! `hostos template`: lists the files that make up the machine's identity, which PID 1 removes as it powers off.
+//!
+//! Only this command takes an identity away. A restored backup and a moved disk can have another firmware UUID, network
+//! card and `instance-id`, just as a copy has, so no boot could tell them apart.
+
+use std::fs;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use serde_json::Value;
+use update_core::paths;
+
+use crate::host::{Host, replace};
+use crate::wipe;
+
+/// The identity, and the traces of the first boot that would keep a copy from applying a config of its own.
+const IDENTITY: [&str; 12] = [
+    "/etc/.ignition-result.json",
+    "/etc/hostname",
+    "/etc/machine-id",
+    "/etc/ssh/ssh_host_ed25519_key",
+    "/etc/ssh/ssh_host_ed25519_key.pub",
+    "/etc/systemd/system-preset/20-ignition.preset",
+    "/etc/systemd/system/cloud-config-runcmd.service",
+    "/etc/systemd/system/multi-user.target.wants/cloud-config-runcmd.service",
+    "/var/lib/cloud-config/addresses.done",
+    "/var/lib/cloud-config/runcmd",
+    "/var/lib/cloud-config/runcmd.started",
+    "/var/lib/hostos/leases",
+];
+
+const NETWORK: &str = "/etc/systemd/network";
+/// How the names of the files begin that came from a provider's data.
+const PROVIDED: [&str; 2] = ["50-cloud-init-", "zz-cloud"];
+
+/// Keys and memberships that copies must not share, and that cannot be removed without a loss.
+const OBSTACLES: [(&str, &str); 6] = [
+    ("/etc/docker/server-key.pem", "the key of its engine"),
+    ("/var/lib/fleet/tls", "its place in a cluster"),
+    ("/var/lib/fleet/discovery.json", "its place in a cluster"),
+    ("/var/lib/kv/member", "its member of a store"),
+    ("/var/lib/kubernetes", "its place in Kubernetes"),
+    ("/opt/rmachine/owner", "its owner"),
+];
+
+pub(crate) fn run(host: &Host, is_confirmed: bool) -> Result<String> {
+    let files = identity(host)?;
+    ensure!(
+        is_confirmed,
+        "this machine will lose its name, ids and ssh host key, and power off; add --yes to confirm"
+    );
+    // This settles the slot, so that copies boot the running release.
+    wipe::request(host, |_| Ok(()))?;
+    let request = host.path(paths::TEMPLATE_REQUEST);
+    replace(&request, files.join("\n").as_bytes())?;
+    host.shut_down_soon("poweroff")?;
+    Ok("the machine powers off; this disk and each copy of it then boot as new machines".to_owned())
+}
+
+fn identity(host: &Host) -> Result<Vec<String>> {
+    let data_root = data_root(host)?;
+    let swarm = format!("{data_root}/swarm/node.json");
+    for (path, what) in OBSTACLES.into_iter().chain([(swarm.as_str(), "its place in a swarm")]) {
+        let found = host.path(path);
+        if found.is_file() || fs::read_dir(found).is_ok_and(|mut entries| entries.next().is_some()) {
+            bail!(
+                "copies of this machine would share {what} ({path}), so nothing was changed; \
+                 build the template from a new disk of `rmachine image disk`"
+            );
+        }
+    }
+    let mut files = Vec::from(IDENTITY.map(str::to_owned));
+    files.push(format!("{data_root}/engine-id"));
+    for entry in fs::read_dir(host.path(NETWORK)).into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.ends_with(".network") && PROVIDED.iter().any(|start| name.starts_with(start)) {
+            files.push(format!("{NETWORK}/{name}"));
+        }
+    }
+    if let Some(file) = files.iter().find(|file| file.contains('\n')) {
+        bail!("{file:?} has a line break in its name, so nothing was changed");
+    }
+    Ok(files)
+}
+
+fn data_root(host: &Host) -> Result<String> {
+    let path = "/etc/docker/daemon.json";
+    let text = host.user_file(path)?.filter(|text| !text.trim().is_empty());
+    let settings: Value = serde_json::from_str(text.as_deref().unwrap_or("{}")).context(path)?;
+    Ok(settings["data-root"].as_str().unwrap_or("/var/lib/docker").to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn identity_with(paths: &[&str]) -> Result<Vec<String>> {
+        let root = tempfile::tempdir()?;
+        let host = Host::at(root.path())?;
+        replace(&host.path("/etc/docker/daemon.json"), br#"{"data-root": "/var/engine"}"#)?;
+        paths.iter().try_for_each(|path| replace(&host.path(path), b""))?;
+        identity(&host)
+    }
+
+    #[test]
+    fn the_users_network_files_stay() {
+        let provided = "/etc/systemd/network/50-cloud-init-0.network";
+        let files = identity_with(&[provided, "/etc/systemd/network/10-own.network"]).unwrap();
+        assert_eq!(files[IDENTITY.len()..], ["/var/engine/engine-id", provided]);
+    }
+
+    #[test]
+    fn members_and_managed_machines_are_refused() {
+        for path in ["/var/engine/swarm/node.json", "/var/lib/fleet/tls/locked", "/etc/docker/server-key.pem"]
+        {
+            assert!(identity_with(&[path]).unwrap_err().to_string().contains("would share"), "{path}");
+        }
+    }
+}
