@@ -4,6 +4,7 @@ pub(crate) mod disk;
 mod installer;
 mod publish;
 mod push;
+mod vagrant;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

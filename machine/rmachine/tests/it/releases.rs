@@ -61,6 +61,23 @@ fn a_disk_image_has_its_arguments_and_replaces_no_file_unasked() {
 }
 
 #[test]
+fn a_platform_that_supplies_no_config_is_refused() {
+    let (here, path) = with_image("host.raw");
+    let command = ["image", "disk", &path, "--image", "1.0.0", "--platform", "gcp"];
+    assert!(here.run(&command).err.contains("error: the image cannot fetch a config"));
+    assert!(!fs::exists(&path).unwrap());
+    here.ok(&[&command[..], &["--append-karg", "ignition.config.url=data:,"]].concat());
+}
+
+#[test]
+fn a_box_has_the_files_that_vagrant_expects() {
+    let (here, path) = with_image("host.box");
+    here.ok(&["image", "disk", &path, "--image", "1.0.0"]);
+    let listing = std::process::Command::new("tar").args(["-tf", &path]).output().unwrap();
+    assert_eq!(listing.stdout, b"metadata.json\nVagrantfile\nbox.img\n");
+}
+
+#[test]
 fn an_installer_holds_only_the_public_key_and_bad_input_writes_nothing() {
     let (here, path) = with_image("installer.iso");
     let release = boot_disk::testing::release_for(Arch::Arm64, &here.store().join("new"), "2.0.0").unwrap();

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use boot_disk::{Format, ImageOptions, Release};
 use clap::Args;
 use hostos_api::Arch;
+use hostos_metadata::{Firmware, Platform};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::ignition;
@@ -16,7 +17,8 @@ use crate::image;
 /// Flags of `image disk`.
 #[derive(Debug, Args)]
 pub(super) struct Disk {
-    /// File to write: NAME.raw, .img or .qcow2; add .gz to compress it
+    /// File to write: NAME.raw, .img or .qcow2; add .gz to compress it.
+    /// NAME.box is a box for Vagrant with libvirt
     #[arg(value_name = "FILE")]
     output: PathBuf,
     /// Host image: a directory, or an id or version from `image ls`
@@ -26,7 +28,7 @@ pub(super) struct Disk {
     /// of the image]
     #[arg(long)]
     arch: Option<Arch>,
-    /// Size of the disk in MB, or with a unit [default: 1 GiB]
+    /// Size of the disk in MB, or with a unit [default: 1 GiB; a box: 20 GiB]
     #[arg(long, value_name = "MB", value_parser = size::megabytes)]
     size: Option<u64>,
     /// Ignition, Butane or cloud-config file for the first boot
@@ -35,8 +37,8 @@ pub(super) struct Disk {
     /// Directory of a Butane config's local files [default: the config's]
     #[arg(long, value_name = "DIR", requires = "ignition")]
     files_dir: Option<PathBuf>,
-    /// Cloud to fetch the config from, by Ignition's name for it
-    /// [default: detected]
+    /// Cloud to fetch the config from: aws, digitalocean, hetzner or
+    /// openstack; qemu or metal for none [default: detected]
     #[arg(long, value_name = "NAME")]
     platform: Option<String>,
     /// Add a kernel argument
@@ -50,20 +52,26 @@ pub(super) struct Disk {
 /// MB at which the state filesystem ends.
 const LARGEST: u64 = 17_000_000;
 
+/// Ignition's platforms whose config comes by the kernel command line, the firmware or a drive.
+const WITHOUT_SERVICE: [&str; 5] = ["metal", "qemu", "proxmoxve", "kubevirt", "nutanix"];
+
 pub(super) fn run(context: &Context, args: &Disk) -> Result<(), Failure> {
     let name = args.output.to_string_lossy();
+    let is_box = name.ends_with(".box");
     let format = match name.strip_suffix(".gz").unwrap_or(&name).rsplit_once('.') {
         Some((_, "raw" | "img")) => Format::Raw,
         Some((_, "qcow2")) => Format::Qcow2,
+        _ if is_box => Format::Qcow2,
         _ => {
             return Err(Failure::new(format!("the name `{name}` does not say which format to write"))
-                .hint("end it with .raw, .img or .qcow2, optionally followed by .gz"));
+                .hint("end it with .raw, .img or .qcow2, optionally followed by .gz, or with .box"));
         }
     };
     check_replaceable(&args.output, args.force)?;
     if args.size > Some(LARGEST) {
         return Err(Failure::new("the disk is too large").hint(format!("choose at most `--size {LARGEST}`")));
     }
+    check_platform(args)?;
     let platform = args.platform.iter().map(|platform| format!("ignition.platform.id={platform}"));
     let options = ImageOptions {
         format,
@@ -76,9 +84,32 @@ pub(super) fn run(context: &Context, args: &Disk) -> Result<(), Failure> {
             .map(|path| read_config(path, args.files_dir.as_deref()))
             .transpose()?,
     };
-    write(&release_of(&image::choose(context, args.image.as_deref(), args.arch)?)?, &args.output, &options)?;
+    let image = image::choose(context, args.image.as_deref(), args.arch)?;
+    if is_box {
+        super::vagrant::write(&image, &args.output, options)?;
+    } else {
+        write(&release_of(&image)?, &args.output, &options)?;
+    }
     say!("{name}");
     Ok(())
+}
+
+/// Refuses a disk that would get no config, and so admit no login.
+fn check_platform(args: &Disk) -> Result<(), Failure> {
+    let Some(name) = args.platform.as_deref() else { return Ok(()) };
+    let is_cloud = Platform::detect(&format!("ignition.platform.id={name}"), &Firmware::default()).is_some();
+    if is_cloud || WITHOUT_SERVICE.contains(&name) {
+        return Ok(());
+    }
+    let problem = format!("the image cannot fetch a config or ssh keys from the platform `{name}`");
+    if args.ignition.is_some() || args.append_karg.iter().any(|word| word.starts_with("ignition.config.")) {
+        eprintln!("warning: {problem}");
+        return Ok(());
+    }
+    Err(Failure::new(problem).hint(
+        "choose aws, digitalocean, hetzner or openstack; elsewhere leave `--platform` out, \
+         and give `--ignition FILE` or attach a config drive",
+    ))
 }
 
 /// A file that exists may be in use by a machine by now.
