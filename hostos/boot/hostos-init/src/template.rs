@@ -16,8 +16,8 @@ use crate::{identity, keep, own_disk};
 const UNFINISHED: &str = "/var/lib/hostos/template-unfinished";
 /// The firmware's UUID at the last boot.
 const COMPUTER: &str = "/var/lib/hostos/computer";
-/// It sorts between the presets of a copy's config and those of the image, which would disable the template's units.
-const PRESET: &str = "/etc/systemd/system-preset/80-template.preset";
+/// Hides the image's presets, which would otherwise be applied with a copy's config and disable the template's units.
+const PRESET: &str = "/etc/systemd/system-preset/90-rmachine.preset";
 
 pub(crate) fn at_shutdown() {
     let Ok(request) = fs::read_to_string(paths::TEMPLATE_REQUEST) else { return };
@@ -42,7 +42,8 @@ pub(crate) fn at_boot(reporter: &Reporter) {
 
 /// Continues after an error and drops the request anyway: no later boot may remove the new identity.
 fn fulfil(request: &str) -> io::Result<()> {
-    let mut result = keep::replace(Path::new(PRESET), "ignore *\n");
+    let mut result =
+        keep::replace(Path::new(PRESET), "# Units stay enabled or disabled as they were in the template.\n");
     for path in request.lines().chain([COMPUTER]) {
         result = result.and(remove(path));
     }
