@@ -19,6 +19,7 @@ mod fleet_units;
 mod full_disk;
 mod generic;
 mod hardware;
+mod hypervisors;
 mod install;
 mod installer;
 mod kernel_arguments;
