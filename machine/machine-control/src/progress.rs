@@ -1,9 +1,29 @@
-//! What a person sees while something takes its time, on stderr.
+//! What a person sees while something takes its time, on stderr unless [`follow_docker_machine`] moves it.
 
+use std::io::Write as _;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use machine_core::driver::{Event, Observer};
 use machine_types::MachineName;
+
+static USES_STDOUT: AtomicBool = AtomicBool::new(false);
+
+/// Under the name `docker-machine`, sends progress to stdout as the original does: GitLab Runner logs each line of stderr
+/// as an error. Only for commands that print no data.
+pub fn follow_docker_machine() {
+    USES_STDOUT.store(crate::context::is_docker_machine(std::env::args_os().next()), Ordering::Relaxed);
+}
+
+/// Prints a line of progress.
+pub fn report(line: &str) {
+    if USES_STDOUT.load(Ordering::Relaxed) {
+        // A reader that has left must not interrupt the work.
+        let _ = writeln!(std::io::stdout(), "{line}");
+    } else {
+        eprintln!("{line}");
+    }
+}
 
 /// Prints events with the machine's name and the time since it began.
 pub struct Printer {
@@ -17,7 +37,8 @@ impl Printer {
     }
 
     pub fn step(&self, text: &str) {
-        eprintln!("({}) {:6.2} s  {text}", self.name, self.start.elapsed().as_secs_f64());
+        let line = format!("({}) {:6.2} s  {text}", self.name, self.start.elapsed().as_secs_f64());
+        if text.starts_with("warning:") { eprintln!("{line}") } else { report(&line) }
     }
 }
 

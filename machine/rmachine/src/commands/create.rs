@@ -29,7 +29,7 @@ use machine_control::keys::{own_keys, sync_keys};
 use machine_control::machine::Machine;
 use machine_control::progress::Printer;
 use machine_control::tasks::each;
-use machine_control::{drivers, first_keys, ignition};
+use machine_control::{drivers, first_keys, ignition, progress};
 pub(crate) use machine_core::size;
 use machine_store::Lock;
 use machine_types::{MachineName, Progress};
@@ -39,6 +39,7 @@ use prepare::Prepared;
 use crate::start::bring_up;
 
 pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure> {
+    progress::follow_docker_machine();
     let kind = drivers::find(&args.driver)?;
     let names = args.check(kind)?;
     crate::swarm::check(&args.swarm_options())?;
@@ -155,9 +156,9 @@ fn create_one(
         Ok(()) => {
             let name = &machine.record.name;
             printer.step("ready");
-            eprintln!("hint: point your docker client to it with `rmachine use {name}`");
+            progress::report(&format!("hint: point your docker client to it with `rmachine use {name}`"));
             if machine.kind.hypervisor().is_some() && plan.is_none() {
-                eprintln!("hint: {}", port_hint(&machine));
+                progress::report(&format!("hint: {}", port_hint(&machine)));
             }
             Ok(())
         }

@@ -11,6 +11,7 @@ use machine_control::context::Context;
 use machine_control::drivers;
 use machine_control::failure::Failure;
 use machine_control::machine::{Machine, known};
+use machine_control::progress;
 use machine_control::tasks::each;
 use machine_core::cluster::Cluster;
 use machine_driver::Scope;
@@ -36,6 +37,7 @@ pub(crate) struct Rm {
 }
 
 pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
+    progress::follow_docker_machine();
     let answer = if args.force || args.yes { Answer::Yes } else { Answer::Open };
     let removal = Removal { erase: args.erase, ..Removal::check(context, &args.names, args.force, answer)? };
     if args.erase {
@@ -208,7 +210,7 @@ fn remove(context: &Context, name: &MachineName, force: bool, erase: bool) -> Re
     super::pxe::revoke_approval(context, name)?;
     socket::forget(context, name);
     context.store.remove(name)?;
-    eprintln!("Successfully removed {name}");
+    progress::report(&format!("Successfully removed {name}"));
     Ok(())
 }
 

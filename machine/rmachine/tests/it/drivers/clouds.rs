@@ -138,9 +138,10 @@ fn a_proxmox_machine_with_dhcp_is_found_by_its_guest_agent() {
     assert_eq!(mock.resources(), [""; 0]);
 
     mock.world().service.refuses_agent = false;
-    home.ok(&create);
+    // Under docker-machine's name, progress is on stdout.
+    assert!(home.ok(&create).contains("the server runs at 127."));
     home.exercise("web");
-    home.ok("rm -y web");
+    assert_eq!(home.ok("rm -y web"), "Successfully removed web");
     assert_eq!(mock.resources(), [""; 0]);
 }
 
