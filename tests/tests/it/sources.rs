@@ -77,3 +77,21 @@ fn a_hetzner_server_takes_its_ipv6_address_from_the_metadata() -> Result<()> {
     ensure!(seen.contains("2001:db8::1/64") && seen.contains("via fe80::1"), "{seen}");
     Ok(())
 }
+
+#[test]
+fn an_openstack_instance_of_any_vendor_reads_its_network_data() -> Result<()> {
+    let machine = Plain::new()?;
+    let network = r#"{"links": [{"id": "a", "type": "ovs", "ethernet_mac_address": "52:54:00:12:34:56"}], "networks": [
+        {"link": "a", "type": "ipv4_dhcp"},
+        {"link": "a", "type": "ipv6", "ip_address": "2001:db8::1", "netmask": "ffff:ffff:ffff:ffff::"}]}"#;
+    let instance = [
+        ("/openstack/latest/user_data".to_owned(), config(&machine)?),
+        ("/openstack/latest/meta_data.json".to_owned(), r#"{"hostname": "nova"}"#.to_owned()),
+        ("/openstack/latest/network_data.json".to_owned(), network.to_owned()),
+    ];
+    let web = Web::serve(instance.into())?;
+    let machine = machine.in_cloud("Red Hat,product=OpenStack Compute", &web)?;
+    let seen = took_its_config_from(&machine, "user data of openstack")?;
+    ensure!(seen.contains("nova") && seen.contains("2001:db8::1/64"), "{seen}");
+    Ok(())
+}

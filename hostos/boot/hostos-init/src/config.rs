@@ -88,7 +88,7 @@ pub(crate) fn metadata_units() -> &'static [&'static str] {
 }
 
 /// The user data of the cloud that the machine is in, if it is in one.
-fn from_cloud(command_line: &str) -> Result<Option<Layers>, MetadataError> {
+fn from_cloud(command_line: &str) -> Result<Option<Source>, MetadataError> {
     let Some(platform) = Platform::of_machine(command_line, Path::new("/sys")) else {
         return Ok(None);
     };
@@ -97,18 +97,15 @@ fn from_cloud(command_line: &str) -> Result<Option<Layers>, MetadataError> {
     if let Err(error) = store_cloud_network(&service) {
         tracing::warn!(%error, "only DHCP configures the network");
     }
-    let network = service.network_data().unwrap_or_else(|error| {
-        tracing::warn!(%error, "only DHCP configures the network");
-        None
-    });
-    Ok(Layers::of_cloud(
-        data.map(|bytes| Source { bytes, name: format!("user data of {}", platform.name()) }),
-        network
-            .map(|text| Source { bytes: text.into(), name: format!("network data of {}", platform.name()) }),
-    ))
+    Ok(data.map(|bytes| Source { bytes, name: format!("user data of {}", platform.name()) }))
 }
 
 fn store_cloud_network(service: &Service) -> io::Result<()> {
+    if let Some(text) = service.network_data().map_err(io::Error::other)? {
+        let source = Source { bytes: text.into(), name: "network_data.json".into() };
+        let layers = Layers::of_network_data(source).map_err(io::Error::other)?;
+        return layers.prepare_network(&Root::open("/")?).map_err(io::Error::other);
+    }
     let file = service.network_file().map_err(io::Error::other)?;
     file.map_or(Ok(()), |text| keep::replace(Path::new(CLOUD_NETWORK), &text))
 }
@@ -149,7 +146,7 @@ pub(crate) fn apply() -> Result<Outcome, ConfigError> {
     let command_line = std::fs::read_to_string("/proc/cmdline").unwrap_or_default();
     let found = match find_source(&command_line)? {
         Some(found) => Some(found),
-        None => from_cloud(&command_line)?,
+        None => from_cloud(&command_line)?.map(Layers::from),
     };
     found.as_ref().map_or(Ok(Outcome::None), apply_source)
 }

@@ -6,6 +6,8 @@
 use std::path::Path;
 use std::{fs, io};
 
+use boot_disk::BootDisk;
+use boot_disk::device::Device;
 use hostos_stage1::console;
 use update_core::paths;
 
@@ -22,7 +24,11 @@ const PRESET: &str = "/etc/systemd/system-preset/90-rmachine.preset";
 pub(crate) fn at_shutdown() {
     let Ok(request) = fs::read_to_string(paths::TEMPLATE_REQUEST) else { return };
     match keep::replace(Path::new(UNFINISHED), &request).and_then(|()| fulfil(&request)) {
-        Ok(()) => console::say("rmachine: this disk is a template now"),
+        Ok(disk) => {
+            // Closing it would make `disk_links` read it while the kernel shuts it down.
+            std::mem::forget(disk);
+            console::say("rmachine: this disk is a template now");
+        }
         Err(error) => console::say(&format!("rmachine: failed: this disk is not a template: {error}")),
     }
 }
@@ -41,18 +47,17 @@ pub(crate) fn at_boot(reporter: &Reporter) {
 }
 
 /// Continues after an error and drops the request anyway: no later boot may remove the new identity.
-fn fulfil(request: &str) -> io::Result<()> {
+fn fulfil(request: &str) -> io::Result<BootDisk<Device>> {
     let mut result =
         keep::replace(Path::new(PRESET), "# Units stay enabled or disabled as they were in the template.\n");
     for path in request.lines().chain([COMPUTER]) {
         result = result.and(remove(path));
     }
-    let disk = own_disk::open(paths::BOOT_DISK).and_then(|mut disk| disk.forget_identity());
-    result = result.and(disk.map_err(io::Error::other));
+    let disk = own_disk::open(paths::BOOT_DISK).and_then(|mut disk| disk.forget_identity().map(|()| disk));
     nix::unistd::sync();
     result = result.and(remove(UNFINISHED));
     nix::unistd::sync();
-    result
+    result.and(disk.map_err(io::Error::other))
 }
 
 fn remove(path: &str) -> io::Result<()> {

@@ -146,10 +146,13 @@ impl Layers {
         Ok(passed_in(command_line)?.map(Self::from))
     }
 
-    /// What a metadata service supplies: user data, and OpenStack's `network_data.json`.
-    #[must_use]
-    pub fn of_cloud(user_data: Option<Source>, network_data: Option<Source>) -> Option<Self> {
-        Drive { network_data, user_data, ..Drive::default() }.layers(None)
+    /// Nothing but OpenStack's `network_data.json`.
+    ///
+    /// # Errors
+    /// It is invalid.
+    pub fn of_network_data(source: Source) -> Result<Self, Rejected> {
+        let network = Some(parse_network_data(&source.bytes, &source.name)?);
+        Ok(Self { network, sources: Vec::new(), ..source.into() })
     }
 
     /// The layers to try after these have failed for `reason`. `None` if they have no vendor data.
