@@ -70,9 +70,21 @@ fn find_source(command_line: &str) -> Result<Option<Layers>, ConfigError> {
     if let Some(found) = Layers::passed_in(command_line)? {
         return Ok(Some(found));
     }
-    let Some(drive) = Drive::find()? else { return Ok(own_disk::config()?.map(Layers::from)) };
+    let Some(drive) = find_drive(command_line)? else { return Ok(own_disk::config()?.map(Layers::from)) };
     let own = if drive.has_whole_config() { None } else { own_disk::config()? };
     Ok(drive.with(own)?)
+}
+
+/// A drive that cannot be read fails the boot only if no other place can have a config.
+fn find_drive(command_line: &str) -> Result<Option<Drive>, ConfigError> {
+    Drive::find().or_else(|error| {
+        if own_disk::config()?.is_none() && Platform::of_machine(command_line, Path::new("/sys")).is_none() {
+            return Err(error.into());
+        }
+        let reason = error_causes::with_causes(&error);
+        hostos_stage1::console::say(&format!("rmachine: warning: the config drive is skipped: {reason}"));
+        Ok(None)
+    })
 }
 
 /// The units that apply a cloud's metadata, if the machine is in one.
@@ -164,11 +176,19 @@ fn take_identity() -> Result<Outcome, ConfigError> {
     Ok(Outcome::NewIdentity)
 }
 
-/// Some faults of vendor data show only when it is merged or written, so any failure is followed by an attempt without it.
+/// Some faults of vendor data show only when it is merged or written, so such a failure is followed by an attempt without it.
 fn apply_source(layers: &Layers) -> Result<Outcome, ConfigError> {
+    if let Some(rest) = layers.without_unavailable_vendor_data() {
+        return apply_layers(&rest);
+    }
     apply_layers(layers).or_else(|error| {
-        // This one only calls for a restart.
-        if matches!(error, ConfigError::Apply(ApplyError::KernelArguments { .. })) {
+        // Kernel arguments only call for a restart, and a download that fails now is the user's.
+        if matches!(
+            error,
+            ConfigError::Apply(
+                ApplyError::KernelArguments { .. } | ApplyError::Prepare(_) | ApplyError::Fetch(_)
+            ) | ConfigError::Load(LoadError::Fetch { .. })
+        ) {
             return Err(error);
         }
         match layers.without_vendor_data(&error_causes::with_causes(&error)) {

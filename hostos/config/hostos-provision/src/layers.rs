@@ -3,15 +3,19 @@
 //! A customer cannot correct what the provider writes. So only the user's parts can fail a boot, and any other part that
 //! cannot be used is skipped with a warning.
 
-use hostos_config::{Config, Diagnostic, Rejected, Severity, data_url, merge, validate};
+use hostos_config::{Config, Diagnostic, Rejected, Resource, Severity, data_url, merge, validate};
 use hostos_translate::{Format, Parsed, parse_meta_data, parse_network_config, parse_network_data};
 
 use crate::disks::find_device;
+use crate::fetch::Fetcher;
 use crate::load::{LoadError, Loaded, load};
 use crate::nodes::NodeError;
 use crate::offline::needs_network;
 use crate::root::Root;
 use crate::sources::{CONFIG_DRIVES, Source, SourceError, USER_DATA, passed_in, read_files};
+
+/// For each download of vendor data. The machine admits no login meanwhile.
+const VENDOR_TIMEOUT_SECONDS: i64 = 60;
 
 const CIDATA: [&str; 2] = ["/dev/disk/by-label/cidata", "/dev/disk/by-label/CIDATA"];
 
@@ -84,13 +88,24 @@ impl Drive {
     }
 }
 
-/// The files of the first of these devices that exists. A blank file counts as missing.
+/// The files of the first of these devices that exists. A blank file counts as missing, and so does an unreadable
+/// one other than the first, which is the user data.
 fn read_drive<const N: usize>(
     devices: [&str; 2],
     paths: [&str; N],
 ) -> Result<Option<[Option<Source>; N]>, SourceError> {
     let Some(device) = devices.into_iter().find_map(|name| find_device(name).ok()) else { return Ok(None) };
-    let mut files = read_files(&device, &paths)?.into_iter();
+    let one_by_one = |_| {
+        let mut files = read_files(&device, &paths[..1])?;
+        for path in &paths[1..] {
+            files.extend(read_files(&device, &[path]).unwrap_or_else(|error| {
+                tracing::warn!(error = error_causes::with_causes(&error), "a provider's file is skipped");
+                vec![None]
+            }));
+        }
+        Ok::<_, SourceError>(files)
+    };
+    let mut files = read_files(&device, &paths).or_else(one_by_one)?.into_iter();
     Ok(Some(std::array::from_fn(|_| {
         files.next().flatten().filter(|file| !file.bytes.trim_ascii().is_empty())
     })))
@@ -152,7 +167,25 @@ impl Layers {
     /// It is invalid.
     pub fn of_network_data(source: Source) -> Result<Self, Rejected> {
         let network = Some(parse_network_data(&source.bytes, &source.name)?);
+        for warning in network.iter().flat_map(|parsed| &parsed.warnings) {
+            tracing::warn!(%warning, "the network data is not applied in full");
+        }
         Ok(Self { network, sources: Vec::new(), ..source.into() })
+    }
+
+    /// The layers to use instead, if what the vendor data names cannot be fetched soon. Blocks while it fetches.
+    #[must_use]
+    pub fn without_unavailable_vendor_data(&self) -> Option<Self> {
+        let source = &self.sources[self.vendor_index?];
+        let mut parent = Config::default();
+        parent.ignition.timeouts.http_total = Some(VENDOR_TIMEOUT_SECONDS);
+        parent.ignition.config.merge.push(Resource::inline(&source.bytes));
+        let fetch = || -> Result<(), Box<dyn std::error::Error>> {
+            let config = load(parent.to_json().as_bytes(), &source.name)?.config;
+            crate::prepare::contents(&config, &Fetcher::new(&config)?)?;
+            Ok(())
+        };
+        self.without_vendor_data(&error_causes::with_causes(&*fetch().err()?))
     }
 
     /// The layers to try after these have failed for `reason`. `None` if they have no vendor data.
@@ -283,6 +316,19 @@ mod tests {
             assert_eq!(Vec::from_iter(rest.sources.iter().map(|it| &it.name)), ["boot disk", "user-data"]);
             assert_eq!(rest.load().is_ok(), is_valid);
             assert!(rest.without_vendor_data("again").is_none());
+        }
+    }
+
+    #[test]
+    fn vendor_data_whose_content_cannot_be_had_is_left_out() {
+        let wrong = format!(", verification: {{hash: sha256-{}}}", "0".repeat(64));
+        for (check, is_left_out) in [("", false), (wrong.as_str(), true)] {
+            let file = format!("{{path: /etc/a, contents: {{source: 'data:,a'{check}}}}}");
+            let text = format!("variant: fcos\nversion: 1.5.0\nstorage: {{files: [{file}]}}");
+            let layers =
+                Drive { vendor_data: source("vendor-data", &text), ..Drive::default() }.layers(None).unwrap();
+            assert!(layers.load().is_ok());
+            assert_eq!(layers.without_unavailable_vendor_data().is_some(), is_left_out);
         }
     }
 }

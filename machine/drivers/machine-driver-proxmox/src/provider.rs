@@ -140,7 +140,9 @@ impl Provider for Proxmox {
         let state = if is_running { State::Running } else { State::Stopped };
         let address = match self.address {
             Some(_) => Some(self.nth_address(0)?.0.into()),
-            None if is_running => agent::address(&api, &id, machine)?,
+            None if is_running && self.is_new => agent::address(&api, &id, machine)?,
+            // The stored address stays, and the machine can be stopped without its agent.
+            None if is_running => agent::address(&api, &id, machine).unwrap_or_default(),
             None => None,
         };
         Ok(Some(Server {
@@ -190,6 +192,7 @@ impl Cloud for Proxmox {
         } else if self.gateway.is_some() {
             return Err(invalid("--proxmox-gateway requires --proxmox-address; leave both out for DHCP"));
         }
+        self.is_new = true;
         self.memory = request.size.memory.unwrap_or(self.memory);
         self.cpus = request.size.cpus.unwrap_or(self.cpus);
         self.disk = request.size.disk.unwrap_or(self.disk);

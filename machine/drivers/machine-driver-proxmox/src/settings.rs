@@ -81,6 +81,10 @@ pub struct Proxmox {
     /// The disk image to upload, relative to the store.
     #[arg(skip)]
     pub(crate) disk_image: PathBuf,
+    /// Whether this process creates the machine.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) is_new: bool,
 }
 
 impl Proxmox {

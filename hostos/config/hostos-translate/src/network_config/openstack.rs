@@ -13,14 +13,25 @@ use crate::yaml::{Node, Result};
 /// A config with one `.network` file for each link that is in a network. Their names sort after those of a user's files.
 ///
 /// # Errors
-/// It is not valid, or has bonds or VLANs.
+/// It is not JSON. An invalid link, a bond or a VLAN is only a warning.
 pub fn parse_network_data(source: &[u8], name: &str) -> std::result::Result<Parsed, Rejected> {
     translate(source, name, Format::CloudConfig, |root| {
         let mut out = Output::new(MINOR);
         for (index, node) in list(&root, "links").into_iter().enumerate() {
-            if let Some(link) = link(&root, node)? {
-                let path = format!("/etc/systemd/network/zz-cloud-{index}.network");
-                out.add_file(&path, 0o644, link.text().as_bytes(), &node.at);
+            match link(&root, node) {
+                Ok(Some(link)) => {
+                    let mut text = link.text();
+                    // As for a card without a file.
+                    if link.dhcp4 && node.get("mtu").is_none() {
+                        text += "\n[DHCPv4]\nUseMTU=yes\n";
+                    }
+                    let path = format!("/etc/systemd/network/zz-cloud-{index}.network");
+                    out.add_file(&path, 0o644, text.as_bytes(), &node.at);
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    out.warnings.push(node.at.warning(format!("this link is skipped: {}", error.message)))
+                }
             }
         }
         Ok(out)

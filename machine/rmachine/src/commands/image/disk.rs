@@ -52,8 +52,9 @@ pub(super) struct Disk {
 /// MB at which the state filesystem ends.
 const LARGEST: u64 = 17_000_000;
 
-/// Ignition's platforms whose config comes by the kernel command line, the firmware or a drive.
-const WITHOUT_SERVICE: [&str; 5] = ["metal", "qemu", "proxmoxve", "kubevirt", "nutanix"];
+/// Ignition's platforms on which a user can pass a config by the kernel command line, the firmware or a drive.
+const WITHOUT_SERVICE: [&str; 9] =
+    ["metal", "qemu", "proxmoxve", "kubevirt", "nutanix", "vmware", "hyperv", "virtualbox", "applehv"];
 
 pub(super) fn run(context: &Context, args: &Disk) -> Result<(), Failure> {
     let name = args.output.to_string_lossy();

@@ -141,6 +141,9 @@ fn a_proxmox_machine_with_dhcp_is_found_by_its_guest_agent() {
     // Under docker-machine's name, progress is on stdout.
     assert!(home.ok(&create).contains("the server runs at 127."));
     home.exercise("web");
+    mock.world().service.refuses_agent = true;
+    assert_eq!(home.ok("status web"), "Running");
+    home.ok("kill web");
     assert_eq!(home.ok("rm -y web"), "Successfully removed web");
     assert_eq!(mock.resources(), [""; 0]);
 }
