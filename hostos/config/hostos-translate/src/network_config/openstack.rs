@@ -70,7 +70,11 @@ fn link(root: &Node, node: &Node) -> Result<Option<Link>> {
 fn add_network(link: &mut Link, network: &Node) -> Result<()> {
     match network.require("type")?.text()? {
         "ipv4_dhcp" => link.dhcp4 = true,
-        "ipv6_dhcp" | "ipv6_dhcpv6-stateful" => link.dhcp6 = true,
+        "ipv6_dhcp" | "ipv6_dhcpv6-stateful" => {
+            link.dhcp6 = true;
+            // DHCPv6 names no gateway.
+            link.network += "IPv6AcceptRA=yes\n";
+        }
         "ipv6_slaac" | "ipv6_dhcpv6-stateless" => link.network += "IPv6AcceptRA=yes\n",
         "ipv4" | "ipv6" | "static" | "static6" => {
             link.network += &format!("Address={}\n", with_prefix(network, "ip_address")?);

@@ -141,6 +141,7 @@ fn a_proxmox_machine_with_dhcp_is_found_by_its_guest_agent() {
     // Under docker-machine's name, progress is on stdout.
     assert!(home.ok(&create).contains("the server runs at 127."));
     home.exercise("web");
+    home.ok("start web");
     mock.world().service.refuses_agent = true;
     assert_eq!(home.ok("status web"), "Running");
     home.ok("kill web");
