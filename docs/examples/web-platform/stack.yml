@@ -7,8 +7,10 @@ x-update: &update
 x-health: &health
   interval: 5s
   start_period: 2m
-# A volume stays on its machine, so the service must too.
+# A volume stays on its machine, so the service waits for that machine instead of starting empty on another.
 x-with-data: &with-data
+  labels:
+    rmachine.volumes: wait
   placement:
     constraints: [node.labels.web-data == true, node.role == manager]
 

@@ -6,6 +6,7 @@
 //! a machine its lease costs the scheduler's first, and the next scheduler waits for machines to return. That is
 //! why a kv outage moves nothing; changing one lease without the other breaks it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -104,6 +105,7 @@ async fn schedule(
     let (mut view, mut departures) = take_over(contents.changes);
     loop {
         if let Some(swarm) = &mut swarm {
+            swarm.set_restarting(restarting(registry, &mut view).await?);
             view.set_reserved_by_tasks(swarm.pass(view.for_swarm()).await);
         }
         let waits = Instant::now() < patient_until && !view.absent_machines().is_empty();
@@ -133,6 +135,17 @@ async fn schedule(
             () = tasks_are_due(swarm.as_mut()) => {}
         }
     }
+}
+
+/// The machines that are drained only for a restart. The reason for each drain is read once.
+async fn restarting(registry: &Registry, view: &mut View) -> Result<BTreeSet<String>, RegistryError> {
+    for machine in &view.draining {
+        if !view.is_restart.contains_key(machine) {
+            let is_restart = !fleet_lock::is_drained_by_operator(registry, machine).await?;
+            view.is_restart.insert(machine.clone(), is_restart);
+        }
+    }
+    Ok(view.draining.iter().filter(|machine| view.is_restart[*machine]).cloned().collect())
 }
 
 /// What a new leader knows.

@@ -17,7 +17,9 @@ pub(crate) struct View {
     units: BTreeMap<UnitName, StoredUnit>,
     records: BTreeMap<String, MachineRecord>,
     overrides: BTreeMap<String, BTreeMap<String, String>>,
-    draining: BTreeSet<String>,
+    pub(crate) draining: BTreeSet<String>,
+    /// Whether each drain is only for a restart, once the scheduler has looked that up.
+    pub(crate) is_restart: BTreeMap<String, bool>,
     assigned: BTreeMap<UnitName, (String, Assignment)>,
     /// Units whose assignment may say something old.
     stale: BTreeSet<UnitName>,
@@ -85,6 +87,7 @@ impl View {
                     self.draining.insert(id.clone());
                 } else {
                     self.draining.remove(&id);
+                    self.is_restart.remove(&id);
                 }
                 self.refresh_machine(&id);
             }

@@ -197,6 +197,16 @@ impl Kv {
         }
     }
 
+    /// A sentence for each swarm replica that has left data behind or waits for it. Older managers report none.
+    pub fn volume_notes(&self) -> Result<Vec<String>, Failure> {
+        let answer = match self.call_fleet(Request::get("/volumes")) {
+            Err(RequestError::Unknown { .. }) => Value::Null,
+            result => result?,
+        };
+        let notes = answer["notes"].as_object().into_iter().flatten();
+        Ok(notes.filter_map(|(slot, note)| Some(format!("{slot}: {}", note.as_str()?))).collect())
+    }
+
     /// The health of one machine, through the first fleetd that answers.
     pub(crate) fn health_of(&self, id: Uuid) -> Result<Value, Failure> {
         Ok(self.call_fleet(Request::health(Some(&id.simple().to_string())))?)

@@ -24,7 +24,7 @@ mod routes;
 mod stored;
 mod swarm;
 
-use fleet_registry::Registry;
+use fleet_registry::{Key, Registry, RegistryError};
 
 pub use hostos_api::update::PROTOCOL_HEADER;
 pub use routes::Request;
@@ -51,6 +51,24 @@ impl<'a> Coordinator<'a> {
     }
 
     fn key(&self, name: &str) -> String {
-        format!("{}update/{name}", self.registry.keys().all())
+        key(self.registry, name)
     }
+}
+
+/// Whether a machine is drained for another reason than a restart under the lock.
+///
+/// # Errors
+/// The store does not answer.
+pub async fn is_drained_by_operator(registry: &Registry, machine: &str) -> Result<bool, RegistryError> {
+    // A restart is recorded before its drain begins and until it has ended, so the drain is read last.
+    let stored = registry.client().get(key(registry, "restarts")).await?.unwrap_or_default();
+    let restarts: Vec<restart::Restart> = serde_json::from_slice(&stored.value).unwrap_or_default();
+    if restarts.iter().any(|restart| restart.drains && restart.holder.client.id == machine) {
+        return Ok(false);
+    }
+    Ok(registry.client().get(registry.keys().text(&Key::Drain(machine.to_owned()))).await?.is_some())
+}
+
+fn key(registry: &Registry, name: &str) -> String {
+    format!("{}update/{name}", registry.keys().all())
 }

@@ -213,6 +213,20 @@ async fn the_next_machine_waits_for_a_swarm_task_that_could_not_move() {
 }
 
 #[tokio::test]
+async fn the_drain_of_a_restart_is_told_from_an_operators() {
+    let Some(cluster) = Cluster::start() else { return };
+    cluster.populate().await;
+    let by_operator = async || fleet_lock::is_drained_by_operator(&cluster.registry, "b").await.unwrap();
+    assert_eq!(cluster.lock("b").await, "200");
+    assert!(!by_operator().await);
+    assert_eq!(cluster.unlock("b").await, "200");
+    assert!(!by_operator().await);
+    cluster.registry.set_draining("b", true).await.unwrap();
+    assert_eq!(cluster.lock("b").await, "200");
+    assert!(by_operator().await);
+}
+
+#[tokio::test]
 async fn a_clock_that_is_set_back_lengthens_no_wait() {
     let Some(mut cluster) = Cluster::start() else { return };
     cluster.populate().await;

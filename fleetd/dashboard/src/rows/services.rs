@@ -10,6 +10,9 @@ use crate::PortAccess;
 use crate::collect::swarm::Swarm;
 use crate::observed::{Engine, Observed};
 
+/// The label by which a manager says which data a task has left on other nodes.
+const LEFT_BEHIND: &str = "rmachine.volumes.left-behind";
+
 pub(super) fn rows(observed: &Observed) -> Vec<Row> {
     let is_live = |engine: &Engine| engine.error.is_none() && engine.swarm_failed == Some(false);
     let mut managers: Vec<_> =
@@ -100,12 +103,19 @@ pub(super) fn status(service: &Service, tasks: &[&Task], nodes: &[Node]) -> Stat
     let state = format!("{running} of {desired} running");
     let changed = tasks.iter().map(|task| task.status.timestamp).max().and_then(millis);
     if running >= desired {
+        if let Some(reason) = left_behind(service, tasks) {
+            let remedy =
+                "Move it back with a constraint, or accept this with the label `rmachine.volumes=ignore`.";
+            return Status::new(Health::Warning, state).because(reason).remedy(remedy).since(changed);
+        }
         let state = if desired == 0 && counts.completed_tasks > 0 { "completed".into() } else { state };
         return Status::new(if desired == 0 { Health::Idle } else { Health::Ok }, state).since(changed);
     }
     let is_pending = |task: &Task| task.status.state == TaskState::Pending;
     let is_current = |task: &Task| is_pending(task) || task.status.timestamp >= service.updated_at;
-    let errors = tasks.iter().filter(|task| !task.status.err.is_empty() && is_current(task));
+    let has_error =
+        |task: &Task| !task.status.err.is_empty() && task.labels.get(LEFT_BEHIND) != Some(&task.status.err);
+    let errors = tasks.iter().filter(|task| has_error(task) && is_current(task));
     let status = match errors.max_by_key(|task| (is_pending(task), task.status.timestamp)) {
         Some(task) if is_pending(task) => Status::new(Health::Failed, state)
             .because(&task.status.err)
@@ -126,6 +136,15 @@ pub(super) fn status(service: &Service, tasks: &[&Task], nodes: &[Node]) -> Stat
             .next("They run once the image is pulled and their health check passes."),
     };
     status.since(changed)
+}
+
+fn left_behind(service: &Service, tasks: &[&Task]) -> Option<String> {
+    let sentence = |task: &&Task| {
+        let note = task.labels.get(LEFT_BEHIND)?;
+        Some(format!("`{}.{}` has moved, and its {note}.", service.spec.name, task.slot))
+    };
+    let sentences: Vec<_> = tasks.iter().filter_map(sentence).collect();
+    (!sentences.is_empty()).then(|| sentences.join(" "))
 }
 
 fn after_failure(service: &Service) -> String {

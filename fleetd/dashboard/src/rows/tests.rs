@@ -76,6 +76,16 @@ fn a_service_is_judged_by_its_tasks() {
 }
 
 #[test]
+fn a_service_that_left_its_data_behind_has_a_warning() {
+    let service = json!({"Spec": {"Name": "db"}, "ServiceStatus": {"DesiredTasks": 1}});
+    let labels = json!({"rmachine.volumes.left-behind": "data stayed on a (volume data)"});
+    let task = from_value(json!({"Slot": 1, "Labels": labels, "Status": {"State": "running"}})).unwrap();
+    let status = services::status(&from_value(service).unwrap(), &[&task], &[]);
+    assert_eq!(status.health, Health::Warning);
+    assert_eq!(status.reason, "`db.1` has moved, and its data stayed on a (volume data).");
+}
+
+#[test]
 fn a_machine_stays_until_it_is_removed() {
     let mut observed = Observed::default();
     let mut state_after = |observation| {

@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 
 use super::api_error::{ApiError, api_error, body_of};
 use super::membership::LONGEST_BODY;
-use super::reply::Reply;
+use super::reply::{self, Reply};
 use super::{Api, Role};
 use crate::swarm::{Node, PEER_PATH};
 
@@ -36,6 +36,17 @@ impl Api {
         let (head, body) = request.into_parts();
         let body = body_of(Request::new(body), LONGEST_BODY).await?;
         Ok(node.answer_peer(id, *role, Request::from_parts(head, body)).await)
+    }
+
+    /// `GET volumes`: the replicas that have left data behind or wait for it.
+    pub(super) async fn volumes(&self) -> Result<Reply, ApiError> {
+        let node = match self.node() {
+            Some(node) if !self.signer().is_worker() => node,
+            _ => return Err(api_error(StatusCode::NOT_FOUND, "this machine is not a manager of a swarm")),
+        };
+        let notes = node.control.volume_notes().await;
+        let notes = notes.map_err(|error| api_error(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()))?;
+        Ok(reply::json(&serde_json::json!({ "notes": notes })))
     }
 
     /// Decides those requests of another machine that swarm mode has a say in.

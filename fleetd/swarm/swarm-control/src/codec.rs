@@ -10,6 +10,9 @@ use swarm_core::{Change, FileKind, render};
 use swarm_store::keys::{self, MESH, STATE};
 use swarm_store::{Entry, encode};
 
+/// The prefix of [`swarm_core::homes`] below [`STATE`].
+pub(crate) const HOMES: &str = "home/";
+
 /// A put, or without a value a deletion.
 pub(crate) struct Write {
     key: String,

@@ -5,10 +5,12 @@
 //!
 //! A pass looks at all tasks and keeps no index that could go stale. It then rests twice as long as it planned.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kv_client::{Ownership, Txn, compare, op};
 use swarm_api::{Nanos, Timestamp};
+use swarm_core::homes::HomeChanges;
 use swarm_core::placement::Holder;
 use swarm_core::{Change, Fleet, Inputs, Orchestrator, State};
 use swarm_store::{OPS_PER_TXN, keys};
@@ -83,6 +85,11 @@ impl Leader {
         }
     }
 
+    /// Names the machines that fleet drains only for a restart. Call it before the pass that first sees their drain.
+    pub fn set_restarting(&mut self, machines: BTreeSet<String>) {
+        self.orchestrator.set_restarting(machines);
+    }
+
     /// Runs a pass if one is due, and returns what tasks and plain containers hold. A failed pass is logged and
     /// repeated later.
     pub async fn pass(&mut self, fleet: Fleet) -> &Reservations {
@@ -137,7 +144,7 @@ impl Leader {
         let fleet =
             Fleet { reserved: ledger.held_by_others(Holder::Tasks), draining: self.fleet.draining.clone() };
         let inputs = Inputs { now, fleet: &fleet, new_id: &mut new_id };
-        let plan = self.orchestrator.plan_dated(&mirror.state, inputs, date);
+        let (homes, plan) = self.orchestrator.plan_with_homes(&mirror.state, &mirror.homes, inputs, date);
         let sleep = plan.wake_at.map_or(LONGEST_SLEEP, |time| Duration::from_nanos(time.0.abs_diff(now.0)));
         self.wake_at = began + sleep.min(LONGEST_SLEEP);
         // Reports that arrive meanwhile share a pass, and planning takes at most a third of a processor.
@@ -145,7 +152,7 @@ impl Leader {
         self.reserved = ledger.with(Holder::Tasks, &plan.reserved).held_by_others(Holder::Units);
         // Keys go first: a task that starts may need them.
         let mut all = key_batches(&mirror);
-        all.extend(batches(&mirror.state, plan.steps));
+        all.extend(batches(&mirror.state, &homes, plan.steps));
         (all, mirror.serial)
     }
 
@@ -183,10 +190,12 @@ fn key_batches(mirror: &Mirror) -> Vec<Batch> {
     mirror.public_keys.changes(&mirror.state).chunks(OPS_PER_TXN).map(batch).collect()
 }
 
-fn batches(state: &State, steps: Vec<Vec<Change>>) -> Vec<Batch> {
+fn batches(state: &State, homes: &HomeChanges, steps: Vec<Vec<Change>>) -> Vec<Batch> {
     let (mut batches, mut batch) = (Vec::new(), Batch::default());
-    for step in steps {
-        let writes: Vec<_> = step.iter().flat_map(codec::writes).collect();
+    let homes =
+        homes.iter().map(|(slot, home)| Write::new(format!("{}{}{slot}", keys::STATE, codec::HOMES), home));
+    let steps = steps.into_iter().map(|step| (step.iter().flat_map(codec::writes).collect(), step));
+    for (writes, step) in homes.map(|write| (vec![write], Vec::new())).chain(steps) {
         let size: usize = batch.writes.iter().chain(&writes).map(Write::size).sum();
         if !batch.writes.is_empty()
             && (batch.writes.len() + writes.len() > OPS_PER_TXN || size > BYTES_PER_TXN)

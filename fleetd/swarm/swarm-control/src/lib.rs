@@ -85,6 +85,11 @@ impl Control {
         swarm_core::explain::explain(&mirror.state, name, &others, now())
     }
 
+    /// A sentence for each replica that has left data behind or waits for it, by `SERVICE.SLOT`.
+    pub async fn volume_notes(&self) -> Result<BTreeMap<String, String>> {
+        self.read_with_homes(|state, homes| Ok(swarm_core::homes::notes(state, homes))).await
+    }
+
     /// Looks at the state as last seen, which needs no quorum.
     pub fn last_seen<T>(&self, look: impl FnOnce(&swarm_core::State) -> T) -> T {
         look(&self.mirror.borrow().state)

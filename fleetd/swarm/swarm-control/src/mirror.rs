@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_core::homes::Homes;
 use swarm_core::placement::{Holder, Ledger, Reservations};
 use swarm_core::{Change, State};
 use swarm_store::{Batch, Entry, Feed, keys};
@@ -12,6 +13,7 @@ use crate::{Control, codec, events};
 #[derive(Default)]
 pub(crate) struct Mirror {
     pub(crate) state: State,
+    pub(crate) homes: Homes,
     /// The state contains every write up to this revision; 0 until it is loaded.
     pub(crate) revision: i64,
     /// The revision of [`keys::SERIAL`] in this state.
@@ -60,6 +62,9 @@ impl Control {
             if let Some(machine) = author(entry, "problem") {
                 entry.apply_to(&mut mirror.problems, machine);
                 self.nodes_changed.send_replace(());
+            }
+            if let Some(slot) = entry.key.strip_prefix(codec::HOMES) {
+                entry.apply_to(&mut mirror.homes, slot);
             }
             mirror.public_keys.absorb(entry);
             let Some(change) = codec::change(entry) else { continue };

@@ -17,6 +17,7 @@ use kv_client::pb::Compare;
 use kv_client::pb::compare::CompareResult;
 use kv_client::{ErrorKind, Txn, compare, op};
 use swarm_api::ApiError;
+use swarm_core::homes::Homes;
 use swarm_core::{Change, State};
 use swarm_store::{OPS_PER_TXN, keys};
 
@@ -37,6 +38,16 @@ impl Control {
     pub async fn read<T>(&self, look: impl FnOnce(&State) -> Result<T>) -> Result<T> {
         self.synchronise(keys::SERIAL).await?;
         look(&self.mirror.borrow().state)
+    }
+
+    /// As [`Control::read`], with the homes of the same revision.
+    pub(crate) async fn read_with_homes<T>(
+        &self,
+        look: impl FnOnce(&State, &Homes) -> Result<T>,
+    ) -> Result<T> {
+        self.synchronise(keys::SERIAL).await?;
+        let mirror = self.mirror.borrow();
+        look(&mirror.state, &mirror.homes)
     }
 
     /// Writes what `decide` returns, and calls it again if another manager wrote in between.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::{SECOND, TaskState, Timestamp};
+use swarm_api::{Availability, SECOND, TaskState, Timestamp};
 
 use crate::admit::{Result, find};
 use crate::leftovers::Leftovers;
@@ -138,6 +138,11 @@ impl<'a> Report<'a> {
                 Some("its machine was lost, drained or no longer fits".to_owned())
             }
             TaskState::Shutdown => Some("the restart policy allows no further attempt".to_owned()),
+            TaskState::Running
+                if task.machine.iter().any(|it| self.state.availability(it) == Availability::Drain) =>
+            {
+                Some("its machine is drained: it waits for other tasks to start elsewhere".to_owned())
+            }
             TaskState::Remove => Some("is being removed".to_owned()),
             _ => None,
         }

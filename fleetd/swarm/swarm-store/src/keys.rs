@@ -7,6 +7,7 @@
 //! | `state/cluster` | `Swarm`, without tokens | API | |
 //! | `state/{service,node,secret,config}/ID` | what users set | API | |
 //! | `state/{task,progress,health,grant}/..` | tasks, updates, node states, granted addresses | leader | |
+//! | `state/home/SERVICE.SLOT` | the node that has a replica's volumes | leader | |
 //! | `state/removed/M`, `state/vni` | removed nodes, the last VXLAN id | API | |
 //! | [`SERIAL`], [`PASS`] | empty: only their revisions count | API, leader | |
 //! | `state/mesh/{network,frontend,endpoint}/..` | `swarm_api::mesh` | API, leader | read |

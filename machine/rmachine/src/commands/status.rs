@@ -146,6 +146,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     let states = if fleet.is_null() { Value::Null } else { or_warn("units", kv.fleet("/state")) };
     let units = states["states"].as_array().cloned().unwrap_or_default();
     let updates = if fleet.is_null() { Updates::default() } else { or_warn("updates", Updates::fetch(&kv)) };
+    let volumes = if fleet.is_null() { Vec::new() } else { or_warn("volumes", kv.volume_notes()) };
     let mut machines = Vec::new();
     for (machine, member) in &kept.members {
         let own = probed.get(machine).map(|it| &it.machine);
@@ -244,6 +245,9 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     });
     if !floating.is_empty() {
         seen["Addresses"] = json!(floating);
+    }
+    if !volumes.is_empty() {
+        seen["Volumes"] = json!(volumes);
     }
     if let Some(kubernetes) = kubernetes {
         seen["Kubernetes"] = kubernetes;
@@ -350,6 +354,9 @@ fn print(seen: &Value) {
     }
     for note in seen["Updates"].as_array().into_iter().flatten() {
         say!("update: {}", text(note));
+    }
+    for note in seen["Volumes"].as_array().into_iter().flatten() {
+        say!("{} {}", red("volume:"), text(note));
     }
     for problem in seen["Problems"].as_array().into_iter().flatten() {
         say!("{} {}", red("problem:"), text(problem));

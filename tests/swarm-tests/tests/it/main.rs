@@ -1,6 +1,7 @@
 //! Swarm mode as its users see it.
 
 mod authority;
+mod data;
 mod discovery;
 mod endpoint;
 mod failures;

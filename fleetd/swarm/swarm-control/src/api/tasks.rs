@@ -2,6 +2,7 @@
 
 use swarm_api::{Task, TaskState};
 use swarm_core::admit::find;
+use swarm_core::homes::{Homes, render_task};
 use swarm_core::{State, TaskRecord, render};
 
 use super::filters::Filters;
@@ -13,14 +14,14 @@ const FILTERS: [&str; 8] =
 
 pub(super) async fn list(control: &Control, call: &Call) -> Result<Response> {
     let filters = call.filters(&FILTERS)?;
-    ok(&control.read(|state| select(state, filters)).await?)
+    ok(&control.read_with_homes(|state, homes| select(state, homes, filters)).await?)
 }
 
 pub(super) async fn inspect(control: &Control, term: &str) -> Result<Response> {
-    control.read(|state| ok(&render::task(state, find::task(state, term)?))).await
+    control.read_with_homes(|state, homes| ok(&render_task(state, homes, find::task(state, term)?))).await
 }
 
-fn select(state: &State, mut filters: Filters) -> Result<Vec<Task>> {
+fn select(state: &State, homes: &Homes, mut filters: Filters) -> Result<Vec<Task>> {
     filters.restrict("desired-state", |word| word.parse::<TaskState>().is_ok())?;
     filters.resolve("service", |term| Ok(find::service(state, term)?.id.clone()))?;
     filters.resolve("node", |term| Ok(find::node(state, term)?.0.clone()))?;
@@ -28,7 +29,7 @@ fn select(state: &State, mut filters: Filters) -> Result<Vec<Task>> {
         .tasks
         .values()
         .filter(|task| matches(state, &filters, task))
-        .map(|task| render::task(state, task))
+        .map(|task| render_task(state, homes, task))
         .collect())
 }
 

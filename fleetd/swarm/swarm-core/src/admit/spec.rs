@@ -10,7 +10,7 @@ use swarm_api::{
 use super::{Result, check_dns_name, image, require};
 use crate::placement::Constraint;
 use crate::template::Context;
-use crate::{Mode, TaskRecord};
+use crate::{Mode, TaskRecord, volumes};
 
 /// A typing error must not fill the store.
 const MAX_TASKS: u64 = 100_000;
@@ -25,6 +25,9 @@ pub(super) fn normalise(spec: &mut ServiceSpec) -> Result<()> {
     check_dns_name(&spec.name)?;
     check_template(&spec.task_template)?;
     spec.update_config.iter().chain(&spec.rollback_config).try_for_each(check_update)?;
+    if let Some(objection) = volumes::objection_to_label(spec) {
+        return Err(ApiError::bad_request(objection));
+    }
     let size = serde_json::to_vec(spec).map_or(0, |json| json.len());
     require(
         size <= MAX_BYTES,

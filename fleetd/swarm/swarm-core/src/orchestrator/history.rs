@@ -6,7 +6,7 @@ use swarm_api::TaskState;
 
 use super::draft::{Draft, Task, status};
 use super::{Pass, rollout};
-use crate::{Change, State, TaskRecord, defaults};
+use crate::{Change, State, TaskRecord, defaults, homes};
 
 pub(super) fn prune<'a>(pass: &mut Pass<'a>, draft: &mut Draft<'a>) {
     let state = pass.state;
@@ -75,11 +75,17 @@ fn prune_slot<'a>(
             && (newer >= limit || never_placed)
             && !task.is_live()
             && !is_on_trial(state, task)
+            && !may_hold_volumes(state, task)
             && !pass.mismatches.contains(task);
         let goes = (is_surplus || task.desired == TaskState::Remove) && !state.occupies_machine(task);
         deleted.extend(goes.then_some(task));
         !goes
     });
+}
+
+/// A task on a node that is down may still run. When the node is back, the next task there must wait for it.
+fn may_hold_volumes(state: &State, task: &TaskRecord) -> bool {
+    !state.status(task).state.is_terminal() && homes::has_data(state, task)
 }
 
 /// Whether an update under way still counts it.

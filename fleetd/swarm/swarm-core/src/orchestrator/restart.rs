@@ -2,8 +2,8 @@
 
 use swarm_api::{Availability, Nanos, RestartCondition, SECOND, TaskState, Timestamp};
 
-use super::Pass;
 use super::draft::{Task, create, desire};
+use super::{Pass, drain};
 use crate::placement::Constraint;
 use crate::{ServiceRecord, Slot, State, TaskRecord, Trial, defaults, platforms};
 
@@ -45,11 +45,7 @@ pub(super) fn replace_ended(
                 }
             }
         } else if went_with_node || must_leave(pass.state, service, task, constraints) {
-            desire(&mut tasks[index], TaskState::Shutdown);
-            tasks[index].to_mut().evicted = true;
-            if is_newest {
-                relocate(pass, service, tasks, index);
-            }
+            evict(pass, service, tasks, index);
         }
     }
 }
@@ -61,7 +57,7 @@ fn must_leave(state: &State, service: &ServiceRecord, task: &TaskRecord, constra
     let breaks =
         |constraints: &[Constraint]| !constraints.is_empty() && !state.satisfies(machine, constraints);
     state.is_down(machine)
-        || state.availability(machine) == Availability::Drain
+        || state.availability(machine) == Availability::Drain && !drain::is_gradual(state, service, task)
         || is_global && !platforms::allows(state, &service.spec.task_template, machine)
         || breaks(constraints) && (is_global || breaks(&Constraint::all_of(&task.spec)))
 }
@@ -92,17 +88,27 @@ fn restart(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'_
 }
 
 /// Losing its machine is not the task's fault: there is no delay, and no attempt is used up.
-fn relocate(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'_>>, index: usize) {
-    let evicted = &tasks[index];
-    let runs_once =
-        evicted.spec.restart_policy.iter().any(|policy| policy.condition == RestartCondition::None);
-    if !runs_once && matches!(evicted.slot, Slot::Number(_)) {
+pub(super) fn evict(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'_>>, index: usize) {
+    desire(&mut tasks[index], TaskState::Shutdown);
+    tasks[index].to_mut().evicted = true;
+    let has_successor = tasks[index + 1..].iter().any(|task| task.is_live());
+    let is_replaceable = !runs_once(&tasks[index]) && matches!(tasks[index].slot, Slot::Number(_));
+    if is_replaceable && !has_successor {
         hand_over(pass, service, tasks, index);
     }
 }
 
+pub(super) fn runs_once(task: &TaskRecord) -> bool {
+    task.spec.restart_policy.iter().any(|policy| policy.condition == RestartCondition::None)
+}
+
 /// Adds a task that continues where another was, in its update and in its restarts.
-fn hand_over(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'_>>, index: usize) {
+pub(super) fn hand_over(
+    pass: &mut Pass<'_>,
+    service: &ServiceRecord,
+    tasks: &mut Vec<Task<'_>>,
+    index: usize,
+) {
     let ended = &tasks[index];
     let trial = ended.trial.filter(|trial| trial.settled_at.is_none());
     let restarts = inherited_restarts(ended, service);

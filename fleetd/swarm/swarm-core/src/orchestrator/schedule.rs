@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::{Nanos, SECOND, TaskState, TaskStatus};
 
-use super::Pass;
-use super::draft::{Draft, Slots, Task, status};
+use super::draft::{Draft, Slots, Task, desire, status};
 use super::mesh::Mesh;
-use crate::placement::{Placed, Request, Reservations, Search, candidates, summary};
-use crate::{TaskRecord, assignment};
+use super::{Pass, affinity};
+use crate::placement::{Candidates, Obstacle, Placed, Request, Reservations, Search, candidates, summary};
+use crate::volumes::Policy;
+use crate::{TaskRecord, assignment, homes};
 
 /// A machine comes last for a spec that failed on it this often within the window. The default history holds four.
 const FAILURES: usize = 3;
@@ -19,12 +20,25 @@ pub(super) fn assign(pass: &Pass<'_>, draft: &mut Draft<'_>, mesh: &mut Mesh<'_>
         return;
     }
     let mut candidates = candidates(pass.state, draft.tasks(), units);
+    // Replicas with data come first, since they have no other choice.
+    let mut waiting = BTreeSet::new();
+    for tasks in draft.services.values_mut().flat_map(Slots::values_mut) {
+        let Some(index) = tasks.iter().rposition(|task| is_pending(task)) else { continue };
+        let (earlier, rest) = tasks.split_at_mut(index);
+        let task = &mut rest[0];
+        if let Err(reason) = return_to_data(pass, &mut candidates, mesh, units, earlier, task) {
+            set_reason(task, &reason);
+            waiting.insert(task.id.clone());
+        }
+    }
     for (service, slots) in &mut draft.services {
         let mut avoid = failing_machines(pass, service, slots);
         avoid.extend(pass.mismatches.doubtful_machines(service).into_iter().cloned());
         // Tasks of one generation are alike, unless each is bound to a machine.
         let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for task in slots.values_mut().flatten().filter(|task| is_pending(task)) {
+        for task in
+            slots.values_mut().flatten().filter(|task| is_pending(task) && !waiting.contains(&task.id))
+        {
             groups.entry((task.generation, task.bound_machine().map(str::to_owned))).or_default().push(task);
         }
         for ((_, bound), tasks) in groups {
@@ -42,16 +56,77 @@ fn is_pending(task: &TaskRecord) -> bool {
     task.is_live() && task.status.state == TaskState::Pending
 }
 
+/// Assigns a task to the node that has its data, or says why it waits. A task that may go anywhere stays pending.
+fn return_to_data(
+    pass: &Pass<'_>,
+    candidates: &mut Candidates<'_>,
+    mesh: &mut Mesh<'_>,
+    units: &Reservations,
+    earlier: &mut [Task<'_>],
+    task: &mut Task<'_>,
+) -> Result<(), String> {
+    let state = pass.state;
+    let Some(location) = affinity::required_location(pass, task) else { return Ok(()) };
+    let machine = location.machine.as_str();
+    let waits = |condition: &str| {
+        Err(format!(
+            "waits for {}, which has its {} and {condition}",
+            location.hostname,
+            location.volume_list()
+        ))
+    };
+    let Some(candidate) = candidates.get_mut(machine) else { return waits("was removed") };
+    let is_there =
+        |task: &TaskRecord| task.machine.as_deref() == Some(machine) && state.occupies_machine(task);
+    // It may have been cleared to start while the node was down.
+    if task.desired == TaskState::Running && earlier.iter().any(|task| !task.is_live() && is_there(task)) {
+        return waits("is stopping the previous task");
+    }
+    let request = Request::of(state, task);
+    let Some(obstacle) = candidate.obstacle(&request) else {
+        let placed = Placed { machine, generic_resources: candidate.reserve(&request) };
+        return assign_one(pass, placed, mesh, task);
+    };
+    if let Some(previous) = earlier.iter_mut().find(|task| is_there(task)) {
+        // A start-first update stops first where the node has room for only one of the two.
+        if previous.is_live() && fits_instead(pass, units, &request, previous) {
+            desire(previous, TaskState::Shutdown);
+        }
+    } else if homes::policy(state, task) != Policy::Wait {
+        let is_ruled_out_by_spec = match obstacle {
+            Obstacle::MaxReplicas(_) | Obstacle::HostPort(..) => candidate.copies(&task.service_id) > 0,
+            Obstacle::Platform(_) => true,
+            _ => false,
+        };
+        if is_ruled_out_by_spec {
+            return Ok(());
+        }
+    }
+    waits(&obstacle.to_string())
+}
+
+fn fits_instead(pass: &Pass<'_>, units: &Reservations, request: &Request, previous: &TaskRecord) -> bool {
+    let others =
+        pass.state.tasks.values().filter(|it| it.machine == previous.machine && it.id != previous.id);
+    let candidates = candidates(pass.state, others.map(Box::as_ref), units);
+    let node = previous.machine.as_deref().and_then(|machine| candidates.get(machine));
+    node.is_some_and(|node| node.obstacle(request).is_none())
+}
+
 /// What stops one task stops the rest of its group.
 fn assign_group(pass: &Pass<'_>, mut search: Search<'_, '_>, mesh: &mut Mesh<'_>, tasks: Vec<&mut Task<'_>>) {
     let mut outcome = Ok(());
     for task in tasks {
         outcome = outcome.and_then(|()| assign_one(pass, search.place().map_err(summary)?, mesh, task));
-        if let Err(reason) = &outcome
-            && task.status.err != *reason
-        {
-            task.to_mut().status.err.clone_from(reason);
+        if let Err(reason) = &outcome {
+            set_reason(task, reason);
         }
+    }
+}
+
+fn set_reason(task: &mut Task<'_>, reason: &str) {
+    if task.status.err != reason {
+        reason.clone_into(&mut task.to_mut().status.err);
     }
 }
 

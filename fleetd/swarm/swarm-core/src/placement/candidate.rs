@@ -158,7 +158,7 @@ impl<'a> Candidate<'a> {
         picked
     }
 
-    pub(super) fn copies(&self, group: &str) -> usize {
+    pub(crate) fn copies(&self, group: &str) -> usize {
         self.groups.get(group).copied().unwrap_or(0)
     }
 

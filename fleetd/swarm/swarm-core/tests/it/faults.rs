@@ -9,16 +9,14 @@ use swarm_core::Mode;
 use swarm_core::admit::services;
 
 use crate::checker::check_converged;
-use crate::world::{GIB, World, image, replicas};
+use crate::world::{GIB, World, image, replicas, seeds, volume};
 
 const MACHINES: [&str; 4] = ["m0", "m1", "m2", "m3"];
-const SERVICES: [&str; 3] = ["web", "db", "agent"];
+const SERVICES: [&str; 4] = ["web", "db", "files", "agent"];
 
 #[test]
 fn no_task_is_lost_or_duplicated() {
-    let number = |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    for seed in (number("SWARM_SEED", 0)..).take(number("SWARM_SEEDS", 20) as usize) {
-        println!("seed {seed}");
+    for seed in seeds() {
         let (mut world, mut random) = (deploy(), StdRng::seed_from_u64(seed));
         world.run_checking(40, |world| {
             world.leader_dies_after = random.random_bool(0.3).then(|| random.random_range(0..6));
@@ -42,6 +40,7 @@ fn deploy() -> World {
     let db = json!({ "TaskTemplate.Resources.Reservations.MemoryBytes": 2 * GIB });
     world.create("web", &[common.clone(), replicas(4), web]);
     world.create("db", &[common.clone(), replicas(3), db]);
+    world.create("files", &[common.clone(), replicas(2), volume("files")]);
     world.create("agent", &[common, json!({ "Mode.Global": {} })]);
     world.create(
         "job",
@@ -91,6 +90,8 @@ fn make_request(world: &mut World, random: &mut StdRng) {
             .into_iter()
             .for_each(|service| world.store(service)),
         8 => world.create_again(name),
+        9 => world.set_lock(random.random_bool(0.5).then_some(machine)),
+        10 => world.leader_is_older = random.random_bool(0.3),
         _ => {}
     }
 }
@@ -98,6 +99,7 @@ fn make_request(world: &mut World, random: &mut StdRng) {
 /// Updates only services whose image cannot run or whose update is paused: the others must recover unaided.
 fn heal(world: &mut World) {
     world.stalled.clear();
+    world.set_lock(None);
     for machine in MACHINES {
         world.connect(machine);
         world.edit_node(machine, json!({ "Availability": "active" }));

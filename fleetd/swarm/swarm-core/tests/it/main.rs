@@ -2,6 +2,7 @@
 
 mod checker;
 mod clocks;
+mod drains;
 mod drivers;
 mod faults;
 mod lifecycle;
@@ -9,4 +10,5 @@ mod placement;
 mod platforms;
 mod successors;
 mod updates;
+mod volumes;
 mod world;

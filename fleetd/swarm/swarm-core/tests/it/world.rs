@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use swarm_api::agent::{Assignment, Presence};
 use swarm_api::{Nanos, NodeSpec, SECOND, Swarm, TaskState, TaskStatus, Timestamp, UpdateState, format_id};
 use swarm_core::admit::{find, networks, services};
+use swarm_core::homes::{HomeChanges, Homes};
 use swarm_core::{Change, Fleet, Inputs, Orchestrator, ServiceRecord, State, TaskRecord, render};
 
 use crate::checker;
@@ -23,6 +24,10 @@ pub(crate) struct World {
     /// How far its wall clock has been stepped since it began to lead.
     pub(crate) clock_step: Nanos,
     pub(crate) fleet: Fleet,
+    pub(crate) homes: Homes,
+    /// The leader neither reads nor writes homes, as that of 0.4.0.
+    pub(crate) leader_is_older: bool,
+    restarting: BTreeSet<String>,
     /// By machine and task, as are `containers`.
     pub(crate) assignments: BTreeMap<(String, String), Box<Assignment>>,
     pub(crate) containers: BTreeMap<(String, String), TaskState>,
@@ -50,8 +55,19 @@ pub(crate) fn image(name: &str) -> Value {
     json!({ "TaskTemplate.ContainerSpec.Image": name })
 }
 
+pub(crate) fn volume(name: &str) -> Value {
+    json!({ "TaskTemplate.ContainerSpec.Mounts": [{ "Type": "volume", "Source": name, "Target": "/d" }] })
+}
+
+pub(crate) fn seeds() -> impl Iterator<Item = u64> {
+    let number = |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    (number("SWARM_SEED", 0)..)
+        .take(number("SWARM_SEEDS", 20) as usize)
+        .inspect(|seed| println!("seed {seed}"))
+}
+
 /// Sets fields, given by dotted paths.
-fn patched<T: serde::de::DeserializeOwned>(mut value: Value, patches: &[Value]) -> T {
+pub(crate) fn patched<T: serde::de::DeserializeOwned>(mut value: Value, patches: &[Value]) -> T {
     for (path, field) in patches.iter().flat_map(|patch| patch.as_object().unwrap()) {
         *path.split('.').fold(&mut value, |value, key| &mut value[key]) = field.clone();
     }
@@ -67,6 +83,9 @@ impl World {
             now,
             clock_step: 0,
             fleet: Fleet::default(),
+            homes: Homes::new(),
+            leader_is_older: false,
+            restarting: BTreeSet::new(),
             assignments: BTreeMap::new(),
             containers: BTreeMap::new(),
             stalled: BTreeSet::new(),
@@ -105,6 +124,23 @@ impl World {
     /// Its lease expires; its containers go on.
     pub(crate) fn disconnect(&mut self, machine: &str) {
         self.write([Change::Presence(machine.to_owned(), None)]);
+    }
+
+    /// An orderly shutdown: it announces that, and stops its containers.
+    pub(crate) fn shut_down(&mut self, machine: &str) {
+        let presence = Presence { engine_down: true, ..self.state.presence(machine).unwrap().clone() };
+        self.write([Change::Presence(machine.to_owned(), Some(presence))]);
+        let own = self.containers.iter_mut().filter(|(key, state)| key.0 == machine && !state.is_terminal());
+        own.for_each(|(_, state)| *state = TaskState::Shutdown);
+        self.run(2);
+        self.disconnect(machine);
+    }
+
+    /// Gives the restart lock, with its drain, to a machine or to none.
+    pub(crate) fn set_lock(&mut self, holder: Option<&str>) {
+        self.restarting = holder.into_iter().map(str::to_owned).collect();
+        self.fleet.draining.clone_from(&self.restarting);
+        self.write([]);
     }
 
     pub(crate) fn edit_node(&mut self, machine: &str, patch: Value) {
@@ -223,8 +259,19 @@ impl World {
                 return;
             }
             let inputs = Inputs { now: self.now, fleet: &self.fleet, new_id: &mut || next_id(&mut self.ids) };
-            let plan = self.leader.plan_dated(&self.state, inputs, self.now + self.clock_step);
+            let date = self.now + self.clock_step;
+            self.leader.set_restarting(self.restarting.clone());
+            let (homes, plan) = if self.leader_is_older {
+                (HomeChanges::new(), self.leader.plan_dated(&self.state, inputs, date))
+            } else {
+                self.leader.plan_with_homes(&self.state, &self.homes, inputs, date)
+            };
             self.wake_at = plan.wake_at;
+            for (slot, home) in homes {
+                self.homes.remove(&slot);
+                self.homes.extend(home.map(|home| (slot, home)));
+                self.write([]);
+            }
             for step in plan.steps {
                 checker::check_step(&self.state, &step);
                 self.write(step);

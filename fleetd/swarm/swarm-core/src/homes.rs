@@ -1,0 +1,190 @@
+//! Where the data of each replica is, and what it has left behind.
+//!
+//! A replica's home is the node on which it last ran with a local volume. Homes are records of their own, named after
+//! the slot, because volumes outlive the history of tasks, scaling to zero, and `stack rm`. They only follow what has
+//! happened: an older leader skips them, and the next newer one notices which replicas have moved meanwhile.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use swarm_api::{Task, TaskState, Timestamp};
+
+use crate::volumes::Policy;
+use crate::{State, TaskRecord, assignment, render};
+
+/// The label of a task in the API that says which data its slot has left behind.
+const LEFT_BEHIND_LABEL: &str = "rmachine.volumes.left-behind";
+/// How many homes are kept of slots that no longer exist.
+const MAX_UNUSED: usize = 1000;
+/// How many former homes of one slot are kept.
+const MAX_FORMER: usize = 8;
+
+/// By `SERVICE.SLOT`, with the name of the service.
+pub type Homes = BTreeMap<String, Home>;
+/// Writes to [`Homes`], where `None` deletes.
+pub type HomeChanges = BTreeMap<String, Option<Home>>;
+
+/// Where the data of one slot is.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Home {
+    present: Location,
+    /// Oldest first.
+    former: Vec<Location>,
+    /// The service that used it last, and since when.
+    service_id: String,
+    since: Timestamp,
+}
+
+/// Volumes on one node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Location {
+    pub(crate) machine: String,
+    /// For messages, also after the node was removed.
+    pub(crate) hostname: String,
+    /// The name of each volume or directory, by its source in the spec, which may be a template.
+    volumes: BTreeMap<String, String>,
+}
+
+impl Location {
+    fn of(state: &State, task: &TaskRecord, machine: &str) -> Self {
+        let policy = policy(state, task);
+        let expanded = assignment::container(state, task).unwrap_or_default().mounts;
+        let mounts = task.spec.container_spec.iter().flat_map(|container| &container.mounts);
+        let volumes = mounts.enumerate().filter(|(_, mount)| policy.counts(mount));
+        Self {
+            machine: machine.to_owned(),
+            hostname: state.presence(machine).map_or(machine, |it| &it.description.hostname).to_owned(),
+            volumes: volumes
+                .map(|(index, it)| (it.source.clone(), expanded.get(index).unwrap_or(it).source.clone()))
+                .collect(),
+        }
+    }
+
+    fn has_data_of(&self, state: &State, task: &TaskRecord) -> bool {
+        policy(state, task).sources(&task.spec).any(|source| self.volumes.contains_key(source))
+    }
+
+    /// `volume data`, or `volumes data, logs`.
+    pub(crate) fn volume_list(&self) -> String {
+        let names: Vec<_> = self.volumes.values().map(String::as_str).collect();
+        format!("{} {}", if names.len() == 1 { "volume" } else { "volumes" }, names.join(", "))
+    }
+}
+
+pub(crate) fn policy(state: &State, task: &TaskRecord) -> Policy {
+    state.services.get(&task.service_id).map_or(Policy::Ignore, |service| Policy::of(&service.spec))
+}
+
+pub(crate) fn has_data(state: &State, task: &TaskRecord) -> bool {
+    has_mounts(task) && policy(state, task).sources(&task.spec).next().is_some()
+}
+
+fn has_mounts(task: &TaskRecord) -> bool {
+    task.spec.container_spec.iter().any(|container| !container.mounts.is_empty())
+}
+
+fn key(task: &TaskRecord) -> String {
+    format!("{}.{}", task.service_name, task.slot)
+}
+
+/// Where the volumes of a task are, if its slot has run with any of them.
+pub(crate) fn location<'h>(state: &State, homes: &'h Homes, task: &TaskRecord) -> Option<&'h Location> {
+    if !has_mounts(task) {
+        return None;
+    }
+    homes.get(&key(task)).map(|home| &home.present).filter(|it| it.has_data_of(state, task))
+}
+
+/// What to write so that the homes are where the tasks run.
+pub(crate) fn changes(state: &State, homes: &Homes, date: Timestamp) -> HomeChanges {
+    let mut tasks: Vec<_> = state.tasks.values().filter(|task| has_mounts(task)).collect();
+    tasks.sort_by_key(|task| task.created_at);
+    let mut changes = HomeChanges::new();
+    let mut newest = BTreeMap::new();
+    let mut used = BTreeSet::new();
+    for task in tasks.into_iter().filter(|task| state.services.contains_key(&task.service_id)) {
+        let has_run = matches!(state.status(task).state, TaskState::Running | TaskState::Complete);
+        if policy(state, task) == Policy::Ignore && homes.contains_key(&key(task)) {
+            changes.insert(key(task), None);
+        } else if task.is_live() && has_run && has_data(state, task) {
+            newest.insert(key(task), task);
+        }
+        used.insert(key(task));
+    }
+    for (key, task) in newest {
+        if let Some(home) = updated(state, homes.get(&key), task, date) {
+            changes.insert(key, Some(home));
+        }
+    }
+    let (mut unused, gone): (Vec<_>, Vec<_>) = homes
+        .iter()
+        .filter(|(key, _)| !used.contains(*key))
+        .partition(|(_, home)| state.nodes.contains_key(&home.present.machine));
+    unused.sort_by_key(|(_, home)| home.since);
+    unused.truncate(unused.len().saturating_sub(MAX_UNUSED));
+    // A service that is only scaled down must still learn that its data is gone.
+    let gone = gone.into_iter().filter(|(_, home)| !state.services.contains_key(&home.service_id));
+    changes.extend(unused.into_iter().chain(gone).map(|(key, _)| (key.clone(), None)));
+    changes
+}
+
+/// The home of a task that runs, if that differs from the known one.
+fn updated(state: &State, known: Option<&Home>, task: &TaskRecord, date: Timestamp) -> Option<Home> {
+    let machine = task.machine.as_ref()?;
+    let mut former = Vec::new();
+    if let Some(known) = known {
+        let sources: BTreeSet<_> = policy(state, task).sources(&task.spec).collect();
+        let is_same = known.present.machine == *machine && known.present.volumes.keys().eq(sources);
+        if is_same && known.service_id == task.service_id {
+            return None;
+        }
+        former.extend(known.former.iter().chain([&known.present]).cloned());
+    }
+    former.retain(|it| it.machine != *machine && it.has_data_of(state, task));
+    if former.len() > MAX_FORMER {
+        // The first has the original data.
+        former.remove(1);
+    }
+    let present = Location::of(state, task, machine);
+    Some(Home { present, former, service_id: task.service_id.clone(), since: date })
+}
+
+/// The data of a live task's slot that is on other nodes than the task. `service ps` shows only the first 30 characters.
+fn left_behind(state: &State, homes: &Homes, task: &TaskRecord) -> Option<String> {
+    if !task.is_live() || !has_mounts(task) {
+        return None;
+    }
+    let machine = task.machine.as_ref()?;
+    let home = homes.get(&key(task))?;
+    let locations = home.former.iter().chain([&home.present]);
+    let elsewhere = locations.filter(|it| it.machine != *machine && it.has_data_of(state, task));
+    let parts: Vec<_> = elsewhere.map(|it| format!("on {} ({})", it.hostname, it.volume_list())).collect();
+    (!parts.is_empty()).then(|| format!("data stayed {}", parts.join(" and ")))
+}
+
+/// As [`render::task`], with the data that it has left behind as a label and, unless it has another, as its error.
+pub fn render_task(state: &State, homes: &Homes, task: &TaskRecord) -> Task {
+    let mut rendered = render::task(state, task);
+    if let Some(note) = left_behind(state, homes, task) {
+        if rendered.status.err.is_empty() {
+            rendered.status.err.clone_from(&note);
+        }
+        rendered.labels.insert(LEFT_BEHIND_LABEL.to_owned(), note);
+    }
+    rendered
+}
+
+/// A sentence for each slot that has left data behind, or has data and no node. The keys are `SERVICE.SLOT`.
+pub fn notes(state: &State, homes: &Homes) -> BTreeMap<String, String> {
+    let note = |task: &TaskRecord| {
+        let waits = task.is_live() && task.machine.is_none() && !task.status.err.is_empty();
+        if waits && location(state, homes, task).is_some() {
+            return Some(task.status.err.clone());
+        }
+        left_behind(state, homes, task)
+    };
+    state.tasks.values().filter_map(|task| note(task).map(|note| (key(task), note))).collect()
+}

@@ -1,0 +1,76 @@
+//! Which mounts tie the replicas of a service to their nodes, and the label that changes this.
+
+use swarm_api::{Mount, MountType, ServiceSpec, TaskSpec};
+
+use crate::Mode;
+
+/// The label of a service that chooses its [`Policy`].
+pub(crate) const LABEL: &str = "rmachine.volumes";
+/// The values of a volume's option `type` with which it keeps nothing on its node.
+const NOT_LOCAL: [&str; 9] = ["9p", "ceph", "cifs", "glusterfs", "nfs", "nfs4", "smb3", "tmpfs", "virtiofs"];
+
+/// How closely replicas follow their data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Policy {
+    /// A replica returns to its node, unless that is lost, drained by an operator, or ruled out by the spec.
+    Return,
+    /// A replica runs nowhere else. Bind mounts count as data too.
+    Wait,
+    /// Volumes have no influence on placement.
+    Ignore,
+}
+
+impl Policy {
+    /// A value that only an older manager would have accepted counts as no label.
+    pub(crate) fn of(spec: &ServiceSpec) -> Self {
+        match spec.labels.get(LABEL).map(String::as_str) {
+            _ if !matches!(Mode::of(spec), Mode::Replicated(_)) => Self::Ignore,
+            Some("wait") => Self::Wait,
+            Some("ignore") => Self::Ignore,
+            _ => Self::Return,
+        }
+    }
+
+    /// The sources of the mounts whose data is on the task's node. Their templates are not expanded.
+    pub(crate) fn sources(self, spec: &TaskSpec) -> impl Iterator<Item = &String> {
+        let mounts = spec.container_spec.iter().flat_map(|container| &container.mounts);
+        mounts.filter(move |mount| self.counts(mount)).map(|mount| &mount.source)
+    }
+
+    pub(crate) fn counts(self, mount: &Mount) -> bool {
+        match self {
+            Self::Return => is_local_volume(mount),
+            Self::Wait => is_local_volume(mount) || mount.kind == MountType::Bind,
+            Self::Ignore => false,
+        }
+    }
+}
+
+fn is_local_volume(mount: &Mount) -> bool {
+    let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
+    let is_local = driver.is_none_or(|driver| {
+        ["", "local"].contains(&driver.name.as_str())
+            && driver.options.get("type").is_none_or(|kind| !NOT_LOCAL.contains(&kind.as_str()))
+    });
+    let is_new_for_each_task =
+        mount.source.is_empty() || [".Task.ID", ".Task.Name"].iter().any(|it| mount.source.contains(it));
+    mount.kind == MountType::Volume && is_local && !is_new_for_each_task
+}
+
+/// Why the label would not have the effect that its user expects.
+pub(crate) fn objection_to_label(spec: &ServiceSpec) -> Option<String> {
+    let template = &spec.task_template;
+    if template.container_spec.iter().any(|container| container.labels.contains_key(LABEL)) {
+        return Some(format!(
+            "{LABEL} is a label of the service, not of its containers: use --label, or deploy.labels in a stack file"
+        ));
+    }
+    match spec.labels.get(LABEL)?.as_str() {
+        "ignore" => None,
+        "wait" if Policy::of(spec).sources(template).next().is_some() => None,
+        "wait" => Some(format!(
+            "the label {LABEL}=wait needs a replicated service with a named local volume or a bind mount"
+        )),
+        other => Some(format!("{other:?} is not a valid value of the label {LABEL}: use wait or ignore")),
+    }
+}

@@ -1,0 +1,215 @@
+//! A replica stays with its data, and a move is reported.
+
+use rand::prelude::*;
+use serde_json::{Value, json};
+use swarm_api::{Swarm, TaskState};
+use swarm_core::admit::{nodes, services};
+use swarm_core::{Change, homes};
+
+use crate::checker::check_converged;
+use crate::world::{GIB, World, image, patched, replicas, seeds, volume};
+
+const STAYED: &str = "db.1: data stayed on m0 (volume data)";
+
+/// `db` on `m0`, which is busier than `m1`. No history of tasks is kept.
+fn database(more: Value) -> World {
+    let mut world = World::new(1);
+    let mut swarm = Swarm::default();
+    swarm.spec.orchestration.task_history_retention_limit = Some(0);
+    world.write([Change::Cluster(Some(Box::new(swarm)))]);
+    world.create("db", &[volume("data"), more]);
+    world.create("other", &[replicas(2), on("m0")]);
+    world.run(2);
+    world.connect("m1");
+    world.run(1);
+    world
+}
+
+fn on(machine: &str) -> Value {
+    json!({ "TaskTemplate.Placement.Constraints": [format!("node.hostname=={machine}")] })
+}
+
+fn label(value: &str) -> Value {
+    json!({ "Labels": { "rmachine.volumes": value } })
+}
+
+fn notes(world: &World) -> String {
+    let notes = homes::notes(&world.state, &world.homes);
+    Vec::from_iter(notes.iter().map(|(slot, note)| format!("{slot}: {note}"))).join("\n")
+}
+
+fn run_at_home(world: &mut World, seconds: usize) {
+    world.run_checking(seconds, |world| {
+        let own: Vec<_> = world.assignments.iter().filter(|(_, it)| it.name.starts_with("db.")).collect();
+        assert!(own.iter().all(|(key, _)| key.0 == "m0"), "{:#?}", world.why("db"));
+    });
+}
+
+#[test]
+fn no_ordinary_day_separates_a_replica_from_its_data() {
+    for seed in seeds() {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut world = database(json!({
+            "UpdateConfig.Order": (["stop-first", "start-first"].choose(&mut random)),
+            "TaskTemplate.Resources.Reservations.MemoryBytes": random.random_range(0..4) * GIB,
+            "TaskTemplate.Placement.MaxReplicas": random.random_range(0..2),
+        }));
+        for _ in 0..30 {
+            world.leader_dies_after = random.random_bool(0.3).then(|| random.random_range(0..6));
+            ordinary_event(&mut world, &mut random);
+            run_at_home(&mut world, random.random_range(1..4));
+        }
+        world.update("db", &[image("v4"), replicas(1)]);
+        run_at_home(&mut world, 15);
+        check_converged(&world, "db", 1);
+        assert_eq!(notes(&world), "");
+    }
+}
+
+fn ordinary_event(world: &mut World, random: &mut StdRng) {
+    match random.random_range(0..9) {
+        0..3 => world.update("db", &[image(["v1", "v2", "v3", "crash", "missing"].choose(random).unwrap())]),
+        3 => world.end_containers(TaskState::Failed),
+        4 => world.update("db", &[replicas(random.random_range(0..2))]),
+        5 => world.create_again("db"),
+        6 => {
+            world.disconnect("m0");
+            run_at_home(world, random.random_range(0..55));
+        }
+        7 => {
+            world.shut_down("m0");
+            run_at_home(world, random.random_range(0..590));
+        }
+        _ => {
+            world.set_lock(Some("m0"));
+            run_at_home(world, 3);
+            world.disconnect("m0");
+            run_at_home(world, random.random_range(0..900));
+            world.set_lock(None);
+            run_at_home(world, random.random_range(0..3));
+        }
+    }
+    world.connect("m0");
+}
+
+#[test]
+fn a_replica_leaves_a_lost_or_drained_node_and_says_so_unless_it_is_to_wait() {
+    let causes: [fn(&mut World); 6] = [
+        |world| world.disconnect("m0"),
+        |world| {
+            world.shut_down("m0");
+            run_at_home(world, 590);
+        },
+        |world| world.edit_node("m0", json!({ "Availability": "drain" })),
+        |world| {
+            world.fleet.draining.insert("m0".into());
+            world.write([]);
+        },
+        |world| world.write(nodes::removal("m0")),
+        |world| world.update("db", &[on("m1")]),
+    ];
+    for cause in causes {
+        let mut world = database(json!({}));
+        cause(&mut world);
+        world.run(62);
+        assert!(world.running("db").ends_with("v1@m1"));
+        assert_eq!(notes(&world), STAYED);
+
+        let mut world = database(label("wait"));
+        cause(&mut world);
+        run_at_home(&mut world, 1000);
+        assert!(notes(&world).starts_with("db.1: waits for m0, which has its volume data and "));
+        world.update("db", &[json!({ "Labels": {} })]);
+        world.run(2);
+        assert_eq!(notes(&world), STAYED);
+    }
+}
+
+#[test]
+fn a_node_that_was_cut_off_stops_the_old_task_before_it_gets_the_new_one() {
+    let mut world = database(json!({}));
+    world.disconnect("m0");
+    world.run(20);
+    world.stalled.insert("m0".into());
+    world.connect("m0");
+    world.run(5);
+    assert!(notes(&world).ends_with("is stopping the previous task"));
+    world.stalled.clear();
+    run_at_home(&mut world, 2);
+    check_converged(&world, "db", 1);
+}
+
+#[test]
+fn a_move_under_an_older_leader_is_reported_until_it_is_accepted() {
+    let mut world = database(json!({}));
+    for (is_older, version) in [(true, "v2"), (false, "v3")] {
+        world.leader_is_older = is_older;
+        world.update("db", &[image(version)]);
+        world.run(10);
+        assert_eq!(world.running("db"), format!("{version}@m1"));
+        assert_eq!(notes(&world), STAYED);
+    }
+    world.update("db", &[on("m0")]);
+    world.run(10);
+    assert_eq!(notes(&world), "db.1: data stayed on m1 (volume data)");
+    for labels in [label("ignore"), json!({ "Labels": {} })] {
+        world.update("db", &[labels]);
+        world.run(1);
+        assert_eq!(notes(&world), "");
+    }
+    world.remove("db");
+    world.write(nodes::removal("m0"));
+    world.run(1);
+    assert!(world.homes.is_empty());
+}
+
+#[test]
+fn a_start_first_update_that_can_never_fit_leaves_the_old_task_running() {
+    let mut world = database(json!({ "UpdateConfig.Order": "start-first" }));
+    world.update("db", &[image("v2"), json!({ "TaskTemplate.Resources.Reservations.MemoryBytes": 5 * GIB })]);
+    world.run(10);
+    assert_eq!(world.running("db"), "v1@m0");
+}
+
+#[test]
+fn only_data_on_the_node_binds_a_replica() {
+    let mounts = |mount: Value| json!({ "TaskTemplate.ContainerSpec.Mounts": [mount] });
+    let of_type = |kind: &str| {
+        let options = json!({ "DriverConfig": { "Options": { "type": kind } } });
+        mounts(json!({ "Type": "volume", "Source": "data", "Target": "/d", "VolumeOptions": options }))
+    };
+    let bind = mounts(json!({ "Type": "bind", "Source": "/srv", "Target": "/d" }));
+    let mut labelled_bind = bind.clone();
+    labelled_bind["Labels"] = label("wait")["Labels"].take();
+    for (spec, expected) in [
+        (volume("data-{{.Task.Slot}}"), "v2@m0"),
+        (of_type("xfs"), "v2@m0"),
+        (labelled_bind, "v2@m0"),
+        (bind, "v2@m1"),
+        (of_type("nfs"), "v2@m1"),
+        (volume(""), "v2@m1"),
+        (volume("{{.Task.ID}}"), "v2@m1"),
+        (label("ignore"), "v2@m1"),
+    ] {
+        let mut world = database(spec.clone());
+        world.update("db", &[image("v2")]);
+        world.run(3);
+        assert_eq!(world.running("db"), expected, "{spec}");
+        assert_eq!(notes(&world), "");
+    }
+}
+
+#[test]
+fn a_label_without_an_effect_is_refused() {
+    let world = World::new(1);
+    for (patch, message) in [
+        (label("yes"), "use wait or ignore"),
+        (volume(""), "a named local volume"),
+        (json!({ "Mode.Global": {} }), "a replicated service"),
+        (json!({ "TaskTemplate.ContainerSpec.Labels": label("wait")["Labels"] }), "deploy.labels"),
+    ] {
+        let spec = patched(json!({ "Name": "db" }), &[image("v1"), volume("data"), label("wait"), patch]);
+        let error = services::create(&world.state, "id".into(), spec, String::new(), world.now).unwrap_err();
+        assert!(error.to_string().contains(message), "{error}");
+    }
+}
