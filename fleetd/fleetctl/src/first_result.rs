@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fleet_api::{Outcome, Unit, UnitState};
+use fleet_api::{Outcome, Unit};
 use fleet_unit::{TargetState, UnitOptions};
 
 use crate::client::Client;
@@ -18,9 +18,7 @@ pub(crate) struct Awaited {
     proven: bool,
     was_launched: bool,
     /// It is meant to end.
-    pub(crate) is_job: bool,
-    /// An exit with status 0 is a failure too.
-    pub(crate) must_keep_running: bool,
+    is_job: bool,
 }
 
 /// The result of one poll.
@@ -54,42 +52,7 @@ impl Awaited {
             proven: was_launched && unit.desired_state == unit.current_state,
             was_launched,
             is_job,
-            must_keep_running: false,
         }
-    }
-
-    /// Polls a global unit, or a loaded one, which other units may start.
-    pub(crate) async fn poll_copies(&mut self, client: &Client) -> Result<Verdict, CliError> {
-        let name = &self.name;
-        if let Some(sentence) = failure(client, name, &self.hash).await {
-            return Ok(Verdict::Failed(sentence));
-        }
-        let (new, old): (Vec<_>, Vec<_>) =
-            client.states(Some(name)).await?.into_iter().partition(|copy| copy.hash == self.hash);
-        let any_is = |state: &str| new.iter().any(|copy| copy.systemd_active_state == state);
-        let is_broken = |copy: &UnitState| {
-            copy.systemd_sub_state.starts_with("auto-restart") || copy.systemd_load_state == "bad-setting"
-        };
-        if any_is("failed") || new.iter().any(is_broken) {
-            return Ok(Verdict::Failed(format!("{name} failed; `fleetctl list-units` shows where")));
-        }
-        if !old.is_empty() || any_is("activating") {
-            self.running_since = None;
-            return Ok(Verdict::NotYet(None));
-        }
-        if self.running_since.get_or_insert_with(Instant::now).elapsed() < self.steady {
-            return Ok(Verdict::NotYet(None));
-        }
-        if self.must_keep_running && !any_is("active") {
-            return Ok(Verdict::NotYet(Some("it runs nowhere, but its previous version did".to_owned())));
-        }
-        if new.is_empty() {
-            eprintln!(
-                "warning: {name} is on no machine; {}",
-                crate::typed("`fleetctl why` shows the reason")
-            );
-        }
-        Ok(Verdict::Well)
     }
 
     /// Polls a unit whose start was requested.
@@ -114,9 +77,6 @@ impl Awaited {
                 } else {
                     Verdict::NotYet(None)
                 }
-            }
-            Outcome::Finished if self.must_keep_running => {
-                Verdict::Failed(format!("{}, but its previous version was running", report.sentence))
             }
             Outcome::Finished => {
                 if self.was_launched && !self.is_job {

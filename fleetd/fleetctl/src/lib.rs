@@ -15,6 +15,7 @@ mod first_result;
 mod go_flags;
 mod guide;
 mod machines;
+mod rollout;
 mod settling;
 mod table;
 mod tunnel;

@@ -56,6 +56,7 @@ impl Session {
         if session.api.identity().is_some() {
             session.spawn(revoked::keep(session.api.clone(), client));
         }
+        session.spawn(session.api.clone().run_rollouts());
         if !config.disable_engine {
             session.tasks.spawn(trim_heap());
             session.spawn(session.api.clone().run_autoscaler());

@@ -35,6 +35,7 @@ pub(crate) const PURE: &[&str] = &[
     "machine-core",
     "machine-types",
     "metrics-api",
+    "rollout-core",
     "shell-core",
     "sleep-core",
     "swarm-api",

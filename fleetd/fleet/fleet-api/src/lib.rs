@@ -6,6 +6,7 @@ pub mod autoscale;
 pub mod health;
 mod page;
 mod read;
+pub mod rollout;
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,7 @@
 
 use autoscale_core::Settings;
 use fleet_api::autoscale::{Autoscaler, AutoscalerList};
+use fleet_api::rollout::{Progress, Update};
 use fleet_api::{Machine, MachinePage, Unit, UnitPage, UnitState, UnitStatePage, Why};
 use fleet_join::{MemberPage, MemberRole, RotateRequest, TokenReply};
 use http::Method;
@@ -59,6 +60,17 @@ impl Client {
     /// A unit as it was before it was replaced.
     pub async fn previous(&self, name: &str) -> Result<Unit, Error> {
         self.get(&format!("/previous/{name}")).await
+    }
+
+    /// Begins or continues the rolling update of a template or unit. An older fleetd answers 404.
+    pub async fn begin_rollout(&self, name: &str, update: &Update) -> Result<Progress, Error> {
+        let request = Request::new(Method::PUT, &format!("/rollouts/{name}"));
+        Ok(serde_json::from_slice(&self.call(request.with_body(serde_json::to_vec(update)?)).await?)?)
+    }
+
+    /// How far the latest rolling update of a template or unit has come.
+    pub async fn rollout(&self, name: &str) -> Result<Progress, Error> {
+        self.get(&format!("/rollouts/{name}")).await
     }
 
     /// All autoscalers.

@@ -179,6 +179,18 @@ impl Registry {
         &self,
         name: &UnitName,
         expects: Expects,
+        change: impl FnMut(Option<StoredUnit>) -> Result<Option<StoredUnit>, RegistryError>,
+    ) -> Result<(), RegistryError> {
+        self.change_unit_within(std::iter::repeat_with(Txn::new).take(TRIES as usize), name, expects, change)
+            .await
+    }
+
+    /// The same as a part of other transactions, one for each attempt.
+    pub(crate) async fn change_unit_within(
+        &self,
+        attempts: impl IntoIterator<Item = Txn>,
+        name: &UnitName,
+        expects: Expects,
         mut change: impl FnMut(Option<StoredUnit>) -> Result<Option<StoredUnit>, RegistryError>,
     ) -> Result<(), RegistryError> {
         let key = self.keys.text(&Key::Unit(name.clone()));
@@ -187,7 +199,7 @@ impl Registry {
             Expects::Nothing => None,
             Expects::Something | Expects::BadVersion => self.client.get(key.clone()).await?,
         };
-        for attempt in 0..TRIES {
+        for (attempt, txn) in attempts.into_iter().enumerate() {
             let revision = found.as_ref().map_or(0, |pair| pair.mod_revision);
             let old: Option<StoredUnit> = found.as_ref().and_then(read);
             // One that is not understood may have been anything.
@@ -210,7 +222,7 @@ impl Registry {
                 (None, Some(_)) => ops.push(op::delete(previous)),
                 _ => {}
             }
-            let txn = Txn::new().when([compare::modified_at(key.clone(), revision)]).then(ops);
+            let txn = txn.when([compare::modified_at(key.clone(), revision)]).then(ops);
             let answer = self.client.txn(txn.or_else([op::get(key.clone())])).await?;
             if answer.succeeded {
                 return Ok(());
@@ -416,7 +428,7 @@ impl Registry {
 }
 
 /// What the caller of a change expects to be stored.
-enum Expects {
+pub(crate) enum Expects {
     Nothing,
     Something,
     /// Something that is not worth keeping as the previous version.

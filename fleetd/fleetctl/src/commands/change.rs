@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use fleet_api::{Outcome, Unit, UnitState};
 use fleet_unit::{TargetState, UnitOptions};
+use rollout_core::Check;
 
 use crate::cli::{Blocking, SubmittingUnits, Units};
 use crate::client::Client;
@@ -11,7 +12,7 @@ use crate::commands::update::report_outdated;
 use crate::error::CliError;
 use crate::first_result::{Awaited, Verdict, failure};
 use crate::machines::Machines;
-use crate::settling::{dependents_settled, has_timer, is_running, left_behind, settled};
+use crate::settling::{observe, passes};
 use crate::table::short;
 use crate::unit_args::{is_global, submitted, unit_name};
 
@@ -28,9 +29,9 @@ const RESULT_LIMIT: Duration = Duration::from_secs(90);
 /// A machine that does not respond keeps a restarting global unit down on all others for this long.
 const GLOBAL_STOP_LIMIT: Duration = Duration::from_secs(15);
 
-pub(crate) const BUSY: &str = "a filesystem stays mounted while a process uses it";
+const BUSY: &str = "a filesystem stays mounted while a process uses it";
 
-pub(crate) fn is_mount(name: &str) -> bool {
+fn is_mount(name: &str) -> bool {
     name.ends_with(".mount")
 }
 
@@ -211,7 +212,11 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
             eprintln!("Unable to restart unit {} in state inactive", unit.name);
             continue;
         }
-        let before = if is_rolling { client.states(None).await? } else { Vec::new() };
+        let check = if is_rolling {
+            Some(Check::before_restart(&observe(client, |_| None).await?, &unit))
+        } else {
+            None
+        };
         let one = &[Unit { desired_state: TargetState::Loaded.to_string(), ..unit.clone() }];
         let outcome = stop_and_launch(client, &unit, &args.blocking).await;
         if matches!(outcome, Err(_) | Ok(Relaunch::NotRequested)) {
@@ -227,27 +232,9 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
         if code != 0 {
             return Ok(code);
         }
-        if !is_rolling {
-            continue;
-        }
-        // As after an update, an earlier run proves nothing.
-        let restarted = Unit {
-            desired_state: TargetState::Launched.to_string(),
-            current_state: String::new(),
-            ..unit.clone()
-        };
-        let must_run = is_running(&before, &unit) && !has_timer(&before, &unit);
-        let mut outcome = settled(client, &restarted, must_run, limit).await?;
-        for dependent in left_behind(&unit, &client.units().await?, &before)? {
-            if outcome.is_ok() {
-                outcome = settled(client, dependent, false, limit).await?;
-            }
-        }
-        if outcome.is_ok() {
-            outcome = dependents_settled(client, &unit.name, &before, limit).await?;
-        }
-        if let Err(reason) = outcome {
-            eprintln!("error: {}", crate::typed(&reason));
+        if let Some(check) = check
+            && !passes(client, &check, limit).await?
+        {
             return Ok(1);
         }
     }

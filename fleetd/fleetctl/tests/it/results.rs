@@ -248,7 +248,8 @@ fn a_failed_update_of_a_global_unit_is_a_failure() {
     assert!(world.supervisor.running().contains("agent.service"));
     world.write("agent.service", &format!("{PLAIN}[X-Fleet]\nGlobal=true\nMachineMetadata=zone=none\n"));
     assert_eq!(world.run(&["update", "--wait=1", "agent.service"]).code, Some(1));
-    assert!(world.run(&["update", "agent.service"]).err.contains("is on no machine"));
+    let repeated = world.run(&["update", "--wait=1", "agent.service"]);
+    assert!(repeated.code == Some(1) && repeated.err.contains("it runs nowhere"), "{repeated:?}");
 }
 
 #[test]
@@ -562,4 +563,38 @@ fn an_update_with_an_unchanged_template_names_the_texts_that_it_discards() {
     world.ok(&["submit", "w@", "w@1"]);
     world.write("w@1.service", PLAIN);
     assert!(world.run(&["update", "w@"]).err.contains("w@1.service has another text"));
+}
+
+#[test]
+fn an_update_continues_without_its_client() {
+    let Some(world) = World::start() else { return };
+    world.write("w@.service", PLAIN);
+    world.ok(&["submit", "w@"]);
+    world.ok(&["start", "w@1", "w@2"]);
+    world.write("w@.service", &PLAIN.replace("sleeps", "snores"));
+    world.supervisor.set_job("w@1.service", "stop");
+    let mut client = world.command(&["update", "w@"]).spawn().expect("fleetctl runs");
+    eventually("it has begun", LIMIT, || world.ok(&["cat", "w@1"]).contains("snores"));
+    client.kill().expect("it still runs");
+    client.wait().expect("it ends");
+    assert_eq!(world.ok(&["cat", "w@2"]), PLAIN);
+    world.supervisor.set_job("w@1.service", "");
+    eventually("it continues", LIMIT, || world.ok(&["cat", "w@2"]).contains("snores"));
+}
+
+#[test]
+fn the_client_performs_an_update_that_fleetd_does_not_store() {
+    let Some(world) = World::start() else { return };
+    let endpoint = world.without_route("/rollouts/");
+    world.write("w@.service", PLAIN);
+    world.ok(&["submit", "w@"]);
+    world.ok(&["start", "w@1", "w@2"]);
+    world.write("w@.service", FAILS);
+    for _ in 0..2 {
+        let failed = world.run(&["--endpoint", &endpoint, "update", "w@"]);
+        assert!(failed.code == Some(1) && failed.err.contains("does not store the update"), "{failed:?}");
+        assert_eq!(["w@1", "w@2"].map(|unit| world.ok(&["cat", unit])), [FAILS, PLAIN]);
+    }
+    world.ok(&["--endpoint", &endpoint, "update", "--rollback", "w@"]);
+    assert_eq!(world.supervisor.running().len(), 2);
 }

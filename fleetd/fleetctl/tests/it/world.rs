@@ -1,5 +1,7 @@
 //! One machine: a daemon in a thread, an etcd, a supervisor that keeps account.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -50,6 +52,28 @@ impl World {
             contains(&world.run(&["list-machines", "--no-legend"]).out, "10.0.0.1")
         });
         Some(world)
+    }
+
+    /// An endpoint at which the daemon does not know a route, as an older release. It takes one request a connection.
+    pub(crate) fn without_route(&self, route: &'static str) -> String {
+        let path = self.dir.path().join("older.sock");
+        let daemon = self.dir.path().join("fleet.sock");
+        let listener = UnixListener::bind(&path).expect("binds");
+        std::thread::spawn(move || -> std::io::Result<()> {
+            for client in listener.incoming() {
+                let mut client = client?;
+                let mut request = BufReader::new(client.try_clone()?);
+                let mut line = String::new();
+                request.read_line(&mut line)?;
+                let mut server = UnixStream::connect(&daemon)?;
+                write!(server, "{}Connection: close\r\n", line.replace(route, "/unknown/"))?;
+                let mut response = server.try_clone()?;
+                std::thread::spawn(move || std::io::copy(&mut request, &mut server));
+                std::thread::spawn(move || std::io::copy(&mut response, &mut client));
+            }
+            Ok(())
+        });
+        format!("unix://{}", path.display())
     }
 
     pub(crate) fn command(&self, args: &[&str]) -> Command {

@@ -22,6 +22,7 @@ mod outcome;
 mod pages;
 pub(crate) mod peer;
 pub(crate) mod reply;
+mod rollouts;
 mod states;
 mod swarm;
 mod tokens;
@@ -318,6 +319,7 @@ impl Api {
             ("discovery", None) => Ok(reply::json(&discovery::document())),
             ("why", Some(name)) => self.why(name).await,
             ("previous", Some(name)) => self.previous(name).await,
+            ("rollouts", Some(name)) => self.rollout(name, request).await,
             ("journal", Some(name)) => self.journal(name, &request).await,
             ("status", Some(name)) => self.status(name, &request).await,
             ("metrics", Some("history")) => self.history(&request).await,

@@ -30,27 +30,26 @@ impl Api {
         let snapshot = self.snapshot().await?;
         let none = || api_error(StatusCode::NOT_FOUND, "unit does not exist");
         let name: UnitName = super::percent_decoded(name).parse().map_err(|_| none())?;
-        let reports = reports(&snapshot, &name);
-        let place = place(&snapshot, &name);
-        let mut view = View::new(snapshot);
-        if let Some(node) = self.node().filter(|_| !self.signer().is_worker()) {
-            view.set_reserved_by_tasks(&node.control.reserved());
-            if view.cluster.unit(&name).is_none() {
-                return why_service(&node.control, &name, &view).await.ok_or_else(none);
-            }
+        let facts = Facts::of(&snapshot, &name);
+        let view = self.view(snapshot);
+        if let Some(node) = self.node()
+            && !self.signer().is_worker()
+            && view.cluster.unit(&name).is_none()
+        {
+            return why_service(&node.control, &name, &view).await.ok_or_else(none);
         }
-        let why = view.cluster.explain(&name).ok_or_else(none)?;
-        Ok(json(&Why {
-            name: name.to_string(),
-            explanation: match place {
-                Some(place) => format!("{place}: {}", why.counts()),
-                None => why.to_string(),
-            },
-            reports: Some(reports),
-            machine_id: why.machine.map(|id| id.0).unwrap_or_default(),
-            machines: why.machines,
-            eligible: why.eligible,
-        }))
+        Ok(json(&facts.explain(&view, &name).ok_or_else(none)?))
+    }
+
+    /// A view for explanations. On a manager, it knows what swarm tasks reserve.
+    pub(super) fn view(&self, snapshot: Snapshot) -> View {
+        let mut view = View::new(snapshot);
+        if let Some(node) = self.node()
+            && !self.signer().is_worker()
+        {
+            view.set_reserved_by_tasks(&node.control.reserved());
+        }
+        view
     }
 
     /// The content that a unit had before it was replaced.
@@ -67,6 +66,33 @@ impl Api {
         tokio::spawn(send_events(self.registry.clone(), send));
         let frames = ReceiverStream::new(receive).map(|line| Ok::<_, Infallible>(Frame::data(line)));
         with_body(StatusCode::OK, "application/x-ndjson", BodyExt::boxed(StreamBody::new(frames)))
+    }
+}
+
+/// What the explanation of a unit needs of a snapshot, which its view consumes.
+pub(super) struct Facts {
+    place: Option<String>,
+    reports: Vec<UnitReport>,
+}
+
+impl Facts {
+    pub(super) fn of(snapshot: &Snapshot, name: &UnitName) -> Self {
+        Self { place: place(snapshot, name), reports: reports(snapshot, name) }
+    }
+
+    pub(super) fn explain(self, view: &View, name: &UnitName) -> Option<Why> {
+        let why = view.cluster.explain(name)?;
+        Some(Why {
+            name: name.to_string(),
+            explanation: match self.place {
+                Some(place) => format!("{place}: {}", why.counts()),
+                None => why.to_string(),
+            },
+            reports: Some(self.reports),
+            machine_id: why.machine.map(|id| id.0).unwrap_or_default(),
+            machines: why.machines,
+            eligible: why.eligible,
+        })
     }
 }
 

@@ -58,7 +58,7 @@ fn only_get(request: &Request<Incoming>) -> Result<(), ApiError> {
     Err(api_error(StatusCode::METHOD_NOT_ALLOWED, "only GET supported against this resource"))
 }
 
-fn entity(((name, machine), state): ((UnitName, String), StateRecord)) -> UnitState {
+pub(super) fn entity(((name, machine), state): ((UnitName, String), StateRecord)) -> UnitState {
     UnitState {
         hash: state.hash,
         machine_id: machine,

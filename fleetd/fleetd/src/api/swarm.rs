@@ -84,5 +84,6 @@ impl Api {
 }
 
 fn changes_unit(method: &Method, inside: &str) -> bool {
-    matches!(*method, Method::PUT | Method::DELETE) && inside.starts_with("/units/")
+    matches!(*method, Method::PUT | Method::DELETE)
+        && ["/units/", "/rollouts/"].iter().any(|it| inside.starts_with(it))
 }

@@ -24,9 +24,7 @@ impl Api {
             Some(all) => all,
             None => {
                 let snapshot = self.snapshot().await?;
-                let assigned = Assigned::of(&snapshot);
-                let all = snapshot.units.iter().map(|(name, unit)| assigned.unit(&snapshot, name, unit));
-                self.listings.units.keep("", snapshot.revision, all.collect())
+                self.listings.units.keep("", snapshot.revision, entities(&snapshot).into())
             }
         };
         let (units, next) = token.slice(&all);
@@ -40,7 +38,11 @@ impl Api {
             Method::PUT => self.put_unit(&name, request).await,
             Method::GET => self.get_unit(&known()?).await,
             Method::DELETE => {
-                self.registry.destroy_unit(&known()?).await?;
+                let name = known()?;
+                if name.template().is_none() && !self.signer().is_worker() {
+                    self.registry.remove_rollout(name.as_str()).await?;
+                }
+                self.registry.destroy_unit(&name).await?;
                 Ok(empty(StatusCode::NO_CONTENT))
             }
             _ => {
@@ -118,11 +120,16 @@ impl Api {
     }
 }
 
+pub(super) fn entities(snapshot: &Snapshot) -> Vec<Unit> {
+    let assigned = Assigned::of(snapshot);
+    snapshot.units.iter().map(|(name, unit)| assigned.unit(snapshot, name, unit)).collect()
+}
+
 fn no_unit() -> ApiError {
     api_error(StatusCode::NOT_FOUND, "unit does not exist")
 }
 
-fn bad(reason: impl std::fmt::Display) -> ApiError {
+pub(super) fn bad(reason: impl std::fmt::Display) -> ApiError {
     api_error(StatusCode::BAD_REQUEST, &reason.to_string())
 }
 

@@ -16,6 +16,7 @@ mod own_client;
 mod released;
 mod restore;
 mod revoked;
+mod rollouts;
 mod scheduling;
 mod sdk;
 mod soak;

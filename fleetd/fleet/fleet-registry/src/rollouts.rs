@@ -1,0 +1,64 @@
+//! The records of rolling updates. Their content is the caller's; each changes by compare-and-swap.
+
+use fleet_unit::{UnitName, UnitOptions};
+use kv_client::{Txn, compare, op};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::registry::{Expects, json, read};
+use crate::{Registry, RegistryError, StoredUnit};
+
+impl Registry {
+    /// The key of a template's or unit's rollout; with an empty name, the prefix of all. Snapshots do not read these.
+    #[must_use]
+    pub fn rollout_key(&self, name: &str) -> String {
+        format!("{}update/rollout/{name}", self.keys.all())
+    }
+
+    /// A rollout and its revision, which is 0 if there is none.
+    ///
+    /// # Errors
+    /// The store does not answer.
+    pub async fn rollout<T: DeserializeOwned>(&self, name: &str) -> Result<(Option<T>, i64), RegistryError> {
+        let pair = self.client.get(self.rollout_key(name)).await?;
+        Ok((pair.as_ref().and_then(read), pair.map_or(0, |pair| pair.mod_revision)))
+    }
+
+    /// Writes a rollout that is still at `revision`, and returns whether it was. In the same transaction, `replacement`
+    /// gives a unit that still exists a new content; its flag keeps the unit's [`Registry::previous`] content.
+    ///
+    /// # Errors
+    /// The store does not answer.
+    pub async fn put_rollout(
+        &self,
+        name: &str,
+        revision: i64,
+        rollout: &impl Serialize,
+        replacement: Option<(&UnitName, &UnitOptions, bool)>,
+    ) -> Result<bool, RegistryError> {
+        let key = self.rollout_key(name);
+        let txn = Txn::new()
+            .when([compare::modified_at(key.clone(), revision)])
+            .then([op::put(key, json(rollout))]);
+        let Some((unit, options, keeps_previous)) = replacement else {
+            return Ok(self.client.txn(txn).await?.succeeded);
+        };
+        let expects = if keeps_previous { Expects::BadVersion } else { Expects::Something };
+        let replace = |old: Option<StoredUnit>| {
+            Ok(Some(StoredUnit { options: options.clone(), ..old.ok_or(RegistryError::NoUnit)? }))
+        };
+        match self.change_unit_within([txn], unit, expects, replace).await {
+            Err(RegistryError::NoUnit | RegistryError::Contended { .. }) => Ok(false),
+            outcome => outcome.map(|()| true),
+        }
+    }
+
+    /// Forgets the rollout of a unit that was destroyed.
+    ///
+    /// # Errors
+    /// The store does not answer.
+    pub async fn remove_rollout(&self, name: &str) -> Result<(), RegistryError> {
+        self.client.delete(self.rollout_key(name)).await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,224 @@
+//! Whether a unit, and those around it, run again after it was updated or restarted. They are awaited in turn.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::task::Poll;
+use std::time::Duration;
+
+use fleet_api::{Unit, UnitState};
+use fleet_unit::{TargetState, UnitOptions};
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{Cluster, has_failed, is_active, is_global, is_job, is_launched, options, placement};
+use crate::start::Start;
+
+/// A unit passes when it has run for so long.
+const STEADY: Duration = Duration::from_secs(2);
+/// How long a dependent that was down before an update gets to return.
+const RECOVERY: Duration = Duration::from_secs(10);
+/// A global unit has the whole cluster as its neighbours, and the record must fit into a transaction.
+const MAX_NEIGHBOURS: usize = 1000;
+
+/// What ran before a unit was changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Check {
+    pub(crate) unit: String,
+    pub(crate) was_running: bool,
+    was_launched: bool,
+    /// The dependents that ran.
+    pub(crate) dependents: BTreeSet<String>,
+    /// The dependents that should have run and did not.
+    pub(crate) were_down: BTreeSet<String>,
+    /// Those must run afterwards. Otherwise they only cause a warning, since they do not speak against the change.
+    needs_recovery: bool,
+    /// The machines on which other units were active beside it, or beside a unit that it displaces.
+    neighbours: BTreeMap<String, BTreeSet<String>>,
+    /// The machines on which the failure of a neighbour fails the check.
+    pub(crate) watched: BTreeSet<String>,
+    /// An earlier run has changed the unit.
+    pub(crate) is_repeated: bool,
+}
+
+/// The part of a check that is not stored. Each check begins with the default.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Timers {
+    passed: BTreeSet<String>,
+    /// The unit that is awaited, and since when.
+    awaited: Option<(String, Duration)>,
+    up_since: Option<Duration>,
+    warnings: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Changed,
+    /// It ran, and the change has stopped or moved it.
+    Affected,
+    WasDown,
+}
+
+impl Check {
+    /// For a unit that is about to be restarted.
+    #[must_use]
+    pub fn before_restart(cluster: &Cluster, unit: &Unit) -> Self {
+        Self {
+            needs_recovery: true,
+            watched: BTreeSet::new(),
+            ..Self::before_update(cluster, unit, &options(unit))
+        }
+    }
+
+    pub(crate) fn before_update(cluster: &Cluster, unit: &Unit, new: &UnitOptions) -> Self {
+        let dependents = cluster.dependents(unit);
+        let is_down = |unit: &Unit| {
+            let state = cluster.copies(&unit.name).first();
+            state.is_none_or(|it| ["activating", "failed"].contains(&it.systemd_active_state.as_str()))
+        };
+        let down = dependents.iter().filter(|it| is_down(it) && !is_job(it) && cluster.is_meant_to_run(it));
+        let displaced = placement(&unit.name, new).map(|it| it.replaces).unwrap_or_default();
+        let copies = displaced.iter().chain([&unit.name]).flat_map(|name| cluster.copies(name));
+        let machines: BTreeSet<_> = copies.map(|copy| &copy.machine_id).collect();
+        let beside = cluster.states.values().flatten().filter(|it| machines.contains(&it.machine_id));
+        let mut neighbours = BTreeMap::<_, BTreeSet<_>>::new();
+        for state in beside
+            .filter(|it| it.name != unit.name && is_active(it) && cluster.serves(&it.name))
+            .take(MAX_NEIGHBOURS)
+        {
+            neighbours.entry(state.name.clone()).or_default().insert(state.machine_id.clone());
+        }
+        let active = cluster.copies(&unit.name).iter().filter(|copy| is_active(copy));
+        Self {
+            unit: unit.name.clone(),
+            was_running: cluster.serves(&unit.name),
+            was_launched: is_launched(unit),
+            dependents: dependents.iter().map(|it| it.name.clone()).filter(|it| cluster.serves(it)).collect(),
+            were_down: down.map(|it| it.name.clone()).collect(),
+            needs_recovery: false,
+            neighbours,
+            watched: active.map(|copy| copy.machine_id.clone()).collect(),
+            is_repeated: false,
+        }
+    }
+
+    /// The unit whose explanation [`Check::judge`] needs next.
+    #[must_use]
+    pub fn awaited(&self, cluster: &Cluster, timers: &Timers) -> Option<String> {
+        self.next(cluster, timers).map(|(unit, _)| unit.name.clone())
+    }
+
+    /// The warnings of a check that has passed, or why it has failed. Each unit gets `limit`; `now` is any steady time.
+    pub fn judge(
+        &self,
+        cluster: &Cluster,
+        timers: &mut Timers,
+        limit: Duration,
+        now: Duration,
+    ) -> Poll<Result<Vec<String>, String>> {
+        if let Some((unit, role)) = self.next(cluster, timers) {
+            let is_optional = role == Role::WasDown && !self.needs_recovery;
+            let limit = if is_optional { limit.min(RECOVERY) } else { limit };
+            match std::task::ready!(self.await_unit(cluster, unit, role, timers, limit, now)) {
+                Ok(()) => {}
+                Err(reason) if is_optional => timers.warnings.push(reason),
+                Err(reason) if role == Role::Affected => {
+                    return Poll::Ready(Err(format!("after the change of {}: {reason}", self.unit)));
+                }
+                Err(reason) => return Poll::Ready(Err(reason)),
+            }
+            timers.passed.insert(unit.name.clone());
+        }
+        if self.next(cluster, timers).is_some() {
+            return Poll::Pending;
+        }
+        Poll::Ready(self.check_neighbours(cluster).map(|()| timers.warnings.clone()))
+    }
+
+    /// Leaves out what a user has destroyed or stopped meanwhile.
+    fn next<'c>(&self, cluster: &'c Cluster, timers: &Timers) -> Option<(&'c Unit, Role)> {
+        let changed = cluster.units.get(&self.unit)?;
+        let was_stopped = self.was_launched && !is_launched(changed);
+        if was_stopped || changed.desired_state == TargetState::Inactive.as_str() {
+            return None;
+        }
+        if !timers.passed.contains(&self.unit) {
+            return Some((changed, Role::Changed));
+        }
+        let moved = self.neighbours.iter().filter(|(name, machines)| {
+            cluster.units.get(*name).is_some_and(|it| !machines.contains(&it.machine_id) && !is_global(it))
+        });
+        let affected = self.dependents.iter().chain(moved.map(|(name, _)| name));
+        affected
+            .map(|name| (name, Role::Affected))
+            .chain(self.were_down.iter().map(|name| (name, Role::WasDown)))
+            .filter(|(name, _)| !timers.passed.contains(*name))
+            .filter_map(|(name, role)| Some((cluster.units.get(name)?, role)))
+            .find(|(unit, _)| cluster.is_meant_to_run(unit))
+    }
+
+    fn await_unit(
+        &self,
+        cluster: &Cluster,
+        unit: &Unit,
+        role: Role,
+        timers: &mut Timers,
+        limit: Duration,
+        now: Duration,
+    ) -> Poll<Result<(), String>> {
+        let name = &unit.name;
+        let Some(why) = &cluster.why else { return Poll::Ready(Err(format!("{name} cannot be scheduled"))) };
+        let known_start = timers.awaited.as_ref().filter(|(known, _)| known == name).map(|(_, time)| *time);
+        let began = known_start.unwrap_or(now);
+        if known_start.is_none() {
+            timers.awaited = Some((name.clone(), now));
+            timers.up_since = None;
+        }
+        // It has had the time of the changed unit's check, or of a whole earlier run.
+        let has_had_time = role != Role::Changed || self.is_repeated;
+        let ran_before = role == Role::Affected || role == Role::Changed && self.was_running;
+        match Start::of(cluster, unit, why, ran_before) {
+            Start::Done => Poll::Ready(Ok(())),
+            Start::Failed(reason) => Poll::Ready(Err(reason)),
+            Start::Up => {
+                let since = *timers.up_since.get_or_insert(now);
+                let is_proven = known_start.is_none() && has_had_time;
+                if !is_proven && now < since + STEADY {
+                    return Poll::Pending;
+                }
+                if cluster.copies(name).is_empty() {
+                    timers.warnings.push(format!("{name} is on no machine; `fleetctl why` shows the reason"));
+                }
+                Poll::Ready(Ok(()))
+            }
+            Start::Pending(_) if now.saturating_sub(began) < limit => {
+                timers.up_since = None;
+                Poll::Pending
+            }
+            Start::Pending(reason) => {
+                Poll::Ready(Err(format!("{name} did not start within {} s: {reason}", limit.as_secs())))
+            }
+        }
+    }
+
+    /// A new version may run, but break the units that use it.
+    fn check_neighbours(&self, cluster: &Cluster) -> Result<(), String> {
+        let changed = &self.unit;
+        for (name, machines) in &self.neighbours {
+            let ran = || cluster.copies(name).iter().filter(|copy| machines.contains(&copy.machine_id));
+            if ran().any(|copy| has_failed(copy) && self.watched.contains(&copy.machine_id)) {
+                return Err(format!("{name} failed while {changed} was updated on its machine"));
+            }
+            let has_ended = |copy: &UnitState| copy.systemd_active_state == "inactive";
+            let must_run_everywhere = self.dependents.contains(name)
+                && cluster.serves(changed)
+                && cluster.units.get(name).is_some_and(|it| is_global(it) && cluster.is_meant_to_run(it));
+            if must_run_everywhere && ran().any(has_ended) {
+                return Err(format!(
+                    "after the change of {changed}, a copy of {name} is down; see `fleetctl status {name}`"
+                ));
+            }
+        }
+        Ok(())
+    }
+}

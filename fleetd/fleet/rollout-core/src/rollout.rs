@@ -1,0 +1,225 @@
+//! The stored rollout of one template or unit: how it begins, and its next step.
+
+use std::task::Poll;
+use std::time::Duration;
+
+use fleet_api::Unit;
+use fleet_api::rollout::{Progress, Update};
+use fleet_unit::{Placement, UnitName, UnitOptions};
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{Cluster, members, options, outdated};
+use crate::{Check, Timers};
+
+const MAX_WARNINGS: usize = 100;
+
+/// The content is that of the stored template, so the rollout stops if anything else replaces the template.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Rollout {
+    /// What clients see.
+    pub progress: Progress,
+    name: String,
+    is_rollback: bool,
+    wait_seconds: u64,
+    /// Of the unit that was changed last, until it has passed.
+    current: Option<Check>,
+    /// The check that the rollout of another version left unfinished. It knows what ran before that one.
+    inherited: Option<Check>,
+    /// Units that had the content already. The others are left alone unless these are well.
+    unchecked: Vec<String>,
+}
+
+/// What to write in one transaction, provided that the stored rollout has not changed.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Step {
+    /// The new record. It needs new [`Timers`].
+    pub rollout: Rollout,
+    /// The unit that changes with it.
+    pub replacement: Option<Replacement>,
+}
+
+/// A new content for a unit that exists. Its target state stays.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Replacement {
+    /// The unit or template.
+    pub name: UnitName,
+    /// Its new content.
+    pub options: UnitOptions,
+    /// The replaced content is not worth a rollback.
+    pub keeps_previous: bool,
+}
+
+impl Rollout {
+    /// Continues the `earlier` rollout of the name if that has the same content, and otherwise takes its place.
+    ///
+    /// # Errors
+    /// A message for the user, if the name cannot be updated or the content is not valid.
+    pub fn begin(
+        cluster: &Cluster,
+        name: &UnitName,
+        update: &Update,
+        earlier: Option<Self>,
+    ) -> Result<Step, String> {
+        let new = update.options.clone().with_unix_line_ends();
+        let stored = cluster.units.get(name.as_str()).ok_or_else(|| format!("unit {name} does not exist"))?;
+        let included = || cluster.units.values().filter(|unit| !update.except.contains(&unit.name));
+        let outdated = outdated(included(), name, &new);
+        validate(name, &outdated, &new)?;
+        let pending: Vec<_> = outdated.iter().map(|unit| unit.name.clone()).collect();
+        let earlier = earlier.filter(|it| it.progress.hash == options(stored).hash()).unwrap_or_default();
+        let is_repeated = new.same_as(&options(stored));
+        let mut rollout = Self {
+            name: name.to_string(),
+            is_rollback: update.rollback,
+            wait_seconds: update.wait_seconds,
+            ..Self::default()
+        };
+        let mut replacement = None;
+        if is_repeated && earlier.progress.running {
+            rollout = Self { wait_seconds: update.wait_seconds, ..earlier };
+        } else if is_repeated {
+            rollout.inherited = earlier.inherited;
+            rollout.current = earlier.current.map(repeated);
+            let done = members(included(), name).into_iter().filter(|unit| new.same_as(&options(unit)));
+            rollout.unchecked = done.rev().map(|unit| unit.name.clone()).collect();
+        } else {
+            let keeps_previous = update.rollback || earlier.is_unfinished(cluster);
+            rollout.inherited = earlier.current.or(earlier.inherited);
+            replacement = Some(Replacement { name: name.clone(), options: new.clone(), keeps_previous });
+        }
+        if name.is_template() {
+            rollout.progress.pending = pending;
+            // The instance that may be down goes first, so that no second one is.
+            let first = rollout.inherited.as_ref().map(|check| &check.unit);
+            rollout.progress.pending.sort_by_key(|name| Some(name) != first);
+            if rollout.current.is_none() {
+                // It may have this content already, and must then pass its check all the same.
+                rollout.current = rollout.inherited.take_if(|check| {
+                    cluster.units.get(&check.unit).is_some_and(|it| new.same_as(&options(it)))
+                });
+            }
+        } else if !is_repeated {
+            rollout.current = Some(rollout.check_before(cluster, stored, &new));
+        }
+        let under_way = rollout.current.iter().filter(|check| !check.is_repeated).count();
+        rollout.progress.total = rollout.progress.updated.len() + under_way + rollout.progress.pending.len();
+        rollout.progress.hash = new.hash();
+        rollout.progress.running = true;
+        Ok(Step { rollout, replacement })
+    }
+
+    /// The unit whose explanation [`Rollout::advance`] needs.
+    #[must_use]
+    pub fn awaited(&self, cluster: &Cluster, timers: &Timers) -> Option<String> {
+        self.current.as_ref()?.awaited(cluster, timers)
+    }
+
+    /// The next step, unless it has to wait or has ended. `cluster` must not be older than the rollout.
+    pub fn advance(&self, cluster: &Cluster, timers: &mut Timers, now: Duration) -> Option<Step> {
+        if !self.progress.running {
+            return None;
+        }
+        let content = cluster.units.get(&self.name).map(options);
+        let Some(content) = content.filter(|it| it.hash() == self.progress.hash) else {
+            return Some(self.stopped(format!("{} was replaced or destroyed during its update", self.name)));
+        };
+        let Some(check) = &self.current else { return Some(self.clone().next_unit(cluster, content)) };
+        match check.judge(cluster, timers, Duration::from_secs(self.wait_seconds), now) {
+            Poll::Pending => None,
+            Poll::Ready(Err(reason)) => {
+                let mut step = self.stopped(reason);
+                step.rollout.progress.failed_again = check.is_repeated;
+                Some(step)
+            }
+            Poll::Ready(Ok(warnings)) => {
+                let mut rollout = Self { current: None, ..self.clone() };
+                rollout.progress.warnings.extend(warnings);
+                rollout.progress.warnings.truncate(MAX_WARNINGS);
+                if !check.is_repeated {
+                    rollout.progress.updated.push(check.unit.clone());
+                }
+                Some(rollout.next_unit(cluster, content))
+            }
+        }
+    }
+
+    fn next_unit(mut self, cluster: &Cluster, content: UnitOptions) -> Step {
+        while let Some(name) = self.unchecked.pop() {
+            let Some(unit) = cluster.units.get(&name) else { continue };
+            let mut check = repeated(Check::before_restart(cluster, unit));
+            if self.is_rollback || !check.was_running {
+                check.were_down.clear();
+            }
+            // Nothing is known of its past, so the instances with the old version stand in for it.
+            let old_version_runs = self.progress.pending.iter().any(|name| cluster.serves(name));
+            check.was_running = old_version_runs && cluster.is_meant_to_run(unit);
+            self.current = Some(check);
+            return Step { rollout: self, replacement: None };
+        }
+        while !self.progress.pending.is_empty() {
+            let name = self.progress.pending.remove(0);
+            let Some((unit, name)) = cluster.units.get(&name).zip(name.parse().ok()) else { continue };
+            self.current = Some(self.check_before(cluster, unit, &content));
+            let replacement = Replacement { name, options: content, keeps_previous: self.is_rollback };
+            return Step { rollout: self, replacement: Some(replacement) };
+        }
+        self.progress.running = false;
+        self.inherited = None;
+        Step { rollout: self, replacement: None }
+    }
+
+    fn check_before(&mut self, cluster: &Cluster, unit: &Unit, new: &UnitOptions) -> Check {
+        let mut check = Check::before_update(cluster, unit, new);
+        let inherited = self.inherited.take_if(|it| it.unit == unit.name).unwrap_or_default();
+        check.was_running |= inherited.was_running && cluster.is_meant_to_run(unit);
+        if self.is_rollback {
+            // The damage of the bad version must not stop its removal.
+            check.watched.clear();
+        } else {
+            check.dependents.extend(inherited.dependents);
+        }
+        check
+    }
+
+    /// Whether its version has not reached every instance, is still being checked, or has left down what ran before.
+    fn is_unfinished(&self, cluster: &Cluster) -> bool {
+        let mut pending = self.progress.pending.iter().filter_map(|name| cluster.units.get(name));
+        let is_unproven = |check: &Check| {
+            let is_under_way = self.progress.running && !check.is_repeated;
+            is_under_way || check.was_running && !cluster.serves(&check.unit)
+        };
+        pending.any(|unit| options(unit).hash() != self.progress.hash)
+            || self.current.iter().chain(&self.inherited).any(is_unproven)
+    }
+
+    fn stopped(&self, reason: String) -> Step {
+        let mut rollout = self.clone();
+        rollout.progress.running = false;
+        rollout.progress.failure = Some(reason);
+        Step { rollout, replacement: None }
+    }
+}
+
+/// An unrelated neighbour stops an update only once.
+fn repeated(mut check: Check) -> Check {
+    check.is_repeated = true;
+    check.watched.clear();
+    check
+}
+
+fn validate(name: &UnitName, instances: &[&Unit], new: &UnitOptions) -> Result<(), String> {
+    if let Some(template) = name.template() {
+        return Err(format!("{name} is an instance of {template}: update that"));
+    }
+    if new.0.is_empty() {
+        return Err(format!("the new version of {name} is empty"));
+    }
+    for name in instances.iter().filter_map(|unit| unit.name.parse().ok()).chain([name.clone()]) {
+        Placement::of(&name, new).map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
