@@ -9,6 +9,8 @@ use swarm_tests::floating::{CURL, Home};
 use swarm_tests::{Lab, Node, machines};
 
 const CREATE: &str = "docker service create -d --no-resolve-image --restart-delay 100ms";
+/// Each task begins with a pull, which this name ends on the node itself.
+const TAG: &str = "docker tag busybox localhost:1/busybox";
 const UPDATE: &str = "docker service update -d --no-resolve-image";
 const ERROR: &str = "docker service ps db --no-trunc -f desired-state=running --format '{{.Error}}'";
 /// Like the stock image, it creates an empty database if it finds none.
@@ -24,7 +26,7 @@ fn wait_until_on(manager: &Node, service: &str, nodes: &str) {
     manager.wait_for(&format!("{list} | grep 'Running Running' | cut -d' ' -f1 | xargs"), nodes);
 }
 
-/// Starts services on one node, which nothing in their specs prefers afterwards.
+/// Starts a service on one node, which nothing in its spec prefers afterwards.
 fn create_on(manager: &Node, node: &Node, service: &str, replicas: usize, arguments: &str) {
     let constraint = format!("node.hostname=={}", node.name);
     manager.must(&format!(
@@ -44,15 +46,18 @@ fn postgresql_keeps_every_row_and_a_web_service_every_request() {
     let Some(lab) = Lab::new() else { return };
     let home = Home::start(&lab);
     let [first, second, _] = &home.managers;
+    for node in &home.managers {
+        node.must(TAG);
+    }
     std::fs::write(first.dir().join("postgres"), POSTGRES).unwrap();
     first.must("docker config create postgres postgres");
     let programs = "$(for it in /usr /lib*; do echo --mount type=bind,ro,src=$it,dst=$it; done)";
     let database = format!(
-        "--mount src=data,dst=/data {programs} -e BIN={bin} -p 5432:5432 --config postgres --stop-signal INT busybox sh /postgres"
+        "--mount src=data,dst=/data {programs} -e BIN={bin} -p 5432:5432 --config postgres --stop-signal INT localhost:1/busybox sh /postgres"
     );
     create_on(first, second, "db", 1, &database);
     let web = "-p 8080:80 --update-order start-first --health-cmd 'wget -qO- 127.0.0.1/passwd' --health-interval 1s \
-               --health-start-period 1m --stop-signal KILL busybox sh -c 'sleep 3; exec httpd -f -h /etc'";
+               --health-start-period 1m --stop-signal KILL localhost:1/busybox sh -c 'sleep 3; exec httpd -f -h /etc'";
     create_on(first, second, "web", 2, web);
 
     let psql = format!("PGCONNECT_TIMEOUT=3 {bin}/psql -qAt -h {} -U nobody postgres -c", first.address);
@@ -139,13 +144,17 @@ fn get(address: Ipv4Addr) -> std::io::Result<String> {
 fn a_replica_waits_for_its_node_and_reports_a_move() {
     let Some(lab) = Lab::new() else { return };
     let [manager, worker] = lab.swarm();
-    let database = "--mount 'src=data-{{.Task.Slot}},dst=/d' --stop-signal KILL busybox sh -c 'echo >>/d/starts; sleep 999'";
+    manager.must(TAG);
+    worker.must(TAG);
+    let database = "--mount 'src=data-{{.Task.Slot}},dst=/d' --stop-signal KILL localhost:1/busybox sh -c 'echo >>/d/starts; sleep 999'";
     let starts = "docker exec $(docker ps -q -f name=db) cat /d/starts | wc -l";
     let waits = |condition: &str| {
         manager.wait_for(ERROR, &format!("\"waits for node2, which has its volume data-1 and {condition}\""));
     };
     create_on(&manager, &worker, "db", 1, database);
-    manager.must(&format!("{CREATE} --constraint node.role==worker --stop-signal KILL busybox sleep 999"));
+    manager.must(&format!(
+        "{CREATE} --constraint node.role==worker --stop-signal KILL localhost:1/busybox sleep 999"
+    ));
     worker.wait_for("docker ps -q | wc -l", "2");
     manager.must(&format!("docker service rm db && {CREATE} --name db {database}"));
     worker.wait_for(starts, "2");
