@@ -95,7 +95,8 @@ pub(crate) fn location<'h>(state: &State, homes: &'h Homes, task: &TaskRecord) -
     if !has_mounts(task) {
         return None;
     }
-    homes.get(&key(task)).map(|home| &home.present).filter(|it| it.has_data_of(state, task))
+    let home = homes.get(&key(task))?;
+    home.former.iter().chain([&home.present]).rfind(|it| it.has_data_of(state, task))
 }
 
 /// What to write so that the homes are where the tasks run.
@@ -143,12 +144,15 @@ fn updated(state: &State, known: Option<&Home>, task: &TaskRecord, date: Timesta
         }
         former.extend(known.former.iter().chain([&known.present]).cloned());
     }
-    former.retain(|it| it.machine != *machine && it.has_data_of(state, task));
+    let present = Location::of(state, task, machine);
+    // Volumes that this spec does not mount stay on record, since a rollback may need them.
+    former.retain(|it| {
+        it.machine != *machine || it.volumes.keys().any(|source| !present.volumes.contains_key(source))
+    });
     if former.len() > MAX_FORMER {
         // The first has the original data.
         former.remove(1);
     }
-    let present = Location::of(state, task, machine);
     Some(Home { present, former, service_id: task.service_id.clone(), since: date })
 }
 

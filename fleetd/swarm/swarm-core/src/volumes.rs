@@ -1,6 +1,6 @@
 //! Which mounts tie the replicas of a service to their nodes, and the label that changes this.
 
-use swarm_api::{Mount, MountType, ServiceSpec, TaskSpec};
+use swarm_api::{Mount, MountType, ServiceSpec, TaskSpec, UpdateOrder};
 
 use crate::Mode;
 
@@ -65,8 +65,13 @@ pub(crate) fn objection_to_label(spec: &ServiceSpec) -> Option<String> {
             "{LABEL} is a label of the service, not of its containers: use --label, or deploy.labels in a stack file"
         ));
     }
+    let overlaps =
+        spec.update_config.iter().chain(&spec.rollback_config).any(|it| it.order == UpdateOrder::StartFirst);
     match spec.labels.get(LABEL)?.as_str() {
         "ignore" => None,
+        "wait" if overlaps => Some(format!(
+            "the label {LABEL}=wait needs the order stop-first: with start-first, two tasks would write to the same data"
+        )),
         "wait" if Policy::of(spec).sources(template).next().is_some() => None,
         "wait" => Some(format!(
             "the label {LABEL}=wait needs a replicated service with a named local volume or a bind mount"

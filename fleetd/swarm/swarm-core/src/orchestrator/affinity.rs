@@ -16,11 +16,14 @@ use crate::{TaskRecord, platforms};
 const SILENT_GRACE: Nanos = 60 * SECOND;
 /// For a node that announced its stop, or whose engine does not answer. A server's firmware alone can take minutes.
 const STOPPED_GRACE: Nanos = 600 * SECOND;
+/// A node that is missed so early in a term may have stopped with the managers, and could not announce that.
+const EARLY: Nanos = 30 * SECOND;
 
 /// Since when nodes cannot start tasks. Not stored: a new leader starts the grace period again.
 #[derive(Debug, Default)]
 pub(super) struct Absences {
     since: BTreeMap<String, Timestamp>,
+    term_began: Option<Timestamp>,
 }
 
 impl Absences {
@@ -32,6 +35,7 @@ impl Absences {
         restarting: &BTreeSet<String>,
     ) -> BTreeSet<String> {
         let state = pass.state;
+        let term_began = *self.term_began.get_or_insert(pass.now);
         let known = std::mem::take(&mut self.since);
         let mut given_up = BTreeSet::new();
         for (machine, node) in &state.nodes {
@@ -45,7 +49,7 @@ impl Absences {
             let since = known.get(machine).map_or(pass.now, |since| pass.now.min(*since));
             self.since.insert(machine.clone(), since);
             let has_stopped = state.presence(machine).is_some_and(|presence| presence.engine_down);
-            let grace = if has_stopped { STOPPED_GRACE } else { SILENT_GRACE };
+            let grace = if has_stopped || since < term_began + EARLY { STOPPED_GRACE } else { SILENT_GRACE };
             // A long heartbeat period may allow a silent node even more.
             if pass.has_reached(since + grace) && (has_stopped || state.is_down(machine)) {
                 given_up.insert(machine.clone());

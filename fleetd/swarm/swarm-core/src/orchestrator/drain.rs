@@ -1,6 +1,6 @@
 //! Moves running replicas off drained nodes, in the order and with the parallelism of their service's updates.
 //!
-//! A slot counts against the parallelism while its task is starting, for whatever reason, so the progress of a drain
+//! A slot counts against the parallelism while its task is starting, so the progress of a drain
 //! needs no record. Replicas that wait for their node stop last, because those that move may need them to get healthy.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,7 +81,12 @@ fn move_replicas(
     let is_starting = |task: &&TaskRecord| {
         task.is_live() && state.status(task).state != TaskState::Running && !fits_nowhere(task)
     };
-    let mut starting = slots.values().filter_map(|tasks| current(tasks)).filter(is_starting).count();
+    let config = defaults::update_config(service.spec.update_config.as_ref());
+    // Starting first costs no capacity, so a replica that is down elsewhere does not hold it up.
+    let counted = slots
+        .values()
+        .filter(|tasks| config.order == UpdateOrder::StopFirst || drained_task(state, tasks).is_some());
+    let mut starting = counted.filter_map(|tasks| current(tasks)).filter(is_starting).count();
     let mut progress = known.unwrap_or_default();
     let mut leaving = Vec::new();
     for tasks in slots.values_mut() {
@@ -99,7 +104,6 @@ fn move_replicas(
         progress.since = pass.now;
     }
     let is_overdue = pass.has_reached(progress.since + STALL_TIMEOUT);
-    let config = defaults::update_config(service.spec.update_config.as_ref());
     for (tasks, index) in leaving {
         let successor = tasks[index + 1..].iter().rfind(|task| task.is_live());
         let has_room = config.parallelism == 0 || (starting as u64) < config.parallelism;

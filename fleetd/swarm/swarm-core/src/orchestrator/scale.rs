@@ -8,6 +8,7 @@ use swarm_api::{Availability, TaskState};
 use super::Pass;
 use super::draft::{Slots, create, current, desire};
 use crate::placement::Constraint;
+use crate::volumes::Policy;
 use crate::{Mode, ServiceRecord, Slot, State, platforms};
 
 /// New slots of one service in one pass, so that a huge service does not hold up the others.
@@ -31,7 +32,7 @@ pub(super) fn adjust(
     match service.mode() {
         Mode::Replicated(replicas) => match replicas.checked_sub(filled.count() as u64) {
             Some(missing) => fill(pass, service, slots, 1..u64::MAX, missing),
-            None => shrink(pass.state, slots, replicas as usize),
+            None => shrink(pass.state, service, slots, replicas as usize),
         },
         Mode::ReplicatedJob { concurrent, total } => {
             let active =
@@ -59,7 +60,8 @@ fn fill(
 }
 
 /// Gives up slots that do not run first, then those on the machines with the most copies, highest first.
-fn shrink(state: &State, slots: &mut Slots<'_>, keep: usize) {
+/// A service with data keeps its lowest slots instead: they have the oldest data, and are filled first.
+fn shrink(state: &State, service: &ServiceRecord, slots: &mut Slots<'_>, keep: usize) {
     let mut copies = BTreeMap::<_, usize>::new();
     let mut ranked = Vec::new();
     for task in slots.values().filter_map(|tasks| current(tasks)) {
@@ -69,7 +71,9 @@ fn shrink(state: &State, slots: &mut Slots<'_>, keep: usize) {
         *nth += 1;
         ranked.push((health, *nth, task.slot.clone()));
     }
-    ranked.sort();
+    if Policy::of(&service.spec).sources(&service.spec.task_template).next().is_none() {
+        ranked.sort();
+    }
     for (_, _, slot) in ranked.iter().skip(keep) {
         slots.get_mut(slot).into_iter().flatten().for_each(|task| desire(task, TaskState::Remove));
     }

@@ -95,7 +95,10 @@ fn ordinary_event(world: &mut World, random: &mut StdRng) {
 #[test]
 fn a_replica_leaves_a_lost_or_drained_node_and_says_so_unless_it_is_to_wait() {
     let causes: [fn(&mut World); 6] = [
-        |world| world.disconnect("m0"),
+        |world| {
+            world.run(30);
+            world.disconnect("m0");
+        },
         |world| {
             world.shut_down("m0");
             run_at_home(world, 590);
@@ -204,6 +207,7 @@ fn a_label_without_an_effect_is_refused() {
     let world = World::new(1);
     for (patch, message) in [
         (label("yes"), "use wait or ignore"),
+        (json!({ "UpdateConfig.Order": "start-first" }), "stop-first"),
         (volume(""), "a named local volume"),
         (json!({ "Mode.Global": {} }), "a replicated service"),
         (json!({ "TaskTemplate.ContainerSpec.Labels": label("wait")["Labels"] }), "deploy.labels"),
@@ -212,4 +216,29 @@ fn a_label_without_an_effect_is_refused() {
         let error = services::create(&world.state, "id".into(), spec, String::new(), world.now).unwrap_err();
         assert!(error.to_string().contains(message), "{error}");
     }
+}
+
+#[test]
+fn a_replica_returns_to_its_data_after_a_version_with_another_volume() {
+    let mut world = database(json!({}));
+    for (name, expected) in [("typo", "v1@m1"), ("data", "v1@m0")] {
+        world.update("db", &[volume(name)]);
+        world.run(10);
+        assert_eq!(world.running("db"), expected);
+    }
+}
+
+#[test]
+fn a_replica_outwaits_a_restart_of_the_cluster_and_a_second_replica() {
+    let mut world = database(json!({}));
+    world.run(60);
+    world.disconnect("m0");
+    world.elect();
+    for count in [2, 1] {
+        world.update("db", &[replicas(count)]);
+        world.run(200);
+    }
+    world.connect("m0");
+    world.run(5);
+    assert_eq!(world.running("db"), "v1@m0");
 }
