@@ -19,6 +19,9 @@ use crate::timestamp::Clock;
 
 /// Longest part of a line written as one entry.
 const LONGEST: usize = 16 * 1024;
+/// Longest line of a pod whose parts are written together. kubelet joins a part with whichever
+/// entry follows it, even if that belongs to the other stream.
+const LONGEST_POD_LINE: usize = 16 * LONGEST;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stream {
@@ -60,13 +63,14 @@ impl LogWriter {
         let Some(file) = &mut self.file else { return };
         self.clock.read();
         let partial = &mut self.partial[stream as usize];
+        let longest = if file.is_cri { LONGEST_POD_LINE } else { LONGEST };
         while !bytes.is_empty() {
-            let room = LONGEST - partial.len();
+            let room = longest - partial.len();
             let window = &bytes[..bytes.len().min(room)];
             let end = sys::find_byte(window, b'\n');
             let (piece, complete) = match end {
                 Some(at) => (&window[..=at], true),
-                None => (window, partial.len() + window.len() == LONGEST),
+                None => (window, partial.len() + window.len() == longest),
             };
             bytes = &bytes[piece.len()..];
             if !complete {
@@ -146,8 +150,8 @@ impl LogFile {
     fn entry(&mut self, out: &mut Vec<u8>, clock: &mut Clock, stream: Stream, pieces: &[&[u8]]) {
         if self.is_cri {
             return match pieces {
-                [line] => cri_entry(out, clock, stream, line),
-                _ => cri_entry(out, clock, stream, &pieces.concat()),
+                [line] => cri_entries(out, clock, stream, line),
+                _ => cri_entries(out, clock, stream, &pieces.concat()),
             };
         }
         let before = out.len();
@@ -228,6 +232,12 @@ fn cri_entry(out: &mut Vec<u8>, clock: &mut Clock, stream: Stream, line: &[u8]) 
     out.extend_from_slice(if complete.is_some() { b"F " } else { b"P " });
     out.extend_from_slice(complete.unwrap_or(line));
     out.push(b'\n');
+}
+
+fn cri_entries(out: &mut Vec<u8>, clock: &mut Clock, stream: Stream, line: &[u8]) {
+    for part in line.chunks(LONGEST) {
+        cri_entry(out, clock, stream, part);
+    }
 }
 
 fn open_append(path: &Path) -> io::Result<File> {
@@ -340,6 +350,22 @@ mod tests {
             lines.iter().map(|l| (l["stream"].as_str().unwrap(), l["log"].as_str().unwrap())).collect();
         assert_eq!(logs, [("stderr", "err\n"), ("stdout", "hello\n"), ("stdout", "world")]);
         assert!(lines[0]["time"].as_str().unwrap().ends_with('Z'));
+    }
+
+    #[test]
+    fn the_other_stream_does_not_interrupt_a_long_line_of_a_pod() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("0.log");
+        let mut log = LogWriter::open_cri(&path).unwrap();
+        log.write(Stream::Stdout, &[b'x'; LONGEST + 3]);
+        log.write(Stream::Stderr, b"err\n");
+        log.write(Stream::Stdout, b"end\n");
+        let text = std::fs::read_to_string(path).unwrap();
+        let entries: Vec<_> = text.lines().map(|line| line.split_once(' ').unwrap().1).collect();
+        assert_eq!(
+            entries,
+            ["stderr F err", &format!("stdout P {}", "x".repeat(LONGEST)), "stdout F xxxend"]
+        );
     }
 
     #[test]
