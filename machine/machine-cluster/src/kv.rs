@@ -207,6 +207,15 @@ impl Kv {
         Ok(notes.filter_map(|(slot, note)| Some(format!("{slot}: {}", note.as_str()?))).collect())
     }
 
+    /// The names of the swarm tasks on a machine. Older managers report none.
+    pub(crate) fn tasks_on(&self, id: Uuid) -> Result<Vec<String>, Failure> {
+        let answer = match self.call_fleet(Request::get(&format!("/tasks/{}", id.simple()))) {
+            Err(RequestError::Unknown { .. }) => Value::Null,
+            result => result?,
+        };
+        Ok(answer.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect())
+    }
+
     /// The health of one machine, through the first fleetd that answers.
     pub(crate) fn health_of(&self, id: Uuid) -> Result<Value, Failure> {
         Ok(self.call_fleet(Request::health(Some(&id.simple().to_string())))?)

@@ -11,6 +11,7 @@ use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_driver::Attachment;
 use machine_types::MachineName;
+use uuid::Uuid;
 
 use crate::keys::MEMBER;
 use crate::kv::{Kv, eventually};
@@ -19,6 +20,8 @@ use crate::{cluster, daemons, detached, firewall, join, kubernetes, roles};
 
 /// For units to move away from a machine that leaves.
 const MOVE_LIMIT: Duration = Duration::from_secs(15);
+/// For the next swarm task to move away. Its successor may have to pull an image and become healthy first.
+const TASK_LIMIT: Duration = Duration::from_secs(120);
 
 /// Takes machines off their clusters; they keep running.
 pub fn leave(context: &Context, machines: &[MachineName], answer: Answer) -> Result<ExitCode, Failure> {
@@ -56,7 +59,7 @@ fn leave_one(context: &Context, departure: &Departure, name: &MachineName) -> Re
     if departure.has_others()
         && let Err(failure) = drain(context, departure.cluster(), name)
     {
-        eprintln!("warning: the units of `{name}` stop without moving first: {}", failure.message);
+        eprintln!("warning: what runs on `{name}` stops without moving first: {}", failure.message);
     }
     departure.depart(context, name)?;
     daemons::stop(&detach(context, name)?);
@@ -81,7 +84,7 @@ pub(crate) fn remove_file(path: PathBuf) -> Result<(), Failure> {
         .map_err(|error| Failure::because(format!("could not remove {}", path.display()), &error))
 }
 
-/// Waits until a machine's units have moved to others, if there are any.
+/// Waits until a machine's units and tasks have moved to others, if there are any.
 fn drain(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
     let stored = cluster::load(context, cluster)?;
     let id = stored.members.get(name).and_then(|member| member.machine);
@@ -91,7 +94,7 @@ fn drain(context: &Context, cluster: &MachineName, name: &MachineName) -> Result
     }
     let kv = Kv::of(context, cluster)?;
     kv.drain_machine(id)?;
-    eventually(context, MOVE_LIMIT, || {
+    let units_moved = eventually(context, MOVE_LIMIT, || {
         let units = kv.fleet("/units")?;
         let here = id.simple().to_string();
         let left = units["units"].as_array().into_iter().flatten().filter(|unit| unit["machineID"] == *here);
@@ -100,5 +103,21 @@ fn drain(context: &Context, cluster: &MachineName, name: &MachineName) -> Result
             return Ok(());
         }
         Err(Failure::new(format!("{} cannot move within {} s", names.join(", "), MOVE_LIMIT.as_secs())))
-    })
+    });
+    units_moved.and(wait_for_tasks(context, &kv, id))
+}
+
+/// Tasks move in their service's update order, so this waits for as long as they keep leaving.
+fn wait_for_tasks(context: &Context, kv: &Kv, id: Uuid) -> Result<(), Failure> {
+    let mut remaining = kv.tasks_on(id)?.len();
+    while remaining > 0 {
+        remaining = eventually(context, TASK_LIMIT, || {
+            let tasks = kv.tasks_on(id)?;
+            if tasks.len() < remaining {
+                return Ok(tasks.len());
+            }
+            Err(Failure::new(format!("{} did not move within {} s", tasks.join(", "), TASK_LIMIT.as_secs())))
+        })?;
+    }
+    Ok(())
 }

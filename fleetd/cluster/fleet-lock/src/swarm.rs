@@ -53,6 +53,12 @@ impl Slots {
         Self(slots)
     }
 
+    /// The slots that may still have a running container on a machine.
+    #[must_use]
+    pub fn occupying(&self, machine: &str) -> Vec<String> {
+        self.names(|slot| slot.occupied.contains(machine))
+    }
+
     pub(crate) fn running_on(&self, machine: &str) -> Vec<String> {
         self.names(|slot| slot.running_on.as_deref() == Some(machine))
     }

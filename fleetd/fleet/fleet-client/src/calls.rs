@@ -93,6 +93,14 @@ impl Client {
         self.call(Request::drain(machine, draining)).await.map(drop)
     }
 
+    /// The names of the swarm tasks on a machine. Older managers report none.
+    pub async fn tasks_on(&self, machine: &str) -> Result<Vec<String>, Error> {
+        match self.get(&format!("/tasks/{machine}")).await {
+            Err(Error::Api { code: 404, .. }) => Ok(Vec::new()),
+            result => result,
+        }
+    }
+
     /// The join tokens.
     pub async fn tokens(&self) -> Result<TokenReply, Error> {
         self.get("/join/tokens").await

@@ -167,6 +167,17 @@ pub(crate) async fn leave(client: &Client, args: &LeaveArgs) -> Result<u8, CliEr
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+    while let Some(task) = client.tasks_on(&id).await?.first() {
+        if began.elapsed() > Duration::from_secs(args.timeout) {
+            client.set_draining(&id, false).await?;
+            return Err(CliError::Usage(format!(
+                "the task {task} is still on machine {id} after {} s: it stays a member; \
+                 `--timeout` allows more time, `fleetctl remove --force {id}` does not wait",
+                args.timeout
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
     client.remove_machine(&id, true).await?;
     if identity.exists() {
         for name in ["identity.pem", "cert.pem", "key.pem", "ca-key.pem", "ca.pem"] {

@@ -19,7 +19,10 @@ pub(super) fn must_do(method: &Method, inside: &str) -> bool {
     let is_of =
         |name: &str| resource.strip_prefix(name).is_some_and(|it| it.is_empty() || it.starts_with('/'));
     let reads = matches!(*method, Method::GET | Method::HEAD);
-    is_of("join/members") || is_of("join/invitations") || !reads && (is_of("machines") || is_of("drain"))
+    is_of("join/members")
+        || is_of("tasks")
+        || is_of("join/invitations")
+        || !reads && (is_of("machines") || is_of("drain"))
 }
 
 impl Api {

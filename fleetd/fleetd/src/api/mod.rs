@@ -301,9 +301,19 @@ impl Api {
             return Err(api_error(StatusCode::NOT_FOUND, ""));
         }
         let item = item.filter(|item| !item.is_empty());
-        let only_read =
-            ["discovery", "why", "previous", "journal", "status", "events", "metrics", "health", "volumes"]
-                .contains(&resource);
+        let only_read = [
+            "discovery",
+            "why",
+            "previous",
+            "journal",
+            "status",
+            "events",
+            "metrics",
+            "health",
+            "volumes",
+            "tasks",
+        ]
+        .contains(&resource);
         if only_read && request.method() != Method::GET {
             let message = "only GET supported against this resource";
             return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message));
@@ -327,6 +337,7 @@ impl Api {
             ("autoscale", template) => self.autoscale(template, request).await,
             ("health", None) => self.health(&request).await,
             ("addresses", address) => self.addresses(address, request.method()).await,
+            ("tasks", Some(machine)) => self.tasks_on(machine).await,
             ("volumes", None) => self.volumes().await,
             ("events", None) => Ok(self.events()),
             ("updates", path) => self.updates(path.unwrap_or_default(), role, request).await,

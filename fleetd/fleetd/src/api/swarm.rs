@@ -49,6 +49,17 @@ impl Api {
         Ok(reply::json(&serde_json::json!({ "notes": notes })))
     }
 
+    /// `GET tasks/MACHINE`: the names of the swarm tasks that a drain of the machine has yet to stop.
+    pub(super) async fn tasks_on(&self, machine: &str) -> Result<Reply, ApiError> {
+        let node = match self.node() {
+            Some(node) if !self.signer().is_worker() => node,
+            _ => return Err(api_error(StatusCode::NOT_FOUND, "this machine is not a manager of a swarm")),
+        };
+        let slots = node.control.read(|state| Ok(fleet_lock::Slots::of(state))).await;
+        let slots = slots.map_err(|error| api_error(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()))?;
+        Ok(reply::json(&slots.occupying(machine)))
+    }
+
     /// Decides those requests of another machine that swarm mode has a say in.
     pub(super) async fn permit_node(&self, method: &Method, inside: &str) -> Option<Result<(), String>> {
         if changes_unit(method, inside) && self.signer().signs() {

@@ -86,7 +86,11 @@ fn postgresql_keeps_every_row_and_a_web_service_every_request() {
 
     // An operator's drain, with the key that the lock uses too.
     let id = second.must("cat etc/machine-id");
+    let tasks = format!("{CURL} https://{}:49153/fleet/v1/tasks/{id}", first.address);
+    assert!(home.client.must(&tasks).contains("db.1"));
     home.client.must(&format!("{CURL} -X PUT https://{}:49153/fleet/v1/drain/{id}", first.address));
+    home.client.wait_for(&tasks, "[]");
+    assert_eq!(second.must("docker ps -q"), "");
     let status = "rmachine status --cluster home | grep ^volume:";
     home.client.wait_for(status, "volume: db.1: data stayed on node2 (volume data)");
 }
