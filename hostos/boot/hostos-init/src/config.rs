@@ -61,10 +61,10 @@ pub(crate) enum Outcome {
 /// A config for this one machine takes precedence over the one that its disk image was made with, and that of a
 /// reset over all.
 fn find_source(command_line: &str) -> Result<Option<Layers>, ConfigError> {
-    if let Some(found) = own_disk::reset_config()? {
+    if let Some(found) = crate::takeover::config(command_line)? {
         return Ok(Some(found.into()));
     }
-    if let Some(found) = crate::takeover::config(command_line)? {
+    if let Some(found) = own_disk::reset_config()? {
         return Ok(Some(found.into()));
     }
     if let Some(found) = Layers::passed_in(command_line)? {

@@ -28,7 +28,10 @@ pub(crate) fn config(command_line: &str) -> Result<Option<Source>, ConfigError> 
         let bytes = fs::read(Path::new(DIRECTORY).join(CONFIG_FILE)).map_err(unreadable)?;
         return Ok(Some(Source { bytes, name: "the config in the initramfs".into() }));
     }
-    let source = own_disk::config()?;
+    let source = match own_disk::reset_config()? {
+        None => own_disk::config()?,
+        reset => reset,
+    };
     if let Some(Err(error)) = source.as_ref().map(prepare_network) {
         tracing::warn!(%error, "only DHCP configures the network");
     }

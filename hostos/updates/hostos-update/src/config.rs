@@ -1,6 +1,6 @@
 //! Reads the config that an installed or reset disk starts from.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 
@@ -10,11 +10,14 @@ use serde_json::{Value, json};
 use crate::host::Host;
 
 const HOST_KEY: &str = "/etc/ssh/ssh_host_ed25519_key";
+/// The directories in which `rmachine create --hostos` writes what it keeps of a server's former system.
+const KEPT_DIRECTORIES: [&str; 2] = ["/etc/systemd/network", "/etc/ssh/sshd_config.d"];
+const KEPT_PREFIX: &str = "70-kept";
 /// The boot partition has no more room.
 const LIMIT: u64 = 32 << 20;
 
 /// The Ignition config that a file stands for; `-` is standard input. With `key_of`, it also writes that machine's ssh
-/// host key, so that clients go on trusting the computer.
+/// host key, and the network that it kept of a former system, so that clients still reach and trust the computer.
 pub(crate) fn read(path: &Path, key_of: Option<&Host>) -> Result<Vec<u8>> {
     let text = read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
     let parsed = config_file::parse(text.as_bytes(), path, None)?;
@@ -24,6 +27,7 @@ pub(crate) fn read(path: &Path, key_of: Option<&Host>) -> Result<Vec<u8>> {
     let Some(host) = key_of else { return Ok(parsed.to_ignition(text).into_bytes()) };
     let mut config = serde_json::from_str(&parsed.config.to_json())?;
     add_host_key(&mut config, host);
+    add_kept_files(&mut config, host).context("cannot read the machine's network settings")?;
     Ok(serde_json::to_vec(&config)?)
 }
 
@@ -46,11 +50,35 @@ fn add_host_key(config: &mut Value, host: &Host) {
     for (path, mode) in keys {
         let key = host.read(&path);
         if !key.is_empty() {
-            let source = install_api::data_url(&format!("{key}\n"));
-            files.push(
-                json!({ "path": path, "mode": mode, "overwrite": true, "contents": { "source": source } }),
-            );
+            files.push(file_entry(&path, mode, &format!("{key}\n")));
         }
     }
     config["storage"]["files"] = files.into();
+}
+
+/// A file of the config with the same path takes precedence.
+fn add_kept_files(config: &mut Value, host: &Host) -> io::Result<()> {
+    let mut files = config["storage"]["files"].as_array().cloned().unwrap_or_default();
+    for directory in KEPT_DIRECTORIES {
+        let entries = match fs::read_dir(host.path(directory)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            result => result?,
+        };
+        for entry in entries {
+            let entry = entry?;
+            let name = entry.file_name().display().to_string();
+            let path = format!("{directory}/{name}");
+            let is_kept = name.starts_with(KEPT_PREFIX) && entry.path().is_file();
+            if is_kept && files.iter().all(|file| file["path"] != path) {
+                files.push(file_entry(&path, 0o644, &fs::read_to_string(entry.path())?));
+            }
+        }
+    }
+    config["storage"]["files"] = files.into();
+    Ok(())
+}
+
+fn file_entry(path: &str, mode: u32, text: &str) -> Value {
+    let source = install_api::data_url(text);
+    json!({ "path": path, "mode": mode, "overwrite": true, "contents": { "source": source } })
 }
