@@ -1,6 +1,7 @@
 //! Where a machine finds its config without our tools: a config drive, and a cloud's metadata service.
 
 use std::fs;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use system_tests::{Plain, Web, iso};
@@ -93,5 +94,17 @@ fn an_openstack_instance_of_any_vendor_reads_its_network_data() -> Result<()> {
     let machine = machine.in_cloud("Red Hat,product=OpenStack Compute", &web)?;
     let seen = took_its_config_from(&machine, "user data of openstack")?;
     ensure!(seen.contains("nova") && seen.contains("2001:db8::1/64"), "{seen}");
+    Ok(())
+}
+
+#[test]
+fn a_silent_metadata_service_restarts_the_machine() -> Result<()> {
+    let web = Web::serve([].into())?;
+    let machine = Plain::new()?.in_cloud("Hetzner", &web)?;
+    drop(web);
+    let mut running = machine.start()?;
+    running.ended(Duration::from_secs(300))?;
+    let console = running.console();
+    ensure!(console.contains("did not answer") && console.contains("Restarting system"), "{console}");
     Ok(())
 }

@@ -40,6 +40,9 @@ use crate::{
     power, ready, reclaim, recovery, root_image, space, state, system, units, watchdog, wipe, workstation,
 };
 
+/// The time between a failure of the metadata service and the restart.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
 /// A daemon that is silent for so long will not answer.
 const DAEMON_LIMIT: Duration = Duration::from_secs(120);
 
@@ -241,6 +244,12 @@ fn accept(reporter: &Reporter, outcome: Outcome) {
 fn refused(reporter: &Reporter, state: &State, error: &ConfigError) -> Failure {
     if let ConfigError::Apply(ApplyError::KernelArguments { wanted, arguments }) = error {
         return kernel_arguments::request(reporter, state, arguments, wanted);
+    }
+    if let ConfigError::Cloud(error) = error {
+        // The user cannot correct the provider's service, and a machine that is off would not notice its return.
+        console::say(&format!("rmachine: {}; restarting to try again", error_causes::with_causes(error)));
+        thread::sleep(RETRY_PAUSE);
+        system::end(RebootMode::RB_AUTOBOOT);
     }
     let hint = "correct the config and create the machine again; `hostos ignition validate FILE` checks it";
     failure(Stage::Ignition, error, hint)
