@@ -42,6 +42,8 @@ const DIRS: &[(&str, u32)] = &[
     ("boot", 0o755),
     ("dev", 0o755),
     ("etc", 0o755),
+    // Tools such as Vagrant move their files here.
+    ("etc/systemd/network", 0o755),
     ("proc", 0o555),
     ("run", 0o755),
     ("sys", 0o555),

@@ -66,7 +66,8 @@ prints 'until the filesystems are thawed' virsh domfstrim builder
 # The disk of a mounted filesystem is only clean while that is frozen. The state partition is the fifth.
 qemu-img convert -U host.qcow2 frozen.raw
 state=$(od -An -t u8 -j $((1024 + 4 * 128 + 32)) -N 8 frozen.raw)
-dumpe2fs -h "frozen.raw?offset=$((state * 512))" | grep 'Filesystem features' | grep -v needs_recovery
+dd if=frozen.raw of=state.raw skip=$((state)) count=65536 status=none
+(dumpe2fs -h state.raw || true) | grep 'Filesystem features' | grep -v needs_recovery
 sleep 5
 kill -0 $writer
 prints 'Thawed 1 ' virsh domfsthaw builder

@@ -62,7 +62,8 @@ impl<M: Medium> BootDisk<M> {
 
     /// The Ignition config that the disk was installed with, or last reset to.
     pub fn config(&self) -> Result<Option<Vec<u8>>, DiskError> {
-        Ok(self.reset_config()?.or(BOOT_VOLUME.read(&self.medium, CONFIG)?))
+        let installed = BOOT_VOLUME.read(&self.medium, CONFIG)?.filter(|config| !config.is_empty());
+        Ok(self.reset_config()?.or(installed))
     }
 
     /// The partition that UEFI boots from.

@@ -138,5 +138,5 @@ fn a_wipe_is_requested_only_with_consent_and_a_valid_config() {
     machine.disk().erase_data(|_| {}).unwrap();
     machine.disk().verify(Slot::A).unwrap();
     assert_eq!(machine.disk().requested_wipe().unwrap(), Some(Wipe::Erase));
-    assert_eq!(machine.disk().config().unwrap().unwrap_or_default(), b"");
+    assert_eq!(machine.disk().config().unwrap(), None);
 }

@@ -28,6 +28,7 @@ chroot . systemctl -q enable systemd-networkd
 chroot . systemctl -q mask timers.target getty.target e2scrub_reap ldconfig systemd-journal-catalog-update lvm2-monitor
 
 mkdir -p esp/efi/boot esp/grub extra/scripts/local-top
+touch extra/scripts/local-top/ORDER
 mv boot/vmlinuz-* esp/linux
 mv boot/initrd.img-* esp/initrd
 device=/dev/vda2 offset=129
