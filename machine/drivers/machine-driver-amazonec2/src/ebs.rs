@@ -4,6 +4,7 @@
 //! encrypted volume, a block that was left out reads as noise, so blocks that the installer has zeroed are sent too.
 
 use std::thread;
+use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,7 +22,10 @@ use crate::credentials;
 use crate::signature::PAYLOAD_HEADER;
 
 const BLOCK: usize = 512 << 10;
-const CONNECTIONS: usize = 8;
+const MAX_CONNECTIONS: usize = 8;
+/// Blocks that are sent together share the uplink, and should arrive well within a request's timeout.
+const BATCH_TIME: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
 /// After so long without a block, EBS gives up the snapshot of a killed upload.
 const IDLE_MINUTES: u32 = 10;
 
@@ -65,15 +69,25 @@ impl<'a> Ebs<'a> {
     /// Sends the blocks and completes the snapshot. Its state at EC2 shows whether EBS has accepted them.
     pub(crate) fn write(&self, snapshot: &str, disk: &MemoryDisk) -> ApiResult<()> {
         let blocks = disk.written_blocks(BLOCK);
-        let put_all = |share: &[usize]| -> ApiResult<Vec<Vec<u8>>> {
-            share.iter().map(|index| self.put(snapshot, disk, *index)).collect()
-        };
-        let digests: ApiResult<Vec<_>> = thread::scope(|scope| {
-            let shares = blocks.chunks(blocks.len().div_ceil(CONNECTIONS).max(1));
-            let running: Vec<_> = shares.map(|share| scope.spawn(move || put_all(share))).collect();
-            running.into_iter().map(|thread| thread.join().expect("an upload does not panic")).collect()
-        });
-        self.complete(snapshot, &digests?.concat())
+        let mut digests = Vec::new();
+        let mut batch_size = 1;
+        let mut last_report = Instant::now();
+        while digests.len() < blocks.len() {
+            let start = Instant::now();
+            let batch = blocks.iter().skip(digests.len()).take(batch_size);
+            let sent: ApiResult<Vec<_>> = thread::scope(|scope| {
+                let running: Vec<_> =
+                    batch.map(|&index| scope.spawn(move || self.put(snapshot, disk, index))).collect();
+                running.into_iter().map(|thread| thread.join().expect("an upload does not panic")).collect()
+            });
+            digests.extend(sent?);
+            batch_size = next_batch_size(batch_size, start.elapsed());
+            if last_report.elapsed() >= PROGRESS_INTERVAL {
+                self.api.call.step(format!("uploaded {}%", 100 * digests.len() / blocks.len()));
+                last_report = Instant::now();
+            }
+        }
+        self.complete(snapshot, &digests)
     }
 
     /// Returns the block's digest.
@@ -128,6 +142,12 @@ impl<'a> Ebs<'a> {
     }
 }
 
+/// How many blocks fit into [`BATCH_TIME`] at the speed of the last batch.
+fn next_batch_size(last_size: usize, took: Duration) -> usize {
+    let fitting = BATCH_TIME.as_millis() * last_size as u128 / took.as_millis().max(1);
+    usize::try_from(fitting).unwrap_or(usize::MAX).clamp(1, MAX_CONNECTIONS)
+}
+
 /// AWS has a host for each service. Anything else that serves EC2 is expected to serve EBS too, so that its requests
 /// never go to AWS.
 fn endpoint_beside(ec2: &str, region: &str) -> String {
@@ -151,6 +171,8 @@ fn error(response: &Response) -> ApiError {
         ("ResourceNotFoundException", None | Some("SNAPSHOT_NOT_FOUND"))
         | ("RequestThrottledException" | "ThrottlingException" | "ConcurrentLimitExceededException", _)
         | (_, Some("WRITE_REQUEST_TIMEOUT" | "CONFLICTING_BLOCK_UPDATE")) => response.busy(&reason),
+        // Only its text tells a block that arrived too slowly from an invalid request.
+        ("ValidationException", _) if reason.contains("Failed to read block data") => response.busy(&reason),
         ("AccessDeniedException", _) => response.error(&reason, IAM_HINT),
         _ => response.error(&reason, ""),
     }
@@ -161,4 +183,13 @@ fn only_an_endpoint_of_aws_leads_to_aws() {
     let beside = |ec2| endpoint_beside(ec2, "cn-north-1");
     assert_eq!(beside("https://ec2.cn-north-1.amazonaws.com.cn"), "https://ebs.cn-north-1.amazonaws.com.cn");
     assert_eq!(beside("http://127.0.0.1:5000"), "http://127.0.0.1:5000");
+}
+
+#[test]
+fn a_slow_uplink_gets_fewer_blocks_at_once() {
+    let batches = [(1, 0), (1, 4), (8, 34), (2, 60)];
+    assert_eq!(
+        batches.map(|(size, seconds)| next_batch_size(size, Duration::from_secs(seconds))),
+        [8, 2, 2, 1]
+    );
 }

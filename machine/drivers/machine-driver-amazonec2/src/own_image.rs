@@ -13,7 +13,7 @@ use crate::ebs::Ebs;
 use crate::image::{self, Image};
 use crate::provider::{IMAGE, SNAPSHOT, delete};
 
-const ROOT_DEVICE: &str = "/dev/xvda";
+pub(crate) const ROOT_DEVICE: &str = "/dev/xvda";
 
 /// The release that a machine is created from.
 #[derive(Serialize, Deserialize)]

@@ -296,6 +296,12 @@ impl Cloud for AmazonEc2 {
             return Err(invalid("using --amazonec2-keypair-name also requires --amazonec2-ssh-keypath"));
         }
         if self.ami.is_none() && (self.hostos || request.workstation.wants_hostos()) {
+            let root = crate::own_image::ROOT_DEVICE;
+            if self.device_name.as_ref().is_some_and(|name| name != root) {
+                return Err(invalid(&format!(
+                    "our image's root device is {root}: leave out --amazonec2-device-name"
+                )));
+            }
             self.own_image = Some(choose_release(self, request)?);
             self.hostos = true;
         }

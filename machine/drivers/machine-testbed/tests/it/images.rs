@@ -25,6 +25,7 @@ fn an_image_is_uploaded_once_for_all_stores_and_each_architecture() {
     assert_eq!(registered(), ["arm64", "uefi"]);
     assert_eq!(launch("--amazonec2-instance-type future.large").err().unwrap().hint, "add `--arch arm64`");
     assert!(launch("--amazonec2-http-endpoint disabled").err().unwrap().message.contains("metadata service"));
+    assert!(launch("--amazonec2-device-name /dev/sda1").err().unwrap().message.contains("/dev/xvda"));
     assert!(launch("--amazonec2-ami ami-2026").unwrap().has_own_ssh());
     assert_eq!(snapshots(), 2);
 }
