@@ -17,7 +17,7 @@ use machine_control::failure::Failure;
 use machine_control::machine::{Machine, locked};
 use machine_control::progress::Printer;
 use machine_control::tasks::each;
-use machine_core::ports::{ENGINE_PORT, FLEET_PORT};
+use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT};
 use machine_core::quorum::Quorum;
 use machine_types::{MachineName, State};
 
@@ -78,15 +78,14 @@ pub fn follow_cluster(context: &Context, name: &MachineName) {
         if address::stored(&machine).is_some() {
             return follow_in_turn(&machine);
         }
-        let is_reached = connect(&machine, FLEET_PORT).is_ok() && !has_moved(&machine);
+        let fleet = connect(&machine, FLEET_PORT);
+        let is_filtered = machine.driver.manages_firewall()
+            && (is_dropped(fleet) || is_dropped(connect(&machine, KV_PORT)));
+        let is_reached = fleet.is_ok() && !is_filtered && !has_moved(&machine);
         if is_reached || !machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running) {
             return Ok(());
         }
-        // A firewall drops packets, while a daemon that is down refuses them.
-        if machine.driver.manages_firewall()
-            && connect(&machine, ENGINE_PORT).is_ok()
-            && connect(&machine, FLEET_PORT) == Err(ErrorKind::TimedOut)
-        {
+        if is_filtered && connect(&machine, ENGINE_PORT).is_ok() {
             is_shut_out.store(true, Ordering::Relaxed);
         }
         follow_in_turn(&machine)
@@ -103,6 +102,11 @@ pub fn follow_cluster(context: &Context, name: &MachineName) {
 /// What to do for a cluster without a majority. A computer that does not answer may be off, or elsewhere.
 pub fn advice(context: &Context, quorum: &Quorum) -> String {
     let silent = quorum.silent();
+    if quorum.survivor().is_none()
+        && let Some(advice) = silent.first().and_then(|name| firewall_advice(context, &quorum.cluster, name))
+    {
+        return advice;
+    }
     let has_stored_address =
         |name| Machine::load(context, name).is_ok_and(|it| address::stored(&it).is_some());
     if !silent.iter().copied().any(has_stored_address) {
@@ -119,6 +123,28 @@ pub fn advice(context: &Context, quorum: &Quorum) -> String {
             &format!("; if they are lost: `rmachine cluster recover {} --from {survivor}`", quorum.cluster);
     }
     advice
+}
+
+/// What to do if a firewall may be all that separates this workstation from a member.
+fn firewall_advice(context: &Context, cluster: &MachineName, member: &MachineName) -> Option<String> {
+    let machine = Machine::load(context, member).ok()?;
+    if !machine.driver.manages_firewall() || !is_dropped(connect(&machine, KV_PORT)) {
+        return None;
+    }
+    let remedy = match machine.state(STATE_TIMEOUT) {
+        Ok(State::Running) if machine.driver.cluster_network().is_some() => {
+            format!("admit its address with `rmachine cluster port add {cluster} 22 2376 --from ADDRESS`")
+        }
+        Ok(State::Running) => "admit its address to ssh and port 2376 at the provider".to_owned(),
+        Ok(_) => return None,
+        Err(failure) => format!("admitting it needs the provider, but {}", failure.message),
+    };
+    Some(format!("they may be healthy, with a firewall that shuts this workstation out; {remedy}"))
+}
+
+/// A firewall drops packets, while a daemon that is down refuses them.
+fn is_dropped(attempt: Result<(), ErrorKind>) -> bool {
+    attempt == Err(ErrorKind::TimedOut)
 }
 
 pub(crate) fn connect(machine: &Machine, port: u16) -> Result<(), ErrorKind> {

@@ -87,6 +87,7 @@ pub fn warn_of_outsiders(context: &Context, name: &MachineName) {
 }
 
 /// Prints a warning for each port that a container or a service publishes, and a firewall of the cluster closes.
+/// It also warns of a firewall that is gone.
 pub fn warn_of_closed(context: &Context, name: &MachineName) {
     let machines = cluster::machines(context, name).unwrap_or_default();
     let mut closed: BTreeMap<Ports, String> = BTreeMap::new();
@@ -94,14 +95,16 @@ pub fn warn_of_closed(context: &Context, name: &MachineName) {
         let mut published = published_by_engines(&group);
         // `status` reports an API that does not answer.
         published.extend(kubernetes::status::published_ports(context, name, TIMEOUT).unwrap_or_default());
-        if published.is_empty() {
-            continue;
-        }
         let published =
             published.into_iter().map(|((it, _), owner)| (Ports::one(it.protocol, it.port), owner));
         match rules(context, group[0]) {
             Ok(rules) => closed.extend(published.filter(|(port, _)| !is_open(&rules, *port))),
-            Err(failure) => eprintln!("warning: published ports are not checked: {}", failure.message),
+            Err(failure) => {
+                eprintln!("warning: {}", failure.message);
+                if !failure.hint.is_empty() {
+                    eprintln!("hint: {}", failure.hint);
+                }
+            }
         }
     }
     for (port, owner) in closed {

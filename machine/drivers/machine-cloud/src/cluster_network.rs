@@ -82,7 +82,7 @@ impl ClusterNetwork {
         };
         let cluster = &self.cluster;
         Err(DriverError::check(format!("the firewall of cluster `{cluster}` has no rule for {port}")).hint(format!(
-            "use the flags of the cluster's other machines, or `rmachine cluster port add {cluster} {port}`"
+            "use the flags of the cluster's other machines, or `rmachine cluster port add {cluster} {port} --from NETWORK`"
         )))
     }
 
@@ -114,9 +114,7 @@ impl ClusterNetwork {
 
     /// For a provider that lists no network: fails if a finished machine is in it, which is then in another account.
     pub fn check_is_new(&self, machine: &MachineDir) -> Result<(), DriverError> {
-        let store = main_store(machine)?;
-        let is_finished = |name: &MachineName| store.load(name).is_ok_and(|record| record.is_complete());
-        let Some(user) = self.other_users(machine)?.into_iter().find(is_finished) else { return Ok(()) };
+        let Some(user) = self.other_members(machine)?.into_iter().next() else { return Ok(()) };
         Err(DriverError::check(format!(
             "the provider lists no network of cluster `{}`, which `{user}` is in",
             self.cluster
@@ -124,6 +122,23 @@ impl ClusterNetwork {
         .hint(format!(
             "use the credentials of its account or project; if it was deleted there, `rmachine rm -f {user}`"
         )))
+    }
+
+    /// The other machines that were created in the network, without those whose `create` has not finished.
+    pub fn other_members(&self, machine: &MachineDir) -> Result<Vec<MachineName>, DriverError> {
+        let store = main_store(machine)?;
+        let mut names = self.other_users(machine)?;
+        names.retain(|name| store.load(name).is_ok_and(|record| record.is_complete()));
+        Ok(names)
+    }
+
+    /// For a firewall that is created although the cluster has machines.
+    pub fn warn_of_lost_rules(&self, call: &Call<'_>) {
+        call.warn(format!(
+            "the firewall was deleted, and its replacement has none of your rules and restrictions: see \
+             `rmachine cluster port ls {}`",
+            self.cluster
+        ));
     }
 
     fn other_users(&self, machine: &MachineDir) -> Result<Vec<MachineName>, DriverError> {

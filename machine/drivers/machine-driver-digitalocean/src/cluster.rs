@@ -45,7 +45,7 @@ impl Vpc {
     }
 }
 
-fn tag_of(owner: Owner) -> String {
+pub(crate) fn tag_of(owner: Owner) -> String {
     format!("{TAG_PREFIX}{}:{}", owner.machine, owner.store.unwrap_or_default())
 }
 
@@ -91,6 +91,9 @@ impl Client<'_> {
 
         let create = || {
             self.call.step(format!("creating the firewall {name}"));
+            if !network.other_members(machine)?.is_empty() {
+                network.warn_of_lost_rules(self.call);
+            }
             // A firewall takes only tags that exist. Creating a tag again has no effect.
             self.call.retry(|| self.send("POST", TAGS, &json!({ "name": tag })))?;
             self.send("POST", FIREWALLS, &firewall::describe(&name, &tag, config.ssh_port)).map(drop)

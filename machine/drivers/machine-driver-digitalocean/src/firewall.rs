@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::cluster::owner_of_tag;
+use crate::cluster::{owner_of_tag, tag_of};
 use crate::provider::DropletProvider;
 
 pub(crate) const FIREWALLS: &str = "/v2/firewalls";
@@ -107,8 +107,21 @@ impl Client<'_> {
 
 impl Firewall for DropletProvider {
     fn rules(&self, call: &Call<'_>, machine: &MachineDir, network: &ClusterNetwork) -> ApiResult<Rules> {
-        let firewall = self.client(call)?.firewall(network.owner(machine)?)?;
-        Ok(firewall.ok_or_else(|| network.missing_firewall())?.rules())
+        let client = self.client(call)?;
+        let owner = network.owner(machine)?;
+        let firewall = client.firewall(owner)?.ok_or_else(|| network.missing_firewall())?;
+        let tag = tag_of(owner);
+        let machines = network.other_members(machine)?.len() + 1;
+        let mut tagged = client.droplets(&tag)?.len();
+        if tagged < machines {
+            tagged += client.gpu_droplets(&tag)?.len();
+        }
+        if tagged < machines {
+            call.warn(format!(
+                "the firewall protects only {tagged} of {machines} machines: each droplet needs the tag {tag}"
+            ));
+        }
+        Ok(firewall.rules())
     }
 
     fn change(

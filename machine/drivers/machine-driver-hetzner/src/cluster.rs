@@ -90,12 +90,16 @@ pub(crate) fn prepare(
     server.networks.push(network.id);
     server.location = Some(location.name);
 
-    let firewall = match api.shared(FIREWALL, owner)? {
-        Some(firewall) => firewall,
-        None => ensure(
-            FIREWALL,
-            json!({ "rules": first_entries(settings), "apply_to": exposed(api, &network)? }),
-        )?,
+    let firewall = if let Some(firewall) = api.shared(FIREWALL, owner)? {
+        firewall
+    } else {
+        let servers = public_servers(api, &network)?;
+        if !servers.is_empty() {
+            cluster.warn_of_lost_rules(api.call);
+        }
+        let apply_to: Value =
+            servers.iter().map(|server| json!({ "type": "server", "server": { "id": server.id } })).collect();
+        ensure(FIREWALL, json!({ "rules": first_entries(settings), "apply_to": apply_to }))?
     };
     // Hetzner refuses a firewall for a server without a public interface.
     if server.public_net["enable_ipv4"] == true || server.public_net["enable_ipv6"] == true {
@@ -115,14 +119,32 @@ pub(crate) fn prepare(
     Ok(())
 }
 
-/// Our servers in the network that have a public address. There are some if the firewall was deleted in the console.
-fn exposed(api: &Api<'_>, network: &Object) -> ApiResult<Vec<Value>> {
+/// Warns of each server from which the firewall was removed in the console.
+pub(crate) fn warn_of_unprotected(api: &Api<'_>, owner: Owner, firewall: &Object) -> ApiResult<()> {
+    let Some(network) = api.shared(NETWORK, owner)? else { return Ok(()) };
+    let targets = firewall.items("applied_to");
+    let by_label = targets.iter().filter_map(|target| target["applied_to_resources"].as_array()).flatten();
+    let protected: Vec<u64> =
+        targets.iter().chain(by_label).filter_map(|target| target["server"]["id"].as_u64()).collect();
+    for server in public_servers(api, &network)? {
+        if !protected.contains(&server.id) {
+            api.call.warn(format!(
+                "the firewall {} does not protect the server {}: apply it again in Hetzner's console",
+                firewall.name, server.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Our servers in the network that have a public address.
+fn public_servers(api: &Api<'_>, network: &Object) -> ApiResult<Vec<Object>> {
     let mut servers = api.owned("servers", None)?;
     servers.retain(|server| network.items("servers").contains(&Value::from(server.id)));
     servers.retain(|server| {
         server.public_net.as_ref().is_some_and(|it| it.ipv4.is_some() || it.ipv6_address().is_some())
     });
-    Ok(servers.iter().map(|server| json!({ "type": "server", "server": { "id": server.id } })).collect())
+    Ok(servers)
 }
 
 /// A network spans one zone, so the choice cannot be left to Hetzner.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::Hetzner;
 use crate::api::{Action, Api, Object};
-use crate::cluster::FIREWALL;
+use crate::cluster::{FIREWALL, warn_of_unprotected};
 
 pub(crate) struct Format;
 
@@ -41,7 +41,10 @@ pub(crate) fn first_entries(settings: &Hetzner) -> Vec<Value> {
 
 impl Firewall for Hetzner {
     fn rules(&self, call: &Call<'_>, machine: &MachineDir, network: &ClusterNetwork) -> ApiResult<Rules> {
-        Ok(Format::read(find(&Api::new(self, call)?, machine, network)?.items("rules")))
+        let api = Api::new(self, call)?;
+        let firewall = find(&api, machine, network)?;
+        warn_of_unprotected(&api, network.owner(machine)?, &firewall)?;
+        Ok(Format::read(firewall.items("rules")))
     }
 
     fn change(

@@ -29,6 +29,13 @@ impl HetznerMock {
         self.shared.retain(|_, (kind, _)| *kind != "firewall");
     }
 
+    /// Removes all firewalls from all servers, as a user may in the console.
+    pub fn detach_firewalls(&mut self) {
+        for server in self.servers.values_mut() {
+            server.object["firewalls"] = json!([]);
+        }
+    }
+
     pub(super) fn list_shared(&self, collection: &str) -> Vec<Value> {
         let listed = self.shared.iter().filter(|(_, (kind, _))| collection.strip_suffix('s') == Some(*kind));
         listed.filter_map(|(id, _)| self.with_users(*id)).collect()

@@ -1,9 +1,10 @@
 //! The firewall, the network and the placement group of a cluster.
 
 use std::net::IpAddr;
+use std::sync::Mutex;
 use std::thread;
 
-use machine_core::driver::Protocol;
+use machine_core::driver::{Event, Observer, Protocol, Session};
 use machine_core::firewall::{Ports, Rules, Source, admitting};
 use machine_driver::DriverKind;
 use machine_driver_digitalocean::DigitalOceanKind;
@@ -204,4 +205,30 @@ fn a_leftover_is_not_the_last_machine_of_a_living_cluster() {
     machine.dir = dir;
     driver.remove(&fixture.session()).unwrap();
     assert_eq!(mock.resources(), ["server", "key", "network", "firewall", "placement_group"]);
+}
+
+#[derive(Default)]
+struct Warnings(Mutex<String>);
+
+impl Observer for Warnings {
+    fn notice(&self, event: Event) {
+        if let Event::Warning(text) = event {
+            self.0.lock().unwrap().push_str(&text);
+        }
+    }
+}
+
+#[test]
+fn a_server_without_the_firewall_is_reported() {
+    let mock = Mock::<HetznerMock>::start();
+    let fixture = first_of_cluster();
+    let driver = create(&kind::<Hetzner>(), &mock, &fixture, "").unwrap();
+    let warnings = || {
+        let observer = Warnings::default();
+        driver.firewall_rules(&Session { observer: &observer, ..fixture.session() }).unwrap();
+        observer.0.into_inner().unwrap()
+    };
+    assert_eq!(warnings(), "");
+    mock.world().service.detach_firewalls();
+    assert!(warnings().contains("does not protect the server"));
 }

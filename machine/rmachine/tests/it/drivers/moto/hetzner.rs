@@ -44,6 +44,9 @@ fn a_cluster_is_closed_until_a_port_is_opened_and_follows_its_workstation() {
 
     cloud.configure("ip address add 198.51.100.3 dev eth0; ip address del 198.51.100.2/32 dev eth0");
     assert!(is_dropped(2379));
+    prints("! HCLOUD_TOKEN= rmachine status --cluster prod", "a firewall that shuts this workstation out");
+    prints("rmachine status --cluster prod", "admitting this workstation's address");
+    cloud.ok("rmachine cluster port rm prod 2379");
     prints("rmachine status --cluster prod", "admitting this workstation's address");
     assert_eq!(
         cloud.ok("rmachine cluster port ls prod 2>&1 | awk 'NR > 1 { print $1, $2 }'"),
