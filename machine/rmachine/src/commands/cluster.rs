@@ -265,14 +265,17 @@ fn remove(context: &Context, args: &Remove) -> Result<ExitCode, Failure> {
     machines.extend(cluster::all_machines(context, name)?.into_iter().map(|machine| machine.record.name));
     machines.sort();
     machines.dedup();
-    if !machines.is_empty() {
-        crate::commands::rm::remove_all(context, &machines)?;
-    }
+    let left_over =
+        if machines.is_empty() { Vec::new() } else { crate::commands::rm::remove_all(context, &machines)? };
     let _lock = cluster::lock(context, name)?;
     kubernetes::forget(context, name);
     std::fs::remove_dir_all(&dir)
         .or_else(|error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
         .map_err(|error| Failure::because(format!("could not remove {}", dir.display()), &error))?;
+    if !left_over.is_empty() {
+        return Err(Failure::new(format!("the provider may still run and bill {}", left_over.join(", ")))
+            .hint("`rmachine gc` tries again; it needs the provider's credentials"));
+    }
     Ok(ExitCode::SUCCESS)
 }
 

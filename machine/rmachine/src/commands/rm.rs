@@ -50,11 +50,12 @@ pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
         }
         return Ok(ExitCode::SUCCESS);
     }
-    removal.perform(context)
+    removal.perform(context).map(|_| ExitCode::SUCCESS)
 }
 
 /// Removes these machines and what is left of them; the clusters of others are not consulted.
-pub(crate) fn remove_all(context: &Context, names: &[MachineName]) -> Result<ExitCode, Failure> {
+/// Returns the names of those whose servers may still exist at a provider.
+pub(crate) fn remove_all(context: &Context, names: &[MachineName]) -> Result<Vec<String>, Failure> {
     let words: Vec<String> = names.iter().map(ToString::to_string).collect();
     Removal::check(context, &words, true, Answer::Yes)?.perform(context)
 }
@@ -83,7 +84,8 @@ impl Removal {
         Ok(Self { machines, departures, errors, force, erase: false })
     }
 
-    fn perform(mut self, context: &Context) -> Result<ExitCode, Failure> {
+    /// Returns the names of the machines whose servers may still exist at a provider.
+    fn perform(mut self, context: &Context) -> Result<Vec<String>, Failure> {
         self.departures.iter().try_for_each(|it| kubernetes::departure::drain(context, it, self.force))?;
         let departing =
             self.departures.iter().flat_map(|it| it.machines().iter().map(move |name| (it, name)));
@@ -106,12 +108,13 @@ impl Removal {
         }
         self.departures.iter().for_each(|departure| firewall::update(context, departure.cluster()));
         let removed = each(&self.machines, |name| remove(context, name, self.force, self.erase));
+        let left_over = removed.iter().flatten().flatten().cloned().collect();
         self.errors.extend(removed.err());
         switch::end_unused(context);
         if let Err(failure) = autostart::remove_unused_entry(context) {
             eprintln!("warning: {}", failure.message);
         }
-        Failure::join(self.errors).map_or(Ok(ExitCode::SUCCESS), Err)
+        Failure::join(self.errors).map_or(Ok(left_over), Err)
     }
 }
 
@@ -193,7 +196,14 @@ fn check_erase(context: &Context, name: &MachineName, force: bool) -> Result<(),
         .map_err(|error| with_force_hint(error.into(), name))
 }
 
-fn remove(context: &Context, name: &MachineName, force: bool, erase: bool) -> Result<(), Failure> {
+/// Returns the machine's name if a server that its driver created may still exist.
+fn remove(
+    context: &Context,
+    name: &MachineName,
+    force: bool,
+    erase: bool,
+) -> Result<Option<String>, Failure> {
+    let mut left_over = None;
     let _lock = context.lock(name)?;
     if let Err(failure) = remove_resources(context, name, erase) {
         if !force {
@@ -203,6 +213,9 @@ fn remove(context: &Context, name: &MachineName, force: bool, erase: bool) -> Re
         let has_no_provider = Machine::load(context, name)
             .is_ok_and(|machine| machine.kind.hypervisor().is_some() || machine.kind.bare_metal().is_some());
         if let (false, Ok(record)) = (has_no_provider, context.store.load(name)) {
+            if Machine::load(context, name).is_ok_and(|machine| machine.kind.info().scope == Scope::Machine) {
+                left_over = Some(name.to_string());
+            }
             context.store.keep_as_leftover(&record)?;
             eprintln!("hint: `{name}` may still exist at its provider; `rmachine gc` tries again");
         }
@@ -211,7 +224,7 @@ fn remove(context: &Context, name: &MachineName, force: bool, erase: bool) -> Re
     socket::forget(context, name);
     context.store.remove(name)?;
     progress::report(&format!("Successfully removed {name}"));
-    Ok(())
+    Ok(left_over)
 }
 
 /// Stops and removes everything of a machine outside its directory.

@@ -58,7 +58,8 @@ fn a_cluster_is_closed_until_a_port_is_opened_and_follows_its_workstation() {
     prints("rmachine cluster port rm prod 80", "80/tcp is closed");
     assert!(is_dropped(80));
 
-    cloud.ok("rmachine cluster rm -f prod");
+    prints("! HCLOUD_TOKEN= rmachine cluster rm -f prod", "may still run and bill a, b");
+    cloud.ok("rmachine gc -y");
     for collection in ["servers", "ssh_keys", "firewalls", "networks", "placement_groups"] {
         prints(&format!("curl -sS $HCLOUD_ENDPOINT/{collection}"), &format!("{{\"{collection}\": []}}"));
     }
