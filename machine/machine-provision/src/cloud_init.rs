@@ -17,7 +17,8 @@ const NEVER_RAN: &str = "cloud-init status 2>&1 | grep -Eq 'not (run|started)' \
 
 /// Returns when cloud-init has finished, at once if the host has none.
 pub fn wait(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError> {
-    if shell.root("command -v cloud-init || true")?.is_empty() {
+    // Login scripts may print before the command.
+    if !shell.root("command -v cloud-init || true")?.ends_with("cloud-init") {
         return Ok(());
     }
     session.observer.notice(Event::Step("waiting for cloud-init".into()));

@@ -80,9 +80,12 @@ impl Shell {
     /// Fails unless [`Self::root`] works.
     pub fn check_root(&self) -> Result<(), DriverError> {
         self.root("true").map(drop).map_err(|error| {
-            DriverError::failed("the user may not become root on the host")
-                .source(error)
-                .hint("log in as root, or let the user `sudo` without a password")
+            let hint = if self.is_root {
+                "cloud images often refuse root: name their user, such as `ubuntu`, with the driver's flags"
+            } else {
+                "log in as root, or let the user `sudo` without a password"
+            };
+            DriverError::failed("the user may not become root on the host").source(error).hint(hint)
         })
     }
 

@@ -21,6 +21,8 @@ pub(crate) struct Kept {
     pub(crate) keys: BTreeSet<String>,
     /// The text of each file, by its path.
     pub(crate) files: BTreeMap<String, String>,
+    /// The IPv4 addresses that DHCP should grant again.
+    pub(crate) leases: Vec<String>,
 }
 
 impl Kept {

@@ -14,6 +14,10 @@ use crate::{refused, step, survey, warn};
 const DIRECTORY: &str = "/run/takeover";
 /// A controller's disks may appear after the ssh server has started.
 const DISK_TIMEOUT: Duration = Duration::from_secs(30);
+/// A further card may get its lease after the ssh server has started.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time in which the user can react to a warning, before the disk is written.
+const READING_TIME: Duration = Duration::from_secs(15);
 
 /// Whether the disk is being written, or is finished.
 pub(crate) fn is_under_way(shell: &Shell) -> Result<bool, DriverError> {
@@ -28,6 +32,7 @@ pub(crate) fn install(shell: &Shell, record: &mut Record, session: &Session<'_>)
         shell.run("echo >/dev/watchdog0")?;
         step(session, "our system answers");
         let path = find_disk(shell, record)?;
+        check_leases(shell, record, session)?;
         shell.run(&format!("mkdir -p {DIRECTORY} && ln -s {} {DIRECTORY}/disk", quote(&path)))?;
     }
     let config = record.kept.for_disk(session.place)?;
@@ -84,6 +89,30 @@ fn find_disk(shell: &Shell, record: &Record) -> Result<String, DriverError> {
     }
     Err(DriverError::check(format!("the image could not boot without {}", missing.join(", ")))
         .hint("use a `metal` image, or another disk"))
+}
+
+/// Warns if a DHCP server has not recognised our system.
+fn check_leases(shell: &Shell, record: &Record, session: &Session<'_>) -> Result<(), DriverError> {
+    let start = Instant::now();
+    let mut missing = record.kept.leases.clone();
+    while !missing.is_empty() && start.elapsed() < LEASE_TIMEOUT {
+        std::thread::sleep(Duration::from_secs(1));
+        let present = shell.run("ip -o address")?;
+        missing.retain(|address| !present.contains(&format!(" {address}/")));
+    }
+    if !missing.is_empty() {
+        shell.run("echo >/dev/watchdog0")?;
+        let seconds = READING_TIME.as_secs();
+        let lost = missing.join(", ");
+        warn(
+            session,
+            format!(
+                "DHCP has not given {lost} to our system; Ctrl-C within {seconds} s keeps the old system"
+            ),
+        );
+        std::thread::sleep(READING_TIME);
+    }
+    session.cancel.check()
 }
 
 fn exists(shell: &Shell, name: &str) -> Result<bool, DriverError> {

@@ -12,15 +12,13 @@ use crate::plan::{Plan, drivers_of};
 use crate::record::Record;
 use crate::{Request, step, watch};
 
-/// On the old system. `/tmp` may be in memory, and may forbid programs.
-const DIRECTORY: &str = "/opt/rmachine-takeover";
 /// What the command that jumps has printed.
 pub(crate) const LOG: &str = "/run/rmachine-takeover.log";
 /// Ctrl-C is noticed between two pieces of a file.
 const PIECE: usize = 8 << 20;
 
 pub(crate) fn jump(plan: Plan, request: &dyn Request, session: &Session<'_>) -> Result<Record, DriverError> {
-    let Plan { facts, image, disk, kept } = plan;
+    let Plan { facts, image, disk, kept, directory } = plan;
     // A new session, since the question may have been open for long.
     let shell = request.log_in(session)?;
     let host_key = KeyPair::generate("")
@@ -37,18 +35,18 @@ pub(crate) fn jump(plan: Plan, request: &dyn Request, session: &Session<'_>) -> 
         drivers: drivers_of(&image)?,
         kept,
     };
-    let loaded = copy(&shell, &image, &config, session)
-        .and_then(|()| load(&shell, &image, record.deadline))
+    let loaded = copy(&shell, &directory, &image, &config, session)
+        .and_then(|()| load(&shell, &directory, &image, record.deadline))
         .and_then(|()| record.save(Stage::Jumped, session.place));
     if let Err(error) = loaded {
-        if shell.root(&format!("rm -rf {DIRECTORY}")).is_err() {
-            crate::warn(session, format!("{DIRECTORY} stays on the server, until the next attempt"));
+        if shell.root(&format!("rm -rf {directory}")).is_err() {
+            crate::warn(session, format!("{directory} stays on the server, until the next attempt"));
         }
         return Err(error);
     }
     let start = if facts.init_can_kexec() { "systemctl kexec" } else { "/proc/self/fd/3 start" };
     let script = format!(
-        "exec 3<{DIRECTORY}/kexec; rm -rf {DIRECTORY}; trap '' HUP; (sleep 1; {start}) </dev/null >{LOG} 2>&1 &"
+        "exec 3<{directory}/kexec; rm -rf {directory}; trap '' HUP; (sleep 1; {start}) </dev/null >{LOG} 2>&1 &"
     );
     if let Err(error) = shell.root(&format!("sh -c {}", quote(&script))) {
         // The command may have arrived, which only waiting shows.
@@ -58,27 +56,33 @@ pub(crate) fn jump(plan: Plan, request: &dyn Request, session: &Session<'_>) -> 
     Ok(record)
 }
 
-fn copy(shell: &Shell, image: &Image, config: &str, session: &Session<'_>) -> Result<(), DriverError> {
+fn copy(
+    shell: &Shell,
+    directory: &str,
+    image: &Image,
+    config: &str,
+    session: &Session<'_>,
+) -> Result<(), DriverError> {
     let files = &image.manifest.files;
     let megabytes = files.values().map(|file| file.size).sum::<u64>() / 1_000_000;
     step(session, format!("copying the image {}, {megabytes} MB", image.id));
     let unreadable = || DriverError::failed(format!("could not read the image {}", image.id));
     let read = |name: &str| std::fs::read(image.dir.join(name)).map_err(|error| unreadable().source(error));
-    shell.root(&format!("rm -rf {DIRECTORY} && mkdir -p {DIRECTORY}/release && chmod 700 {DIRECTORY}"))?;
+    shell.root(&format!("rm -rf {directory} && mkdir -p {directory}/release && chmod 700 {directory}"))?;
     for name in files.keys().map(String::as_str).chain([MANIFEST_FILE, SIGNATURE_FILE]) {
         for piece in read(name)?.chunks(PIECE) {
             session.cancel.check()?;
-            shell.root_with(&format!("cat >> {DIRECTORY}/release/{}", quote(name)), piece)?;
+            shell.root_with(&format!("cat >> {directory}/release/{}", quote(name)), piece)?;
         }
     }
     let program =
         zstd::decode_all(read(KEXEC_FILE)?.as_slice()).map_err(|error| unreadable().source(error))?;
-    shell.write(&format!("{DIRECTORY}/kexec"), 0o700, &program)?;
-    shell.write(&format!("{DIRECTORY}/release/{CONFIG_FILE}"), 0o600, config.as_bytes())?;
+    shell.write(&format!("{directory}/kexec"), 0o700, &program)?;
+    shell.write(&format!("{directory}/release/{CONFIG_FILE}"), 0o600, config.as_bytes())?;
     session.cancel.check()
 }
 
-fn load(shell: &Shell, image: &Image, deadline: u64) -> Result<(), DriverError> {
+fn load(shell: &Shell, directory: &str, image: &Image, deadline: u64) -> Result<(), DriverError> {
     let manifest = &image.manifest;
     let line = format!(
         "{} {} {OWN_CONFIG} rmachine.trial={deadline}",
@@ -87,7 +91,7 @@ fn load(shell: &Shell, image: &Image, deadline: u64) -> Result<(), DriverError> 
     );
     let arguments = [&manifest.kernel, &manifest.initramfs, &line].map(|word| quote(word)).join(" ");
     let output = shell
-        .root(&format!("{DIRECTORY}/kexec load {DIRECTORY}/release {arguments} 2>&1 && echo loaded; true"))?;
+        .root(&format!("{directory}/kexec load {directory}/release {arguments} 2>&1 && echo loaded; true"))?;
     match output.lines().last().unwrap_or_default() {
         "loaded" => Ok(()),
         reason => Err(DriverError::check(format!("the server cannot load our kernel by kexec: {reason}"))

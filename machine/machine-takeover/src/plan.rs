@@ -23,6 +23,8 @@ pub(crate) struct Plan {
     pub(crate) image: Image,
     pub(crate) disk: Disk,
     pub(crate) kept: Kept,
+    /// Where the old system gets the release.
+    pub(crate) directory: String,
 }
 
 /// `None` if the server runs our image already.
@@ -49,8 +51,11 @@ pub(crate) fn make(request: &dyn Request, session: &Session<'_>) -> Result<Optio
     let keys = login_keys(&shell, session)?;
     let image = choose_image(request, &facts, arch, &choice.disk, &network, session)?;
     checks::release(&facts, &image.manifest).map_err(refused)?;
+    let size = image.manifest.files.values().map(|file| file.size).sum();
+    let directory = checks::directory(&facts, size).map_err(refused)? + "/rmachine-takeover";
 
-    let mut kept = Kept { user: request.endpoint().1.to_owned(), keys, files: network.files };
+    let mut kept =
+        Kept { user: request.endpoint().1.to_owned(), keys, files: network.files, leases: network.leases };
     if port != SSH_PORT {
         kept.files.insert("/etc/ssh/sshd_config.d/70-kept.conf".to_owned(), format!("Port {port}\n"));
     }
@@ -66,7 +71,7 @@ pub(crate) fn make(request: &dyn Request, session: &Session<'_>) -> Result<Optio
     let mounts = if choice.mounts.is_empty() { "all its data".to_owned() } else { choice.mounts.join(", ") };
     let loss = format!("`--hostos` erases {} of {}, with {mounts}", choice.disk, request.endpoint().0.ip());
     request.confirm(&loss)?;
-    Ok(Some(Plan { facts, image, disk: choice.disk, kept }))
+    Ok(Some(Plan { facts, image, disk: choice.disk, kept, directory }))
 }
 
 /// The drivers of an image. It fails for an image that cannot replace a running system.
@@ -99,7 +104,7 @@ fn settled_login(request: &dyn Request, session: &Session<'_>) -> Result<Shell, 
 
 /// The machine's key, and those that the login accepts without restrictions. Among them is that of an ssh-agent.
 fn login_keys(shell: &Shell, session: &Session<'_>) -> Result<BTreeSet<String>, DriverError> {
-    let listed = shell.run("cat ~/.ssh/authorized_keys || true")?;
+    let listed = shell.run("cat ~/.ssh/authorized_keys; echo; cat ~/.ssh/authorized_keys2 || true")?;
     let own = generate_login_key(session.place)?;
     let lines = listed.lines().chain([own.as_str()]).map(str::trim);
     let keys: BTreeSet<String> =

@@ -64,7 +64,9 @@ fn is_of_the_program(help: &str) -> bool {
 /// What docker-machine says to too few or too many names.
 fn sentence(error: &clap::Error) -> Option<&'static str> {
     let usage = usage(error);
+    let lacks_flag = matches!(error.get(ContextKind::InvalidArg), Some(ContextValue::Strings(missing)) if missing.iter().all(|name| name.starts_with('-')));
     match error.kind() {
+        ErrorKind::MissingRequiredArgument if lacks_flag => None,
         ErrorKind::MissingRequiredArgument if usage.contains(" create ") => Some(NO_NAME),
         ErrorKind::MissingRequiredArgument if usage.contains(" rm ") => {
             Some("Error: Expected to get one or more machine names as arguments")

@@ -78,6 +78,22 @@ pub fn release(facts: &Facts, manifest: &Manifest) -> Result<(), Obstacle> {
     memory(facts, initramfs + manifest.files.values().map(|file| file.size).sum::<u64>())
 }
 
+/// The directory below which the old system can hold a release of this size, and run our program.
+pub fn directory(facts: &Facts, release_bytes: u64) -> Result<String, Obstacle> {
+    // The files are there twice, the second time in the initramfs, beside the unpacked program.
+    let needed = (3 * release_bytes).div_ceil(MIB);
+    let usable = facts.rows("directory").find(|[_, free_kib, options]| {
+        free_kib.parse::<u64>().is_ok_and(|kib| kib / 1024 >= needed)
+            && !options.split(',').any(|option| ["ro", "noexec"].contains(&option))
+    });
+    usable.map(|[path, ..]| path.to_owned()).ok_or_else(|| {
+        Obstacle::new(
+            format!("none of /opt, /var/lib and /root has {needed} MiB free, and allows new programs"),
+            "make room in one of them, or mount it without `ro` and `noexec`",
+        )
+    })
+}
+
 /// Each kernel holds the initramfs twice for a moment: the old one to load it, and ours to unpack it.
 pub(crate) fn memory(facts: &Facts, initramfs: u64) -> Result<(), Obstacle> {
     let needs = [

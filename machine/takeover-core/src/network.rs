@@ -25,6 +25,8 @@ pub struct Network {
     pub files: BTreeMap<String, String>,
     /// What the old system has and the new one will not.
     pub warnings: Vec<String>,
+    /// The IPv4 addresses that the old system has from DHCP.
+    pub leases: Vec<String>,
     /// The modules of each card that is in use.
     pub(crate) cards: BTreeMap<String, Vec<String>>,
 }
@@ -98,7 +100,7 @@ impl Old<'_> {
     fn add(&self, link: &Value, network: &mut Network) {
         let name = text(&link["ifname"]);
         let mut file = "[Match]\n".to_owned();
-        let mut settings = line("MTUBytes", &link["mtu"]);
+        let mut settings = line("MTUBytes", &self.mtu(link));
         if let Some(modules) = self.card(link) {
             // Our kernel may give it another name.
             let known = [&link["permaddr"], &link["linkinfo"]["info_slave_data"]["perm_hwaddr"]];
@@ -122,8 +124,18 @@ impl Old<'_> {
         }
         if addresses(link).next().is_some() {
             file += &self.addressing(link);
+            note_leases(link, network);
         }
         network.files.insert(format!("{PREFIX}{name}.network"), file);
+    }
+
+    /// dhcpcd puts the MTU of a lease on its routes, and leaves the link's alone.
+    fn mtu(&self, link: &Value) -> Value {
+        let leased = self.routes[0]
+            .iter()
+            .filter(|route| route["dev"] == link["ifname"] && route["protocol"] == "dhcp");
+        let of_routes = leased.filter_map(|route| route["metrics"][0]["mtu"].as_u64());
+        of_routes.chain(link["mtu"].as_u64()).min().into()
     }
 
     /// The rest of `[Network]`, and the sections after it.
@@ -157,6 +169,22 @@ impl Old<'_> {
         file.extend(of_ipv4.filter_map(|it| route(it, "0.0.0.0/0")));
         file.extend(routes(1).filter(|it| is_static(it)).filter_map(|it| route(it, "::/0")));
         file
+    }
+}
+
+fn note_leases(link: &Value, network: &mut Network) {
+    let ipv4 = addresses(link).filter(|address| address["family"] == "inet");
+    let (leased, fixed): (Vec<_>, Vec<_>) = ipv4.partition(|address| address["dynamic"] == true);
+    network.leases.extend(leased.iter().map(|address| text(&address["local"]).to_owned()));
+    // Masquerading takes an address in the gateway's network, or else the link's first one, and a lease comes last.
+    if let (Some(leased), Some(fixed)) = (leased.first(), fixed.first())
+        && leased["prefixlen"] == 32
+    {
+        network.warnings.push(format!(
+            "containers will send from the static address {}, not from {}",
+            text(&fixed["local"]),
+            text(&leased["local"])
+        ));
     }
 }
 

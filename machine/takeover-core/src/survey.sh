@@ -66,6 +66,17 @@ while read -r id parent number root target rest; do
     case $source in /dev/*) fact mount "$target" "$number" "$(readlink -f "${source%% *}")" ;; esac
 done </proc/self/mountinfo
 
+for directory in /opt /var/lib /root; do
+    df -Pk $directory | {
+        read -r heading && read -r source size used free share mount || exit
+        flags=
+        while read -r source target type options rest; do
+            [ "$target" = "$mount" ] && flags=$options
+        done </proc/mounts
+        fact directory $directory "$free" "$flags"
+    }
+done
+
 for link in /sys/class/net/*; do
     [ -e "$link/device" ] && fact card "${link##*/}" "$(drivers "$link/device")"
 done

@@ -162,3 +162,23 @@ fn links_on_cards_are_kept_and_others_are_reported() {
     );
     assert!(network::keep(&facts, "172.17.0.1".parse().ok()).unwrap_err().message.contains("by docker0"));
 }
+
+#[test]
+fn the_mtu_of_a_leased_route_is_kept_and_a_new_source_address_is_announced() {
+    let addresses = [address("203.0.113.7", 32, true), address("198.51.100.5", 32, false)];
+    let links = json!([{ "ifname": "eth0", "address": "M", "mtu": 1500, "addr_info": addresses }]);
+    let routes =
+        json!([{ "dst": "default", "dev": "eth0", "protocol": "dhcp", "metrics": [{ "mtu": 1450 }] }]);
+    let kept = network::keep(&with_network(&links, &routes, &json!([])), None).unwrap();
+    assert!(file(&kept, "eth0.network").contains("[Link] MTUBytes=1450"));
+    assert_eq!(kept.leases, ["203.0.113.7"]);
+    assert!(kept.warnings[0].contains("send from the static address 198.51.100.5"));
+}
+
+#[test]
+fn the_release_goes_where_it_fits_and_may_run() {
+    let choose = |lines: &str| checks::directory(&facts(lines), 60 << 20).ok();
+    let unusable = "directory|/opt|9000000|rw,noexec\ndirectory|/var/lib|20000|rw";
+    assert_eq!(choose(unusable), None);
+    assert_eq!(choose(&format!("{unusable}\ndirectory|/root|200000|rw,errors=remount-ro")).unwrap(), "/root");
+}

@@ -95,6 +95,9 @@ pub(super) fn run(
     let is_installed = machine_takeover::run(&takeover, &session)?;
     if !is_installed {
         printer.step("it runs our image already, and keeps its release and its data");
+        if args.hostos_disk.is_some() || args.hostos_image.is_some() {
+            printer.step("warning: `--hostos-disk` and `--hostos-image` do not apply");
+        }
         if args.ignition.is_some() {
             printer.step("warning: only the engine's files of `--ignition` apply");
         }
