@@ -1,6 +1,7 @@
 //! `rmachine rm`: removes machines, with `-f` whatever is left of them.
 
 use std::process::ExitCode;
+use std::sync::{Mutex, PoisonError};
 
 use clap::Args;
 use machine_cluster::keys::MEMBER;
@@ -107,8 +108,14 @@ impl Removal {
             }
         }
         self.departures.iter().for_each(|departure| firewall::update(context, departure.cluster()));
-        let removed = each(&self.machines, |name| remove(context, name, self.force, self.erase));
-        let left_over = removed.iter().flatten().flatten().cloned().collect();
+        let left_over = Mutex::new(Vec::new());
+        let removed = each(&self.machines, |name| {
+            let server = remove(context, name, self.force, self.erase)?;
+            left_over.lock().unwrap_or_else(PoisonError::into_inner).extend(server);
+            Ok(())
+        });
+        let mut left_over = left_over.into_inner().unwrap_or_else(PoisonError::into_inner);
+        left_over.sort();
         self.errors.extend(removed.err());
         switch::end_unused(context);
         if let Err(failure) = autostart::remove_unused_entry(context) {
