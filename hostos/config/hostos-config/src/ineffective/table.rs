@@ -92,7 +92,7 @@ pub(super) const UNITS: &str = "*.target *.slice *.device -.mount init.scope dir
      getty@*.service serial-getty@*.service docker.socket systemd-networkd-wait-online.service \
      etcd.service etcd2.service fleet.service hostos-install.service hostos-update.service kv.service sshd.service \
      iptables-restore.service ip6tables-restore.service systemd-networkd.service \
-     proc-sys-fs-binfmt_misc.mount ssh-agent-relay.service ssh-agent-relay.socket \
+     proc-sys-fs-binfmt_misc.mount qemu-guest-agent.service ssh-agent-relay.service ssh-agent-relay.socket \
      sshd.socket sudo.service sudo.socket systemd-fsck@*.service systemd-sysctl.service \
      systemd-tmpfiles-clean.service systemd-tmpfiles-clean.timer systemd-tmpfiles-setup.service";
 
