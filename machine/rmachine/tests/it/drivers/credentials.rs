@@ -52,11 +52,9 @@ fn aws_profiles_and_regions_rank_as_in_the_aws_cli() {
     let variables =
         [("AWS_PROFILE", "far"), ("AWS_DEFAULT_REGION", "eu-west-2"), ("AWS_REGION", "eu-west-1")];
     for (count, region) in [(1, "eu-west-3"), (2, "eu-west-2"), (3, "eu-west-1")] {
-        home.with_aws(&mock, &variables[..count]).fails(
-            "create -d amazonec2 a",
-            3,
-            &format!("region {region}"),
-        );
+        let output = home.with_aws(&mock, &variables[..count]).run("create -d amazonec2 a");
+        assert_eq!(output.code, 3);
+        assert!(output.out.contains(&format!("region {region}")));
     }
     home.ok(&format!("{LIST} --amazonec2-region us-east-1"));
 }
