@@ -107,7 +107,8 @@ fn check_leases(shell: &Shell, record: &Record, session: &Session<'_>) -> Result
         warn(
             session,
             format!(
-                "DHCP has not given {lost} to our system; Ctrl-C within {seconds} s keeps the old system"
+                "DHCP has not given {lost} to our system; Ctrl-C within {seconds} s keeps the old system, \
+                 and you can then make that address static"
             ),
         );
         std::thread::sleep(READING_TIME);

@@ -15,6 +15,8 @@ use crate::{Facts, Obstacle};
 const PREFIX: &str = "/etc/systemd/network/70-kept-";
 /// Links are stacked no deeper than a VLAN on a bridge on a VLAN on a bond on a card.
 const DEPTH: usize = 5;
+/// With this metric, a gateway that the old system has ignored never wins.
+const LAST_METRIC: u32 = 65535;
 const USUAL_RULES: [&str; 3] = ["from all lookup local", "from all lookup main", "from all lookup default"];
 
 /// The network of the new system.
@@ -138,6 +140,36 @@ impl Old<'_> {
         of_routes.chain(link["mtu"].as_u64()).min().into()
     }
 
+    /// Takes no more from a lease than the old system has taken.
+    fn lease_options(&self, link: &Value) -> String {
+        let routes = || self.routes[0].iter().filter(|route| route["dev"] == link["ifname"]);
+        if let Some(route) = routes().find(|route| route["dst"] == "default") {
+            // It decides between the default routes of several cards.
+            return format!("RouteMetric={}\n", route["metric"].as_u64().unwrap_or(0));
+        }
+        // The name servers that the old system uses are copied.
+        if routes().any(|route| route["protocol"] == "dhcp" && route["gateway"].is_string()) {
+            format!("UseDNS=no\nRouteMetric={LAST_METRIC}\n")
+        } else {
+            "UseDNS=no\nUseRoutes=no\n".to_owned()
+        }
+    }
+
+    /// networkd names itself by a DUID, and a DHCP server may grant the same address to no other name.
+    fn client_id(&self, link: &Value) -> Option<String> {
+        let index = link["ifindex"].to_string();
+        let [_, hex] = self.facts.rows("client-id").find(|[own, _]| *own == index)?;
+        let (iaid, duid) = hex.strip_prefix("ff")?.split_at_checked(8)?;
+        let (duid_type, data) = duid.split_at_checked(4)?;
+        let iaid = u32::from_str_radix(iaid, 16).ok()?;
+        let duid_type = u16::from_str_radix(duid_type, 16).ok()?;
+        let bytes: Vec<_> = data.as_bytes().chunks(2).map(String::from_utf8_lossy).collect();
+        Some(format!(
+            "ClientIdentifier=duid\nIAID={iaid}\nDUIDType={duid_type}\nDUIDRawData={}\n",
+            bytes.join(":")
+        ))
+    }
+
     /// The rest of `[Network]`, and the sections after it.
     fn addressing(&self, link: &Value) -> String {
         let (learned, fixed): (Vec<_>, Vec<_>) =
@@ -151,9 +183,9 @@ impl Old<'_> {
         if !["", "."].contains(&domains) {
             file += &format!("Domains={domains}\n");
         }
-        if has_lease && let Some(route) = routes(0).find(|route| route["dst"] == "default") {
-            // It decides between the default routes of several cards.
-            file += &format!("\n[DHCPv4]\nRouteMetric={}\n", route["metric"].as_u64().unwrap_or(0));
+        if has_lease {
+            file += &format!("\n[DHCPv4]\n{}", self.lease_options(link));
+            file.extend(self.client_id(link));
         }
         for address in fixed {
             let bits = &address["prefixlen"];

@@ -80,6 +80,9 @@ done
 for link in /sys/class/net/*; do
     [ -e "$link/device" ] && fact card "${link##*/}" "$(drivers "$link/device")"
 done
+for lease in /run/systemd/netif/leases/*; do
+    [ -e "$lease" ] && fact client-id "${lease##*/}" "$(sed -n 's/^CLIENTID=//p' "$lease")"
+done
 fact links "$(ip -j -d address | tr -d '\n\t')"
 for family in 4 6; do
     fact routes$family "$(ip -j -$family route | tr -d '\n\t')"

@@ -182,3 +182,14 @@ fn the_release_goes_where_it_fits_and_may_run() {
     assert_eq!(choose(unusable), None);
     assert_eq!(choose(&format!("{unusable}\ndirectory|/root|200000|rw,errors=remount-ro")).unwrap(), "/root");
 }
+
+#[test]
+fn a_private_card_keeps_its_duid_and_gains_no_gateway() {
+    let links = json!([{ "ifname": "eth1", "ifindex": 3, "addr_info": [address("10.0.0.7", 16, true)] }]);
+    let lines = format!(
+        "card|eth1|e1000\nlinks|{links}\nroutes4|[]\nclient-id|2|01aabb\nclient-id|3|ff000001020002ab11"
+    );
+    let kept = file(&network::keep(&facts(&lines), None).unwrap(), "eth1.network");
+    let expected = "UseDNS=no UseRoutes=no ClientIdentifier=duid IAID=258 DUIDType=2 DUIDRawData=ab:11";
+    assert!(kept.ends_with(expected), "{kept}");
+}

@@ -56,6 +56,8 @@ enum Phase {
 #[derive(Debug)]
 pub(crate) struct Client {
     mac: Vec<u8>,
+    /// What servers know it by, in place of the hardware address.
+    pub(crate) identifier: Option<Vec<u8>>,
     name: Option<String>,
     phase: Phase,
     /// The address to request first, even if its lease has ended.
@@ -74,6 +76,7 @@ impl Client {
     pub(crate) fn new(name: Option<String>, last: Option<Ipv4Addr>, seed: u64, now: Instant) -> Self {
         Self {
             mac: Vec::new(),
+            identifier: None,
             name,
             phase: Phase::Disconnected,
             last,
@@ -152,7 +155,7 @@ impl Client {
             return None;
         }
         backoff.attempt(now, &mut self.random);
-        let packet = request.encode(now - self.begun);
+        let packet = request.encode_as(self.identifier.as_deref(), now - self.begun);
         Some(Output::Send(Outgoing { packet, from: request.source(), to: request.to() }))
     }
 

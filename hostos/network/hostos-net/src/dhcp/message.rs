@@ -128,6 +128,11 @@ impl Request {
     /// The packet, sent `since` after the first try.
     #[must_use]
     pub fn encode(&self, since: Duration) -> Vec<u8> {
+        self.encode_as(None, since)
+    }
+
+    /// The packet of a client with this identifier, which by default is its hardware address.
+    pub(super) fn encode_as(&self, identifier: Option<&[u8]>, since: Duration) -> Vec<u8> {
         let mac = self.mac.first_chunk().copied().unwrap_or_default();
         let mut packet = Packet::new(self.kind.message_type(), self.transaction, mac);
         packet.seconds = u16::try_from(since.as_secs()).unwrap_or(u16::MAX);
@@ -136,7 +141,7 @@ impl Request {
         packet.client_address = self.current;
         let mut client = vec![1];
         client.extend(&self.mac);
-        packet.add(option::CLIENT_ID, &client);
+        packet.add(option::CLIENT_ID, identifier.unwrap_or(&client));
         packet.add(option::MAX_SIZE, &1472u16.to_be_bytes());
         if let Some(address) = self.wanted {
             packet.add(option::REQUESTED_ADDRESS, &address.octets());

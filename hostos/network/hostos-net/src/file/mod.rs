@@ -5,6 +5,7 @@
 //! [`Warning`], never an error: a machine with half a network is better than one without.
 
 mod address;
+mod client_id;
 mod matching;
 mod netdev;
 mod sections;
@@ -195,8 +196,11 @@ impl NetworkFile {
                     "Route" => file.routes.extend(address::route(&section.settings, &mut warnings)),
                     name => {
                         for setting in &section.settings {
-                            let is_stacking =
-                                if name == "Network" { stacking.set(setting) } else { Ok(false) };
+                            let is_stacking = match name {
+                                "Network" => stacking.set(setting),
+                                "DHCPv4" | "DHCP" => stacking.client_id.set(setting),
+                                _ => Ok(false),
+                            };
                             let result = is_stacking
                                 .and_then(|is_set| if is_set { Ok(()) } else { file.set(name, setting) });
                             if let Err(message) = result {
@@ -210,6 +214,11 @@ impl NetworkFile {
         if file.matching.is_empty() {
             let message = "[Match] names no link, so the file is for none; `Name=*` means all".to_owned();
             warnings.push(Warning { line: 1, message });
+        }
+        if stacking.client_id.is_incomplete() {
+            let message =
+                "a DUID needs ClientIdentifier=duid, IAID= and DUIDRawData=; the hardware address is used";
+            warnings.push(Warning { line: 1, message: message.to_owned() });
         }
         let has_addresses = file.dhcp4 || !file.addresses.is_empty() || !file.routes.is_empty();
         if let Some((_, controller)) = stacking.controller.as_ref().filter(|_| has_addresses) {
@@ -340,8 +349,6 @@ impl NetworkFile {
                 let good = crate::is_name(name) && name.len() <= 64;
                 dhcp.hostname = Some(good.then(|| name.to_owned()).ok_or_else(|| setting.bad("a hostname"))?);
             }
-            // The client names itself by its hardware address in any case.
-            "ClientIdentifier" if setting.value == "mac" => {}
             _ => return Err(setting.unknown("DHCPv4")),
         }
         Ok(())

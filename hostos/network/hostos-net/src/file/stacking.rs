@@ -1,5 +1,6 @@
 //! The options of `[Network]` that connect a link to those of `.netdev` files.
 
+use super::client_id::ClientId;
 use super::sections::Setting;
 
 /// What a link is a port of, and what it carries.
@@ -13,6 +14,8 @@ pub(crate) struct Stacking {
     pub(crate) vlans: Vec<String>,
     /// `ConfigureWithoutCarrier=`.
     pub(crate) without_carrier: bool,
+    /// It is here because the fields of the public `NetworkFile` are fixed.
+    pub(crate) client_id: ClientId,
 }
 
 impl Stacking {

@@ -114,7 +114,8 @@ async fn manage(plan: &Plan, shared: &Shared) -> Result<(), NetworkError> {
         stored.zip(age),
         rand::random(),
         Instant::now(),
-    );
+    )
+    .with_client_id(plan.client_id.clone());
     let mut task = Task {
         plan,
         shared,

@@ -22,6 +22,8 @@ pub(super) struct Plan {
     pub(super) link: Link,
     pub(super) file: NetworkFile,
     pub(super) without_carrier: bool,
+    /// Its name for DHCP servers, in place of the hardware address.
+    pub(super) client_id: Option<Vec<u8>>,
     /// The bond or bridge that it is a port of.
     pub(super) controller: Option<u32>,
     /// A boot does not wait for it, and its address is not the machine's.
@@ -193,6 +195,7 @@ fn plan(configuration: &Configuration, devices: &[Device], device: &Device) -> O
         link,
         file,
         without_carrier: stacking.without_carrier,
+        client_id: stacking.client_id.bytes(),
         controller: device.controller,
         is_auxiliary,
     })

@@ -156,6 +156,11 @@ impl LinkState {
         }
     }
 
+    pub(super) fn with_client_id(mut self, client_id: Option<Vec<u8>>) -> Self {
+        self.dhcp.identifier = client_id;
+        self
+    }
+
     /// Returns what to do, in order.
     pub(super) fn step(&mut self, input: Input, now: Instant) -> Vec<Action> {
         let mut actions = Vec::new();
