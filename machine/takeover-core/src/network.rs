@@ -228,7 +228,8 @@ fn route(route: &Value, everywhere: &str) -> Option<String> {
     let mut file = format!("\n[Route]\nDestination={destination}\n");
     // A gateway that works is on the link, even if the address is a /32.
     file.extend(route["gateway"].as_str().map(|gateway| format!("Gateway={gateway}\nGatewayOnLink=yes\n")));
-    file += &line("Metric", &route["metric"]);
+    // `ip` leaves out a metric of 0, while our default would rank the route behind the leases of other cards.
+    file += &format!("Metric={}\n", route["metric"].as_u64().unwrap_or(0));
     file += &line("PreferredSource", &route["prefsrc"]);
     Some(file + &line("MTUBytes", &route["metrics"][0]["mtu"]))
 }

@@ -109,13 +109,13 @@ fn a_lease_is_requested_again_and_static_ipv6_is_copied() {
     let routes4 = json!([{ "dst": "default", "gateway": "172.31.1.1", "dev": "eth0", "metric": 100 }]);
     let routes6 = json!([
         { "dst": "2001:db8::/64", "dev": "eth0", "protocol": "kernel" },
-        { "dst": "default", "gateway": "fe80::1", "dev": "eth0" },
+        { "dst": "default", "gateway": "fe80::1", "dev": "eth0", "metric": 1024 },
     ]);
     let kept = network::keep(&with_network(&links, &routes4, &routes6), None).unwrap();
     assert_eq!(
         file(&kept, "eth0.network"),
         "[Match] PermanentMACAddress=M [Link] MTUBytes=1450 [Network] DHCP=ipv4 DNS=192.0.2.53 [DHCPv4] RouteMetric=100 \
-         [Address] Address=2001:db8::1/64 [Route] Destination=::/0 Gateway=fe80::1 GatewayOnLink=yes"
+         [Address] Address=2001:db8::1/64 [Route] Destination=::/0 Gateway=fe80::1 GatewayOnLink=yes Metric=1024"
     );
     assert_eq!((kept.files.len(), kept.warnings.len()), (1, 0));
 
@@ -133,7 +133,9 @@ fn an_endless_lease_keeps_its_gateway() {
     let routes = json!([{ "dst": "default", "gateway": "192.0.2.1", "dev": "eth0", "protocol": "dhcp" }]);
     let kept = network::keep(&with_network(&links, &routes, &json!([])), None).unwrap();
     assert!(
-        file(&kept, "eth0.network").contains("192.0.2.7/24 [Route] Destination=0.0.0.0/0 Gateway=192.0.2.1")
+        file(&kept, "eth0.network").contains(
+            "192.0.2.7/24 [Route] Destination=0.0.0.0/0 Gateway=192.0.2.1 GatewayOnLink=yes Metric=0"
+        )
     );
 }
 

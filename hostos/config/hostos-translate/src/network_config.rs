@@ -11,6 +11,9 @@ use crate::output::Output;
 use crate::parse::{Format, Parsed, translate};
 use crate::yaml::{Node, Result};
 
+/// Declared routes win over leased ones, whose metrics are above 100.
+const FIRST_METRIC: usize = 10;
+
 /// A config with one `.network` file for each link.
 ///
 /// # Errors
@@ -32,7 +35,7 @@ pub fn parse_network_config(source: &[u8], name: &str) -> std::result::Result<Pa
         };
         for (index, (link, node)) in links.into_iter().enumerate() {
             let path = format!("/etc/systemd/network/50-cloud-init-{index}.network");
-            out.add_file(&path, 0o644, link.text().as_bytes(), &node.at);
+            out.add_file(&path, 0o644, link.text(index).as_bytes(), &node.at);
         }
         Ok(out)
     })
@@ -44,13 +47,15 @@ struct Link {
     matches: String,
     link: String,
     network: String,
-    routes: String,
+    /// The lines of each `[Route]`, and the line of its metric, which may be empty.
+    routes: Vec<(String, String)>,
     dhcp4: bool,
     dhcp6: bool,
 }
 
 impl Link {
-    fn text(&self) -> String {
+    /// `position` is its place among the links, and ranks the routes that have no metric.
+    fn text(&self, position: usize) -> String {
         let dhcp = match (self.dhcp4, self.dhcp6) {
             (true, true) => "yes",
             (true, false) => "ipv4",
@@ -58,7 +63,13 @@ impl Link {
             (false, false) => "no",
         };
         let Self { matches, link, network, routes, .. } = self;
-        format!("[Match]\n{matches}\n[Link]\n{link}\n[Network]\nDHCP={dhcp}\n{network}{routes}")
+        let mut text = format!("[Match]\n{matches}\n[Link]\n{link}\n[Network]\nDHCP={dhcp}\n{network}");
+        let default_metric = format!("Metric={}\n", FIRST_METRIC + position);
+        for (route, metric) in routes {
+            text +=
+                &format!("\n[Route]\n{route}{}", if metric.is_empty() { &default_metric } else { metric });
+        }
+        text
     }
 
     /// The gateway may lie outside the link's subnet, as with the single addresses that hosting providers assign.
@@ -68,14 +79,14 @@ impl Link {
         gateway: Option<&Node>,
         metric: Option<&Node>,
     ) -> Result<()> {
-        self.routes += "\n[Route]\n";
+        let mut route = String::new();
         if let Some(destination) = destination.filter(|it| !matches!(*it, "default" | "0.0.0.0/0" | "::/0")) {
-            self.routes += &format!("Destination={destination}\n");
+            route += &format!("Destination={destination}\n");
         }
         if gateway.is_some() {
-            self.routes += &(lines("Gateway", gateway)? + "GatewayOnLink=yes\n");
+            route += &(lines("Gateway", gateway)? + "GatewayOnLink=yes\n");
         }
-        self.routes += &lines("Metric", metric)?;
+        self.routes.push((route, lines("Metric", metric)?));
         Ok(())
     }
 }

@@ -20,7 +20,7 @@ pub fn parse_network_data(source: &[u8], name: &str) -> std::result::Result<Pars
         for (index, node) in list(&root, "links").into_iter().enumerate() {
             match link(&root, node) {
                 Ok(Some(link)) => {
-                    let mut text = link.text();
+                    let mut text = link.text(index);
                     // As for a card without a file.
                     if link.dhcp4 && node.get("mtu").is_none() {
                         text += "\n[DHCPv4]\nUseMTU=yes\n";
