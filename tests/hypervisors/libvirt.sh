@@ -77,6 +77,7 @@ echo '--- It becomes a template'
 printf '[Service]\nExecStart=/bin/sleep 1d\n[Install]\nWantedBy=multi-user.target\n' |
     guest 'sudo tee /etc/systemd/system/own.service && sudo systemctl enable own && docker volume create kept'
 prints 'add --yes' guest sudo hostos template
+prints 'core/.ssh/authorized_keys.* may log in to every copy' guest sudo hostos template
 guest sudo hostos template --yes
 eventually prints 'shut off' virsh domstate builder
 grep 'is a template now' builder.log

@@ -3,6 +3,7 @@
 //! Only this command takes an identity away. A restored backup and a moved disk can have another firmware UUID, network
 //! card and `instance-id`, just as a copy has, so no boot could tell them apart.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -44,6 +45,9 @@ const OBSTACLES: [(&str, &str); 6] = [
 
 pub(crate) fn run(host: &Host, is_confirmed: bool) -> Result<String> {
     let files = identity(host)?;
+    for file in login_files(host) {
+        eprintln!("warning: the keys in {file} stay, and may log in to every copy");
+    }
     ensure!(
         is_confirmed,
         "this machine will lose its name, ids and ssh host key, and power off; add --yes to confirm"
@@ -80,6 +84,19 @@ fn identity(host: &Host) -> Result<Vec<String>> {
         bail!("{file:?} has a line break in its name, so nothing was changed");
     }
     Ok(files)
+}
+
+/// The files with authorized keys in all home directories.
+fn login_files(host: &Host) -> BTreeSet<String> {
+    let mut files = BTreeSet::new();
+    for home in host.read("/etc/passwd").lines().filter_map(|line| line.split(':').nth(5)) {
+        let main = format!("{home}/.ssh/authorized_keys");
+        let further = fs::read_dir(host.path(&format!("{main}.d"))).into_iter().flatten().flatten();
+        files.extend(further.map(|entry| format!("{main}.d/{}", entry.file_name().display())));
+        files.extend([format!("{main}2"), main]);
+    }
+    files.retain(|file| fs::metadata(host.path(file)).is_ok_and(|found| found.len() > 0));
+    files
 }
 
 fn data_root(host: &Host) -> Result<String> {
