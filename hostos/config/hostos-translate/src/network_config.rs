@@ -14,6 +14,19 @@ use crate::yaml::{Node, Result};
 /// Declared routes win over leased ones, whose metrics are above 100.
 const FIRST_METRIC: usize = 10;
 
+/// The keys of netplan's `dhcp4-overrides`, each with networkd's name.
+const DHCP_OVERRIDES: [(&str, &str); 9] = [
+    ("hostname", "Hostname"),
+    ("route-metric", "RouteMetric"),
+    ("send-hostname", "SendHostname"),
+    ("use-dns", "UseDNS"),
+    ("use-domains", "UseDomains"),
+    ("use-hostname", "UseHostname"),
+    ("use-mtu", "UseMTU"),
+    ("use-ntp", "UseNTP"),
+    ("use-routes", "UseRoutes"),
+];
+
 /// A config with one `.network` file for each link.
 ///
 /// # Errors
@@ -50,6 +63,8 @@ struct Link {
     /// The lines of each `[Route]`, and the line of its metric, which may be empty.
     routes: Vec<(String, String)>,
     dhcp4: bool,
+    /// The lines of `[DHCPv4]` that follow the defaults, and so override them.
+    dhcp4_overrides: String,
     dhcp6: bool,
 }
 
@@ -64,6 +79,10 @@ impl Link {
         };
         let Self { matches, link, network, routes, .. } = self;
         let mut text = format!("[Match]\n{matches}\n[Link]\n{link}\n[Network]\nDHCP={dhcp}\n{network}");
+        if self.dhcp4 {
+            let use_mtu = !link.contains("MTUBytes=");
+            text += &format!("\n[DHCPv4]\nUseMTU={use_mtu}\nUseDomains=true\n{}", self.dhcp4_overrides);
+        }
         let default_metric = format!("Metric={}\n", FIRST_METRIC + position);
         for (route, metric) in routes {
             text +=
@@ -169,8 +188,18 @@ fn version_2<'n>(out: &mut Output, root: &'n Node) -> Result<Vec<(Link, &'n Node
 }
 
 fn ethernet(out: &mut Output, name: &str, node: &Node) -> Result<Link> {
-    let known =
-        ["match", "dhcp4", "dhcp6", "addresses", "gateway4", "gateway6", "nameservers", "routes", "mtu"];
+    let known = [
+        "match",
+        "dhcp4",
+        "dhcp4-overrides",
+        "dhcp6",
+        "addresses",
+        "gateway4",
+        "gateway6",
+        "nameservers",
+        "routes",
+        "mtu",
+    ];
     check_keys(out, node, &known)?;
     let flag = |key| node.get(key).map_or(Ok(false), Node::boolean);
     let mut link = Link {
@@ -187,6 +216,12 @@ fn ethernet(out: &mut Output, name: &str, node: &Node) -> Result<Link> {
         }
     } else {
         link.matches = format!("Name={name}\n");
+    }
+    if let Some(overrides) = node.get("dhcp4-overrides") {
+        check_keys(out, overrides, &DHCP_OVERRIDES.map(|(key, _)| key))?;
+        for (key, setting) in DHCP_OVERRIDES {
+            link.dhcp4_overrides += &lines(setting, overrides.get(key))?;
+        }
     }
     if let Some(servers) = node.get("nameservers") {
         check_keys(out, servers, &["addresses", "search"])?;

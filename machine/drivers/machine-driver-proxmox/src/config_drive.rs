@@ -26,8 +26,9 @@ pub(crate) fn build(settings: &Proxmox, ignition: &str, mac: &str) -> serde_json
 
 fn network(settings: &Proxmox, mac: &str) -> String {
     let Some(address) = &settings.address else {
-        let dns = settings.dns.map(|it| format!("DNS={it}\n\n[DHCPv4]\nUseDNS=no\n")).unwrap_or_default();
-        return format!("[Match]\nMACAddress={mac}\n\n[Network]\nDHCP=ipv4\n{dns}");
+        let dns = settings.dns.map(|it| format!("DNS={it}\n")).unwrap_or_default();
+        let lease = format!("[DHCPv4]\nUseMTU=true\nUseDomains=true\nUseDNS={}\n", dns.is_empty());
+        return format!("[Match]\nMACAddress={mac}\n\n[Network]\nDHCP=ipv4\n{dns}\n{lease}");
     };
     let gateway = settings.gateway.map(|it| format!("Gateway={it}\n")).unwrap_or_default();
     let dns = settings.dns.or(settings.gateway).map(|it| format!("DNS={it}\n")).unwrap_or_default();

@@ -20,11 +20,7 @@ pub fn parse_network_data(source: &[u8], name: &str) -> std::result::Result<Pars
         for (index, node) in list(&root, "links").into_iter().enumerate() {
             match link(&root, node) {
                 Ok(Some(link)) => {
-                    let mut text = link.text(index);
-                    // As for a card without a file.
-                    if link.dhcp4 && node.get("mtu").is_none() {
-                        text += "\n[DHCPv4]\nUseMTU=yes\n";
-                    }
+                    let text = link.text(index);
                     let path = format!("/etc/systemd/network/zz-cloud-{index}.network");
                     out.add_file(&path, 0o644, text.as_bytes(), &node.at);
                 }
