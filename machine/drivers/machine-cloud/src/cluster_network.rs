@@ -104,7 +104,7 @@ impl ClusterNetwork {
             return Ok(());
         }
         let _lock = self.lock(call, machine)?;
-        if self.other_users(machine)?.is_empty() {
+        if self.other_users(machine)?.is_empty() && !self.is_one_of_several_leftovers(machine)? {
             remove(self.owner(machine)?)?;
         }
         Ok(std::fs::remove_file(&claim).map_err(|error| {
@@ -139,6 +139,16 @@ impl ClusterNetwork {
              `rmachine cluster port ls {}`",
             self.cluster
         ));
+    }
+
+    /// `gc` removes leftover machines one by one, and the later ones still need their firewall.
+    fn is_one_of_several_leftovers(&self, machine: &MachineDir) -> Result<bool, DriverError> {
+        let leftovers = main_store(machine)?
+            .leftovers()
+            .map_err(|error| DriverError::failed("could not list the leftover machines").source(error))?;
+        let dirs = leftovers.iter().map(|(store, record)| store.machine(&record.name));
+        let users: Vec<_> = dirs.filter(|dir| claims::file(dir, self.id).exists()).collect();
+        Ok(users.len() > 1 && users.contains(&machine.dir))
     }
 
     fn other_users(&self, machine: &MachineDir) -> Result<Vec<MachineName>, DriverError> {
