@@ -251,6 +251,8 @@ impl Api {
         };
         match role {
             CertificateRole::Admin => Ok(()),
+            // The router skips these slashes, so the rules below would judge another path.
+            _ if inside.starts_with("//") => Err("the path has a doubled slash".into()),
             // A token is worth more than a look.
             _ if inside.starts_with("/join/tokens") => {
                 Err("only an administrator's certificate shows join tokens".into())
