@@ -148,7 +148,11 @@ fn a_certificate_decides_what_its_holder_may_do() {
     assert_eq!(put("admin").expect("an answer").status, 201);
     let answer = list("reader").expect("an answer");
     assert_eq!(answer.json()["units"][0]["name"], "a.service");
-    for (method, path) in [("DELETE", "/fleet/v1/units/a.service"), ("PUT", "/fleet/v1/drain/m1")] {
+    for (method, path) in [
+        ("DELETE", "/fleet/v1/units/a.service"),
+        ("PUT", "/fleet/v1/drain/m1"),
+        ("GET", "/fleet/v1//join/tokens"),
+    ] {
         assert_eq!(call(&ours, "reader", port, method, path, "").expect("an answer").status, 403);
     }
     let refused = list("").expect("an answer");
