@@ -1,5 +1,6 @@
 // The frame: navigation, the state of the connection, the keyboard.
 import { signIn } from './api.js';
+import { auditView } from './audit.js';
 import { byId, compose, h, patch, redraw, slot } from './dom.js';
 import { capitalized, clock, duration, number } from './format.js';
 import {
@@ -28,6 +29,7 @@ const VIEWS = [
   { name: 'services', create: servicesView, kinds: ['service'], listed: hasEngines },
   { name: 'store', create: storeView, kinds: ['store', 'member'], listed: hasCluster },
   { name: 'events', create: eventsView },
+  { name: 'audit', create: auditView, listed: () => hasCluster() && hasEngines() },
   { name: 'problems', create: problemsView, listed: () => false },
 ];
 const SHORTCUTS = [

@@ -47,6 +47,7 @@ const ASSETS: [Asset; 4] = [
             "lists.js",
             "overview.js",
             "store.js",
+            "audit.js",
             "log.js",
             "panel.js",
             "main.js"

@@ -7,6 +7,7 @@
 // Proving the nested futures of swarm mode `Send` takes more than the default.
 #![recursion_limit = "256"]
 
+mod access;
 mod agent;
 mod api;
 mod config;

@@ -42,8 +42,13 @@ async fn follow(registry: &Registry, api: &Api, file: &Path) -> Result<()> {
     let (_, revision) = registry.revoked().await?;
     let mut watch = registry.watch_revoked(revision).await?;
     let mut roots_changed = api.node().map(|node| node.changed.subscribe());
+    let mut users = api.access.users.subscribe();
     loop {
-        let (serials, number) = serials(registry).await?;
+        let (mut serials, number) = serials(registry).await?;
+        // A restore can take these out of the registry's list, but not out of this machine's.
+        serials.extend(users.borrow_and_update().removed.iter().cloned());
+        serials.sort();
+        serials.dedup();
         let authorities = authorities(api).await?;
         let content = (Vec::from_iter(authorities.iter().map(|it| it.pair().cert.clone())), serials.clone());
         if written.as_ref() != Some(&content) {
@@ -58,6 +63,7 @@ async fn follow(registry: &Registry, api: &Api, file: &Path) -> Result<()> {
         tokio::select! {
             changed = watch.next() => drop(changed?),
             Some(()) = async { roots_changed.as_mut()?.changed().await.ok() } => {}
+            Ok(()) = users.changed() => {}
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }

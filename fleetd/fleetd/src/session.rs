@@ -56,6 +56,9 @@ impl Session {
         if session.api.identity().is_some() {
             session.spawn(revoked::keep(session.api.clone(), client));
         }
+        if session.api.access.is_enabled() {
+            session.tasks.spawn(crate::access::keep(session.api.clone()));
+        }
         session.spawn(session.api.clone().run_rollouts());
         if !config.disable_engine {
             session.tasks.spawn(trim_heap());

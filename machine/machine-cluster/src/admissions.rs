@@ -1,8 +1,9 @@
 //! Who belongs to a cluster. A restore must not set that back: a machine that was removed since the backup would be
-//! admitted again, and a token that was replaced would be valid again.
+//! admitted again, and a token that was replaced would be valid again. The audit log stays too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use access_core::audit::PREFIX as AUDIT;
 use kv_client::pb::{RangeRequest, RequestOp};
 use kv_client::{Client, Txn, op, prefix_end};
 use serde::{Deserialize, Serialize};
@@ -46,7 +47,7 @@ impl Admissions {
     /// As one member has them; it needs no quorum.
     pub(crate) async fn read(client: &Client) -> kv_client::Result<Self> {
         let mut keys = BTreeMap::new();
-        for prefix in [JOIN, SETTINGS, RECORD, PUBLIC, REPORTS, NODES] {
+        for prefix in [JOIN, SETTINGS, RECORD, PUBLIC, REPORTS, NODES, AUDIT] {
             let range_end = prefix_end(prefix.as_bytes());
             let request =
                 RangeRequest { key: prefix.into(), range_end, serializable: true, ..Default::default() };
@@ -78,7 +79,8 @@ impl Admissions {
             // Without a record, the managers write a new one.
             writes.extend([RECORD, ROOTS].map(|key| (key.to_owned(), self.0.get(key).cloned())));
         }
-        let kept = self.0.iter().filter(|(key, _)| key.starts_with(JOIN) || key.starts_with(SETTINGS));
+        let kept =
+            self.0.iter().filter(|(key, _)| [JOIN, SETTINGS, AUDIT].iter().any(|it| key.starts_with(it)));
         writes.extend(kept.map(|(key, value)| (key.clone(), Some(value.clone()))));
         writes.extend(self.present_roles(restored));
         let former_managers: Vec<String> =

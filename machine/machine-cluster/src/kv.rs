@@ -71,12 +71,14 @@ impl Kv {
             (machine.record.name.clone(), endpoint(machine, KV_PORT), endpoint(machine, FLEET_PORT))
         };
         let dir = context.store.cluster(name);
-        Ok(Self {
+        let kv = Self {
             name: name.clone(),
             tls: tls(&dir)?,
             runtime: tasks::runtime()?,
             machines: found.iter().map(at).collect(),
-        })
+        };
+        crate::users::renew(&dir, &kv);
+        Ok(kv)
     }
 
     /// Sends later requests only to the machines for which `keep` holds.
@@ -87,6 +89,20 @@ impl Kv {
     /// The kv endpoints, by machine.
     pub fn endpoints(&self) -> impl Iterator<Item = (&MachineName, &str)> {
         self.machines.iter().filter_map(|(name, kv, _)| Some((name, kv.as_deref()?)))
+    }
+
+    /// The same for fleetd.
+    pub(crate) fn fleet_endpoints(&self) -> impl Iterator<Item = (&MachineName, &str)> {
+        self.machines.iter().filter_map(|(name, _, fleet)| Some((name, fleet.as_deref()?)))
+    }
+
+    /// A request below `/access`.
+    pub(crate) fn call_for_users(&self, request: Request) -> Result<Value, Failure> {
+        self.call_fleet_within(request, CHANGE_TIMEOUT).map_err(|error| match error {
+            RequestError::Unknown { .. } => Failure::new("a manager is too old for users")
+                .hint("upgrade all machines with `rmachine upgrade`"),
+            other => other.into(),
+        })
     }
 
     /// The member list, from the first one that answers.
@@ -397,6 +413,10 @@ enum RequestError {
 
 impl RequestError {
     fn answered(url: String, status: u16, text: &str) -> Self {
+        let answer: Value = serde_json::from_str(text).unwrap_or_default();
+        if let (403, Some(reason)) = (status, answer["error"]["message"].as_str()) {
+            return Self::Refused(reason.to_owned());
+        }
         Self::Answered { url, status, body: text.trim().to_owned() }
     }
 }

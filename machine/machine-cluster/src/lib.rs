@@ -10,6 +10,7 @@
 //! | certificates | [`keys`], [`authority`], [`applications`] |
 //! | network | [`switch`], [`routing`], [`firewall`], [`ports`], [`addresses`], [`moved`] |
 //! | disasters | [`backup`], [`restore`], [`recover`], [`detached`] |
+//! | who has access | [`users`] |
 //! | Kubernetes on a cluster | [`kubernetes`] |
 //!
 //! It is a part of the program `rmachine`: it reports to the user on stderr, and starts that program's hidden commands.
@@ -45,3 +46,4 @@ pub mod restore;
 pub mod roles;
 pub mod routing;
 pub mod switch;
+pub mod users;

@@ -179,6 +179,7 @@ fn replace(
     }
     std::fs::remove_file(dir.join(PENDING)).map_err(failed)?;
     wait_for_fleet(context, name, &Vec::from_iter(machines.iter().map(|it| it.record.name.clone())))?;
+    machine_control::failure::warn(crate::users::repeat_removals(context, name));
     if has_copy {
         eprintln!("hint: the replaced data is kept in {}", dir.join(COPY).display());
     } else {

@@ -9,6 +9,7 @@ pub mod background;
 pub mod certificate;
 pub mod confirm;
 pub mod context;
+pub mod credential;
 pub mod daemon_json;
 pub mod diagnosis;
 pub mod drivers;

@@ -37,6 +37,7 @@ pub fn target(machine: &Machine) -> Result<Target, Failure> {
         let bytes = machine_store::read(path)?;
         Ok::<_, Failure>(String::from_utf8_lossy(&bytes).into_owned())
     };
+    let is_users_key = joined::login::use_personal_key(machine)?;
     let foreign = foreign_key(machine)?;
     let known_hosts = dir.join("known_hosts");
     let mut target = Target {
@@ -47,7 +48,7 @@ pub fn target(machine: &Machine) -> Result<Target, Failure> {
         limit: CONNECT,
     };
     if let Some(member) = Membership::of(&machine.record) {
-        joined::login::prepare(machine, member, &target, &known_hosts)?;
+        joined::login::prepare(machine, member, &target, &known_hosts, is_users_key)?;
     } else if foreign.is_some() && !machine_store::is_there(&known_hosts)? {
         pin(name, &target, &known_hosts)?;
     }

@@ -20,9 +20,8 @@ use kube_pki::Subject;
 use machine_core::driver::DriverError;
 use net_transport::tls::Trust;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use time::format_description::well_known::Rfc3339;
-use time::{Duration, OffsetDateTime};
+use serde_json::Value;
+use time::OffsetDateTime;
 
 use crate::{Result, could_not};
 
@@ -31,8 +30,6 @@ const SECRETS: &str = "secrets.json";
 const CA: &str = "ca.pem";
 const ADMIN: &str = "admin.pem";
 const ADMIN_USER: &str = "rmachine-admin";
-/// After this a client that keeps running calls rmachine again, which restarts a forwarder that has ended.
-const CREDENTIAL_LIFE: Duration = Duration::minutes(5);
 
 /// The files of one cluster's Kubernetes. They need not exist.
 #[derive(Clone, Debug)]
@@ -154,13 +151,8 @@ impl Directory {
 
     /// What a credential plugin of kubectl prints.
     pub fn exec_credential(&self) -> Result<String> {
-        let now = OffsetDateTime::now_utc();
-        let (cert, key) = self.admin(now)?;
-        let until = (now + CREDENTIAL_LIFE).format(&Rfc3339).expect("the present has a date");
-        let status =
-            json!({"clientCertificateData": cert, "clientKeyData": key, "expirationTimestamp": until});
-        Ok(json!({"apiVersion": crate::kubeconfig::EXEC_API, "kind": "ExecCredential", "status": status})
-            .to_string())
+        let (cert, key) = self.admin(OffsetDateTime::now_utc())?;
+        Ok(crate::kubeconfig::exec_credential(&cert, &key))
     }
 
     /// The administrator's client of the API server at this address, which its certificate need not name.
@@ -205,6 +197,8 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use kube_core::Version;
+
+    use time::Duration;
 
     use super::*;
 

@@ -11,6 +11,7 @@ mod lab;
 pub mod machines;
 mod namespaces;
 mod node;
+pub mod users;
 
 use std::time::Duration;
 

@@ -56,6 +56,8 @@ pub fn install(node: &Node, id: &str, config: &serde_json::Value) {
         write(file["path"].as_str().unwrap(), &contents);
     }
     node.must("mkdir -p bin var/lib host/units/multi-user.target.wants; cp /etc/passwd /etc/group etc; echo core:x:500: >>etc/group");
+    // fleetd writes administrators' ssh keys into these homes, which must not be this computer's.
+    node.must("mkdir -p var/lib/root; sed -i -e '/^core:/d' -e 's|^root:.*|root:x:0:0::/var/lib/root:/bin/sh|' etc/passwd");
     for (name, program) in [
         ("kvd", "kvd"),
         ("fleetd", "fleetd"),

@@ -15,6 +15,7 @@ const TEST_SUPPORT: &[&str] = &["must-run", "test-kit"];
 
 /// Crates that take time, disk and network as arguments.
 pub(crate) const PURE: &[&str] = &[
+    "access-core",
     "autoscale-core",
     "cluster-core",
     "discovery-core",

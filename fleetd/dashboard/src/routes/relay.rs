@@ -67,6 +67,7 @@ impl Dashboard {
         let request = fleet_client::Request::new(head.method.clone(), &path);
         let response = match (head.method.as_str(), resource.split('/').next()) {
             ("GET", Some("units" | "why" | "journal" | "metrics")) => cluster.get(request).await,
+            ("GET", _) if resource == "access/audit" => cluster.get(request).await,
             ("PUT", Some("units" | "drain")) | ("DELETE", Some("drain")) => {
                 cluster.change(request.with_body(read_body(body, MAX_REQUEST).await?)).await
             }

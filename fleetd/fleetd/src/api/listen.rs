@@ -24,6 +24,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::activation::{self, Socket};
 use super::{Api, Role};
+use crate::access::Caller;
 use crate::config::Config;
 use crate::floating::certificate::Certificates;
 
@@ -31,6 +32,8 @@ const HEADER_LIMIT: Duration = Duration::from_secs(30);
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// A machine that leaves revokes its own certificate, and still needs the answer.
 const LAST_ANSWER_LIMIT: Duration = Duration::from_secs(10);
+/// The same for a user, whose streams must end within ten seconds.
+const USERS_LAST_ANSWER_LIMIT: Duration = Duration::from_secs(4);
 /// Connections that one listener serves at once. Each machine of a cluster keeps a few to a manager.
 pub(crate) const CONNECTIONS: usize = 16_384;
 
@@ -42,6 +45,8 @@ pub(crate) type Listening = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub(crate) struct Identity {
     pub(crate) server: Arc<ServerConfig>,
     pub(crate) client: Arc<ClientConfig>,
+    /// The digests of the CAs that it trusts.
+    pub(crate) roots: Arc<[String]>,
     floating: Arc<Certificates>,
 }
 
@@ -50,7 +55,9 @@ impl Identity {
     pub(crate) fn load(config: &Config) -> Result<Option<Self>> {
         let [Some(ca), Some(cert), Some(key)] = &config.tls else { return Ok(None) };
         let mut roots = RootCertStore::empty();
-        for certificate in certificates(ca)? {
+        let trusted = certificates(ca)?;
+        let digests = trusted.iter().map(|it| access_core::digest(it)).collect();
+        for certificate in trusted {
             roots.add(certificate).with_context(|| format!("{} holds no CA certificate", ca.display()))?;
         }
         let roots = Arc::new(roots);
@@ -61,7 +68,12 @@ impl Identity {
         let verifier = net_tls::clients_of(Arc::clone(&roots)).allow_unauthenticated().build()?;
         let server = net_tls::server(Some(verifier)).with_single_cert(chain.clone(), key.clone_key())?;
         let client = net_tls::client(ServerCheck::Roots(roots)).with_client_auth_cert(chain, key)?;
-        Ok(Some(Self { server: Arc::new(server), client: Arc::new(client), floating: Arc::default() }))
+        Ok(Some(Self {
+            server: Arc::new(server),
+            client: Arc::new(client),
+            roots: digests,
+            floating: Arc::default(),
+        }))
     }
 
     /// With a certificate for the address that the client of `api` has called.
@@ -191,7 +203,8 @@ pub(crate) async fn serve_tls_connection(stream: Box<dyn Wire>, source: Option<S
         }
         _ => None,
     };
-    let api = Api { source: source.map(|it| it.ip().to_canonical()), serial, ..api };
+    let caller = certificate.and_then(Caller::of).map(Arc::new);
+    let api = Api { source: source.map(|it| it.ip().to_canonical()), serial, caller, ..api };
     tokio::select! {
         () = serve_client(Box::new(stream), api.clone(), role, certificate) => {}
         () = until_revoked(&api) => tracing::debug!("closing a connection whose certificate is revoked"),
@@ -200,7 +213,10 @@ pub(crate) async fn serve_tls_connection(stream: Box<dyn Wire>, source: Option<S
 
 /// Requests are refused at once. This ends the streams that were opened before.
 async fn until_revoked(api: &Api) {
-    let Some(serial) = &api.serial else { return std::future::pending().await };
+    let Some(serial) = &api.serial else {
+        api.until_user_ends().await;
+        return tokio::time::sleep(USERS_LAST_ANSWER_LIMIT).await;
+    };
     api.revoked.until_listed(serial).await;
     tokio::time::sleep(LAST_ANSWER_LIMIT).await;
 }
@@ -234,6 +250,7 @@ where
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_LIMIT)
         .serve_connection(io, service)
+        .with_upgrades()
         .await;
     if let Err(error) = served {
         tracing::debug!(%error, "connection ended");

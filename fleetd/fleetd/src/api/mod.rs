@@ -3,7 +3,8 @@
 //!
 //! On a unix socket everyone who may open it is an administrator. On TCP a client's certificate says what
 //! it may do ([`CertificateRole`]): everything, only read, or, for a machine, read and see to its own
-//! membership. Without a certificate one may ask for the authority's and join with a token, nothing else.
+//! membership. Without a certificate one may ask for the authority's and join or log in with a token, nothing else.
+//! A named user's requests are decided by `access_core::table` instead.
 
 mod activation;
 mod addresses;
@@ -29,9 +30,12 @@ mod tokens;
 mod units;
 mod updates;
 pub(crate) mod usage;
+mod users;
 
 use std::sync::{Arc, OnceLock, RwLock, Weak};
 
+use access_core::table;
+use access_core::wire::NewUser;
 use anyhow::Result;
 use fleet_join::{CertificateRole, Issued, Member};
 use fleet_registry::{MachineRecord, Registry, RegistryError, Snapshot};
@@ -39,6 +43,7 @@ use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 use tokio::sync::watch;
 
+use crate::access::{Access, Caller, kubernetes};
 use crate::config::Config;
 use crate::floating::Floating;
 use crate::format::FormatGate;
@@ -84,9 +89,12 @@ pub(crate) struct Api {
     pub(crate) member_life: time::Duration,
     node: Arc<OnceLock<Weak<crate::swarm::Node>>>,
     /// The address of the client, in the clone that serves a TLS connection.
-    source: Option<std::net::IpAddr>,
+    pub(crate) source: Option<std::net::IpAddr>,
     /// The serial number of that client's certificate, if it is a machine's.
     serial: Option<Arc<str>>,
+    /// That client, if it is a user.
+    pub(crate) caller: Option<Arc<Caller>>,
+    pub(crate) access: Arc<Access>,
     pub(crate) revoked: Revoked,
     pub(crate) floating: Arc<Floating>,
     /// The floating address that the client has called, in the clone that serves its connection.
@@ -111,6 +119,8 @@ impl Api {
             dashboard: ::dashboard::Member::default(),
             source: None,
             serial: None,
+            caller: None,
+            access: Arc::new(Access::new(config)),
             revoked: Revoked::default(),
             floating: Arc::default(),
             called: None,
@@ -188,8 +198,12 @@ impl Api {
         if let Some(refusal) = dashboard::refuse_other_sites(self, &request) {
             return refusal;
         }
-        if let Err(message) = self.permit(&role, request.method(), &path).await {
-            return error(StatusCode::FORBIDDEN, &message);
+        let is_for_kubernetes = path.starts_with(kubernetes::PATH);
+        match self.authorize(&role, request.method(), &path).await {
+            Ok(user) if is_for_kubernetes => return kubernetes::serve(self, &role, user, request).await,
+            Err(message) if is_for_kubernetes => return kubernetes::status(StatusCode::FORBIDDEN, &message),
+            Ok(_) => {}
+            Err(message) => return error(StatusCode::FORBIDDEN, &message),
         }
         if request.method() != Method::GET
             && let Err(failure) = self.format.check().await
@@ -233,7 +247,38 @@ impl Api {
         }
     }
 
-    /// May this client do that?
+    /// Decides a request, and records it if it is refused or a person's change. Returns the terms of a user.
+    async fn authorize(&self, role: &Role, method: &Method, path: &str) -> Result<Option<NewUser>, String> {
+        let below_base =
+            fleet_api::BASE_PATHS.iter().find_map(|base| path.strip_prefix(base)?.strip_prefix('/'));
+        // With a second slash, it would look like a path outside the base.
+        let route = below_base.filter(|rest| !rest.starts_with('/')).unwrap_or(path);
+        let decision = match self.user().await {
+            Ok(Some(user)) => {
+                table::permit(user.role, table::Api::Fleet, method.as_str(), route).map(|()| Some(user))
+            }
+            Ok(None) => self.permit(role, method, path).await.map(|()| None),
+            Err(ended) => Err(ended),
+        };
+        // The first two record their requests themselves, and the others are the routine of machines.
+        let unrecorded = [
+            "access/",
+            kubernetes::PATH,
+            crate::swarm::PEER_PATH,
+            "join/renew",
+            "updates/status/",
+            "updates/v1/",
+        ];
+        let is_change = !method.is_safe()
+            && *role != Role::Anonymous
+            && !unrecorded.iter().any(|it| route.starts_with(it));
+        if is_change || decision.is_err() {
+            self.audit(role, &format!("{method} {path}"), decision.as_ref().err().map(String::as_str));
+        }
+        decision
+    }
+
+    /// May this client, which is not a user, do that?
     async fn permit(&self, role: &Role, method: &Method, path: &str) -> Result<(), String> {
         let inside = fleet_api::BASE_PATHS.iter().find_map(|base| path.strip_prefix(base)).unwrap_or(path);
         let reads = matches!(*method, Method::GET | Method::HEAD);
@@ -241,7 +286,7 @@ impl Api {
             Role::Known(role) => role,
             Role::Anonymous => {
                 return match (method, inside) {
-                    (&Method::GET, "/join/authority") | (&Method::POST, "/join") => Ok(()),
+                    (&Method::GET, "/join/authority") | (&Method::POST, "/join" | "/access/login") => Ok(()),
                     _ => Err(
                         "this needs a client certificate of the cluster: --ca-file, --cert-file, --key-file"
                             .into(),
@@ -280,7 +325,7 @@ impl Api {
                 // Another machine may pass a request to join on to this one: the token decides.
                 let may = reads
                     || inside.starts_with("/updates/")
-                    || ["/join", "/join/renew"].contains(&inside)
+                    || ["/join", "/join/renew", "/access/audit"].contains(&inside)
                     || own.iter().any(|it| it == inside);
                 if may {
                     Ok(())
@@ -328,6 +373,7 @@ impl Api {
             ("machines", None) => self.machines(request).await,
             ("machines", Some(id)) => self.machine(id, role, &request).await,
             ("join", item) => self.join_resource(item, role, request).await,
+            ("access", Some(path)) => self.access(path, role, request).await,
             ("discovery", None) => Ok(reply::json(&discovery::document())),
             ("why", Some(name)) => self.why(name).await,
             ("previous", Some(name)) => self.previous(name).await,

@@ -2,7 +2,7 @@
 //!
 //! | connection | from | to |
 //! | --- | --- | --- |
-//! | the Docker API | an administrator or a manager | a manager |
+//! | the Docker API | an administrator, a manager, or a user within its role | a manager |
 //! | a tunnel to the engine | the same | any node |
 
 use std::collections::BTreeMap;
@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::{Membership, Node};
+use crate::access::docker::Person;
 use crate::api::{Api, Role};
 use crate::view::View;
 
@@ -39,8 +40,25 @@ pub(crate) async fn intercept(api: &Api, role: &Role, stream: Stream) -> Option<
     if purpose == Purpose::Other {
         return Some(stream);
     }
+    let guard = |node: &Arc<Node>| {
+        Box::new(Person { api: api.clone(), client: role.clone(), node: Arc::clone(node) })
+    };
+    let is_person = !matches!(role, Role::Known(CertificateRole::Machine { .. }));
     let serving: BoxFuture<'_, ()> = match admit(api, role, purpose).await {
-        Err(error) => Box::pin(port::reject(stream, error)),
+        Err(error) => {
+            if error.status == 403 {
+                api.audit(role, "connect to the Docker API", Some(&error.message));
+            }
+            Box::pin(port::reject(stream, error))
+        }
+        Ok(node) if purpose == Purpose::Docker && is_person => {
+            Arc::clone(&node.endpoint).serve_guarded(stream, guard(&node))
+        }
+        Ok(node) if api.caller.is_some() => Arc::clone(&node.endpoint).serve_guarded_tunnel(
+            stream,
+            guard(&node),
+            node.membership.engine_socket(),
+        ),
         Ok(node) if purpose == Purpose::Docker => Arc::clone(&node.endpoint).serve(stream),
         Ok(node) => {
             let socket = node.membership.engine_socket();
@@ -62,7 +80,9 @@ pub(crate) async fn intercept(api: &Api, role: &Role, stream: Stream) -> Option<
 async fn admit(api: &Api, role: &Role, purpose: Purpose) -> Result<Arc<Node>, ApiError> {
     let node = api.node().ok_or_else(|| ApiError::new(503, "this machine does not serve swarm mode"))?;
     api.check_serial().await.map_err(|reason| ApiError::new(403, reason))?;
+    let user = api.user().await.map_err(|reason| ApiError::new(403, reason))?;
     let is_permitted = match role {
+        _ if user.is_some() => true,
         Role::Known(CertificateRole::Admin) => true,
         Role::Known(CertificateRole::Machine { id, role: MemberRole::Manager }) => {
             node.membership.is_still_manager(id).await

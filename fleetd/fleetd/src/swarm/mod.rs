@@ -85,7 +85,7 @@ impl Setup {
 pub(crate) struct Node {
     membership: Arc<Membership>,
     pub(crate) control: Control,
-    endpoint: Arc<swarm_endpoint::Endpoint>,
+    pub(crate) endpoint: Arc<swarm_endpoint::Endpoint>,
     /// Set once the swarm's record exists and lists this manager.
     prepared: OnceCell<()>,
     /// Signals changes of the record, the managers and the roles.

@@ -36,6 +36,11 @@ impl Node {
         self.route_peer(caller, role, request).await.unwrap_or_else(error::to_peer)
     }
 
+    /// Posts to the first other manager that answers.
+    pub(crate) async fn post_to_manager(&self, path: &str, body: Bytes) -> Result<()> {
+        self.membership.call_manager(Method::POST, path, body).await.map(drop)
+    }
+
     async fn route_peer(&self, caller: &str, role: MemberRole, request: Request<Bytes>) -> Result<Reply> {
         let path: Vec<&str> = request.uri().path().trim_start_matches(PEER_PATH).split('/').collect();
         if ["register", "ready", "leave", "data"].contains(&path[0]) {

@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::error::{self, status};
 use super::{Node, Result};
+use crate::access::docker;
 use crate::api::reply::{self, Reply, empty, json};
 use crate::api::{CONNECTIONS, peer, query};
 
@@ -142,7 +143,13 @@ impl Node {
         self.prepare()
             .await
             .map_err(|error| self.certificate_problem().map_or(error, |it| status(503, it)))?;
-        match (request.method().as_str(), request.uri().path()) {
+        let path = request.uri().path();
+        // The engine passes requests about networks on without their query.
+        if !request.method().is_safe() && !flag(&request, docker::AUDITED) && !path.starts_with("/networks") {
+            let action = docker::describe(self, request.method().as_str(), path, request.body());
+            self.membership.api.audit_as("(engine)", Some(access_core::Role::Admin), &action, None);
+        }
+        match (request.method().as_str(), path) {
             ("GET", "/swarm") => return Ok(json(&self.inspect().await?)),
             ("GET", "/swarm/unlockkey") => return Ok(json(&self.unlock_key().await?)),
             ("POST", "/swarm/update") => return self.update(&request).await.map(|()| empty(StatusCode::OK)),

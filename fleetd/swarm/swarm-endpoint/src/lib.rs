@@ -30,6 +30,7 @@ mod settings;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+pub use api::guarded::{Filter, Guard};
 pub use cluster::{BoxFuture, Claim, Cluster, Member, Stream};
 pub use settings::Settings;
 

@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use etc_files::{Disk, Files as _};
 use jiff::Timestamp;
@@ -14,6 +15,31 @@ use crate::rights::{self, Rights};
 
 /// More than this is not a list of keys.
 const LARGEST: u64 = 1024 * 1024;
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A line that fleetd keeps for a user of the cluster. It ends with `ID rmachine-user=NAME`. Unlike other lines, it takes
+/// its open connections with it when it is removed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct UserLine {
+    path: PathBuf,
+    id: String,
+    pub(crate) name: String,
+}
+
+impl UserLine {
+    fn of(path: &Path, line: &str) -> Option<Self> {
+        let mut words = line.split_whitespace();
+        let name = words.next_back()?.strip_prefix("rmachine-user=")?.to_owned();
+        Some(Self { path: path.to_owned(), id: words.next_back()?.to_owned(), name })
+    }
+
+    pub(crate) async fn until_removed(&self) {
+        let is_own = |line: &str| Self::of(&self.path, line).as_ref() == Some(self);
+        while read(&self.path).is_some_and(|text| entries(&text).any(is_own)) {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+        }
+    }
+}
 
 /// What `offered` allows a client at `peer`; nothing if it is not among the account's keys. `patterns` are the arguments
 /// of `AuthorizedKeysFile`.
@@ -108,7 +134,7 @@ fn search(text: &str, offered: &PublicKey, peer: IpAddr, path: &Path) -> Option<
             continue;
         }
         match Rights::of(options, peer, Timestamp::now()) {
-            Ok(rights) => return Some(rights),
+            Ok(rights) => return Some(Rights { user: UserLine::of(path, line), ..rights }),
             // The same key may stand on a further line, with other options.
             Err(error) => skipped(&error),
         }

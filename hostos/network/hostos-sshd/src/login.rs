@@ -110,6 +110,10 @@ impl Login {
         self.settings.word("ForceCommand").or(self.key.command.as_deref())
     }
 
+    pub(crate) fn cluster_user(&self) -> Option<&keys::UserLine> {
+        self.key.user.as_ref()
+    }
+
     pub(crate) fn needs_touch(&self) -> bool {
         self.key.needs_touch
     }

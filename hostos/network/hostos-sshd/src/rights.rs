@@ -24,6 +24,8 @@ pub(crate) struct Rights {
     pub(crate) open: Option<Vec<HostPortPattern>>,
     /// The only places to listen on.
     pub(crate) listen: Option<Vec<HostPortPattern>>,
+    /// The key's line, if it is that of a cluster's user.
+    pub(crate) user: Option<crate::keys::UserLine>,
 }
 
 impl Default for Rights {
@@ -36,6 +38,7 @@ impl Default for Rights {
             needs_touch: true,
             open: None,
             listen: None,
+            user: None,
         }
     }
 }

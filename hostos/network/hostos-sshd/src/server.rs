@@ -11,7 +11,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 use russh::keys::PrivateKey;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::Notify;
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
@@ -134,18 +134,23 @@ async fn converse(stream: TcpStream, admitted: Admitted, server: Arc<Server>) {
         Ok(both) => both,
         Err(error) => return info!(%peer, %error, "connection ended before it began"),
     };
-    let logged_in = Arc::new(Notify::new());
-    let connection = Connection::new(Arc::clone(&server.options), config, ends, Arc::clone(&logged_in));
+    let (logged_in, mut login) = mpsc::channel(1);
+    let connection = Connection::new(Arc::clone(&server.options), config, ends, logged_in);
     let transport = Arc::new(config::transport(server.key.clone(), &settings));
     let session = async { russh::server::run_stream(transport, stream, connection).await?.await };
     tokio::pin!(session);
     let limit = settings.time("LoginGraceTime").unwrap_or(LOGIN_LIMIT);
-    tokio::select! {
+    let user = tokio::select! {
         ended = &mut session => return log_end(peer, ended),
-        () = logged_in.notified() => drop(startup),
+        Some(user) = login.recv() => user,
         () = tokio::time::sleep(limit), if !limit.is_zero() => return info!(%peer, "connection ended: no login"),
+    };
+    drop(startup);
+    let Some(user) = user else { return log_end(peer, session.await) };
+    tokio::select! {
+        ended = session => log_end(peer, ended),
+        () = user.until_removed() => info!(%peer, cluster_user = user.name, "connection ended: the user has no access"),
     }
-    log_end(peer, session.await);
 }
 
 /// Ends a connection when dropped. The session is a task of its own, which dropping its handle does not end.

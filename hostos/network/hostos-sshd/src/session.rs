@@ -7,13 +7,14 @@ use etc_files::sshd::Config;
 use russh::keys::ssh_key::{Algorithm, Certificate, HashAlg};
 use russh::server::{Auth, ChannelOpenHandle, Handler, Msg, PublicKeyOffer, Session, VerifiedPublicKey};
 use russh::{Channel, ChannelId, ChannelOpenFailure, Pty, Sig};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use crate::agent::Agent;
 use crate::child::{self, Control, Task};
 use crate::forward;
+use crate::keys::UserLine;
 use crate::listener::{ListenAddress, Listeners};
 use crate::login::{Attempt, Credential, Direction, Login};
 use crate::options::Options;
@@ -40,7 +41,7 @@ pub(crate) struct Connection {
     /// The algorithm of the last offer. russh does not repeat it with a certificate.
     offered: Option<Algorithm>,
     login: Option<Login>,
-    logged_in: Arc<Notify>,
+    logged_in: mpsc::Sender<Option<UserLine>>,
     sessions: HashMap<ChannelId, Pending>,
     agent: Option<Agent>,
     listeners: Listeners,
@@ -61,7 +62,7 @@ impl Connection {
         options: Arc<Options>,
         config: Arc<Config>,
         ends: Ends,
-        logged_in: Arc<Notify>,
+        logged_in: mpsc::Sender<Option<UserLine>>,
     ) -> Self {
         Self {
             options,
@@ -109,13 +110,14 @@ impl Connection {
         let id = credential.certificate.map(Certificate::key_id);
         let serial = credential.certificate.map(Certificate::serial);
         let ca = credential.certificate.map(|it| it.signature_key().fingerprint(HashAlg::Sha256).to_string());
-        info!(user, peer = %self.ends.client, id, serial, ca, "logged in");
+        let cluster_user = login.cluster_user().map(|line| line.name.as_str());
+        info!(user, peer = %self.ends.client, id, serial, ca, cluster_user, "logged in");
         // russh verifies the signature, but neither checks its flags nor passes them on.
         if crate::keys::is_fido(credential.algorithm) && login.needs_touch() {
             warn!(user, "this server cannot check whether the FIDO key was touched");
         }
+        self.logged_in.try_send(login.cluster_user().cloned()).map_err(|_| russh::Error::Disconnect)?;
         self.login = Some(login);
-        self.logged_in.notify_one();
         Ok(Auth::Accept)
     }
 

@@ -10,15 +10,15 @@ use machine_kubernetes::kubeconfig::{self, Entry};
 use machine_types::MachineName;
 use time::OffsetDateTime;
 
-use super::{directory, forwarder, update};
+use super::{directory, forwarder, update, user};
 
 pub fn select(context: &Context, name: &MachineName) -> Result<(), Failure> {
+    if user::is_logged_in(context, name) {
+        return user::select(context, name);
+    }
     let port = forwarder::ensure_anywhere(context, name)?.port();
     let directory = directory(context, name);
-    let program = current_exe().map_err(|error| Failure::because("could not find this program", &error))?;
-    let program = program.to_string_lossy();
-    let store = context.store.root().to_string_lossy();
-    let plugin = [&*program, "-s", &*store, "kubeconfig", name.as_str(), "--credential"].map(str::to_owned);
+    let plugin = plugin(context, name)?;
     let entry = Entry { cluster: name.as_str(), port, ca: &directory.ca()?, directory: directory.path() };
     let changed = kubeconfig::select(&files()?, &entry, &plugin)?;
     update(context, name, &|record| record.kubeconfigs.extend(changed.iter().cloned()))?;
@@ -37,6 +37,9 @@ pub fn unselect() -> Result<(), Failure> {
 
 /// A kubeconfig that works without rmachine's help, while the forwarder runs.
 pub fn standalone(context: &Context, name: &MachineName) -> Result<String, Failure> {
+    if user::is_logged_in(context, name) {
+        return user::standalone(context, name);
+    }
     let port = forwarder::ensure(context, name)?.port();
     let directory = directory(context, name);
     let (cert, key) = directory.admin(OffsetDateTime::now_utc())?;
@@ -46,6 +49,9 @@ pub fn standalone(context: &Context, name: &MachineName) -> Result<String, Failu
 
 /// What kubectl gets from its credential plugin, before it connects.
 pub fn credential(context: &Context, name: &MachineName) -> Result<String, Failure> {
+    if user::is_logged_in(context, name) {
+        return user::exec_credential(context, name);
+    }
     forwarder::ensure(context, name)?;
     Ok(directory(context, name).exec_credential()?)
 }
@@ -63,6 +69,14 @@ pub fn report_missing(programs: Option<&Programs>) {
     }
 }
 
-fn files() -> Result<Vec<PathBuf>, Failure> {
+/// The command that prints the credential.
+pub(super) fn plugin(context: &Context, name: &MachineName) -> Result<[String; 6], Failure> {
+    let program = current_exe().map_err(|error| Failure::because("could not find this program", &error))?;
+    let program = program.to_string_lossy();
+    let store = context.store.root().to_string_lossy();
+    Ok([&*program, "-s", &*store, "kubeconfig", name.as_str(), "--credential"].map(str::to_owned))
+}
+
+pub(super) fn files() -> Result<Vec<PathBuf>, Failure> {
     Ok(kubeconfig::files(var_os("KUBECONFIG"), var_os("HOME"))?)
 }

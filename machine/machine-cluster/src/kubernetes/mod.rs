@@ -7,6 +7,7 @@ pub mod forwarder;
 pub mod kubectl;
 pub mod setup;
 pub mod status;
+pub mod user;
 
 use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
@@ -90,5 +91,8 @@ fn manager(machine: &Machine) -> Result<Manager, Failure> {
 
 /// Removes the secrets and kubectl's context of a cluster whose machines are gone. Only warns.
 pub fn forget(context: &Context, cluster: &MachineName) {
+    if user::is_logged_in(context, cluster) {
+        user::forget(context, cluster);
+    }
     directory(context, cluster).remove().into_iter().for_each(|error| failure::warn(Err(error.into())));
 }

@@ -21,13 +21,14 @@ use tokio_rustls::TlsConnector;
 use super::Membership;
 use crate::failure::chain;
 use crate::machine::Machine;
-use crate::ssh;
+use crate::{credential, ssh};
 
 pub(super) const SSH_PORT: u16 = 22;
 /// Where fleetd listens after `docker swarm join`.
 const SWARM_PORT: u16 = 2377;
 /// Allows for one lost SYN. The kernel accepts a connection however busy the daemon is.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(2500);
+const RENEW_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE: usize = 1 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -90,6 +91,9 @@ impl Link {
 
     /// A connection to the socket of its engine. The caller sets a deadline.
     pub(super) async fn engine(&self) -> Result<Stream, LinkError> {
+        if let Ok(Err(error)) = timeout(RENEW_TIMEOUT, self.renew()).await {
+            tracing::debug!(%error, "credential not renewed");
+        }
         let request = http::Request::connect("engine:0").body(Vec::new().into()).map_err(io::Error::other)?;
         let response = exchange(self.fleetd().await?, request).await.map_err(io::Error::other)?;
         let status = response.status();
@@ -110,6 +114,21 @@ impl Link {
             Box::pin(async move { link.engine().await.map_err(|error| io::Error::other(chain(&error))) })
         });
         Client::new(remote, limit, MAX_RESPONSE)
+    }
+
+    /// Renews a user's certificate if that is due, since a user may run nothing but `docker` for months.
+    async fn renew(&self) -> io::Result<()> {
+        let keys = Store::at(&self.store).map_err(io::Error::other)?.cluster(&self.member.cluster);
+        if !self.member.serves_store || !credential::claim_renewal(&keys) {
+            return Ok(());
+        }
+        let request =
+            http::Request::post(format!("/fleet/v1{}", credential::RENEW_PATH)).body(Vec::new().into());
+        let stream = self.fleetd().await.map_err(io::Error::other)?;
+        let response =
+            exchange(stream, request.map_err(io::Error::other)?).await.map_err(io::Error::other)?;
+        let grant = body::read(response.into_body(), MAX_RESPONSE).await.map_err(io::Error::other)?;
+        credential::store(&keys, serde_json::from_slice(&grant)?).map_err(|it| io::Error::other(it.message))
     }
 
     async fn gateway(&self) -> Result<Session, LinkError> {

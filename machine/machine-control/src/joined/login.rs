@@ -2,7 +2,8 @@
 //!
 //! When a login fails, a short-lived container on the member's engine reads the public host key and authorises our
 //! login key. That connection is authenticated by the member's certificate. The container runs the machine's own
-//! shell, so no registry is needed.
+//! shell, so no registry is needed. The key of a user who has logged in is never authorised here: fleetd does that,
+//! and removes it with the user.
 
 use std::io;
 use std::path::Path;
@@ -23,14 +24,14 @@ use crate::ssh::ssh_failure;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Takes the login key and a user. A host key from Ignition has no `.pub` file, but OpenSSH's format of the private key
+/// Takes the login key, or nothing, and a user. A host key from Ignition has no `.pub` file, but OpenSSH's format of the private key
 /// holds the 51 bytes of the public key at a fixed place.
 const SCRIPT: &str = r#"
 umask 077
 for user in root "$2"; do
     home=$(grep "^$user:" /etc/passwd | cut -d: -f6)
     keys=$home/.ssh/authorized_keys
-    if ! grep -qsF "$1" "$keys"; then
+    if test -n "$1" && ! grep -qsF "$1" "$keys"; then
         mkdir -p "$home/.ssh"
         printf '\n%s\n' "$1" >> "$keys"
         chown "$(grep "^$user:" /etc/passwd | cut -d: -f3,4)" "$home/.ssh" "$keys"
@@ -39,12 +40,20 @@ done
 echo "ssh-ed25519 $(grep -v '^-' /etc/ssh/ssh_host_ed25519_key | base64 -d | tail -c +44 | head -c 51 | base64)"
 "#;
 
+/// Makes a member's login key that of this workstation's user, if it has logged in to the cluster. Returns whether it has.
+pub(crate) fn use_personal_key(machine: &Machine) -> Result<bool, Failure> {
+    let Some(member) = Membership::of(&machine.record) else { return Ok(false) };
+    let cluster = machine_store::Store::at(&machine.place.store)?.cluster(&member.cluster);
+    crate::credential::copy_ssh_key(&cluster, &machine.place.dir)
+}
+
 /// Ensures that `known_hosts` has the machine's present host key, and that the machine accepts our login key.
 pub(crate) fn prepare(
     machine: &Machine,
     member: Membership,
     target: &Target,
     known_hosts: &Path,
+    is_users_key: bool,
 ) -> Result<(), Failure> {
     let name = &machine.record.name;
     let login_key = machine_store::read(&machine.place.dir.join("id_ed25519.pub"))?;
@@ -64,7 +73,8 @@ pub(crate) fn prepare(
         Err(error) => return Err(ssh_failure(&error)),
     }
     let engine = Link { store: machine.place.store.clone(), member }.client(CALL_TIMEOUT);
-    let command = ["chroot", "/host", "sh", "-ec", SCRIPT, "sh", login_key.trim(), &target.user];
+    let new_key = if is_users_key { "" } else { login_key.trim() };
+    let command = ["chroot", "/host", "sh", "-ec", SCRIPT, "sh", new_key, &target.user];
     let unconfirmed = |reason: String| {
         Failure::new(format!("could not confirm the ssh host key of `{name}` by its cluster certificate: {reason}"))
             .hint("its fleetd and its engine must run; if it has just booted, try again, or else look at its console")

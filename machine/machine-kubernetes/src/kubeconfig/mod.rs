@@ -19,11 +19,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use machine_core::driver::DriverError;
 use serde_json::{Value, json};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use yaml::Node;
 
 use crate::{Result, could_not};
 
-pub(crate) const EXEC_API: &str = "client.authentication.k8s.io/v1";
+/// After this a client that keeps running calls rmachine again, which restarts a forwarder that has ended.
+const CREDENTIAL_LIFE: Duration = Duration::from_secs(300);
+const EXEC_API: &str = "client.authentication.k8s.io/v1";
 const CURRENT: &str = "current-context";
 const LISTS: [&str; 3] = ["clusters", "users", "contexts"];
 const EXTENSION: &str = "rmachine";
@@ -40,6 +44,33 @@ pub struct Entry<'a> {
     pub ca: &'a str,
     /// Its [`Directory`](crate::Directory), which tells it from a cluster of the same name in another storage path.
     pub directory: &'a Path,
+}
+
+/// A server that takes the place of an [`Entry`]'s port.
+pub struct Remote {
+    url: String,
+    namespace: Option<String>,
+}
+
+impl Remote {
+    /// `namespace` becomes the context's, unless the user has chosen one.
+    #[must_use]
+    pub fn new(url: String, namespace: Option<String>) -> Self {
+        Self { url, namespace }
+    }
+
+    fn forwarder(entry: &Entry<'_>) -> Self {
+        Self::new(format!("https://127.0.0.1:{}", entry.port), None)
+    }
+}
+
+/// What a credential plugin prints for a certificate and its key.
+#[must_use]
+pub fn exec_credential(cert: &str, key: &str) -> String {
+    let until =
+        (OffsetDateTime::now_utc() + CREDENTIAL_LIFE).format(&Rfc3339).expect("the present has a date");
+    let status = json!({"clientCertificateData": cert, "clientKeyData": key, "expirationTimestamp": until});
+    json!({"apiVersion": EXEC_API, "kind": "ExecCredential", "status": status}).to_string()
 }
 
 /// The name of a cluster's context, and of the entries that it refers to.
@@ -64,11 +95,17 @@ pub fn files(list: Option<OsString>, home: Option<OsString>) -> Result<Vec<PathB
 /// A whole kubeconfig that carries the administrator's certificate and key.
 #[must_use]
 pub fn standalone(entry: &Entry<'_>, cert: &str, key: &str) -> String {
+    standalone_at(entry, &Remote::forwarder(entry), cert, key)
+}
+
+/// The same for another server.
+#[must_use]
+pub fn standalone_at(entry: &Entry<'_>, remote: &Remote, cert: &str, key: &str) -> String {
     let mut config = Node::Map(Vec::new());
     let user =
         json!({"client-certificate-data": STANDARD.encode(cert), "client-key-data": STANDARD.encode(key)});
     let name = context_name(entry.cluster);
-    add(&mut config, entry, user, json!({"cluster": name, "user": name}));
+    add(&mut config, entry, remote, user, json!({"cluster": name, "user": name}));
     config.set(CURRENT, Node::of(&name.into()));
     config.render()
 }
@@ -77,6 +114,16 @@ pub fn standalone(entry: &Entry<'_>, cert: &str, key: &str) -> String {
 ///
 /// Of several files, kubectl believes the first that has a name or a selection, and adds to the first that exists.
 pub fn select(files: &[PathBuf], entry: &Entry<'_>, plugin: &[String]) -> Result<Vec<PathBuf>> {
+    select_at(files, entry, &Remote::forwarder(entry), plugin)
+}
+
+/// The same for another server.
+pub fn select_at(
+    files: &[PathBuf],
+    entry: &Entry<'_>,
+    remote: &Remote,
+    plugin: &[String],
+) -> Result<Vec<PathBuf>> {
     let name = context_name(entry.cluster);
     let configs = files.iter().map(|file| read(file)).collect::<Result<Vec<_>>>()?;
     let has_name = |config: &Node| LISTS.iter().any(|list| find(config, list, &name).is_some());
@@ -103,7 +150,7 @@ pub fn select(files: &[PathBuf], entry: &Entry<'_>, plugin: &[String]) -> Result
         if !namespace.is_empty() {
             context["namespace"] = namespace.into();
         }
-        add(config, entry, json!({"exec": exec}), context);
+        add(config, entry, remote, json!({"exec": exec}), context);
     })?;
     change(&files[selecting], &|config| config.set(CURRENT, Node::of(&name.as_str().into())))?;
     Ok(vec![files[index].clone(), files[selecting].clone()])
@@ -122,7 +169,7 @@ pub fn unselect(files: &[PathBuf]) -> Result<Option<String>> {
 }
 
 /// Removes a cluster's entries from a file, unless they are the user's or another storage path's by now.
-pub(crate) fn remove(file: &Path, cluster: &str, directory: &Path) -> Result<()> {
+pub fn remove(file: &Path, cluster: &str, directory: &Path) -> Result<()> {
     let name = context_name(cluster);
     if !file.exists() {
         return Ok(());
@@ -144,15 +191,17 @@ pub(crate) fn remove(file: &Path, cluster: &str, directory: &Path) -> Result<()>
     })
 }
 
-fn add(config: &mut Node, entry: &Entry<'_>, user: Value, context: Value) {
+fn add(config: &mut Node, entry: &Entry<'_>, remote: &Remote, user: Value, mut context: Value) {
     let name = context_name(entry.cluster);
     for (key, value) in [("apiVersion", "v1"), ("kind", "Config")] {
         if config.get(key).is_null() {
             config.set(key, Node::Plain(value.to_owned()));
         }
     }
-    let server = format!("https://127.0.0.1:{}", entry.port);
-    let cluster = json!({"server": server, "certificate-authority-data": STANDARD.encode(entry.ca)});
+    if let (Value::Null, Some(namespace)) = (&context["namespace"], &remote.namespace) {
+        context["namespace"] = namespace.as_str().into();
+    }
+    let cluster = json!({"server": remote.url, "certificate-authority-data": STANDARD.encode(entry.ca)});
     let items = [
         json!({"name": name, "cluster": cluster}),
         json!({"name": name, "user": user}),

@@ -1,10 +1,13 @@
 //! `rmachine cluster`: clusters as wholes.
 
 mod address;
+mod audit;
 mod backup;
 mod cert;
+mod login;
 mod port;
 mod power;
+mod user;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -40,6 +43,12 @@ enum Action {
     Show(Name),
     /// Print the cluster's join token
     Token(Token),
+    /// Manage the people and CI jobs that may use a cluster
+    User(user::User),
+    /// Get access to a cluster with a user's token
+    Login(login::Login),
+    /// Show who changed what, logged in or was refused
+    Audit(audit::Audit),
     /// Manage certificates with which applications use the store
     Cert(cert::Cert),
     /// Manage floating addresses, which survive the loss of a machine
@@ -169,6 +178,9 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Action::Ls(args) => list(context, args),
         Action::Show(args) => show(context, &args.name),
         Action::Token(args) => token(context, args),
+        Action::User(args) => user::run(context, args),
+        Action::Login(args) => login::run(context, args),
+        Action::Audit(args) => audit::run(context, args),
         Action::Cert(args) => cert::run(context, args),
         Action::Address(args) => address::run(context, args),
         Action::Port(args) => port::run(context, args),

@@ -15,7 +15,7 @@ pub(crate) struct Kubeconfig {
     /// Name of the cluster [default: the only one with Kubernetes]
     #[arg(value_name = "CLUSTER")]
     name: Option<MachineName>,
-    /// Print a kubeconfig with the administrator's key instead of changing yours
+    /// Print a kubeconfig that holds the key, instead of changing yours
     #[arg(long)]
     print: bool,
     /// Be the credential plugin that the kubeconfig names
@@ -43,7 +43,11 @@ pub(crate) fn run(context: &Context, args: &Kubeconfig) -> Result<ExitCode, Fail
 fn only_cluster(context: &Context) -> Result<MachineName, Failure> {
     let mut names = Vec::new();
     for kept in cluster::all(context)? {
-        names.extend(kubernetes::installed(context, &kept.name)?.map(|_| kept.name));
+        if kubernetes::installed(context, &kept.name)?.is_some()
+            || kubernetes::user::has_kubernetes(context, &kept.name)
+        {
+            names.push(kept.name);
+        }
     }
     match names.as_slice() {
         [name] => Ok(name.clone()),

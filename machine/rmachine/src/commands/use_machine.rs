@@ -34,7 +34,15 @@ pub(crate) fn run(context: &Context, args: &Use) -> Result<ExitCode, Failure> {
     let (machine, _lock) = locked(context, &name)?;
     socket::select(context, &machine)?;
     report(&socket::context_name(&name));
-    if let Some(cluster) = kubernetes::cluster_of(&machine) {
+    let as_user = || {
+        machine
+            .record
+            .host_options
+            .cluster
+            .as_ref()
+            .filter(|it| kubernetes::user::has_kubernetes(context, it))
+    };
+    if let Some(cluster) = kubernetes::cluster_of(&machine).or_else(as_user) {
         failure::warn(kubectl::select(context, cluster));
     }
     if !socket::can_share(&machine) {

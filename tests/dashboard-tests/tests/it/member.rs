@@ -48,6 +48,10 @@ fn a_member_serves_the_page_by_role() {
     tab.click("tr a.name", "node2");
     confirm(&tab, "Drain");
     assert_eq!([tab.status_of("GET", &inspect), tab.status_of("GET", "api/keys")], [200, 200]);
+    let entry = json!({"time": 1, "user": "ops", "source": "", "machine": "", "action": "log in", "refusal": "too late"});
+    site.run(&format!("rmachine kvctl put /_rmachine/cluster/audit/refused/1 '{entry}'"));
+    tab.click("#views a", "Audit");
+    tab.sees("tr", "ops.*refused: log in");
 
     let status = |flags: &str, path: &str| {
         site.run(&format!("curl -s --cacert ca.pem -o body -w '%{{http_code}}' {flags} {MEMBER}{path}"))

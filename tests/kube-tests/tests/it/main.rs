@@ -2,6 +2,7 @@
 
 mod long;
 mod suites;
+mod users;
 
 use kube_tests::{Cluster, EVERYDAY, quickly_compacting, settings};
 

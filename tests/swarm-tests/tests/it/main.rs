@@ -1,5 +1,6 @@
 //! Swarm mode as its users see it.
 
+mod access;
 mod authority;
 mod data;
 mod discovery;

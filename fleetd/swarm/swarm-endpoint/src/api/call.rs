@@ -1,25 +1,30 @@
 //! A client's request, and the ways to answer it: with a document, or with whatever one engine answers.
 
 use std::io;
+use std::path::Path;
+use std::time::Duration;
 
 use engine_http::Exchange;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Body as _, Frame};
+use net_transport::client::Connection;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use swarm_api::ApiError;
+use tokio::net::UnixStream;
 use tokio_stream::StreamExt as _;
 use tokio_util::io::ReaderStream;
 
-use crate::client::{Request, Response, broken};
+use crate::client::{Request, Response, broken, full, read_json};
 use crate::engine::Engine;
 use crate::engines::Engines;
-use crate::{Endpoint, Result, port};
+use crate::{Endpoint, Filter, Result, port};
 
 pub(super) const JSON: &str = "application/json";
 const LONGEST_BODY: usize = 4 << 20;
 const UPLOAD_CHUNK: usize = 64 << 10;
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Call<'a> {
     pub(super) endpoint: &'a Endpoint,
@@ -27,6 +32,7 @@ pub(super) struct Call<'a> {
     pub(super) exchange: &'a mut Exchange,
     /// As it will be passed on.
     pub(super) request: Request,
+    pub(super) filter: Option<Filter>,
 }
 
 impl<'a> Call<'a> {
@@ -45,7 +51,7 @@ impl<'a> Call<'a> {
         if !carries_archive(&request) {
             request.body = exchange.body(LONGEST_BODY).await.map_err(client_error)?.into();
         }
-        Ok(Self { endpoint, engines: &endpoint.engines, exchange, request })
+        Ok(Self { endpoint, engines: &endpoint.engines, exchange, request, filter: None })
     }
 
     /// The body whole, and the fields of it that the caller needs.
@@ -66,8 +72,19 @@ impl<'a> Call<'a> {
         Ok(body.map(|body| ReaderStream::with_capacity(body, UPLOAD_CHUNK)))
     }
 
+    /// A client that is still sending would see a broken connection instead of a refusal.
+    pub(super) async fn discard_archive(&mut self) {
+        if let Ok(Some(mut archive)) = self.archive().await {
+            let discard = async { while let Some(Ok(_)) = archive.next().await {} };
+            let _ = tokio::time::timeout(DISCARD_TIMEOUT, discard).await;
+        }
+    }
+
     pub(super) async fn reply(&mut self, status: StatusCode, document: impl Into<Value>) -> Result {
-        let document = document.into();
+        let mut document = document.into();
+        if let Some(filter) = self.filter {
+            filter(&mut document);
+        }
         let body = if document.is_null() { Vec::new() } else { line(&document) };
         self.exchange.reply(status, JSON, &body).await.map_err(client_error)
     }
@@ -89,13 +106,39 @@ impl<'a> Call<'a> {
 
     /// The same for attach and exec. Engines are always asked for an upgrade, without which hyper keeps the connection.
     pub(super) async fn forward_hijacking(&mut self, engine: &Engine) -> Result {
-        let protocol = self.exchange.head.headers.get(header::UPGRADE).cloned();
-        self.request.headers.insert(header::UPGRADE, protocol.unwrap_or(HeaderValue::from_static("tcp")));
-        self.request.headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+        self.request_upgrade();
         self.forward(engine).await
     }
 
+    /// Passes any request to the engine at a socket, and its answer back.
+    pub(super) async fn forward_to_socket(&mut self, socket: &Path) -> Result {
+        if is_hijacking(&self.request) {
+            self.request_upgrade();
+        }
+        let stream = UnixStream::connect(socket).await;
+        let stream = stream.map_err(|error| broken(format!("its engine is down: {error}")))?;
+        let mut connection = Connection::open(Box::new(stream)).await.map_err(broken)?;
+        let mut request = self.request.encode().map_err(broken)?.map(full);
+        if let Some(archive) = self.archive().await? {
+            *request.body_mut() = StreamBody::new(archive.map(|chunk| chunk.map(Frame::data))).boxed_unsync();
+        }
+        let response = connection.send(request).await.map_err(broken)?;
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            return self.splice(response).await;
+        }
+        self.relay(response).await
+    }
+
+    fn request_upgrade(&mut self) {
+        let protocol = self.exchange.head.headers.get(header::UPGRADE).cloned();
+        self.request.headers.insert(header::UPGRADE, protocol.unwrap_or(HeaderValue::from_static("tcp")));
+        self.request.headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    }
+
     async fn relay(&mut self, response: Response) -> Result {
+        if self.filter.is_some() && response.status().is_success() {
+            return self.reply(response.status(), read_json(response).await?).await;
+        }
         let (head, mut body) = response.into_parts();
         self.exchange.headers = end_to_end(head.headers);
         if body.size_hint().exact().is_some_and(|length| length <= LONGEST_BODY as u64) {
@@ -123,12 +166,24 @@ impl<'a> Call<'a> {
         let engine = net_transport::client::upgrade(response).await.map_err(broken)?;
         let client = match value("sec-websocket-accept") {
             Some(key) => self.exchange.upgrade("websocket", &[("Sec-WebSocket-Accept", key)]).await,
+            None if value("upgrade") == Some("h2c") => self.exchange.upgrade("h2c", &[]).await,
             None => self.exchange.hijack(RAW, value("content-type").unwrap_or(RAW)).await,
         };
         let (reader, writer, mut head) = client.map_err(client_error)?.into_parts();
         head.wait().await;
         port::splice(reader, writer, engine).await.map_err(client_error)
     }
+}
+
+fn is_hijacking(request: &Request) -> bool {
+    let segments: Vec<&str> = request.path.split('/').skip(1).collect();
+    matches!(
+        segments[..],
+        ["grpc" | "session"]
+            | ["exec", _, "start"]
+            | ["containers", _, "attach"]
+            | ["containers", _, "attach", "ws"]
+    )
 }
 
 fn carries_archive(request: &Request) -> bool {

@@ -6,6 +6,7 @@ mod containers;
 mod create;
 mod events;
 mod filters;
+pub(crate) mod guarded;
 mod images;
 mod list;
 mod networks;
@@ -44,16 +45,21 @@ const MANAGER_RESOURCES: &[&str] =
 
 impl Handler for Endpoint {
     async fn handle(&self, exchange: &mut Exchange) -> io::Result<()> {
-        let outcome = async {
+        let answer = async {
             let call = Call::read(self, exchange).await?;
             let (method, path) = (call.request.method.clone(), call.request.path.clone());
             route(call, method.as_str(), &path)?.await
         };
-        match outcome.await {
-            Ok(()) => Ok(()),
-            Err(error) if exchange.answered() => Err(io::Error::other(error)),
-            Err(error) => reply_error(exchange, &error).await,
-        }
+        let outcome = answer.await;
+        finish(exchange, outcome).await
+    }
+}
+
+async fn finish(exchange: &mut Exchange, outcome: Result) -> io::Result<()> {
+    match outcome {
+        Ok(()) => Ok(()),
+        Err(error) if exchange.answered() => Err(io::Error::other(error)),
+        Err(error) => reply_error(exchange, &error).await,
     }
 }
 

@@ -11,11 +11,8 @@ use machine_cluster::{cluster, moved};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_types::MachineName;
-use serde_json::{Value, json};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
-use crate::table::align;
+use super::user::{date, print_table};
 
 const COLUMNS: [&str; 5] = ["Name", "Prefix", "Serial", "Expires", "State"];
 
@@ -69,18 +66,9 @@ pub(super) fn run(context: &Context, Cert { action }: &Cert) -> Result<ExitCode,
 
 fn list(applications: &Applications<'_>, as_json: bool) -> Result<(), Failure> {
     let rows = applications.list()?.into_iter().map(|(Record { name, prefix, issued, .. }, state)| {
-        let expires = OffsetDateTime::from_unix_timestamp(issued.valid_until).ok();
-        let expires = expires.and_then(|at| at.format(&Rfc3339).ok()).unwrap_or_default();
-        vec![name, prefix, issued.serial, expires, state.as_str().to_owned()]
+        [name, prefix, issued.serial, date(issued.valid_until), state.as_str().to_owned()]
     });
-    if as_json {
-        let objects: Vec<Value> = rows.map(|row| COLUMNS.into_iter().zip(row).collect()).collect();
-        say!("{:#}", json!(objects));
-    } else {
-        let mut lines = vec![COLUMNS.map(str::to_uppercase).to_vec()];
-        lines.extend(rows);
-        put!("{}", align(&lines));
-    }
+    print_table(COLUMNS, rows, as_json);
     Ok(())
 }
 

@@ -1,0 +1,142 @@
+//! The entries of the audit log, and its bounds.
+//!
+//! The log has four parts, each with a limit of its own. So neither a flood of refusals, nor a busy CI job, nor a
+//! worker can push out what administrators did.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+use crate::Role;
+
+/// What the log's keys in the store begin with. Only administrators and managers may read them.
+pub const PREFIX: &str = "/_rmachine/cluster/audit/";
+/// Follow [`PREFIX`].
+pub const PARTS: [&str; 4] = ["admin/", "user/", "refused/", "worker/"];
+/// How many entries each part keeps.
+pub const KEPT: i64 = 2500;
+/// How many entries are written at once. The store allows 128 operations in a transaction.
+pub const BATCH: usize = 100;
+/// In bytes.
+const LONGEST_TEXT: usize = 200;
+const MAX_WAITING: usize = 2000;
+const REFUSALS_PER_MINUTE: usize = 60;
+const MINUTE: i64 = 60_000_000;
+
+/// One request. It holds neither headers nor a body, where secrets would be.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Entry {
+    /// Microseconds since 1970.
+    pub time: i64,
+    /// A user's name, or in parentheses a caller that is not a user.
+    pub user: String,
+    pub role: Option<Role>,
+    /// The caller's address; empty for a socket of the machine.
+    pub source: String,
+    /// The id of the machine that got the request.
+    pub machine: String,
+    pub action: String,
+    /// Why it was refused, if it was.
+    pub refusal: Option<String>,
+}
+
+impl Entry {
+    /// Cuts its texts, and removes what could control a terminal.
+    pub fn sanitize(&mut self) {
+        for text in [&mut self.user, &mut self.source, &mut self.action].into_iter().chain(&mut self.refusal)
+        {
+            let printable = text.chars().map(|it| if it == ' ' || it.is_ascii_graphic() { it } else { '?' });
+            *text = printable.take(LONGEST_TEXT).collect();
+        }
+    }
+
+    /// Its key in the store. Within a part, keys sort by time.
+    pub fn key(&self, is_from_worker: bool) -> String {
+        let [admin, user, refused, worker] = PARTS;
+        let part = match self.role {
+            _ if is_from_worker => worker,
+            _ if self.refusal.is_some() => refused,
+            Some(Role::Admin) => admin,
+            _ => user,
+        };
+        format!("{PREFIX}{part}{:017}-{}", self.time, self.machine)
+    }
+}
+
+/// The entries of one machine that are not in the store yet.
+#[derive(Debug, Default)]
+pub struct Queue {
+    waiting: VecDeque<Entry>,
+    latest: i64,
+    minute: i64,
+    /// By user, in that minute.
+    refusals: BTreeMap<String, usize>,
+}
+
+impl Queue {
+    /// Returns false for a refusal beyond its user's rate. A full queue keeps its older entries.
+    pub fn push(&mut self, mut entry: Entry) -> bool {
+        if entry.time / MINUTE != self.minute {
+            self.minute = entry.time / MINUTE;
+            self.refusals.clear();
+        }
+        let mut room = MAX_WAITING;
+        if entry.refusal.is_some() {
+            let count = self.refusals.entry(entry.user.clone()).or_default();
+            *count += 1;
+            if *count > REFUSALS_PER_MINUTE {
+                return false;
+            }
+            room /= 2;
+        }
+        // Two entries must not share a key, but a clock that is set back is believed.
+        if (0..MINUTE).contains(&(self.latest - entry.time)) {
+            entry.time = self.latest + 1;
+        }
+        self.latest = entry.time;
+        if self.waiting.len() < room {
+            self.waiting.push_back(entry);
+        }
+        true
+    }
+
+    /// The oldest entries. They stay until they are [confirmed](Self::confirm).
+    pub fn batch(&self) -> Vec<Entry> {
+        self.waiting.iter().take(BATCH).cloned().collect()
+    }
+
+    /// Removes those of a batch that has been stored.
+    pub fn confirm(&mut self, batch: &[Entry]) {
+        self.waiting.retain(|entry| !batch.contains(entry));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_refusals_hides_neither_changes_nor_other_users() {
+        let refusal = |user: &str, time| Entry {
+            time,
+            user: user.into(),
+            refusal: Some("no".into()),
+            ..Entry::default()
+        };
+        let mut queue = Queue::default();
+        assert_eq!((0..500).filter(|_| queue.push(refusal("a", 1))).count(), REFUSALS_PER_MINUTE);
+        assert!(queue.push(refusal("b", 1)));
+        assert!(queue.batch().is_sorted_by(|a, b| a.key(false) < b.key(false)));
+        assert!((1..5000).all(|minute| queue.push(refusal("a", minute * MINUTE))));
+        queue.push(Entry::default());
+        assert_eq!(queue.waiting.len(), MAX_WAITING / 2 + 1);
+    }
+
+    #[test]
+    fn a_request_cannot_add_a_line() {
+        let mut entry = Entry { action: "a\n\u{1b}é".repeat(100), ..Entry::default() };
+        entry.sanitize();
+        assert_eq!(entry.action, "a???".repeat(50));
+    }
+}

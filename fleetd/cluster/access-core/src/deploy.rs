@@ -1,0 +1,236 @@
+//! Which services and networks the role `deploy` may manage: those without access to a host.
+//!
+//! Each check returns the first field that needs an administrator. The specs are taken apart without `..`, so that a
+//! new field does not compile until it has been judged here.
+
+use std::collections::BTreeSet;
+
+use swarm_api::{
+    ContainerSpec, Mount, MountType, NetworkSpec, Privileges, SecurityProfile, ServiceSpec, TaskSpec,
+};
+
+/// A published port takes the traffic of the machine's own server.
+const MACHINE_PORTS: [u32; 17] =
+    [22, 68, 2376, 2377, 2379, 2380, 4789, 4790, 4792, 6443, 6444, 6445, 6446, 7655, 10250, 23761, 49153];
+/// Every container has these unless it drops them.
+const USUAL_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
+/// The others connect to sockets or read files of the host.
+const LOG_DRIVERS: [&str; 5] = ["", "json-file", "local", "journald", "none"];
+const NETWORK_OPTIONS: [&str; 2] = ["encrypted", "com.docker.network.driver.mtu"];
+
+/// What a check needs to know of the cluster.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Surroundings {
+    /// The ids of the overlay networks.
+    pub overlays: BTreeSet<String>,
+    /// The names of volumes that lead to a host.
+    pub host_volumes: BTreeSet<String>,
+    host_secrets: BTreeSet<String>,
+}
+
+impl Surroundings {
+    /// Closes the volumes and secrets of those services that have access to a host. Call it once `overlays` is set.
+    pub fn protect<'a>(&mut self, services: impl Iterator<Item = &'a ServiceSpec>) {
+        let privileged: Vec<_> = services.filter(|spec| self.check_service(spec).is_err()).collect();
+        for container in privileged.iter().flat_map(|spec| &spec.task_template.container_spec) {
+            let volumes = container.mounts.iter().filter(|mount| mount.kind == MountType::Volume);
+            self.host_volumes.extend(volumes.map(|mount| mount.source.clone()));
+            self.host_secrets.extend(container.secrets.iter().map(|secret| secret.secret_id.clone()));
+        }
+    }
+
+    /// The spec must name its networks by their ids.
+    pub fn check_service(&self, spec: &ServiceSpec) -> Result<(), String> {
+        let ServiceSpec {
+            task_template,
+            networks: outer_networks,
+            endpoint_spec,
+            name: _,
+            labels: _,
+            mode: _,
+            update_config: _,
+            rollback_config: _,
+        } = spec;
+        let TaskSpec {
+            container_spec,
+            networks,
+            log_driver,
+            runtime,
+            resources: _,
+            restart_policy: _,
+            placement: _,
+            force_update: _,
+        } = task_template;
+        require(["", "container"].contains(&runtime.as_str()), "TaskTemplate.Runtime")?;
+        require(
+            log_driver.iter().all(|it| LOG_DRIVERS.contains(&it.name.as_str())),
+            "TaskTemplate.LogDriver",
+        )?;
+        for network in networks.iter().chain(outer_networks) {
+            require(self.overlays.contains(&network.target), "TaskTemplate.Networks other than overlays")?;
+            require(network.driver_opts.is_empty(), "TaskTemplate.Networks.DriverOpts")?;
+        }
+        for port in endpoint_spec.iter().flat_map(|it| &it.ports).map(|it| it.published_port) {
+            require(!MACHINE_PORTS.contains(&port), &format!("EndpointSpec.Ports.PublishedPort={port}"))?;
+        }
+        let checked = container_spec.iter().try_for_each(|container| self.check_container(container));
+        checked.map_err(|field| format!("ContainerSpec.{field}"))
+    }
+
+    fn check_container(&self, spec: &ContainerSpec) -> Result<(), String> {
+        let ContainerSpec {
+            privileges,
+            mounts,
+            secrets,
+            sysctls,
+            capability_add,
+            oom_score_adj,
+            image: _,
+            labels: _,
+            command: _,
+            args: _,
+            hostname: _,
+            env: _,
+            dir: _,
+            user: _,
+            groups: _,
+            init: _,
+            stop_signal: _,
+            tty: _,
+            open_stdin: _,
+            read_only: _,
+            stop_grace_period: _,
+            healthcheck: _,
+            hosts: _,
+            dns_config: _,
+            configs: _,
+            isolation: _,
+            capability_drop: _,
+            ulimits: _,
+        } = spec;
+        for (index, mount) in mounts.iter().enumerate() {
+            self.check_mount(mount).map_err(|field| format!("Mounts[{index}].{field}"))?;
+        }
+        for capability in capability_add {
+            let is_usual =
+                USUAL_CAPABILITIES.split(' ').any(|it| it == capability.trim_start_matches("CAP_"));
+            require(is_usual, &format!("CapabilityAdd={capability}"))?;
+        }
+        let is_of_network = |name: &String| name.starts_with("net.") && !name.contains('/');
+        require(sysctls.keys().all(is_of_network), "Sysctls other than net.*")?;
+        require(*oom_score_adj >= 0, "OomScoreAdj below 0")?;
+        privileges.iter().try_for_each(check_privileges)?;
+        let is_shared = secrets.iter().any(|secret| self.host_secrets.contains(&secret.secret_id));
+        require(!is_shared, "Secrets of a service with access to a host")
+    }
+
+    fn check_mount(&self, mount: &Mount) -> Result<(), String> {
+        let Mount { kind, source, volume_options, tmpfs_options, target: _, read_only: _, bind_options: _ } =
+            mount;
+        require(matches!(kind, MountType::Volume | MountType::Tmpfs), &format!("Type={kind}"))?;
+        let mut drivers = volume_options.iter().flat_map(|options| &options.driver_config);
+        let is_plain = drivers.all(|it| ["", "local"].contains(&it.name.as_str()) && it.options.is_empty());
+        require(is_plain, "VolumeOptions.DriverConfig")?;
+        let mut options = tmpfs_options.iter().flat_map(|tmpfs| &tmpfs.options).flatten();
+        require(options.all(|it| it == "exec" || it == "noexec"), "TmpfsOptions.Options")?;
+        let leads_to_host =
+            source.contains('/') || self.host_volumes.iter().any(|it| may_be_same(it, source));
+        require(!leads_to_host, "Source, a volume that leads to a host")
+    }
+}
+
+/// A name with a template may become any that begins as it does. An empty one is a new volume each time.
+fn may_be_same(one: &str, other: &str) -> bool {
+    let covers = |template: &str, name: &str| {
+        template.split_once("{{").is_some_and(|(start, _)| name.starts_with(start.trim_end()))
+    };
+    !one.is_empty() && !other.is_empty() && (one == other || covers(one, other) || covers(other, one))
+}
+
+fn check_privileges(privileges: &Privileges) -> Result<(), String> {
+    let Privileges { credential_spec, selinux_context, seccomp, app_armor, no_new_privileges: _ } =
+        privileges;
+    let is_default =
+        |it: &SecurityProfile| ["", "default"].contains(&it.mode.as_str()) && it.profile.is_empty();
+    require(credential_spec.is_none(), "Privileges.CredentialSpec")?;
+    require(selinux_context.is_none(), "Privileges.SELinuxContext")?;
+    require(seccomp.iter().all(is_default), "Privileges.Seccomp")?;
+    require(app_armor.iter().all(is_default), "Privileges.AppArmor")
+}
+
+/// For a network that is to be created.
+pub fn check_network(spec: &NetworkSpec) -> Result<(), String> {
+    let NetworkSpec {
+        scope,
+        config_from,
+        config_only,
+        options,
+        driver: _,
+        ingress: _,
+        name: _,
+        enable_ipv6: _,
+        ipam: _,
+        internal: _,
+        attachable: _,
+        labels: _,
+    } = spec;
+    check_overlay(spec)?;
+    require(["", "swarm"].contains(&scope.as_str()), "Scope")?;
+    require(config_from.network.is_empty(), "ConfigFrom")?;
+    require(!config_only, "ConfigOnly")?;
+    options
+        .keys()
+        .try_for_each(|name| require(NETWORK_OPTIONS.contains(&name.as_str()), &format!("Options.{name}")))
+}
+
+/// For a network that is to be used or removed.
+pub fn check_overlay(spec: &NetworkSpec) -> Result<(), String> {
+    require(spec.driver == "overlay", "a Driver other than overlay")?;
+    require(!spec.ingress, "Ingress")
+}
+
+fn require(is_allowed: bool, field: &str) -> Result<(), String> {
+    if is_allowed { Ok(()) } else { Err(field.to_owned()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn service(container: &str) -> ServiceSpec {
+        swarm_api::decode(format!(r#"{{"TaskTemplate":{{"ContainerSpec":{{{container}}}}}}}"#).as_bytes())
+            .unwrap()
+    }
+
+    #[test]
+    fn a_refusal_names_the_field() {
+        let agent = service(
+            r#""Mounts":[{"Source":"/"},{"Type":"volume","Source":"agent"}],"Secrets":[{"SecretID":"s"}]"#,
+        );
+        let web = service(
+            r#""Mounts":[{"Type":"volume","Source":"web{{.Task.Slot}}"}],"CapabilityAdd":["CAP_CHOWN"]"#,
+        );
+        let mut cluster = Surroundings::default();
+        cluster.protect([&agent, &web].into_iter());
+        assert_eq!(cluster.check_service(&web), Ok(()));
+        for (container, field) in [
+            (r#""mounts":[{"source":"/etc"}]"#, "Mounts[0].Type=bind"),
+            (
+                r#""Mounts":[{"Type":"volume","VolumeOptions":{"DriverConfig":{"Options":{"o":"bind"}}}}]"#,
+                "DriverConfig",
+            ),
+            (r#""Mounts":[{"Type":"volume","Source":"agent"}]"#, "Source"),
+            (r#""Mounts":[{"Type":"volume","Source":"a {{- .Service.Name}}"}]"#, "Source"),
+            (r#""Mounts":[{"Type":"tmpfs","TmpfsOptions":{"Options":[["dev"]]}}]"#, "TmpfsOptions"),
+            (r#""Secrets":[{"SecretID":"s"}]"#, "Secrets"),
+            (r#""CapabilityAdd":["ALL"]"#, "CapabilityAdd=ALL"),
+            (r#""Sysctls":{"kernel.core_pattern":"x"}"#, "Sysctls"),
+            (r#""Privileges":{"Seccomp":{"Mode":"unconfined"}}"#, "Seccomp"),
+            (r#""OomScoreAdj":-1"#, "OomScoreAdj"),
+        ] {
+            let refused = cluster.check_service(&service(container)).expect_err(container);
+            assert!(refused.contains(field), "{refused}");
+        }
+    }
+}

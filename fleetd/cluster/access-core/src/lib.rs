@@ -1,0 +1,72 @@
+//! Who may use a cluster, and for what. fleetd enforces these decisions; time and randomness come in as arguments.
+//!
+//! A user's credential is a certificate of the cluster's CA whose serial number is the user's id. Renewals keep that
+//! number, so one revocation ends them all. Unless the user is an administrator, the certificate has the organisational
+//! unit `read-only`: the store and the daemons of earlier releases then take it for a reader's.
+//!
+//! | module | decides |
+//! | --- | --- |
+//! | [`table`] | which role a request needs |
+//! | [`deploy`] | which services and networks have access to a host |
+//! | [`kubernetes`] | what each role is there |
+//! | [`redact`] | what is hidden in an engine's answers |
+//! | [`users`] | who is a user, also after a restore |
+//! | [`ssh`] | the administrators' lines of `authorized_keys` |
+//! | [`audit`] | what the audit log keeps |
+//! | [`wire`] | tokens, and the messages below `/fleet/v1/access` |
+
+pub mod audit;
+pub mod deploy;
+pub mod kubernetes;
+pub mod redact;
+pub mod ssh;
+pub mod table;
+pub mod users;
+pub mod wire;
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+/// Each role may do all that the one before it may.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Role {
+    Read,
+    Deploy,
+    Admin,
+}
+
+impl Role {
+    /// The message for a user of this role who requested `what`.
+    pub fn refusal(self, what: &str, needed: Self) -> String {
+        format!("the role `{self}` does not allow {what}: that needs the role `{needed}`")
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Read => "read",
+            Self::Deploy => "deploy",
+            Self::Admin => "admin",
+        })
+    }
+}
+
+impl FromStr for Role {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = [Self::Read, Self::Deploy, Self::Admin].into_iter().find(|role| role.to_string() == text);
+        found.ok_or_else(|| format!("`{text}` is not a valid role: use read, deploy or admin"))
+    }
+}
+
+/// SHA-256 in hexadecimal digits. It names a CA by its certificate in DER, and a token by its secret.
+pub fn digest(bytes: &[u8]) -> String {
+    hex::encode(Sha256::digest(bytes))
+}

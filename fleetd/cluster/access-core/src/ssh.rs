@@ -1,0 +1,101 @@
+//! The administrators' lines of `authorized_keys`, which both our server and OpenSSH read. All other lines stay.
+
+use time::OffsetDateTime;
+
+use crate::users::{DAY, Users};
+
+/// Begins the last word of such a line. Our ssh server ends the connections of one that disappears.
+const MARK: &str = "rmachine-user=";
+/// The type of an Ed25519 key, and the part of its encoding that is the same for all.
+const KEY_START: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI";
+/// The characters that follow.
+const KEY_REST: usize = 43;
+
+/// The key without its comment, so that it can add neither options nor lines.
+pub(crate) fn public_key(line: &str) -> Result<String, String> {
+    let rest =
+        line.strip_prefix(KEY_START).and_then(|rest| rest.split_whitespace().next()).unwrap_or_default();
+    if rest.len() != KEY_REST
+        || !rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte))
+    {
+        return Err("the ssh key is not a public Ed25519 key".into());
+    }
+    Ok(format!("{KEY_START}{rest}"))
+}
+
+/// The file with exactly the keys of the users who are active under these CAs.
+pub fn authorized_keys(present: &str, users: &Users, roots: &[String], now: i64) -> String {
+    let mut text: String = present.split_inclusive('\n').filter(|line| id_in(line).is_none()).collect();
+    for (id, user) in users.present.iter().filter(|(_, user)| user.is_active(roots, now)) {
+        // This date matters only if fleetd is not there to remove the line. Older servers read it in their own time zone.
+        let Ok(end) = OffsetDateTime::from_unix_timestamp(user.valid_until + 2 * DAY) else { continue };
+        let date = end.date().to_string().replace('-', "");
+        for key in &user.ssh_keys {
+            if !text.is_empty() && !text.ends_with('\n') {
+                text.push('\n');
+            }
+            text += &format!("expiry-time=\"{date}\" {key} {id} {MARK}{}\n", user.terms.name);
+        }
+    }
+    text
+}
+
+/// Whether the file has the key of a user whose name is gone from the cluster.
+pub fn has_removed_user(present: &str, users: &Users) -> bool {
+    let is_gone = |line: &str| {
+        let is_replaced =
+            users.present.values().any(|it| line.ends_with(&format!("{MARK}{}", it.terms.name)));
+        id_in(line).is_some_and(|id| users.removed.contains(id)) && !is_replaced
+    };
+    present.lines().any(is_gone)
+}
+
+fn id_in(line: &str) -> Option<&str> {
+    let mut words = line.split_whitespace();
+    if words.next_back()?.starts_with(MARK) { words.next_back() } else { None }
+}
+
+/// Whether a process's title is that of an OpenSSH connection to this account.
+pub fn is_openssh_session(title: &str, account: &str) -> bool {
+    let rest = title.strip_prefix("sshd: ").or_else(|| title.strip_prefix("sshd-session: "));
+    rest.and_then(|rest| rest.split([' ', '@', '\0']).next()) == Some(account)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Role;
+    use crate::users::new_id;
+    use crate::wire::NewUser;
+
+    const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAILM+rvN+ot98qgEN796jTiQfZfG1KaT0PtFDJ/XFSqti";
+
+    #[test]
+    fn only_active_administrators_have_a_line() {
+        let mut users = Users::default();
+        for (number, name, role) in [(1, "ops", Role::Admin), (2, "ci", Role::Deploy)] {
+            users.add(&new_id([number; 12]), &NewUser::new(name, role), name, "ca", 0).unwrap();
+            users.log_in(name, Some(&format!("{KEY} comment\nsecond line")), "ca", 0).unwrap();
+        }
+        let roots = ["ca".to_owned()];
+        let text = authorized_keys("own", &users, &roots, 1);
+        assert_eq!(text, format!("own\nexpiry-time=\"19700403\" {KEY} {} {MARK}ops\n", new_id([1; 12])));
+        assert_eq!(authorized_keys(&text, &users, &roots, 1), text);
+        assert_eq!(authorized_keys(&text, &users, &roots, 90 * DAY), "own\n");
+        assert_eq!(authorized_keys(&text, &users, &["rotated".into()], 1), "own\n");
+        assert!(!has_removed_user(&text, &users));
+        users.remove("ops", false, "ca", 1).unwrap();
+        assert!(has_removed_user(&text, &users));
+        assert_eq!(authorized_keys(&text, &users, &roots, 1), "own\n");
+    }
+
+    #[test]
+    fn the_listener_and_other_accounts_are_not_sessions() {
+        for title in ["sshd: root@pts/0", "sshd: root\0\0", "sshd-session: root [priv]"] {
+            assert!(is_openssh_session(title, "root"), "{title}");
+        }
+        for title in ["sshd: /usr/sbin/sshd -D [listener]", "sshd: rooted@notty", "/usr/bin/sshd\0"] {
+            assert!(!is_openssh_session(title, "root"), "{title}");
+        }
+    }
+}

@@ -1,0 +1,300 @@
+//! The users of a cluster: one document in the store, of which each machine keeps a copy.
+//!
+//! Copies are [merged](Users::merge), never replaced. A restore therefore brings back neither a removed user nor a spent
+//! token, and loses no user who was added since. The document holds no secret, so workers may read it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::wire::{Listed, NewUser};
+use crate::{Role, digest, ssh};
+
+/// The document's key in the store.
+pub const KEY: &str = "/_rmachine/cluster/public/users";
+pub(crate) const DAY: i64 = 86_400;
+/// What distinguishes the serial number of a user's certificate: `rmuser01` in hexadecimal digits.
+const ID_PREFIX: &str = "726d757365723031";
+/// These limits keep the document below the store's limit for a value.
+const MAX_USERS: usize = 400;
+const MAX_REMOVED: usize = 10_000;
+/// A reusable token keeps the keys of its latest logins.
+const MAX_SSH_KEYS: usize = 16;
+
+/// A user's id, which is also the serial number of its certificates.
+pub fn new_id(random: [u8; 12]) -> String {
+    format!("{ID_PREFIX}{}", hex::encode(random))
+}
+
+/// Whether a serial number, in hexadecimal digits, is a user's.
+pub fn is_id(serial: &str) -> bool {
+    serial.len() == 40 && serial.starts_with(ID_PREFIX) && serial.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Users {
+    /// By id.
+    pub present: BTreeMap<String, User>,
+    /// The ids of former users.
+    pub removed: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct User {
+    #[serde(flatten)]
+    pub terms: NewUser,
+    /// Seconds since 1970 at which its token and its latest certificate expire.
+    pub valid_until: i64,
+    /// The digest of the CA under which it was added.
+    authority: String,
+    /// The digest of its token's secret, until that is spent.
+    token: Option<String>,
+    pub(crate) ssh_keys: Vec<String>,
+    /// Counts logins and renewals. Of two copies, the one with the larger number is newer.
+    version: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum State {
+    /// Its token has not been used yet.
+    Invited,
+    Active,
+    Expired,
+    /// A rotation ends all credentials, because the thief of the former CA's key may have added users.
+    FormerCa,
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Invited => "invited",
+            Self::Active => "active",
+            Self::Expired => "expired",
+            Self::FormerCa => "from a former CA",
+        })
+    }
+}
+
+impl User {
+    /// `authority` is the digest of the cluster's CA.
+    pub fn state(&self, authority: &str, now: i64) -> State {
+        if self.authority != authority {
+            State::FormerCa
+        } else if self.valid_until <= now {
+            State::Expired
+        } else if self.version == 0 {
+            State::Invited
+        } else {
+            State::Active
+        }
+    }
+
+    /// Whether a machine that trusts these CAs admits it.
+    pub fn is_active(&self, roots: &[String], now: i64) -> bool {
+        roots.iter().any(|root| self.state(root, now) == State::Active)
+    }
+
+    fn extend(&mut self, now: i64) -> Self {
+        self.valid_until = now + self.terms.life_seconds;
+        self.version += 1;
+        self.clone()
+    }
+}
+
+impl Users {
+    /// Whether the cluster has never had a user.
+    pub fn is_unused(&self) -> bool {
+        self.present.is_empty() && self.removed.is_empty()
+    }
+
+    /// Adds what only the other copy knows. Between records of the same version, this one's stays.
+    pub fn merge(&mut self, other: &Self) {
+        self.removed.extend(other.removed.iter().cloned());
+        // One number that is not valid would keep the managers from signing any revocation list.
+        self.removed.retain(|id| is_id(id));
+        for (id, user) in &other.present {
+            if self.present.get(id).is_none_or(|own| own.version < user.version) {
+                self.present.insert(id.clone(), user.clone());
+            }
+        }
+        self.present.retain(|id, _| !self.removed.contains(id));
+    }
+
+    /// By name.
+    pub fn list(&self, authority: &str, now: i64) -> Vec<Listed> {
+        let listed = |user: &User| {
+            let NewUser { name, role, namespace, reusable, .. } = user.terms.clone();
+            let state = user.state(authority, now);
+            Listed { name, role, state, namespace, reusable, valid_until: user.valid_until }
+        };
+        let mut all: Vec<Listed> = self.present.values().map(listed).collect();
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all
+    }
+
+    /// Adds a user, who replaces one of the same name unless that one is active.
+    pub fn add(
+        &mut self,
+        id: &str,
+        new: &NewUser,
+        secret: &str,
+        authority: &str,
+        now: i64,
+    ) -> Result<(), String> {
+        new.check()?;
+        let name = &new.name;
+        if self.present.values().any(|it| it.terms.name == *name && it.state(authority, now) == State::Active)
+        {
+            return Err(format!(
+                "user `{name}` has logged in already: remove it first, or give each workstation a name of its own"
+            ));
+        }
+        if self.present.len() >= MAX_USERS || self.removed.len() >= MAX_REMOVED {
+            return Err(format!("a cluster has at most {MAX_USERS} users, and {MAX_REMOVED} former ones"));
+        }
+        self.take(name);
+        let mut terms = new.clone();
+        if terms.role == Role::Deploy {
+            terms.namespace.get_or_insert_with(|| name.clone());
+        }
+        let user = User {
+            valid_until: now + if terms.reusable { terms.life_seconds } else { DAY },
+            terms,
+            authority: authority.to_owned(),
+            token: Some(digest(secret.as_bytes())),
+            ssh_keys: Vec::new(),
+            version: 0,
+        };
+        self.present.insert(id.to_owned(), user);
+        Ok(())
+    }
+
+    /// Spends a token, and returns its user with the id.
+    pub fn log_in(
+        &mut self,
+        secret: &str,
+        ssh_key: Option<&str>,
+        authority: &str,
+        now: i64,
+    ) -> Result<(String, User), String> {
+        let token = Some(digest(secret.as_bytes()));
+        let found = self.present.iter_mut().find(|(_, user)| user.token == token);
+        let (id, user) = found.ok_or("the token was used already or replaced, or its user was removed")?;
+        if let state @ (State::Expired | State::FormerCa) = user.state(authority, now) {
+            return Err(format!("the token of user `{}` is {state}", user.terms.name));
+        }
+        if let (Role::Admin, Some(key)) = (user.terms.role, ssh_key) {
+            user.ssh_keys.insert(0, ssh::public_key(key)?);
+            user.ssh_keys.truncate(MAX_SSH_KEYS);
+        }
+        if !user.terms.reusable {
+            user.token = None;
+        }
+        Ok((id.clone(), user.extend(now)))
+    }
+
+    /// Extends an active user's credential by its whole life.
+    pub fn renew(&mut self, id: &str, authority: &str, now: i64) -> Result<User, String> {
+        let user = self.present.get_mut(id).ok_or("this user was removed")?;
+        match user.state(authority, now) {
+            State::Active => Ok(user.extend(now)),
+            state => Err(format!("the credential of user `{}` is {state}", user.terms.name)),
+        }
+    }
+
+    /// Returns the ids that end. A caller who is not a user holds the cluster's own keys, and so remains an administrator.
+    pub fn remove(
+        &mut self,
+        name: &str,
+        by_user: bool,
+        authority: &str,
+        now: i64,
+    ) -> Result<Vec<String>, String> {
+        if self.present.values().all(|user| user.terms.name != name) {
+            return Err(format!("there is no user `{name}`"));
+        }
+        let mut admins =
+            self.present.values().filter(|it| it.terms.role == Role::Admin && it.terms.name != name);
+        if by_user && !admins.any(|user| user.state(authority, now) == State::Active) {
+            return Err(format!("`{name}` is the last administrator: let another one log in first"));
+        }
+        Ok(self.take(name))
+    }
+
+    /// The backup of another cluster can give a name a second record.
+    fn take(&mut self, name: &str) -> Vec<String> {
+        let named = self.present.iter().filter(|(_, user)| user.terms.name == name);
+        let ids: Vec<String> = named.map(|(id, _)| id.clone()).collect();
+        self.present.retain(|id, _| !ids.contains(id));
+        self.removed.extend(ids.iter().cloned());
+        ids
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The secret of each token is its user's name.
+    fn invite(users: &mut Users, name: &str) -> Result<(), String> {
+        let id = new_id([(users.present.len() + users.removed.len()) as u8; 12]);
+        users.add(&id, &NewUser::new(name, Role::Admin), name, "ca", 0)
+    }
+
+    fn invited(names: &[&str]) -> Users {
+        let mut users = Users::default();
+        names.iter().for_each(|name| invite(&mut users, name).unwrap());
+        users
+    }
+
+    #[test]
+    fn a_token_works_once_for_a_day_under_its_ca() {
+        let mut users = invited(&["a"]);
+        for (secret, authority, now) in [("b", "ca", 1), ("a", "rotated", 1), ("a", "ca", DAY)] {
+            assert!(users.log_in(secret, None, authority, now).is_err());
+        }
+        users.log_in("a", None, "ca", 1).unwrap();
+        assert!(users.log_in("a", None, "ca", 2).is_err());
+        assert!(invite(&mut users, "a").is_err());
+    }
+
+    #[test]
+    fn a_renewal_outlives_neither_an_expiry_nor_a_rotation() {
+        let mut users = invited(&["a"]);
+        let (id, _) = users.log_in("a", None, "ca", 0).unwrap();
+        assert_eq!(users.renew(&id, "ca", 89 * DAY).unwrap().valid_until, 179 * DAY);
+        assert!(users.renew(&id, "ca", 179 * DAY).is_err());
+        assert!(users.renew(&id, "rotated", 90 * DAY).is_err());
+    }
+
+    #[test]
+    fn a_restore_changes_nothing() {
+        let backup = invited(&["gone", "spent"]);
+        let mut present = backup.clone();
+        present.log_in("spent", None, "ca", 1).unwrap();
+        present.remove("gone", true, "ca", 1).unwrap();
+        invite(&mut present, "new").unwrap();
+        for (mut own, other) in [(backup.clone(), &present), (present.clone(), &backup)] {
+            own.merge(other);
+            assert_eq!(own, present);
+        }
+    }
+
+    #[test]
+    fn an_administrator_who_has_logged_in_remains() {
+        let mut users = invited(&["a", "b"]);
+        users.log_in("a", None, "ca", 1).unwrap();
+        assert!(users.remove("a", true, "ca", 1).is_err());
+        users.log_in("b", None, "ca", 1).unwrap();
+        users.remove("a", true, "ca", 1).unwrap();
+        assert!(users.remove("b", true, "ca", 1).is_err());
+        users.remove("b", false, "ca", 1).unwrap();
+    }
+}

@@ -1,0 +1,162 @@
+//! The token that `cluster user add` prints, and the messages below `/fleet/v1/access`.
+
+use std::fmt;
+use std::str::FromStr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+
+use crate::Role;
+use crate::users::{DAY, State};
+
+const TOKEN_PREFIX: &str = "RMUSER-1-";
+
+/// All that a workstation needs to log in. Its `Display` is secret.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Token {
+    pub cluster: String,
+    pub user: String,
+    /// The fleet ports of managers, as `HOST:PORT`.
+    pub managers: Vec<String>,
+    /// The [digest](crate::digest) of the cluster's CA.
+    pub authority: String,
+    pub secret: String,
+}
+
+impl fmt::Display for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(serde_json::json!(self).to_string()))
+    }
+}
+
+impl FromStr for Token {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let Some(encoded) = text.trim().strip_prefix(TOKEN_PREFIX) else {
+            return Err(format!("this is not a user's token, which begins with {TOKEN_PREFIX}"));
+        };
+        let json = URL_SAFE_NO_PAD.decode(encoded).unwrap_or_default();
+        serde_json::from_slice(&json).map_err(|_| "the token is damaged: was it copied whole?".to_owned())
+    }
+}
+
+/// `POST users`. The answer is a [`Token`] as a JSON string.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct NewUser {
+    pub name: String,
+    pub role: Role,
+    /// Where the role `deploy` works in Kubernetes. The default is the user's name.
+    pub namespace: Option<String>,
+    /// How long the credential stays valid without being used.
+    #[serde(default = "default_life")]
+    pub life_seconds: i64,
+    /// Whether the token logs in any number of times, as a CI job needs.
+    #[serde(default)]
+    pub reusable: bool,
+}
+
+fn default_life() -> i64 {
+    90 * DAY
+}
+
+impl NewUser {
+    /// With a token that works once, and a credential for 90 days.
+    pub fn new(name: &str, role: Role) -> Self {
+        Self { name: name.to_owned(), role, namespace: None, life_seconds: default_life(), reusable: false }
+    }
+
+    /// Fails with a message for the user if a field is not valid.
+    pub fn check(&self) -> Result<(), String> {
+        check_name(&self.name)?;
+        if !(1..=3650 * DAY).contains(&self.life_seconds) {
+            return Err("a credential is valid for between one second and ten years".into());
+        }
+        match &self.namespace {
+            Some(_) if self.role != Role::Deploy => Err("only the role `deploy` has a namespace".into()),
+            Some(namespace) => check_name(namespace),
+            None => Ok(()),
+        }
+    }
+}
+
+/// A user's name follows the rule for Kubernetes' namespaces, since it may become one.
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    if (1..=63).contains(&name.len()) && name.bytes().all(is_allowed) && name.trim_matches('-') == name {
+        return Ok(());
+    }
+    Err(format!(
+        "`{}` is not a valid name: use up to 63 lower-case letters, digits and inner dashes",
+        name.escape_debug()
+    ))
+}
+
+/// An element of the answer to `GET users`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Listed {
+    pub name: String,
+    pub role: Role,
+    pub state: State,
+    pub namespace: Option<String>,
+    pub reusable: bool,
+    /// Seconds since 1970.
+    pub valid_until: i64,
+}
+
+/// `POST login`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct LoginRequest {
+    pub secret: String,
+    /// A certificate signing request in PEM, of which only the key counts.
+    pub request: String,
+    /// A public Ed25519 key in OpenSSH's format. Only an administrator's is kept.
+    pub ssh_key: Option<String>,
+}
+
+/// The answer to `POST login` and `POST renew`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Grant {
+    pub user: NewUser,
+    /// In PEM.
+    pub certificate: String,
+}
+
+impl Grant {
+    pub fn new(user: NewUser, certificate: String) -> Self {
+        Self { user, certificate }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_one_word_and_a_damaged_one_is_not_quoted() {
+        let token = Token { secret: "sesame".into(), ..Token::default() };
+        let text = token.to_string();
+        assert!(text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)));
+        assert!(format!("{text}\r\n").parse::<Token>() == Ok(token));
+        let error = text[..text.len() - 4].parse::<Token>().err().unwrap();
+        assert_eq!(error, "the token is damaged: was it copied whole?");
+    }
+
+    #[test]
+    fn a_name_is_safe_in_a_path_a_header_and_a_line() {
+        for name in ["", "a b", "a/b", "a\n", "-a", "Ops", "system:masters", &"a".repeat(64)] {
+            assert!(NewUser::new(name, Role::Read).check().is_err(), "{name}");
+        }
+        assert_eq!(NewUser::new("ci-2", Role::Read).check(), Ok(()));
+    }
+}

@@ -1,0 +1,159 @@
+//! Writes the audit log, which begins with the cluster's first user.
+//!
+//! A request only adds its entry to a queue and to the journal, so it neither waits for the store nor needs a quorum.
+//! Managers write their queues to the store, and workers send theirs to a manager.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use access_core::audit::{Entry, KEPT, PARTS, PREFIX, Queue};
+use anyhow::{Context as _, Result};
+use fleet_join::CertificateRole;
+use kv_client::pb::{DeleteRangeRequest, RangeRequest};
+use kv_client::{Client, Txn, op, prefix_end};
+use time::OffsetDateTime;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use crate::api::{Api, Role};
+
+/// Between two batches.
+const PAUSE: Duration = Duration::from_millis(250);
+
+#[derive(Default)]
+pub(super) struct Log {
+    queue: Mutex<Queue>,
+    filled: Notify,
+}
+
+impl Log {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Api {
+    /// Records a request of this connection's client.
+    pub(crate) fn audit(&self, client: &Role, action: &str, refusal: Option<&str>) {
+        let admin = Some(access_core::Role::Admin);
+        let (user, role) = match (&self.caller, client) {
+            (Some(caller), Role::Known(CertificateRole::Admin)) => (caller.name.clone(), admin),
+            (Some(caller), _) => {
+                let role =
+                    self.access.users.borrow().present.get(&caller.issued.serial).map(|it| it.terms.role);
+                (caller.name.clone(), role)
+            }
+            (None, Role::Anonymous) => ("(anonymous)".into(), None),
+            (None, Role::Known(CertificateRole::Admin)) if self.source.is_none() => ("(local)".into(), admin),
+            (None, Role::Known(CertificateRole::Admin)) => ("(cluster key)".into(), admin),
+            (None, Role::Known(CertificateRole::ReadOnly)) => ("(read-only)".into(), None),
+            (None, Role::Known(CertificateRole::Machine { id, .. })) => (format!("(machine {id})"), None),
+        };
+        self.audit_as(&user, role, action, refusal);
+    }
+
+    /// The same for a client that its certificate does not name.
+    pub(crate) fn audit_as(
+        &self,
+        user: &str,
+        role: Option<access_core::Role>,
+        action: &str,
+        refusal: Option<&str>,
+    ) {
+        if self.access.users.borrow().is_unused() {
+            return;
+        }
+        let mut entry = Entry::default();
+        entry.time = (OffsetDateTime::now_utc().unix_timestamp_nanos() / 1000) as i64;
+        entry.user = user.to_owned();
+        entry.role = role;
+        entry.source = self.source.map(|address| address.to_string()).unwrap_or_default();
+        entry.machine = self.machine.clone();
+        entry.action = action.to_owned();
+        entry.refusal = refusal.map(str::to_owned);
+        entry.sanitize();
+        if self.access.log.queue().push(entry.clone()) {
+            let Entry { user, source, action, refusal, .. } = entry;
+            tracing::info!(user, source, action, refusal, "audit");
+            self.access.log.filled.notify_one();
+        }
+    }
+}
+
+pub(super) async fn keep(api: &Api) {
+    loop {
+        match flush(api).await {
+            Ok(0) => api.access.log.filled.notified().await,
+            Ok(_) => sleep(PAUSE).await,
+            Err(error) => {
+                tracing::debug!(error = %format!("{error:#}"), "audit entries are not stored; trying again");
+                sleep(PAUSE * 8).await;
+            }
+        }
+    }
+}
+
+/// Stores one batch, and returns its length. Storing an entry twice does no harm.
+async fn flush(api: &Api) -> Result<usize> {
+    let batch = api.access.log.queue().batch();
+    if batch.is_empty() {
+        return Ok(0);
+    }
+    if api.signer().is_worker() {
+        let node = api.node().context("this machine does not serve swarm mode")?;
+        node.post_to_manager("/fleet/v1/access/audit", serde_json::to_vec(&batch)?.into()).await?;
+    } else {
+        store(api.registry.client(), &batch, false).await?;
+    }
+    api.access.log.queue().confirm(&batch);
+    Ok(batch.len())
+}
+
+/// Adds entries, and deletes the oldest ones beyond the limit.
+pub(crate) async fn store(client: &Client, entries: &[Entry], is_from_worker: bool) -> Result<()> {
+    let puts =
+        entries.iter().map(|entry| op::put(entry.key(is_from_worker), serde_json::json!(entry).to_string()));
+    let txn = Txn::new().then(Vec::from_iter(puts));
+    client.txn(txn).await?;
+    for part in PARTS {
+        let prefix = format!("{PREFIX}{part}");
+        if entries.iter().any(|entry| entry.key(is_from_worker).starts_with(&prefix)) {
+            trim(client, prefix).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn trim(client: &Client, prefix: String) -> Result<()> {
+    let all = RangeRequest {
+        range_end: prefix_end(prefix.as_bytes()),
+        key: prefix.into(),
+        ..RangeRequest::default()
+    };
+    let counted = client.range(RangeRequest { count_only: true, ..all.clone() }).await?;
+    if counted.count <= KEPT {
+        return Ok(());
+    }
+    // Another manager may be trimming too.
+    let revision = counted.header.map_or(0, |header| header.revision);
+    let oldest = RangeRequest { keys_only: true, limit: counted.count - KEPT + 1, revision, ..all.clone() };
+    if let Some(first_kept) = client.range(oldest).await?.kvs.pop() {
+        client
+            .delete_with(DeleteRangeRequest { key: all.key, range_end: first_kept.key, ..Default::default() })
+            .await?;
+    }
+    Ok(())
+}
+
+/// The whole log, the oldest entry first. Without a quorum it is what one member has, and this machine's queue.
+pub(crate) async fn read(api: &Api) -> Result<Vec<Entry>> {
+    let mut entries = api.access.log.queue().batch();
+    let range_end = prefix_end(PREFIX.as_bytes());
+    let request =
+        RangeRequest { key: PREFIX.into(), range_end, serializable: true, ..RangeRequest::default() };
+    let stored = api.registry.client().range(request).await?.kvs;
+    entries.extend(stored.iter().filter_map(|pair| serde_json::from_slice::<Entry>(&pair.value).ok()));
+    entries.sort_by_key(|entry| entry.time);
+    entries.dedup();
+    Ok(entries)
+}

@@ -1,0 +1,281 @@
+//! The cluster's users as this machine knows them. `access-core` has the decisions, and `api::users` the routes.
+//!
+//! Requests are decided from a copy in memory, which is also on disk. So they cost no call to the store, and without a
+//! quorum an administrator still gets in, while a removed one does not.
+
+pub(crate) mod audit;
+pub(crate) mod docker;
+pub(crate) mod kubernetes;
+mod ssh;
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use access_core::users::{KEY, Users, is_id};
+use access_core::wire::NewUser;
+use anyhow::{Context as _, Result, bail};
+use fleet_join::Issued;
+use kv_client::{Txn, WatchOptions, compare, op};
+use rustls::pki_types::CertificateDer;
+use swarm_node::hosted::keys::Keys;
+use time::OffsetDateTime;
+use tokio::sync::{Mutex, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::api::Api;
+use crate::config::Config;
+
+/// Begins the common name of a user's certificate. It keeps users apart from the store's own, such as `root`.
+pub(crate) const NAME_PREFIX: &str = "user ";
+/// Where the managers of earlier releases find revoked certificates.
+const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How soon an expiry or a new CA takes effect.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// A user who has just logged in may be faster than the store's watch.
+const NEWS_TIMEOUT: Duration = Duration::from_secs(3);
+const ATTEMPTS: usize = 16;
+
+pub(crate) fn now() -> i64 {
+    OffsetDateTime::now_utc().unix_timestamp()
+}
+
+/// What all connections share.
+#[derive(Default)]
+pub(crate) struct Access {
+    /// Only the machines of a cluster that rmachine configured have users, and thus this file.
+    file: Option<PathBuf>,
+    pub(crate) users: watch::Sender<Users>,
+    /// Held while files are written.
+    written: Mutex<Written>,
+    is_abandoned: AtomicBool,
+    log: audit::Log,
+    prepared: kubernetes::Prepared,
+}
+
+#[derive(Default)]
+struct Written {
+    users: Users,
+    /// The account by which rmachine logs in, if the store names one.
+    account: Option<String>,
+}
+
+/// The holder of a user's certificate.
+pub(crate) struct Caller {
+    pub(crate) name: String,
+    /// Its serial number is the user's id.
+    pub(crate) issued: Issued,
+    /// In DER.
+    pub(crate) certificate: Vec<u8>,
+}
+
+impl Caller {
+    /// `None` for any other certificate. Its signature has been checked.
+    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
+        let issued = Issued::of(certificate).filter(|issued| is_id(&issued.serial))?;
+        let name = net_tls::common_name(certificate).unwrap_or_default().replacen(NAME_PREFIX, "", 1);
+        Some(Self { name, issued, certificate: certificate.to_vec() })
+    }
+}
+
+impl Access {
+    pub(crate) fn new(config: &Config) -> Self {
+        let keys = Keys::default();
+        if config.tls[0] != Some(keys.path("ca.pem"))
+            || config.etcd_key_prefix != fleet_registry::DEFAULT_PREFIX
+        {
+            return Self::default();
+        }
+        let file = keys.path("users.json");
+        let users = load(&file).unwrap_or_else(|error| {
+            tracing::warn!(%error, file = %file.display(), "users are refused until the store answers");
+            Users::default()
+        });
+        Self { file: Some(file), users: watch::Sender::new(users), ..Self::default() }
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.file.is_some()
+    }
+
+    fn learn(&self, mut stored: Users) {
+        self.users.send_if_modified(|own| {
+            stored.merge(own);
+            let is_new = stored != *own;
+            *own = stored;
+            is_new
+        });
+    }
+}
+
+fn load(file: &Path) -> Result<Users> {
+    match std::fs::read(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Users::default()),
+        read => Ok(serde_json::from_slice(&read?)?),
+    }
+}
+
+impl Api {
+    /// The terms of the user on this connection; `None` for any other client. Fails if its access has ended.
+    pub(crate) async fn user(&self) -> Result<Option<NewUser>, String> {
+        let Some(caller) = &self.caller else { return Ok(None) };
+        let Caller { name, issued, .. } = &**caller;
+        let roots = self.roots();
+        let is_active =
+            |users: &Users| users.present.get(&issued.serial).is_some_and(|it| it.is_active(&roots, now()));
+        let mut users = self.access.users.subscribe();
+        let is_decided = |users: &Users| is_active(users) || users.removed.contains(&issued.serial);
+        // After a timeout, the present copy decides.
+        drop(timeout(NEWS_TIMEOUT, users.wait_for(is_decided)).await);
+        let users = users.borrow();
+        match users.present.get(&issued.serial) {
+            Some(user) if is_active(&users) && now() <= issued.valid_until => Ok(Some(user.terms.clone())),
+            Some(_) => Err(format!("the credential of user `{name}` has ended: ask for a new token")),
+            None if users.removed.contains(&issued.serial) => Err(format!("user `{name}` was removed")),
+            None => {
+                Err(format!("this machine does not know user `{name}`: it may be cut off from the store"))
+            }
+        }
+    }
+
+    /// Returns when the access of the user on this connection has ended; never for any other client.
+    pub(crate) async fn until_user_ends(&self) {
+        if self.caller.is_none() {
+            return std::future::pending().await;
+        }
+        let mut users = self.access.users.subscribe();
+        // A connection can outlive its session, after which this copy of the users is no longer kept up to date.
+        while self.user().await.is_ok() && !self.access.is_abandoned.load(Ordering::Relaxed) {
+            let _ = timeout(RECHECK_INTERVAL, users.changed()).await;
+        }
+    }
+
+    fn roots(&self) -> Vec<String> {
+        self.identity().map(|identity| identity.roots.to_vec()).unwrap_or_default()
+    }
+
+    /// Reads the store's document into this machine's copy, and returns it with its revision.
+    pub(crate) async fn read_users(&self) -> Result<(Users, i64)> {
+        let Some(pair) = self.registry.client().get(KEY).await? else { return Ok((Users::default(), 0)) };
+        let stored: Users =
+            serde_json::from_slice(&pair.value).with_context(|| format!("the key {KEY} is damaged"))?;
+        self.access.learn(stored.clone());
+        Ok((stored, pair.mod_revision))
+    }
+
+    /// Changes the document in the store. The inner error is the refusal of `change`.
+    pub(crate) async fn change_users<T>(
+        &self,
+        change: impl Fn(&mut Users) -> Result<T, String>,
+    ) -> Result<Result<T, String>> {
+        for _ in 0..ATTEMPTS {
+            let (stored, revision) = self.read_users().await?;
+            let before = self.access.users.borrow().clone();
+            let mut users = before.clone();
+            let outcome = change(&mut users);
+            if outcome.is_err() || users == stored {
+                return Ok(outcome);
+            }
+            let mut writes = vec![op::put(KEY, serde_json::to_vec(&users)?)];
+            for (id, user) in before.present.iter().filter(|(id, _)| users.removed.contains(*id)) {
+                let issued = Issued { serial: id.clone(), valid_until: user.valid_until };
+                writes.push(op::put(format!("{REVOKED}{id}"), serde_json::to_vec(&issued)?));
+            }
+            let txn = Txn::new().when([compare::modified_at(KEY, revision)]).then(writes);
+            if self.registry.client().txn(txn).await?.succeeded {
+                self.access.learn(users);
+                return Ok(outcome);
+            }
+        }
+        bail!("too many users are being changed at once; try again")
+    }
+
+    /// Brings the copy on disk and the administrators' ssh keys up to date.
+    pub(crate) async fn write_users(&self) -> Result<()> {
+        let Some(file) = self.access.file.clone() else { return Ok(()) };
+        let mut written = self.access.written.lock().await;
+        let users = self.access.users.borrow().clone();
+        if users.is_unused() {
+            return Ok(());
+        }
+        let is_saved = users == written.users;
+        let account = written.account.clone();
+        let roots = self.roots();
+        let write = move || {
+            let authorized = ssh::authorize(&users, &roots, account.as_deref());
+            if !is_saved {
+                fleet_join::write_durably(&file, &serde_json::to_vec(&users)?, 0o600)
+                    .with_context(|| format!("could not write {}", file.display()))?;
+            }
+            anyhow::Ok((users, authorized))
+        };
+        let (users, authorized) = tokio::task::spawn_blocking(write).await??;
+        written.users = users;
+        authorized
+    }
+}
+
+/// Ends the users' connections when it is dropped.
+struct Keeper(Api);
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        self.0.access.is_abandoned.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Follows the store, and writes files and the audit log, until it is cancelled.
+pub(crate) async fn keep(api: Api) {
+    let keeper = Keeper(api);
+    let api = &keeper.0;
+    let following = async {
+        loop {
+            if let Err(error) = follow(api).await {
+                tracing::debug!(error = %format!("{error:#}"), "users are not known; trying again");
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    };
+    let with_store = async {
+        tokio::join!(following, audit::keep(api));
+    };
+    tokio::join!(api.format.clone().guard(with_store), keep_files(api));
+}
+
+async fn follow(api: &Api) -> Result<()> {
+    let client = api.registry.client();
+    let account_key = format!("{}{}", ssh::ACCOUNTS, api.machine);
+    let (_, mut users) = client.read_and_watch(WatchOptions::key(KEY)).await?;
+    let (_, mut accounts) = client.read_and_watch(WatchOptions::key(account_key.clone())).await?;
+    loop {
+        if api.signer().signs() {
+            // This writes back what a restore has taken.
+            api.change_users(|_| Ok(())).await?.map_err(anyhow::Error::msg)?;
+        } else {
+            api.read_users().await?;
+        }
+        if let Some(pair) = client.get(account_key.clone()).await? {
+            api.access.written.lock().await.account = Some(String::from_utf8_lossy(&pair.value).into_owned());
+        }
+        tokio::select! {
+            changed = users.next() => drop(changed?),
+            changed = accounts.next() => drop(changed?),
+        }
+    }
+}
+
+async fn keep_files(api: &Api) {
+    let mut users = api.access.users.subscribe();
+    let mut reported = None;
+    // `api` holds the sender, so the channel cannot close.
+    while users.wait_for(|users| !users.is_unused()).await.is_ok() {
+        let error = api.write_users().await.err().map(|error| format!("{error:#}"));
+        if error.is_some() && error != reported {
+            tracing::warn!(error, "the users' files are not up to date");
+        }
+        reported = error;
+        let _ = timeout(RECHECK_INTERVAL, users.changed()).await;
+    }
+}

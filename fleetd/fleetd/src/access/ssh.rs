@@ -1,0 +1,76 @@
+//! Keeps the administrators' keys in `authorized_keys`, so that their ssh depends on neither fleetd nor the store.
+
+use std::fs::{self, DirBuilder};
+use std::io::{ErrorKind, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, fchown, lchown};
+use std::path::{Path, PathBuf};
+
+use access_core::ssh;
+use access_core::users::Users;
+use anyhow::{Context as _, Result, ensure};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use passwd_file::User as Account;
+use replace_file::{Durability, replace_via, unique_temporary};
+
+/// Followed by a machine's id. The value is the account by which rmachine logs in there.
+pub(super) const ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
+
+/// For root, `core` and `account`, where they exist. It continues after a failure.
+pub(super) fn authorize(users: &Users, roots: &[String], account: Option<&str>) -> Result<()> {
+    let passwd = fs::read_to_string("/etc/passwd").context("could not read /etc/passwd")?;
+    let is_chosen = |it: &Account| [Some("root"), Some("core"), account].contains(&Some(it.name.as_str()));
+    let mut outcome = Ok(());
+    for account in passwd_file::users(&passwd).filter(is_chosen) {
+        let updated = update(&account, users, roots);
+        outcome = outcome
+            .and(updated.with_context(|| format!("could not update the ssh keys of {}", account.name)));
+    }
+    outcome
+}
+
+fn update(account: &Account, users: &Users, roots: &[String]) -> Result<()> {
+    let directory = Path::new(&account.home).join(".ssh");
+    let file = directory.join("authorized_keys");
+    let present = match fs::read_to_string(&file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+        read => read?,
+    };
+    let desired = ssh::authorized_keys(&present, users, roots, super::now());
+    if desired == present {
+        return Ok(());
+    }
+    ensure!(!directory.is_symlink() && !file.is_symlink(), "{} is behind a link", file.display());
+    if !directory.exists() {
+        DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
+        lchown(&directory, Some(account.uid), Some(account.gid))?;
+    }
+    replace_via(&unique_temporary(&file), &file, 0o600, Durability::Synced, |new| {
+        fchown(&*new, Some(account.uid), Some(account.gid))?;
+        new.write_all(desired.as_bytes())
+    })?;
+    if ssh::has_removed_user(&present, users) {
+        end_openssh_sessions(&account.name)?;
+    }
+    Ok(())
+}
+
+/// OpenSSH neither checks a key again nor shows which one opened a connection, so all of the account's connections end.
+/// Servers in containers are left alone.
+fn end_openssh_sessions(account: &str) -> Result<()> {
+    let own = namespaces(Path::new("/proc/self"));
+    for process in fs::read_dir("/proc")?.flatten() {
+        let Ok(pid) = process.file_name().to_string_lossy().parse::<i32>() else { continue };
+        let title = fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
+        if ssh::is_openssh_session(&title, account) && namespaces(&process.path()) == own {
+            tracing::info!(account, pid, "ending an ssh connection, because an administrator was removed");
+            // It may have ended already.
+            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+        }
+    }
+    Ok(())
+}
+
+fn namespaces(process: &Path) -> [Option<PathBuf>; 2] {
+    ["ns/pid", "ns/net"].map(|name| fs::read_link(process.join(name)).ok())
+}

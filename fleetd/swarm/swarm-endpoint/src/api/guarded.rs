@@ -1,0 +1,98 @@
+//! Serves a client whose every request a [`Guard`] sees first, for the whole cluster or for one machine's engine.
+//!
+//! The guard judges the decoded request, and exactly that is encoded again and passed on. So the guard and the engine
+//! cannot read the client's bytes in two ways.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use engine_http::{Exchange, Handler};
+use serde_json::Value;
+use swarm_api::ApiError;
+
+use super::call::{Call, field};
+use super::{finish, route};
+use crate::client::{Request, objects, text};
+use crate::engines::query_all;
+use crate::{BoxFuture, Endpoint, Stream};
+
+/// Changes a document before the client gets it.
+pub type Filter = fn(&mut Value);
+
+/// Decides the requests of one client.
+pub trait Guard: Send + Sync {
+    /// It may change the request, whose body is empty if it is an archive. With a filter, the answer must be one JSON
+    /// document.
+    fn admit<'a>(&'a self, request: &'a mut Request) -> BoxFuture<'a, Result<Option<Filter>, ApiError>>;
+}
+
+struct Guarded {
+    endpoint: Arc<Endpoint>,
+    guard: Box<dyn Guard>,
+    /// The socket of the only engine, in a tunnel.
+    engine: Option<PathBuf>,
+}
+
+impl Endpoint {
+    /// As [`Endpoint::serve`], for the requests that the guard admits.
+    pub fn serve_guarded(self: Arc<Self>, client: Stream, guard: Box<dyn Guard>) -> BoxFuture<'static, ()> {
+        Box::pin(crate::serve_with(Arc::new(Guarded { endpoint: self, guard, engine: None }), client))
+    }
+
+    /// As [`serve_tunnel`](crate::port::serve_tunnel), for the requests that the guard admits.
+    pub fn serve_guarded_tunnel(
+        self: Arc<Self>,
+        client: Stream,
+        guard: Box<dyn Guard>,
+        engine: PathBuf,
+    ) -> BoxFuture<'static, ()> {
+        let inner = Arc::new(Guarded { endpoint: self, guard, engine: Some(engine) });
+        Box::pin(crate::serve_with(Arc::new(Tunnel(inner)), client))
+    }
+
+    /// The names of the volumes that mount a device, a share or a directory of their host, on the machines that are up.
+    ///
+    /// # Errors
+    /// No engine answers.
+    pub async fn mounting_volumes(&self) -> Result<Vec<String>, ApiError> {
+        let lists = query_all(&self.engines.up().await?, &Request::get("/volumes")).await?;
+        let volumes = lists.into_iter().flat_map(|(_, mut list)| objects(field(&mut list, "Volumes").take()));
+        let mounting =
+            volumes.filter(|volume| volume["Options"].as_object().is_some_and(|it| !it.is_empty()));
+        Ok(mounting.map(|volume| text(&volume, "Name").to_owned()).collect())
+    }
+}
+
+impl Handler for Guarded {
+    async fn handle(&self, exchange: &mut Exchange) -> io::Result<()> {
+        let answer = async {
+            let mut call = Call::read(&self.endpoint, exchange).await?;
+            match self.guard.admit(&mut call.request).await {
+                Ok(filter) => call.filter = filter,
+                Err(refusal) => {
+                    call.discard_archive().await;
+                    return Err(refusal);
+                }
+            }
+            if let Some(socket) = &self.engine {
+                return call.forward_to_socket(socket).await;
+            }
+            let method = call.request.method.clone();
+            let path = call.request.path.clone();
+            route(call, method.as_str(), &path)?.await
+        };
+        let outcome = answer.await;
+        finish(exchange, outcome).await
+    }
+}
+
+struct Tunnel(Arc<Guarded>);
+
+impl Handler for Tunnel {
+    async fn handle(&self, exchange: &mut Exchange) -> io::Result<()> {
+        let (reader, writer, _) = exchange.hijack("application/octet-stream", "").await?.into_parts();
+        crate::serve_with(Arc::clone(&self.0), Box::new(tokio::io::join(reader, writer))).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,71 @@
+//! Points the kubectl of a user who has logged in to a manager's fleetd, which takes the user's one credential.
+
+use std::path::{Path, PathBuf};
+
+use machine_control::context::Context;
+use machine_control::credential;
+use machine_control::failure::{self, Failure};
+use machine_kubernetes::kubeconfig::{self, Entry, Remote};
+use machine_types::MachineName;
+
+use super::kubectl::{files, plugin};
+use crate::kv::Kv;
+use crate::users;
+
+/// Whether this storage path is a user's in that cluster.
+pub(super) fn is_logged_in(context: &Context, name: &MachineName) -> bool {
+    credential::user(&context.store.cluster(name)).is_some()
+}
+
+/// Whether it is, and a manager offers Kubernetes now.
+pub fn has_kubernetes(context: &Context, name: &MachineName) -> bool {
+    is_logged_in(context, name) && matches!(users::kubernetes_url(context, name), Ok(Some(_)))
+}
+
+pub(super) fn select(context: &Context, name: &MachineName) -> Result<(), Failure> {
+    let (remote, directory) = locate(context, name)?;
+    let entry =
+        Entry { cluster: name.as_str(), port: 0, ca: &read(&directory, "ca.pem")?, directory: &directory };
+    kubeconfig::select_at(&files()?, &entry, &remote, &plugin(context, name)?)?;
+    eprintln!("Current Kubernetes context is now \"{}\"", kubeconfig::context_name(name.as_str()));
+    Ok(())
+}
+
+pub(super) fn standalone(context: &Context, name: &MachineName) -> Result<String, Failure> {
+    let (remote, directory) = locate(context, name)?;
+    let entry =
+        Entry { cluster: name.as_str(), port: 0, ca: &read(&directory, "ca.pem")?, directory: &directory };
+    Ok(kubeconfig::standalone_at(
+        &entry,
+        &remote,
+        &read(&directory, "cert.pem")?,
+        &read(&directory, "key.pem")?,
+    ))
+}
+
+pub(super) fn exec_credential(context: &Context, name: &MachineName) -> Result<String, Failure> {
+    // This renews the certificate when that is due.
+    Kv::of(context, name)?;
+    let directory = context.store.cluster(name);
+    Ok(kubeconfig::exec_credential(&read(&directory, "cert.pem")?, &read(&directory, "key.pem")?))
+}
+
+/// Removes the context. Only warns.
+pub(super) fn forget(context: &Context, name: &MachineName) {
+    for file in files().unwrap_or_default() {
+        failure::warn(
+            kubeconfig::remove(&file, name.as_str(), &context.store.cluster(name)).map_err(Into::into),
+        );
+    }
+}
+
+fn locate(context: &Context, name: &MachineName) -> Result<(Remote, PathBuf), Failure> {
+    let url = users::kubernetes_url(context, name)?;
+    let url = url.ok_or_else(|| Failure::new(format!("cluster `{name}` has no Kubernetes")))?;
+    let directory = context.store.cluster(name);
+    Ok((Remote::new(url, credential::user(&directory).and_then(|user| user.namespace)), directory))
+}
+
+fn read(directory: &Path, file: &str) -> Result<String, Failure> {
+    Ok(String::from_utf8_lossy(&machine_store::read(&directory.join(file))?).into_owned())
+}

@@ -1,0 +1,204 @@
+//! A cluster's users and its audit log, through the fleetd of a manager. `access-core` has the decisions.
+
+mod login;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+pub use access_core::Role;
+pub use access_core::audit::Entry;
+pub use access_core::users::State;
+pub use access_core::wire::{Listed, NewUser, Token};
+use fleet_client::Request;
+use http::Method;
+pub use login::{enrol_again, log_in};
+use machine_control::context::Context;
+use machine_control::credential;
+use machine_control::failure::{self, Failure};
+use machine_types::MachineName;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::kv::Kv;
+use crate::quorum::require_majority;
+use crate::{cluster, joined, moved};
+
+/// In the cluster's directory: the ids of the removed users that this workstation has seen.
+const REMOVED: &str = "removed-users.json";
+/// Only the managers of a release with users answer it.
+const HAS_KUBERNETES: &str = "/access/kubernetes";
+
+/// The role of the user who has logged in to a cluster's directory. `None` if it has the cluster's own keys.
+pub fn role(directory: &Path) -> Option<Role> {
+    Some(credential::user(directory)?.role)
+}
+
+/// The name of that user.
+pub fn name(directory: &Path) -> Option<String> {
+    Some(credential::user(directory)?.name)
+}
+
+/// By name. It needs no quorum.
+pub fn list(context: &Context, cluster: &MachineName) -> Result<Vec<Listed>, Failure> {
+    let kv = managers(context, cluster)?;
+    let users = call(&kv, Request::get("/access/users"))?;
+    failure::warn(remember_removals(context, cluster, &kv));
+    Ok(users)
+}
+
+/// Returns the user's token. One who has not logged in, or whose credential has ended, is replaced.
+pub fn add(context: &Context, cluster: &MachineName, user: &NewUser) -> Result<String, Failure> {
+    user.check().map_err(|reason| Failure::new(reason).code(Failure::MISUSED))?;
+    let record = cluster::load(context, cluster)?;
+    if record.is_bootstrapped() && !record.is_routed() {
+        return Err(Failure::new(format!(
+            "cluster `{cluster}` is on this workstation's switch, which no other one reaches"
+        ))
+        .hint("a cluster of servers, real computers or a hypervisor's machines can have users"));
+    }
+    let kv = managers(context, cluster)?;
+    require_majority(context, &record)?;
+    // Managers up to 0.4.0 can be made to show the join tokens to a reader.
+    for (manager, answer) in kv.get_from_each(HAS_KUBERNETES, |_| true) {
+        answer.map_err(|reason| {
+            Failure::new(format!("manager `{manager}` does not serve users: {reason}"))
+                .hint(format!("if it runs an earlier release: `rmachine upgrade {manager}`"))
+        })?;
+    }
+    let token: String = call(&kv, post("/access/users", user))?;
+    let mut token: Token = token.parse().map_err(Failure::new)?;
+    token.cluster = cluster.to_string();
+    token.managers = kv.fleet_endpoints().map(|(_, at)| at.to_owned()).collect();
+    Ok(token.to_string())
+}
+
+/// Ends a user's access, and warns of the machines that have not confirmed it.
+pub fn remove(context: &Context, cluster: &MachineName, name: &str) -> Result<(), Failure> {
+    access_core::wire::check_name(name).map_err(Failure::new)?;
+    let record = cluster::load(context, cluster)?;
+    let kv = managers(context, cluster)?;
+    require_majority(context, &record)?;
+    let confirmed: BTreeSet<String> =
+        call(&kv, Request::new(Method::DELETE, &format!("/access/users/{name}")))?;
+    for (machine, member) in &record.members {
+        if joined::fleet_id(context, machine, member).is_some_and(|id| !confirmed.contains(&id)) {
+            eprintln!(
+                "warning: `{machine}` has not confirmed the removal. It follows when it reaches the store; \
+                 if it runs an earlier release, upgrade it"
+            );
+        }
+    }
+    if self::name(&context.store.cluster(cluster)).as_deref() != Some(name) {
+        failure::warn(remember_removals(context, cluster, &kv));
+    }
+    Ok(())
+}
+
+/// The audit log, the oldest entry first, with the names of machines where they are known.
+pub fn audit(context: &Context, cluster: &MachineName) -> Result<Vec<Entry>, Failure> {
+    let mut entries: Vec<Entry> = call(&managers(context, cluster)?, Request::get("/access/audit"))?;
+    for (name, member) in &cluster::load(context, cluster)?.members {
+        let id = joined::fleet_id(context, name, member);
+        for entry in entries.iter_mut().filter(|entry| Some(&entry.machine) == id.as_ref()) {
+            entry.machine = name.to_string();
+        }
+    }
+    Ok(entries)
+}
+
+/// Adds an operation that rmachine performs over ssh to the audit log, if a manager answers.
+pub fn note(context: &Context, cluster: &MachineName, action: &str) {
+    let noted = answering(context, cluster).and_then(|kv| call::<Value>(&kv, post("/access/notes", &action)));
+    if let Err(failure) = noted {
+        tracing::debug!(why = failure.message, "not added to the audit log");
+    }
+}
+
+/// After a restore onto new machines, none of which knows who was removed since the backup.
+pub(crate) fn repeat_removals(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
+    let ids = remembered(context, cluster)?;
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let repeated = call::<Value>(&answering(context, cluster)?, post("/access/removed", &ids));
+    repeated
+        .map(drop)
+        .map_err(|failure| failure.within("removed users may be back; see `rmachine cluster user ls`"))
+}
+
+fn remember_removals(context: &Context, cluster: &MachineName, kv: &Kv) -> Result<(), Failure> {
+    let mut ids: BTreeSet<String> = call(kv, Request::get("/access/removed"))?;
+    let known = remembered(context, cluster)?;
+    if ids.is_subset(&known) {
+        return Ok(());
+    }
+    ids.extend(known);
+    let file = context.store.cluster(cluster).join(REMOVED);
+    Ok(machine_store::write_atomic(&file, json!(ids).to_string().as_bytes(), 0o600)?)
+}
+
+fn remembered(context: &Context, cluster: &MachineName) -> Result<BTreeSet<String>, Failure> {
+    let file = context.store.cluster(cluster).join(REMOVED);
+    if !machine_store::is_there(&file)? {
+        return Ok(BTreeSet::new());
+    }
+    serde_json::from_slice(&machine_store::read(&file)?)
+        .map_err(|error| Failure::because(format!("{} is damaged", file.display()), &error))
+}
+
+/// Where a user reaches Kubernetes: at the first manager that runs it.
+pub(crate) fn kubernetes_url(context: &Context, cluster: &MachineName) -> Result<Option<String>, Failure> {
+    let kv = Kv::of(context, cluster)?;
+    let answers = kv.get_from_each(HAS_KUBERNETES, |_| true);
+    if answers.iter().all(|(_, answer)| answer.is_err()) {
+        // This call reports the reason.
+        kv.fleet(HAS_KUBERNETES)?;
+    }
+    let serving =
+        kv.fleet_endpoints().find(|(name, _)| answers.contains(&((*name).clone(), Ok(Value::Bool(true)))));
+    Ok(serving.map(|(_, at)| format!("https://{at}/kubernetes")))
+}
+
+/// Renews a user's certificate if that is due. The present one may still work after a failure.
+pub(crate) fn renew(directory: &Path, kv: &Kv) {
+    if !credential::claim_renewal(directory) {
+        return;
+    }
+    let grant = kv.post_to_fleet(credential::RENEW_PATH).and_then(decode);
+    if let Err(failure) = grant.and_then(|grant| credential::store(directory, grant)) {
+        tracing::debug!(why = failure.message, "credential not renewed");
+    }
+}
+
+fn managers(context: &Context, cluster: &MachineName) -> Result<Kv, Failure> {
+    cluster::load(context, cluster)?;
+    moved::follow_cluster(context, cluster);
+    answering(context, cluster)
+}
+
+/// A change must not wait for a machine that is down.
+fn answering(context: &Context, cluster: &MachineName) -> Result<Kv, Failure> {
+    let mut kv = Kv::of(context, cluster)?;
+    let statuses = kv.statuses();
+    if statuses.is_empty() {
+        // Unlike the store, fleetd says why it refuses a credential.
+        kv.fleet("/discovery")?;
+    } else {
+        kv.retain(|name| statuses.contains_key(name));
+    }
+    Ok(kv)
+}
+
+fn post(path: &str, body: &impl Serialize) -> Request {
+    Request::new(Method::POST, path).with_body(json!(body).to_string())
+}
+
+fn call<T: DeserializeOwned>(kv: &Kv, request: Request) -> Result<T, Failure> {
+    decode(kv.call_for_users(request)?)
+}
+
+fn decode<T: DeserializeOwned>(answer: Value) -> Result<T, Failure> {
+    serde_json::from_value(answer)
+        .map_err(|error| Failure::because("a manager's answer is not valid", &error))
+}

@@ -1,0 +1,60 @@
+//! Users of a lab's cluster, each with a home and a storage path of its own on some node.
+
+use crate::{Node, built};
+
+/// Its lines of shell find rmachine in their `PATH`, and the directory of the credential in `$KEYS`.
+pub struct User<'a> {
+    pub desk: &'a Node,
+    pub name: &'a str,
+}
+
+/// The token of an administrator, from a manager's socket, as the manual has it for a cluster that has lost its last one.
+#[must_use]
+pub fn first_token(manager: &Node, name: &str) -> String {
+    let body = format!(r#"{{"name":"{name}","role":"admin"}}"#);
+    let answer = manager.must(&format!(
+        "curl -fsS --unix-socket /run/fleet.sock -d '{body}' http://fleet/fleet/v1/access/users"
+    ));
+    answer.trim_matches('"').to_owned()
+}
+
+impl<'a> User<'a> {
+    /// The cluster is called `prod` in its storage path.
+    #[must_use]
+    pub fn log_in(desk: &'a Node, name: &'a str, token: &str) -> Self {
+        desk.must(&format!("mkdir -p bin users/{name}; ln -sf {:?} bin", built("rmachine")));
+        let user = Self { desk, name };
+        user.must(&format!("RMACHINE_TOKEN={token} rmachine cluster login --name prod"));
+        user
+    }
+
+    /// Adds a user with these flags, who logs in on the same node.
+    #[must_use]
+    pub fn add(&self, name: &'a str, flags: &str) -> Self {
+        Self::log_in(self.desk, name, &self.must(&format!("rmachine cluster user add prod {name} {flags}")))
+    }
+
+    /// A line for its node.
+    #[must_use]
+    pub fn line(&self, line: &str) -> String {
+        format!("set -e; cd users/{}; export HOME=$PWD KEYS=$PWD/.rmachine/clusters/prod; {line}", self.name)
+    }
+
+    /// As [`Node::must`].
+    #[track_caller]
+    pub fn must(&self, line: &str) -> String {
+        self.desk.must(&self.line(line))
+    }
+
+    /// As [`Node::refuses`].
+    #[track_caller]
+    pub fn refuses(&self, line: &str, message: &str) {
+        self.desk.refuses(&self.line(line), message);
+    }
+
+    /// As [`Node::wait_for`].
+    #[track_caller]
+    pub fn wait_for(&self, line: &str, expected: &str) {
+        self.desk.wait_for(&self.line(line), expected);
+    }
+}

@@ -1,0 +1,53 @@
+//! Users of a cluster, through rmachine's commands and stock clients. The manager has our ssh server, and the worker OpenSSH's.
+
+mod matrix;
+mod removal;
+mod roles;
+
+use swarm_tests::machines::cluster;
+use swarm_tests::users::{User, first_token};
+use swarm_tests::{Lab, Node, built};
+
+const MANAGER: &str = "192.168.77.1";
+const WORKER: &str = "192.168.77.2";
+const DOCKER: &str = "docker -H tcp://192.168.77.1:49153 --tlsverify --tlscacert $KEYS/ca.pem --tlscert $KEYS/cert.pem --tlskey $KEYS/key.pem";
+const ETCDCTL: &str = "etcdctl --endpoints https://192.168.77.1:2379 --cacert $KEYS/ca.pem --cert $KEYS/cert.pem --key $KEYS/key.pem";
+const SSH: &str = "ssh -F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o IdentitiesOnly=yes -i $KEYS/id_ed25519 -l root";
+
+struct Team {
+    manager: Node,
+    worker: Node,
+    /// Where the users work. It is not in the cluster.
+    desk: Node,
+}
+
+impl Team {
+    fn start() -> Option<Self> {
+        let lab = ["ssh", "sshd", "etcdctl", "curl", "docker-current"]
+            .into_iter()
+            .all(test_kit::has)
+            .then(Lab::new)??;
+        let [manager, worker] = cluster(&lab);
+        for node in [&manager, &worker] {
+            node.must("mkdir /etc/ssh && ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key");
+        }
+        manager.must(&format!("setsid -f {:?} --listen 0.0.0.0:22 >>log 2>&1", built("hostos-sshd")));
+        worker.must(
+            "echo sshd:x:900:900::/run/sshd:/bin/false >>/etc/passwd; echo 'root:*:1::::::' >/etc/shadow",
+        );
+        let team = Self { manager, worker, desk: lab.node() };
+        team.start_openssh();
+        Some(team)
+    }
+
+    fn start_openssh(&self) {
+        self.worker.must(
+            "mkdir /run/sshd; sshd=$(command -v sshd); LD_LIBRARY_PATH=${sshd%/sbin/*}/lib/$(uname -m)-linux-gnu \
+             $sshd -f /dev/null -h /etc/ssh/ssh_host_ed25519_key -E $PWD/log",
+        );
+    }
+
+    fn first_administrator(&self) -> User<'_> {
+        User::log_in(&self.desk, "ana", &first_token(&self.manager, "ana"))
+    }
+}

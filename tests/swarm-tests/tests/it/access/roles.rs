@@ -1,0 +1,124 @@
+//! The guide's day: each role does its work, is refused beyond it, and appears in the audit log.
+
+use swarm_tests::users::User;
+
+use super::{DOCKER, ETCDCTL, Team};
+
+const STACK: &str = "version: '3.8'
+services:
+  web:
+    image: shop:1
+    command: [sh, -c, 'echo serving; sleep 999']
+    stop_signal: KILL
+    environment: [PASSWORD=sesame]
+    volumes: ['data:/data']
+    secrets: [key]
+    configs: [site]
+    ports: ['8080:80']
+volumes: {data: {}}
+secrets: {key: {file: stack.yml}}
+configs: {site: {file: stack.yml}}";
+
+#[test]
+fn each_role_does_its_work_and_no_more() {
+    let Some(team) = Team::start() else { return };
+    let ana = team.first_administrator();
+    an_administrator_enters_machines(&ana);
+    let token = ana.must("rmachine cluster user add prod ci --role deploy --ci");
+    let ci = User::log_in(&team.desk, "job1", &token);
+    ci.must(&format!("cat >stack.yml <<'END'\n{STACK}\nEND"));
+    ci.must("docker tag busybox shop:1; rmachine image push --cluster prod shop:1");
+    for _ in 0..2 {
+        ci.must("eval $(rmachine env --shell sh node1); docker stack deploy --resolve-image never -c stack.yml shop");
+    }
+    a_reader_sees_no_secrets(&ana);
+    a_deployer_reaches_no_host(&team, &ci);
+    User::log_in(&team.desk, "job2", &token).must(&format!("{DOCKER} stack rm shop"));
+
+    for entry in [
+        "ci *deploy *192.168.77.3 *node1 *DELETE /services/.* (shop_web)",
+        "ana *admin .*add user ci with the role deploy",
+        "ana *admin .*node2 *POST /containers/create (box)",
+        "eve *read .*log in",
+        "ci .*(x) .*Type=bind",
+        "(engine) .*POST /services/create (agent)",
+        "(anonymous) .*log in .*used already",
+    ] {
+        ana.wait_for(&format!("rmachine cluster audit prod | grep -c '{entry}'"), "1");
+    }
+    let log = ana.must("rmachine cluster audit prod --format json");
+    assert!(serde_json::from_str::<Vec<serde_json::Value>>(&log).is_ok() && !log.contains("sesame"), "{log}");
+    ana.wait_for("rmachine cluster audit prod | grep -c 'DELETE /services/.*shop_web'", "1");
+    the_log_is_bounded(&team, &ana);
+}
+
+fn the_log_is_bounded(team: &Team, ana: &User<'_>) {
+    for round in ["first", "second"] {
+        team.manager.must(&format!(
+            r#"curl -fs --unix-socket /run/fleet.sock -d '"{round}"' 'http://fleet/fleet/v1/access/notes?[1-1300]'"#
+        ));
+        ana.wait_for(&format!("rmachine cluster audit prod | grep -c 'rmachine: {round}'"), "1300");
+    }
+    ana.wait_for("rmachine cluster audit prod | grep -c 'rmachine: '", &access_core::audit::KEPT.to_string());
+    ana.must("rmachine cluster audit prod --user ci --since 1h | grep shop_web");
+}
+
+fn an_administrator_enters_machines(ana: &User<'_>) {
+    assert_eq!(ana.must("rmachine ls | grep -c Running"), "2");
+    assert_eq!(ana.must("rmachine ssh node1 hostname; rmachine ssh node2 hostname"), "node1\nnode2");
+    let on_worker = "eval $(rmachine env --shell sh node2)";
+    assert_eq!(ana.must(&format!("{on_worker}; echo four | docker run -i --name box busybox wc -c")), "5");
+    ana.must("mkdir -p app .docker; printf 'FROM busybox\\nCOPY . /\\n' >app/Dockerfile");
+    ana.must("ln -s $(dirname $(realpath $(command -v docker-current)))/cli-plugins .docker");
+    ana.must(&format!("{on_worker}; docker-current buildx build app; docker cp app box:/"));
+    ana.must(&format!("{ETCDCTL} put /greeting hello; test ! -e $KEYS/ca-key.pem"));
+}
+
+fn a_reader_sees_no_secrets(ana: &User<'_>) {
+    let token = ana.must("rmachine cluster user add prod eve --expires 100s");
+    let eve = User::log_in(ana.desk, "eve", &token);
+    eve.refuses(&format!("rmachine -s other cluster login {token}"), "used already");
+    eve.must(&format!("rmachine cluster login --name prod {token}"));
+    eve.must("cp $KEYS/cert.pem first.pem; rmachine env --shell sh node1 >env");
+    eve.wait_for(&format!("{DOCKER} service logs --raw shop_web | uniq"), "serving");
+    for shown in
+        [format!("{DOCKER} inspect $({DOCKER} ps -q)"), ". ./env; docker service inspect shop_web".into()]
+    {
+        let shown = eve.must(&shown);
+        assert!(shown.contains("PASSWORD=") && !shown.contains("sesame"), "{shown}");
+    }
+    assert!(!eve.must(&format!("{DOCKER} config inspect --pretty shop_site")).contains("sesame"));
+    assert_eq!(eve.must(&format!("{ETCDCTL} get --print-value-only /greeting")), "hello");
+    eve.must("rmachine status --cluster prod | grep node2");
+    eve.refuses(&format!("{ETCDCTL} get --prefix /_rmachine/cluster/audit/"), "permission denied");
+    eve.refuses(". ./env; docker service rm x", "that needs the role `deploy`");
+    for command in ["ssh node1 true", "cluster user add prod x", "cluster audit prod", "cluster token prod"] {
+        eve.refuses(&format!("rmachine {command}"), "the role `read` does not allow");
+    }
+    eve.wait_for(". ./env; docker ps >/dev/null; cmp -s first.pem $KEYS/cert.pem || echo renewed", "renewed");
+    eve.must(&format!("{DOCKER} node ls"));
+}
+
+fn a_deployer_reaches_no_host(team: &Team, ci: &User<'_>) {
+    const CREATE: &str = "service create -d --no-resolve-image --replicas 0";
+    team.worker.must("docker volume create -o type=none -o o=bind -o device=/run host-run");
+    team.manager.must(&format!("docker {CREATE} --name agent --mount type=bind,src=/run,dst=/h busybox"));
+    for (flags, field) in [
+        ("--mount type=bind,src=/run,dst=/h", "ContainerSpec.Mounts[0].Type=bind"),
+        ("--mount src=host-run,dst=/h", "ContainerSpec.Mounts[0].Source"),
+        ("--network host", "TaskTemplate.Networks"),
+        ("--cap-add SYS_ADMIN", "ContainerSpec.CapabilityAdd"),
+        ("--log-driver syslog", "TaskTemplate.LogDriver"),
+        ("-p 22:22", "EndpointSpec.Ports.PublishedPort=22"),
+    ] {
+        ci.refuses(
+            &format!("{DOCKER} {CREATE} --name x {flags} busybox"),
+            &format!("the role `deploy` does not allow {field}"),
+        );
+    }
+    for command in ["service rm agent", "service update -d --mount-rm /h agent", "network create plain"] {
+        ci.refuses(&format!("{DOCKER} {command}"), "that needs the role `admin`");
+    }
+    team.manager.must("docker service update -d --mount-rm /h agent");
+    ci.refuses(&format!("{DOCKER} service rollback -d agent"), "Type=bind");
+}
