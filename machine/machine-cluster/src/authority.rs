@@ -25,7 +25,7 @@ use rustls_pki_types::pem::PemObject as _;
 use time::OffsetDateTime;
 
 use crate::kv::Kv;
-use crate::{cluster, keyring};
+use crate::{cluster, keyring, keys};
 
 const STATE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -61,18 +61,30 @@ pub(crate) fn lock_keys(directory: &Path) -> Result<File, Failure> {
 
 /// Copies the CA that more than half of these machines have.
 pub(crate) fn copy(context: &Context, cluster: &MachineName, machines: &[Machine]) -> Result<(), Failure> {
+    let directory = context.store.cluster(cluster);
+    if keys::is_login(&directory) {
+        return Err(Failure::new(format!(
+            "cluster `{cluster}` has a new certificate authority, which ends every login: ask an administrator for a new token"
+        )));
+    }
     let failed = format!("could not copy the new certificate authority of cluster `{cluster}`");
     let authority = of_majority(machines).ok_or_else(|| {
         Failure::new(format!(
             "{failed}: more than half of its machines must run, have it, and not be taken over"
         ))
     })?;
+    store(&directory, &authority).map_err(|failure| failure.within(&failed))?;
+    eprintln!("note: cluster `{cluster}` has a new certificate authority; it was copied to the store");
+    Ok(())
+}
+
+/// Replaces the CA in a cluster's directory, and the workstation's certificate.
+pub(crate) fn store(directory: &Path, authority: &Authority) -> Result<(), Failure> {
     let user = authority.issue("rmachine client", Holder::Admin, OffsetDateTime::now_utc());
     let ca = authority.pair();
-    let user = user.map_err(|error| Failure::because(failed, &error))?;
-    let directory = context.store.cluster(cluster);
-    let _lock = lock_keys(&directory)?;
-    keyring::retire(&directory)?;
+    let user = user.map_err(|error| Failure::because("could not create a certificate", &error))?;
+    let _lock = lock_keys(directory)?;
+    keyring::retire(directory)?;
     // The root goes last: until then the next command starts again.
     for (name, text, mode) in [
         ("ca-key.pem", &ca.key, 0o600),
@@ -82,8 +94,21 @@ pub(crate) fn copy(context: &Context, cluster: &MachineName, machines: &[Machine
     ] {
         write_atomic(&directory.join(name), text.as_bytes(), mode)?;
     }
-    eprintln!("note: cluster `{cluster}` has a new certificate authority; it was copied to the store");
     Ok(())
+}
+
+/// The CA that this workstation trusts, with its key from the first manager that has it.
+pub(crate) fn borrow(context: &Context, cluster: &MachineName) -> Result<Authority, Failure> {
+    let root = machine_store::read(&context.store.cluster(cluster).join("ca.pem"))?;
+    let read = |machine: &Machine| {
+        let output = shell(machine).ok()?.root("cat /var/lib/fleet/tls/ca-key.pem").ok()?;
+        // Login scripts may write before the key.
+        Authority::load(&String::from_utf8_lossy(&root), &output[output.find("-----BEGIN")?..]).ok()
+    };
+    cluster::machines(context, cluster)?.iter().filter(runs).find_map(read).ok_or_else(|| {
+        Failure::new(format!("this needs the CA's key of cluster `{cluster}`, and no manager provides it"))
+            .hint("it takes the role `admin`, and a manager that runs and is unlocked")
+    })
 }
 
 fn of_majority(machines: &[Machine]) -> Option<Authority> {

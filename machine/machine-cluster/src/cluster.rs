@@ -89,6 +89,12 @@ pub fn all(context: &Context) -> Result<Vec<Cluster>, Failure> {
     names.iter().filter_map(|name| find(context, name).transpose()).collect()
 }
 
+/// The clusters that these machines are members of, by name. A damaged record is left for the command to report.
+pub(crate) fn names_around(context: &Context, machines: &[MachineName]) -> Vec<MachineName> {
+    let has_one = |cluster: &Cluster| machines.iter().any(|name| cluster.members.contains_key(name));
+    all(context).unwrap_or_default().into_iter().filter(has_one).map(|cluster| cluster.name).collect()
+}
+
 /// Its machines that are in the store, without the workers that joined by themselves. Anybody with a token can add
 /// those, so they neither answer for the cluster nor count towards a majority.
 pub fn machines(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {

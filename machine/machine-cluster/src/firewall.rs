@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use machine_control::context::Context;
 use machine_control::failure::Failure;
+use machine_control::joined::provider;
 use machine_control::machine::{Machine, READY_LIMIT};
 use machine_control::progress::Printer;
 use machine_control::tasks::each;
@@ -61,7 +62,7 @@ pub fn update(context: &Context, cluster: &MachineName) {
 
 fn update_all(context: &Context, name: &MachineName, required: Option<&MachineName>) -> Result<(), Failure> {
     let members = |record: &Cluster| -> Vec<Machine> {
-        record.members.keys().filter_map(|member| Machine::load(context, member).ok()).collect()
+        record.members.keys().filter_map(|member| load(context, member).ok()).collect()
     };
     let routed = || Ok::<_, Failure>(cluster::find(context, name)?.filter(Cluster::is_routed));
     if !routed()?.is_some_and(|record| members(&record).iter().any(|it| it.driver.manages_firewall())) {
@@ -76,13 +77,18 @@ fn update_all(context: &Context, name: &MachineName, required: Option<&MachineNa
     guarded.extend(by_shared_firewall(name, &machines).iter().map(|group| representative(group, required)));
     let plans: Vec<_> = guarded.iter().map(|it| (&it.record.name, sources(&record, it, &machines))).collect();
     let updated = each(&plans, |(name, sources)| {
-        match Machine::load(context, name).and_then(|machine| set_peers(context, &machine, sources)) {
+        match load(context, name).and_then(|machine| set_peers(context, &machine, sources)) {
             Err(failure) if required != Some(*name) => warn(name, &failure),
             result => result?,
         }
         Ok(())
     });
     updated.map(drop)
+}
+
+/// A machine with the driver that manages its firewall, whichever workstation created it.
+pub(crate) fn load(context: &Context, name: &MachineName) -> Result<Machine, Failure> {
+    provider::view(Machine::load(context, name)?)
 }
 
 pub(crate) fn lock(context: &Context, cluster: &MachineName) -> Result<Lock, Failure> {

@@ -21,7 +21,7 @@ use crate::membership::deregister;
 use crate::plan::Plan;
 use crate::quorum::require_majority;
 use crate::routing::{self, PeerAddress};
-use crate::{cluster, daemons, firewall, keys, kubernetes, moved, roles, switch};
+use crate::{cluster, daemons, firewall, keys, kubernetes, moved, roles, switch, turn};
 
 /// The store accepts one learner at a time, so machines queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -158,7 +158,8 @@ fn add(
     start: Start,
 ) -> Result<(), Failure> {
     let name = &machine.record.name.clone();
-    let _turn = context.store.lock_joins(cluster, QUEUE_TIMEOUT, &|| context.cancel().is_cancelled())?;
+    let _turn = turn::take(context, cluster, "cluster join")?;
+    let _queue = context.store.lock_joins(cluster, QUEUE_TIMEOUT, &|| context.cancel().is_cancelled())?;
     let role = role.or_else(|| roles::former(machine)).unwrap_or(MemberRole::Manager);
     let plan = Plan::of_one(cluster, name, admit(context, cluster, machine, address, role)?, role);
     let attachment =

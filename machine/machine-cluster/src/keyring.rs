@@ -4,8 +4,12 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use fleet_join::Authority;
+use machine_control::context::Context;
 use machine_control::failure::Failure;
+use machine_types::MachineName;
 use swarm_node::record::Record;
+
+use crate::{authority, keys};
 
 /// In a cluster's directory. It has one file for each former CA, with its certificate and its key.
 const FORMER: &str = "former-cas";
@@ -28,9 +32,21 @@ pub(crate) enum Secrets {
 }
 
 impl Keyring {
-    /// Reads the CAs in a cluster's directory. A damaged former one causes only a warning, because few backups need it.
-    pub(crate) fn load(directory: &Path) -> Result<Self, Failure> {
-        let present = parse(&present_pem(directory)?, directory)?;
+    /// The CAs that this workstation has, or can get from a manager.
+    pub(crate) fn of(context: &Context, cluster: &MachineName) -> Result<Self, Failure> {
+        let directory = context.store.cluster(cluster);
+        if keys::is_login(&directory) {
+            return Self::with(authority::borrow(context, cluster)?, &directory);
+        }
+        Self::load(&directory)
+    }
+
+    fn load(directory: &Path) -> Result<Self, Failure> {
+        Self::with(parse(&present_pem(directory)?, directory)?, directory)
+    }
+
+    /// Reads the former CAs in a cluster's directory. A damaged one causes only a warning, because few backups need it.
+    fn with(present: Authority, directory: &Path) -> Result<Self, Failure> {
         let path = directory.join(FORMER);
         let unreadable =
             |error: std::io::Error| Failure::because(format!("could not read {}", path.display()), &error);
@@ -53,6 +69,10 @@ impl Keyring {
 
     /// Decides for a backup that was taken under another CA than the present one.
     pub(crate) fn open(&self, mut backup: Record, present: Option<&Record>) -> Secrets {
+        // A swarm keeps its data key for life, whichever workstation has rotated its CA.
+        if present.is_some_and(|it| !it.swarm.id.is_empty() && it.swarm.id == backup.swarm.id) {
+            return Secrets::InPresentRecord;
+        }
         if !self.former.iter().any(|former| backup.replace_root(former, &self.present).is_ok()) {
             return Secrets::Unreadable;
         }

@@ -26,9 +26,15 @@ const NEXT_KEY: &str = "/var/lib/fleet/next-key.pem";
 /// A machine's certificate as a member, and its key if that was created for a boot config.
 pub const MEMBER: [&str; 2] = ["member.pem", "member-key.pem"];
 
-/// The CA and the workstation's certificate; created when missing. The caller holds the lock.
+/// The CA and the workstation's certificate; created when missing. A storage path that has only logged in reads the CA's
+/// key from a manager, and does not store it. The caller holds the lock.
 pub fn cluster_keys(context: &Context, name: &MachineName) -> Result<(Pair, Pair), Failure> {
     let dir = context.store.cluster(name);
+    if is_login(&dir) {
+        let user = read_pair(&dir.join("cert.pem"), &dir.join("key.pem"))?;
+        let user = user.ok_or_else(|| Failure::new(format!("{} has no certificate", dir.display())))?;
+        return Ok((plain(authority::borrow(context, name)?.pair()), user));
+    }
     context.store.make_dir(&dir)?;
     let now = OffsetDateTime::now_utc();
     let organization = format!("cluster {name}");
@@ -54,14 +60,28 @@ pub fn cluster_keys(context: &Context, name: &MachineName) -> Result<(Pair, Pair
     Ok((ca, user))
 }
 
+/// Whether a cluster's directory has a personal credential instead of the CA's key.
+pub fn is_login(directory: &Path) -> bool {
+    directory.join("login.json").exists()
+}
+
+/// Whether the certificate in a cluster's directory may change the cluster.
+pub(crate) fn is_administrator(directory: &Path) -> bool {
+    let certificate = CertificateDer::from_pem_file(directory.join("cert.pem"));
+    certificate.is_ok_and(|it| CertificateRole::of(&it) == Some(CertificateRole::Admin))
+}
+
 /// The CA alone, for a caller that does not hold the lock.
-pub(crate) fn authority_pair(context: &Context, name: &MachineName) -> Result<Pair, Failure> {
+pub fn authority_pair(context: &Context, name: &MachineName) -> Result<Pair, Failure> {
     let _lock = cluster::lock(context, name)?;
     Ok(cluster_keys(context, name)?.0)
 }
 
 /// Renews the workstation's certificate in a cluster's directory when less than a third of its life is left.
 pub(crate) fn renew_client(dir: &Path) -> Result<(), Failure> {
+    if is_login(dir) {
+        return Ok(());
+    }
     let _lock = authority::lock_keys(dir)?;
     let cert = dir.join("cert.pem");
     let key = dir.join("key.pem");

@@ -486,6 +486,6 @@ fn member(value: &Value) -> KvMember {
 }
 
 /// 64-bit numbers are strings in protobuf's JSON.
-fn id(value: &Value) -> u64 {
+pub(crate) fn id(value: &Value) -> u64 {
     value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or(0)
 }

@@ -25,14 +25,16 @@ const TASK_LIMIT: Duration = Duration::from_secs(120);
 
 /// Takes machines off their clusters; they keep running.
 pub fn leave(context: &Context, machines: &[MachineName], answer: Answer) -> Result<ExitCode, Failure> {
+    let _turns = crate::turn::take_around(context, machines, "cluster leave")?;
+    let _keys = kubernetes::borrowed::keys_around(context, machines);
     let mut marks = BTreeSet::new();
     for name in machines {
         let record = Machine::load(context, name)?.record;
         if crate::joined::membership_of(context, name).is_some() {
             return Err(Failure::new(format!(
-                "`{name}` joined by itself, and is reached only as a member of its cluster"
+                "`{name}` joined by itself or from another workstation, and is reached only as a member of its cluster"
             ))
-            .hint(format!("`rmachine rm {name}` removes it from the cluster, and leaves it running")));
+            .hint(format!("`rmachine rm {name}` removes it from the cluster")));
         }
         let own_marks = detached::marks(context, record.id)?;
         if record.host_options.cluster.is_none() && own_marks.is_empty() {

@@ -6,6 +6,7 @@
 //! | the record, and a client of the members | [`cluster`], [`kv`] |
 //! | adding machines | [`plan`], [`member`], [`join`], [`joined`], [`discovery`] |
 //! | removing machines | [`membership`], [`leave`] |
+//! | several workstations | [`roster`], [`turn`] |
 //! | state | [`quorum`], [`health`], [`liveness`], [`roles`] |
 //! | certificates | [`keys`], [`authority`], [`applications`] |
 //! | network | [`switch`], [`routing`], [`firewall`], [`ports`], [`addresses`], [`moved`] |
@@ -21,6 +22,7 @@ pub mod applications;
 pub mod authority;
 pub mod backup;
 pub mod cluster;
+mod connection;
 pub mod daemons;
 pub mod detached;
 pub mod discovery;
@@ -44,6 +46,8 @@ pub mod quorum;
 pub mod recover;
 pub mod restore;
 pub mod roles;
+pub mod roster;
 pub mod routing;
 pub mod switch;
+pub mod turn;
 pub mod users;

@@ -34,6 +34,7 @@ pub(crate) fn deregister(
         // The name of a machine that joined by itself may be another's in the store, where no name is a URL.
         let store_name = match joined::membership_of(context, name) {
             None => name.to_string(),
+            Some(own) if own.origin.is_some() => name.to_string(),
             Some(own) if swarm_node::is_standalone(&own.id) => own.id,
             Some(_) => member.peer_url(),
         };

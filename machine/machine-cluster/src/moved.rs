@@ -14,6 +14,7 @@ use std::time::Duration;
 use machine_control::address::{self, can_move, has_moved};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
+use machine_control::joined::{Membership, provider};
 use machine_control::machine::{Machine, locked};
 use machine_control::progress::Printer;
 use machine_control::tasks::each;
@@ -21,7 +22,7 @@ use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT};
 use machine_core::quorum::Quorum;
 use machine_types::{MachineName, State};
 
-use crate::{cluster, firewall, keys};
+use crate::{cluster, firewall, keys, roster};
 pub use find::{find, find_members};
 pub use relocate::relocate;
 
@@ -61,11 +62,16 @@ pub fn follow(context: &Context, machine: &Machine) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes a cluster's members reachable from here again. The caller holds no lock. Only warns.
+/// Makes a cluster's members reachable from here again, and syncs its list of machines. The caller holds no lock. Only warns.
 pub fn follow_cluster(context: &Context, name: &MachineName) {
     find_members(context, name);
     let machines = cluster::machines(context, name).unwrap_or_default();
-    let names: Vec<MachineName> = machines.into_iter().filter(can_move).map(|it| it.record.name).collect();
+    let names: Vec<MachineName> = machines
+        .into_iter()
+        .filter_map(|it| provider::view(it).ok())
+        .filter(can_move)
+        .map(|it| it.record.name)
+        .collect();
     let is_shut_out = AtomicBool::new(false);
     // A new certificate restarts the engine, so the members take turns.
     let turn = Mutex::new(());
@@ -75,6 +81,11 @@ pub fn follow_cluster(context: &Context, name: &MachineName) {
     };
     let followed = each(&names, |name| {
         let machine = Machine::load(context, name)?;
+        if Membership::of(&machine.record).is_some() {
+            // Its certificates are for the workstation that created it to renew.
+            is_shut_out.fetch_or(drops_packets(&provider::view(machine)?), Ordering::Relaxed);
+            return Ok(());
+        }
         if address::stored(&machine).is_some() {
             return follow_in_turn(&machine);
         }
@@ -97,6 +108,14 @@ pub fn follow_cluster(context: &Context, name: &MachineName) {
         Printer::new(name).step("admitting this workstation's address in the members' firewalls");
         firewall::update(context, name);
     }
+    roster::sync(context, name);
+}
+
+/// Whether a running machine's firewall keeps this workstation out.
+fn drops_packets(machine: &Machine) -> bool {
+    machine.driver.manages_firewall()
+        && connect(machine, ENGINE_PORT).is_ok()
+        && [FLEET_PORT, KV_PORT].into_iter().any(|port| is_dropped(connect(machine, port)))
 }
 
 /// What to do for a cluster without a majority. A computer that does not answer may be off, or elsewhere.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use machine_control::context::Context;
 use machine_control::engine;
 use machine_control::failure::Failure;
+use machine_control::joined::provider;
 use machine_control::machine::Machine;
 use machine_core::driver::Protocol;
 use machine_core::firewall::{Ports, Rules, Source, admitting, closing, is_open};
@@ -79,6 +80,7 @@ pub fn close(
 /// Prints a warning if the cluster has machines to which its rules do not apply.
 pub fn warn_of_outsiders(context: &Context, name: &MachineName) {
     let machines = cluster::all_machines(context, name).unwrap_or_default();
+    let machines: Vec<Machine> = machines.into_iter().filter_map(|it| provider::view(it).ok()).collect();
     let outside = machines.iter().filter(|machine| machine.driver.cluster_network().is_none());
     let names: Vec<&str> = outside.map(|machine| machine.record.name.as_str()).collect();
     if !names.is_empty() {
@@ -139,8 +141,12 @@ fn published_by_engines(machines: &[&Machine]) -> Bindings {
 fn one_for_each_firewall(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {
     cluster::load(context, name)?;
     // A machine that has left the cluster is still behind its firewall.
-    let machines: Vec<Machine> =
-        context.store.names()?.iter().filter_map(|machine| Machine::load(context, machine).ok()).collect();
+    let machines: Vec<Machine> = context
+        .store
+        .names()?
+        .iter()
+        .filter_map(|machine| crate::firewall::load(context, machine).ok())
+        .collect();
     let groups = by_shared_firewall(name, &machines);
     if groups.is_empty() {
         return Err(Failure::new(format!("cluster `{name}` has no firewall of its own")).hint(
@@ -148,7 +154,7 @@ fn one_for_each_firewall(context: &Context, name: &MachineName) -> Result<Vec<Ma
              local machines have `rmachine port`",
         ));
     }
-    groups.iter().map(|group| Machine::load(context, &group[0].record.name)).collect()
+    groups.iter().map(|group| crate::firewall::load(context, &group[0].record.name)).collect()
 }
 
 fn rules(context: &Context, machine: &Machine) -> Result<Rules, Failure> {

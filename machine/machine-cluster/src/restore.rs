@@ -139,7 +139,7 @@ fn replace(
     let name = &record.name;
     let dir = context.store.cluster(&record.name);
     let printer = Printer::new(name);
-    let keyring = Keyring::load(&dir)?;
+    let keyring = Keyring::of(context, name)?;
     for machine in machines {
         ssh::shell(machine)?.write(SNAPSHOT, 0o600, snapshot)?;
     }

@@ -70,7 +70,7 @@ pub fn address_in(
     let name = &machine.record.name;
     let is_in_network = machine.driver.cluster_network().is_some();
     let private_at = cluster.others(name).find_map(|(other, member)| {
-        let other = Machine::load(context, other).ok()?;
+        let other = crate::firewall::load(context, other).ok()?;
         other.driver.cluster_network()?;
         (other.driver.private_address()? == member.address.to_string()).then_some(other.record.driver_name)
     });

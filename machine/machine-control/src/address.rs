@@ -53,7 +53,8 @@ pub fn can_move(machine: &Machine) -> bool {
 pub fn stored(machine: &Machine) -> Option<Ipv4Addr> {
     let is_stored = machine.kind.bare_metal().is_some()
         || machine.record.driver_name == GenericDriver::NAME
-        || Membership::of(&machine.record).is_some_and(|member| !member.on_switch);
+        || Membership::of(&machine.record)
+            .is_some_and(|it| !it.on_switch && it.host() == it.address.to_string());
     if !is_stored {
         return None;
     }

@@ -26,7 +26,13 @@ pub fn id(name: &str) -> Uuid {
 /// The owner that the machine has claimed, or would claim.
 pub fn owner(machine: &MachineDir, id: Uuid) -> Result<Owner, DriverError> {
     // A claim names its store, because a leftover machine is moved to a store of its own.
-    let store = match fs::read_to_string(file(&machine.dir, id)).ok().and_then(|text| text.parse().ok()) {
+    let claimed_in = |dir: &Path| fs::read_to_string(file(dir, id)).ok()?.parse().ok();
+    // Another workstation may have created the resources, for a cluster that the two share.
+    let by_another_machine = || {
+        let store = Store::at(&machine.store).ok()?;
+        store.names().ok()?.iter().find_map(|name| claimed_in(&store.machine(name)))
+    };
+    let store = match claimed_in(&machine.dir).or_else(by_another_machine) {
         Some(store) => Some(store),
         None => Owner::of(machine)?.store,
     };

@@ -1,14 +1,15 @@
 //! Gives records to the machines that joined a cluster by themselves; `machine_control::joined` is their driver.
 //!
 //! A record is a cache of what the cluster knows. A refresh adds records and follows addresses and roles, but removes
-//! nothing: the fleet does not list a machine that is off.
+//! nothing: the fleet does not list a machine that is off. Removals come through the [`roster`].
 
 mod plan;
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::mpsc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
@@ -25,14 +26,15 @@ use plan::{Holder, Listed, Taken, record_id};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use uuid::Uuid;
 
 use crate::kv::Kv;
-use crate::{cluster, membership};
+use crate::{cluster, membership, roster};
 
 /// A refresh leaves a busy cluster to the next one.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Refreshes all clusters at once; see [`refresh_cluster`].
+/// Syncs and refreshes all clusters at once; see [`refresh_cluster`]. The result also has the machines that are gone.
 pub fn refresh_all(context: &Context, limit: Duration) -> Vec<MachineName> {
     if !limit.is_zero() {
         crate::discovery::adopt_formed(context, None);
@@ -41,9 +43,14 @@ pub fn refresh_all(context: &Context, limit: Duration) -> Vec<MachineName> {
         eprintln!("warning: {}", failure.message);
         Vec::new()
     });
+    let update = |name: &MachineName| {
+        let start = Instant::now();
+        let mut changed = BTreeSet::from_iter(roster::sync_within(context, name, limit));
+        changed.extend(refresh_cluster(context, name, limit.saturating_sub(start.elapsed())));
+        changed
+    };
     thread::scope(|scope| {
-        let running: Vec<_> =
-            clusters.iter().map(|it| scope.spawn(|| refresh_cluster(context, &it.name, limit))).collect();
+        let running: Vec<_> = clusters.iter().map(|it| scope.spawn(|| update(&it.name))).collect();
         running.into_iter().flat_map(|thread| thread.join().unwrap_or_default()).collect()
     })
 }
@@ -154,10 +161,9 @@ fn query(context: &Context, cluster: &Cluster, limit: Duration) -> Result<Vec<Li
     if limit.is_zero() || !cluster.is_bootstrapped() {
         return Ok(Vec::new());
     }
-    let created = cluster
-        .members
-        .iter()
-        .filter(|(name, it)| it.mac.is_none() && membership_of(context, name).is_none());
+    let created = cluster.members.iter().filter(|(name, it)| {
+        it.mac.is_none() && membership_of(context, name).is_none_or(|own| own.origin.is_some())
+    });
     let created: Vec<_> = created.filter_map(|(_, member)| member.machine).collect();
     let kv = Kv::of(context, &cluster.name)?;
     let fetch = move || {
@@ -226,11 +232,30 @@ fn apply(context: &Context, before: Cluster, listed: &[Listed]) -> Result<Vec<Ma
 }
 
 /// Whether the certificate of the machine's relay should be replaced.
-fn needs_keys(context: &Context, name: &MachineName) -> bool {
+pub(crate) fn needs_keys(context: &Context, name: &MachineName) -> bool {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let certificate = read(context.store.machine(name).join("server.pem"));
     !Certificate::read(&certificate, &read(context.certs.ca.clone()))
         .is_ok_and(|it| it.signed_by_authority && !it.is_old(OffsetDateTime::now_utc()))
+}
+
+/// The name of the record that has this id, or else a free one that is like `desired`.
+pub(crate) fn name_for(
+    context: &Context,
+    cluster: &Cluster,
+    desired: &MachineName,
+    id: Uuid,
+) -> Result<MachineName, Failure> {
+    let taken = taken_names(context, &cluster.name)?;
+    if let Some(own) =
+        taken.iter().find(|it| context.store.load(&it.name).is_ok_and(|record| record.id == id))
+    {
+        return Ok(own.name.clone());
+    }
+    let names = taken.iter().map(|it| &it.name).chain(cluster.members.keys());
+    let used: Vec<&str> = names.map(MachineName::as_str).chain(plan::RESERVED).collect();
+    plan::free_name(desired.as_str(), id, &used)
+        .ok_or_else(|| Failure::new(format!("no name is free for `{desired}`")))
 }
 
 fn taken_names(context: &Context, own: &MachineName) -> Result<Vec<Taken>, Failure> {
@@ -256,7 +281,12 @@ fn taken_names(context: &Context, own: &MachineName) -> Result<Vec<Taken>, Failu
 }
 
 /// The caller holds the machine's lock. Its directory appears as a whole.
-fn create(context: &Context, name: &MachineName, member: &Membership, by_pxe: bool) -> Result<(), Failure> {
+pub(crate) fn create(
+    context: &Context,
+    name: &MachineName,
+    member: &Membership,
+    by_pxe: bool,
+) -> Result<(), Failure> {
     let record = Record {
         config_version: CONFIG_VERSION,
         name: name.clone(),

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 /// Commands without a name act on `default`, and `localhost` is what a machine without a name calls itself.
-const RESERVED: [&str; 2] = ["default", "localhost"];
+pub(super) const RESERVED: [&str; 2] = ["default", "localhost"];
 /// Leaves room for a dash and a whole UUID.
 const LONGEST_STEM: usize = 30;
 
@@ -57,6 +57,9 @@ pub(super) fn place(
     }
     let is_own = |member: &Membership| member.cluster == cluster.name && member.id == listed.id;
     let recorded = taken.iter().find(|it| matches!(&it.holder, Holder::Joined(member) if is_own(member)));
+    if recorded.is_some_and(|it| matches!(&it.holder, Holder::Joined(member) if member.origin.is_some())) {
+        return None;
+    }
     let entry = cluster.members.iter().find(|(_, member)| member.machine == Some(id));
     let entry = entry.map(|(name, member)| (name.clone(), member.clone()));
     // rmachine created it, and its directory is lost: `create` and `rm` deal with that.
@@ -122,7 +125,7 @@ fn is_valid(Listed { id, address, .. }: &Listed) -> bool {
 }
 
 /// The desired name, or else one with a part of the id. Some file systems ignore case.
-fn free_name(desired: &str, id: Uuid, used: &[&str]) -> Option<MachineName> {
+pub(super) fn free_name(desired: &str, id: Uuid, used: &[&str]) -> Option<MachineName> {
     let is_usable = desired.parse::<MachineName>().is_ok() && desired != "localhost";
     let stem = if is_usable { &desired[..desired.len().min(LONGEST_STEM)] } else { "member" };
     let id = id.simple().to_string();

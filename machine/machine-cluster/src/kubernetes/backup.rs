@@ -18,6 +18,7 @@ fn beside(backup: &Path) -> PathBuf {
 }
 
 pub fn save(context: &Context, name: &MachineName, backup: &Path) -> Result<(), Failure> {
+    let _keys = super::borrowed::keys(context, name);
     let Some(record) = installed(context, name)? else { return Ok(()) };
     let installation = directory(context, name).installation(&record.settings)?;
     let text = serde_json::to_vec_pretty(&installation).expect("an installation is plain JSON");

@@ -1,6 +1,7 @@
 //! Kubernetes on a cluster: which machines run it, and how they are reached. The work is `machine-kubernetes`'s.
 
 pub mod backup;
+pub mod borrowed;
 pub mod capacity;
 pub mod departure;
 pub mod forwarder;

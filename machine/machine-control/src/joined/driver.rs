@@ -13,7 +13,7 @@ use machine_types::State;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::link::{Link, LinkError, SSH_PORT};
+use super::link::{Link, LinkError};
 use super::{JOINED, PXE, relay};
 use crate::failure::{Failure, chain};
 use crate::machine::Machine;
@@ -144,7 +144,7 @@ impl Driver for Joined {
     }
 
     fn address(&self) -> Option<String> {
-        Some(self.link.member.address.to_string())
+        Some(self.link.member.host())
     }
 
     fn engine_url(&self) -> Option<String> {
@@ -154,13 +154,17 @@ impl Driver for Joined {
     fn ssh(&self) -> Option<SshEndpoint> {
         let user = self.login_user().to_owned();
         if !self.link.member.on_switch {
-            return Some(SshEndpoint { host: self.address()?, port: SSH_PORT, user });
+            return Some(SshEndpoint { host: self.address()?, port: self.link.member.ssh_port(), user });
         }
         Some(SshEndpoint { host: "127.0.0.1".into(), port: relay::Ports::read(&self.place.dir)?.ssh?, user })
     }
 
     fn login_user(&self) -> &str {
-        if runs_our_image(&self.place) { "core" } else { "root" }
+        match &self.link.member.origin {
+            Some(origin) => &origin.ssh_user,
+            None if runs_our_image(&self.place) => "core",
+            None => "root",
+        }
     }
 
     /// The certificate is the relay's, and never leaves this workstation.
@@ -181,7 +185,7 @@ impl Joined {
     /// A machine whose fleetd is down or has another CA counts as running, so that it can be repaired over ssh.
     async fn probe(&self) -> Result<State, DriverError> {
         let answer = match self.link.fleetd().await {
-            Err(LinkError::Closed(_)) => self.link.dial(SSH_PORT).await,
+            Err(LinkError::Closed(_)) => self.link.dial(self.link.member.ssh_port()).await,
             answer => answer,
         };
         match answer {
@@ -237,6 +241,12 @@ impl Joined {
     }
 
     fn has_no_power_control(&self, verb: &str) -> DriverError {
+        if self.link.member.origin.is_some() {
+            let message =
+                format!("rmachine cannot {verb} `{}`: another workstation created it", self.place.name);
+            return DriverError::new(ErrorKind::Unsupported, message)
+                .hint("use that workstation, its provider's console, or its power button");
+        }
         let message =
             format!("rmachine cannot {verb} `{}`: it joined its cluster by itself", self.place.name);
         DriverError::new(ErrorKind::Unsupported, message)

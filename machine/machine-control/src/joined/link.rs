@@ -58,7 +58,7 @@ impl Link {
     /// A connection to a port at the member's address. It does not prove who answers.
     pub(super) async fn dial(&self, port: u16) -> Result<Stream, LinkError> {
         let gateway = if self.member.on_switch { Some(self.gateway().await?) } else { None };
-        let host = self.member.address.to_string();
+        let host = self.member.host();
         let connect = async {
             io::Result::Ok(match gateway {
                 Some(session) => {

@@ -1,4 +1,5 @@
-//! Machines that joined a cluster by themselves: by PXE, with a token or by discovery.
+//! Machines that joined a cluster by themselves: by PXE, with a token or by discovery. Those that another workstation created
+//! are reached in the same way.
 //!
 //! rmachine gave them no keys, and a diskless one has new keys after each boot. What they all have is a certificate of
 //! the cluster that names their id, and a fleetd that connects an administrator to their engine. Everything here rests
@@ -8,6 +9,7 @@
 //! | --- | --- |
 //! | `driver` | state and restarts |
 //! | `login` | the ssh host key, and a login key on the machine |
+//! | [`provider`] | the cloud driver of another workstation's machine |
 //! | [`relay`] | ports on this workstation for Docker and ssh clients |
 //!
 //! `machine_cluster::joined` creates their records.
@@ -15,6 +17,7 @@
 mod driver;
 mod link;
 pub(crate) mod login;
+pub mod provider;
 pub mod relay;
 
 use std::net::Ipv4Addr;
@@ -44,12 +47,42 @@ pub struct Membership {
     pub on_switch: bool,
     /// Whether it is a manager whose store this workstation can query.
     pub serves_store: bool,
+    /// Only for a machine that another workstation created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
+}
+
+/// How the workstation that created a machine reaches it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct Origin {
+    /// The driver that created it.
+    pub driver: String,
+    /// Its host name or address, if that is not the one at which the members reach it.
+    pub host: Option<String>,
+    pub ssh_user: String,
+    pub ssh_port: Option<u16>,
+    /// See [`provider::shared_data`].
+    pub server: Option<serde_json::Value>,
 }
 
 impl Membership {
     /// A worker that this workstation reaches directly.
     pub fn new(cluster: MachineName, id: String, address: Ipv4Addr) -> Self {
-        Self { cluster, id, address, on_switch: false, serves_store: false }
+        Self { cluster, id, address, on_switch: false, serves_store: false, origin: None }
+    }
+
+    /// Where this workstation reaches it.
+    pub(crate) fn host(&self) -> String {
+        self.origin
+            .as_ref()
+            .and_then(|origin| origin.host.clone())
+            .unwrap_or_else(|| self.address.to_string())
+    }
+
+    fn ssh_port(&self) -> u16 {
+        self.origin.as_ref().and_then(|origin| origin.ssh_port).unwrap_or(link::SSH_PORT)
     }
 
     /// `None` for a machine that rmachine created.

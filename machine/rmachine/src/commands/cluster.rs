@@ -16,7 +16,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use machine_cluster::kv::Kv;
 use machine_cluster::quorum::require_majority;
-use machine_cluster::{cluster, detached, join, keys, kubernetes, leave, recover, restore, routing};
+use machine_cluster::{
+    cluster, detached, join, keys, kubernetes, leave, recover, restore, roster, routing, turn,
+};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_types::MachineName;
@@ -172,7 +174,23 @@ struct Remove {
     force: bool,
 }
 
+impl Action {
+    /// The cluster whose lock the command holds throughout, and the command's name.
+    fn exclusive(&self) -> Option<(&MachineName, &'static str)> {
+        match self {
+            Self::Join(args) => Some((&args.name, "cluster join")),
+            Self::Kubernetes(args) => Some((&args.name, "cluster kubernetes")),
+            Self::Recover(args) => Some((&args.name, "cluster recover")),
+            Self::Restore(args) => Some((&args.name, "cluster restore")),
+            _ => None,
+        }
+    }
+}
+
 pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Failure> {
+    let exclusive = args.action.exclusive();
+    let _turn = exclusive.map(|(name, command)| turn::take(context, name, command)).transpose()?;
+    let _keys = exclusive.map(|(name, _)| kubernetes::borrowed::keys(context, name));
     match &args.action {
         Action::Create(args) => create(context, &args.name),
         Action::Ls(args) => list(context, args),
@@ -224,6 +242,9 @@ fn create(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
 }
 
 fn list(context: &Context, args: &Listing) -> Result<ExitCode, Failure> {
+    if !args.quiet {
+        cluster::all(context)?.iter().for_each(|cluster| roster::sync(context, &cluster.name));
+    }
     let clusters = cluster::all(context)?;
     match args.format.as_deref() {
         Some("json") => {
@@ -253,6 +274,7 @@ fn list(context: &Context, args: &Listing) -> Result<ExitCode, Failure> {
 }
 
 fn show(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
+    roster::sync(context, name);
     let cluster = cluster::load(context, name)?;
     say!("{}", serde_json::to_string_pretty(&cluster).expect("a cluster is plain JSON"));
     Ok(ExitCode::SUCCESS)
@@ -261,6 +283,11 @@ fn show(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
 fn remove(context: &Context, args: &Remove) -> Result<ExitCode, Failure> {
     cluster::reject_newer(context, &args.name)?;
     let name = &args.name;
+    if keys::is_login(&context.store.cluster(name)) {
+        roster::forget(context, name)?;
+        eprintln!("note: this workstation has logged out of cluster `{name}`, which keeps running");
+        return remove_directory(context, name);
+    }
     let mut machines: Vec<MachineName> =
         cluster::machines(context, name)?.into_iter().map(|machine| machine.record.name).collect();
     machines.extend(detached::machines(context, name)?);
@@ -279,15 +306,21 @@ fn remove(context: &Context, args: &Remove) -> Result<ExitCode, Failure> {
     machines.dedup();
     let left_over =
         if machines.is_empty() { Vec::new() } else { crate::commands::rm::remove_all(context, &machines)? };
+    let code = remove_directory(context, name)?;
+    if !left_over.is_empty() {
+        return Err(Failure::new(format!("the provider may still run and bill {}", left_over.join(", ")))
+            .hint("`rmachine gc` tries again; it needs the provider's credentials"));
+    }
+    Ok(code)
+}
+
+fn remove_directory(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
+    let dir = context.store.cluster(name);
     let _lock = cluster::lock(context, name)?;
     kubernetes::forget(context, name);
     std::fs::remove_dir_all(&dir)
         .or_else(|error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
         .map_err(|error| Failure::because(format!("could not remove {}", dir.display()), &error))?;
-    if !left_over.is_empty() {
-        return Err(Failure::new(format!("the provider may still run and bill {}", left_over.join(", ")))
-            .hint("`rmachine gc` tries again; it needs the provider's credentials"));
-    }
     Ok(ExitCode::SUCCESS)
 }
 

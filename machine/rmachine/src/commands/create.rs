@@ -43,6 +43,10 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     let kind = drivers::find(&args.driver)?;
     let names = args.check(kind)?;
     crate::swarm::check(&args.swarm_options())?;
+    if let Some(cluster) = args.cluster_name() {
+        machine_cluster::roster::sync(context, &cluster);
+    }
+    let _keys = args.cluster_name().map(|it| machine_cluster::kubernetes::borrowed::keys(context, &it));
     workers::check(context, args, &names)?;
     let request = kubernetes::request(context, kind, args, &names)?;
     if request.is_some() && kubernetes::are_members(context, args, &names)? {

@@ -157,6 +157,8 @@ fn list_with_members(
         items.retain(|item| changed.iter().all(|new| new.name != item.name));
         items.extend(changed);
         let order = context.store.names()?;
+        // Another workstation may have removed some.
+        items.retain(|item| order.contains(&item.name));
         items.sort_by_cached_key(|item| order.iter().position(|name| *name == item.name));
     }
     Ok(items)

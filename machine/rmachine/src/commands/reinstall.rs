@@ -75,6 +75,7 @@ struct Membership {
 
 pub(crate) fn run(context: &Context, args: &Reinstall) -> Result<ExitCode, Failure> {
     let name = known(&args.name)?;
+    let _turns = machine_cluster::turn::take_around(context, std::slice::from_ref(&name), "reinstall")?;
     let machine = Machine::load(context, &name)?;
     let path = machine.place.dir.join(PLAN);
     let code = match stored_plan(&path)? {

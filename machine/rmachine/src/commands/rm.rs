@@ -6,11 +6,12 @@ use std::sync::{Mutex, PoisonError};
 use clap::Args;
 use machine_cluster::keys::MEMBER;
 use machine_cluster::membership::{Departure, plan_departures};
-use machine_cluster::{cluster, daemons, firewall, kubernetes, switch};
+use machine_cluster::{cluster, daemons, firewall, kubernetes, switch, turn};
 use machine_control::confirm::{Answer, ask};
 use machine_control::context::Context;
 use machine_control::drivers;
 use machine_control::failure::Failure;
+use machine_control::joined::provider;
 use machine_control::machine::{Machine, known};
 use machine_control::progress;
 use machine_control::tasks::each;
@@ -40,6 +41,9 @@ pub(crate) struct Rm {
 pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
     progress::follow_docker_machine();
     let answer = if args.force || args.yes { Answer::Yes } else { Answer::Open };
+    let names: Vec<MachineName> = args.names.iter().filter_map(|word| word.parse().ok()).collect();
+    let _turns = turn::take_around(context, &names, "rm")?;
+    let _keys = kubernetes::borrowed::keys_around(context, &names);
     let removal = Removal { erase: args.erase, ..Removal::check(context, &args.names, args.force, answer)? };
     if args.erase {
         each(&removal.machines, |name| check_erase(context, name, args.force))?;
@@ -156,7 +160,9 @@ fn removable(
         if let (false, Ok(machine)) = (force, Machine::load(context, &name))
             && machine.record.host_options.cluster.is_some()
         {
-            machine.check_removal().map_err(|failure| with_force_hint(failure, &name))?;
+            provider::view(machine)
+                .and_then(|it| it.check_removal())
+                .map_err(|failure| with_force_hint(failure, &name))?;
         }
         return Ok(Some(name));
     }
@@ -220,6 +226,12 @@ fn remove(
         let has_no_provider = Machine::load(context, name)
             .is_ok_and(|machine| machine.kind.hypervisor().is_some() || machine.kind.bare_metal().is_some());
         if let (false, Ok(record)) = (has_no_provider, context.store.load(name)) {
+            // `gc` needs the provider's driver for a server that another workstation created.
+            if let Ok(server) = Machine::load(context, name).and_then(provider::view)
+                && server.record != record
+            {
+                context.store.save(&server.record)?;
+            }
             if Machine::load(context, name).is_ok_and(|machine| machine.kind.info().scope == Scope::Machine) {
                 left_over = Some(name.to_string());
             }
@@ -242,7 +254,7 @@ fn remove_resources(context: &Context, name: &MachineName, erase: bool) -> Resul
         return Ok(());
     }
     let mut machine = match Machine::load(context, name) {
-        Ok(machine) => machine,
+        Ok(machine) => provider::view(machine)?,
         Err(failure) => {
             drivers::kill_unrecorded(&dir)?;
             return if context.store.load(name).is_ok() { Err(failure) } else { Ok(()) };

@@ -85,6 +85,9 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
             return Err(Failure::new(format!("`{other}` is not a valid format of status")).hint("use json"));
         }
     }
+    if let Some(holder) = seen.get("Lock") {
+        eprintln!("note: the cluster is locked: {}", machine_cluster::turn::describe(holder));
+    }
     machine_cluster::ports::warn_of_closed(context, name);
     Ok(if seen["Healthy"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -243,6 +246,11 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         "Updates": updates.notes(),
         "Problems": problems,
     });
+    if !fleet.is_null()
+        && let Some(holder) = machine_cluster::turn::holder(context, name)
+    {
+        seen["Lock"] = holder;
+    }
     if !floating.is_empty() {
         seen["Addresses"] = json!(floating);
     }

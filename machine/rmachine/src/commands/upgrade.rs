@@ -67,6 +67,7 @@ struct Job<'a> {
 
 pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure> {
     let names = all_known(context, &args.names)?;
+    let _turns = machine_cluster::turn::take_around(context, &names, "upgrade")?;
     let machines = names.iter().map(|name| Machine::load(context, name)).collect::<Result<Vec<_>, _>>()?;
     let mut programs = BTreeMap::new();
     let mut with_image = Vec::new();

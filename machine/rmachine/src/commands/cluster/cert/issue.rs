@@ -60,11 +60,9 @@ pub(super) fn issue(
             Failure::new(format!("{} already exists", file.display())).hint("choose another directory")
         );
     }
-    let dir = applications.context.store.cluster(&args.cluster);
-    let read =
-        |file| machine_store::read(&dir.join(file)).map(|it| String::from_utf8_lossy(&it).into_owned());
-    let ca = read("ca.pem")?;
-    let (pair, issued, tls) = sign(&ca, &read("ca-key.pem")?, args)
+    let authority = machine_cluster::keys::authority_pair(applications.context, &args.cluster)?;
+    let ca = authority.cert;
+    let (pair, issued, tls) = sign(&ca, &authority.key, args)
         .map_err(|error| Failure::because("could not create the certificate", error.as_ref()))?;
     probe(applications, observation, &tls)?;
     let endpoints = applications.endpoints()?.join(",") + "\n";

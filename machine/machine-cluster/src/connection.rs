@@ -1,0 +1,105 @@
+//! A blocking connection to whichever member of a cluster's store serves first. Members that are down cause no delay.
+
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use http::Method;
+use kv_client::fetch::fetch;
+use kv_client::{Client, Config, Tls};
+use machine_control::context::Context;
+use machine_control::failure::{Failure, chain};
+use machine_control::tasks;
+use machine_core::ports::KV_PORT;
+use machine_types::MachineName;
+use serde_json::Value;
+use tokio::runtime::Runtime;
+
+use crate::{cluster, kv};
+
+/// For callers that cannot do without the store.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) struct Connection {
+    client: Client,
+    runtime: Runtime,
+    /// The store's cluster id, which every restore and recovery changes.
+    pub(crate) store_id: u64,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConnectError {
+    #[error("the cluster's store has no leader")]
+    NoLeader,
+    #[error("the cluster's store does not answer: {0}")]
+    NoAnswer(String),
+}
+
+impl From<ConnectError> for Failure {
+    fn from(error: ConnectError) -> Self {
+        Self::new(error.to_string())
+    }
+}
+
+impl Connection {
+    /// Connects with this workstation's certificate. `limit` applies to that, and to each later call.
+    pub(crate) fn open(context: &Context, name: &MachineName, limit: Duration) -> Result<Self, ConnectError> {
+        let unusable = |failure: Failure| ConnectError::NoAnswer(failure.message);
+        let tls = kv::tls(&context.store.cluster(name)).map_err(unusable)?;
+        Self::to(&endpoints(context, name).map_err(unusable)?, &tls, limit)
+    }
+
+    /// The same for endpoints of the form `HOST:PORT`.
+    pub(crate) fn to(endpoints: &[String], tls: &Tls, limit: Duration) -> Result<Self, ConnectError> {
+        let runtime = tasks::runtime().map_err(|failure| ConnectError::NoAnswer(failure.message))?;
+        let (client, store_id) = runtime.block_on(async {
+            let mut attempts: FuturesUnordered<_> =
+                endpoints.iter().map(|at| connect(at, tls, limit)).collect();
+            let mut reason = ConnectError::NoAnswer("this workstation knows none of its managers".into());
+            while let Some(attempt) = attempts.next().await {
+                match attempt {
+                    Ok(connected) => return Ok(connected),
+                    Err(_) if matches!(reason, ConnectError::NoLeader) => {}
+                    Err(error) => reason = error,
+                }
+            }
+            Err(reason)
+        })?;
+        Ok(Self { client, runtime, store_id })
+    }
+
+    pub(crate) fn call<T, E>(&self, work: impl AsyncFnOnce(&Client) -> Result<T, E>) -> Result<T, Failure>
+    where
+        E: Into<Box<dyn std::error::Error>>,
+    {
+        let result = self.runtime.block_on(work(&self.client));
+        result.map_err(|error| Failure::because("the cluster's store failed", &*error.into()))
+    }
+}
+
+/// Where this workstation reaches the machines that may have a member.
+pub(crate) fn endpoints(context: &Context, name: &MachineName) -> Result<Vec<String>, Failure> {
+    Ok(cluster::machines(context, name)?
+        .iter()
+        .filter_map(|machine| cluster::endpoint(machine, KV_PORT))
+        .collect())
+}
+
+async fn connect(endpoint: &str, tls: &Tls, limit: Duration) -> Result<(Client, u64), ConnectError> {
+    let url = format!("https://{endpoint}/v3/maintenance/status");
+    let answer = fetch(Method::POST, &url, Some("{}".into()), Some(tls), limit).await;
+    let (code, _, text) = answer.map_err(|error| ConnectError::NoAnswer(chain(&error)))?;
+    if code != 200 {
+        return Err(ConnectError::NoAnswer(format!("{url} answered {code}")));
+    }
+    let status: Value = serde_json::from_str(&text).unwrap_or_default();
+    if kv::id(&status["leader"]) == 0 || status["isLearner"] == true {
+        return Err(ConnectError::NoLeader);
+    }
+    let config = Config::new([format!("https://{endpoint}")]).with_tls(tls.clone());
+    let client = Client::new(Config { connect_timeout: limit, request_timeout: limit, ..config });
+    Ok((
+        client.map_err(|error| ConnectError::NoAnswer(chain(&error)))?,
+        kv::id(&status["header"]["cluster_id"]),
+    ))
+}

@@ -1,0 +1,116 @@
+//! Kubernetes' settings and keys for a workstation that did not install it. They come from a manager, over ssh.
+//!
+//! A storage path that has only logged in keeps them no longer than a command needs them, since they would outlive its user.
+
+use std::fs::File;
+
+use machine_control::context::Context;
+use machine_control::failure::{self, Failure};
+use machine_control::machine::Machine;
+use machine_control::ssh;
+use machine_kubernetes::Installation;
+use machine_types::MachineName;
+use serde_json::Value;
+
+use super::{cluster_of, control_plane, directory};
+use crate::{cluster, keys, roster};
+
+/// In a cluster's directory. Every command that uses the keys holds a shared lock on it.
+const LOCK: &str = "kubernetes.lock";
+pub(crate) const SETTINGS: &str = "/var/lib/kubernetes/settings.json";
+const SECRETS: &str = "/var/lib/kubernetes/private/secrets.json";
+
+/// While it exists, the storage path has the keys of the cluster's Kubernetes, if there is one.
+#[must_use]
+pub struct Keys<'a> {
+    context: &'a Context,
+    cluster: MachineName,
+    /// Only in a storage path that has logged in.
+    lock: Option<File>,
+}
+
+/// Fetches what the storage path lacks, and the settings that another workstation may have changed. Only warns.
+pub fn keys<'a>(context: &'a Context, cluster: &MachineName) -> Keys<'a> {
+    let mut keys = Keys { context, cluster: cluster.clone(), lock: None };
+    if roster::is_shared(context, cluster) && keys::is_administrator(&context.store.cluster(cluster)) {
+        failure::warn(keys.fetch());
+    }
+    keys
+}
+
+/// The same for the clusters of these machines.
+pub fn keys_around<'a>(context: &'a Context, machines: &[MachineName]) -> Vec<Keys<'a>> {
+    cluster::names_around(context, machines).iter().map(|cluster| keys(context, cluster)).collect()
+}
+
+impl Keys<'_> {
+    fn nodes(&self) -> Vec<Machine> {
+        let mut machines = control_plane(self.context, &self.cluster).unwrap_or_default();
+        machines.retain(|machine| cluster_of(machine).is_some());
+        machines
+    }
+
+    fn fetch(&mut self) -> Result<(), Failure> {
+        let path = self.context.store.cluster(&self.cluster);
+        if keys::is_login(&path) {
+            let path = path.join(LOCK);
+            let lock = File::create(&path).and_then(|file| file.lock_shared().map(|()| file));
+            self.lock =
+                Some(lock.map_err(|error| {
+                    Failure::because(format!("could not lock {}", path.display()), &error)
+                })?);
+        }
+        let mut nodes = self.nodes();
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        let serving = crate::kv::Kv::of(self.context, &self.cluster)?.statuses();
+        nodes.retain(|machine| serving.contains_key(&machine.record.name));
+        let directory = directory(self.context, &self.cluster);
+        let Some(Installation { mut settings, secrets }) = nodes.iter().find_map(read) else {
+            if directory.exists() {
+                return Ok(());
+            }
+            return Err(Failure::new(format!(
+                "no manager of cluster `{}` provides the keys of its Kubernetes",
+                self.cluster
+            )));
+        };
+        settings.serial = 0;
+        let _lock = cluster::lock(self.context, &self.cluster)?;
+        if !directory.exists() {
+            directory.create(&settings, Some(&secrets))?;
+        }
+        Ok(directory.update(&|record| {
+            record.settings = settings.clone();
+            record.installed = true;
+        })?)
+    }
+}
+
+impl Drop for Keys<'_> {
+    fn drop(&mut self) {
+        let is_last = self.lock.as_ref().is_some_and(|lock| lock.unlock().is_ok() && lock.try_lock().is_ok());
+        let directory = directory(self.context, &self.cluster);
+        // After a restore, no machine has the keys until Kubernetes is started again.
+        if is_last
+            && directory.exists()
+            && !self.nodes().is_empty()
+            && let Err(error) = std::fs::remove_dir_all(directory.path())
+        {
+            eprintln!("warning: could not remove the keys in {}: {error}", directory.path().display());
+        }
+    }
+}
+
+/// What a manager runs. `None` for a worker, or a machine that does not answer.
+pub(crate) fn read(machine: &Machine) -> Option<Installation> {
+    let shell = ssh::shell(machine).ok()?;
+    // Login scripts may write before the file, which has one line.
+    let file =
+        |path| serde_json::from_str::<Value>(shell.root(&format!("cat {path}")).ok()?.lines().last()?).ok();
+    Some(Installation {
+        settings: serde_json::from_value(file(SETTINGS)?.get("settings")?.clone()).ok()?,
+        secrets: serde_json::from_value(file(SECRETS)?).ok()?,
+    })
+}

@@ -1,0 +1,149 @@
+//! The list of machines as the store and the cache hold it, and how a workstation's changes get into it.
+
+use std::collections::BTreeMap;
+
+use machine_control::joined::Origin;
+use machine_core::cluster::Member;
+use machine_types::MachineName;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+pub(super) const FORMAT: u32 = 1;
+
+pub(super) type Entries = BTreeMap<Uuid, Entry>;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct List {
+    pub(super) format: u32,
+    /// Counts the changes of `machines`.
+    pub(super) serial: u64,
+    /// The store that it was written to. In any other, it comes from a backup.
+    pub(super) store_id: u64,
+    pub(super) machines: Entries,
+}
+
+/// What another workstation needs to know of a machine. Workers can read it, so it holds no secret.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    pub(super) name: MachineName,
+    /// The id in its certificate.
+    pub(super) id: String,
+    pub(super) member: Member,
+    /// `None` for a machine that joined by itself.
+    pub(super) origin: Option<Origin>,
+    /// The public half of the login key that its creator's storage path holds.
+    pub(crate) login_key: Option<String>,
+    /// Whether that storage path has held its private ssh host key too.
+    pub(crate) is_host_key_copied: bool,
+    /// Public files of its directory, by name.
+    pub(super) files: BTreeMap<String, String>,
+}
+
+/// What a workstation remembers of its last exchange with the store.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Cache {
+    pub(super) list: List,
+    /// Its own records at that time. Only what differs from them is a change, so a stale workstation undoes nothing.
+    pub(super) local: Entries,
+}
+
+impl List {
+    /// The stored list, unless a restore has set it back or replaced it with another cluster's.
+    pub(super) fn newest(stored: Option<&Self>, cached: Option<&Self>, store_id: u64) -> Self {
+        let newest = match (stored, cached) {
+            (Some(stored), Some(cached)) if stored.store_id != store_id || stored.serial < cached.serial => {
+                Some(cached)
+            }
+            _ => stored.or(cached),
+        };
+        Self { format: FORMAT, store_id, ..newest.cloned().unwrap_or_default() }
+    }
+
+    /// Applies what has changed on this workstation from `before` to `now`.
+    pub(super) fn apply(&mut self, before: &Entries, now: &Entries) {
+        let former = self.machines.clone();
+        self.machines.retain(|id, _| now.contains_key(id) || !before.contains_key(id));
+        for (id, entry) in now.iter().filter(|(id, entry)| before.get(id) != Some(entry)) {
+            let is_new_here = !before.contains_key(id);
+            match self.machines.get_mut(id) {
+                None if is_new_here => drop(self.machines.insert(*id, entry.clone())),
+                // Until its creator lists a machine, the others take it for one that joined by itself.
+                Some(listed) if listed.origin.is_none() && entry.origin.is_some() => *listed = entry.clone(),
+                Some(listed) if !is_new_here && listed.origin.is_some() == entry.origin.is_some() => {
+                    // Its name may have been taken on this workstation.
+                    *listed = Entry { name: listed.name.clone(), ..entry.clone() };
+                }
+                None | Some(_) => {}
+            }
+        }
+        self.serial += u64::from(self.machines != former);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Machines as a letter and the last digit of their address. A capital letter is one that joined by itself.
+    fn entries(text: &str) -> Entries {
+        let entry = |word: &str| {
+            let [letter, digit] = word.as_bytes().try_into().unwrap();
+            let id = Uuid::from_u128(u8::to_ascii_lowercase(&letter).into());
+            let address = [192, 0, 2, digit].into();
+            let entry = Entry {
+                name: word[..1].parse().unwrap(),
+                id: id.simple().to_string(),
+                member: Member {
+                    address,
+                    machine: Some(id),
+                    founder: false,
+                    complete: true,
+                    worker: false,
+                    mac: None,
+                },
+                origin: letter.is_ascii_lowercase().then(Origin::default),
+                login_key: None,
+                is_host_key_copied: false,
+                files: BTreeMap::new(),
+            };
+            (id, entry)
+        };
+        text.split_whitespace().map(entry).collect()
+    }
+
+    fn list(serial: u64, store_id: u64, machines: &str) -> List {
+        List { format: FORMAT, serial, store_id, machines: entries(machines) }
+    }
+
+    #[test]
+    fn a_workstation_changes_only_what_has_changed_there() {
+        for (case, listed, before, now, expected) in [
+            ("migration", "", "", "a1 b2", "a1 b2"),
+            ("a stale workstation", "a5 c3", "a1 b2", "a1 b2", "a5 c3"),
+            ("a stale copy without a cache", "a5", "", "a1", "a5"),
+            ("two additions", "a1 b2", "a1", "a1 c3", "a1 b2 c3"),
+            ("a removal beside an addition", "a1 b2 c3", "a1 b2", "a1", "a1 c3"),
+            ("a move", "a1", "a1", "a2", "a2"),
+            ("the move of a removed machine", "a1", "a1 b2", "a1 b3", "a1"),
+            ("the creator comes second", "A1", "", "a1", "a1"),
+            ("the creator came first", "a1", "A1", "A2", "a1"),
+        ] {
+            let mut changed = list(1, 7, listed);
+            changed.apply(&entries(before), &entries(now));
+            assert_eq!(changed, list(1 + u64::from(listed != expected), 7, expected), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_restore_does_not_set_the_list_back() {
+        let cached = list(5, 7, "a1 c3");
+        let older = list(2, 7, "a1 b2");
+        let of_another_cluster = list(90, 3, "x1");
+        let from_a_stale_cache = List::newest(Some(&older), Some(&list(3, 7, "a1")), 8);
+        for restored in [None, Some(&older), Some(&of_another_cluster), Some(&from_a_stale_cache)] {
+            assert_eq!(List::newest(restored, Some(&cached), 8), list(5, 8, "a1 c3"));
+        }
+        let later = list(6, 8, "c3");
+        assert_eq!(List::newest(Some(&later), Some(&cached), 8), later);
+    }
+}

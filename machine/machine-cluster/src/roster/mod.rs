@@ -1,0 +1,190 @@
+//! The list of a routed cluster's machines, which its store holds for all workstations.
+//!
+//! Commands work on the records in the storage path, and so need no quorum. A *sync* publishes what has changed in those
+//! records since the last one (`list`), and then makes them match the store (`records`). The first sync of a cluster that has
+//! no list publishes all of them. A cluster on a switch exists on one workstation only, and has no list.
+
+mod list;
+pub(crate) mod records;
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use kv_client::{Txn, compare, op};
+use list::{Cache, Entries, FORMAT, List};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::joined::Membership;
+use machine_control::machine::Machine;
+use machine_core::cluster::Cluster;
+use machine_core::ports::KV_PORT;
+use machine_types::MachineName;
+use machine_workstation::socket;
+use serde_json::{Value, json};
+
+use crate::connection::{self, Connection};
+use crate::{cluster, keys, kv};
+
+/// The rules of every release let readers read this key, and keep workers from writing it.
+const KEY: &str = "/_coreos.com/fleet/admin/machines";
+/// By machine id: the account in which fleetd authorises the administrators' ssh keys.
+const SSH_ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
+/// In a cluster's directory.
+const CACHE: &str = "machines.json";
+/// For a command that can do with the records that it has.
+const BRIEF_TIMEOUT: Duration = Duration::from_secs(2);
+const ATTEMPTS: usize = 5;
+
+/// Syncs a cluster if its store answers at once. The caller does not hold the cluster's lock.
+pub fn sync(context: &Context, name: &MachineName) {
+    sync_within(context, name, BRIEF_TIMEOUT);
+}
+
+/// As [`sync`]. Returns the machines that are new, changed or gone.
+pub(crate) fn sync_within(context: &Context, name: &MachineName, limit: Duration) -> Vec<MachineName> {
+    if limit.is_zero() || !is_shared(context, name) {
+        return Vec::new();
+    }
+    let attempt = || {
+        let store = Connection::open(context, name, limit)?;
+        let _lock = context.store.lock_cluster(name, limit)?;
+        exchange(context, name, &store)
+    };
+    attempt().unwrap_or_else(|failure| {
+        tracing::debug!(cluster = %name, why = failure.message, "list of machines not synced");
+        Vec::new()
+    })
+}
+
+/// A sync that must succeed.
+pub(crate) fn sync_with(context: &Context, name: &MachineName, store: &Connection) -> Result<(), Failure> {
+    let _lock = cluster::lock(context, name)?;
+    exchange(context, name, store).map(drop)
+}
+
+/// Creates the records of a cluster whose directory has only a certificate so far. `managers` are host names or addresses.
+pub fn adopt(context: &Context, name: &MachineName, managers: &[&str]) -> Result<(), Failure> {
+    let endpoints: Vec<String> = managers.iter().map(|host| format!("{host}:{KV_PORT}")).collect();
+    let store = Connection::to(&endpoints, &kv::tls(&context.store.cluster(name))?, connection::TIMEOUT)?;
+    let _lock = cluster::lock(context, name)?;
+    if cluster::find(context, name)?.is_none() {
+        cluster::save(context, &Cluster { network: Ipv4Addr::UNSPECIFIED, ..cluster::new(name) })?;
+    }
+    exchange(context, name, &store).map(drop)
+}
+
+/// Deletes the records that came from a cluster, and changes nothing there. Machines that were created here keep theirs.
+pub fn forget(context: &Context, name: &MachineName) -> Result<(), Failure> {
+    for Machine { mut record, .. } in cluster::all_machines(context, name)? {
+        let _lock = context.lock(&record.name)?;
+        if Membership::of(&record).is_some() {
+            socket::forget(context, &record.name);
+            context.store.remove(&record.name)?;
+        } else {
+            record.host_options.cluster = None;
+            context.store.save(&record)?;
+            eprintln!(
+                "warning: `{}` was created here and is still a member: log in again before you remove it",
+                record.name
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Whether other workstations may manage this cluster too.
+pub(crate) fn is_shared(context: &Context, name: &MachineName) -> bool {
+    matches!(cluster::find(context, name), Ok(Some(record)) if record.is_routed() && record.is_bootstrapped())
+}
+
+/// The caller holds the cluster's lock.
+fn exchange(context: &Context, name: &MachineName, store: &Connection) -> Result<Vec<MachineName>, Failure> {
+    let directory = context.store.cluster(name);
+    let mut record = cluster::load(context, name)?;
+    // Without a usable cache, this is a first sync.
+    let cache: Option<Cache> =
+        std::fs::read(directory.join(CACHE)).ok().and_then(|it| serde_json::from_slice(&it).ok());
+    let known = cache.clone().unwrap_or_default().local;
+    let local = records::describe_all(context, &record, &known);
+    let before = if cache.is_some() { known } else { removed_ones(store, &local)? };
+    let cached = cache.as_ref().map(|cache| &cache.list);
+    let list = if keys::is_administrator(&directory) {
+        publish(store, cached, &before, &local)?
+    } else {
+        List::newest(read(store)?.0.as_ref(), cached, store.store_id)
+    };
+    let gone: Vec<_> = before.keys().filter(|id| !list.machines.contains_key(id)).copied().collect();
+    let changed = records::follow(context, &mut record, &list.machines, &gone)?;
+    let mut local = records::describe_all(context, &record, &local);
+    local.retain(|id, _| list.machines.contains_key(id) || gone.contains(id));
+    let next = Cache { list, local };
+    if cache.as_ref() != Some(&next) {
+        machine_store::write_atomic(&directory.join(CACHE), json!(next).to_string().as_bytes(), 0o600)?;
+    }
+    Ok(changed)
+}
+
+/// The machines that the fleet has removed. A storage path that was copied before there was a list may still have some.
+fn removed_ones(store: &Connection, local: &Entries) -> Result<Entries, Failure> {
+    let mut removed = Entries::new();
+    // A machine that boots from the network is invited again under its id.
+    for (id, entry) in local.iter().filter(|(_, entry)| entry.member.mac.is_none()) {
+        let mark = format!("/_coreos.com/fleet/setting/{}/removed", entry.id);
+        if store.call(async |client| client.get(mark).await)?.is_some() {
+            removed.insert(*id, entry.clone());
+        }
+    }
+    Ok(removed)
+}
+
+fn publish(
+    store: &Connection,
+    cached: Option<&List>,
+    before: &Entries,
+    now: &Entries,
+) -> Result<List, Failure> {
+    for _ in 0..ATTEMPTS {
+        let (stored, revision) = read(store)?;
+        let mut list = List::newest(stored.as_ref(), cached, store.store_id);
+        list.apply(before, now);
+        if stored.as_ref() == Some(&list) {
+            return Ok(list);
+        }
+        publish_ssh_accounts(store, &stored.unwrap_or_default(), &list)?;
+        let txn = Txn::new()
+            .when([compare::modified_at(KEY, revision)])
+            .then([op::put(KEY, json!(list).to_string())]);
+        if store.call(async |client| client.txn(txn).await)?.succeeded {
+            return Ok(list);
+        }
+    }
+    Err(Failure::new("other workstations keep changing the list of machines").hint("try again"))
+}
+
+fn publish_ssh_accounts(store: &Connection, stored: &List, next: &List) -> Result<(), Failure> {
+    for (id, entry) in next.machines.iter().chain(&stored.machines) {
+        let account = |list: &List| Some(list.machines.get(id)?.origin.as_ref()?.ssh_user.clone());
+        let key = format!("{SSH_ACCOUNTS}{}", entry.id);
+        match account(next) {
+            same if same == account(stored) => continue,
+            Some(account) => store.call(async |client| client.put(key, account).await)?,
+            None => store.call(async |client| client.delete(key).await)?,
+        };
+    }
+    Ok(())
+}
+
+/// The stored list, and the revision that wrote it.
+fn read(store: &Connection) -> Result<(Option<List>, i64), Failure> {
+    let Some(pair) = store.call(async |client| client.get(KEY).await)? else { return Ok((None, 0)) };
+    let value: Value = serde_json::from_slice(&pair.value).unwrap_or_default();
+    if value["format"].as_u64() > Some(FORMAT.into()) {
+        return Err(Failure::new("the cluster's list of machines was written by a newer rmachine")
+            .hint("use that version, or a newer one"));
+    }
+    let list = serde_json::from_value(value).map_err(|error| {
+        Failure::because("the cluster's list of machines is damaged", &error)
+            .hint(format!("after `rmachine kvctl del {KEY}`, this workstation writes it again"))
+    })?;
+    Ok((Some(list), pair.mod_revision))
+}

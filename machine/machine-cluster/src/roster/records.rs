@@ -1,0 +1,257 @@
+//! Translates between the entries of the list and the records in the storage path.
+//!
+//! A machine that another workstation created gets a record of the driver `joined`, which is only a cache. The record of a machine
+//! that was created here has keys and may lead to a server that costs money, so the list never replaces or deletes it.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::joined::{Membership, Origin, provider};
+use machine_control::keys::own_keys;
+use machine_control::machine::Machine;
+use machine_core::cluster::{Cluster, Member};
+use machine_core::files::{KNOWN_HOSTS, KUBERNETES, LOGIN_KEY};
+use machine_ssh::LoginKey;
+use machine_store::{Lock, StoreError, write_atomic};
+use machine_types::{MachineName, Record};
+use machine_workstation::socket;
+use serde_json::json;
+use uuid::Uuid;
+
+use super::list::{Entries, Entry};
+use crate::leave::remove_file;
+use crate::{cluster, joined, keys};
+
+/// In the directory of a machine that another workstation created: its entry.
+const ENTRY: &str = "listed.json";
+/// In the directory of a machine whose ssh host key was created on this workstation.
+pub(crate) const HOST_KEY: &str = "ssh_host_ed25519_key";
+const OUR_IMAGE: &str = "hostos";
+
+/// The entries of a cluster's members. One that is joining again, or whose record is unreadable, keeps its `known` entry.
+pub(super) fn describe_all(context: &Context, record: &Cluster, known: &Entries) -> Entries {
+    let entry = |(name, member): (&MachineName, &Member)| {
+        let id = member.machine?;
+        let entry = match Machine::load(context, name) {
+            Ok(machine) if machine.record.id == id && (member.complete || member.worker) => {
+                describe(&machine, member)
+            }
+            _ => None,
+        };
+        Some((id, entry.or_else(|| known.get(&id).cloned())?))
+    };
+    record.members.iter().filter_map(entry).collect()
+}
+
+pub(crate) fn describe(machine: &Machine, member: &Member) -> Option<Entry> {
+    let directory = &machine.place.dir;
+    let mut entry = Entry {
+        name: machine.record.name.clone(),
+        id: machine.record.id.simple().to_string(),
+        member: Member { founder: false, ..member.clone() },
+        origin: None,
+        login_key: None,
+        is_host_key_copied: false,
+        files: BTreeMap::new(),
+    };
+    match Membership::of(&machine.record) {
+        Some(own) if own.origin.is_none() => return Some(Entry { id: own.id, ..entry }),
+        Some(_) => entry = Entry { member: entry.member, ..stored_entry(directory)? },
+        None => {
+            entry.origin = Some(origin(machine, member));
+            entry.login_key = public_login_key(directory);
+            entry.is_host_key_copied = directory.join(HOST_KEY).exists();
+        }
+    }
+    entry.files = shared_files(directory);
+    if !machine.driver.has_own_ssh() {
+        entry.files.insert(OUR_IMAGE.into(), String::new());
+    }
+    Some(entry)
+}
+
+fn origin(machine: &Machine, member: &Member) -> Origin {
+    let mut origin = Origin::default();
+    origin.driver.clone_from(&machine.record.driver_name);
+    origin.server = provider::shared_data(machine);
+    origin.ssh_user = machine.driver.login_user().to_owned();
+    let Some(ssh) = machine.driver.ssh() else { return origin };
+    origin.ssh_user = ssh.user;
+    // A port that is forwarded on this workstation is of no use to others.
+    if !ssh.host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback()) {
+        origin.ssh_port = Some(ssh.port);
+        origin.host = machine.driver.address().filter(|host| *host != member.address.to_string());
+    }
+    origin
+}
+
+/// The public half of the login key in a directory, as its type and its data. `None` if ssh-agent has the key.
+pub(crate) fn public_login_key(directory: &Path) -> Option<String> {
+    let line = match LoginKey::parse(&std::fs::read_to_string(directory.join(LOGIN_KEY)).ok()?).ok()? {
+        LoginKey::Open(key) => key.public_key().to_string(),
+        LoginKey::Locked(key) => key?.to_string(),
+        LoginKey::Agent => return None,
+    };
+    Some(line.split(' ').take(2).collect::<Vec<_>>().join(" "))
+}
+
+fn is_shared_file(name: &str) -> bool {
+    [KNOWN_HOSTS, KUBERNETES, OUR_IMAGE].contains(&name) || provider::needs_file(name)
+}
+
+fn shared_files(directory: &Path) -> BTreeMap<String, String> {
+    let all = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let names =
+        all.filter_map(|file| file.file_name().into_string().ok()).filter(|name| is_shared_file(name));
+    names
+        .filter_map(|name| std::fs::read_to_string(directory.join(&name)).ok().map(|text| (name, text)))
+        .collect()
+}
+
+fn stored_entry(directory: &Path) -> Option<Entry> {
+    serde_json::from_slice(&std::fs::read(directory.join(ENTRY)).ok()?).ok()
+}
+
+fn store_entry(directory: &Path, entry: &Entry) -> Result<(), Failure> {
+    Ok(write_atomic(&directory.join(ENTRY), json!(entry).to_string().as_bytes(), 0o600)?)
+}
+
+/// Makes the records match the list, and returns the machines that this has changed. A machine that a command is working on is
+/// left to the next sync. The caller holds the cluster's lock.
+pub(super) fn follow(
+    context: &Context,
+    record: &mut Cluster,
+    listed: &Entries,
+    gone: &[Uuid],
+) -> Result<Vec<MachineName>, Failure> {
+    let mut changed = Vec::new();
+    for id in gone {
+        changed.extend(forget(context, record, *id)?);
+    }
+    for (id, entry) in listed {
+        changed.extend(enter(context, record, *id, entry)?);
+    }
+    Ok(changed)
+}
+
+fn name_of(record: &Cluster, id: Uuid) -> Option<MachineName> {
+    record.members.iter().find(|(_, member)| member.machine == Some(id)).map(|(name, _)| name.clone())
+}
+
+fn try_lock(context: &Context, name: &MachineName) -> Result<Option<Lock>, Failure> {
+    match context.store.lock_machine(name, Duration::ZERO, &|| false) {
+        Err(StoreError::Busy { .. }) => Ok(None),
+        lock => Ok(Some(lock?)),
+    }
+}
+
+fn forget(context: &Context, record: &mut Cluster, id: Uuid) -> Result<Option<MachineName>, Failure> {
+    let Some(name) = name_of(record, id) else { return Ok(None) };
+    let Some(_lock) = try_lock(context, &name)? else { return Ok(None) };
+    match context.store.load(&name).ok().filter(|machine| machine.id == id) {
+        Some(machine) if Membership::of(&machine).is_some() => {
+            socket::forget(context, &name);
+            context.store.remove(&name)?;
+        }
+        Some(mut machine) => {
+            for file in keys::MEMBER.into_iter().chain([KUBERNETES]) {
+                remove_file(context.store.machine(&name).join(file))?;
+            }
+            machine.host_options.cluster = None;
+            context.store.save(&machine)?;
+            eprintln!(
+                "note: `{name}` was removed from cluster `{}`; `rmachine rm {name}` removes it here too",
+                record.name
+            );
+        }
+        None => {}
+    }
+    record.members.remove(&name);
+    cluster::save(context, record)?;
+    Ok(Some(name))
+}
+
+fn enter(
+    context: &Context,
+    record: &mut Cluster,
+    id: Uuid,
+    entry: &Entry,
+) -> Result<Option<MachineName>, Failure> {
+    if !is_plain(entry) {
+        eprintln!(
+            "warning: cluster `{}` lists `{}` with an invalid id, host or ssh user",
+            record.name, entry.name
+        );
+        return Ok(None);
+    }
+    let known = name_of(record, id);
+    if let Some(name) = &known {
+        // Another workstation may have installed Kubernetes on a machine that was created here.
+        let mark = context.store.machine(name).join(KUBERNETES);
+        if entry.files.contains_key(KUBERNETES) && !mark.exists() && context.store.exists(name) {
+            write_atomic(&mark, b"", 0o600)?;
+        }
+    }
+    if known.as_ref().is_some_and(|name| !needs_update(context, name, entry)) {
+        return Ok(None);
+    }
+    let name = match known {
+        Some(name) => name,
+        None => joined::name_for(context, record, &entry.name, id)?,
+    };
+    let Some(_lock) = try_lock(context, &name)? else { return Ok(None) };
+    let mut membership = Membership::new(record.name.clone(), entry.id.clone(), entry.member.address);
+    membership.serves_store = !entry.member.worker;
+    membership.origin.clone_from(&entry.origin);
+    if !context.store.has(&name)? {
+        joined::create(context, &name, &membership, entry.member.mac.is_some())?;
+    }
+    let mut machine = context.store.load(&name)?;
+    if machine.id != id || machine.host_options.cluster.as_ref().is_some_and(|other| *other != record.name) {
+        return Ok(None);
+    }
+    machine.host_options.cluster = Some(record.name.clone());
+    record.members.insert(name.clone(), entry.member.clone());
+    cluster::save(context, record)?;
+    if Membership::of(&machine).is_none() {
+        context.store.save(&machine)?;
+        return Ok(Some(name));
+    }
+    context.store.save(&Record { driver: json!(membership), ..machine })?;
+    let directory = context.store.machine(&name);
+    for (file, text) in entry.files.iter().filter(|(file, _)| is_shared_file(file)) {
+        write_atomic(&directory.join(file), text.as_bytes(), 0o600)?;
+    }
+    own_keys(context, &Machine::load(context, &name)?)?;
+    store_entry(&directory, entry)?;
+    Ok(Some(name))
+}
+
+/// These words end up in ssh's configuration and in commands.
+fn is_plain(entry: &Entry) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-:@".contains(&byte);
+    let words = entry.origin.iter().flat_map(|origin| origin.host.iter().chain([&origin.ssh_user]));
+    words.chain([&entry.id]).all(|word| !word.starts_with('-') && word.bytes().all(is_allowed))
+}
+
+/// A machine that joined by itself is followed through the fleet, and one that was created here through its driver.
+fn needs_update(context: &Context, name: &MachineName, entry: &Entry) -> bool {
+    entry.origin.is_some()
+        && joined::membership_of(context, name).is_some()
+        && (stored_entry(&context.store.machine(name)).as_ref() != Some(entry)
+            || joined::needs_keys(context, name))
+}
+
+#[test]
+fn no_key_is_shared_and_no_entry_leaves_its_directory() {
+    for name in
+        [LOGIN_KEY, HOST_KEY, "credentials.json", "config.json", "key.pem", "../account", "uses-/../x"]
+    {
+        assert!(!is_shared_file(name), "{name}");
+    }
+    assert!(is_shared_file(&format!("uses-{}", Uuid::max())));
+}

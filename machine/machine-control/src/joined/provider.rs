@@ -1,0 +1,101 @@
+//! Lets a workstation remove, and change the firewall of, a cloud server that another workstation created.
+//!
+//! The driver's data travels through the cluster, and the provider's credentials are this workstation's own. Since a manager could
+//! change that data, it may not decide where the credentials are sent.
+
+use machine_types::Record;
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::Membership;
+use crate::context::variable;
+use crate::drivers;
+use crate::failure::Failure;
+use crate::machine::Machine;
+
+/// The drivers whose data holds no secret, with the variables that name another endpoint than the provider's own.
+const CLOUDS: [(&str, &[&str]); 3] = [
+    ("amazonec2", &["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_EC2", "AWS_ENDPOINT"]),
+    ("digitalocean", &["DIGITALOCEAN_ENDPOINT"]),
+    ("hetzner", &["HCLOUD_ENDPOINT"]),
+];
+/// How these drivers store the provider's own endpoint.
+const DEFAULT_ENDPOINTS: [&str; 2] = ["", "https://api.hetzner.cloud/v1"];
+const SETTINGS: &str = "ProviderSettings";
+
+/// The driver's data for other workstations, if they can use it. docker-machine's has the credentials in it.
+pub fn shared_data(machine: &Machine) -> Option<Value> {
+    let is_cloud = CLOUDS.iter().any(|(driver, _)| *driver == machine.record.driver_name);
+    if !is_cloud || machine_provision::is_from_docker_machine(&machine.place) {
+        return None;
+    }
+    let mut data = machine.record.driver.clone();
+    // Each workstation has its own names for AWS profiles.
+    if let Some(settings) = data.get_mut(SETTINGS).and_then(Value::as_object_mut) {
+        settings.retain(|key, _| !["Profile", "PrefersProfile"].contains(&key.as_str()));
+    }
+    Some(data)
+}
+
+/// Whether these drivers need this file of a machine's directory.
+pub fn needs_file(name: &str) -> bool {
+    ["account", "cleanup.json", machine_driver_digitalocean::files::CLEANUP].contains(&name)
+        || name.strip_prefix("uses-").is_some_and(|id| Uuid::try_parse(id).is_ok())
+}
+
+/// The machine with its provider's driver, if it is such a server, and otherwise as it is. Saving its record ends the other ways to it.
+pub fn view(machine: Machine) -> Result<Machine, Failure> {
+    let Some(origin) = Membership::of(&machine.record).and_then(|member| member.origin) else {
+        return Ok(machine);
+    };
+    let cloud = CLOUDS.iter().find(|(driver, _)| *driver == origin.driver);
+    let (Some(data), Some((_, variables))) = (origin.server, cloud) else { return Ok(machine) };
+    let allowed: Vec<String> = variables.iter().filter_map(|name| variable(name)).collect();
+    if let Some(destination) = other_destination(&data, &allowed) {
+        let name = &machine.record.name;
+        return Err(Failure::new(format!(
+            "`{name}` was created through {destination}, which this workstation does not use"
+        ))
+        .hint(format!("if that is its provider's API, set {} to it", variables[0])));
+    }
+    let kind = drivers::find(&origin.driver)?;
+    let driver = kind.load(&machine.place, data.clone())?;
+    Ok(Machine::new(
+        Record { driver_name: origin.driver, driver: data, ..machine.record },
+        kind,
+        driver,
+        machine.place,
+    ))
+}
+
+/// A setting that would send requests elsewhere than to the provider or to an `allowed` endpoint.
+fn other_destination<'a>(data: &'a Value, allowed: &[String]) -> Option<&'a Value> {
+    let is_other = |(key, value): &(&String, &Value)| {
+        let text = value.as_str().unwrap_or_default();
+        match key.as_str() {
+            "Endpoint" => !DEFAULT_ENDPOINTS.contains(&text) && !allowed.iter().any(|it| it == text),
+            // It becomes a part of a host name.
+            "Region" => !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'),
+            _ => false,
+        }
+    };
+    // serde would read the settings from an array too.
+    let Some(own) = data.as_object() else { return Some(data) };
+    own.iter().chain(data[SETTINGS].as_object().into_iter().flatten()).find(is_other).map(|(_, value)| value)
+}
+
+#[test]
+fn the_cluster_does_not_choose_where_credentials_go() {
+    use serde_json::json;
+    let allowed = ["https://own.example".to_owned()];
+    for (settings, is_refused) in [
+        (json!({ "Endpoint": null, "Region": "eu-central-1" }), false),
+        (json!({ "Endpoint": "https://own.example" }), false),
+        (json!({ "Endpoint": "https://other.example" }), true),
+        (json!({ "Region": "other.example/" }), true),
+    ] {
+        for data in [json!({ SETTINGS: settings }), settings] {
+            assert_eq!(other_destination(&data, &allowed).is_some(), is_refused, "{data}");
+        }
+    }
+}
