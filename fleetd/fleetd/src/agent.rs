@@ -287,6 +287,9 @@ impl<M: UnitManager> Agent<M> {
         }
         let mut assigned: BTreeMap<UnitName, &Assignment> =
             desired.scheduled.iter().map(|(name, it)| (name.clone(), it)).collect();
+        let is_manager = self.record.borrow().signs;
+        // After a promotion, the scheduler needs a moment to move them.
+        assigned.retain(|_, it| !(is_manager && it.options.is_confined()));
         // Nothing else is decided here: it is done each time that anything changes.
         if desired.global.is_empty() {
             return assigned;
@@ -295,6 +298,7 @@ impl<M: UnitManager> Agent<M> {
         for (key, value) in &desired.metadata {
             override_metadata(&mut metadata, key.clone(), value.clone());
         }
+        fleet_unit::add_role(&mut metadata, is_manager);
         let mut cluster = Cluster::default();
         let id = fleet_core::MachineId(self.machine.clone());
         cluster.set_machine(Machine { id: id.clone(), metadata, capacity: None, draining: desired.draining });

@@ -106,6 +106,7 @@ impl View {
         for (key, value) in self.overrides.get(id).into_iter().flatten() {
             override_metadata(&mut metadata, key.clone(), value.clone());
         }
+        fleet_unit::add_role(&mut metadata, record.signs);
         let resources = Resources { memory: record.memory, milli_cpus: record.milli_cpus };
         let capacity = (resources != Resources::default()).then_some(resources);
         let draining = self.draining.contains(id);

@@ -1,9 +1,13 @@
 //! Keys that are closed to a caller whatever its user may do: ranges, and the exceptions within them. A restricted
 //! caller does not administer the cluster either. What a [`Rights`] of users grants comes on top of this.
 
-use kv_api::{KeyRange, authpb::permission::Type};
+use bytes::Bytes;
+use kv_api::{KeyRange, authpb::permission::Type, prefix_end};
 
-use crate::{OpError, Rights, View, rights::covers};
+use crate::{OpError, Rights, Space, View, rights::covers};
+
+/// The rest of each key below this one is a closed prefix. Unlike a file of rules, these keys are the same on all members.
+static CLOSED_PREFIXES: Bytes = Bytes::from_static(b"/_rmachine/closed/");
 
 /// A range, and the text by which messages name it.
 pub type NamedRange = (String, KeyRange);
@@ -48,6 +52,31 @@ impl Restriction {
         };
         match keys.closes(range) {
             Some(rule) => Err(OpError::Restricted(format!("{} may not {verb} `{rule}`", self.who))),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn check_closed_prefixes(
+        &self,
+        view: &View,
+        wanted: Type,
+        range: &KeyRange,
+    ) -> Result<(), OpError> {
+        let below = |prefix: &Bytes| KeyRange::new(prefix, &prefix_end(prefix));
+        let mut closed = Vec::new();
+        if wanted != Type::Read {
+            closed.push(CLOSED_PREFIXES.clone());
+        }
+        view.each_generation(Space::V3, &below(&CLOSED_PREFIXES), view.revision(), &mut |key, _| {
+            closed.push(key.slice(CLOSED_PREFIXES.len()..));
+            Ok(())
+        })?;
+        match closed.iter().find(|prefix| !prefix.is_empty() && common(&below(prefix), range).is_some()) {
+            Some(prefix) => Err(OpError::Restricted(format!(
+                "{} may not use the closed prefix `{}`",
+                self.who,
+                prefix.escape_ascii()
+            ))),
             None => Ok(()),
         }
     }

@@ -23,6 +23,8 @@ pub struct Rights<'v> {
     /// None: everything.
     granted: Option<Vec<(Type, KeyRange)>>,
     restriction: Option<&'v Restriction>,
+    /// Whether the prefixes that the store itself names as closed add to the restriction.
+    obeys_closed_prefixes: bool,
 }
 
 impl View {
@@ -31,7 +33,7 @@ impl View {
     /// # Errors
     /// When the caller is anonymous or must authenticate again.
     pub fn rights(&self, caller: &Caller) -> Result<Rights<'_>, OpError> {
-        let all = Rights { view: self, granted: None, restriction: None };
+        let all = Rights { view: self, granted: None, restriction: None, obeys_closed_prefixes: false };
         if !self.auth.enabled {
             return Ok(all);
         }
@@ -53,7 +55,7 @@ impl View {
             );
         }
         granted.sort_by(|(_, a), (_, b)| a.start().cmp(b.start()));
-        Ok(Rights { view: self, granted: Some(granted), restriction: None })
+        Ok(Rights { granted: Some(granted), ..all })
     }
 
     /// Checks an operation of the log. What members do by themselves has no caller, and changes of the
@@ -73,7 +75,13 @@ impl View {
 impl<'v> Rights<'v> {
     /// What a restriction leaves, for any user.
     pub(crate) fn within(view: &'v View, restriction: &'v Restriction) -> Self {
-        Self { view, granted: None, restriction: Some(restriction) }
+        Self { view, granted: None, restriction: Some(restriction), obeys_closed_prefixes: false }
+    }
+
+    /// Also keeps a restricted caller from each prefix for which the store has a key `/_rmachine/closed/PREFIX`.
+    #[must_use]
+    pub fn without_closed_prefixes(self) -> Self {
+        Self { obeys_closed_prefixes: true, ..self }
     }
 }
 
@@ -164,7 +172,11 @@ impl Rights<'_> {
 
     fn check(&self, wanted: Type, key: &Bytes, range_end: &Bytes) -> Result<(), OpError> {
         if let Some(restriction) = self.restriction {
-            restriction.check(wanted, &KeyRange::new(key, range_end))?;
+            let range = KeyRange::new(key, range_end);
+            restriction.check(wanted, &range)?;
+            if self.obeys_closed_prefixes {
+                restriction.check_closed_prefixes(self.view, wanted, &range)?;
+            }
         }
         let Some(granted) = &self.granted else { return Ok(()) };
         let granted = granted.iter().filter(|(kind, _)| [wanted, Type::Readwrite].contains(kind));

@@ -64,6 +64,12 @@ impl Credentials {
         restrictions.try_for_each(allows).map_err(refused)
     }
 
+    /// Prefixes are closed for the sake of applications, each of which is limited to its own.
+    fn rights<'v>(&self, view: &'v View, restriction: &'v Restriction) -> Rights<'v> {
+        let rights = view.rights_within(restriction);
+        if self.application().is_some() { rights } else { rights.without_closed_prefixes() }
+    }
+
     fn application(&self) -> Option<&Scope> {
         self.restrictions.as_ref()?.application.as_deref()
     }
@@ -155,7 +161,7 @@ impl Core {
         credentials: &Credentials,
         authorize: impl Fn(&Rights<'_>) -> Result<(), OpError>,
     ) -> Result<(), Status> {
-        credentials.within(|restriction| authorize(&view.rights_within(restriction)))?;
+        credentials.within(|restriction| authorize(&credentials.rights(view, restriction)))?;
         if !view.auth().enabled {
             return Ok(());
         }
@@ -173,7 +179,7 @@ impl Core {
         if self.config.tuning.strict_auth {
             return self.authorize(view, credentials, authorize).await;
         }
-        credentials.within(|restriction| authorize(&view.rights_within(restriction)))
+        credentials.within(|restriction| authorize(&credentials.rights(view, restriction)))
     }
 
     /// Refuses an anonymous caller where authentication is required.
@@ -194,7 +200,7 @@ impl Core {
         if credentials.restrictions.is_some() {
             // The list of a lease's keys must not be stale.
             let view = self.view(!matches!(op, op::Op::LeaseRevoke(_))).await?;
-            credentials.within(|restriction| view.rights_within(restriction).operation(&op))?;
+            credentials.within(|restriction| credentials.rights(&view, restriction).operation(&op))?;
         }
         // Authentication is usually off, and then the state need not be read.
         match (&credentials.token, &credentials.name) {

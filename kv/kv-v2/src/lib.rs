@@ -7,6 +7,7 @@ mod auth_store;
 mod form;
 mod members;
 mod request;
+mod rules;
 mod stats;
 mod tokens;
 mod tree;
@@ -35,6 +36,7 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
 
 use form::Form;
+use rules::Access;
 use tokens::is_token;
 use tree::Tree;
 
@@ -106,6 +108,28 @@ async fn refuse(core: &Core, request: &BufferedRequest) -> Option<Response<Body>
     let is_in_v3 = core.config.v2_prefix.is_some() && below("/v2/keys").is_some();
     if is_in_v3 && request.restrictions.is_some() {
         return Some(no_access());
+    }
+    if let Some(restrictions) = &request.restrictions {
+        let access = match Form::of(request).get("recursive") {
+            _ if !reads => Access::Write,
+            None | Some("" | "false") if below("/v2/keys").is_some() => Access::List,
+            _ => Access::ReadAll,
+        };
+        // `members` refuses changes in its own format.
+        let is_about_users = below("/v2/auth").is_some() && !(reads && path == "/v2/auth/enable");
+        let checked = restrictions.keys.iter().try_for_each(|restriction| match &key {
+            Some(key) => rules::check(&core.node.view(), restriction, key, access),
+            None if is_about_users => Err(restriction.no_administration()),
+            None => Ok(()),
+        });
+        if let Err(error) = checked {
+            let rejection = KeyError { code: 110, cause: error.to_string() };
+            return Some(http_reply(
+                StatusCode::FORBIDDEN,
+                "application/json",
+                format!("{}\n", rejection.to_json(0)),
+            ));
+        }
     }
     let Some(visitor) = auth::Visitor::of(core, request).await else {
         let may = reads && !is_in_v3 || access::may_write(core, &request.headers).await;

@@ -25,6 +25,8 @@ const MANAGERS: &str = "/_rmachine/cluster/public/manager/";
 const ROLES: &str = "/_rmachine/cluster/public/role/";
 const REPORTS: &str = "/_rmachine/cluster/report/";
 const NODES: &str = "/_rmachine/swarm/state/node/";
+/// What was closed to workers stays closed.
+const HARDENING: [&str; 2] = [swarm_node::rules::CONFINED_WORKERS, crate::hardening::CLOSED_PREFIXES];
 /// etcd allows 128.
 const OPS_PER_TXN: usize = 100;
 
@@ -47,7 +49,7 @@ impl Admissions {
     /// As one member has them; it needs no quorum.
     pub(crate) async fn read(client: &Client) -> kv_client::Result<Self> {
         let mut keys = BTreeMap::new();
-        for prefix in [JOIN, SETTINGS, RECORD, PUBLIC, REPORTS, NODES, AUDIT] {
+        for prefix in [JOIN, SETTINGS, RECORD, PUBLIC, REPORTS, NODES, AUDIT].into_iter().chain(HARDENING) {
             let range_end = prefix_end(prefix.as_bytes());
             let request =
                 RangeRequest { key: prefix.into(), range_end, serializable: true, ..Default::default() };
@@ -82,6 +84,8 @@ impl Admissions {
         let kept =
             self.0.iter().filter(|(key, _)| [JOIN, SETTINGS, AUDIT].iter().any(|it| key.starts_with(it)));
         writes.extend(kept.map(|(key, value)| (key.clone(), Some(value.clone()))));
+        let closed = self.0.keys().filter(|key| HARDENING.iter().any(|prefix| key.starts_with(prefix)));
+        writes.extend(closed.map(|key| (key.clone(), Some(String::new()))));
         writes.extend(self.present_roles(restored));
         let former_managers: Vec<String> =
             restored.below(MANAGERS).filter(|id| !present.contains(id)).map(str::to_owned).collect();

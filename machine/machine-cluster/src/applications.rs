@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 
 use crate::backup;
+use crate::hardening::CLOSED_PREFIXES;
 
 const RECORDS: &str = "/_coreos.com/fleet/join/application/";
 const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
@@ -117,7 +118,15 @@ impl<'a> Applications<'a> {
         Ok(listed)
     }
 
+    /// Also closes a new prefix to workers. A renewal changes nothing for them.
     pub fn add(&self, record: &Record) -> Result<(), Failure> {
+        if !self
+            .list()?
+            .iter()
+            .any(|(other, state)| other.prefix == record.prefix && *state != State::Revoked)
+        {
+            self.call(async |client| client.put(format!("{CLOSED_PREFIXES}{}", record.prefix), "").await)?;
+        }
         self.put(format!("{RECORDS}{}", record.issued.serial), record)
     }
 

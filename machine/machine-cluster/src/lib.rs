@@ -8,7 +8,7 @@
 //! | removing machines | [`membership`], [`leave`] |
 //! | several workstations | [`roster`], [`turn`] |
 //! | state | [`quorum`], [`health`], [`liveness`], [`roles`] |
-//! | certificates | [`keys`], [`authority`], [`applications`] |
+//! | certificates | [`keys`], [`authority`], [`applications`], [`hardening`] |
 //! | network | [`switch`], [`routing`], [`firewall`], [`ports`], [`addresses`], [`moved`] |
 //! | disasters | [`backup`], [`restore`], [`recover`], [`detached`] |
 //! | who has access | [`users`] |
@@ -27,6 +27,7 @@ pub mod daemons;
 pub mod detached;
 pub mod discovery;
 pub mod firewall;
+pub mod hardening;
 pub mod health;
 pub mod join;
 pub mod joined;

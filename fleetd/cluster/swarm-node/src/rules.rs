@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 
 /// The same rules that rmachine gives a new cluster.
 pub const RULES: &str = include_str!("../../../../machine/machine-core/src/store-rules.json");
+/// While this key exists, the units that workers submit run on workers only.
+pub const CONFINED_WORKERS: &str = "/_rmachine/cluster/confined-workers";
 /// Only the store of an rmachine cluster has this line.
 pub(crate) const OF_A_CLUSTER: &str = "ETCD_TRUSTED_CA_FILE=/var/lib/fleet/tls/ca.pem";
 const RULES_VARIABLE: &str = "ETCD_CLIENT_CERT_RULES_FILE=";

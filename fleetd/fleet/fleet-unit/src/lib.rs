@@ -6,6 +6,7 @@
 //! (`ip=`) demands nothing, as in fleet; [`lint`] names it.
 
 mod architecture;
+mod confinement;
 mod glob;
 mod lint;
 mod metadata;
@@ -16,6 +17,7 @@ mod resources;
 mod state;
 
 pub use architecture::ARCH_KEY;
+pub use confinement::add_role;
 pub use glob::glob_matches;
 pub use lint::lint;
 pub use metadata::{Comparison, Metadata, MetadataError};

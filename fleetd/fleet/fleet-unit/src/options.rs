@@ -66,7 +66,8 @@ impl UnitOptions {
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut sections: Vec<&str> = Vec::new();
-        for option in &self.0 {
+        let is_written = |option: &&UnitOption| !crate::confinement::is_requirement(option);
+        for option in self.0.iter().filter(is_written) {
             if !sections.contains(&option.section.as_str()) {
                 sections.push(&option.section);
             }
@@ -77,7 +78,7 @@ impl UnitOptions {
                 text.push('\n');
             }
             text.push_str(&format!("[{section}]\n"));
-            for option in self.section(section) {
+            for option in self.section(section).filter(is_written) {
                 text.push_str(&format!("{}={}\n", option.name, option.value));
             }
         }

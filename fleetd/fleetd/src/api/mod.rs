@@ -10,6 +10,7 @@ mod activation;
 mod addresses;
 mod api_error;
 mod autoscale;
+mod confinement;
 mod dashboard;
 mod discovery;
 mod health;
@@ -367,7 +368,7 @@ impl Api {
         }
         match (resource, item) {
             ("units", None) => self.units(request).await,
-            ("units", Some(name)) => self.unit(name, request).await,
+            ("units", Some(name)) => self.unit(name, role, request).await,
             ("state", None) => self.states(&request).await,
             ("state", Some(name)) => self.state(name, &request).await,
             ("machines", None) => self.machines(request).await,
@@ -377,7 +378,7 @@ impl Api {
             ("discovery", None) => Ok(reply::json(&discovery::document())),
             ("why", Some(name)) => self.why(name).await,
             ("previous", Some(name)) => self.previous(name).await,
-            ("rollouts", Some(name)) => self.rollout(name, request).await,
+            ("rollouts", Some(name)) => self.rollout(name, role, request).await,
             ("journal", Some(name)) => self.journal(name, &request).await,
             ("status", Some(name)) => self.status(name, &request).await,
             ("metrics", Some("history")) => self.history(&request).await,

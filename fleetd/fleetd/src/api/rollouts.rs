@@ -19,7 +19,7 @@ use super::api_error::{ApiError, api_error, body_of, understood};
 use super::ours::Facts;
 use super::reply::{Reply, json};
 use super::units::LONGEST_BODY;
-use super::{Api, percent_decoded, states, units};
+use super::{Api, Role, percent_decoded, states, units};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const LONGEST_INTERVAL: Duration = Duration::from_secs(2);
@@ -33,7 +33,13 @@ struct Running {
 }
 
 impl Api {
-    pub(super) async fn rollout(&self, name: &str, request: Request<Incoming>) -> Result<Reply, ApiError> {
+    pub(super) async fn rollout(
+        &self,
+        name: &str,
+        caller: &Role,
+        request: Request<Incoming>,
+    ) -> Result<Reply, ApiError> {
+        let must_confine = self.must_confine(caller, request.method(), name).await?;
         let name = percent_decoded(name).parse::<UnitName>().map_err(units::bad)?;
         match *request.method() {
             Method::GET => {
@@ -47,7 +53,11 @@ impl Api {
                 Err(api_error(StatusCode::FORBIDDEN, "a worker cannot store an update; use a manager"))
             }
             Method::PUT => {
-                let update = understood(serde_json::from_slice(&body_of(request, LONGEST_BODY).await?))?;
+                let mut update: Update =
+                    understood(serde_json::from_slice(&body_of(request, LONGEST_BODY).await?))?;
+                if must_confine && !update.options.0.is_empty() {
+                    update.options.confine();
+                }
                 self.begin_rollout(&name, &update).await
             }
             _ => Err(api_error(

@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 
 use super::api_error::{ApiError, api_error, body_of, understood};
 use super::reply::{Reply, empty, json};
-use super::{Api, page_token, query};
+use super::{Api, Role, page_token, query};
 
 /// The longest body that is read.
 pub(super) const LONGEST_BODY: usize = 1024 * 1024;
@@ -31,11 +31,17 @@ impl Api {
         Ok(json(&UnitPage { units, next_page_token: next.map(|it| it.encode()).unwrap_or_default() }))
     }
 
-    pub(super) async fn unit(&self, name: &str, request: Request<Incoming>) -> Result<Reply, ApiError> {
+    pub(super) async fn unit(
+        &self,
+        name: &str,
+        caller: &Role,
+        request: Request<Incoming>,
+    ) -> Result<Reply, ApiError> {
+        let must_confine = self.must_confine(caller, request.method(), name).await?;
         let name = super::percent_decoded(name);
         let known = || name.parse::<UnitName>().map_err(|_| no_unit());
         match *request.method() {
-            Method::PUT => self.put_unit(&name, request).await,
+            Method::PUT => self.put_unit(&name, request, must_confine).await,
             Method::GET => self.get_unit(&known()?).await,
             Method::DELETE => {
                 let name = known()?;
@@ -58,7 +64,12 @@ impl Api {
         Ok(json(&Assigned::of(&snapshot).unit(&snapshot, name, unit)))
     }
 
-    async fn put_unit(&self, item: &str, request: Request<Incoming>) -> Result<Reply, ApiError> {
+    async fn put_unit(
+        &self,
+        item: &str,
+        request: Request<Incoming>,
+        must_confine: bool,
+    ) -> Result<Reply, ApiError> {
         let content_type = request.headers().get(http::header::CONTENT_TYPE);
         // It may say in which characters, too.
         let kind = content_type.and_then(|value| value.to_str().ok()?.split(';').next());
@@ -75,7 +86,7 @@ impl Api {
         }
         let name: UnitName = item.parse().map_err(bad)?;
         let existing = self.registry.unit(&name).await?;
-        self.put_checked(&name, wanted, existing, is_rollback).await
+        self.put_checked(&name, wanted, existing, is_rollback, must_confine).await
     }
 
     async fn put_checked(
@@ -84,8 +95,9 @@ impl Api {
         wanted: Unit,
         existing: Option<StoredUnit>,
         is_rollback: bool,
+        must_confine: bool,
     ) -> Result<Reply, ApiError> {
-        let options = UnitOptions(wanted.options).with_unix_line_ends();
+        let mut options = UnitOptions(wanted.options).with_unix_line_ends();
         let target = match wanted.desired_state.as_str() {
             "" => None,
             word => Some(word.parse::<TargetState>().map_err(bad)?),
@@ -104,6 +116,9 @@ impl Api {
                 StatusCode::NO_CONTENT
             }
             old => {
+                if must_confine {
+                    options.confine();
+                }
                 Placement::of(name, &options).map_err(bad)?;
                 let target = target.or(old.map(|old| old.target)).unwrap_or(TargetState::Inactive);
                 if is_rollback {

@@ -239,6 +239,50 @@ fn json_and_the_members_port_are_no_way_around_the_rules() {
 }
 
 #[test]
+fn the_rules_and_closed_prefixes_cover_both_apis() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let readers = Authority::new(dir.path(), "readers");
+    let reader = Identity::issue(&readers, "prometheus", "read-only");
+    let root = std::fs::read_to_string(dir.path().join("readers.pem")).expect("read");
+    let (_member, layout, worker, manager) = start_trusting(dir.path(), &root);
+    worker.etcdctl(&layout.client, "put /apps/db/leader w", "").expect("open so far");
+    manager.etcdctl(&layout.client, "put /_rmachine/closed//apps/db/ ''", "").expect("closed");
+    let closed = "may not use the closed prefix `/apps/db/`";
+    for (who, command) in [
+        (&worker, "put /apps/db/leader w"),
+        (&worker, "del /apps --prefix"),
+        (&reader, "get /apps/db/leader"),
+    ] {
+        let error = who.etcdctl(&layout.client, command, "").expect_err(command);
+        assert!(error.contains(closed), "{command}: {error}");
+    }
+    worker.etcdctl(&layout.client, "put /apps/db2 w", "").expect("beside the prefix");
+
+    for (who, method, path, rule) in [
+        (&manager, Method::PUT, "/v2/keys/_rmachine/secrets/a?value=1", ""),
+        (&worker, Method::PUT, "/v2/keys/services/web?value=1", ""),
+        (&worker, Method::GET, "/v2/keys/", ""),
+        (&reader, Method::GET, "/v2/keys/services?recursive=true", ""),
+        (&reader, Method::GET, "/v2/members", ""),
+        (&reader, Method::PUT, "/v2/keys/services/web?value=2", "may not write `*`"),
+        (&reader, Method::GET, "/new", "may not write `*`"),
+        (&reader, Method::PUT, "/v2/auth/users/root", CLUSTER),
+        (&worker, Method::PUT, "/v2/auth/enable", CLUSTER),
+        (&worker, Method::GET, "/v2/keys/%5Frmachine/secrets/a", SECRETS),
+        (&worker, Method::GET, "/v2/keys/_rmachine/secrets", "may not read"),
+        (&worker, Method::GET, "/v2/keys/apps?recursive=true", closed),
+        (&worker, Method::DELETE, "/v2/keys/_coreos.com?recursive=true", FLEET),
+    ] {
+        let (status, text) = who.fetch(method, &format!("{}{path}", layout.client), "").expect("answered");
+        let holds = if rule.is_empty() { status < 300 } else { status == 403 && text.contains(rule) };
+        assert!(holds, "{path}: {status} {text}");
+    }
+}
+
+#[test]
 fn a_worker_at_a_members_address_does_not_pass_for_the_store() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let authority = Authority::new(dir.path(), "ca");

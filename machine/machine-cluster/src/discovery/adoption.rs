@@ -170,6 +170,7 @@ fn save(
     }
     eprintln!("note: adopted cluster `{name}`, fingerprint {}", swarm_node::fingerprint(&pair.cert));
     joined::refresh_cluster(context, name, MEMBERS_TIMEOUT);
+    crate::hardening::confine_workers(context, name);
     joined::pin_managers(context, name);
     Ok(())
 }

@@ -73,6 +73,8 @@ enum Action {
     Backup(backup::Backup),
     /// Restore a cluster from a backup
     Restore(Restore),
+    /// Keep an older cluster's workers from managers and applications' keys
+    Harden(Name),
     /// Remove a cluster whose machines are gone, or with -f its machines too
     Rm(Remove),
 }
@@ -225,6 +227,9 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         }
         Action::Backup(args) => backup::backup(context, args),
         Action::Restore(args) => restore::restore(context, &args.name, &args.file, args.force.answer()),
+        Action::Harden(args) => {
+            machine_cluster::hardening::harden(context, &args.name).map(|()| ExitCode::SUCCESS)
+        }
         Action::Rm(args) => remove(context, args),
     }
 }

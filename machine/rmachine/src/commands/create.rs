@@ -83,6 +83,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
         }
     }
 
+    let is_new_cluster = membership::is_new(context, args)?;
     let has_firewall = prepared.iter().any(|it| it.machine.driver.cluster_network().is_some());
     let on_switch = prepared.iter().any(|it| it.machine.switch().is_some());
     let plan = if on_switch { membership::plan(context, args, &names)? } else { None };
@@ -94,6 +95,9 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
 
     let Some(cluster) = cluster else { return Ok(ExitCode::SUCCESS) };
     member::wait_for_fleet(context, &cluster, &names)?;
+    if is_new_cluster {
+        machine_cluster::hardening::confine_workers(context, &cluster);
+    }
     if has_firewall {
         machine_cluster::ports::warn_of_outsiders(context, &cluster);
         eprintln!(

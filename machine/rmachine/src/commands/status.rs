@@ -85,6 +85,9 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
             return Err(Failure::new(format!("`{other}` is not a valid format of status")).hint("use json"));
         }
     }
+    for warning in seen["Warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        eprintln!("warning: {warning}");
+    }
     if let Some(holder) = seen.get("Lock") {
         eprintln!("note: the cluster is locked: {}", machine_cluster::turn::describe(holder));
     }
@@ -250,6 +253,13 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         && let Some(holder) = machine_cluster::turn::holder(context, name)
     {
         seen["Lock"] = holder;
+    }
+    let has_workers = kept.members.len() > members.len();
+    if has_workers && let Some((member, _)) = kv.endpoints().next() {
+        let warnings = machine_cluster::hardening::warnings(context, name, member);
+        if !warnings.is_empty() {
+            seen["Warnings"] = json!(warnings);
+        }
     }
     if !floating.is_empty() {
         seen["Addresses"] = json!(floating);

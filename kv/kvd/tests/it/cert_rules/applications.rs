@@ -44,6 +44,7 @@ fn an_application_has_its_prefix_and_its_leases_and_nothing_else() {
     let [app, renewed, neighbour, unlimited] =
         [("app", "/app/"), ("renewed", "/app/"), ("neighbour", "/app2/"), ("unlimited", "")]
             .map(|(name, prefix)| issue(dir.path(), &ca, name, prefix, HOUR));
+    manager.etcdctl(&layout.client, "put /_rmachine/closed//app/ ''", "").expect("closed to others");
     for command in ["put /app/a 1", "get /app/ --prefix", "lock /app/lock true", "member list"] {
         app.etcdctl(&layout.client, command, "").expect(command);
     }

@@ -22,6 +22,12 @@ pub(super) fn check(context: &Context, args: &Create, names: &[MachineName]) -> 
     }
 }
 
+/// Whether the cluster's store has yet to serve for the first time.
+pub(super) fn is_new(context: &Context, args: &Create) -> Result<bool, Failure> {
+    let known = args.cluster_name().map(|name| cluster::find(context, &name)).transpose()?.flatten();
+    Ok(known.is_none_or(|cluster| !cluster.is_bootstrapped()))
+}
+
 /// The cluster that a machine joins once it runs, because only then its address is known.
 pub(super) fn to_join_after_boot(args: &Create, machine: &Machine) -> Option<MachineName> {
     to_join(args, machine).filter(|_| machine.switch().is_none())

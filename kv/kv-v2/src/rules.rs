@@ -1,0 +1,45 @@
+//! Applies the rules for certificates to the v2 tree, whose paths count as keys.
+
+use bytes::Bytes;
+use kv_api::{etcdserverpb::DeleteRangeRequest, internal::op::Op, prefix_end};
+use kv_core::{OpError, Restriction, View};
+
+/// What a request does to a path.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Access {
+    /// It reads the path, and the values directly below it.
+    List,
+    /// It reads all below the path.
+    ReadAll,
+    /// A change returns the former value, and can remove a directory or let it expire.
+    Write,
+}
+
+/// Refuses an access that touches a closed key.
+pub(crate) fn check(
+    view: &View,
+    restriction: &Restriction,
+    path: &str,
+    access: Access,
+) -> Result<(), OpError> {
+    let rights = view.rights_within(restriction).without_closed_prefixes();
+    let path = path.trim_end_matches('/');
+    let own = Bytes::from(if path.is_empty() { "/" } else { path }.to_owned());
+    let below = Bytes::from(format!("{path}/"));
+    let mut ranges = vec![(own, Bytes::new())];
+    match access {
+        Access::ReadAll | Access::Write => ranges.push((below.clone(), prefix_end(&below))),
+        Access::List => {
+            let starts = restriction.read.closed.iter().map(|(_, range)| range.start().clone());
+            let is_child =
+                |key: &Bytes| key.strip_prefix(&below[..]).is_some_and(|name| !name.contains(&b'/'));
+            ranges.extend(starts.filter(is_child).chain([below.clone()]).map(|key| (key, Bytes::new())));
+        }
+    }
+    ranges.into_iter().try_for_each(|(key, range_end)| match access {
+        Access::List | Access::ReadAll => rights.read(&key, &range_end),
+        Access::Write => {
+            rights.operation(&Op::DeleteRange(DeleteRangeRequest { key, range_end, prev_kv: true }))
+        }
+    })
+}

@@ -1,0 +1,97 @@
+//! What releases up to 0.4.0 left open to workers. A new cluster starts closed; an older one may rely on it, and stays as it is
+//! until `rmachine cluster harden`.
+
+use std::collections::BTreeSet;
+
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::ssh;
+use machine_types::MachineName;
+use swarm_node::rules::CONFINED_WORKERS;
+
+use crate::applications::{Applications, State};
+use crate::connection::{Connection, TIMEOUT};
+use crate::{cluster, keys, quorum};
+
+/// kvd closes the prefix that follows this in a key, to workers and readers.
+pub(crate) const CLOSED_PREFIXES: &str = "/_rmachine/closed/";
+/// That command came with the same release as these rules.
+const CHECK_RELEASE: &str = "PATH=/opt/rmachine/bin:$PATH; fleetctl create-key --help";
+
+/// Keeps the units of a new cluster's workers off its managers. Only warns.
+pub fn confine_workers(context: &Context, cluster: &MachineName) {
+    let confine = || {
+        Connection::open(context, cluster, TIMEOUT)?
+            .call(async |client| client.put(CONFINED_WORKERS, "").await)
+    };
+    if let Err(failure) = crate::kv::retry(TIMEOUT, confine) {
+        eprintln!(
+            "warning: workers can run units on managers until `rmachine cluster harden {cluster}`: {}",
+            failure.message
+        );
+    }
+}
+
+/// A sentence for each thing that is open, with the command that closes it. `member` is a machine whose kv serves.
+pub fn warnings(context: &Context, cluster: &MachineName, member: &MachineName) -> Vec<String> {
+    if !keys::is_administrator(&context.store.cluster(cluster)) {
+        return Vec::new();
+    }
+    let read = || {
+        missing(&Connection::open(context, cluster, TIMEOUT)?, &Applications::new(context, cluster, member))
+    };
+    // `status` reports a store that does not answer by itself.
+    let missing = read().unwrap_or_default();
+    missing
+        .iter()
+        .map(|key| format!("workers can {}: `rmachine cluster harden {cluster}` ends that", opening(key)))
+        .collect()
+}
+
+/// Closes everything, and reports what that was.
+pub fn harden(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
+    let observation = quorum::require_majority(context, &cluster::load(context, cluster)?)?;
+    for name in observation.statuses.keys() {
+        ssh::shell(&Machine::load(context, name)?)?.root(CHECK_RELEASE).map_err(|_| {
+            Failure::new(format!("the release on manager `{name}` would ignore these rules"))
+                .hint("upgrade all machines with `rmachine upgrade` first")
+        })?;
+    }
+    let (member, _) = observation.newest().ok_or_else(|| quorum::no_majority(&observation.quorum))?;
+    let store = Connection::open(context, cluster, TIMEOUT)?;
+    let missing = missing(&store, &Applications::new(context, cluster, member))?;
+    for key in &missing {
+        store.call(async |client| client.put(key.clone(), "").await)?;
+        eprintln!("workers can no longer {}", opening(key));
+    }
+    if missing.contains(CONFINED_WORKERS) {
+        eprintln!(
+            "hint: existing units stay where they are; review them with `rmachine fleetctl list-units`"
+        );
+    } else if missing.is_empty() {
+        eprintln!("cluster `{cluster}` is hardened already");
+    }
+    Ok(())
+}
+
+/// The keys that a closed cluster would have.
+fn missing(store: &Connection, applications: &Applications<'_>) -> Result<BTreeSet<String>, Failure> {
+    let in_use = applications.list()?.into_iter().filter(|(_, state)| *state != State::Revoked);
+    let prefixes = in_use.map(|(record, _)| format!("{CLOSED_PREFIXES}{}", record.prefix));
+    let mut missing = BTreeSet::new();
+    for key in prefixes.chain([CONFINED_WORKERS.to_owned()]) {
+        if store.call(async |client| client.get(key.clone()).await)?.is_none() {
+            missing.insert(key);
+        }
+    }
+    Ok(missing)
+}
+
+/// What workers can do without this key.
+fn opening(key: &str) -> String {
+    match key.strip_prefix(CLOSED_PREFIXES) {
+        Some(prefix) => format!("read and write an application's keys below `{prefix}`"),
+        None => "run units on managers".to_owned(),
+    }
+}
