@@ -14,7 +14,7 @@ use crate::keyring::{Keyring, Secrets};
 
 const JOIN: &str = "/_coreos.com/fleet/join/";
 const MEMBERS: &str = "/_coreos.com/fleet/join/member/";
-const INVITATIONS: &str = "/_coreos.com/fleet/join/invitation/";
+pub(crate) const INVITATIONS: &str = "/_coreos.com/fleet/join/invitation/";
 /// A machine that has this mark in the backup may have been promoted since.
 const ONLY_WORKERS: &str = "/_coreos.com/fleet/join/only-worker/";
 const SETTINGS: &str = "/_coreos.com/fleet/setting/";

@@ -6,6 +6,7 @@ use std::path::Path;
 use fleet_join::Authority;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
+use machine_pki::Pair;
 use machine_types::MachineName;
 use swarm_node::record::Record;
 
@@ -86,16 +87,25 @@ impl Keyring {
 
 /// Keeps the CA in a cluster's directory as a former one. The caller is about to replace it, and holds the lock of the keys.
 pub(crate) fn retire(directory: &Path) -> Result<(), Failure> {
+    let key = directory.join("ca-key.pem");
+    if !machine_store::is_there(&key)? {
+        return Ok(());
+    }
+    keep(directory, &Pair { cert: read(&directory.join("ca.pem"))?, key: read(&key)? })
+}
+
+/// Adds a CA to the former ones of a cluster's directory.
+pub(crate) fn keep(directory: &Path, ca: &Pair) -> Result<(), Failure> {
     let former = directory.join(FORMER);
     std::fs::create_dir_all(&former)
         .map_err(|error| Failure::because(format!("could not create {}", former.display()), &error))?;
-    let name = swarm_node::fingerprint(&read(&directory.join("ca.pem"))?);
+    let name = swarm_node::fingerprint(&ca.cert);
     let file = former.join(name).with_extension("pem");
     // After an interrupted replacement, the file exists, and the key beside the old certificate is already the new one.
-    if machine_store::is_there(&file)? || !machine_store::is_there(&directory.join("ca-key.pem"))? {
+    if machine_store::is_there(&file)? {
         return Ok(());
     }
-    Ok(machine_store::write_atomic(&file, present_pem(directory)?.as_bytes(), 0o600)?)
+    Ok(machine_store::write_atomic(&file, format!("{}\n{}", ca.cert.trim_end(), ca.key).as_bytes(), 0o600)?)
 }
 
 fn present_pem(directory: &Path) -> Result<String, Failure> {

@@ -8,7 +8,7 @@
 //! | removing machines | [`membership`], [`leave`] |
 //! | several workstations | [`roster`], [`turn`] |
 //! | state | [`quorum`], [`health`], [`liveness`], [`roles`] |
-//! | certificates | [`keys`], [`authority`], [`applications`], [`hardening`] |
+//! | certificates | [`keys`], [`authority`], [`applications`], [`hardening`], [`rotation`] |
 //! | network | [`switch`], [`routing`], [`firewall`], [`ports`], [`addresses`], [`moved`] |
 //! | disasters | [`backup`], [`restore`], [`recover`], [`detached`] |
 //! | who has access | [`users`] |
@@ -48,6 +48,7 @@ pub mod recover;
 pub mod restore;
 pub mod roles;
 pub mod roster;
+pub mod rotation;
 pub mod routing;
 pub mod switch;
 pub mod turn;

@@ -74,6 +74,20 @@ pub fn renew_client(context: &Context) -> Result<(), Failure> {
     sync_store_keys(context)
 }
 
+/// Replaces the store's CA and client, and keeps the old CA in `certs/former-TIME`. Each machine's directory has copies of the old
+/// client's files, which work until that machine gets new certificates.
+pub fn replace_authority(context: &Context) -> Result<(), Failure> {
+    let (old, _) = store_keys(context)?;
+    let former = context.store.certs().join(format!("former-{}", OffsetDateTime::now_utc().unix_timestamp()));
+    context.store.make_dir(&former)?;
+    write_pair(&former.join("ca.pem"), &former.join("ca-key.pem"), &old)?;
+    let path = &context.certs.ca;
+    std::fs::remove_file(path)
+        .map_err(|error| Failure::because(format!("could not remove {}", path.display()), &error))?;
+    store_keys(context)?;
+    sync_keys(context, &former)
+}
+
 /// Ensures that the CA and the client outlive a crash: a machine trusts them.
 pub(crate) fn sync_store_keys(context: &Context) -> Result<(), Failure> {
     let Certs { ca, ca_key, client, client_key } = context.certs.clone();

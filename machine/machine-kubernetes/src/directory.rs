@@ -50,6 +50,12 @@ pub struct Record {
     pub kubeconfigs: BTreeSet<PathBuf>,
 }
 
+/// New keys for a rotation. `label` goes into the CAs' subjects, which must differ from all earlier ones.
+pub fn next_secrets(label: &str) -> Result<Secrets> {
+    kube_pki::create_secrets(label)
+        .map_err(|error| DriverError::failed("could not create Kubernetes' new keys").source(error))
+}
+
 impl Directory {
     /// In the directory of a cluster.
     #[must_use]
@@ -102,15 +108,20 @@ impl Directory {
                 kube_pki::create_secrets(&settings.cluster).map_err(could_not("create keys in", &self.0))?
             }
         };
-        self.write(SECRETS, &serde_json::to_vec_pretty(&secrets).expect("secrets are plain JSON"))?;
-        self.write(CA, secrets.ca.as_bytes())?;
-        self.issue_admin(&secrets, OffsetDateTime::now_utc())?;
+        self.set_secrets(&secrets)?;
         self.save(&Record {
             settings: settings.clone(),
             installed: false,
             port: 0,
             kubeconfigs: BTreeSet::new(),
         })
+    }
+
+    /// Replaces the secrets, and the certificates that follow from them.
+    pub fn set_secrets(&self, secrets: &Secrets) -> Result<()> {
+        self.write(SECRETS, &serde_json::to_vec_pretty(secrets).expect("secrets are plain JSON"))?;
+        self.issue_admin(secrets, OffsetDateTime::now_utc())?;
+        self.write(CA, secrets.ca.as_bytes())
     }
 
     /// Removes the files, and the cluster's context from every kubeconfig. Returns what failed.

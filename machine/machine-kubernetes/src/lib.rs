@@ -21,8 +21,9 @@ pub mod setup;
 use std::path::Path;
 use std::time::Duration;
 
-pub use directory::{Directory, Record};
+pub use directory::{Directory, Record, next_secrets};
 pub use kube_core::layout::{API_PORT, IMAGE_FEATURE};
+pub use kube_core::rotation::Stage;
 pub use kube_core::{Installation, Network, Settings, Version};
 pub use kubed::Manager;
 use machine_core::driver::{Cancel, DriverError};

@@ -9,6 +9,7 @@ pub mod node;
 pub mod pass;
 mod range;
 pub mod rollout;
+pub mod rotation;
 pub mod service;
 mod settings;
 #[cfg(test)]

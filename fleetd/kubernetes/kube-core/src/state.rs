@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::layout::Program;
 use crate::rollout::Position;
+use crate::rotation::Trusted;
 use crate::{Settings, Version};
 
 /// A cluster's Kubernetes, as kv and `settings.json` have it.
@@ -16,15 +17,21 @@ use crate::{Settings, Version};
 pub struct Cluster {
     /// What all nodes are to run.
     pub settings: Settings,
-    /// The CA's certificate, which also tells one installation from another.
+    /// The certificate of the CA that signs.
     pub ca: String,
+    /// That of the installation, once a [rotation](crate::rotation) has begun.
+    #[serde(default, rename = "firstCa", skip_serializing_if = "Option::is_none")]
+    pub(crate) first_ca: Option<String>,
+    /// During a rotation, the old keys and the new ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trusted: Option<Trusted>,
 }
 
 impl Cluster {
     /// `ca` is PEM.
     #[must_use]
     pub fn new(settings: Settings, ca: String) -> Self {
-        Self { settings, ca }
+        Self { settings, ca, first_ca: None, trusted: None }
     }
 }
 

@@ -168,6 +168,16 @@ pub fn is_current(pem: &str, subject: &Subject, life: Duration, now: OffsetDateT
     })
 }
 
+/// Whether the first certificate of `pem` names `ca` as its issuer. The CAs of one cluster have different subjects.
+#[must_use]
+pub fn is_issued_by(pem: &str, ca: &str) -> bool {
+    let issuer = |pem: &str| {
+        let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
+        Some(pem.parse_x509().ok()?.issuer().to_string())
+    };
+    issuer(pem).is_some_and(|name| Some(name) == issuer(ca))
+}
+
 /// When the first certificate of `pem` expires.
 #[must_use]
 pub fn expiry(pem: &str) -> Option<OffsetDateTime> {

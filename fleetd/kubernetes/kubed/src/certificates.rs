@@ -7,6 +7,7 @@ use fleet_join::SigningRequest;
 use kube_client::Client;
 use kube_core::layout::{KUBED_GROUP, Program, private};
 use kube_core::node::{Node, api_server_names};
+use kube_core::rotation::Trusted;
 use kube_core::state::Cluster;
 use kube_core::{Secrets, Settings, service};
 use kube_pki::{Ca, Subject};
@@ -28,6 +29,23 @@ const OF_WORKERS: [&str; 7] = [
     "kubelet.pem",
     "running.json",
 ];
+
+/// The certificate of the CA that signs. During a rotation `ca.crt` has several, which the controller manager cannot sign with.
+pub(crate) const SIGNER: &str = "signer.crt";
+
+pub(crate) fn public_halves(secrets: &Secrets) -> Result<Trusted> {
+    let service_account = kube_pki::public_key(&secrets.service_account_key)?;
+    Ok(Trusted::new(secrets.ca.clone(), secrets.front_proxy_ca.clone(), service_account))
+}
+
+/// A text that changes with each stage of a rotation, for programs that read keys only when they start. It is empty until the
+/// first rotation, so that an upgrade of kubed restarts nothing.
+pub(crate) fn generation() -> Result<String> {
+    if !files::load_cluster()?.is_some_and(|cluster| cluster.has_rotated()) {
+        return Ok(String::new());
+    }
+    ["ca.crt", SIGNER].into_iter().map(|name| Ok(files::read(&private(name))?.unwrap_or_default())).collect()
+}
 
 pub(crate) fn life(settings: &Settings) -> Duration {
     settings.certificate_seconds.map_or(kube_pki::LIFE, |seconds| Duration::seconds(seconds.into()))
@@ -58,9 +76,10 @@ pub(crate) fn server_names() -> Vec<String> {
     CertificateDer::from_pem_file(path("server")).map(|it| fleet_join::names_of(&it)).unwrap_or_default()
 }
 
-fn is_current(name: &str, subject: &Subject, settings: &Settings) -> bool {
+fn is_current(name: &str, subject: &Subject, settings: &Settings, ca: &str) -> bool {
     let pem = std::fs::read_to_string(path(name)).unwrap_or_default();
     kube_pki::is_current(&pem, subject, life(settings), OffsetDateTime::now_utc())
+        && kube_pki::is_issued_by(&pem, ca)
 }
 
 fn write_kubeconfig(name: &str) -> Result<()> {
@@ -71,15 +90,18 @@ fn write_kubeconfig(name: &str) -> Result<()> {
 pub(crate) fn sign(
     member: &Member,
     floating: &[String],
-    settings: &Settings,
+    cluster: &Cluster,
     secrets: &Secrets,
 ) -> Result<bool> {
+    let settings = &cluster.settings;
+    let trusted = cluster.trusted.clone().map_or_else(|| public_halves(secrets), Ok)?;
     for (name, text) in [
-        ("ca.crt", &secrets.ca),
+        ("ca.crt", &trusted.ca),
+        (SIGNER, &secrets.ca),
         ("ca.key", &secrets.ca_key),
-        ("front-proxy-ca.crt", &secrets.front_proxy_ca),
+        ("front-proxy-ca.crt", &trusted.front_proxy_ca),
         ("service-account.key", &secrets.service_account_key),
-        ("service-account.pub", &kube_pki::public_key(&secrets.service_account_key)?),
+        ("service-account.pub", &trusted.service_account),
         ("encryption.json", &service::encryption_config(secrets)),
     ] {
         files::write(&private(name), text)?;
@@ -97,14 +119,14 @@ pub(crate) fn sign(
     ];
     let mut replaced = false;
     for (name, subject) in of_manager.into_iter().chain(of_node(&member.node, settings)) {
-        if is_current(name, &subject, settings) {
+        let (ca, key) = match name {
+            "front-proxy" => (&secrets.front_proxy_ca, &secrets.front_proxy_ca_key),
+            _ => (&secrets.ca, &secrets.ca_key),
+        };
+        if is_current(name, &subject, settings, ca) {
             continue;
         }
-        let ca = match name {
-            "front-proxy" => Ca::load(&secrets.front_proxy_ca, &secrets.front_proxy_ca_key),
-            _ => Ca::load(&secrets.ca, &secrets.ca_key),
-        };
-        let pair = ca?.issue(&subject, OffsetDateTime::now_utc() + life(settings))?;
+        let pair = Ca::load(ca, key)?.issue(&subject, OffsetDateTime::now_utc() + life(settings))?;
         files::write(&path(name), &(pair.cert + &pair.key))?;
         replaced = true;
     }
@@ -112,8 +134,12 @@ pub(crate) fn sign(
 }
 
 /// Whether a worker's certificates can be kept.
-pub(crate) fn are_current(node: &Node, settings: &Settings) -> bool {
-    of_node(node, settings).iter().all(|(name, subject)| is_current(name, subject, settings))
+pub(crate) fn are_current(node: &Node, cluster: &Cluster) -> bool {
+    let settings = &cluster.settings;
+    std::fs::read_to_string(private("ca.crt")).is_ok_and(|roots| roots == cluster.roots())
+        && of_node(node, settings)
+            .iter()
+            .all(|(name, subject)| is_current(name, subject, settings, &cluster.ca))
 }
 
 /// Gets a worker new certificates, for keys that never leave it.
@@ -125,7 +151,7 @@ pub(crate) async fn request(node: &Node, cluster: &Cluster, managers: &[Ipv4Addr
     let (Reply::Certificates(signed), _) = answer.context("could not get this node's certificates")? else {
         bail!("a manager sent something else than certificates");
     };
-    files::write(&private("ca.crt"), &cluster.ca)?;
+    files::write(&private("ca.crt"), cluster.roots())?;
     write_kubeconfig("kubelet")?;
     for (((name, _), key), certificate) in of_node(node, &cluster.settings).iter().zip(keys).zip(signed) {
         files::write(&path(name), &(certificate + &key.key))?;

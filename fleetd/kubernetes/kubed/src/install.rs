@@ -15,7 +15,7 @@ use crate::store::Store;
 use crate::units::{self, systemctl};
 use crate::{pods, programs};
 
-const LONGEST_INPUT: u64 = 256 * 1024;
+pub(crate) const LONGEST_INPUT: u64 = 256 * 1024;
 
 pub(crate) async fn install() -> Result<()> {
     let mut input = Vec::new();
@@ -43,9 +43,9 @@ pub(crate) async fn install() -> Result<()> {
         known.iter().all(|it| it.ca == secrets.ca) && files::load_secrets()?.is_none_or(|own| own == secrets),
         "this cluster has a Kubernetes with other secrets; only those can read its data"
     );
-    let newest = known.iter().map(|it| &it.settings).max_by_key(|it| it.serial);
-    let settings = succeed(newest, settings, &view).map_err(|it| anyhow!(it))?;
-    let cluster = Cluster::new(settings, secrets.ca.clone());
+    let newest = known.into_iter().max_by_key(|it| it.settings.serial);
+    let mut cluster = newest.cloned().unwrap_or_else(|| Cluster::new(settings.clone(), secrets.ca.clone()));
+    cluster.settings = succeed(newest.map(|it| &it.settings), settings, &view).map_err(|it| anyhow!(it))?;
     files::save_secrets(&secrets)?;
     files::save_cluster(&cluster)?;
     store.publish(&cluster, &view).await?;

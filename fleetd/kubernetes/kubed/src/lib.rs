@@ -18,6 +18,7 @@ mod nodes;
 mod peer;
 mod pods;
 mod programs;
+mod rotate;
 mod status;
 mod store;
 mod tasks;
@@ -45,6 +46,8 @@ enum Command {
     Status,
     /// Stop Kubernetes on this machine and delete its pods, keys and programs
     Remove,
+    #[command(hide = true)]
+    Rotate,
     #[command(hide = true)]
     WithTimerSlack { program: OsString, arguments: Vec<OsString> },
 }
@@ -84,6 +87,7 @@ fn start(command: Command) -> anyhow::Result<()> {
         Command::Run => Box::pin(daemon::run()),
         Command::Status => Box::pin(status::print()),
         Command::Remove => Box::pin(install::remove()),
+        Command::Rotate => Box::pin(rotate::rotate()),
         Command::WithTimerSlack { program, arguments } => return emulation::exec(&program, &arguments),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;

@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use kube_core::layout::{Program, private};
-use kube_core::{Settings, Version, service};
+use kube_core::state::Cluster;
+use kube_core::{Version, service};
 use replace_file::Durability;
 use swarm_node::hosted::keys::Keys;
 
 use crate::files::{self, RUN};
 use crate::member::Member;
-use crate::{emulation, programs};
+use crate::{certificates, emulation, programs};
 
 const TIMEOUT: Duration = Duration::from_secs(100);
 /// Where systemd-resolved lists the real name servers; its own address is of no use in a pod.
@@ -30,20 +31,25 @@ pub(crate) struct Unit {
     /// A kubelet before 1.35 presents the certificate that it started with to clients that dial its address, as the API
     /// server does.
     certificate: String,
+    generation: String,
 }
 
 impl Unit {
     pub(crate) fn new(
         program: Program,
         version: Version,
-        settings: &Settings,
+        cluster: &Cluster,
         member: &Member,
     ) -> Result<Self> {
-        let (flags, further_lines) = if emulation::is_emulated() {
+        let settings = &cluster.settings;
+        let (mut flags, further_lines) = if emulation::is_emulated() {
             (service::emulated_flags(program, settings, &member.node), emulation::SERVICE)
         } else {
             (service::flags(program, settings, &member.node), "")
         };
+        if program == Program::ControllerManager && cluster.trusted.is_some() {
+            flags.push(format!("--cluster-signing-cert-file={}", private(certificates::SIGNER)));
+        }
         let command = [emulation::wrapper()?, programs::command(program, version)?, flags];
         let file = match program {
             Program::ApiServer => Some((private("kv-ca.crt"), kv_roots()?)),
@@ -64,6 +70,7 @@ impl Unit {
             text: service::unit(program, &command.concat()) + further_lines,
             file,
             certificate,
+            generation: certificates::generation()?,
         })
     }
 
@@ -87,7 +94,13 @@ impl Unit {
     }
 
     fn note(&self) -> String {
-        format!("{}{}{}", self.text, self.file.as_ref().map_or("", |(_, text)| text), self.certificate)
+        format!(
+            "{}{}{}{}",
+            self.text,
+            self.file.as_ref().map_or("", |(_, text)| text),
+            self.certificate,
+            self.generation
+        )
     }
 }
 

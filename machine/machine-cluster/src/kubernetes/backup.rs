@@ -40,7 +40,10 @@ pub(crate) fn check(
     let saved: Installation = serde_json::from_slice(&machine_store::read(&path)?)
         .map_err(|error| Failure::because(format!("{} is damaged", path.display()), &error))?;
     let Some(record) = installed(context, name)? else { return Ok(Some(saved)) };
-    if directory(context, name).installation(&record.settings)?.secrets == saved.secrets {
+    // A rotation replaces all other keys.
+    if directory(context, name).installation(&record.settings)?.secrets.encryption_key
+        == saved.secrets.encryption_key
+    {
         return Ok(None);
     }
     Err(Failure::new(format!("the backup is of a Kubernetes with other keys than that of cluster `{name}`"))

@@ -18,7 +18,7 @@ use crate::{cluster, keys, roster};
 /// In a cluster's directory. Every command that uses the keys holds a shared lock on it.
 const LOCK: &str = "kubernetes.lock";
 pub(crate) const SETTINGS: &str = "/var/lib/kubernetes/settings.json";
-const SECRETS: &str = "/var/lib/kubernetes/private/secrets.json";
+pub(crate) const SECRETS: &str = "/var/lib/kubernetes/private/secrets.json";
 
 /// While it exists, the storage path has the keys of the cluster's Kubernetes, if there is one.
 #[must_use]
@@ -80,6 +80,9 @@ impl Keys<'_> {
         let _lock = cluster::lock(self.context, &self.cluster)?;
         if !directory.exists() {
             directory.create(&settings, Some(&secrets))?;
+        } else if directory.ca()? != secrets.ca && self.lock.is_some() {
+            // They are from before a rotation.
+            directory.set_secrets(&secrets)?;
         }
         Ok(directory.update(&|record| {
             record.settings = settings.clone();
@@ -103,8 +106,24 @@ impl Drop for Keys<'_> {
     }
 }
 
+/// Gives a storage path that keeps Kubernetes' keys the new ones, and its kubeconfig the new CA.
+pub(crate) fn follow_rotation(
+    context: &Context,
+    cluster: &MachineName,
+    manager: &Machine,
+) -> Result<(), Failure> {
+    let directory = directory(context, cluster);
+    let Some(record) = directory.record()? else { return Ok(()) };
+    let unread = || Failure::new(format!("could not read Kubernetes' new keys on `{}`", manager.record.name));
+    directory.set_secrets(&read(manager).ok_or_else(unread)?.secrets)?;
+    if !record.kubeconfigs.is_empty() {
+        failure::warn(super::kubectl::select(context, cluster));
+    }
+    Ok(())
+}
+
 /// What a manager runs. `None` for a worker, or a machine that does not answer.
-pub(crate) fn read(machine: &Machine) -> Option<Installation> {
+fn read(machine: &Machine) -> Option<Installation> {
     let shell = ssh::shell(machine).ok()?;
     // Login scripts may write before the file, which has one line.
     let file =

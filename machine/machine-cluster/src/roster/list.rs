@@ -35,6 +35,8 @@ pub(crate) struct Entry {
     pub(crate) login_key: Option<String>,
     /// Whether that storage path has held its private ssh host key too.
     pub(crate) is_host_key_copied: bool,
+    /// Whether another workstation has rotated its keys, so that its creator's no longer work.
+    pub(super) is_disowned: bool,
     /// Public files of its directory, by name.
     pub(super) files: BTreeMap<String, String>,
 }
@@ -104,6 +106,7 @@ mod tests {
                 origin: letter.is_ascii_lowercase().then(Origin::default),
                 login_key: None,
                 is_host_key_copied: false,
+                is_disowned: false,
                 files: BTreeMap::new(),
             };
             (id, entry)

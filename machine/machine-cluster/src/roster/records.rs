@@ -1,7 +1,8 @@
 //! Translates between the entries of the list and the records in the storage path.
 //!
 //! A machine that another workstation created gets a record of the driver `joined`, which is only a cache. The record of a machine
-//! that was created here has keys and may lead to a server that costs money, so the list never replaces or deletes it.
+//! that was created here has keys and may lead to a server that costs money, so the list never deletes it, and sets it
+//! aside only when a rotation has made its keys useless.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use machine_control::context::Context;
 use machine_control::failure::Failure;
-use machine_control::joined::{Membership, Origin, provider};
+use machine_control::joined::{JOINED, Membership, Origin, provider};
 use machine_control::keys::own_keys;
 use machine_control::machine::Machine;
 use machine_core::cluster::{Cluster, Member};
@@ -22,7 +23,8 @@ use machine_workstation::socket;
 use serde_json::json;
 use uuid::Uuid;
 
-use super::list::{Entries, Entry};
+use super::list::Entries;
+pub(crate) use super::list::Entry;
 use crate::leave::remove_file;
 use crate::{cluster, joined, keys};
 
@@ -56,6 +58,7 @@ pub(crate) fn describe(machine: &Machine, member: &Member) -> Option<Entry> {
         origin: None,
         login_key: None,
         is_host_key_copied: false,
+        is_disowned: false,
         files: BTreeMap::new(),
     };
     match Membership::of(&machine.record) {
@@ -118,6 +121,19 @@ fn stored_entry(directory: &Path) -> Option<Entry> {
 
 fn store_entry(directory: &Path, entry: &Entry) -> Result<(), Failure> {
     Ok(write_atomic(&directory.join(ENTRY), json!(entry).to_string().as_bytes(), 0o600)?)
+}
+
+/// Notes that the keys of a machine were replaced, if another workstation created it.
+pub(crate) fn disown(directory: &Path) -> Result<(), Failure> {
+    stored_entry(directory)
+        .map_or(Ok(()), |entry| store_entry(directory, &Entry { is_disowned: true, ..entry }))
+}
+
+/// Whether a machine that was created here can now be reached only as other workstations reach it. A local one needs its driver.
+fn has_lost_keys(context: &Context, name: &MachineName, entry: &Entry) -> bool {
+    entry.is_disowned
+        && Machine::load(context, name)
+            .is_ok_and(|it| Membership::of(&it.record).is_none() && it.kind.hypervisor().is_none())
 }
 
 /// Makes the records match the list, and returns the machines that this has changed. A machine that a command is working on is
@@ -196,7 +212,10 @@ fn enter(
             write_atomic(&mark, b"", 0o600)?;
         }
     }
-    if known.as_ref().is_some_and(|name| !needs_update(context, name, entry)) {
+    if known
+        .as_ref()
+        .is_some_and(|name| !needs_update(context, name, entry) && !has_lost_keys(context, name, entry))
+    {
         return Ok(None);
     }
     let name = match known {
@@ -217,7 +236,11 @@ fn enter(
     machine.host_options.cluster = Some(record.name.clone());
     record.members.insert(name.clone(), entry.member.clone());
     cluster::save(context, record)?;
-    if Membership::of(&machine).is_none() {
+    if has_lost_keys(context, &name, entry) {
+        let former = context.store.machine(&name).join("config.before-rotation.json");
+        write_atomic(&former, json!(machine).to_string().as_bytes(), 0o600)?;
+        JOINED.clone_into(&mut machine.driver_name);
+    } else if Membership::of(&machine).is_none() {
         context.store.save(&machine)?;
         return Ok(Some(name));
     }

@@ -73,6 +73,8 @@ enum Action {
     Backup(backup::Backup),
     /// Restore a cluster from a backup
     Restore(Restore),
+    /// Replace all keys of a cluster, as after the theft of a workstation
+    Rotate(Rotate),
     /// Keep an older cluster's workers from managers and applications' keys
     Harden(Name),
     /// Remove a cluster whose machines are gone, or with -f its machines too
@@ -168,6 +170,17 @@ struct Restore {
 }
 
 #[derive(Debug, Args)]
+struct Rotate {
+    /// Name of the cluster
+    name: MachineName,
+    /// Seconds that the machines may take to follow each step
+    #[arg(long, default_value_t = kubernetes::setup::STEP_TIMEOUT.as_secs(), value_name = "SECONDS")]
+    timeout: u64,
+    #[command(flatten)]
+    force: Force,
+}
+
+#[derive(Debug, Args)]
 struct Remove {
     /// Name of the cluster
     name: MachineName,
@@ -227,6 +240,11 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         }
         Action::Backup(args) => backup::backup(context, args),
         Action::Restore(args) => restore::restore(context, &args.name, &args.file, args.force.answer()),
+        Action::Rotate(args) => {
+            let limit = Duration::from_secs(args.timeout);
+            machine_cluster::rotation::rotate(context, &args.name, args.force.answer(), limit)?;
+            Ok(ExitCode::SUCCESS)
+        }
         Action::Harden(args) => {
             machine_cluster::hardening::harden(context, &args.name).map(|()| ExitCode::SUCCESS)
         }

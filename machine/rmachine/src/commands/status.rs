@@ -229,6 +229,10 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
         .iter()
         .filter(|member| machine_of(&kept, member).is_none() && !unobserved.contains(&member.id));
     problems.extend(unknown.map(|member| unknown_member(name, member)));
+    if machine_cluster::rotation::is_unfinished(context, name) {
+        problems
+            .push(format!("some of its old keys may still work: `rmachine cluster rotate {name}` continues"));
+    }
     let alarms = kv.alarms().unwrap_or_default();
     problems.extend(alarms.iter().map(|alarm| format!("alarm {alarm}")));
     let failed = units.iter().filter(|unit| unit["systemdActiveState"] == "failed");

@@ -145,7 +145,7 @@ impl Pass {
     fn agree_on_settings(&self) -> Rule<Version> {
         let own = self.node.cluster.as_ref();
         let stored = self.view().and_then(|view| view.cluster.as_ref());
-        if own.zip(stored).is_some_and(|(own, stored)| own.ca != stored.ca) {
+        if own.zip(stored).is_some_and(|(own, stored)| own.identity() != stored.identity()) {
             return fail(
                 "kv has another Kubernetes than this machine: run `kubed remove`, then `kubed join`",
             );

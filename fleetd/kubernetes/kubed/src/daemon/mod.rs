@@ -43,6 +43,8 @@ struct Daemon {
     is_bound: bool,
     /// The cluster's floating addresses, as of the last view. Before the first, all names of the API server's certificate.
     floating: Vec<String>,
+    /// The keys with which its tasks were started.
+    generation: String,
     notes: Notes,
 }
 
@@ -109,6 +111,7 @@ impl Daemon {
             clock: SystemTime::now(),
             is_bound: false,
             floating: certificates::server_names(),
+            generation: String::new(),
             notes,
         })
     }
@@ -132,6 +135,9 @@ impl Daemon {
         };
         self.notes.serial = pass.node().cluster.as_ref().map_or(0, |cluster| cluster.settings.serial);
         self.notes.is_manager = self.member.is_manager;
+        if !self.tasks.is_empty() && self.generation != certificates::generation()? {
+            return Ok(Outcome::Exit("Kubernetes' keys have changed"));
+        }
         Ok(outcome)
     }
 

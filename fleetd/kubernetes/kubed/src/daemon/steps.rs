@@ -3,9 +3,9 @@
 use std::net::Ipv4Addr;
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use kube_core::layout;
 use kube_core::pass::{Pass, Step};
 use kube_core::state::Cluster;
-use kube_core::{Settings, layout};
 
 use super::{Daemon, problem};
 use crate::member::Member;
@@ -42,32 +42,33 @@ impl Daemon {
             }
             Step::PublishSettings => store.publish(cluster()?, view.context("kv does not answer")?).await?,
             Step::FetchSecrets => fetch_secrets(cluster()?, &others).await?,
-            Step::SignCertificates => self.sign_certificates(settings()?)?,
+            Step::SignCertificates => self.sign_certificates(cluster()?)?,
             Step::Bind => {
                 store.bind(&member.node.name, &member.id, true).await?;
                 self.is_bound = true;
             }
-            Step::CheckCertificates => return Ok(certificates::are_current(&member.node, settings()?)),
+            Step::CheckCertificates => return Ok(certificates::are_current(&member.node, cluster()?)),
             Step::RequestCertificates => {
                 certificates::request(&member.node, cluster()?, &others).await?;
                 self.forwarder.reconnect();
                 self.is_bound = true;
             }
             Step::StartTasks => {
+                self.generation = certificates::generation()?;
                 for task in tasks::start(member, settings()?, &self.forwarder, self.store.subscribe()).await?
                 {
                     self.tasks.spawn(task);
                 }
             }
             Step::CheckUnit(program, version) => {
-                return Ok(Unit::new(*program, *version, settings()?, member)?.is_started());
+                return Ok(Unit::new(*program, *version, cluster()?, member)?.is_started());
             }
             Step::Probe(server) => return Ok(self.forwarder.probe(*server).await),
             Step::TakeTurn => return store.take_turn(own).await.inspect_err(warn),
             Step::KeepTurn => return store.keep_turn(own).await.inspect_err(warn),
             Step::EndTurn => store.end_turn(own).await.inspect_err(warn)?,
             Step::Restart(program, version) => {
-                Unit::new(*program, *version, settings()?, member)?.restart().await?
+                Unit::new(*program, *version, cluster()?, member)?.restart().await?
             }
             Step::FinishStart => {
                 self.forwarder.choose(own);
@@ -86,11 +87,11 @@ impl Daemon {
         Ok(true)
     }
 
-    fn sign_certificates(&self, settings: &Settings) -> Result<()> {
+    fn sign_certificates(&self, cluster: &Cluster) -> Result<()> {
         let Member { id, node, certified, .. } = &self.member;
-        node.check(id, certified, settings).map_err(|reason| anyhow!(reason))?;
+        node.check(id, certified, &cluster.settings).map_err(|reason| anyhow!(reason))?;
         let secrets = files::load_secrets()?.context("this manager has no secrets")?;
-        if certificates::sign(&self.member, &self.floating, settings, &secrets)? {
+        if certificates::sign(&self.member, &self.floating, cluster, &secrets)? {
             tracing::info!("certificates issued");
             self.forwarder.reconnect();
         }

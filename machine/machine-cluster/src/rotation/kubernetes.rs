@@ -1,0 +1,83 @@
+//! Takes Kubernetes through the stages of `kube_core::rotation`. Its API servers restart in turns, and pods keep running.
+
+use std::time::Duration;
+
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::ssh::shell;
+use machine_kubernetes::{Stage, next_secrets};
+use machine_provision::Shell;
+use machine_types::MachineName;
+use serde_json::{Value, json};
+
+use super::Rotation;
+use crate::kubernetes::borrowed::{self, SECRETS, SETTINGS};
+use crate::kv::eventually;
+
+const KUBED: &str = "PATH=/opt/rmachine/bin:$PATH kubed";
+/// Each poll takes time from programs that are starting.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) fn check(name: &MachineName, shell: &Shell) -> Result<(), Failure> {
+    if has_file(shell, SETTINGS)? && shell.root(&format!("{KUBED} rotate --help")).is_err() {
+        return Err(Failure::new(format!("the release on `{name}` cannot replace Kubernetes' keys"))
+            .hint("upgrade all machines with `rmachine upgrade` first"));
+    }
+    Ok(())
+}
+
+pub(super) fn replace(rotation: &Rotation<'_>) -> Result<(), Failure> {
+    let machines = rotation.machines()?;
+    let mut nodes = Vec::new();
+    let mut managers = Vec::new();
+    for machine in &machines {
+        let shell = shell(machine)?;
+        nodes.extend(has_file(&shell, SETTINGS)?.then_some(machine));
+        managers.extend(has_file(&shell, SECRETS)?.then_some(machine));
+    }
+    let Some(first) = managers.first() else { return Ok(()) };
+    let secrets = rotation.journal.value("kubernetes-keys", || Ok(next_secrets(&swarm_node::new_id())?))?;
+    let run = |stage: Stage, manager: &Machine| {
+        let output = shell(manager)?
+            .root_with(&format!("{KUBED} rotate"), json!([stage, secrets]).to_string().as_bytes())?;
+        last_line(&output).as_u64().ok_or_else(|| Failure::new(format!("kubed printed {output:?}")))
+    };
+    let advance = |stage: Stage, step: &str| {
+        rotation.printer.step(step);
+        let serial = run(stage, first)?;
+        nodes.iter().try_for_each(|node| wait_for(rotation, node, serial))
+    };
+    advance(Stage::Trust, "adding new CAs to Kubernetes")?;
+    managers.iter().try_for_each(|manager| run(Stage::Sign, manager).map(drop))?;
+    advance(Stage::Renew, "renewing Kubernetes' certificates")?;
+    advance(Stage::Finish, "removing Kubernetes' old CAs")?;
+    borrowed::follow_rotation(rotation.context, rotation.cluster, first)?;
+    eprintln!(
+        "hint: pods that call Kubernetes' API read its CA when they start: `kubectl rollout restart` them"
+    );
+    Ok(())
+}
+
+/// Waits until a node is ready with the settings of this serial number.
+fn wait_for(rotation: &Rotation<'_>, node: &Machine, serial: u64) -> Result<(), Failure> {
+    let shell = shell(node)?;
+    eventually(rotation.context, rotation.limit, || {
+        let stored = last_line(&shell.root(&format!("cat {SETTINGS}"))?);
+        let status = last_line(&shell.root(&format!("{KUBED} status"))?);
+        if stored["settings"]["serial"].as_u64() >= Some(serial) && status["ready"] == true {
+            return Ok(());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+        let reason = status["problems"][0]["reason"].as_str().unwrap_or("it does not have the new settings");
+        Err(Failure::new(format!("Kubernetes on `{}` is not ready: {reason}", node.record.name)))
+    })
+}
+
+fn has_file(shell: &Shell, path: &str) -> Result<bool, Failure> {
+    Ok(last_line(&shell.root(&format!("test -e {path} && echo true || echo false"))?) == true)
+}
+
+/// Login scripts may have written before.
+fn last_line(output: &str) -> Value {
+    output.lines().last().and_then(|line| serde_json::from_str(line).ok()).unwrap_or_default()
+}

@@ -1,0 +1,159 @@
+//! `rmachine cluster rotate`: replaces every key of a cluster that a storage path has held.
+//!
+//! | step | replaces |
+//! | --- | --- |
+//! | `ssh` | login keys, and host keys that a workstation created |
+//! | `engines` | the CA that port 2376 trusts |
+//! | `root` | the cluster's CA, and with it the join tokens and all certificates |
+//! | `kubernetes` | its CAs and its service accounts' key |
+//!
+//! Each of these keys leads to root, and so to all others. An old storage path even fetches a new CA over ssh by itself, and
+//! authorises its ssh key by its certificate. So the old ssh keys are removed both before and after the cluster's CA changes.
+
+mod authorized_keys;
+mod engines;
+mod journal;
+mod kubernetes;
+mod root;
+mod ssh;
+
+use std::time::Duration;
+
+use journal::Journal;
+use machine_control::confirm::{self, Answer};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::{Machine, locked};
+use machine_control::progress::Printer;
+use machine_types::MachineName;
+
+use crate::applications::{Applications, State};
+use crate::roster::records;
+use crate::{cluster, joined, moved, quorum, turn};
+
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
+
+struct Rotation<'a> {
+    context: &'a Context,
+    cluster: &'a MachineName,
+    journal: Journal,
+    printer: Printer,
+    /// For the machines to follow one step.
+    limit: Duration,
+}
+
+/// Begins a rotation, or continues the one that this storage path has begun. All machines must run.
+pub fn rotate(
+    context: &Context,
+    cluster: &MachineName,
+    answer: Answer,
+    limit: Duration,
+) -> Result<(), Failure> {
+    cluster::load(context, cluster)?;
+    moved::follow_cluster(context, cluster);
+    let _turn = turn::take(context, cluster, "cluster rotate")?;
+    let _queue = context.store.lock_joins(cluster, MEMBERS_TIMEOUT, &|| false)?;
+    joined::refresh_cluster(context, cluster, MEMBERS_TIMEOUT);
+    let rotation = Rotation {
+        context,
+        cluster,
+        journal: Journal::of(context, cluster),
+        printer: Printer::new(cluster),
+        limit,
+    };
+    if rotation.journal.exists() {
+        rotation.printer.step("continuing its rotation");
+    } else {
+        let losses = rotation.check().map_err(|failure| failure.within("no key was replaced"))?;
+        let question = Failure::new(format!(
+            "all keys of cluster `{cluster}` are replaced, which locks out {}",
+            losses.join("; ")
+        ));
+        confirm::or_refuse(
+            answer,
+            question.hint(format!("to go ahead: `rmachine cluster rotate {cluster} -f`")),
+        )?;
+    }
+    rotation.run().map_err(|failure| {
+        let again = format!("`rmachine cluster rotate {cluster}` continues from here");
+        let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
+        failure.within(&format!("the rotation of cluster `{cluster}` is unfinished")).hint(hint)
+    })
+}
+
+/// Whether this storage path has begun a rotation and not finished it.
+pub fn is_unfinished(context: &Context, cluster: &MachineName) -> bool {
+    Journal::of(context, cluster).exists()
+}
+
+impl Rotation<'_> {
+    /// Fails if a rotation could not finish. Returns who will need new credentials.
+    fn check(&self) -> Result<Vec<String>, Failure> {
+        let record = cluster::load(self.context, self.cluster)?;
+        let observation = quorum::require_majority(self.context, &record)?;
+        let mut losses =
+            vec!["all other workstations and users, Prometheus, and the holders of join tokens".to_owned()];
+        for name in record.members.keys() {
+            let log_in = || machine_control::ssh::shell(&Machine::load(self.context, name)?);
+            let shell = log_in().map_err(|failure| {
+                failure
+                    .within(&format!("`{name}` would keep the old keys"))
+                    .hint(format!("start it; if it is lost: `rmachine rm {name}`"))
+                    .code(Failure::CHECK_FAILED)
+            })?;
+            kubernetes::check(name, &shell)?;
+        }
+        engines::check(self)?;
+        losses.push("an ssh key of your own that `create` was given".into());
+        if let Some((member, _)) = observation.newest() {
+            let mut applications = Applications::new(self.context, self.cluster, member).list()?;
+            applications.retain(|(_, state)| matches!(state, State::Valid | State::Expiring));
+            losses.extend(
+                applications
+                    .iter()
+                    .map(|(it, _)| format!("application `{}` until it gets a new certificate", it.name)),
+            );
+            losses.dedup();
+        }
+        Ok(losses)
+    }
+
+    fn run(&self) -> Result<(), Failure> {
+        let old_keys: Vec<String> = self.journal.value("old-login-keys", || ssh::held_keys(self))?;
+        self.journal.once("boot-keys", || ssh::discard_boot_keys(self))?;
+        self.on_each("host-key", |machine| ssh::replace_host_key(self, machine))?;
+        self.on_each("login-key", |machine| ssh::replace_login_key(self, machine, &old_keys))?;
+        self.journal.once("engines-ca", || engines::replace_authority(self))?;
+        self.on_each("engine", |machine| engines::replace_keys(self, machine))?;
+        self.journal.once("root", || root::replace(self))?;
+        self.on_each("ssh-again", |machine| ssh::finish(self, machine, &old_keys))?;
+        self.journal.once("kubernetes", || kubernetes::replace(self))?;
+        self.journal.remove()?;
+        self.printer.step("all its keys are replaced");
+        Ok(())
+    }
+
+    fn machines(&self) -> Result<Vec<Machine>, Failure> {
+        let names = cluster::load(self.context, self.cluster)?.members.into_keys();
+        names.map(|name| Machine::load(self.context, &name)).collect()
+    }
+
+    fn entry(&self, machine: &Machine) -> Result<records::Entry, Failure> {
+        let name = &machine.record.name;
+        let record = cluster::load(self.context, self.cluster)?;
+        let entry = record.members.get(name).and_then(|member| records::describe(machine, member));
+        entry.ok_or_else(|| Failure::new(format!("the cluster does not list `{name}`")))
+    }
+
+    /// One machine at a time, since a step may restart its engine.
+    fn on_each(&self, step: &str, work: impl Fn(&mut Machine) -> Result<(), Failure>) -> Result<(), Failure> {
+        for Machine { record, .. } in self.machines()? {
+            self.context.cancel().check()?;
+            self.journal.once(&format!("{step}-{}", record.id), || {
+                let (mut machine, _lock) = locked(self.context, &record.name)?;
+                work(&mut machine).map_err(|failure| failure.within(&format!("machine `{}`", record.name)))
+            })?;
+        }
+        Ok(())
+    }
+}
