@@ -122,6 +122,8 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
          rmachine cluster port add prod 5432 --from 198.51.100.0/24",
     ),
     ("cluster backup", "rmachine cluster backup demo demo.db"),
+    ("cluster harden", "rmachine cluster harden demo"),
+    ("cluster rotate", "rmachine cluster rotate demo"),
     ("cluster restore", "rmachine cluster restore demo demo.db"),
     (
         "cluster kubernetes",

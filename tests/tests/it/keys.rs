@@ -30,6 +30,24 @@ const REQUESTS: [(&str, u16, &str, &str); 9] = [
 const OF_A_WORKER: [&str; 3] = ["list machines", "list machines on 2377", "read open keys"];
 
 #[test]
+fn after_a_rotation_no_key_of_the_old_storage_path_opens_anything() -> Result<()> {
+    let cluster = Cluster::create("k", &["a"], &[])?;
+    let here = &cluster.here;
+    let directories = [here.machine_dir("a"), here.store().join("clusters/k")];
+    let old = Keys::in_directories(&directories)?;
+    let host_key = || here.rmachine(&["ssh", "a", "sudo sha256sum /etc/ssh/ssh_host_ed25519_key"]);
+    let old_host_key = host_key()?;
+    here.rmachine(&["cluster", "rotate", "-f", "k"])?;
+    here.rmachine(&["restart", "a"])?;
+    eventually("it is healthy", LIMIT, || cluster.is_healthy())?;
+    ensure!(host_key()? != old_host_key);
+    let manager = Manager::open_ports(here)?;
+    let all: Vec<&str> = REQUESTS.iter().map(|request| request.0).chain([SIGN, SSH]).collect();
+    manager.grants("the workstation", &Keys::in_directories(&directories)?, &all)?;
+    manager.grants("its old copy", &old, &[])
+}
+
+#[test]
 fn a_key_opens_only_what_its_holders_present_role_allows() -> Result<()> {
     let cluster = Cluster::create("k", &["a", "w"], &["--managers", "1"])?;
     let here = &cluster.here;

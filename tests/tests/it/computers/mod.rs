@@ -4,6 +4,7 @@ mod bad_disk;
 mod controllers;
 mod guide;
 mod life;
+mod second_workstation;
 mod servers;
 mod takeover;
 mod unattended;

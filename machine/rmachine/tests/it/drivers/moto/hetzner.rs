@@ -7,10 +7,7 @@ use super::rig::Cloud;
 #[ignore = "needs root: `cargo xtask test` provides for it"]
 fn a_cluster_is_closed_until_a_port_is_opened_and_follows_its_workstation() {
     let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
-    let prints = |script: &str, text: &str| {
-        let output = cloud.ok(&format!("{script} 2>&1"));
-        assert!(output.contains(text), "{output}");
-    };
+    let prints = |script: &str, text: &str| cloud.prints(script, text);
     // curl's exit code for a timeout.
     let is_dropped =
         |port: u16| cloud.ok(&format!("curl -so /dev/null -m 2 $(rmachine ip a):{port} || echo $?")) == "28";

@@ -40,6 +40,7 @@ chmod +x /usr/bin/cloud-init
 (sh /run/user-data || true; touch /run/finished) &
 
 ssh-keygen -q -t ed25519 -N '' -f /run/host_key
+ln -sf /run/host_key /etc/ssh/ssh_host_ed25519_key
 /usr/sbin/sshd -f /dev/null -h /run/host_key -o PidFile=/run/sshd.pid
 ln -s /run/units/units /etc/systemd/system
 ln -s /run/units/run/units.sock /run/units.sock

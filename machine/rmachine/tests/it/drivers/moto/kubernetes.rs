@@ -67,6 +67,45 @@ fn machines_beyond_the_number_of_managers_become_workers() {
     cloud.ok("for node in b c; do on $node 'test ! -e /var/lib/kubernetes/private/secrets.json'; done");
 }
 
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn a_rotation_ends_old_credentials_and_keeps_pods_and_backups() {
+    if !["kube-apiserver", "docker-current"].into_iter().all(test_kit::has) {
+        return;
+    }
+    let Some(cloud) = Cloud::start() else { return };
+    add_tools(&cloud);
+    let create = format!("rmachine create -d amazonec2 --amazonec2-ami {} --cluster k", cloud.image());
+    cloud.ok(&format!("{create} --kubernetes --kubernetes-dir ../kubernetes --managers 1 a b"));
+    cloud.ok(
+        "for node in a b; do tar -C ../root -c . | docker-on $node import -c 'ENV PATH=/bin' - box:1; done",
+    );
+    cloud.ok(r#"kubectl run idle --image=box:1 --image-pull-policy=Never --overrides='{"spec":{"nodeName":"b"}}' -- sleep 3000"#);
+    cloud.ok("kubectl wait --timeout=120s --for=condition=Ready pod/idle; kubectl create secret generic kept --from-literal=a=b");
+    cloud.ok("rmachine cluster backup k k.db; cp .rmachine/clusters/k/kubernetes/admin.pem .; kubectl create token default > token");
+    let container = "kubectl get pod idle -o jsonpath={..containerID}";
+    let before = cloud.ok(container);
+    let get = "curl -sko /dev/null -w %{http_code} https://$(rmachine ip a):6443/api";
+    let old_credentials =
+        format!(r#"{get} --cert admin.pem; echo; {get} -H "Authorization: Bearer $(cat token)""#);
+    assert_eq!(cloud.ok(&old_credentials), "200\n200");
+
+    cloud.ok("rmachine cluster rotate -f k --timeout 180");
+    assert_eq!(cloud.ok(&old_credentials), "401\n401");
+    assert_eq!(cloud.ok(container), before);
+    let own_token = "kubectl exec idle -- cat /var/run/secrets/kubernetes.io/serviceaccount/token";
+    cloud.eventually(&format!(r#"{get} -f -H "Authorization: Bearer $({own_token})""#));
+
+    // A workstation that has only logged in gets the keys for one command.
+    cloud.ok("rmachine -s second cluster login $(rmachine cluster user add k ops --role admin)");
+    cloud.eventually("rmachine -s second ssh a true; rmachine -s second ssh b true");
+    cloud.ok(
+        "rmachine -s second cluster restore -f k k.db; test ! -e second/clusters/k/kubernetes/secrets.json",
+    );
+    cloud.eventually("kubectl get secret kept; kubectl top node b; rmachine status --cluster k");
+    assert_eq!(cloud.ok(&old_credentials), "401\n401");
+}
+
 /// The checkout may be closed to other users, so all is mounted or copied.
 fn add_tools(cloud: &Cloud) {
     let find = |name| test_kit::installed(name).unwrap().canonicalize().unwrap();

@@ -7,6 +7,8 @@ mod kubernetes;
 mod moves;
 mod owners;
 mod rig;
+mod rotation;
+mod workstations;
 
 use rig::Cloud;
 

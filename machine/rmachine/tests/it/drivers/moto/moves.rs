@@ -4,8 +4,8 @@ use super::rig::Cloud;
 
 const ADDRESSES: &str = "for name in a b c d; do rmachine ip $name; done | xargs";
 const HEALTHY: &str = "rmachine status --cluster home";
-/// The host key's place and the user, as on our image.
-const USER_DATA: &str = "ln -sf /run/host_key /etc/ssh/ssh_host_ed25519_key; sed -i s/^ubuntu/core/ /etc/passwd /etc/shadow /etc/sudoers";
+/// The user, as on our image.
+const USER_DATA: &str = "sed -i s/^ubuntu/core/ /etc/passwd /etc/shadow /etc/sudoers";
 
 #[test]
 #[ignore = "needs root and moto: `cargo xtask test` provides for it"]

@@ -113,6 +113,13 @@ impl Cloud {
         output.out.trim().to_owned()
     }
 
+    /// The script's last command must print this, on either stream.
+    #[track_caller]
+    pub(super) fn prints(&self, script: &str, text: &str) {
+        let output = self.ok(&format!("{script} 2>&1"));
+        assert!(output.contains(text), "{output}");
+    }
+
     #[track_caller]
     pub(super) fn eventually(&self, script: &str) {
         test_kit::Wait::up_to(TIMEOUT).every_ms(500).until(script, || self.run(script).code == 0);

@@ -1,0 +1,62 @@
+//! `cluster rotate`, judged by what curl and OpenSSH can do with a copy of the storage path.
+
+use super::IMPORT_BUSYBOX;
+use super::rig::Cloud;
+
+pub(super) const ALL_PORTS: &str = "22 2376 2379 49153";
+
+/// The ports of a machine that the keys in a storage path open. The clients accept any server.
+pub(super) fn open_ports(cloud: &Cloud, path: &str, machine: &str) -> String {
+    cloud.ok(&format!(
+        r#"host=$(rmachine ip {machine}); cd {path}
+        try() {{ if curl -fsko /dev/null -m 20 --cert $1/cert.pem --key $1/key.pem https://$host:$2$3; then printf '%s ' $2; fi; }}
+        ssh -F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null \
+            -i machines/{machine}/id_ed25519 ubuntu@$host 'printf "22 "' || true
+        try machines/{machine} 2376 /_ping; try clusters/prod 2379 /version; try clusters/prod 49153 /fleet/v1/machines"#
+    ))
+}
+
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn an_interrupted_rotation_locks_a_copy_out_and_keeps_services_and_backups() {
+    let Some(cloud) = Cloud::start() else { return };
+    let flags = format!("--amazonec2-ami {} --engine-opt cgroup-parent={}", cloud.image(), cloud.cgroup());
+    cloud.ok(&format!("rmachine create -d amazonec2 {flags} --cluster prod --managers 1 a w"));
+    cloud.ok(&format!("rmachine ssh w '{IMPORT_BUSYBOX}'"));
+    cloud.eventually("rmachine ssh a 'echo sesame | docker secret create password -'");
+    let run_service = |name: &str| {
+        cloud.eventually(&format!(
+            "rmachine ssh a docker service create -d --no-resolve-image --name {name} --constraint node.role==worker \
+             --secret password box busybox sleep 900"
+        ));
+        cloud.eventually(&format!(
+            "rmachine ssh w 'docker exec $(docker ps -qf name={name}) busybox grep sesame /run/secrets/password'"
+        ));
+    };
+    run_service("before");
+    let process = "rmachine ssh w pgrep -x busybox";
+    let pid = cloud.ok(process);
+    cloud.ok("rmachine cluster backup prod prod.db; cp -a .rmachine stolen");
+    cloud.prints("! rmachine cluster rotate prod", "to go ahead");
+    assert_eq!(open_ports(&cloud, "stolen", "a"), ALL_PORTS);
+
+    for (file, delay) in [("login-key-*", 0), ("done-engines-ca", 0), ("client.pem", 1)] {
+        cloud.ok(&format!(
+            "rmachine cluster rotate -f prod &
+             timeout 120 sh -c 'until ls .rmachine/clusters/prod/rotation/{file} 2> /dev/null; do sleep 0.05; done'
+             sleep {delay}; kill -9 $!"
+        ));
+    }
+    cloud.prints("rmachine cluster rotate prod", "continuing its rotation");
+    cloud.ok("! rmachine -s stolen status --cluster prod");
+    assert_eq!(["a", "w"].map(|machine| open_ports(&cloud, "stolen", machine)), ["", ""]);
+    assert_eq!(open_ports(&cloud, ".rmachine", "a"), ALL_PORTS);
+    assert_eq!(cloud.ok(process), pid);
+
+    // Another workstation would not have the former CA.
+    let output =
+        cloud.ok("rm -r .rmachine/clusters/prod/former-cas; rmachine cluster restore -f prod prod.db 2>&1");
+    assert!(!output.contains("cannot be read"), "{output}");
+    run_service("after");
+    assert_eq!(open_ports(&cloud, "stolen", "a"), "");
+}

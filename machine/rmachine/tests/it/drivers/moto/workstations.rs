@@ -1,0 +1,123 @@
+//! Several storage paths manage one cluster: its list of machines, its lock, and the rights of its workers.
+
+use super::rig::Cloud;
+use super::rotation::{ALL_PORTS, open_ports};
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_copied_storage_path_stays_in_step_and_workers_stay_in_their_role() {
+    let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
+    let create = create_at_hetzner(&cloud);
+    cloud.ok(&format!("rmachine {create} --hetzner-cluster-network --managers 1 a old"));
+    // As release 0.4.0 has left them.
+    cloud.ok("rmachine kvctl del /_coreos.com/fleet/admin/machines; rm .rmachine/clusters/prod/machines.json; cp -a .rmachine copy");
+    cloud.ok(&format!("rmachine rm -y old; rmachine {create} --managers 0 w"));
+    cloud.prints("rmachine -s copy status --cluster prod", "`old` was removed from cluster `prod`");
+    assert_eq!(cloud.ok("rmachine -s copy ssh w hostname"), "w");
+
+    commands_take_turns(&cloud);
+    workers_stay_in_their_role(&cloud);
+    cloud.ok("rmachine rm -y w");
+    assert_eq!(cloud.ok("rmachine -s copy ls --format {{.Name}} | xargs"), "a old");
+}
+
+fn create_at_hetzner(cloud: &Cloud) -> String {
+    format!(
+        "create -d hetzner --hetzner-ssh-user ubuntu --engine-opt cgroup-parent={} --cluster prod",
+        cloud.cgroup()
+    )
+}
+
+/// `rm` holds the lock while it waits for its answer.
+fn commands_take_turns(cloud: &Cloud) {
+    cloud.ok("mkfifo answer; USER=ann rmachine rm w <> answer > /dev/null 2>&1 & echo $! > pid");
+    cloud.eventually("rmachine -s copy status --cluster prod 2>&1 | grep 'ann on .* has been running .rm.'");
+    cloud.ok("rmachine -s copy upgrade w > upgrade.log 2>&1 &");
+    cloud.eventually("grep 'waiting for the lock of cluster .prod.: ann on' upgrade.log");
+    cloud.ok("! grep daemons upgrade.log && kill -9 $(cat pid)");
+    cloud.eventually("grep 'has these daemons already' upgrade.log");
+    cloud.eventually("test -z \"$(rmachine kvctl get /_rmachine/cluster/lock)\"");
+}
+
+fn workers_stay_in_their_role(cloud: &Cloud) {
+    let start = |machine: &str, unit: &str, placement: &str| {
+        let text = format!("[Service]\\nExecStart=/bin/sleep 600\\n[X-Fleet]\\n{placement}\\n");
+        cloud.ok(&format!(
+            r#"rmachine ssh {machine} 'cd /var/tmp; printf "{text}" > {unit}.service; sudo fleetctl start --no-block {unit}.service'"#
+        ));
+    };
+    let runs =
+        |machine: &str, unit: &str| format!("rmachine ssh {machine} sudo systemctl is-active {unit}.service");
+    let on_manager = format!("MachineID={}", cloud.ok("rmachine ssh a cat /opt/rmachine/owner"));
+    start("w", "everywhere", "Global=true");
+    start("w", "pinned", &on_manager);
+    start("w", "plain", "");
+    start("a", "admins", &on_manager);
+    cloud.eventually(&[runs("w", "everywhere"), runs("w", "plain"), runs("a", "admins")].join("; "));
+    cloud.ok(&format!("! {} && ! {}", runs("a", "everywhere"), runs("a", "pinned")));
+    cloud.prints("rmachine fleetctl why pinned.service", "rmachine.role==worker");
+    cloud.prints("! rmachine ssh w sudo fleetctl destroy admins.service", "may run on managers");
+    cloud.ok("rmachine ssh w sudo fleetctl destroy plain.service pinned.service");
+
+    let put = r#"rmachine ssh w "sudo sh -ac '. /etc/environment; etcdctl put /apps/db/leader w'""#;
+    cloud.ok("rmachine cluster cert issue prod db --prefix /apps/db/ > /dev/null");
+    cloud.prints(&format!("! {put}"), "closed prefix");
+
+    // An older cluster.
+    cloud.ok("rmachine kvctl del /_rmachine/cluster/confined-workers; rmachine kvctl del --prefix /_rmachine/closed/");
+    cloud.ok(put);
+    start("w", "before", &on_manager);
+    cloud.eventually(&runs("a", "before"));
+    let advice =
+        || cloud.ok("rmachine status --cluster prod 2>&1").matches("rmachine cluster harden prod").count();
+    assert_eq!(advice(), 2);
+    cloud.ok(&format!("rmachine cluster harden prod; ! {put}"));
+    assert_eq!(advice(), 0);
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_second_workstation_replaces_upgrades_restores_and_rotates_without_the_first() {
+    let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
+    let create = create_at_hetzner(&cloud);
+    cloud.ok(&format!("rmachine -s first {create} --hetzner-cluster-network a b"));
+    cloud.ok("rmachine cluster login $(rmachine -s first cluster user add prod ops --role admin)");
+    cloud.ok("rmachine -s reader cluster login $(rmachine cluster user add prod eve --role read)");
+    cloud.ok("mv first stolen");
+    cloud.eventually("rmachine ssh a true; rmachine ssh b true");
+    cloud.ok("rmachine kvctl put key then; rmachine cluster backup prod prod.db; rmachine kvctl put key now");
+
+    cloud.prints("! rmachine -s reader rm -y b", "needs the role `admin`");
+    cloud.ok(&format!("rmachine rm -y b; rmachine {create} c; rmachine status --cluster prod"));
+    let count = |kind: &str| {
+        let listed: serde_json::Value = cloud
+            .ok(&format!("curl -sS -H 'Authorization: Bearer t' $HCLOUD_ENDPOINT/{kind}"))
+            .parse()
+            .unwrap();
+        listed[kind].as_array().unwrap().len()
+    };
+    assert_eq!(["servers", "networks", "firewalls"].map(count), [2, 1, 1]);
+
+    let output = cloud
+        .ok("(cat $RMACHINE_HOSTBOX; echo) > newer; RMACHINE_HOSTBOX=newer rmachine upgrade -f a c 2>&1");
+    assert_eq!(output.matches("runs the new daemons").count(), 2, "{output}");
+    cloud.eventually("rmachine status --cluster prod");
+    cloud.ok("rmachine cluster restore -f prod prod.db");
+    assert_eq!(cloud.ok("rmachine kvctl get key --print-value-only"), "then");
+    assert_eq!(cloud.ok("rmachine -s reader ls --format {{.Name}} | xargs"), "a c");
+    cloud.eventually("rmachine status --cluster prod");
+
+    assert_eq!(open_ports(&cloud, "stolen", "a"), ALL_PORTS);
+    cloud.ok("cp -a .rmachine earlier; rmachine cluster rotate -f prod");
+    for (path, machine) in [("stolen", "a"), ("earlier", "a"), ("earlier", "c")] {
+        assert_eq!(open_ports(&cloud, path, machine), "", "{path} on {machine}");
+    }
+    cloud.eventually("rmachine status --cluster prod; rmachine ssh a true; rmachine ssh c true");
+    cloud.ok("test ! -e .rmachine/clusters/prod/ca-key.pem");
+
+    // The first workstation turns up again.
+    cloud.ok("rmachine -s stolen cluster login $(rmachine cluster user add prod ann --role admin)");
+    cloud.eventually("rmachine -s stolen ssh a true; rmachine -s stolen version a");
+    cloud.prints("rmachine -s stolen cluster rm -f prod", "logged out");
+    cloud.ok("rmachine status --cluster prod");
+}

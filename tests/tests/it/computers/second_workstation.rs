@@ -1,0 +1,70 @@
+//! A cluster outlives the workstation that created it.
+
+use anyhow::{Result, ensure};
+use system_tests::lan::{Boot, Computer, Lan};
+use system_tests::{Release, Workstation, eventually, ran, stock_client};
+
+use super::{TIMEOUT, begin, create_with_vm_image, run, step};
+use crate::updates::variant_of;
+
+#[test]
+fn a_second_workstation_replaces_a_machine_upgrades_and_restores() -> Result<()> {
+    let lan = Lan::new()?;
+    let first = Workstation::new()?;
+    let second = &Workstation::new()?;
+    let manager = install(&lan, &first, "a")?;
+    let mut worker = install(&lan, &first, "--managers 0 b")?;
+    step("login", || {
+        let token = run(&first, "cluster user add home ops --role admin")?;
+        run(second, &format!("cluster login {token}")).map(drop)
+    })?;
+    let stolen_key = second.store().join("stolen");
+    std::fs::copy(first.machine_dir("a").join("id_ed25519"), &stolen_key)?;
+    for directory in ["certs", "clusters", "machines"] {
+        std::fs::remove_dir_all(first.store().join(directory))?;
+    }
+    let healthy = || eventually("it is healthy", TIMEOUT, || run(second, "status --cluster home").map(drop));
+    step("backup", || {
+        let lines = ["kvctl put key then", "cluster backup home home.db", "kvctl put key now"];
+        lines.iter().try_for_each(|line| run(second, line).map(drop))
+    })?;
+
+    worker.cut_power();
+    step("removal", || run(second, "rm -y b").map(drop))?;
+    let _successor = install(&lan, second, "--managers 0 c")?;
+    let next = variant_of(&Release::find()?, second, "9.0.0", "story.next")?;
+    step("upgrade", || {
+        run(second, &format!("upgrade -f --image {} a c", std::path::Path::new(&next).display()))?;
+        for name in ["a", "c"] {
+            ensure!(run(second, &format!("ssh {name} cat /proc/cmdline"))?.contains("story.next"));
+        }
+        healthy()
+    })?;
+    step("restore", || {
+        run(second, "cluster restore -f home home.db")?;
+        ensure!(run(second, "kvctl get key --print-value-only")? == "then\n");
+        healthy()?;
+        ensure!(run(second, "ls -q")? == "a\nc\n");
+        Ok(())
+    })?;
+    let log_in =
+        || ran(stock_client("ssh", &stolen_key).arg(format!("root@{}", manager.address())).arg("true"));
+    ensure!(log_in()?.code == Some(0));
+    step("rotation", || {
+        run(second, "cluster rotate -f home")?;
+        ensure!(log_in()?.code == Some(255), "the first workstation's key still works");
+        healthy()
+    })
+}
+
+fn install(lan: &Lan, here: &Workstation, words: &str) -> Result<Computer> {
+    let mut computer = lan.computer(Boot::Bios)?;
+    let mut command = begin(
+        here,
+        &format!("{} --metal-mac {} --cluster home {words}", create_with_vm_image()?, computer.mac()),
+    )?;
+    command.expect("to boot from the network")?;
+    computer.power_on()?;
+    command.succeed()?;
+    Ok(computer)
+}
