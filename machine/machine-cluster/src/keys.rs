@@ -62,7 +62,7 @@ pub fn cluster_keys(context: &Context, name: &MachineName) -> Result<(Pair, Pair
 
 /// Whether a cluster's directory has a personal credential instead of the CA's key.
 pub fn is_login(directory: &Path) -> bool {
-    directory.join("login.json").exists()
+    machine_control::credential::user(directory).is_some()
 }
 
 /// Whether the certificate in a cluster's directory may change the cluster.

@@ -9,8 +9,9 @@ use machine_control::machine::Machine;
 use machine_core::cluster::{Cluster, Member};
 use machine_types::{MachineName, State};
 
+use crate::connection::{self, Connection};
 use crate::daemons::run_as_root;
-use crate::kv::KvMember;
+use crate::kv::{Kv, KvMember};
 
 /// In a machine's directory: the role in which it last joined or left a cluster.
 const LAST_ROLE: &str = "last-role";
@@ -37,6 +38,18 @@ pub fn is_manager_in(record: &Cluster, name: &MachineName, listed: &[KvMember]) 
     };
     let possible: Vec<KvMember> = listed.iter().filter(|it| !is_anothers(it)).cloned().collect();
     (listed.is_empty() || !possible.is_empty()) && is_manager(name, member, &possible)
+}
+
+/// The managers that answer, by the store's own list. Keys go to and come from these alone, since a worker can claim anything.
+pub(crate) fn confirmed_managers(context: &Context, cluster: &MachineName) -> Result<Vec<Machine>, Failure> {
+    let store = Connection::open(context, cluster, connection::TIMEOUT)?;
+    let listed = store.call(async |client| swarm_node::cluster::Cluster(client.clone()).managers().await)?;
+    let answering = Kv::of(context, cluster)?.statuses();
+    let mut machines = crate::cluster::machines(context, cluster)?;
+    machines.retain(|it| {
+        listed.contains_key(&it.record.id.simple().to_string()) && answering.contains_key(&it.record.name)
+    });
+    Ok(machines)
 }
 
 /// Asks the machine itself, for when kv cannot tell. False for one that does not answer.

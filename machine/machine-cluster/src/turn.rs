@@ -26,7 +26,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::connection::{ConnectError, Connection};
-use crate::{keys, kv, roster};
+use crate::{kv, roster, users};
 
 const KEY: &str = "/_rmachine/cluster/lock";
 /// In a cluster's directory. It is locked too, and holds the lease, so that the successor of a killed command need not wait.
@@ -49,6 +49,7 @@ static HELD: Mutex<BTreeMap<MachineName, Weak<Keeper>>> = Mutex::new(BTreeMap::n
 pub struct Turn<'a> {
     context: &'a Context,
     cluster: MachineName,
+    had_quorum: bool,
     _keeper: Option<Arc<Keeper>>,
 }
 
@@ -57,21 +58,25 @@ pub struct Turn<'a> {
 pub fn take<'a>(context: &'a Context, cluster: &MachineName, command: &str) -> Result<Turn<'a>, Failure> {
     let mut held = HELD.lock().unwrap_or_else(PoisonError::into_inner);
     let mut keeper = held.get(cluster).and_then(Weak::upgrade);
+    let mut had_quorum = true;
     if keeper.is_none() && roster::is_shared(context, cluster) {
-        let directory = context.store.cluster(cluster);
-        if keys::is_login(&directory) && !keys::is_administrator(&directory) {
-            return Err(Failure::new(format!("`{command}` needs the role `admin` in cluster `{cluster}`")));
+        if let Some(role) =
+            users::role(&context.store.cluster(cluster)).filter(|role| *role != users::Role::Admin)
+        {
+            return Err(Failure::new(role.refusal(&format!("`{command}`"), users::Role::Admin)));
         }
         let mut claim = Claim::new(context, cluster, command)?;
         let store = claim.wait(context)?;
         let started = Arc::new(Keeper::start(claim));
+        had_quorum = store.is_some();
         if let Some(store) = store {
             roster::sync_with(context, cluster, &store)?;
+            users::note(context, cluster, &format!("begin `rmachine {command}`"));
         }
         held.insert(cluster.clone(), Arc::downgrade(&started));
         keeper = Some(started);
     }
-    Ok(Turn { context, cluster: cluster.clone(), _keeper: keeper })
+    Ok(Turn { context, cluster: cluster.clone(), had_quorum, _keeper: keeper })
 }
 
 /// The same for the clusters of these machines, in one order, so that two commands never wait for each other.
@@ -97,7 +102,7 @@ pub fn holder(context: &Context, cluster: &MachineName) -> Option<Value> {
 
 /// A sentence about a [`holder`].
 pub fn describe(holder: &Value) -> String {
-    let Holder { user, workstation, command, since } = Holder::deserialize(holder).unwrap_or_default();
+    let Holder { user, workstation, command, since, .. } = Holder::deserialize(holder).unwrap_or_default();
     format!("{user} on {workstation} has been running `{command}` since {since}")
         .replace(char::is_control, " ")
 }
@@ -108,11 +113,10 @@ impl Drop for Turn<'_> {
             return;
         }
         // The removal of a manager may have caused an election.
-        let synced = kv::retry(ELECTION_TIMEOUT, || {
-            match Connection::open(self.context, &self.cluster, CALL_TIMEOUT) {
-                Err(ConnectError::NoAnswer(_)) => Ok(()),
-                store => roster::sync_with(self.context, &self.cluster, &store?),
-            }
+        let limit = if self.had_quorum { ELECTION_TIMEOUT } else { Duration::ZERO };
+        let synced = kv::retry(limit, || match Connection::open(self.context, &self.cluster, CALL_TIMEOUT) {
+            Err(ConnectError::NoAnswer(_)) => Ok(()),
+            store => roster::sync_with(self.context, &self.cluster, &store?),
         });
         if let Err(failure) = synced {
             eprintln!(
@@ -130,6 +134,8 @@ struct Holder {
     workstation: String,
     command: String,
     since: String,
+    /// The id of the store that the lock was taken in. In any other, the key comes from a backup.
+    store: String,
 }
 
 /// The thread that renews a claim, and releases it at the end.
@@ -193,10 +199,12 @@ impl Claim {
         let file =
             file.map_err(|error| Failure::because(format!("could not open {}", path.display()), &error))?;
         let holder = Holder {
-            user: variable("USER").unwrap_or_else(|| "an administrator".into()),
+            user: users::name(&directory)
+                .or_else(|| variable("USER"))
+                .unwrap_or_else(|| "an administrator".into()),
             workstation: nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned(),
             command: command.to_owned(),
-            since: String::new(),
+            ..Holder::default()
         };
         Ok(Self {
             context: context.uninterrupted(),
@@ -263,10 +271,14 @@ impl Claim {
     /// Takes or renews the lock, or else describes its holder.
     fn assert(&mut self, store: &Connection) -> Result<Option<String>, Failure> {
         let found = store.call(async |client| client.get(KEY).await)?;
-        let is_from_backup = self.held_in.is_some_and(|id| id != store.store_id);
-        if !is_from_backup && let Some(pair) = &found {
+        let holder: Value =
+            found.as_ref().and_then(|it| serde_json::from_slice(&it.value).ok()).unwrap_or_default();
+        self.holder.store = format!("{:x}", store.store_id);
+        let has_replaced_store = self.held_in.is_some_and(|id| id != store.store_id);
+        let is_void = has_replaced_store || holder["Store"] != self.holder.store.as_str();
+        if !is_void && let Some(pair) = &found {
             if self.lease == 0 || pair.lease != self.lease {
-                return Ok(Some(describe(&serde_json::from_slice(&pair.value).unwrap_or_default())));
+                return Ok(Some(describe(&holder)));
             }
             if self.held_in.is_some() {
                 return store

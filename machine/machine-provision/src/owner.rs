@@ -149,7 +149,10 @@ fn adopt(shell: &Shell, session: &Session<'_>, claim: Claim) -> Result<(), Drive
             format!("is machine `{name}` already"),
             format!("to give that machine another name, use `rmachine rename {name} NAME`"),
         ),
-        Conflict::ClusterMember => ("is a member of a cluster".into(), share.into()),
+        Conflict::ClusterMember => (
+            "is a member of a cluster".into(),
+            "to use that cluster, ask for a token, and run `rmachine cluster login`".into(),
+        ),
         Conflict::OtherStoragePath => ("is a machine of another storage path".into(), share.into()),
     };
     Err(DriverError::check(format!("the host for `{}` {problem}; nothing was changed there", machine.name)).hint(format!(

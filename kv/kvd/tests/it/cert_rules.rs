@@ -246,7 +246,7 @@ fn the_rules_and_closed_prefixes_cover_both_apis() {
     let dir = tempfile::tempdir().expect("a directory");
     let readers = Authority::new(dir.path(), "readers");
     let reader = Identity::issue(&readers, "prometheus", "read-only");
-    let root = std::fs::read_to_string(dir.path().join("readers.pem")).expect("read");
+    let root = std::fs::read_to_string(dir.path().join("ca.pem")).expect("read");
     let (_member, layout, worker, manager) = start_trusting(dir.path(), &root);
     worker.etcdctl(&layout.client, "put /apps/db/leader w", "").expect("open so far");
     manager.etcdctl(&layout.client, "put /_rmachine/closed//apps/db/ ''", "").expect("closed");

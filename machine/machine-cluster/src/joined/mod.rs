@@ -46,7 +46,9 @@ pub fn refresh_all(context: &Context, limit: Duration) -> Vec<MachineName> {
     let update = |name: &MachineName| {
         let start = Instant::now();
         let mut changed = BTreeSet::from_iter(roster::sync_within(context, name, limit));
-        changed.extend(refresh_cluster(context, name, limit.saturating_sub(start.elapsed())));
+        // A cluster that is silent is waited for only once.
+        let limit = if start.elapsed() < limit { limit } else { Duration::ZERO };
+        changed.extend(refresh_cluster(context, name, limit));
         changed
     };
     thread::scope(|scope| {

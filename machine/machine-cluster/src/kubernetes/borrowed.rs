@@ -13,7 +13,7 @@ use machine_types::MachineName;
 use serde_json::Value;
 
 use super::{cluster_of, control_plane, directory};
-use crate::{cluster, keys, roster};
+use crate::{cluster, keys, roles, roster};
 
 /// In a cluster's directory. Every command that uses the keys holds a shared lock on it.
 const LOCK: &str = "kubernetes.lock";
@@ -44,10 +44,9 @@ pub fn keys_around<'a>(context: &'a Context, machines: &[MachineName]) -> Vec<Ke
 }
 
 impl Keys<'_> {
-    fn nodes(&self) -> Vec<Machine> {
-        let mut machines = control_plane(self.context, &self.cluster).unwrap_or_default();
-        machines.retain(|machine| cluster_of(machine).is_some());
-        machines
+    fn has_nodes(&self) -> bool {
+        let machines = control_plane(self.context, &self.cluster).unwrap_or_default();
+        machines.iter().any(|machine| cluster_of(machine).is_some())
     }
 
     fn fetch(&mut self) -> Result<(), Failure> {
@@ -60,14 +59,12 @@ impl Keys<'_> {
                     Failure::because(format!("could not lock {}", path.display()), &error)
                 })?);
         }
-        let mut nodes = self.nodes();
-        if nodes.is_empty() {
+        if !self.has_nodes() {
             return Ok(());
         }
-        let serving = crate::kv::Kv::of(self.context, &self.cluster)?.statuses();
-        nodes.retain(|machine| serving.contains_key(&machine.record.name));
+        let managers = roles::confirmed_managers(self.context, &self.cluster).unwrap_or_default();
         let directory = directory(self.context, &self.cluster);
-        let Some(Installation { mut settings, secrets }) = nodes.iter().find_map(read) else {
+        let Some(Installation { mut settings, secrets }) = managers.iter().find_map(read) else {
             if directory.exists() {
                 return Ok(());
             }
@@ -98,7 +95,7 @@ impl Drop for Keys<'_> {
         // After a restore, no machine has the keys until Kubernetes is started again.
         if is_last
             && directory.exists()
-            && !self.nodes().is_empty()
+            && self.has_nodes()
             && let Err(error) = std::fs::remove_dir_all(directory.path())
         {
             eprintln!("warning: could not remove the keys in {}: {error}", directory.path().display());

@@ -7,7 +7,6 @@
 mod list;
 pub(crate) mod records;
 
-use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use kv_client::{Txn, compare, op};
@@ -16,7 +15,6 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::joined::Membership;
 use machine_control::machine::Machine;
-use machine_core::cluster::Cluster;
 use machine_core::ports::KV_PORT;
 use machine_types::MachineName;
 use machine_workstation::socket;
@@ -62,14 +60,15 @@ pub(crate) fn sync_with(context: &Context, name: &MachineName, store: &Connectio
     exchange(context, name, store).map(drop)
 }
 
-/// Creates the records of a cluster whose directory has only a certificate so far. `managers` are host names or addresses.
-pub fn adopt(context: &Context, name: &MachineName, managers: &[&str]) -> Result<(), Failure> {
-    let endpoints: Vec<String> = managers.iter().map(|host| format!("{host}:{KV_PORT}")).collect();
+/// Creates the records of a cluster that has none that work, through the manager at `host`.
+pub(crate) fn adopt(context: &Context, name: &MachineName, host: &str) -> Result<(), Failure> {
+    let endpoints = [format!("{host}:{KV_PORT}")];
     let store = Connection::to(&endpoints, &kv::tls(&context.store.cluster(name))?, connection::TIMEOUT)?;
     let _lock = cluster::lock(context, name)?;
-    if cluster::find(context, name)?.is_none() {
-        cluster::save(context, &Cluster { network: Ipv4Addr::UNSPECIFIED, ..cluster::new(name) })?;
-    }
+    let Some(list) = read(&store)?.0 else { return Ok(()) };
+    // What an earlier login has left may be of another cluster, so none of it is published.
+    let local = records::describe_all(context, &cluster::load(context, name)?, &Entries::new());
+    save_cache(context, name, &Cache { list, local })?;
     exchange(context, name, &store).map(drop)
 }
 
@@ -106,7 +105,8 @@ fn exchange(context: &Context, name: &MachineName, store: &Connection) -> Result
         std::fs::read(directory.join(CACHE)).ok().and_then(|it| serde_json::from_slice(&it).ok());
     let known = cache.clone().unwrap_or_default().local;
     let local = records::describe_all(context, &record, &known);
-    let before = if cache.is_some() { known } else { removed_ones(store, &local)? };
+    let mut before = removed_meanwhile(store, &known, &local)?;
+    before.extend(known);
     let cached = cache.as_ref().map(|cache| &cache.list);
     let list = if keys::is_administrator(&directory) {
         publish(store, cached, &before, &local)?
@@ -115,20 +115,35 @@ fn exchange(context: &Context, name: &MachineName, store: &Connection) -> Result
     };
     let gone: Vec<_> = before.keys().filter(|id| !list.machines.contains_key(id)).copied().collect();
     let changed = records::follow(context, &mut record, &list.machines, &gone)?;
-    let mut local = records::describe_all(context, &record, &local);
-    local.retain(|id, _| list.machines.contains_key(id) || gone.contains(id));
-    let next = Cache { list, local };
+    let mut after = records::describe_all(context, &record, &local);
+    // What another command has changed since `local` was read is still to be published.
+    let untouched = record.members.iter().filter(|(name, _)| !changed.contains(name));
+    after.extend(
+        untouched.filter_map(|(_, member)| Some((member.machine?, local.get(&member.machine?)?.clone()))),
+    );
+    after.retain(|id, _| list.machines.contains_key(id) || gone.contains(id));
+    let next = Cache { list, local: after };
     if cache.as_ref() != Some(&next) {
-        machine_store::write_atomic(&directory.join(CACHE), json!(next).to_string().as_bytes(), 0o600)?;
+        save_cache(context, name, &next)?;
     }
     Ok(changed)
 }
 
-/// The machines that the fleet has removed. A storage path that was copied before there was a list may still have some.
-fn removed_ones(store: &Connection, local: &Entries) -> Result<Entries, Failure> {
+fn save_cache(context: &Context, name: &MachineName, cache: &Cache) -> Result<(), Failure> {
+    Ok(machine_store::write_atomic(
+        &context.store.cluster(name).join(CACHE),
+        json!(cache).to_string().as_bytes(),
+        0o600,
+    )?)
+}
+
+/// The machines that this workstation has not published yet, and that the fleet has removed already.
+fn removed_meanwhile(store: &Connection, known: &Entries, local: &Entries) -> Result<Entries, Failure> {
     let mut removed = Entries::new();
     // A machine that boots from the network is invited again under its id.
-    for (id, entry) in local.iter().filter(|(_, entry)| entry.member.mac.is_none()) {
+    for (id, entry) in
+        local.iter().filter(|(id, entry)| !known.contains_key(id) && entry.member.mac.is_none())
+    {
         let mark = format!("/_coreos.com/fleet/setting/{}/removed", entry.id);
         if store.call(async |client| client.get(mark).await)?.is_some() {
             removed.insert(*id, entry.clone());

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::Rotation;
 use crate::kubernetes::borrowed::{self, SECRETS, SETTINGS};
 use crate::kv::eventually;
+use crate::roles;
 
 const KUBED: &str = "PATH=/opt/rmachine/bin:$PATH kubed";
 /// Each poll takes time from programs that are starting.
@@ -29,13 +30,22 @@ pub(super) fn check(name: &MachineName, shell: &Shell) -> Result<(), Failure> {
 pub(super) fn replace(rotation: &Rotation<'_>) -> Result<(), Failure> {
     let machines = rotation.machines()?;
     let mut nodes = Vec::new();
-    let mut managers = Vec::new();
     for machine in &machines {
-        let shell = shell(machine)?;
-        nodes.extend(has_file(&shell, SETTINGS)?.then_some(machine));
-        managers.extend(has_file(&shell, SECRETS)?.then_some(machine));
+        nodes.extend(has_file(&shell(machine)?, SETTINGS)?.then_some(machine));
     }
-    let Some(first) = managers.first() else { return Ok(()) };
+    if nodes.is_empty() {
+        return Ok(());
+    }
+    let managers = roles::confirmed_managers(rotation.context, rotation.cluster)?;
+    let first = managers.first().ok_or_else(|| Failure::new("no manager answers"))?;
+    for node in nodes.iter().filter(|node| managers.iter().all(|it| it.record.id != node.record.id)) {
+        if has_file(&shell(node)?, SECRETS)? {
+            return Err(Failure::new(format!(
+                "`{}` has Kubernetes' keys, but does not answer as a manager",
+                node.record.name
+            )));
+        }
+    }
     let secrets = rotation.journal.value("kubernetes-keys", || Ok(next_secrets(&swarm_node::new_id())?))?;
     let run = |stage: Stage, manager: &Machine| {
         let output = shell(manager)?

@@ -91,8 +91,10 @@ impl Rotation<'_> {
     fn check(&self) -> Result<Vec<String>, Failure> {
         let record = cluster::load(self.context, self.cluster)?;
         let observation = quorum::require_majority(self.context, &record)?;
-        let mut losses =
-            vec!["all other workstations and users, Prometheus, and the holders of join tokens".to_owned()];
+        let mut losses = vec![
+            "all other workstations and users (CI jobs too), Prometheus, and the holders of join tokens"
+                .to_owned(),
+        ];
         for name in record.members.keys() {
             let log_in = || machine_control::ssh::shell(&Machine::load(self.context, name)?);
             let shell = log_in().map_err(|failure| {

@@ -17,7 +17,7 @@ use super::Rotation;
 use crate::admissions::INVITATIONS;
 use crate::connection::{self, Connection, TIMEOUT};
 use crate::kv::{self, eventually};
-use crate::{authority, cluster, joined, keyring, keys};
+use crate::{authority, cluster, joined, keyring, keys, roles, users};
 
 pub(super) fn replace(rotation: &Rotation<'_>) -> Result<(), Failure> {
     let Rotation { context, cluster, journal, .. } = rotation;
@@ -50,6 +50,9 @@ pub(super) fn replace(rotation: &Rotation<'_>) -> Result<(), Failure> {
     eventually(context, TIMEOUT * 3, || {
         connect()?.call(async |client| client.delete_prefix(INVITATIONS).await)
     })?;
+    if keys::is_login(&directory) {
+        return eventually(context, TIMEOUT * 3, || users::enrol_again(context, cluster, &new));
+    }
     authority::store(&directory, &new)
 }
 
@@ -61,11 +64,8 @@ fn begin(rotation: &Rotation<'_>, new: &Authority) -> Result<(), Failure> {
         record.ok_or_else(|| Failure::new("its machines are too old for this; upgrade them"))?.swarm;
     swarm.spec.ca_config.signing_ca_cert.clone_from(&new.pair().cert);
     swarm.spec.ca_config.signing_ca_key.clone_from(&new.pair().key);
-    // The request has the new key, so no worker may get it.
-    let manager = authority::reach_manager(context, cluster);
-    let machines = cluster::machines(context, cluster)?;
-    let manager = machines.iter().find(|machine| Some(&machine.record.name) == manager.as_ref());
-    let at = manager
+    let at = roles::confirmed_managers(context, cluster)?
+        .first()
         .and_then(|it| cluster::endpoint(it, FLEET_PORT))
         .ok_or_else(|| Failure::new("no manager answers"))?;
     let url = format!("https://{at}/swarm/update?version={}", swarm.version.index);

@@ -30,7 +30,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::{NewUser, Role, Token, post};
-use crate::{cluster, joined};
+use crate::{cluster, joined, keyring, kubernetes, roster};
 
 /// For the first request to each manager, which only reads.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
@@ -42,12 +42,19 @@ const LONGEST_ANSWER: usize = 1 << 20;
 pub fn log_in(context: &Context, name: &MachineName, token: &Token, force: bool) -> Result<NewUser, Failure> {
     let lock = cluster::lock(context, name)?;
     let directory = context.store.cluster(name);
-    check_vacant(&directory, name, token, force)?;
+    let had_own_keys = force && directory.join("ca-key.pem").exists();
+    if !had_own_keys {
+        check_vacant(&directory, name, token, force)?;
+    }
     let manager = Manager::find(&token.managers, &token.authority).map_err(|failure| {
         failure.hint(format!(
             "a firewall must admit this workstation to the ports {FLEET_PORT} and {KV_PORT}: see `rmachine cluster port`"
         ))
     })?;
+    if had_own_keys {
+        check_rotated(context, name, &manager)?;
+        keyring::retire(&directory)?;
+    }
     let (user, own) = match manager.resume(&directory, token) {
         Some(present) => present,
         None => manager.enrol(context, name, token)?,
@@ -57,9 +64,39 @@ pub fn log_in(context: &Context, name: &MachineName, token: &Token, force: bool)
         record.network = std::net::Ipv4Addr::UNSPECIFIED;
         cluster::save(context, &record)?;
     }
+    if had_own_keys {
+        crate::leave::remove_file(directory.join("ca-key.pem"))?;
+        kubernetes::forget(context, name);
+    }
     drop(lock);
-    record_machines(context, name, &manager, &own)?;
+    roster::adopt(context, name, engine::host_and_port(&manager.at).unwrap_or_default().0)?;
+    // A token from a manager's console may be older than the list.
+    if cluster::machines(context, name)?.is_empty() {
+        record_machines(context, name, &manager, &own)?;
+    }
     Ok(user)
+}
+
+/// The storage path that created a cluster gives its keys up only after another workstation has replaced them.
+fn check_rotated(context: &Context, name: &MachineName, manager: &Manager) -> Result<(), Failure> {
+    let own = CertificateDer::from_pem_file(context.store.cluster(name).join("ca.pem")).map_err(failed)?;
+    if own == der(&manager.ca)? {
+        return Err(Failure::new(format!(
+            "this storage path has the present keys of cluster `{name}`, and needs no login"
+        )));
+    }
+    let members = cluster::load(context, name)?.members;
+    if !members
+        .iter()
+        .any(|(machine, it)| joined::fleet_id(context, machine, it).as_ref() == Some(&manager.id))
+    {
+        return Err(Failure::new(format!(
+            "the manager at {} is not in this storage path's cluster `{name}`",
+            manager.at
+        ))
+        .hint("log in under another name with --name"));
+    }
+    Ok(())
 }
 
 /// After a rotation, gives this workstation's user new keys under the new CA, with which the managers must sign by now.
@@ -85,7 +122,7 @@ fn check_vacant(directory: &Path, name: &MachineName, token: &Token, force: bool
     let Some(user) = credential::user(directory) else {
         if ["ca-key.pem", "cluster.json"].iter().any(|file| directory.join(file).exists()) {
             return Err(Failure::new(format!("this storage path has created a cluster `{name}` itself"))
-                .hint("log in from another one with `rmachine -s DIR cluster login`, or if that is another cluster, use --name"));
+                .hint("-f logs in after another workstation has rotated its keys; if this is another cluster, use --name"));
         }
         return Ok(());
     };

@@ -20,9 +20,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::connection::{self, Connection};
 use crate::kv::Kv;
 use crate::quorum::require_majority;
-use crate::{cluster, joined, moved};
+use crate::{cluster, joined, moved, roster};
 
 /// In the cluster's directory: the ids of the removed users that this workstation has seen.
 const REMOVED: &str = "removed-users.json";
@@ -66,6 +67,8 @@ pub fn add(context: &Context, cluster: &MachineName, user: &NewUser) -> Result<S
                 .hint(format!("if it runs an earlier release: `rmachine upgrade {manager}`"))
         })?;
     }
+    // The login takes its machines from this list.
+    roster::sync_with(context, cluster, &Connection::open(context, cluster, connection::TIMEOUT)?)?;
     let token: String = call(&kv, post("/access/users", user))?;
     let mut token: Token = token.parse().map_err(Failure::new)?;
     token.cluster = cluster.to_string();

@@ -34,7 +34,7 @@ fn a_second_workstation_replaces_a_machine_upgrades_and_restores() -> Result<()>
     let _successor = install(&lan, second, "--managers 0 c")?;
     let next = variant_of(&Release::find()?, second, "9.0.0", "story.next")?;
     step("upgrade", || {
-        run(second, &format!("upgrade -f --image {} a c", std::path::Path::new(&next).display()))?;
+        run(second, &format!("upgrade -f --image {next} a c"))?;
         for name in ["a", "c"] {
             ensure!(run(second, &format!("ssh {name} cat /proc/cmdline"))?.contains("story.next"));
         }

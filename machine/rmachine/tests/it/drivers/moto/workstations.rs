@@ -18,7 +18,14 @@ fn a_copied_storage_path_stays_in_step_and_workers_stay_in_their_role() {
     commands_take_turns(&cloud);
     workers_stay_in_their_role(&cloud);
     cloud.ok("rmachine rm -y w");
-    assert_eq!(cloud.ok("rmachine -s copy ls --format {{.Name}} | xargs"), "a old");
+    lists(&cloud, "copy", "a old");
+}
+
+/// `ls` gives a cluster two seconds, which a busy computer may exceed.
+fn lists(cloud: &Cloud, path: &str, names: &str) {
+    cloud.eventually(&format!(
+        r#"test "$(rmachine -s {path} ls --format {{{{.Name}}}} | xargs)" = '{names}'"#
+    ));
 }
 
 fn create_at_hetzner(cloud: &Cloud) -> String {
@@ -104,7 +111,7 @@ fn a_second_workstation_replaces_upgrades_restores_and_rotates_without_the_first
     cloud.eventually("rmachine status --cluster prod");
     cloud.ok("rmachine cluster restore -f prod prod.db");
     assert_eq!(cloud.ok("rmachine kvctl get key --print-value-only"), "then");
-    assert_eq!(cloud.ok("rmachine -s reader ls --format {{.Name}} | xargs"), "a c");
+    lists(&cloud, "reader", "a c");
     cloud.eventually("rmachine status --cluster prod");
 
     assert_eq!(open_ports(&cloud, "stolen", "a"), ALL_PORTS);
@@ -116,7 +123,7 @@ fn a_second_workstation_replaces_upgrades_restores_and_rotates_without_the_first
     cloud.ok("test ! -e .rmachine/clusters/prod/ca-key.pem");
 
     // The first workstation turns up again.
-    cloud.ok("rmachine -s stolen cluster login $(rmachine cluster user add prod ann --role admin)");
+    cloud.ok("rmachine -s stolen cluster login -f $(rmachine cluster user add prod ann --role admin)");
     cloud.eventually("rmachine -s stolen ssh a true; rmachine -s stolen version a");
     cloud.prints("rmachine -s stolen cluster rm -f prod", "logged out");
     cloud.ok("rmachine status --cluster prod");
