@@ -275,6 +275,17 @@ impl Kv {
         }
     }
 
+    /// A request below `/backups`. The manager may first try a bucket.
+    pub(crate) fn call_backups(&self, request: Request) -> Result<Value, Failure> {
+        match self.call_fleet_within(request, CHANGE_TIMEOUT) {
+            Err(RequestError::Unknown { .. }) => {
+                Err(Failure::new("a machine is too old for scheduled backups")
+                    .hint("upgrade all machines with `rmachine upgrade`"))
+            }
+            result => Ok(result?),
+        }
+    }
+
     /// What the fleet does not know of needs no change.
     fn change_fleet(&self, request: Request) -> Result<(), Failure> {
         match self.call_fleet(request) {

@@ -10,7 +10,7 @@
 //! | state | [`quorum`], [`health`], [`liveness`], [`roles`] |
 //! | certificates | [`keys`], [`authority`], [`applications`], [`hardening`], [`rotation`] |
 //! | network | [`switch`], [`routing`], [`firewall`], [`ports`], [`addresses`], [`moved`] |
-//! | disasters | [`backup`], [`restore`], [`recover`], [`detached`] |
+//! | disasters | [`backup`], [`backups`], [`restore`], [`recover`], [`detached`] |
 //! | who has access | [`users`] |
 //! | Kubernetes on a cluster | [`kubernetes`] |
 //!
@@ -21,6 +21,7 @@ mod admissions;
 pub mod applications;
 pub mod authority;
 pub mod backup;
+pub mod backups;
 pub mod cluster;
 mod connection;
 pub mod daemons;

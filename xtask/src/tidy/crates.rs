@@ -17,6 +17,7 @@ const TEST_SUPPORT: &[&str] = &["must-run", "test-kit"];
 pub(crate) const PURE: &[&str] = &[
     "access-core",
     "autoscale-core",
+    "backup-core",
     "cluster-core",
     "discovery-core",
     "engine-core",

@@ -1,0 +1,84 @@
+//! The names of backups. A file or object with any other name is not ours, and is never deleted.
+
+use serde::{Deserialize, Serialize};
+use time::format_description::BorrowedFormatItem;
+use time::macros::format_description;
+use time::{OffsetDateTime, PrimitiveDateTime};
+
+const TIME: &[BorrowedFormatItem<'_>] = format_description!("[year][month][day]T[hour][minute][second]Z");
+const SNAPSHOT: &str = ".db";
+const ARCHIVE: &str = ".tar.gz.age";
+
+/// A backup on a disk or in a bucket. Older ones sort first.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Backup {
+    /// When it was begun, in seconds since 1970.
+    pub time: i64,
+    pub name: String,
+    /// In bytes.
+    pub size: u64,
+}
+
+impl Backup {
+    /// `None` unless the name is one of [`file`].
+    #[must_use]
+    pub fn of_file(name: &str, size: u64) -> Option<Self> {
+        Some(Self { time: parse(name.strip_suffix(SNAPSHOT)?)?, name: name.to_owned(), size })
+    }
+
+    /// `None` unless the name is one of [`object`].
+    #[must_use]
+    pub fn of_object(name: &str, size: u64) -> Option<Self> {
+        let (time, cluster) = name.strip_suffix(ARCHIVE)?.split_once('-')?;
+        if !cluster.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+            return None;
+        }
+        Some(Self { time: parse(time)?, name: name.to_owned(), size })
+    }
+
+    /// Whether the cluster with this id has uploaded it.
+    #[must_use]
+    pub fn is_of(&self, cluster: &str) -> bool {
+        self.name == object(self.time, cluster)
+    }
+}
+
+/// The name of a snapshot on a manager's disk.
+#[must_use]
+pub fn file(time: i64) -> String {
+    stamp(time) + SNAPSHOT
+}
+
+/// The name of an encrypted archive in a bucket.
+#[must_use]
+pub fn object(time: i64, cluster: &str) -> String {
+    format!("{}-{cluster}{ARCHIVE}", stamp(time))
+}
+
+/// A time in ISO 8601's basic format, as in `20260131T120000Z`.
+#[must_use]
+pub fn stamp(time: i64) -> String {
+    let time = OffsetDateTime::from_unix_timestamp(time).unwrap_or(OffsetDateTime::UNIX_EPOCH);
+    time.format(TIME).expect("it has a date and a time")
+}
+
+fn parse(stamp: &str) -> Option<i64> {
+    Some(PrimitiveDateTime::parse(stamp, TIME).ok()?.assume_utc().unix_timestamp())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_our_own_names_are_backups() {
+        assert_eq!(file(86_461), "19700102T000101Z.db");
+        assert_eq!(Backup::of_file(&file(86_461), 0).unwrap().time, 86_461);
+        let uploaded = Backup::of_object("19700102T000101Z-abc.tar.gz.age", 0).unwrap();
+        assert!(uploaded.is_of("abc") && !uploaded.is_of("ab"));
+        for name in ["mine.db", "19700102T000101Z.db.part", "my-notes.tar.gz.age", &object(0, "a/../b")] {
+            assert_eq!(Backup::of_file(name, 0).or(Backup::of_object(name, 0)), None);
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Which backups are deleted. All lists have the oldest first.
+//!
+//! On a disk, backups take at most a tenth, unless a single one is larger, and none is written into the last of the free space. The
+//! newest backup is deleted only after its successor is complete.
+
+use crate::names::Backup;
+
+const MAX_RESERVE: u64 = 2 << 30;
+
+/// The size and the free space of a file system, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Disk {
+    total: u64,
+    free: u64,
+}
+
+impl Disk {
+    /// `free` is what an ordinary user could fill.
+    #[must_use]
+    pub fn new(total: u64, free: u64) -> Self {
+        Self { total, free }
+    }
+
+    /// What all backups together may take.
+    #[must_use]
+    pub fn budget(self) -> u64 {
+        self.total / 10
+    }
+
+    /// The backups to delete before `size` bytes are written. If that would not be enough, it fails, and all stay.
+    pub fn make_room(self, backups: &[Backup], size: u64) -> Result<&[Backup], String> {
+        let reserve = self.budget().min(MAX_RESERVE);
+        let mut free = self.free;
+        let mut count = 0;
+        while free < size.saturating_add(reserve) {
+            if count + 1 >= backups.len() {
+                let [size, free, reserve] = [size, self.free, reserve].map(|bytes| bytes.div_ceil(1 << 20));
+                return Err(format!(
+                    "the disk has no room for {size} MiB: {free} MiB are free, and {reserve} MiB must stay free"
+                ));
+            }
+            free += backups[count].size;
+            count += 1;
+        }
+        Ok(&backups[..count])
+    }
+}
+
+/// The backups to delete once the one named `new` is complete. That one stays, even if a wrong clock has dated others later.
+#[must_use]
+pub fn expired<'a>(backups: &'a [Backup], new: &str, keep: usize, budget: u64) -> Vec<&'a Backup> {
+    let mut used = backups.iter().find(|backup| backup.name == new).map_or(0, |backup| backup.size);
+    let mut expired = Vec::new();
+    for (index, backup) in backups.iter().rev().filter(|backup| backup.name != new).enumerate() {
+        used = used.saturating_add(backup.size);
+        if index + 1 >= keep || used > budget {
+            expired.push(backup);
+        }
+    }
+    expired.reverse();
+    expired
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::names::file;
+
+    fn backup(time: i64, size: u64) -> Backup {
+        Backup::of_file(&file(time), size).unwrap()
+    }
+
+    #[test]
+    fn the_oldest_go_and_the_new_one_stays() {
+        let all = [1, 2, 3, 4].map(|time| backup(time, 10));
+        let times = |new, keep, budget| {
+            Vec::from_iter(expired(&all, &file(new), keep, budget).iter().map(|it| it.time))
+        };
+        assert!(times(4, 4, 40).is_empty());
+        assert_eq!(times(4, 3, 40), [1]);
+        assert_eq!(times(4, 4, 29), [1, 2]);
+        assert_eq!(times(4, 4, 1), [1, 2, 3]);
+        assert_eq!(times(1, 1, 40), [2, 3, 4], "the clock was set back");
+        assert_eq!(times(5, 4, 40), [1], "the list is older than the new one");
+    }
+
+    #[test]
+    fn backups_never_fill_a_disk_and_the_last_one_survives() {
+        let used = |backups: &[Backup]| backups.iter().map(|it| it.size).sum::<u64>();
+        for other_data in [0, 500, 820, 880] {
+            let mut backups = Vec::new();
+            let mut refusals = 0;
+            for size in 1..600 {
+                let disk = Disk::new(1000, 1000 - other_data - used(&backups));
+                let Ok(count) = disk.make_room(&backups, size).map(<[_]>::len) else {
+                    assert!(other_data + backups.last().unwrap().size + size > 900);
+                    refusals += 1;
+                    continue;
+                };
+                backups.drain(..count);
+                assert!(size == 1 || !backups.is_empty());
+                backups.push(backup(size.cast_signed(), size));
+                assert!(other_data + used(&backups) <= 900);
+                let count = expired(&backups, &file(size.cast_signed()), 14, disk.budget()).len();
+                backups.drain(..count);
+                assert!(backups.len() <= 14 && used(&backups) <= size.max(100));
+            }
+            assert!(refusals > 0);
+        }
+    }
+}

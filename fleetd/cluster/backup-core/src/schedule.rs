@@ -1,0 +1,110 @@
+//! When a backup is due, when a failed one is repeated, and when one is late.
+//!
+//! The date decides what is due. Delays count only the time in which the manager has run, so a machine that was off or asleep
+//! catches up without being reported as late.
+
+use std::time::Duration;
+
+use crate::report::Target;
+
+/// A backup that has been due for so long is a problem.
+const LATE: Duration = Duration::from_mins(30);
+const FIRST_RETRY: Duration = Duration::from_secs(30);
+const LONGEST_RETRY: Duration = Duration::from_mins(30);
+/// Another manager's clock may be ahead by so many seconds.
+const CLOCK_SKEW: i64 = 300;
+
+/// The state of the backups to one place. `now` is in seconds since 1970, and `uptime` is how long the manager has run.
+#[derive(Clone, Debug, Default)]
+pub struct Schedule {
+    newest: Option<i64>,
+    due_since: Option<Duration>,
+    failure: Option<String>,
+    retry_delay: Duration,
+    retry_at: Duration,
+}
+
+impl Schedule {
+    /// Takes note of the backups that exist. One that a wrong clock has dated in the future must not hold up the next.
+    pub fn found(&mut self, times: impl IntoIterator<Item = i64>, now: i64) {
+        self.newest = times.into_iter().filter(|time| *time <= now + CLOCK_SKEW).max();
+    }
+
+    /// Whether the newest backup is too old.
+    #[must_use]
+    pub fn is_due(&self, every: Duration, now: i64) -> bool {
+        let is_recent = |time| (-CLOCK_SKEW..every.as_secs().cast_signed()).contains(&(now - time));
+        !every.is_zero() && !self.newest.is_some_and(is_recent)
+    }
+
+    /// Advances to the present, and returns whether to attempt a backup.
+    pub fn poll(&mut self, every: Duration, now: i64, uptime: Duration) -> bool {
+        let is_due = self.is_due(every, now);
+        self.due_since = is_due.then(|| self.due_since.unwrap_or(uptime));
+        (is_due || self.failure.is_some()) && uptime >= self.retry_at
+    }
+
+    /// Records the end of an attempt. The delay doubles with each failure.
+    pub fn finish(&mut self, outcome: Result<(), String>, uptime: Duration) {
+        match outcome {
+            Ok(()) => *self = Self { newest: self.newest, ..Self::default() },
+            Err(reason) => {
+                self.failure = Some(reason);
+                self.retry_delay = (self.retry_delay * 2).clamp(FIRST_RETRY, LONGEST_RETRY);
+                self.retry_at = uptime + self.retry_delay;
+            }
+        }
+    }
+
+    /// `place` completes the words "the backup to".
+    #[must_use]
+    pub fn report(&self, place: &str, uptime: Duration) -> Target {
+        let waited = self.due_since.map_or(Duration::ZERO, |since| uptime.saturating_sub(since));
+        let problem = match &self.failure {
+            Some(reason) => Some(format!("the backup to {place} failed: {reason}")),
+            None if waited >= LATE => {
+                Some(format!("the backup to {place} is {} minutes late", waited.as_secs() / 60))
+            }
+            None => None,
+        };
+        Target { newest: self.newest, problem }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_hours(1);
+
+    #[test]
+    fn a_backup_is_due_by_the_date_and_late_by_the_uptime() {
+        let mut schedule = Schedule::default();
+        assert!(schedule.is_due(HOUR, 0) && !schedule.is_due(Duration::ZERO, 0));
+        schedule.found([100, 1000, 9_000_000], 2000);
+        assert!(!schedule.is_due(HOUR, 4599) && schedule.is_due(HOUR, 4600));
+        assert!(schedule.is_due(HOUR, 0), "the clock was set back");
+        assert!(schedule.poll(HOUR, 1_000_000, HOUR));
+        assert_eq!(schedule.report("x", HOUR).problem, None);
+        assert!(schedule.poll(HOUR, 1_001_800, HOUR + LATE));
+        assert_eq!(schedule.report("x", HOUR + LATE).problem.unwrap(), "the backup to x is 30 minutes late");
+    }
+
+    #[test]
+    fn a_failure_is_reported_and_repeated_until_an_attempt_succeeds() {
+        let mut schedule = Schedule::default();
+        let mut attempts = Vec::new();
+        for uptime in (0..100).map(Duration::from_mins) {
+            if schedule.poll(HOUR, 0, uptime) {
+                attempts.push(uptime.as_secs() / 60);
+                schedule.finish(Err("no room".into()), uptime);
+            }
+        }
+        assert_eq!(attempts, [0, 1, 2, 4, 8, 16, 32, 62, 92]);
+        assert_eq!(schedule.report("x", HOUR * 2).problem.unwrap(), "the backup to x failed: no room");
+        schedule.found([0], 0);
+        schedule.finish(Ok(()), HOUR * 2);
+        assert!(!schedule.poll(HOUR, 1, HOUR * 3));
+        assert_eq!(schedule.report("x", HOUR * 3).problem, None);
+    }
+}

@@ -1,0 +1,255 @@
+//! What an administrator chooses: how often, how many, and where to.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use url::Url;
+
+const SHORTEST_INTERVAL: Duration = Duration::from_secs(10);
+const LONGEST_INTERVAL: Duration = Duration::from_hours(31 * 24);
+const MAX_KEPT: usize = 1000;
+const MAX_TEXT: usize = 512;
+
+/// The settings of a cluster. The default is a week of backups, two a day, on the managers' disks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The time between two backups. Zero turns the schedule off.
+    pub every: Duration,
+    /// How many backups stay on each manager, and in the bucket.
+    pub keep: usize,
+    pub upload: Option<Upload>,
+}
+
+/// Where encrypted backups go, and who can read them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Upload {
+    pub bucket: Bucket,
+    /// A public key of age.
+    pub recipient: String,
+}
+
+/// A place at a provider of S3, with the credentials for it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Bucket {
+    pub location: Location,
+    /// The provider's URL. `None` means AWS.
+    pub endpoint: Option<String>,
+    pub region: String,
+    pub access_key_id: String,
+    pub secret_access_key: String,
+}
+
+/// `s3://BUCKET/PREFIX`. It has only characters that need no escaping in a URL.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Location(String);
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { every: Duration::from_hours(12), keep: 14, upload: None }
+    }
+}
+
+impl Settings {
+    /// Says what is wrong with them, as far as that needs no network.
+    pub fn check(&self) -> Result<(), String> {
+        if !self.every.is_zero() {
+            check_interval(self.every)?;
+        }
+        if !(1..=MAX_KEPT).contains(&self.keep) {
+            return Err(format!("the number of backups to keep must be from 1 to {MAX_KEPT}"));
+        }
+        self.upload.as_ref().map_or(Ok(()), Upload::check)
+    }
+}
+
+impl Upload {
+    /// Fails for an invalid bucket, and for a recipient that does not look like a public key.
+    pub fn new(bucket: Bucket, recipient: &str) -> Result<Self, String> {
+        let upload = Self { bucket, recipient: recipient.to_owned() };
+        upload.check()?;
+        Ok(upload)
+    }
+
+    fn check(&self) -> Result<(), String> {
+        if !self.recipient.starts_with("age1") {
+            // It is not quoted, because it may be the private key.
+            return Err("the recipient must be a public key that begins with `age1`, as \
+                        `rmachine cluster backups keygen` prints it"
+                .into());
+        }
+        self.bucket.check()
+    }
+}
+
+impl Bucket {
+    /// At AWS, in the region that most other providers accept too.
+    #[must_use]
+    pub fn new(location: Location, access_key_id: String, secret_access_key: String) -> Self {
+        Self { location, endpoint: None, region: "us-east-1".into(), access_key_id, secret_access_key }
+    }
+
+    /// Says which part could not be put into a request.
+    pub fn check(&self) -> Result<(), String> {
+        if self.endpoint.as_deref().is_some_and(|endpoint| !is_origin(endpoint)) {
+            return Err(
+                "the endpoint must have the form https://HOST[:PORT], without a bucket or a path".into()
+            );
+        }
+        if !is_plain(&self.region) {
+            return Err(format!("`{}` is not a valid region", self.region));
+        }
+        for (what, text) in
+            [("access key id", &self.access_key_id), ("secret access key", &self.secret_access_key)]
+        {
+            if !(1..=MAX_TEXT).contains(&text.len()) || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+                return Err(format!("the {what} must have 1 to {MAX_TEXT} ASCII characters, and no spaces"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Bucket").field("location", &self.location).finish_non_exhaustive()
+    }
+}
+
+impl Location {
+    /// The bucket's name.
+    #[must_use]
+    pub fn bucket(&self) -> &str {
+        self.0.split_once('/').map_or(&self.0, |(bucket, _)| bucket)
+    }
+
+    /// The key of the object with this name.
+    #[must_use]
+    pub fn key(&self, name: &str) -> String {
+        self.0.split_once('/').map_or_else(|| name.to_owned(), |(_, prefix)| format!("{prefix}/{name}"))
+    }
+
+    /// The place above this one and the last part, unless it is a whole bucket.
+    #[must_use]
+    pub fn split_last(&self) -> Option<(Self, &str)> {
+        self.0.rsplit_once('/').map(|(parent, last)| (Self(parent.to_owned()), last))
+    }
+}
+
+impl FromStr for Location {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let path = text.strip_prefix("s3://").unwrap_or_default().trim_end_matches('/');
+        if path.len() > MAX_TEXT || !path.split('/').all(is_plain) {
+            return Err(format!(
+                "`{text}` is not a valid place for backups: write s3://BUCKET/PREFIX, with letters, digits, `.`, `_` and `-`"
+            ));
+        }
+        Ok(Self(path.to_owned()))
+    }
+}
+
+impl TryFrom<String> for Location {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Location> for String {
+    fn from(location: Location) -> Self {
+        location.to_string()
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "s3://{}", self.0)
+    }
+}
+
+/// Reads [`Settings::every`]: a duration such as `12h`, or `off`.
+pub fn parse_every(text: &str) -> Result<Duration, String> {
+    if text == "off" {
+        return Ok(Duration::ZERO);
+    }
+    let every = go_duration::parse(text)
+        .map_err(|_| format!("`{text}` is not a valid time between backups: write `30m`, `12h` or `off`"))?;
+    check_interval(every)?;
+    Ok(every)
+}
+
+/// The text that [`parse_every`] reads.
+#[must_use]
+pub fn format_every(every: Duration) -> String {
+    if every.is_zero() {
+        return "off".into();
+    }
+    go_duration::format(every).replace("h0m0s", "h").replace("m0s", "m")
+}
+
+fn check_interval(every: Duration) -> Result<(), String> {
+    if (SHORTEST_INTERVAL..=LONGEST_INTERVAL).contains(&every) {
+        return Ok(());
+    }
+    let [shortest, longest] = [SHORTEST_INTERVAL, LONGEST_INTERVAL].map(format_every);
+    Err(format!("the time between backups must be from {shortest} to {longest}, or `off`"))
+}
+
+fn is_plain(part: &str) -> bool {
+    !matches!(part, "" | "." | "..")
+        && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+fn is_origin(text: &str) -> bool {
+    let Ok(url) = Url::parse(text) else { return false };
+    matches!(url.scheme(), "http" | "https") && url.as_str() == url.origin().ascii_serialization() + "/"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn intervals_are_printed_as_they_are_written() {
+        for text in ["off", "10s", "30m", "1h30m", "12h", "1h0m5s"] {
+            assert_eq!(format_every(parse_every(text).unwrap()), text);
+        }
+        for text in ["", "0", "1s", "daily", "-1h", "9000h"] {
+            assert!(parse_every(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_location_has_a_bucket_and_perhaps_a_prefix() {
+        for (text, key) in [("s3://b", "x"), ("s3://b/", "x"), ("s3://b/p/q/", "p/q/x")] {
+            let location: Location = text.parse().unwrap();
+            assert_eq!((location.bucket(), location.key("x").as_str()), ("b", key));
+        }
+        for text in ["b/p", "s3://", "s3:///p", "s3://b//p", "s3://b/../c", "s3://b/a b", "s3://b?x"] {
+            assert!(text.parse::<Location>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn wrong_settings_are_refused_without_quoting_a_secret() {
+        let bucket = Bucket::new("s3://b".parse().unwrap(), "id".into(), "sesame".into());
+        let at = |endpoint: &str| Bucket { endpoint: Some(endpoint.into()), ..bucket.clone() }.check();
+        assert_eq!(at("http://localhost:9000/").and(at("https://s3.test:443")), Ok(()));
+        for endpoint in ["s3.test", "ftp://s3.test", "https://s3.test/b", "https://id:sesame@s3.test"] {
+            assert!(!at(endpoint).unwrap_err().contains("sesame"));
+        }
+        assert!(!format!("{bucket:?}").contains("sesame"));
+        assert!(!Upload::new(bucket, "AGE-SECRET-KEY-1X").unwrap_err().contains("KEY-1X"));
+        assert!(Settings { keep: 0, ..Settings::default() }.check().is_err());
+    }
+}

@@ -1,0 +1,106 @@
+//! The backups that a cluster's managers take by themselves. Nothing of them is kept on the workstation.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use backup_core::Settings;
+use backup_core::report::Report;
+use fleet_client::Request;
+use http::Method;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_types::MachineName;
+use serde_json::json;
+
+use crate::cluster;
+use crate::kv::{Kv, eventually};
+use crate::quorum::require_majority;
+
+/// For a manager that is busy with its backup to answer at all.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+/// The cluster's settings, with the bucket's credentials.
+pub fn settings(context: &Context, name: &MachineName) -> Result<Settings, Failure> {
+    let answer = Kv::of(context, name)?.call_backups(Request::get("/backups/settings"))?;
+    serde_json::from_value(answer)
+        .map_err(|error| Failure::because(format!("could not read the backup settings of `{name}`"), &error))
+}
+
+/// Replaces the settings, if a manager can use the bucket.
+pub fn set(context: &Context, name: &MachineName, settings: &Settings) -> Result<(), Failure> {
+    settings.check().map_err(Failure::new)?;
+    let request = Request::new(Method::PUT, "/backups/settings").with_body(json!(settings).to_string());
+    let answer = Kv::of(context, name)?.call_backups(request)?;
+    if let Some(warning) = answer["warning"].as_str() {
+        eprintln!("warning: nothing is uploaded yet: {warning}");
+    }
+    Ok(())
+}
+
+/// What the `chosen` machines report. It needs no quorum. Workers, older managers and silent ones are left out.
+pub fn reports(kv: &Kv, chosen: impl Fn(&MachineName) -> bool) -> BTreeMap<MachineName, Report> {
+    let answers = kv.get_from_each("/backups", chosen).into_iter();
+    answers.filter_map(|(name, answer)| Some((name, serde_json::from_value(answer.ok()?).ok()?))).collect()
+}
+
+/// A sentence for each backup that has failed or is late.
+pub fn problems(reports: &BTreeMap<MachineName, Report>) -> Vec<String> {
+    let mut problems = Vec::new();
+    for (machine, report) in reports {
+        let own = report.targets().filter_map(|(_, target)| target.problem.as_ref());
+        problems.extend(own.map(|problem| format!("`{machine}`: {problem}")));
+    }
+    problems
+}
+
+/// Has each running manager take a backup, and the leader upload one. Returns their reports once all have succeeded.
+pub fn take_now(
+    context: &Context,
+    name: &MachineName,
+    limit: Duration,
+) -> Result<BTreeMap<MachineName, Report>, Failure> {
+    let observation = require_majority(context, &cluster::load(context, name)?)?;
+    let uploads = settings(context, name)?.upload.is_some();
+    let mut reports = BTreeMap::new();
+    for manager in observation.statuses.keys() {
+        let mut kv = Kv::of(context, name)?;
+        kv.retain(|machine| machine == manager);
+        let report = take_on(context, &kv, limit).map_err(|failure| failure.within(manager.as_str()))?;
+        reports.insert(manager.clone(), report);
+    }
+    if let Some(failure) = Failure::join(problems(&reports).into_iter().map(Failure::new).collect()) {
+        return Err(failure);
+    }
+    if uploads && reports.values().all(|report| report.bucket.is_none()) {
+        return Err(Failure::new(
+            "nothing was uploaded, because none of the managers that answered is the leader",
+        )
+        .hint(format!("try again when `rmachine status --cluster {name}` shows no problem")));
+    }
+    Ok(reports)
+}
+
+/// `kv` leads to one manager.
+fn take_on(context: &Context, kv: &Kv, limit: Duration) -> Result<Report, Failure> {
+    let requested = kv.call_backups(Request::new(Method::POST, "/backups"))?["time"].as_i64();
+    let start = Instant::now();
+    while start.elapsed() < limit {
+        std::thread::sleep(POLL_INTERVAL);
+        let report = eventually(context, ANSWER_TIMEOUT, || {
+            reports(kv, |_| true)
+                .into_values()
+                .next()
+                .ok_or_else(|| Failure::new("its fleetd does not answer"))
+        })?;
+        if report.is_busy {
+            continue;
+        }
+        if report.targets().any(|(_, target)| target.problem.is_none() && target.newest < requested) {
+            return Err(Failure::new("its backup was interrupted").hint("try again"));
+        }
+        return Ok(report);
+    }
+    Err(Failure::new(format!("its backup has not ended after {} s", limit.as_secs()))
+        .hint("it continues; --timeout waits longer"))
+}
