@@ -1,5 +1,6 @@
 //! Signed requests to AWS, and the query APIs of EC2 and STS: parameters, errors and pages.
 
+use aws_signature::{Signed, authorization};
 use machine_cloud::{ApiError, ApiResult, Call, Http, Owner, Request, Response, check_endpoint, form};
 use machine_core::driver::DriverError;
 use serde::Deserialize;
@@ -12,7 +13,6 @@ use uuid::Uuid;
 
 use crate::config::Config;
 use crate::credentials::{self, Credentials};
-use crate::signature::{Signed, authorization};
 use crate::{AmazonEc2, xml};
 
 pub(crate) const IAM_HINT: &str = "docs/guides/cloud-drivers.md lists the IAM actions that the driver needs";
@@ -148,7 +148,10 @@ impl Service {
             let service = &self.name.to_lowercase();
             let signed =
                 Signed { method, path, headers: &headers, body, time, region: &self.region, service };
-            headers.push(("authorization", authorization(&signed, credentials)));
+            headers.push((
+                "authorization",
+                authorization(&signed, &credentials.access_key_id, &credentials.secret_access_key),
+            ));
         }
         self.http.send(call, &Request { operation, method, path, headers: &headers, body })
     }

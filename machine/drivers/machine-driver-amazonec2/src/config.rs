@@ -80,16 +80,6 @@ pub(crate) fn is_true(value: Option<String>) -> bool {
     value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
-/// AWS's own URL of a service.
-pub(crate) fn default_endpoint(service: &str, region: &str) -> String {
-    let domain = match region.split('-').next() {
-        Some("cn") => "amazonaws.com.cn",
-        Some("eusc") => "amazonaws.eu",
-        _ => "amazonaws.com",
-    };
-    format!("https://{service}.{region}.{domain}")
-}
-
 /// Heading, key and value of each setting that is not empty.
 fn entries(text: &str) -> Vec<(&str, String, String)> {
     let (mut entries, mut heading, mut parent) = (Vec::new(), "", None::<(String, usize)>);

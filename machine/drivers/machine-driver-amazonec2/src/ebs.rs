@@ -6,6 +6,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use aws_signature::{PAYLOAD_HEADER, default_endpoint};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use boot_disk::{Medium as _, MemoryDisk};
@@ -17,9 +18,7 @@ use url::Url;
 use uuid::Uuid;
 
 use crate::api::{Api, IAM_HINT, Service};
-use crate::config::default_endpoint;
 use crate::credentials;
-use crate::signature::PAYLOAD_HEADER;
 
 const BLOCK: usize = 512 << 10;
 const MAX_CONNECTIONS: usize = 8;

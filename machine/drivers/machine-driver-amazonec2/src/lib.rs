@@ -14,7 +14,6 @@ mod own_image;
 mod provider;
 mod rules;
 mod settings;
-mod signature;
 mod xml;
 
 use machine_cloud::{CloudKind, Timing};

@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
+use aws_signature::default_endpoint;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use machine_core::driver::DriverError;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::config::{Config, default_endpoint};
+use crate::config::Config;
 use crate::own_image::OwnImage;
 
 const REGION: &str = "us-east-1";

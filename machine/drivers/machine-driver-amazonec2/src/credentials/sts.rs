@@ -1,11 +1,12 @@
 //! Assumes roles at AWS's Security Token Service.
 
+use aws_signature::default_endpoint;
 use machine_core::driver::DriverError;
 use serde::Deserialize;
 
 use super::{Chain, Credentials};
 use crate::api::{Query, Service};
-use crate::config::{Section, default_endpoint};
+use crate::config::Section;
 
 impl Chain<'_> {
     pub(super) fn assume(&self, profile: &Section, source: &Credentials) -> Result<Credentials, DriverError> {
