@@ -10,6 +10,7 @@
 mod access;
 mod agent;
 mod api;
+mod backups;
 mod config;
 mod credentials;
 mod daemon;

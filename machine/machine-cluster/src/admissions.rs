@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use access_core::audit::PREFIX as AUDIT;
+use backup_core::SETTINGS_KEY as BACKUPS;
 use kv_client::pb::{RangeRequest, RequestOp};
 use kv_client::{Client, Txn, op, prefix_end};
 use serde::{Deserialize, Serialize};
@@ -49,7 +50,7 @@ impl Admissions {
     /// As one member has them; it needs no quorum.
     pub(crate) async fn read(client: &Client) -> kv_client::Result<Self> {
         let mut keys = BTreeMap::new();
-        for prefix in [JOIN, SETTINGS, RECORD, PUBLIC, REPORTS, NODES, AUDIT].into_iter().chain(HARDENING) {
+        for prefix in [JOIN, SETTINGS, RECORD, PUBLIC, REPORTS, NODES, AUDIT, BACKUPS].into_iter().chain(HARDENING) {
             let range_end = prefix_end(prefix.as_bytes());
             let request =
                 RangeRequest { key: prefix.into(), range_end, serializable: true, ..Default::default() };
@@ -92,6 +93,10 @@ impl Admissions {
         for id in &former_managers {
             // A new machine may have its address, and would lose its vote in its place.
             writes.extend([MANAGERS, ROLES].map(|prefix| (format!("{prefix}{id}"), None)));
+        }
+        if !self.0.is_empty() {
+            // A replaced key must not return, and a cluster for a rehearsal must not upload to the original's bucket.
+            writes.insert(BACKUPS.to_owned(), self.0.get(BACKUPS).cloned());
         }
         writes.retain(|key, value| restored.0.get(key) != value.as_ref());
         Corrections { writes, former_managers, has_other_ca: has_same_ca == Some(false) }
@@ -220,6 +225,15 @@ mod tests {
             [MANAGERS, ROLES, REPORTS, NODES].map(|prefix| writes[&format!("{prefix}a")].as_deref()),
             [None, Some("worker"), Some("x"), Some(&*node("then", "worker"))]
         );
+    }
+
+    #[test]
+    fn the_settings_of_backups_stay_unless_they_are_unknown() {
+        let restored = keys(&[(BACKUPS, "", "then")]);
+        let write = |before: Admissions| before.corrections(&restored, &[], CA).writes.remove(BACKUPS);
+        assert_eq!(write(keys(&[(BACKUPS, "", "now")])), Some(Some("now".into())));
+        assert_eq!(write(keys(&[(ROOTS, "", "OURS")])), Some(None));
+        assert_eq!(write(Admissions::default()), None);
     }
 
     #[test]

@@ -38,12 +38,13 @@ pub(crate) fn start(machine: &Machine, role: MemberRole) -> Result<(), Failure> 
     run_as_root(machine, command)
 }
 
-/// Makes room for an empty store. If the machine has one, which may be a cluster's last copy, returns where that is now.
+/// Makes room for an empty store. If the machine has one or backups, perhaps a cluster's last copy, returns where they are now.
 pub(crate) fn set_store_aside(machine: &Machine) -> Result<Option<String>, Failure> {
     // A new host does not have the unit yet.
     let script = r#"systemctl stop kv.service >/dev/null
-        test -n "$(ls -A /var/lib/kv)" || exit 0
-        kept=$(mktemp -d /var/lib/rmachine-former-$(date -u +%Y%m%d)-XXXXXX) && mv /var/lib/kv $kept/ && echo $kept"#;
+        found=$(for dir in /var/lib/kv /var/lib/fleet/backups; do test -z "$(ls -A $dir)" || echo $dir; done)
+        test -n "$found" || exit 0
+        kept=$(mktemp -d /var/lib/rmachine-former-$(date -u +%Y%m%d)-XXXXXX) && mv $found $kept/ && echo $kept"#;
     let output = shell(machine)?.root(script)?;
     Ok(output.lines().find(|line| line.starts_with("/var/lib/rmachine-former-")).map(str::to_owned))
 }

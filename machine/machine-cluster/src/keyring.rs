@@ -68,6 +68,14 @@ impl Keyring {
         Ok(Self { present, former })
     }
 
+    /// Adds the CA that an uploaded backup brings along. It only opens that backup, and is not stored.
+    pub(crate) fn with_ca_of(mut self, backup: &crate::backups::source::Fetched) -> Result<Self, Failure> {
+        if let Some(pem) = &backup.authority {
+            self.former.push(parse(pem, Path::new(&backup.origin))?);
+        }
+        Ok(self)
+    }
+
     /// Decides for a backup that was taken under another CA than the present one.
     pub(crate) fn open(&self, mut backup: Record, present: Option<&Record>) -> Secrets {
         // A swarm keeps its data key for life, whichever workstation has rotated its CA.

@@ -14,10 +14,10 @@ use machine_control::ssh;
 use machine_control::tasks::runtime;
 use machine_core::cluster::Cluster;
 use machine_types::{MachineName, State};
-use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use crate::admissions::Admissions;
+use crate::backups::source::Fetched;
 use crate::daemons::run_as_root;
 use crate::keyring::Keyring;
 use crate::kv::{Kv, eventually};
@@ -49,9 +49,18 @@ pub fn restore(
     backup: &Path,
     answer: Answer,
 ) -> Result<ExitCode, Failure> {
-    let file = backup.display();
+    restore_fetched(context, name, &Fetched::from_file(backup)?, answer)
+}
+
+/// As [`restore`], with a backup from anywhere.
+pub fn restore_fetched(
+    context: &Context,
+    name: &MachineName,
+    backup: &Fetched,
+    answer: Answer,
+) -> Result<ExitCode, Failure> {
+    let Fetched { origin, arguments, .. } = backup;
     let record = cluster::load(context, name)?;
-    let snapshot = read_snapshot(backup)?;
     let kubernetes = kubernetes::backup::check(context, name, backup)?;
     moved::follow_cluster(context, name);
     let observation = observe(context, &record)?;
@@ -74,11 +83,11 @@ pub fn restore(
         locks.push(lock);
     }
     let question =
-        Failure::new(format!("the keys, units and services of cluster `{name}` are set back to {file}"));
-    let hint = format!("to go ahead: `rmachine cluster restore {name} {file} -f`");
+        Failure::new(format!("the keys, units and services of cluster `{name}` are set back to {origin}"));
+    let hint = format!("to go ahead: `rmachine cluster restore {name} {arguments} -f`");
     confirm::or_refuse(answer, question.hint(hint))?;
-    replace(context, &record, &observation, &machines, &snapshot).map_err(|failure| {
-        let again = format!("`rmachine cluster restore {name} {file}` can be repeated");
+    replace(context, &record, &observation, &machines, backup).map_err(|failure| {
+        let again = format!("`rmachine cluster restore {name} {arguments}` can be repeated");
         let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
         failure.within(&format!("cluster `{name}` is not restored")).hint(hint)
     })?;
@@ -86,16 +95,6 @@ pub fn restore(
     kubernetes::setup::await_restored(context, name);
     kubernetes.map_or(Ok(()), |saved| kubernetes::backup::adopt(context, name, saved))?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// A snapshot ends with the SHA-256 of all before it.
-fn read_snapshot(file: &Path) -> Result<Vec<u8>, Failure> {
-    let bytes = machine_store::read(file)?;
-    match bytes.split_last_chunk::<32>() {
-        Some((body, checksum)) if !body.is_empty() && Sha256::digest(body)[..] == checksum[..] => Ok(bytes),
-        _ => Err(Failure::new(format!("{} is not a backup of a store, or is damaged", file.display()))
-            .hint("use a file from `rmachine cluster backup` or `kvctl snapshot save`")),
-    }
 }
 
 /// The machines that have a member: as the store lists them, or as the record does if no member answers.
@@ -134,14 +133,14 @@ fn replace(
     record: &Cluster,
     observation: &Observation,
     machines: &[Machine],
-    snapshot: &[u8],
+    backup: &Fetched,
 ) -> Result<(), Failure> {
     let name = &record.name;
     let dir = context.store.cluster(&record.name);
     let printer = Printer::new(name);
-    let keyring = Keyring::of(context, name)?;
+    let keyring = Keyring::of(context, name)?.with_ca_of(backup)?;
     for machine in machines {
-        ssh::shell(machine)?.write(SNAPSHOT, 0o600, snapshot)?;
+        ssh::shell(machine)?.write(SNAPSHOT, 0o600, &backup.snapshot)?;
     }
     // This marks the restore as begun, so a host that refuses the upload must not get here.
     let before = save_present(context, name, observation)?;

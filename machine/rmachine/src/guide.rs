@@ -124,7 +124,16 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     ("cluster backup", "rmachine cluster backup demo demo.db"),
     ("cluster harden", "rmachine cluster harden demo"),
     ("cluster rotate", "rmachine cluster rotate demo"),
-    ("cluster restore", "rmachine cluster restore demo demo.db"),
+    (
+        "cluster backups",
+        "rmachine cluster backups set demo --every 6h --keep 28
+         rmachine cluster backups ls demo",
+    ),
+    (
+        "cluster restore",
+        "rmachine cluster restore demo demo.db
+         rmachine cluster restore demo s3://backups/demo --key backup.key",
+    ),
     (
         "cluster kubernetes",
         "rmachine cluster kubernetes demo

@@ -41,10 +41,10 @@ const ALLOWED: &[&str] = &[
     // Write a stream that does not fit into one blocking call.
     "engine/builds/engine-build/src/download.rs",
     "engine/builds/engine-build/src/solve/step.rs",
+    "fleetd/cluster/backup-store/src/snapshot.rs",
     "fleetd/kubernetes/kubed/src/programs.rs",
     "hostos/userland/hostos-sed/src/in_place.rs",
     "kv/kvctl/src/snapshot.rs",
-    "machine/machine-cluster/src/backup.rs",
     "machine/rmachine/src/commands/export.rs",
     // Rename on behalf of a client.
     "hostos/boot/hostos-directories/src/changes/replay.rs",

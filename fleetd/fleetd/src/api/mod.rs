@@ -10,6 +10,7 @@ mod activation;
 mod addresses;
 mod api_error;
 mod autoscale;
+mod backups;
 mod confinement;
 mod dashboard;
 mod discovery;
@@ -45,6 +46,7 @@ use hyper::body::Incoming;
 use tokio::sync::watch;
 
 use crate::access::{Access, Caller, kubernetes};
+use crate::backups::Backups;
 use crate::config::Config;
 use crate::floating::Floating;
 use crate::format::FormatGate;
@@ -80,6 +82,8 @@ pub(crate) struct Api {
     record: watch::Receiver<MachineRecord>,
     dashboard: ::dashboard::Member,
     pub(crate) checks: Arc<Checks>,
+    /// Set on the managers of an rmachine cluster.
+    pub(crate) backups: Arc<OnceLock<Backups>>,
     token_limit: u16,
     listings: Arc<pages::Listings>,
     metrics: Arc<Metrics>,
@@ -129,6 +133,7 @@ impl Api {
             machine: config.machine_id.clone(),
             record,
             token_limit: config.token_limit,
+            backups: Arc::default(),
             listings: Arc::default(),
             metrics,
             recorder,
@@ -386,6 +391,7 @@ impl Api {
             ("autoscale", template) => self.autoscale(template, request).await,
             ("health", None) => self.health(&request).await,
             ("addresses", address) => self.addresses(address, request.method()).await,
+            ("backups", item) => self.backups(item, role, request).await,
             ("tasks", Some(machine)) => self.tasks_on(machine).await,
             ("volumes", None) => self.volumes().await,
             ("events", None) => Ok(self.events()),

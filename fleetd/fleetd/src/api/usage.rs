@@ -33,7 +33,13 @@ impl Api {
     pub(super) async fn prometheus(&self, request: &Request<Incoming>) -> Result<Reply, ApiError> {
         Ok(reply::text(match self.of_other_machine(request).await? {
             Some(page) => String::from_utf8_lossy(&page).into_owned(),
-            None => self.metrics.render(&self.registry.operations()) + &self.recorder.prometheus().await,
+            None => {
+                let backups =
+                    self.backups.get().map(|backups| backups.report().prometheus()).unwrap_or_default();
+                self.metrics.render(&self.registry.operations())
+                    + &backups
+                    + &self.recorder.prometheus().await
+            }
         }))
     }
 

@@ -1,5 +1,7 @@
 //! The backups that a cluster's managers take by themselves. Nothing of them is kept on the workstation.
 
+pub mod source;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

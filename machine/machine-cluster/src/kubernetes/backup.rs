@@ -9,6 +9,7 @@ use machine_kubernetes::Installation;
 use machine_types::MachineName;
 
 use super::{directory, installed, update};
+use crate::backups::source::Fetched;
 use crate::cluster;
 
 fn beside(backup: &Path) -> PathBuf {
@@ -27,18 +28,22 @@ pub fn save(context: &Context, name: &MachineName, backup: &Path) -> Result<(), 
     Ok(())
 }
 
+/// What [`save`] has written beside a backup, if anything.
+pub(crate) fn read(backup: &Path) -> Result<Option<Vec<u8>>, Failure> {
+    let path = beside(backup);
+    Ok(machine_store::is_there(&path)?.then(|| machine_store::read(&path)).transpose()?)
+}
+
 /// Refuses the backup of another Kubernetes than the cluster runs. Returns what a cluster without one must [`adopt`].
 pub(crate) fn check(
     context: &Context,
     name: &MachineName,
-    backup: &Path,
+    backup: &Fetched,
 ) -> Result<Option<Installation>, Failure> {
-    let path = beside(backup);
-    if !machine_store::is_there(&path)? {
-        return Ok(None);
-    }
-    let saved: Installation = serde_json::from_slice(&machine_store::read(&path)?)
-        .map_err(|error| Failure::because(format!("{} is damaged", path.display()), &error))?;
+    let Some(saved) = &backup.kubernetes else { return Ok(None) };
+    let saved: Installation = serde_json::from_slice(saved).map_err(|error| {
+        Failure::because(format!("Kubernetes' keys of {} are damaged", backup.origin), &error)
+    })?;
     let Some(record) = installed(context, name)? else { return Ok(Some(saved)) };
     // A rotation replaces all other keys.
     if directory(context, name).installation(&record.settings)?.secrets.encryption_key

@@ -3,22 +3,22 @@
 mod address;
 mod audit;
 mod backup;
+mod backups;
+mod bucket;
 mod cert;
 mod login;
 mod port;
 mod power;
+mod restore;
 mod user;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use machine_cluster::kv::Kv;
 use machine_cluster::quorum::require_majority;
-use machine_cluster::{
-    cluster, detached, join, keys, kubernetes, leave, recover, restore, roster, routing, turn,
-};
+use machine_cluster::{cluster, detached, join, keys, kubernetes, leave, recover, roster, routing, turn};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_types::MachineName;
@@ -71,8 +71,10 @@ enum Action {
     Recover(Recover),
     /// Save the keys, units and services of a cluster to a file
     Backup(backup::Backup),
+    /// Manage the backups that managers take on a schedule
+    Backups(backups::Backups),
     /// Restore a cluster from a backup
-    Restore(Restore),
+    Restore(restore::Restore),
     /// Replace all keys of a cluster, as after the theft of a workstation
     Rotate(Rotate),
     /// Keep an older cluster's workers from managers and applications' keys
@@ -160,16 +162,6 @@ struct Recover {
 }
 
 #[derive(Debug, Args)]
-struct Restore {
-    /// Name of the cluster
-    name: MachineName,
-    /// File from `cluster backup`, or from `kvctl snapshot save`
-    file: PathBuf,
-    #[command(flatten)]
-    force: Force,
-}
-
-#[derive(Debug, Args)]
 struct Rotate {
     /// Name of the cluster
     name: MachineName,
@@ -239,7 +231,8 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
             recover::recover(context, &args.name, &args.from, args.force.answer(), bring_up)
         }
         Action::Backup(args) => backup::backup(context, args),
-        Action::Restore(args) => restore::restore(context, &args.name, &args.file, args.force.answer()),
+        Action::Backups(args) => backups::run(context, args),
+        Action::Restore(args) => restore::run(context, args),
         Action::Rotate(args) => {
             let limit = Duration::from_secs(args.timeout);
             machine_cluster::rotation::rotate(context, &args.name, args.force.answer(), limit)?;

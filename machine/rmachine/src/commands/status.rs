@@ -11,7 +11,7 @@ use machine_cluster::keys::MEMBER;
 use machine_cluster::kv::{Kv, KvMember};
 use machine_cluster::liveness::{self, absence, is_there};
 use machine_cluster::quorum::{Observation, machine_of, observe_through};
-use machine_cluster::{addresses, authority, cluster, joined, kubernetes, moved, switch};
+use machine_cluster::{addresses, authority, backups, cluster, joined, kubernetes, moved, switch};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::{Machine, name_or_default};
@@ -121,6 +121,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     let mut reports = Reports::fetch(&kv);
     // Older managers have none, and silent ones are reported below.
     let floating = addresses::list(&kv, |machine| reports.answered.contains(machine)).unwrap_or_default();
+    let saved = backups::reports(&kv, |machine| reports.answered.contains(machine));
     // All other machines would hold a request until they have a leader.
     kv.retain(|machine| statuses.get(machine).is_some_and(|status| Some(status.leader) == leader));
     let mut problems = Vec::new();
@@ -240,6 +241,7 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     problems.extend(
         floating.iter().filter_map(|it| Some(format!("address {}: {}", it.address, it.problem.as_ref()?))),
     );
+    problems.extend(backups::problems(&saved));
     let kubernetes = kubernetes::status::report(context, &kept, quorum.has_majority(), &mut problems);
     let leading = members.iter().find(|member| Some(member.id) == leader).map(|member| member.name.clone());
     let mut seen = json!({
@@ -267,6 +269,11 @@ fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     }
     if !floating.is_empty() {
         seen["Addresses"] = json!(floating);
+    }
+    for (place, target) in saved.values().flat_map(|report| report.targets()) {
+        if target.newest > seen["Backups"][place].as_i64() {
+            seen["Backups"][place] = json!(target.newest);
+        }
     }
     if !volumes.is_empty() {
         seen["Volumes"] = json!(volumes);
@@ -376,6 +383,11 @@ fn print(seen: &Value) {
     }
     for note in seen["Updates"].as_array().into_iter().flatten() {
         say!("update: {}", text(note));
+    }
+    for (place, time) in seen["Backups"].as_object().into_iter().flatten() {
+        let minutes =
+            (OffsetDateTime::now_utc().unix_timestamp() - time.as_i64().unwrap_or_default()).max(0) / 60;
+        say!("backup: to {place}, {} h {} min ago", minutes / 60, minutes % 60);
     }
     for note in seen["Volumes"].as_array().into_iter().flatten() {
         say!("{} {}", red("volume:"), text(note));

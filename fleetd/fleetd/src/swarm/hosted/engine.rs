@@ -160,6 +160,7 @@ impl EngineSocket {
         for socket in self.directory.iter().map(|it| it.join(SOCKET)).chain([FLEET_SOCKET.into()]) {
             let _ = std::fs::remove_file(socket);
         }
+        crate::backups::erase();
         services::erase_store().await.and(Keys::default().erase())
     }
 }

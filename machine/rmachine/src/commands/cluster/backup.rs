@@ -1,5 +1,6 @@
 //! `rmachine cluster backup`: saves a cluster's store to a file.
 
+use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -16,23 +17,48 @@ use machine_types::MachineName;
 pub(super) struct Backup {
     /// Name of the cluster
     name: MachineName,
-    /// File to write
+    /// File to write, or - for standard output
     file: PathBuf,
 }
 
 pub(super) fn backup(context: &Context, Backup { name, file }: &Backup) -> Result<ExitCode, Failure> {
+    let is_piped = file.as_os_str() == "-";
+    if is_piped && io::stdout().is_terminal() {
+        return Err(
+            Failure::new("a backup is not written to a terminal").hint("name a file, or redirect the output")
+        );
+    }
     moved::follow_cluster(context, name);
     let observation = observe(context, &cluster::load(context, name)?)?;
     let (source, revision) = observation.newest().ok_or_else(|| no_majority(&observation.quorum))?;
     if !observation.quorum.has_majority() {
         eprintln!("warning: {}: the backup may lack the latest writes", observation.quorum);
     }
-    backup::save(context, name, &Machine::load(context, source)?, file)?;
-    eprintln!("saved revision {revision} of cluster `{name}` to {}", file.display());
-    kubernetes::backup::save(context, name, file)?;
+    let machine = Machine::load(context, source)?;
+    if is_piped {
+        print(context, name, &machine)?;
+    } else {
+        backup::save(context, name, &machine, file)?;
+        eprintln!("saved revision {revision} of cluster `{name}` to {}", file.display());
+        kubernetes::backup::save(context, name, file)?;
+    }
     eprintln!(
         "hint: keep a copy of {} too: swarm secrets can be read only with its CA key",
         context.store.cluster(name).display()
     );
     Ok(ExitCode::SUCCESS)
+}
+
+/// Prints nothing unless the snapshot is complete.
+fn print(context: &Context, name: &MachineName, machine: &Machine) -> Result<(), Failure> {
+    if kubernetes::installed(context, name)?.is_some() {
+        return Err(
+            Failure::new("the backup of a cluster with Kubernetes consists of two files").hint("name a file")
+        );
+    }
+    let failed = |error: io::Error| Failure::because("could not write the backup to standard output", &error);
+    let path = tempfile::NamedTempFile::new_in(context.store.cluster(name)).map_err(failed)?.into_temp_path();
+    backup::save(context, name, machine, &path)?;
+    let mut file = std::fs::File::open(path).map_err(failed)?;
+    io::copy(&mut file, &mut io::stdout()).and_then(|_| io::stdout().flush()).map_err(failed)
 }

@@ -1,0 +1,59 @@
+//! age's keys and streams. Managers have only a public key, so they cannot read what they have uploaded.
+
+use std::io::{Read, Write};
+
+use age::secrecy::ExposeSecret as _;
+use age::{DecryptError, Decryptor, Encryptor, Identity, IdentityFile, Recipient};
+use anyhow::{Result, bail};
+
+/// The private keys in a file of `age-keygen`, or of [`generate`].
+pub struct PrivateKeys(Vec<Box<dyn Identity + Send + Sync>>);
+
+impl PrivateKeys {
+    /// Fails unless there is at least one. The error quotes nothing.
+    pub fn parse(text: &str) -> Result<Self> {
+        match IdentityFile::from_buffer(text.as_bytes()).map(|file| file.into_identities()) {
+            Ok(Ok(identities)) if !identities.is_empty() => Ok(Self(identities)),
+            _ => bail!("it must have a line that begins with AGE-SECRET-KEY-, and otherwise only comments"),
+        }
+    }
+
+    /// The content is known to be complete only once it has been read to its end.
+    pub(crate) fn decrypt(&self, input: impl Read) -> Result<impl Read> {
+        let identities = self.0.iter().map(|identity| identity.as_ref() as &dyn Identity);
+        match Decryptor::new(input)?.decrypt(identities) {
+            Err(DecryptError::NoMatchingKeys) => bail!("it was encrypted for another key"),
+            reader => Ok(reader?),
+        }
+    }
+}
+
+/// The text of a new key file, and its public key.
+#[must_use]
+pub fn generate() -> (String, String) {
+    #[expect(deprecated, reason = "every release of age reads these keys, and the public one fits on a line")]
+    let identity = age::x25519::Identity::generate();
+    let recipient = identity.to_public().to_string();
+    (format!("# public key: {recipient}\n{}\n", identity.to_string().expose_secret()), recipient)
+}
+
+/// Fails for a mistyped public key.
+pub fn check_recipient(recipient: &str) -> Result<()> {
+    parse_recipient(recipient).map(drop)
+}
+
+/// The caller must `finish` the stream.
+pub(crate) fn encrypt<W: Write>(recipient: &str, output: W) -> Result<age::stream::StreamWriter<W>> {
+    let recipient = parse_recipient(recipient)?;
+    Ok(Encryptor::with_recipients(std::iter::once(recipient.as_ref()))?.wrap_output(output)?)
+}
+
+fn parse_recipient(text: &str) -> Result<Box<dyn Recipient>> {
+    if let Ok(recipient) = text.parse::<age::x25519::Recipient>() {
+        return Ok(Box::new(recipient));
+    }
+    match text.parse::<age::pq::Recipient>() {
+        Ok(recipient) => Ok(Box::new(recipient)),
+        Err(_) => bail!("the recipient is not a valid public key of age; copy it again from the key file"),
+    }
+}

@@ -1,0 +1,73 @@
+//! `backups` (ours): this manager's report, a backup on request, and the cluster's settings.
+
+use std::time::Duration;
+
+use anyhow::anyhow;
+use backup_core::{SETTINGS_KEY, Settings};
+use fleet_join::CertificateRole;
+use fleet_registry::RegistryError;
+use http::{Method, Request, StatusCode};
+use hyper::body::Incoming;
+use serde_json::json;
+
+use super::api_error::{ApiError, api_error, body_of, understood};
+use super::reply::{self, Reply};
+use super::{Api, Role};
+use crate::backups::{self, upload};
+
+const MAX_BODY: usize = 16 << 10;
+/// Less than rmachine waits for the answer.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
+
+impl Api {
+    pub(super) async fn backups(
+        &self,
+        item: Option<&str>,
+        role: &Role,
+        request: Request<Incoming>,
+    ) -> Result<Reply, ApiError> {
+        let Some(own) = self.backups.get() else {
+            let message = "backups are taken by the running managers of an rmachine cluster";
+            return Err(api_error(StatusCode::SERVICE_UNAVAILABLE, message));
+        };
+        match (request.method(), item) {
+            (&Method::GET, None) => Ok(reply::json(&own.report())),
+            _ if *role != Role::Known(CertificateRole::Admin) => {
+                Err(api_error(StatusCode::FORBIDDEN, "only an administrator may manage backups"))
+            }
+            (&Method::POST, None) => Ok(reply::json(&json!({ "time": own.request() }))),
+            (&Method::GET, Some("settings")) => match backups::settings(self).await {
+                Ok(settings) => Ok(reply::json(&settings)),
+                Err(error) => Err(api_error(StatusCode::SERVICE_UNAVAILABLE, &format!("{error:#}"))),
+            },
+            (&Method::PUT, Some("settings")) => {
+                let settings = understood(serde_json::from_slice(&body_of(request, MAX_BODY).await?))?;
+                let warning = Box::pin(self.set_backups(&settings)).await?;
+                own.wake.notify_one();
+                Ok(reply::json(&json!({ "warning": warning })))
+            }
+            _ => Err(api_error(StatusCode::METHOD_NOT_ALLOWED, "method not supported against this resource")),
+        }
+    }
+
+    async fn set_backups(&self, settings: &Settings) -> Result<Option<String>, ApiError> {
+        // With this status, a client tries no other manager.
+        let refusal = |message: String| api_error(StatusCode::UNPROCESSABLE_ENTITY, &message);
+        settings.check().map_err(refusal)?;
+        let mut warning = None;
+        if let Some(target) = &settings.upload {
+            let outcome = tokio::time::timeout(PROBE_TIMEOUT, upload::probe(self, target)).await;
+            let outcome = outcome.unwrap_or_else(|_| Err(anyhow!("the server does not answer")));
+            let location = &target.bucket.location;
+            warning =
+                outcome.map_err(|error| refusal(format!("the managers cannot use {location}: {error:#}")))?;
+        }
+        self.registry
+            .client()
+            .put(SETTINGS_KEY, json!(settings).to_string())
+            .await
+            .map_err(RegistryError::Store)?;
+        tracing::info!("backup settings changed");
+        Ok(warning)
+    }
+}

@@ -1,0 +1,174 @@
+//! A manager's scheduled backups. `backup-core` decides, and `upload` is the leader's part.
+//!
+//! Their problems are not part of `/health`: a bucket that is down must not take a machine out of a load balancer, or move a
+//! floating address.
+
+pub(crate) mod upload;
+
+use std::sync::{Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+use backup_core::report::Report;
+use backup_core::schedule::Schedule;
+use backup_core::{SETTINGS_KEY, Settings};
+use backup_store::directory;
+use time::OffsetDateTime;
+use tokio::sync::Notify;
+
+use crate::api::Api;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// A machine that has just started has more urgent work, and a new cluster has nothing to save.
+const WARM_UP: Duration = Duration::from_mins(10);
+
+/// What the task and the API share.
+pub(crate) struct Backups {
+    started: Instant,
+    state: Mutex<State>,
+    /// Ends the task's pause.
+    pub(crate) wake: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// As last read.
+    settings: Settings,
+    disk: Schedule,
+    /// Only while this manager is the leader.
+    bucket: Option<Schedule>,
+    /// An upload was requested, and has not succeeded yet.
+    owes_upload: bool,
+    /// How many backups were requested, and how many of those requests were served.
+    requested: u64,
+    served: u64,
+}
+
+/// Runs until it is cancelled. A change of the machine's role starts it again.
+pub(crate) async fn keep(api: Api) {
+    if api.signer().is_worker() {
+        // It may have been a manager.
+        erase();
+    }
+    api.until_not_a_worker().await;
+    let backups = api.backups.get_or_init(|| Backups {
+        started: Instant::now(),
+        state: Mutex::default(),
+        wake: Notify::new(),
+    });
+    loop {
+        let requested = backups.state().requested;
+        let is_requested = requested > backups.state().served;
+        Box::pin(backups.pass(&api, is_requested)).await;
+        backups.state().served = requested;
+        let every = backups.state().settings.every;
+        let pause = if every.is_zero() { POLL_INTERVAL } else { every.min(POLL_INTERVAL) };
+        tokio::select! {
+            () = tokio::time::sleep(pause) => {}
+            () = backups.wake.notified() => {}
+        }
+    }
+}
+
+/// Deletes the backups of a machine that is not a manager any more.
+pub(crate) fn erase() {
+    if let Err(error) = directory::erase() {
+        tracing::warn!(error = %format!("{error:#}"), "could not delete the backups");
+    }
+}
+
+/// The cluster's settings. It needs a quorum.
+pub(crate) async fn settings(api: &Api) -> Result<Settings> {
+    let stored = api.registry.client().get(SETTINGS_KEY).await.context("the store does not answer")?;
+    let Some(stored) = stored else { return Ok(Settings::default()) };
+    // serde's message could quote the secret.
+    let settings = serde_json::from_slice::<Settings>(&stored.value).ok().filter(|it| it.check().is_ok());
+    settings.with_context(|| format!("{SETTINGS_KEY} is damaged; delete that key, and set the backups again"))
+}
+
+impl Backups {
+    /// Has a backup taken at once. Its time will not be before the one that is returned.
+    pub(crate) fn request(&self) -> i64 {
+        let time = now();
+        self.state().requested += 1;
+        self.wake.notify_one();
+        time
+    }
+
+    /// It needs no store.
+    pub(crate) fn report(&self) -> Report {
+        let state = self.state();
+        let uptime = self.started.elapsed();
+        let mut report = Report::default();
+        report.is_busy = state.requested > state.served;
+        report.disk = state.disk.report("its disk", uptime);
+        if let (Some(schedule), Some(upload)) = (&state.bucket, &state.settings.upload) {
+            report.bucket = Some(schedule.report(&upload.bucket.location.to_string(), uptime));
+        }
+        drop(state);
+        match directory::list() {
+            Ok(files) => report.files = files,
+            Err(error) => report.disk.problem = Some(format!("{error:#}")),
+        }
+        report
+    }
+
+    async fn pass(&self, api: &Api, is_requested: bool) {
+        self.find_files();
+        let read = settings(api).await;
+        if let Ok(settings) = &read {
+            self.adopt(settings);
+        }
+        let every = self.state().settings.every;
+        if !is_requested && self.started.elapsed() < every.min(WARM_UP) {
+            return;
+        }
+        let is_due = self.state().disk.poll(every, now(), self.started.elapsed());
+        match read {
+            Ok(settings) => {
+                if is_due || is_requested {
+                    self.finish(directory::add(api.registry.client(), now(), settings.keep).await);
+                }
+                self.upload_if_due(api, &settings, is_requested).await;
+            }
+            // Copies of a store that has stopped would only push out older backups.
+            Err(error) if is_requested => self.finish(Err(error)),
+            Err(error) if is_due => tracing::warn!(error = %format!("{error:#}"), "backup postponed"),
+            Err(_) => {}
+        }
+    }
+
+    /// New settings end the failures under the old ones.
+    fn adopt(&self, settings: &Settings) {
+        let mut state = self.state();
+        if state.settings != *settings {
+            state.settings = settings.clone();
+            state.disk.finish(Ok(()), self.started.elapsed());
+            state.bucket = None;
+        }
+    }
+
+    fn find_files(&self) {
+        // The report shows a directory that cannot be read.
+        let files = directory::list().unwrap_or_default();
+        self.state().disk.found(files.iter().map(|file| file.time), now());
+    }
+
+    fn finish(&self, outcome: Result<()>) {
+        let outcome = outcome.map_err(|error| format!("{error:#}"));
+        match &outcome {
+            Ok(()) => tracing::info!("backup saved"),
+            Err(error) => tracing::warn!(%error, "backup failed"),
+        }
+        self.find_files();
+        self.state().disk.finish(outcome, self.started.elapsed());
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no holder of this lock panics")
+    }
+}
+
+fn now() -> i64 {
+    OffsetDateTime::now_utc().unix_timestamp()
+}

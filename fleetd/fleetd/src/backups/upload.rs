@@ -1,0 +1,116 @@
+//! The leader's uploads. A new leader learns from the bucket when the next one is due.
+
+use std::io::ErrorKind;
+
+use anyhow::{Context as _, Result};
+use backup_core::names::{self, Backup};
+use backup_core::schedule::Schedule;
+use backup_core::{Location, Settings, Upload, retention};
+use backup_store::archive::Keys;
+use backup_store::s3::S3;
+use backup_store::{directory, encryption};
+use kube_core::state::Cluster as Kubernetes;
+use kube_core::{Installation, layout};
+use swarm_node::cluster::Cluster;
+use swarm_node::record::Record;
+
+use super::{Backups, now};
+use crate::api::Api;
+
+impl Backups {
+    pub(super) async fn upload_if_due(&self, api: &Api, settings: &Settings, is_requested: bool) {
+        let Some(upload) = &settings.upload else { return };
+        // The next pass tries again.
+        let Ok(leader) = api.registry.leader().await else { return };
+        if leader.as_ref() != Some(&api.machine) {
+            self.state().bucket = None;
+            return;
+        }
+        self.state().owes_upload |= is_requested;
+        let is_due = self.bucket(|schedule| schedule.poll(settings.every, now(), self.started.elapsed()));
+        if !is_due && !is_requested {
+            return;
+        }
+        let outcome = self.upload(api, settings, upload).await.map_err(|error| format!("{error:#}"));
+        if let Err(error) = &outcome {
+            tracing::warn!(%error, "upload of a backup failed");
+        }
+        self.bucket(|schedule| schedule.finish(outcome, self.started.elapsed()));
+    }
+
+    async fn upload(&self, api: &Api, settings: &Settings, upload: &Upload) -> Result<()> {
+        let s3 = S3::new(&upload.bucket)?;
+        let record = record(api).await?;
+        let backups = s3.list().await?;
+        check_owner(&backups, &record, &upload.bucket.location)?;
+        let time = now();
+        self.bucket(|schedule| schedule.found(backups.iter().map(|backup| backup.time), time));
+        let mut newest = backups.last().map(|backup| backup.name.clone()).unwrap_or_default();
+        let is_owed = self.state().owes_upload;
+        if is_owed || self.bucket(|schedule| schedule.is_due(settings.every, time)) {
+            let archive =
+                directory::pack(api.registry.client(), keys(api, &record)?, upload.recipient.clone()).await?;
+            let later = self::record(api).await?;
+            let is_unchanged = later.swarm.id == record.swarm.id && later.roots() == record.roots();
+            anyhow::ensure!(is_unchanged, "the cluster was restored or got a new CA meanwhile");
+            newest = names::object(time, &record.swarm.id);
+            s3.put(&newest, archive).await?;
+            tracing::info!(name = %newest, "backup uploaded");
+            self.state().owes_upload = false;
+            self.bucket(|schedule| schedule.found([time], time));
+        }
+        for old in retention::expired(&backups, &newest, settings.keep, u64::MAX) {
+            s3.delete(&old.name).await?;
+        }
+        Ok(())
+    }
+
+    fn bucket<T>(&self, change: impl FnOnce(&mut Schedule) -> T) -> T {
+        change(self.state().bucket.get_or_insert_default())
+    }
+}
+
+/// Fails unless this manager could upload. Returns a warning if the place belongs to another cluster.
+pub(crate) async fn probe(api: &Api, upload: &Upload) -> Result<Option<String>> {
+    encryption::check_recipient(&upload.recipient)?;
+    let s3 = S3::new(&upload.bucket)?;
+    let backups = s3.list().await?;
+    s3.probe().await?;
+    Ok(check_owner(&backups, &record(api).await?, &upload.bucket.location)
+        .err()
+        .map(|error| error.to_string()))
+}
+
+fn check_owner(backups: &[Backup], record: &Record, location: &Location) -> Result<()> {
+    anyhow::ensure!(
+        backups.iter().all(|backup| backup.is_of(&record.swarm.id)),
+        "the backups there are of another cluster; continue that one with \
+         `rmachine cluster restore NAME {location} --key FILE`, or choose another prefix"
+    );
+    Ok(())
+}
+
+async fn record(api: &Api) -> Result<Record> {
+    Cluster(api.registry.client().clone()).record().await?.context("the cluster is still starting")
+}
+
+fn keys(api: &Api, record: &Record) -> Result<Keys> {
+    let authority = api.signer().into_authority().context("this manager does not hold the CA's key")?;
+    // In the middle of a restore, this CA does not open the store's secrets yet.
+    record.data_key(&authority)?;
+    let mut keys = Keys::default();
+    keys.authority = format!("{}\n{}", authority.pair().cert.trim_end(), authority.pair().key);
+    keys.kubernetes = kubernetes().context("could not read the keys of Kubernetes")?;
+    Ok(keys)
+}
+
+fn kubernetes() -> Result<Option<Vec<u8>>> {
+    let cluster: Kubernetes = match std::fs::read(format!("{}/settings.json", layout::DIRECTORY)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        bytes => serde_json::from_slice(&bytes?)?,
+    };
+    let secrets = std::fs::read(layout::private("secrets.json"))?;
+    // serde's message could quote a key.
+    let secrets = serde_json::from_slice(&secrets).ok().context("they are damaged")?;
+    Ok(Some(serde_json::to_vec(&Installation { settings: cluster.settings, secrets })?))
+}

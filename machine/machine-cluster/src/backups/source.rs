@@ -1,0 +1,140 @@
+//! Fetches a backup for a restore: from a file, from a manager's disk or from a bucket. Nothing is changed yet.
+
+use std::io::{BufReader, Read, Seek as _};
+use std::path::Path;
+
+use backup_core::names::Backup;
+use backup_core::{Bucket, DIRECTORY};
+use backup_store::archive;
+use backup_store::encryption::PrivateKeys;
+use backup_store::s3::S3;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::ssh;
+use machine_control::tasks::runtime;
+use machine_provision::quote;
+use sha2::{Digest as _, Sha256};
+
+use crate::kubernetes;
+
+/// A backup that is complete.
+pub struct Fetched {
+    /// Where it came from.
+    pub(crate) origin: String,
+    /// The arguments with which `cluster restore` fetches the same one again.
+    pub(crate) arguments: String,
+    pub(crate) snapshot: Vec<u8>,
+    /// The CA under which it was taken, with its key.
+    pub(crate) authority: Option<String>,
+    pub(crate) kubernetes: Option<Vec<u8>>,
+}
+
+impl Fetched {
+    /// A file of `cluster backup` or `kvctl snapshot save`.
+    pub fn from_file(file: &Path) -> Result<Self, Failure> {
+        let fetched = Self::new(file.display().to_string(), machine_store::read(file)?)?;
+        Ok(Self { kubernetes: kubernetes::backup::read(file)?, ..fetched })
+    }
+
+    /// One of a manager's own backups. Only its ssh server must work.
+    pub fn from_manager(machine: &Machine, name: &str) -> Result<Self, Failure> {
+        let manager = &machine.record.name;
+        let failed = |error: &dyn std::error::Error| {
+            Failure::because(format!("could not read the backup {name} of `{manager}`"), error)
+                .hint("`rmachine cluster backups ls` lists the backups")
+        };
+        let command = format!("base64 -w 0 {}", quote(&format!("{DIRECTORY}/{name}")));
+        let text = ssh::shell(machine)?.root(&command).map_err(|error| failed(&error))?;
+        let fetched =
+            Self::new(name.to_owned(), BASE64_STANDARD.decode(text).map_err(|error| failed(&error))?)?;
+        Ok(Self { arguments: format!("{name} --from {manager}"), ..fetched })
+    }
+
+    /// An uploaded backup that the user has downloaded.
+    pub fn from_archive(file: &Path, key: &Path) -> Result<Self, Failure> {
+        Self::decrypt(file.display().to_string(), machine_store::read(file)?.as_slice(), key)
+    }
+
+    /// The backup that the location names, or else the newest one in it.
+    pub fn from_bucket(context: &Context, bucket: &Bucket, key: &Path) -> Result<Self, Failure> {
+        read_key(key)?;
+        let (bucket, name) = choose(bucket)?;
+        let origin = format!("{}/{name}", bucket.location);
+        eprintln!("downloading {origin}");
+        let download = async {
+            let mut file = tempfile::tempfile_in(context.store.root())?;
+            S3::new(&bucket)?.get(&name, &mut file).await?;
+            file.rewind()?;
+            anyhow::Ok(file)
+        };
+        let file = runtime()?
+            .block_on(download)
+            .map_err(|error| Failure::new(format!("could not download {origin}: {error:#}")))?;
+        let mut fetched = Self::decrypt(origin, BufReader::new(file), key)?;
+        // After an interruption, the cluster may be unable to say where its bucket is.
+        fetched.arguments.extend(bucket.endpoint.map(|endpoint| format!(" --endpoint {endpoint}")));
+        fetched.arguments.extend([" --region ", &bucket.region]);
+        Ok(fetched)
+    }
+
+    fn decrypt(origin: String, input: impl Read, key: &Path) -> Result<Self, Failure> {
+        let (snapshot, keys) = archive::unpack(input, &read_key(key)?).map_err(|error| {
+            Failure::new(format!("could not open {origin} with {}: {error:#}", key.display()))
+        })?;
+        let arguments = format!("{origin} --key {}", key.display());
+        Ok(Self {
+            arguments,
+            authority: Some(keys.authority),
+            kubernetes: keys.kubernetes,
+            ..Self::new(origin, snapshot)?
+        })
+    }
+
+    /// A snapshot ends with the SHA-256 of all before it.
+    fn new(origin: String, snapshot: Vec<u8>) -> Result<Self, Failure> {
+        if snapshot.starts_with(b"age-encryption.org/") {
+            return Err(Failure::new(format!("{origin} is encrypted")).hint("name its key with `--key FILE`"));
+        }
+        match snapshot.split_last_chunk::<32>() {
+            Some((body, checksum)) if !body.is_empty() && Sha256::digest(body)[..] == checksum[..] => {
+                Ok(Self { arguments: origin.clone(), origin, snapshot, authority: None, kubernetes: None })
+            }
+            _ => Err(Failure::new(format!("{origin} is not a backup of a store, or is damaged"))
+                .hint("use a file from `rmachine cluster backup` or `kvctl snapshot save`")),
+        }
+    }
+}
+
+/// The backups in a bucket, the oldest first, as this workstation sees them.
+pub fn list(bucket: &Bucket) -> Result<Vec<Backup>, Failure> {
+    runtime()?.block_on(async { S3::new(bucket)?.list().await }).map_err(|error| {
+        Failure::new(format!("{}: {error:#}", bucket.location)).hint(
+            "if this workstation reaches the server at another URL than the managers, add `--endpoint URL`",
+        )
+    })
+}
+
+/// The place and the name of the backup that is meant.
+fn choose(bucket: &Bucket) -> Result<(Bucket, String), Failure> {
+    let mut place = bucket.clone();
+    if let Some((parent, name)) = bucket.location.split_last()
+        && Backup::of_object(name, 0).is_some()
+    {
+        place.location = parent;
+        return Ok((place, name.to_owned()));
+    }
+    let newest = list(bucket)?.pop().ok_or_else(|| {
+        Failure::new(format!("{} has no backups", bucket.location))
+            .hint("name the whole prefix that they went to")
+    })?;
+    Ok((place, newest.name))
+}
+
+fn read_key(file: &Path) -> Result<PrivateKeys, Failure> {
+    let text = text_input::read(file)
+        .map_err(|error| Failure::because(format!("could not read {}", file.display()), &error))?;
+    PrivateKeys::parse(&text)
+        .map_err(|error| Failure::new(format!("{} is not a key file: {error}", file.display())))
+}

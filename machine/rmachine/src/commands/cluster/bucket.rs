@@ -1,0 +1,60 @@
+//! How the commands for backups reach a bucket. Credentials are never flags, which other users could read.
+
+use backup_core::{Bucket, Location};
+use clap::Args;
+use machine_control::failure::Failure;
+
+/// Flags that name a provider of S3.
+#[derive(Debug, Args)]
+pub(super) struct Provider {
+    /// URL of the S3 server [default: the cluster's, or else AWS]
+    #[arg(long, value_name = "URL")]
+    endpoint: Option<String>,
+    /// Region of the bucket [default: the cluster's, or else us-east-1]
+    #[arg(long)]
+    region: Option<String>,
+}
+
+impl Provider {
+    /// Fails if there is no bucket that the flags could apply to.
+    pub(super) fn require_unused(&self) -> Result<(), Failure> {
+        if self.endpoint.is_some() || self.region.is_some() {
+            return Err(Failure::new("--endpoint and --region apply only to backups in a bucket"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn apply_to(&self, mut bucket: Bucket) -> Bucket {
+        bucket.endpoint = self.endpoint.clone().or(bucket.endpoint);
+        bucket.region = self.region.clone().unwrap_or(bucket.region);
+        bucket
+    }
+}
+
+/// With the credentials in the environment, and the provider of the cluster's `present` bucket.
+pub(super) fn from_environment(location: &Location, present: Option<&Bucket>) -> Result<Bucket, Failure> {
+    let variable = |name| {
+        std::env::var(name).map_err(|_| {
+            Failure::new(format!("there are no credentials for {location}"))
+                .hint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+        })
+    };
+    let mut bucket =
+        Bucket::new(location.clone(), variable("AWS_ACCESS_KEY_ID")?, variable("AWS_SECRET_ACCESS_KEY")?);
+    if let Some(present) = present {
+        bucket.endpoint.clone_from(&present.endpoint);
+        bucket.region.clone_from(&present.region);
+    }
+    Ok(bucket)
+}
+
+/// For reading. The cluster's own bucket needs no variables, which may be those of another account.
+pub(super) fn for_reading(location: &Location, present: Option<Bucket>) -> Result<Bucket, Failure> {
+    match present {
+        Some(mut own) if own.location.bucket() == location.bucket() => {
+            own.location = location.clone();
+            Ok(own)
+        }
+        other => from_environment(location, other.as_ref()),
+    }
+}

@@ -1,0 +1,78 @@
+//! `rmachine cluster restore`: finds the backup that the arguments name.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use machine_cluster::backups::source::Fetched;
+use machine_cluster::{backups, cluster, moved, restore};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_types::MachineName;
+
+use super::bucket::{self, Provider};
+use crate::commands::force::Force;
+
+/// Flags of `cluster restore`.
+#[derive(Debug, Args)]
+pub(super) struct Restore {
+    /// Name of the cluster
+    pub(super) name: MachineName,
+    /// File from `cluster backup` or `kvctl snapshot save`, a backup from
+    /// `cluster backups ls`, or s3://BUCKET/PREFIX for the newest one there
+    file: PathBuf,
+    /// File with the private key of an encrypted backup
+    #[arg(long, value_name = "FILE")]
+    key: Option<PathBuf>,
+    /// Manager that has the backup on its disk
+    #[arg(long, value_name = "MACHINE", conflicts_with = "key")]
+    from: Option<MachineName>,
+    #[command(flatten)]
+    provider: Provider,
+    #[command(flatten)]
+    force: Force,
+}
+
+pub(super) fn run(context: &Context, args: &Restore) -> Result<ExitCode, Failure> {
+    let name = &args.name;
+    cluster::load(context, name)?;
+    let code = restore::restore_fetched(context, name, &fetch(context, args)?, args.force.answer())?;
+    if args.key.is_some() && backups::settings(context, name).is_ok_and(|settings| settings.upload.is_none())
+    {
+        eprintln!(
+            "hint: this cluster uploads no backups until you run `rmachine cluster backups set {name} --to …`"
+        );
+    }
+    Ok(code)
+}
+
+fn fetch(context: &Context, args: &Restore) -> Result<Fetched, Failure> {
+    let source = args.file.to_string_lossy();
+    if source.starts_with("s3://") {
+        return download(context, args, &source);
+    }
+    args.provider.require_unused()?;
+    match (&args.from, &args.key) {
+        (Some(manager), _) => Fetched::from_manager(&Machine::load(context, manager)?, &source),
+        (None, Some(key)) => Fetched::from_archive(&args.file, key),
+        (None, None) => Fetched::from_file(&args.file),
+    }
+}
+
+fn download(context: &Context, args: &Restore, source: &str) -> Result<Fetched, Failure> {
+    let location = source.parse().map_err(|reason: String| Failure::new(reason))?;
+    let Some(key) = &args.key else {
+        return Err(
+            Failure::new("backups in a bucket are encrypted").hint("name their key with `--key FILE`")
+        );
+    };
+    moved::follow_cluster(context, &args.name);
+    // A cluster that needs a restore may not answer.
+    let settings = backups::settings(context, &args.name).unwrap_or_else(|failure| {
+        eprintln!("warning: the cluster's endpoint and credentials are not used: {}", failure.message);
+        Default::default()
+    });
+    let bucket = bucket::for_reading(&location, settings.upload.map(|upload| upload.bucket))?;
+    Fetched::from_bucket(context, &args.provider.apply_to(bucket), key)
+}
