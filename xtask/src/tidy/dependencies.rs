@@ -34,6 +34,7 @@ const DUPLICATES: &[(&str, &str)] = &[
     ("ring, imbl and turmoil", "getrandom rand rand_chacha rand_core"),
     ("smoltcp, fatfs and postcard", "bitflags defmt embedded-io"),
     ("uutils", "parse_datetime"),
+    ("the macros of age", "toml"),
 ];
 
 pub(super) fn check(theirs: &[Package]) -> Vec<String> {
