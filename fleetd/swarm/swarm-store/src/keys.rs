@@ -31,6 +31,16 @@ pub const PASS: &str = "/_rmachine/swarm/state/pass";
 /// What every machine follows.
 pub const MESH: &str = "/_rmachine/swarm/state/mesh/";
 
+/// The prefix, outside [`ROOT`], of the ids of a pushed image: one key for each architecture. `None` for a name with a digest.
+pub fn builds_of(image: &str) -> Option<String> {
+    if image.contains('@') {
+        return None;
+    }
+    let name = image.strip_prefix("docker.io/").unwrap_or(image);
+    let name = name.strip_prefix("library/").unwrap_or(name);
+    Some(format!("/_rmachine/images/{}@", name.strip_suffix(":latest").unwrap_or(name)))
+}
+
 /// The prefix of what the leader assigns to a machine.
 pub fn assigned_to(machine: &str) -> String {
     format!("{ROOT}assign/{machine}/")

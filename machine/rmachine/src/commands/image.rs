@@ -2,6 +2,7 @@
 
 pub(crate) mod disk;
 mod installer;
+mod layers;
 mod publish;
 mod push;
 mod vagrant;

@@ -1,5 +1,6 @@
 //! Docker's HTTP API for the objects of a swarm: the routes, and one module for each kind.
 
+mod builds;
 mod call;
 mod files;
 mod filters;

@@ -5,7 +5,7 @@ use swarm_api::{ApiError, Service, ServiceSpec};
 use swarm_core::admit::{check_version, find, services};
 use swarm_core::{Change, ServiceRecord, defaults, render};
 
-use super::{Call, Response, created, empty, ok};
+use super::{Call, Response, builds, created, empty, ok};
 use crate::{Control, Result, new_id, now};
 
 pub(super) async fn list(control: &Control, call: &Call) -> Result<Response> {
@@ -41,6 +41,7 @@ pub(super) async fn inspect(control: &Control, call: &Call, term: &str) -> Resul
 pub(super) async fn create(control: &Control, call: &Call) -> Result<Response> {
     let (id, spec, auth) = (new_id(), call.body::<ServiceSpec>()?, call.registry_auth().unwrap_or_default());
     crate::autoscale::check_labels(&spec)?;
+    let spec = builds::with_label(control, spec).await?;
     control
         .write(&mut |state| services::create(state, id.clone(), spec.clone(), auth.clone(), now()).map(store))
         .await?;
@@ -50,6 +51,7 @@ pub(super) async fn create(control: &Control, call: &Call) -> Result<Response> {
 pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result<Response> {
     let (spec, version) = (call.body::<ServiceSpec>()?, call.version("service")?);
     crate::autoscale::check_labels(&spec)?;
+    let spec = builds::with_label(control, spec).await?;
     control
         .write(&mut |state| {
             let old = find::service(state, term)?;

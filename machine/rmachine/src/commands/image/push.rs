@@ -1,13 +1,16 @@
 //! `rmachine image push`: container images from the engine that `docker` talks to now to the engines of machines.
 //!
 //! The stock client does the work, so whatever it can reach (a machine, Docker on this workstation, a context) is a source.
+//! The images are saved once, to a temporary file, and each machine gets the layers that it lacks.
 
-use std::io;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Seek as _};
+use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use machine_cluster::cluster;
+use machine_cluster::{builds, cluster};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::{all_known, known};
@@ -15,9 +18,15 @@ use machine_control::progress::Printer;
 use machine_control::tasks::each;
 use machine_types::MachineName;
 
+use super::layers::Saved;
 use crate::commands::config::{Reach, reach};
 
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Only the layers of so many of a machine's images, the newest, are looked for.
+const MAX_INSPECTED: usize = 200;
+
+/// The archives by their images. Machines of another architecture may get fewer images.
+type Archives = Mutex<BTreeMap<Vec<String>, Arc<Saved>>>;
 
 /// Flags of `image push`.
 #[derive(Debug, Args)]
@@ -51,10 +60,30 @@ pub(super) fn run(context: &Context, args: &Push) -> Result<std::process::ExitCo
     names.dedup();
     // A name that is not there is reported once, before anything is sent.
     let ids = ids(&mut Command::new("docker"), &args.images)?;
-    each(&names, |name| push(context, name, args, &ids))
+    let archives = Archives::default();
+    let code = each(&names, |name| push(context, name, args, &ids, &archives))?;
+    if let Some(cluster) = &args.cluster {
+        let builds = args.images.iter().zip(ids.lines()).filter_map(|(image, line)| {
+            let (id, architecture) = line.split_once(' ')?;
+            Some([image.as_str(), architecture, id])
+        });
+        if let Err(failure) = builds::record(context, &known(cluster)?, &Vec::from_iter(builds)) {
+            eprintln!(
+                "warning: services keep the old build until `docker service update --force`: {}",
+                failure.message
+            );
+        }
+    }
+    Ok(code)
 }
 
-fn push(context: &Context, name: &MachineName, args: &Push, ids: &str) -> Result<(), Failure> {
+fn push(
+    context: &Context,
+    name: &MachineName,
+    args: &Push,
+    ids: &str,
+    archives: &Archives,
+) -> Result<(), Failure> {
     let printer = Printer::new(name);
     let reach = reach(context, name).map_err(|failure| failure.within(name.as_str()))?;
     let images = &to_send(&reach, args, ids, &printer);
@@ -67,23 +96,97 @@ fn push(context: &Context, name: &MachineName, args: &Push, ids: &str) -> Result
     if images.is_empty() {
         return Ok(());
     }
-    let failed = |what: &str| Failure::new(format!("{name}: {what} failed")).hint("its reason is above");
-    let mut save = Command::new("docker");
-    save.arg("save").args(images).stdin(Stdio::null()).stdout(Stdio::piped());
-    let mut save = save.spawn().map_err(|error| no_client(&error))?;
-    let output = save.stdout.take().expect("it was asked for");
-    let loaded = client(&reach).args(["load", "--quiet"]).stdin(output).stdout(Stdio::null()).spawn();
-    let loaded = loaded.and_then(|mut load| wait(&mut load, Duration::from_secs(args.timeout)));
-    // It ends by itself once its reader has.
-    let saved = wait(&mut save, INSPECT_TIMEOUT).is_ok_and(|status| status.success());
-    if !loaded.map_err(|error| no_client(&error))?.success() {
-        return Err(failed("`docker load`"));
-    }
-    if !saved {
-        return Err(failed("`docker save`"));
-    }
+    let timeout = Duration::from_secs(args.timeout);
+    save(context, images, archives, timeout)
+        .and_then(|saved| send(&reach, &saved, timeout, &printer))
+        .map_err(|failure| failure.within(name.as_str()))?;
     printer.step(&format!("has {list}"));
     Ok(())
+}
+
+fn save(
+    context: &Context,
+    images: &[String],
+    archives: &Archives,
+    timeout: Duration,
+) -> Result<Arc<Saved>, Failure> {
+    let mut archives = archives.lock().expect("no holder of this lock panics");
+    if let Some(saved) = archives.get(images) {
+        return Ok(Arc::clone(saved));
+    }
+    // The system's temporary directory may be in memory.
+    let directory = context.store.root();
+    let failed = |error: io::Error| {
+        Failure::because(format!("could not save the images in {}", directory.display()), &error)
+    };
+    let file = tempfile::tempfile_in(directory).map_err(failed)?;
+    let mut docker = Command::new("docker");
+    docker.arg("save").args(images).stdin(Stdio::null()).stdout(file.try_clone().map_err(failed)?);
+    let status =
+        docker.spawn().and_then(|mut child| wait(&mut child, timeout)).map_err(|error| no_client(&error))?;
+    if !status.success() {
+        return Err(Failure::new("`docker save` failed").hint("its reason is above"));
+    }
+    let saved = Arc::new(Saved::index(file).map_err(failed)?);
+    archives.insert(images.to_vec(), Arc::clone(&saved));
+    Ok(saved)
+}
+
+fn send(reach: &Reach, saved: &Saved, timeout: Duration, printer: &Printer) -> Result<(), Failure> {
+    // Without the list, as when an image was removed meanwhile, everything is sent.
+    if let Some(selection) = saved.select(&layers_at(reach).unwrap_or_default()) {
+        printer.step(&format!(
+            "sending {} KiB; it has {} of the layers",
+            selection.size().div_ceil(1024),
+            selection.omitted
+        ));
+        if load(reach, timeout, Stdio::null(), |input| selection.write(input))? {
+            return Ok(());
+        }
+        // A layer was pruned meanwhile, or Docker has it only on top of other layers.
+    }
+    printer.step(&format!("sending all {} KiB", saved.whole().size.div_ceil(1024)));
+    if load(reach, timeout, Stdio::inherit(), |mut input| io::copy(&mut saved.whole(), &mut input).map(drop))?
+    {
+        return Ok(());
+    }
+    Err(Failure::new("`docker load` failed").hint("its reason is above"))
+}
+
+/// Returns whether the engine has accepted what `write` produces.
+fn load(
+    reach: &Reach,
+    timeout: Duration,
+    errors: Stdio,
+    write: impl FnOnce(ChildStdin) -> io::Result<()> + Send,
+) -> Result<bool, Failure> {
+    let mut docker = client(reach);
+    docker.args(["load", "--quiet"]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(errors);
+    let mut child = docker.spawn().map_err(|error| no_client(&error))?;
+    let input = child.stdin.take().expect("it is piped");
+    std::thread::scope(|scope| {
+        // It ends with its reader. If it fails earlier, the engine refuses the incomplete archive.
+        scope.spawn(|| write(input));
+        wait(&mut child, timeout).map(|status| status.success()).map_err(|error| no_client(&error))
+    })
+}
+
+/// The digests of the layers that an engine need not be sent.
+fn layers_at(reach: &Reach) -> Result<BTreeSet<String>, Failure> {
+    // Docker's containerd store keeps an archive's files as they are, so it needs all of them.
+    if output(client(reach).args(["info", "--format", "{{.DriverStatus}}"]))?
+        .contains("io.containerd.snapshotter")
+    {
+        return Ok(BTreeSet::new());
+    }
+    let images = output(client(reach).args(["images", "--quiet"]))?;
+    let images: BTreeSet<&str> = images.lines().take(MAX_INSPECTED).collect();
+    if images.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let format = "{{range .RootFS.Layers}}{{.}} {{end}}";
+    let layers = output(client(reach).args(["image", "inspect", "--format", format]).args(images))?;
+    Ok(layers.split_whitespace().map(str::to_owned).collect())
 }
 
 /// An image of another architecture is sent, since the machine may emulate it, but never replaces one of its own.
@@ -130,12 +233,19 @@ fn ids(docker: &mut Command, images: &[String]) -> Result<String, Failure> {
 }
 
 fn output(docker: &mut Command) -> Result<String, Failure> {
-    let child = docker.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    // A pipe would fill up before the client ends.
+    let failed = |error: io::Error| Failure::because("could not keep the output of `docker`", &error);
+    let mut printed = tempfile::tempfile().map_err(failed)?;
+    let child = docker
+        .stdin(Stdio::null())
+        .stdout(printed.try_clone().map_err(failed)?)
+        .stderr(Stdio::piped())
+        .spawn();
     let output = child
         .and_then(|mut child| wait(&mut child, INSPECT_TIMEOUT).and(child.wait_with_output()))
         .map_err(|error| no_client(&error))?;
     if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+        return printed.rewind().and_then(|()| io::read_to_string(printed)).map_err(failed);
     }
     let said = String::from_utf8_lossy(&output.stderr);
     let said = said.trim().trim_start_matches("Error: ").trim_start_matches("Error response from daemon: ");
