@@ -5,6 +5,7 @@ mod audit;
 mod backup;
 mod backups;
 mod bucket;
+mod bundle;
 mod cert;
 mod login;
 mod port;
@@ -79,6 +80,8 @@ enum Action {
     Rotate(Rotate),
     /// Keep an older cluster's workers from managers and applications' keys
     Harden(Name),
+    /// Collect versions, status and logs for a bug report, without secrets
+    SupportBundle(bundle::Bundle),
     /// Remove a cluster whose machines are gone, or with -f its machines too
     Rm(Remove),
 }
@@ -241,6 +244,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Action::Harden(args) => {
             machine_cluster::hardening::harden(context, &args.name).map(|()| ExitCode::SUCCESS)
         }
+        Action::SupportBundle(args) => bundle::run(context, args),
         Action::Rm(args) => remove(context, args),
     }
 }

@@ -105,7 +105,7 @@ fn kernel_of(machine: &Machine, state: State) -> Option<Kernel> {
 }
 
 /// Everything that is worth knowing of a cluster, as it is now.
-fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
+pub(super) fn look(context: &Context, name: &MachineName) -> Result<Value, Failure> {
     let kept = cluster::load(context, name)?;
     let probed = liveness::probe(context, &kept);
     let mut kv = Kv::of(context, name)?;

@@ -1,0 +1,59 @@
+//! Removes what looks like a secret from text. A replacement never includes a quotation mark of JSON.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+/// What the first group matches stays, and the rest is replaced.
+const PATTERNS: [&str; 7] = [
+    r#"()-----BEGIN [A-Z ]*PRIVATE KEY-----[^"]*?(?:-----END [A-Z ]*-----|\z)"#,
+    r"(SWMTKN-|SWMKEY-|AGE-SECRET-KEY-)[A-Za-z0-9+/-]+",
+    r#"(://)[^\s/"\\]*@"#,
+    r#"(://[^\s?"\\]*\?)[^\s"\\]+"#,
+    r"(?i)((?:bearer|basic) )[a-z0-9+/._=-]{8,}",
+    // A kernel's arguments may have a config, or a URL that is a secret as a whole.
+    r#"(?im)^([^"\n]*command line(?::| parameters) ).*"#,
+    r#"(?i)((?:password|passwd|secret|token|credential|[_-]key)[a-z_-]*(?:=|\\?": ?\\?"))[^\s"\\]+"#,
+];
+/// As in `password="two words"`, in a log or inside a string of JSON.
+const QUOTED: &str =
+    r#"(?i)((?:password|passwd|secret|token|credential|[_-]key)[a-z_-]*=\\?")[^"\\\n,][^"\\\n]*"#;
+
+static RULES: LazyLock<Vec<Regex>> = LazyLock::new(|| {
+    PATTERNS
+        .into_iter()
+        .chain([QUOTED])
+        .map(|pattern| Regex::new(pattern).expect("a test compiles them"))
+        .collect()
+});
+
+pub(super) fn redact(text: &str) -> String {
+    RULES.iter().fold(text.to_owned(), |text, rule| rule.replace_all(&text, "${1}[redacted]").into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_go_and_json_stays_valid() {
+        for text in [
+            "-----BEGIN EC PRIVATE KEY-----\nJan 1 a kv[1]: sesame\n-----END EC PRIVATE KEY-----",
+            "join with SWMTKN-1-abc-sesame",
+            "HTTP Proxy: http://me:a@sesame@proxy.test:3128",
+            "GET https://s3.test/x?X-Amz-Signature=sesame failed",
+            "Authorization: Bearer abc.sesame",
+            "DB_PASSWORD=sesame",
+            r#"token="open sesame""#,
+            r#"{"secretAccessKey":"sesame"}"#,
+        ] {
+            assert!(!redact(text).contains("sesame"), "{text}");
+            let in_json: String =
+                serde_json::from_str(&redact(&serde_json::json!(text).to_string())).unwrap();
+            assert!(!in_json.contains("sesame"), "{in_json}");
+        }
+        assert_eq!(redact("[0.0] Command line: url=sesame\nnext"), "[0.0] Command line: [redacted]\nnext");
+        let harmless = "could not read the secret: https://10.0.0.1:2379/v3 gave no token";
+        assert_eq!(redact(harmless), harmless);
+    }
+}
