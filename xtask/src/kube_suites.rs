@@ -1,14 +1,15 @@
-//! The programs that only long tests need, in their PATH: Kubernetes' end-to-end tests, Traefik, etcd 3.5 and PostgreSQL.
+//! The programs that only long tests need, in their PATH: Kubernetes' end-to-end tests, Traefik, etcd 3.5, PostgreSQL and SeaweedFS.
 
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::{cargo, current_docker, fetch, private_apt, setup};
 
+const SEAWEEDFS: &str = "4.18";
 const TRAEFIK: &str = "3.7.1";
 
 /// Compiles them from Debian's source package, unless this version of the script has done so.
@@ -32,6 +33,16 @@ pub(crate) fn install_traefik() -> Result<()> {
         let checksum = checksum.with_context(|| format!("{release} has no checksum of {archive}"))?;
         fetch::download(&format!("{release}/{archive}"), checksum.trim(), &dir.join(&archive))?;
         cargo::run(Command::new("tar").args(["-xzf", &archive, "traefik"]).current_dir(dir))
+    })
+}
+
+/// SeaweedFS as a server of S3, and Debian's age and restic.
+pub(crate) fn install_backup_tools() -> Result<()> {
+    setup::on_demand("age")?;
+    setup::on_demand("restic")?;
+    provide(&format!("seaweedfs-{SEAWEEDFS}"), "weed", |dir| {
+        ensure!(fetch::has_micromamba(), "SeaweedFS comes from conda-forge: put micromamba in PATH");
+        fetch::from_conda_forge(dir, &[format!("seaweedfs={SEAWEEDFS}")], &[("weed", "weed")])
     })
 }
 

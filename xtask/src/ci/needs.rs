@@ -18,6 +18,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Need {
+    BackupTools,
     Controllers,
     Critest,
     CurrentDockerd,
@@ -69,6 +70,7 @@ impl Preparations {
     fn prepare(&mut self, need: Need) -> Result<()> {
         let build_image = |args| image::build(&args, &mut Progress::new()).map(drop);
         match need {
+            Need::BackupTools => kube_suites::install_backup_tools(),
             Need::Controllers => {
                 setup::on_demand("ipmitool")?;
                 python::install("controllers", python::CONTROLLERS)

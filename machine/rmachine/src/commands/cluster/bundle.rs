@@ -43,7 +43,7 @@ const COMMANDS: [(&str, &str); 9] = [
     ("containers.txt", "docker ps -a --format '{{.Names}} {{.Image}} {{.Status}}'"),
     ("nodes.txt", "docker node ls"),
     ("services.txt", "docker service ls"),
-    ("tasks.txt", "docker node ps --no-trunc"),
+    ("tasks.txt", "for id in $(docker service ls -q); do docker service ps --no-trunc $id; done"),
 ];
 /// The units whose logs are collected. The engine has one name on our image, and another elsewhere.
 const UNITS: [&str; 7] =
@@ -124,7 +124,7 @@ fn of_machine(
     files: &mut Vec<(String, String)>,
 ) -> Result<(), Failure> {
     let machine = Machine::load(context, name)?;
-    files.push(("driver.txt".into(), machine.record.driver_name.to_string()));
+    files.push(("driver.txt".into(), machine.record.driver_name.clone()));
     let shell = ssh::shell(&machine)?;
     let logs =
         UNITS.map(|unit| (format!("{unit}.log"), format!("journalctl -q -n {LOG_LINES} -u {unit}.service")));

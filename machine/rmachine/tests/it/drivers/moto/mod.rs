@@ -1,6 +1,7 @@
 //! `amazonec2` against moto, a mock of AWS that others wrote, with hosts that run a real sshd and our real daemons behind
 //! NAT and their security groups. All of it is in private namespaces, where rmachine runs as an unprivileged user.
 
+mod backups;
 mod hetzner;
 mod images;
 mod kubernetes;
@@ -9,6 +10,7 @@ mod owners;
 mod rig;
 mod rotation;
 mod workstations;
+mod routine;
 
 use rig::Cloud;
 

@@ -73,6 +73,21 @@ impl Cloud {
         format!("rmtest-{}", self.dir.path().file_name().unwrap().display())
     }
 
+    /// Puts a reference program into the workstation's PATH.
+    pub(super) fn add_tool(&self, program: &str, name: &str) {
+        let program = test_kit::installed(program).expect("`cargo xtask test` provides the program");
+        std::fs::create_dir_all(self.path("tools")).unwrap();
+        std::fs::copy(program, self.path("tools").join(name)).unwrap();
+    }
+
+    /// Creates the cluster `prod` with these flags and names, and gives the workstation Docker's client.
+    pub(super) fn create_prod(&self, machines: &str) {
+        self.add_tool("docker-current", "docker");
+        let flags = format!("--amazonec2-ami {} --engine-opt cgroup-parent={}", self.image(), self.cgroup());
+        self.ok(&format!("rmachine create -d amazonec2 {flags} --cluster prod {machines}"));
+        self.eventually("rmachine ssh a docker node ls");
+    }
+
     fn enter(&self) -> Command {
         let (mut command, pid) = (Command::new("/usr/bin/nsenter"), self.holder.id());
         command.args([format!("--target={pid}"), format!("--pid=/proc/{pid}/ns/pid_for_children")]);
