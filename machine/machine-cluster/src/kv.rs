@@ -275,6 +275,15 @@ impl Kv {
         }
     }
 
+    /// Records that all machines have this build of an image, for the next deploy of its tag.
+    pub fn record_build(&self, image: &str, architecture: &str, id: &str) -> Result<(), Failure> {
+        let build = json!({ "image": image, "architecture": architecture, "id": id });
+        match self.call_fleet(Request::new(Method::PUT, "/images").with_body(build.to_string())) {
+            Err(RequestError::Unknown { .. }) => Err(Failure::new("a machine is older than release 0.5.0")),
+            result => Ok(result.map(drop)?),
+        }
+    }
+
     /// A request below `/backups`. The manager may first try a bucket.
     pub(crate) fn call_backups(&self, request: Request) -> Result<Value, Failure> {
         match self.call_fleet_within(request, CHANGE_TIMEOUT) {

@@ -7,7 +7,7 @@
 //! | adding machines | [`plan`], [`member`], [`join`], [`joined`], [`discovery`] |
 //! | removing machines | [`membership`], [`leave`] |
 //! | several workstations | [`roster`], [`turn`] |
-//! | state | [`quorum`], [`health`], [`liveness`], [`roles`], [`builds`] |
+//! | state | [`quorum`], [`health`], [`liveness`], [`roles`] |
 //! | certificates | [`keys`], [`authority`], [`applications`], [`hardening`], [`rotation`] |
 //! | network | [`switch`], [`routing`], [`firewall`], [`ports`], [`addresses`], [`moved`] |
 //! | disasters | [`backup`], [`backups`], [`restore`], [`recover`], [`detached`] |
@@ -22,7 +22,6 @@ pub mod applications;
 pub mod authority;
 pub mod backup;
 pub mod backups;
-pub mod builds;
 pub mod cluster;
 mod connection;
 pub mod daemons;

@@ -15,6 +15,7 @@ mod confinement;
 mod dashboard;
 mod discovery;
 mod health;
+mod images;
 mod journal;
 mod listen;
 mod machines;
@@ -392,6 +393,7 @@ impl Api {
             ("health", None) => self.health(&request).await,
             ("addresses", address) => self.addresses(address, request.method()).await,
             ("backups", item) => self.backups(item, role, request).await,
+            ("images", None) => self.record_build(request).await,
             ("tasks", Some(machine)) => self.tasks_on(machine).await,
             ("volumes", None) => self.volumes().await,
             ("events", None) => Ok(self.events()),

@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use machine_cluster::{builds, cluster};
+use machine_cluster::cluster;
+use machine_cluster::kv::Kv;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::{all_known, known};
@@ -62,19 +63,24 @@ pub(super) fn run(context: &Context, args: &Push) -> Result<std::process::ExitCo
     let ids = ids(&mut Command::new("docker"), &args.images)?;
     let archives = Archives::default();
     let code = each(&names, |name| push(context, name, args, &ids, &archives))?;
-    if let Some(cluster) = &args.cluster {
-        let builds = args.images.iter().zip(ids.lines()).filter_map(|(image, line)| {
-            let (id, architecture) = line.split_once(' ')?;
-            Some([image.as_str(), architecture, id])
-        });
-        if let Err(failure) = builds::record(context, &known(cluster)?, &Vec::from_iter(builds)) {
-            eprintln!(
-                "warning: services keep the old build until `docker service update --force`: {}",
-                failure.message
-            );
-        }
+    if let Some(cluster) = &args.cluster
+        && let Err(failure) = record(context, cluster, &args.images, &ids)
+    {
+        eprintln!(
+            "warning: services keep the old build until `docker service update --force`: {}",
+            failure.message
+        );
     }
     Ok(code)
+}
+
+fn record(context: &Context, cluster: &str, images: &[String], ids: &str) -> Result<(), Failure> {
+    let kv = Kv::of(context, &known(cluster)?)?;
+    for (image, line) in images.iter().zip(ids.lines()) {
+        let (id, architecture) = line.split_once(' ').unwrap_or((line, ""));
+        kv.record_build(image, architecture, id)?;
+    }
+    Ok(())
 }
 
 fn push(
