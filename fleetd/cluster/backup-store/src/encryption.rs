@@ -48,6 +48,7 @@ pub(crate) fn encrypt<W: Write>(recipient: &str, output: W) -> Result<age::strea
     Ok(Encryptor::with_recipients(std::iter::once(recipient.as_ref()))?.wrap_output(output)?)
 }
 
+#[expect(deprecated, reason = "`generate` and `age-keygen` create classic keys")]
 fn parse_recipient(text: &str) -> Result<Box<dyn Recipient>> {
     if let Ok(recipient) = text.parse::<age::x25519::Recipient>() {
         return Ok(Box::new(recipient));

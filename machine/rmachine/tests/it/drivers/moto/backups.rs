@@ -1,6 +1,5 @@
 //! Scheduled backups and the manual's restic example. SeaweedFS is the bucket, and Debian's `age` opens what is in it.
 
-use super::IMPORT_BUSYBOX;
 use super::rig::Cloud;
 
 /// The workstation, as the hosts reach it.
@@ -9,6 +8,7 @@ const CREDENTIALS: &str = "AWS_ACCESS_KEY_ID=operator AWS_SECRET_ACCESS_KEY=buck
 /// SeaweedFS's own view of the place, which needs no signature.
 const FILES: &str = "http://127.0.0.1:8888/buckets/backups/prod";
 const DOCKER: &str = "eval docker $(rmachine config a)";
+const IMPORT_BUSYBOX: &str = "tar -C /usr -c bin/busybox | docker import - localhost/box";
 const NOW: &str = "rmachine cluster backups now prod";
 const METRICS: &str = "for name in a b; do rmachine ssh $name sudo curl -s --unix-socket /run/fleet.sock http://fleet/metrics; done";
 const UNIT: &str = "[Service]\nExecStart=/bin/sleep 600\n";
@@ -92,7 +92,7 @@ fn wrong_settings_are_refused(cloud: &Cloud, set: &str) {
 fn add_work(cloud: &Cloud) {
     cloud.ok(&format!(
         "rmachine ssh a '{IMPORT_BUSYBOX}'; echo sesame | {DOCKER} secret create password -
-         {DOCKER} service create -d --no-resolve-image --constraint node.hostname==a --secret password box busybox sleep 600
+         {DOCKER} service create -d --no-resolve-image --constraint node.hostname==a --secret password localhost/box busybox sleep 600
          printf '{UNIT}' > idle.service; rmachine fleetctl start idle.service; rmachine kvctl put greeting hello"
     ));
 }
