@@ -120,7 +120,8 @@ impl Backups {
             self.adopt(settings);
         }
         let every = self.state().settings.every;
-        if !is_requested && self.started.elapsed() < every.min(WARM_UP) {
+        // A request ends the warm-up, so that its failure is followed by another attempt.
+        if self.state().requested == 0 && self.started.elapsed() < every.min(WARM_UP) {
             return;
         }
         let is_due = self.state().disk.poll(every, now(), self.started.elapsed());

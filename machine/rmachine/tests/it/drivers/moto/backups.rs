@@ -24,22 +24,27 @@ impl Cloud {
 
 #[test]
 #[ignore = "needs root and moto: `cargo xtask test` provides for it"]
-fn the_bucket_and_the_key_bring_back_a_lost_cluster() {
+fn managers_keep_their_schedule_and_report_failures() {
     let Some(cloud) = Cloud::start() else { return };
-    cloud.start_s3();
+    let set = prepare(&cloud);
     cloud.add_tool("age", "age");
-    cloud.create_prod("a b");
-    let recipient = cloud.ok("rmachine cluster backups keygen backup.key");
-    let set = format!(
-        "{CREDENTIALS} rmachine cluster backups set prod --keep 2 --to s3://backups/prod --endpoint http://{ADDRESS}:8333 \
-         --recipient {recipient}"
-    );
     wrong_settings_are_refused(&cloud, &set);
-    add_work(&cloud);
     cloud.ok(&set);
     the_schedule_keeps_two_of_each(&cloud);
     failures_are_problems_until_they_end(&cloud);
     a_demoted_manager_keeps_no_backup(&cloud);
+}
+
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn the_bucket_and_the_key_bring_back_a_lost_cluster() {
+    let Some(cloud) = Cloud::start() else { return };
+    let set = prepare(&cloud);
+    // Names have whole seconds.
+    cloud.ok(&format!("{set}; {NOW}; sleep 1"));
+    add_work(&cloud);
+    the_work_is_there(&cloud);
+    cloud.ok(NOW);
 
     let saved = uploaded(&cloud);
     cloud.ok("rmachine cluster rm -f prod; rm -r .rmachine");
@@ -65,6 +70,17 @@ fn the_bucket_and_the_key_bring_back_a_lost_cluster() {
     cloud.ok(&format!("rmachine cluster restore -f prod {own} --from b"));
     the_work_is_there(&cloud);
     cloud.ok("rmachine cluster backup prod - > piped.db; test ! -e ./-; kvctl snapshot status piped.db");
+}
+
+/// Creates the bucket, a cluster and a key. Returns the command that connects them.
+fn prepare(cloud: &Cloud) -> String {
+    cloud.start_s3();
+    cloud.create_prod("a b");
+    let recipient = cloud.ok("rmachine cluster backups keygen backup.key");
+    format!(
+        "{CREDENTIALS} rmachine cluster backups set prod --keep 2 --to s3://backups/prod --endpoint http://{ADDRESS}:8333 \
+         --recipient {recipient}"
+    )
 }
 
 #[track_caller]
