@@ -13,7 +13,7 @@ mod instance;
 mod network_config;
 mod output;
 mod parse;
-mod yaml;
+pub mod yaml;
 
 pub use files::{Entry, Files, NoFiles};
 pub use instance::parse_meta_data;

@@ -19,11 +19,11 @@ const MAX_EXPANDED: usize = 64 << 20;
 /// About what a node takes besides its text.
 const NODE_SIZE: usize = 256;
 
-pub(crate) type Result<T> = std::result::Result<T, Diagnostic>;
+pub type Result<T> = std::result::Result<T, Diagnostic>;
 
 /// A position in the user's file, and the path that leads there.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Place {
+pub struct Place {
     pub(crate) line: u32,
     pub(crate) column: u32,
     pub(crate) path: String,
@@ -31,8 +31,8 @@ pub(crate) struct Place {
 
 /// A value. That of a mapping entry has the position of its key.
 #[derive(Clone, Debug)]
-pub(crate) struct Node {
-    pub(crate) at: Place,
+pub struct Node {
+    pub at: Place,
     value: Value,
 }
 
@@ -52,7 +52,8 @@ enum Style {
     Binary,
 }
 
-pub(crate) fn parse(text: &str) -> Result<Node> {
+/// Reads one document, within limits on its depth and its expanded size.
+pub fn parse(text: &str) -> Result<Node> {
     let mut result = parse_strictly(text);
     let (mut text, mut parsed) = (Cow::Borrowed(text), 0);
     while let Some(repaired) = result.as_ref().err().and_then(|error| indentation::repair(&text, error)) {
@@ -207,31 +208,31 @@ impl Reader<'_> {
 }
 
 impl Node {
-    pub(crate) fn is_null(&self) -> bool {
+    pub fn is_null(&self) -> bool {
         matches!(self.value, Value::Null)
     }
 
-    pub(crate) fn is_list(&self) -> bool {
+    pub fn is_list(&self) -> bool {
         matches!(self.value, Value::List(_))
     }
 
-    pub(crate) fn is_map(&self) -> bool {
+    pub fn is_map(&self) -> bool {
         matches!(self.value, Value::Map(_))
     }
 
     /// The value of a key, unless it is null.
-    pub(crate) fn get(&self, key: &str) -> Option<&Node> {
+    pub fn get(&self, key: &str) -> Option<&Node> {
         self.entries().ok()?.find(|(name, _)| *name == key).map(|(_, node)| node)
     }
 
     /// As [`Node::get`], for a key that must be there.
-    pub(crate) fn require(&self, key: &str) -> Result<&Node> {
+    pub fn require(&self, key: &str) -> Result<&Node> {
         let found = self.entries()?.find(|(name, _)| *name == key).map(|(_, node)| node);
         found.ok_or_else(|| self.at.error(format!("`{key}` is missing")))
     }
 
     /// The entries of a mapping that are not null.
-    pub(crate) fn entries(&self) -> Result<impl Iterator<Item = (&str, &Node)>> {
+    pub fn entries(&self) -> Result<impl Iterator<Item = (&str, &Node)>> {
         let entries = match &self.value {
             Value::Map(entries) => entries.as_slice(),
             Value::Null => &[],
@@ -240,8 +241,14 @@ impl Node {
         Ok(entries.iter().filter(|(_, node)| !node.is_null()).map(|(name, node)| (name.as_str(), node)))
     }
 
+    /// The entries of a mapping that have no value, which [`Node::entries`] leaves out.
+    pub fn empty_entries(&self) -> impl Iterator<Item = (&str, &Node)> {
+        let entries = if let Value::Map(entries) = &self.value { entries.as_slice() } else { &[] };
+        entries.iter().filter(|(_, node)| node.is_null()).map(|(name, node)| (name.as_str(), node))
+    }
+
     /// The items of a list that are not null.
-    pub(crate) fn items(&self) -> Result<impl Iterator<Item = &Node>> {
+    pub fn items(&self) -> Result<impl Iterator<Item = &Node>> {
         match &self.value {
             Value::List(items) => Ok(items.iter().filter(|item| !item.is_null())),
             _ => Err(hint(self.mismatch("a list"), "begin each item with `- `")),
@@ -249,11 +256,11 @@ impl Node {
     }
 
     /// The items of a list, or a single value as a list of one.
-    pub(crate) fn one_or_more(&self) -> Vec<&Node> {
+    pub fn one_or_more(&self) -> Vec<&Node> {
         self.items().map_or_else(|_| vec![self], Iterator::collect)
     }
 
-    pub(crate) fn text(&self) -> Result<&str> {
+    pub fn text(&self) -> Result<&str> {
         match &self.value {
             Value::Scalar(text, Style::Plain | Style::Quoted) => Ok(text),
             Value::Map(_) => Err(hint(self.mismatch("a string"), "quote a string that contains `: `")),
@@ -270,7 +277,7 @@ impl Node {
     }
 
     /// Also the spellings of YAML 1.1.
-    pub(crate) fn boolean(&self) -> Result<bool> {
+    pub fn boolean(&self) -> Result<bool> {
         match self.text().map(str::to_ascii_lowercase).as_deref() {
             Ok("true" | "yes" | "y" | "on") => Ok(true),
             Ok("false" | "no" | "n" | "off") => Ok(false),
@@ -367,7 +374,7 @@ impl Place {
     }
 
     /// Without a file name, which [`crate::parse`] adds.
-    pub(crate) fn error(&self, message: impl Into<String>) -> Diagnostic {
+    pub fn error(&self, message: impl Into<String>) -> Diagnostic {
         Diagnostic {
             severity: Severity::Error,
             file: String::new(),
@@ -384,6 +391,7 @@ impl Place {
     }
 }
 
-pub(crate) fn hint(diagnostic: Diagnostic, hint: impl Into<String>) -> Diagnostic {
+/// Adds what the user can do next.
+pub fn hint(diagnostic: Diagnostic, hint: impl Into<String>) -> Diagnostic {
     Diagnostic { hint: hint.into(), ..diagnostic }
 }
