@@ -23,6 +23,7 @@ pub(super) enum Part {
     Kv,
     Fleet,
     Mesh,
+    Apply,
     Kubernetes,
     Socket,
     Machine,
@@ -46,6 +47,7 @@ impl Part {
             Self::Kv => figures_of(program("kv-bench")?, &["--writes", "--kubernetes"])?,
             Self::Fleet => figures_of(program("fleet-sim")?, &["--machines=5000"])?,
             Self::Mesh => super::mesh::figures()?,
+            Self::Apply => apply()?,
             Self::Kubernetes => super::kubernetes::figures()?,
             Self::Socket => super::socket::figures()?,
             Self::Machine => machine()?,
@@ -75,6 +77,12 @@ fn figures_of(mut bench: Command, flags: &[&str]) -> Result<Value> {
 fn by_name(report: &Value) -> Value {
     let rows = report["rows"].as_array().into_iter().flatten();
     rows.filter_map(|row| Some((row["name"].as_str()?, row.clone()))).collect()
+}
+
+fn apply() -> Result<Value> {
+    let mut example =
+        cargo::cargo(["run", "--quiet", "--release", "-p", "apply-core", "--example", "planning"]);
+    serde_json::from_str(&cargo::output(&mut example)?).context("the example printed no JSON")
 }
 
 fn machine() -> Result<Value> {

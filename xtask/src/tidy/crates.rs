@@ -16,6 +16,7 @@ const TEST_SUPPORT: &[&str] = &["must-run", "test-kit"];
 /// Crates that take time, disk and network as arguments.
 pub(crate) const PURE: &[&str] = &[
     "access-core",
+    "apply-core",
     "autoscale-core",
     "backup-core",
     "cluster-core",

@@ -1,0 +1,142 @@
+//! The keys that stand for flags. Each flag's own parser checks its values.
+
+use std::error::Error as _;
+
+use clap::{Arg, ArgAction, Command};
+use hostos_translate::yaml::{Node, Place, Result, hint};
+
+use super::{Host, check_keys, filled};
+
+/// How the names of flags end whose values must not be in the file.
+const SECRET_ENDINGS: [&str; 6] =
+    ["-token", "-secret", "-secret-key", "secret-access-key", "-api-key", "-password"];
+
+/// A flag with its values. Paths are absolute, references are resolved, and a switch has `true` or `false`.
+#[non_exhaustive]
+pub struct Setting {
+    pub at: Place,
+    /// Without the dashes.
+    pub flag: String,
+    pub values: Vec<String>,
+}
+
+impl Setting {
+    /// As on a command line.
+    pub fn words(&self) -> impl Iterator<Item = String> {
+        self.values.iter().map(|value| format!("--{}={value}", self.flag))
+    }
+}
+
+/// A flag's key in the file.
+pub fn key(flag: &Arg) -> &str {
+    let long = flag.get_long().unwrap_or_default();
+    long.strip_prefix("kubernetes-").unwrap_or(long)
+}
+
+/// Whether its value must come from a variable or a file.
+pub fn is_secret(flag: &Arg) -> bool {
+    !is_switch(flag) && SECRET_ENDINGS.iter().any(|ending| key(flag).ends_with(ending))
+}
+
+/// Whether it can be repeated.
+pub fn is_list(flag: &Arg) -> bool {
+    matches!(flag.get_action(), ArgAction::Append)
+}
+
+/// Whether it takes no value on a command line.
+pub fn is_switch(flag: &Arg) -> bool {
+    !flag.get_action().takes_values()
+}
+
+/// Whether its value may be a path of the workstation.
+pub fn may_be_path(flag: &Arg) -> bool {
+    matches!(value_name(flag), "FILE" | "DIR" | "IMAGE" | "DIR|ID")
+}
+
+/// Returns why a flag refuses a value.
+pub fn check(flag: &Arg, value: &str) -> std::result::Result<(), String> {
+    let alone = Arg::new("value").long("value").value_parser(flag.get_value_parser().clone());
+    let command = Command::new("check").arg(alone.value_delimiter(flag.get_value_delimiter()));
+    let Err(error) = command.try_get_matches_from(["check", &format!("--value={value}")]) else {
+        return Ok(());
+    };
+    Err(error.source().map_or_else(|| format!("use {}", choices(flag).join(" or ")), ToString::to_string))
+}
+
+pub(super) fn choices(flag: &Arg) -> Vec<String> {
+    let values = flag.get_value_parser().possible_values();
+    values.into_iter().flatten().map(|value| value.get_name().to_owned()).collect()
+}
+
+/// The settings of a mapping, which may also have the keys `others`.
+pub(super) fn read(node: &Node, flags: &[Arg], others: &[&str], host: &dyn Host) -> Result<Vec<Setting>> {
+    let known: Vec<&str> = others.iter().copied().chain(flags.iter().map(key)).collect();
+    check_keys(node, &known)?;
+    let mut settings = Vec::new();
+    for flag in flags {
+        let Some(node) = node.get(key(flag)) else { continue };
+        let items = if is_list(flag) { node.one_or_more() } else { vec![node] };
+        settings.push(Setting {
+            at: node.at.clone(),
+            flag: flag.get_long().unwrap_or_default().to_owned(),
+            values: items.into_iter().map(|item| value(flag, item, host)).collect::<Result<_>>()?,
+        });
+    }
+    Ok(settings)
+}
+
+/// An image is named by a directory, or else by a word such as its version.
+pub(super) fn image(text: &str, host: &dyn Host) -> String {
+    if text.contains('/') && !text.contains("://") { host.path(text) } else { text.to_owned() }
+}
+
+fn value(flag: &Arg, node: &Node, host: &dyn Host) -> Result<String> {
+    if is_switch(flag) {
+        return Ok(node.boolean()?.to_string());
+    }
+    let key = key(flag);
+    let text = if node.is_map() {
+        referenced(node, host)?
+    } else if is_secret(flag) {
+        let error = node.at.error(format!("`{key}` is a secret, which must not be in this file"));
+        return Err(hint(error, "write `{ env: VARIABLE }` or `{ file: PATH }`"));
+    } else {
+        filled(node)?.to_owned()
+    };
+    let text = match value_name(flag) {
+        "FILE" | "DIR" => host.path(&text),
+        "IMAGE" | "DIR|ID" => image(&text, host),
+        _ => text,
+    };
+    match check(flag, &text) {
+        Ok(()) => Ok(text),
+        // The reason may quote the value.
+        Err(_) if node.is_map() => Err(node.at.error(format!("`{key}` refers to a value that is not valid"))),
+        Err(reason) => Err(node.at.error(format!("`{text}` is not a valid `{key}`: {reason}"))),
+    }
+}
+
+/// The value of `{ env: NAME }` or `{ file: PATH }`.
+fn referenced(node: &Node, host: &dyn Host) -> Result<String> {
+    let value = match node.entries()?.collect::<Vec<_>>()[..] {
+        [("env", name)] => {
+            let name = filled(name)?;
+            host.variable(name).ok_or_else(|| format!("the variable {name} is not set"))
+        }
+        [("file", path)] => {
+            let path = host.path(filled(path)?);
+            host.read(&path).and_then(|text| match text.trim_end_matches(['\r', '\n']) {
+                "" => Err(format!("{path} is empty")),
+                text => Ok(text.to_owned()),
+            })
+        }
+        _ => {
+            Err("expected a value as on the command line, `{ env: VARIABLE }` or `{ file: PATH }`".to_owned())
+        }
+    };
+    value.map_err(|problem| node.at.error(problem))
+}
+
+fn value_name(flag: &Arg) -> &str {
+    flag.get_value_names().and_then(<[_]>::first).map_or("", |name| name.as_str())
+}

@@ -1,0 +1,154 @@
+//! The two sides that are compared. A value that either side lacks is not compared.
+//!
+//! Options and contents may hold secrets, so these types have no `Debug`, and steps name only their keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_core::Role;
+use machine_types::MachineName;
+
+/// The labels of a swarm node.
+pub type Labels = BTreeMap<String, String>;
+
+/// What the file describes.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct Desired {
+    /// In the file's order, with at least one manager.
+    pub machines: Vec<DesiredMachine>,
+    /// Those of one kind are stored in this order.
+    pub objects: Vec<Object>,
+    /// The kinds of which the file lists all objects, so that any other is surplus.
+    pub listed: BTreeSet<Kind>,
+}
+
+/// A machine of the file.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct DesiredMachine {
+    pub name: MachineName,
+    /// The index of its entry in the file. The machines of an entry are created together.
+    pub group: usize,
+    pub role: Role,
+    pub labels: Option<Labels>,
+    /// By key, spelled as the observed ones are.
+    pub options: BTreeMap<String, String>,
+    pub release: Option<String>,
+}
+
+impl DesiredMachine {
+    /// A machine of which only the role matters.
+    pub fn new(name: MachineName, group: usize, role: Role) -> Self {
+        Self { name, group, role, labels: None, options: BTreeMap::new(), release: None }
+    }
+}
+
+/// The cluster as it is. The default is a cluster that does not exist.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct Observed {
+    pub machines: Vec<ObservedMachine>,
+    /// The number of the store's voters, including those whose machine is unknown.
+    pub voters: usize,
+    /// How many of the voters answer.
+    pub serving: usize,
+    pub objects: Vec<Object>,
+}
+
+/// A machine of the cluster.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct ObservedMachine {
+    pub name: MachineName,
+    pub state: State,
+    /// The role that was last requested for it, which its vote follows.
+    pub role: Role,
+    /// Whether it is a voter of the store.
+    pub votes: bool,
+    /// Whether it is a voter that answers.
+    pub serves: bool,
+    pub labels: Labels,
+    /// By key, each with what it takes to change it.
+    pub options: BTreeMap<String, (String, Change)>,
+    pub release: Option<String>,
+    /// Whether an upgrade has begun and not ended. It may hold up those of other machines.
+    pub is_upgrading: bool,
+}
+
+impl ObservedMachine {
+    /// A healthy machine of this role.
+    pub fn new(name: MachineName, role: Role) -> Self {
+        Self {
+            name,
+            state: State::Running,
+            role,
+            votes: role == Role::Manager,
+            serves: role == Role::Manager,
+            labels: Labels::new(),
+            options: BTreeMap::new(),
+            release: None,
+            is_upgrading: false,
+        }
+    }
+}
+
+/// Where a machine is in its life.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum State {
+    /// Its creation was interrupted.
+    Unfinished,
+    /// It is finished, but its entry into the cluster was interrupted.
+    Joining,
+    Running,
+    /// It is off, and its driver can start it.
+    Stopped,
+    /// It does not work, and needs its administrator.
+    Down,
+    /// Its removal or reinstallation was interrupted after it had left the cluster.
+    Departed,
+}
+
+/// What it takes to change an option of a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Change {
+    /// The machine keeps running.
+    Live,
+    Restart,
+    /// The same computer is erased.
+    Reinstall,
+    /// The machine is removed and created again.
+    Replace,
+    /// Only new machines get the value.
+    Never,
+}
+
+/// What a cluster has besides machines, in the order in which the kinds are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Kind {
+    Address,
+    Kubernetes,
+    Unit,
+    Stack,
+    /// A service that its stack's files no longer have.
+    Service,
+}
+
+/// Something of a cluster that is stored as a whole.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Object {
+    pub kind: Kind,
+    /// Empty if a cluster has only one of its kind.
+    pub name: String,
+    /// Any text that differs exactly if the object must be stored again.
+    pub content: String,
+}
+
+impl Object {
+    pub fn new(kind: Kind, name: impl Into<String>, content: impl Into<String>) -> Self {
+        Self { kind, name: name.into(), content: content.into() }
+    }
+}

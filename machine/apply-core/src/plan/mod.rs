@@ -1,0 +1,68 @@
+//! Compares a file with a cluster.
+//!
+//! Stopped machines and interrupted changes of membership hide what the cluster has, so they get a partial plan of their
+//! own. Otherwise the machines change first, and then what runs on them. Hash maps keep the time linear; they are never
+//! iterated, so equal inputs give equal plans.
+
+mod machines;
+#[cfg(test)]
+mod simulation;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{HashMap, HashSet};
+
+use crate::{Desired, Note, Object, Observed, Step};
+
+/// The way from a cluster to its file.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Plan {
+    /// Each relies on the success of those before it.
+    pub steps: Vec<Step>,
+    pub notes: Vec<Note>,
+    /// Whether the rest can be planned only after these steps.
+    pub is_partial: bool,
+}
+
+/// The steps that lead to `desired`. Without `prune` none of them removes or erases anything. The store keeps its
+/// majority throughout, except while the only manager restarts.
+pub fn plan(desired: &Desired, observed: &Observed, prune: bool) -> Plan {
+    let machines = machines::Planner::new(desired, observed, prune);
+    let steps = machines.repairs();
+    if !steps.is_empty() {
+        return Plan { steps, is_partial: true, ..Plan::default() };
+    }
+    if !machines.has_quorum() {
+        return Plan { notes: vec![Note::NoQuorum], ..Plan::default() };
+    }
+    let mut plan = machines.plan();
+    plan_objects(desired, observed, prune, &mut plan);
+    plan
+}
+
+fn plan_objects(desired: &Desired, observed: &Observed, prune: bool, plan: &mut Plan) {
+    let wanted: HashSet<_> = desired.objects.iter().map(|it| (it.kind, &it.name)).collect();
+    let present: HashMap<_, _> =
+        observed.objects.iter().map(|it| ((it.kind, &it.name), &it.content)).collect();
+    // Removals come first, because a successor may need the same port.
+    for Object { kind, name, .. } in &observed.objects {
+        if desired.listed.contains(kind) && !wanted.contains(&(*kind, name)) {
+            let step = Step::Delete(*kind, name.clone());
+            if prune {
+                plan.steps.push(step);
+            } else {
+                plan.notes.push(Note::NeedsPrune(step));
+            }
+        }
+    }
+    let mut objects = Vec::from_iter(&desired.objects);
+    objects.sort_by_key(|object| object.kind);
+    for Object { kind, name, content } in objects {
+        match present.get(&(*kind, name)) {
+            None => plan.steps.push(Step::Add(*kind, name.clone())),
+            Some(stored) if *stored != content => plan.steps.push(Step::Update(*kind, name.clone())),
+            Some(_) => {}
+        }
+    }
+}

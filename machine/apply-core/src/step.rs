@@ -1,0 +1,157 @@
+//! The parts of a plan, and how they are shown.
+
+use std::fmt;
+
+use cluster_core::Role;
+use machine_types::MachineName;
+
+use crate::{Kind, Labels};
+
+/// One change, which a command of its own could also make. `keys` are the options that differ.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step {
+    Start(Vec<MachineName>),
+    /// Creates or finishes machines of one entry of the file.
+    Create {
+        names: Vec<MachineName>,
+        role: Role,
+    },
+    Join {
+        name: MachineName,
+        role: Role,
+    },
+    SetRole {
+        name: MachineName,
+        role: Role,
+    },
+    /// Replaces all labels.
+    Label {
+        name: MachineName,
+        labels: Labels,
+    },
+    Set {
+        name: MachineName,
+        keys: Vec<String>,
+    },
+    SetAndRestart {
+        name: MachineName,
+        keys: Vec<String>,
+    },
+    Upgrade {
+        name: MachineName,
+        from: String,
+        to: String,
+    },
+    Reinstall {
+        name: MachineName,
+        keys: Vec<String>,
+    },
+    /// With `keys`, a later step creates the machine again.
+    Remove {
+        name: MachineName,
+        keys: Vec<String>,
+    },
+    Add(Kind, String),
+    Update(Kind, String),
+    Delete(Kind, String),
+}
+
+/// A difference that the plan leaves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Note {
+    NeedsPrune(Step),
+    /// These options of a machine apply only when it is created.
+    Keeps {
+        name: MachineName,
+        keys: Vec<String>,
+    },
+    /// The step would leave the store without a majority.
+    NeedsManagers(Step),
+    Down(MachineName),
+    NoQuorum,
+}
+
+impl Note {
+    /// Whether the run has failed to do what was requested.
+    pub fn is_problem(&self) -> bool {
+        match self {
+            Self::NeedsPrune(_) | Self::Keeps { .. } => false,
+            Self::NeedsManagers(_) | Self::Down(_) | Self::NoQuorum => true,
+        }
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Start(names) => write!(f, "start {}", list(names)),
+            Self::Create { names, role } => {
+                let plural = if names.len() == 1 { "" } else { "s" };
+                write!(f, "create {}{plural} {}", noun(*role), list(names))
+            }
+            Self::Join { name, role } => write!(f, "let {name} join as a {}", noun(*role)),
+            Self::SetRole { name, role } => write!(f, "make {name} a {}", noun(*role)),
+            Self::Label { name, labels } if labels.is_empty() => write!(f, "remove the labels of {name}"),
+            Self::Label { name, labels } => {
+                let pairs: Vec<_> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+                write!(f, "set the labels of {name} to {}", pairs.join(", "))
+            }
+            Self::Set { name, keys } => write!(f, "change {} of {name}", keys.join(", ")),
+            Self::SetAndRestart { name, keys } => {
+                write!(f, "restart {name} to change its {}", keys.join(", "))
+            }
+            Self::Upgrade { name, from, to } if from == to => write!(f, "finish the upgrade of {name}"),
+            Self::Upgrade { name, from, to } => write!(f, "upgrade {name} from {from} to {to}"),
+            Self::Reinstall { name, keys } => {
+                write!(f, "erase and reinstall {name} to change its {}", keys.join(", "))
+            }
+            Self::Remove { name, keys } if keys.is_empty() => {
+                write!(f, "remove machine {name} with its volumes")
+            }
+            Self::Remove { name, keys } => {
+                write!(f, "remove machine {name} with its volumes to change its {}", keys.join(", "))
+            }
+            Self::Add(kind, name) => write!(f, "add {}", object(*kind, name)),
+            Self::Update(kind, name) => write!(f, "update {}", object(*kind, name)),
+            Self::Delete(kind, name) => write!(f, "remove {}", object(*kind, name)),
+        }
+    }
+}
+
+impl fmt::Display for Note {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NeedsPrune(step) => write!(f, "`--prune` would {step}"),
+            Self::Keeps { name, keys } => {
+                write!(f, "{name} keeps its {}: only new machines get the file's value", keys.join(", "))
+            }
+            Self::NeedsManagers(step) => {
+                write!(f, "cannot {step}: the cluster would lose its quorum; add or repair a manager first")
+            }
+            Self::Down(name) => {
+                write!(f, "{name} is down: repair it, or `rmachine rm {name}` and apply again")
+            }
+            Self::NoQuorum => write!(f, "the cluster has no quorum"),
+        }
+    }
+}
+
+fn list(names: &[MachineName]) -> String {
+    names.iter().map(MachineName::as_str).collect::<Vec<_>>().join(", ")
+}
+
+fn noun(role: Role) -> &'static str {
+    if role == Role::Manager { "manager" } else { "worker" }
+}
+
+fn object(kind: Kind, name: &str) -> String {
+    match kind {
+        Kind::Address => format!("floating address {name}"),
+        Kind::Kubernetes => "Kubernetes".to_owned(),
+        Kind::Unit => format!("unit {name}"),
+        Kind::Stack => format!("stack {name}"),
+        Kind::Service => format!("service {name}"),
+    }
+}
