@@ -4,7 +4,7 @@ mod converge;
 mod more;
 mod secret;
 mod service;
-mod stack;
+pub(crate) mod stack;
 mod swarm;
 mod tasks;
 

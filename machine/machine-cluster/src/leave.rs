@@ -87,7 +87,7 @@ pub(crate) fn remove_file(path: PathBuf) -> Result<(), Failure> {
 }
 
 /// Waits until a machine's units and tasks have moved to others, if there are any.
-fn drain(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
+pub fn drain(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
     let stored = cluster::load(context, cluster)?;
     let id = stored.members.get(name).and_then(|member| member.machine);
     let Some(id) = id else { return Ok(()) };

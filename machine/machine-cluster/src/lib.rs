@@ -51,6 +51,7 @@ pub mod roles;
 pub mod roster;
 pub mod rotation;
 pub mod routing;
+pub mod stacks;
 pub mod switch;
 pub mod turn;
 pub mod users;

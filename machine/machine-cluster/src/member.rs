@@ -216,6 +216,13 @@ pub fn wait_until_voting(
     mark_complete(context, plan, name)
 }
 
+/// Completes the entry of a manager whose kv runs, after its command was interrupted in [`wait_until_voting`].
+pub fn finish_joining(context: &Context, cluster: &MachineName, machine: &Machine) -> Result<(), Failure> {
+    let name = &machine.record.name;
+    let plan = Plan::of_one(cluster, name, Entry::Join, MemberRole::Manager);
+    wait_until_voting(context, &plan, machine, &Printer::new(name))
+}
+
 /// Waits until the fleet sees a worker.
 pub fn wait_until_working(
     context: &Context,

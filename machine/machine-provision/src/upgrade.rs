@@ -15,6 +15,13 @@ pub fn has_daemons(shell: &Shell) -> bool {
     shell.root(&format!("test -x {BIN}/hostbox")).is_ok()
 }
 
+/// The SHA-256 of the host's `hostbox` in hex, and whether the upgrade to it is unfinished.
+pub fn installed_daemons(shell: &Shell) -> Result<(String, bool), DriverError> {
+    let output = shell.root(&format!("cd {BIN} && sha256sum hostbox && ls"))?;
+    let digest = output.split_whitespace().next().unwrap_or_default();
+    Ok((digest.to_owned(), output.lines().any(|file| file == "hostbox.previous")))
+}
+
 /// Installs `hostbox` and restarts the daemons that are enabled. `false` if the host has it already.
 pub fn upgrade(shell: &Shell, hostbox: &Path, session: &Session<'_>) -> Result<bool, DriverError> {
     let keep = format!(

@@ -43,13 +43,30 @@ pub(crate) const GROUPS: Groups = &[
     ),
     (
         "Clusters",
-        &["cluster", "kubeconfig", "fleetctl", "kvctl", "etcdctl", "monitoring", "pxe", "discovery", "swarm"],
+        &[
+            "apply",
+            "cluster",
+            "kubeconfig",
+            "fleetctl",
+            "kvctl",
+            "etcdctl",
+            "monitoring",
+            "pxe",
+            "discovery",
+            "swarm",
+        ],
     ),
     ("More", &["active", "completion", "config", "image", "provision", "regenerate-certs", "version"]),
 ];
 
 /// Lines below the flags of a command.
 pub(crate) const EXAMPLES: &[(&str, &str)] = &[
+    (
+        "apply",
+        "rmachine apply --dry-run cluster.yaml
+         rmachine apply --yes --prune cluster.yaml
+         rmachine apply --schema > cluster.schema.json",
+    ),
     ("console", "rmachine console web"),
     (
         "reinstall",

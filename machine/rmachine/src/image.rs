@@ -17,6 +17,8 @@ use machine_store::Image;
 
 /// Images are of the same release as this program, where there is a choice.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// In a cluster's file, the release that this program gives to machines by default.
+pub(crate) const CURRENT: &str = "current";
 /// The web server with releases, each in a directory named by its version.
 const SERVER: &str = "RMACHINE_RELEASE_URL";
 /// The public key that they are signed with: a file or its text.
@@ -43,6 +45,43 @@ pub(crate) fn choose_metal(
         Some(_) => choose(context, wanted, arch),
         None => hold(find_metal(context, arch)?, arch),
     }
+}
+
+/// The image of a cluster file's `release`: [`CURRENT`], a directory, an id, or a version, which is fetched if need be.
+pub(crate) fn of_release(
+    context: &Context,
+    release: &str,
+    flavor: Flavor,
+    arch: Option<Arch>,
+) -> Result<Image, Failure> {
+    if release == CURRENT {
+        return if flavor == Flavor::Vm {
+            choose(context, None, arch)
+        } else {
+            choose_metal(context, None, arch)
+        };
+    }
+    let images = Image::list(&context.store)?;
+    if release.contains('/') || images.iter().any(|image| image.id == release) {
+        return choose(context, Some(release), arch);
+    }
+    let arch = arch.unwrap_or(Arch::NATIVE);
+    let fits = |image: &&Image| image.manifest.flavor == flavor && image.manifest.check_arch(arch).is_ok();
+    if let Some(image) = images.iter().filter(fits).rfind(|image| has_version(image, release)) {
+        return choose(context, Some(&image.id), Some(arch));
+    }
+    if release == VERSION {
+        let own = of_release(context, CURRENT, flavor, Some(arch))?;
+        if has_version(&own, release) {
+            return Ok(own);
+        }
+    }
+    let directory = arch.release_directory(flavor);
+    let server = server().ok_or_else(|| {
+        Failure::new(format!("there is no `{directory}` image of release {release}"))
+            .hint(format!("add it with `rmachine image add DIR`, or set {SERVER}"))
+    })?;
+    hold(fetch(context, &machine_release::image_url(&server, release, &directory), Some(arch))?, Some(arch))
 }
 
 /// As [`choose_metal`], for an image that computers boot as the installer. It checks its own signature before it installs.

@@ -15,6 +15,7 @@ mod guide;
 mod image;
 mod kernel_age;
 mod kubernetes_flags;
+mod manager;
 mod misuse;
 mod named;
 mod start;

@@ -74,8 +74,17 @@ fn load(name: &str, files: &[String]) -> Result<Stack, CliError> {
         let added = content.and_then(|content| stack.add(&content, &ThisHost));
         added.map_err(|problem| CliError::Usage(format!("{file}: {problem}")))?;
     }
-    stack.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     Ok(stack)
+}
+
+/// Checks a stack's files without an engine, and returns the specs that a deploy would store, each with its kind:
+/// `secret`, `config`, `network` or `service`. They hold the secrets' data, and names in place of ids.
+pub fn stack_specs(name: &str, paths: &[String]) -> Result<Vec<(&'static str, Value)>, String> {
+    let stack = load(name, paths).map_err(|error| error.to_string())?;
+    let mut specs = files(&stack).map_err(|error| error.to_string())?;
+    specs.extend(stack.networks()?.into_iter().filter_map(|network| Some(("network", network.spec?))));
+    specs.extend(stack.services(&|_, name| Ok(name.to_owned()))?.into_iter().map(|spec| ("service", spec)));
+    Ok(specs)
 }
 
 fn label(stack: &str) -> Result<(&'static str, String), CliError> {
@@ -100,6 +109,7 @@ fn deploy(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     }
     // All that the files can get wrong is found before anything is changed.
     let stack = load(&name, &options.many("compose-file"))?;
+    stack.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     let (files, networks) = (files(&stack)?, stack.networks().map_err(CliError::Usage)?);
     let is_own =
         |kind: &str, name: &str| files.iter().any(|(its, spec)| *its == kind && spec["Name"] == name);

@@ -44,6 +44,8 @@ enum Action {
     Ls(Listing),
     /// Print the details of a cluster
     Show(Name),
+    /// Write the file with which `apply` manages a cluster
+    Export(super::apply::export::Export),
     /// Print the cluster's join token
     Token(Token),
     /// Manage the people and CI jobs that may use a cluster
@@ -205,6 +207,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Action::Create(args) => create(context, &args.name),
         Action::Ls(args) => list(context, args),
         Action::Show(args) => show(context, &args.name),
+        Action::Export(args) => super::apply::export::run(context, args),
         Action::Token(args) => token(context, args),
         Action::User(args) => user::run(context, args),
         Action::Login(args) => login::run(context, args),

@@ -4,6 +4,7 @@
 mod demotion;
 pub(crate) mod engine;
 mod flags;
+pub(super) mod from_file;
 mod kubernetes;
 mod membership;
 mod mounts;

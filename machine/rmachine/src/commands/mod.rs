@@ -2,6 +2,7 @@
 //! completion follow from the row.
 
 pub(crate) mod active;
+mod apply;
 mod background;
 pub(crate) mod certs;
 pub(crate) mod clone;
@@ -84,6 +85,8 @@ macro_rules! commands {
 commands! {
     /// Print the machine that docker talks to now
     Active(active::Active) => active::run,
+    /// Create or change a cluster so that it matches a file
+    Apply(apply::Apply) => apply::run,
     /// Start the machines that `set --autostart` marked
     #[command(hide = true)]
     Autostart(background::Autostart) => |context, args| {

@@ -117,6 +117,12 @@ fn begin(
     create::run(context, &create)
 }
 
+/// Whether an interrupted reinstallation has taken this machine off that cluster.
+pub(super) fn has_left(machine: &Machine, cluster: &MachineName) -> bool {
+    let Ok(Some(plan)) = stored_plan(&machine.place.dir.join(PLAN)) else { return false };
+    plan.former_id == machine.record.id && plan.membership.is_some_and(|it| it.cluster == *cluster)
+}
+
 fn stored_plan(path: &Path) -> Result<Option<Plan>, Failure> {
     if !machine_store::is_there(path)? {
         return Ok(None);

@@ -65,6 +65,13 @@ pub(crate) fn remove_all(context: &Context, names: &[MachineName]) -> Result<Vec
     Removal::check(context, &words, true, Answer::Yes)?.perform(context)
 }
 
+/// Removes a machine that the user has confirmed. Unlike `-y`, that does not permit the loss of a majority.
+pub(super) fn remove_confirmed(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
+    Removal::check(context, &[name.to_string()], false, Answer::Open)?
+        .perform(context)
+        .map(|_| ExitCode::SUCCESS)
+}
+
 /// What a removal will do. Until it is performed nothing has changed.
 struct Removal {
     machines: Vec<MachineName>,

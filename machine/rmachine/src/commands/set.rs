@@ -1,6 +1,6 @@
 //! `rmachine set`: changes a machine that exists already. Each topic has its flags and its work in a file below.
 
-mod engine;
+pub(super) mod engine;
 mod engine_files;
 mod resources;
 
@@ -11,6 +11,7 @@ use machine_control::context::Context;
 use machine_control::emulation::Change;
 use machine_control::failure::Failure;
 use machine_control::machine::{Machine, READY_LIMIT, locked, name_or_default};
+use machine_types::MachineName;
 use machine_workstation::settings::Sharing;
 use machine_workstation::{autostart, ports, sleep};
 
@@ -89,6 +90,17 @@ pub(crate) fn run(context: &Context, args: &Set) -> Result<ExitCode, Failure> {
         eprintln!("hint: it runs on as it is until `rmachine restart {name}`");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails if the machine cannot get the requested memory, CPUs or disk. It changes nothing.
+pub(super) fn check_resources(context: &Context, machine: &Machine, args: &Set) -> Result<(), Failure> {
+    args.resources.check(context, machine)
+}
+
+/// Stores the changes, for a caller that then restarts the machine.
+pub(super) fn for_restart(context: &Context, name: &MachineName, args: &Set) -> Result<(), Failure> {
+    let (mut machine, _lock) = locked(context, name)?;
+    change(context, &mut machine, args).map(drop)
 }
 
 /// Checks every topic, and only then applies them. Returns whether something takes effect at the next start only.

@@ -48,16 +48,19 @@ pub(crate) fn run(context: &Context, program: &str, args: &Tool) -> Result<ExitC
         return fleet_ssh::run(context, &name, &words);
     }
     let words = if program == "fleetctl" { words.to_vec() } else { without_cluster_flag(words) };
+    let error = for_cluster(context, program, &name)?.args(words).exec();
+    Err(Failure::because(format!("could not start {program}"), &error))
+}
+
+/// The program with the variables that point it to a cluster.
+pub(super) fn for_cluster(context: &Context, program: &str, name: &MachineName) -> Result<Command, Failure> {
     let mut command = find(program)?;
-    for (variable, value) in cluster_variables(context, &name, None)? {
-        command.env(variable, value);
-    }
+    command.envs(cluster_variables(context, name, None)?);
     if std::env::var_os("FLEETCTL_REQUEST_TIMEOUT").is_none() {
         // Emulated machines take their time.
         command.env("FLEETCTL_REQUEST_TIMEOUT", "15");
     }
-    let error = command.args(words).exec();
-    Err(Failure::because(format!("could not start {program}"), &error))
+    Ok(command)
 }
 
 /// Whether no cluster is needed: what stands behind a command's own words may be for a machine.

@@ -2,6 +2,7 @@
 //!
 //! Machines of one cluster take turns, and the first failure ends the upgrade of that cluster.
 
+pub(super) mod comparison;
 mod coordinator;
 mod daemons;
 mod direct;

@@ -31,6 +31,31 @@ fn commands_print_what_the_scripts_say() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+#[test]
+fn the_published_schema_is_that_of_apply() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/cluster.schema.json");
+    let printed = Command::new(env!("CARGO_BIN_EXE_rmachine")).args(["apply", "--schema"]).output().unwrap();
+    assert!(printed.status.success(), "{printed:?}");
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        std::fs::write(&path, &printed.stdout).unwrap();
+    }
+    assert!(std::fs::read(&path).unwrap() == printed.stdout, "UPDATE_GOLDEN=1 rewrites {}", path.display());
+}
+
+#[test]
+fn the_cluster_files_of_the_reference_have_a_plan() {
+    let page = include_str!("../../../../docs/reference/cluster-file.md");
+    let files: Vec<_> = page.split("```").filter_map(|block| block.strip_prefix("yaml\n")).collect();
+    assert!(!files.is_empty());
+    for file in files {
+        let store = tempfile::tempdir().unwrap();
+        std::fs::write(store.path().join("cluster.yaml"), file).unwrap();
+        let mut output = String::new();
+        run(store.path(), "ENGINE", "HCLOUD_TOKEN=t rmachine apply --dry-run", &mut output);
+        assert!(output.starts_with("Plan for the new cluster"), "{file}{output}");
+    }
+}
+
 /// The script with what its commands really print.
 fn play(script: &str) -> String {
     let store = tempfile::tempdir().expect("a directory");

@@ -1,5 +1,6 @@
 //! The manual is true: its example configs have their effect, and its first pages work when they are pasted.
 
+mod apply;
 mod configs;
 mod hub;
 mod markdown;
@@ -14,7 +15,7 @@ use system_tests::ran;
 /// Unlike the stories, this runs in CI, so that a page cannot lose its test unnoticed.
 #[test]
 fn every_block_is_in_a_story_or_says_why_not() -> Result<()> {
-    for page in [pages::README, pages::FIRST_HOUR] {
+    for page in [pages::README, pages::FIRST_HOUR, pages::APPLY] {
         for block in markdown::read(page)? {
             let is_run = pages::STORIES.iter().any(|story| story.page == page && story.has(&block));
             ensure!(

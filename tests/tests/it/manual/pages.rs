@@ -1,4 +1,4 @@
-//! Runs the commands of the README and of "Your first hour" as they stand, as an ordinary user in an empty directory.
+//! Runs the commands of the README, of "Your first hour" and of some guides as they stand, as an ordinary user in an empty directory.
 //!
 //! Nothing is retried or waited for here: where a reader would have to wait, the page's commands must.
 
@@ -10,6 +10,7 @@ use super::markdown::{self, Block};
 
 pub(super) const README: &str = "README.md";
 pub(super) const FIRST_HOUR: &str = "docs/start/getting-started.md";
+pub(super) const APPLY: &str = "docs/guides/apply.md";
 const SECONDS_PER_BLOCK: &str = "1200";
 
 /// Sections of a page that need nothing from its others.
@@ -27,7 +28,17 @@ const SERVICE: Story = Story {
     page: FIRST_HOUR,
     sections: &["Run a service on three machines", "Lose a machine", "Remove the cluster"],
 };
-pub(super) const STORIES: [Story; 5] = [MACHINE, CLUSTER, KUBERNETES, PROJECT, SERVICE];
+pub(super) const CLUSTER_FILE: Story = Story {
+    page: APPLY,
+    sections: &[
+        "Create the cluster",
+        "Grow it",
+        "Upgrade it",
+        "Remove something",
+        "Start from an existing cluster",
+    ],
+};
+pub(super) const STORIES: [Story; 6] = [MACHINE, CLUSTER, KUBERNETES, PROJECT, SERVICE, CLUSTER_FILE];
 
 #[test]
 fn readme_machine() -> Result<()> {
@@ -70,14 +81,24 @@ impl Story {
         Ok(blocks)
     }
 
-    /// Ends at a command that fails, but reports all output that differs.
     fn run(&self) -> Result<()> {
+        self.run_with(|_, _| Ok(()))
+    }
+
+    /// Ends at a command that fails, but reports all output that differs. `prepare` runs before each section, and provides
+    /// what the page assumes there.
+    pub(super) fn run_with(&self, mut prepare: impl FnMut(&Workstation, &str) -> Result<()>) -> Result<()> {
         let hub = Hub::start()?;
         let here = Workstation::unprivileged()?;
         let kubernetes = here.add_kubernetes()?;
         here.sh("mkdir empty")?;
         let mut differences = Vec::new();
+        let mut section = String::new();
         for block in self.blocks()? {
+            if block.section != section {
+                section.clone_from(&block.section);
+                prepare(&here, &section)?;
+            }
             let place = format!("{}:{}", self.page, block.line);
             if let Some(reason) = block.not_run {
                 println!("---- {place} is not run: {reason}");

@@ -13,6 +13,7 @@ use machine_driver::{Arch, DriverKind};
 use machine_types::{EngineOptions, MachineName, NameError, SwarmOptions};
 use machine_workstation::{ports, settings};
 
+use super::from_file::FromFile;
 use super::resources::Resources;
 use crate::driver_flags::{self, DriverFlags};
 use crate::kubernetes_flags;
@@ -107,6 +108,8 @@ pub(crate) struct Create {
     swarm: Swarm,
     #[command(flatten)]
     pub(crate) driver_flags: DriverFlags<true>,
+    #[arg(skip)]
+    pub(crate) from_file: FromFile,
 }
 
 #[derive(Debug, Args)]

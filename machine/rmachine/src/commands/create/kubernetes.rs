@@ -62,7 +62,7 @@ pub(super) fn are_members(context: &Context, args: &Create, names: &[MachineName
 
 pub(super) fn is_wanted(context: &Context, args: &Create) -> Result<bool, Failure> {
     let Some(name) = args.cluster_name() else { return Ok(false) };
-    Ok(args.kubernetes || installed(context, &name)?.is_some())
+    Ok(args.adds_kubernetes() || installed(context, &name)?.is_some())
 }
 
 /// The size that the user chose, with Kubernetes' defaults for the rest.

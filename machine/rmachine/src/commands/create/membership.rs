@@ -79,7 +79,7 @@ pub(super) fn check_network(context: &Context, args: &Create, machine: &Machine)
 /// For machines on a cluster's switch, which are members from their first boot.
 pub(super) fn plan(context: &Context, args: &Create, names: &[MachineName]) -> Result<Option<Plan>, Failure> {
     let Some(name) = args.cluster_name() else { return Ok(None) };
-    let control_planes = if args.kubernetes { args.manager_count() } else { 0 };
+    let control_planes = if args.adds_kubernetes() { args.manager_count() } else { 0 };
     let (managers, workers): (Vec<_>, Vec<_>) = names
         .iter()
         .cloned()

@@ -6,7 +6,7 @@ use machine_control::drivers;
 use machine_control::failure::Failure;
 use machine_control::machine::{self, Machine};
 use machine_control::progress::Printer;
-use machine_core::driver::Session;
+use machine_core::driver::{MachineDir, Session};
 use machine_core::files;
 use machine_driver::{CreateRequest, DriverKind};
 use machine_store::StoreError;
@@ -111,15 +111,8 @@ pub(crate) fn prepare_from(
         let is_configured = place.dir.join("server.pem").exists();
         follow_changed_flags(args, &mut record.host_options, is_configured, &printer);
     }
-    let request = CreateRequest {
-        machine: &place,
-        flags: &args.driver_flags.0,
-        index: args.names.iter().position(|other| other == name.as_str()).unwrap_or_default(),
-        count: args.names.len(),
-        size: super::kubernetes::size(context, kind, args, name)?,
-        switch: args.cluster_name().as_ref().map(switch::socket),
-        workstation: &ThisWorkstation { context, args },
-    };
+    let workstation = ThisWorkstation { context, args };
+    let request = request(&workstation, kind, &place)?;
     let driver =
         if resumed { kind.resume(&request, record.driver.clone()) } else { kind.configure(&request) }?;
     let login_key = kind.login_key(request.flags)?;
@@ -147,6 +140,24 @@ pub(crate) fn prepare_from(
         machine.record.driver = machine.driver.data();
     }
     Ok(Prepared { machine, printer, login_key, resumed })
+}
+
+/// What the driver is told of a new machine.
+pub(super) fn request<'a>(
+    workstation: &'a ThisWorkstation<'a>,
+    kind: &dyn DriverKind,
+    place: &'a MachineDir,
+) -> Result<CreateRequest<'a>, Failure> {
+    let ThisWorkstation { context, args } = workstation;
+    Ok(CreateRequest {
+        machine: place,
+        flags: &args.driver_flags.0,
+        index: args.group().iter().position(|other| other == place.name.as_str()).unwrap_or_default(),
+        count: args.group().len(),
+        size: super::kubernetes::size(context, kind, args, &place.name)?,
+        switch: args.cluster_name().as_ref().map(switch::socket),
+        workstation,
+    })
 }
 
 /// Applies the flags in which a repeated create differs from the interrupted one, or warns that it is too late for them.

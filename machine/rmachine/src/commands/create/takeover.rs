@@ -57,7 +57,7 @@ pub(super) fn check(context: &Context, args: &Create, machine: &Machine) -> Resu
     } else if let Some(named) = &args.hostos_image {
         drivers_of(&image::choose(context, Some(named), args.arch)?)?;
     } else if scope == Scope::Machine {
-        drivers_of(&image::choose(context, None, Some(machine.driver.arch()))?)?;
+        drivers_of(&args.image(context, None, Flavor::Vm, Some(machine.driver.arch()))?)?;
     }
     let is_external = drivers::BUILT_IN.iter().all(|kind| kind.info().name != args.driver);
     if args.hostos && !args.yes && is_external && has_other_system(machine) {
@@ -170,8 +170,7 @@ impl Request for Takeover<'_> {
 
     fn image(&self, flavor: Flavor, arch: Arch) -> Result<Image, DriverError> {
         let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-        let choose = if flavor == Flavor::Vm { image::choose } else { image::choose_metal };
-        choose(self.context, self.named_image(), Some(arch)).map_err(for_driver)
+        self.args.image(self.context, self.named_image(), flavor, Some(arch)).map_err(for_driver)
     }
 
     fn note_uptime(&self, uptime: Duration) -> Result<(), DriverError> {

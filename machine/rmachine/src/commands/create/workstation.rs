@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use boot_disk::{Format, ImageOptions, Release, write_image};
+use hostos_api::manifest::Flavor;
 use machine_control::context::{Context, is_docker_machine};
 use machine_control::failure::Failure;
 use machine_core::directory::Directory;
@@ -47,7 +48,7 @@ impl Workstation for ThisWorkstation<'_> {
         requested: Option<&str>,
         arch: Option<Arch>,
     ) -> Result<(String, Arch), DriverError> {
-        let image = image::choose(self.context, requested, arch).map_err(for_driver)?;
+        let image = self.args.image(self.context, requested, Flavor::Vm, arch).map_err(for_driver)?;
         let arch = image::arch_of(&image).map_err(for_driver)?;
         Ok((image.id, arch))
     }
@@ -57,14 +58,15 @@ impl Workstation for ThisWorkstation<'_> {
         requested: Option<&str>,
         arch: Option<Arch>,
     ) -> Result<(String, Arch), DriverError> {
-        let image = image::choose_installer(self.context, requested, arch).map_err(for_driver)?;
+        let chosen = self.args.image(self.context, requested, Flavor::Metal, arch).map_err(for_driver)?;
+        let image = image::choose_installer(self.context, Some(&chosen.id), arch).map_err(for_driver)?;
         let arch = image::arch_of(&image).map_err(for_driver)?;
         Ok((image.id, arch))
     }
 
     fn disk_image_for(&self, requested: Option<&str>, arch: Arch) -> Result<PathBuf, DriverError> {
         let store = &self.context.store;
-        let image = image::choose(self.context, requested, Some(arch)).map_err(for_driver)?;
+        let image = self.args.image(self.context, requested, Flavor::Vm, Some(arch)).map_err(for_driver)?;
         let path = store.cache().join(format!("{}.qcow2", image.id));
         if !path.exists() {
             let failed = || DriverError::check(format!("could not create a disk from image {}", image.id));

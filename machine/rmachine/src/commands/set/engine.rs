@@ -1,6 +1,7 @@
 //! The `--engine-*` flags of `set`: how they change a machine's engine options, and whether the engine would accept
 //! the result.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
@@ -117,11 +118,20 @@ impl EngineFlags {
 const FLAGS: [&str; 5] =
     ["engine-opt", "engine-env", "engine-label", "engine-insecure-registry", "engine-registry-mirror"];
 
+/// The values of each flag.
+pub(crate) fn lists(options: &EngineOptions) -> impl Iterator<Item = (&'static str, &Vec<String>)> {
+    let EngineOptions { arbitrary_flags, env, labels, insecure_registry, registry_mirror, .. } = options;
+    FLAGS.into_iter().zip([arbitrary_flags, env, labels, insecure_registry, registry_mirror])
+}
+
+/// The flags that remove all these values of one flag.
+pub(crate) fn removals(flag: &str, values: &[String]) -> BTreeSet<String> {
+    values.iter().map(|value| format!("--{flag}-rm={}", key(bare(value)))).collect()
+}
+
 /// One line for each setting.
 pub(super) fn describe(options: &EngineOptions) -> Vec<String> {
-    let EngineOptions { arbitrary_flags, env, labels, insecure_registry, registry_mirror, .. } = options;
-    let lists = FLAGS.into_iter().zip([arbitrary_flags, env, labels, insecure_registry, registry_mirror]);
-    lists
+    lists(options)
         .flat_map(|(flag, list)| list.iter().map(move |it| format!("{flag}: {}", without_password(it))))
         .collect()
 }

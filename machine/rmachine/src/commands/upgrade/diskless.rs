@@ -12,11 +12,7 @@ use super::Upgrade;
 
 /// Whether this is such a computer. Flags that it could not follow are refused.
 pub(super) fn applies(machine: &Machine, args: &Upgrade) -> Result<bool, Failure> {
-    if !machine_provision::runs_our_image(&machine.place) {
-        return Ok(false);
-    }
-    let arguments = shell(machine)?.run("cat /proc/cmdline")?;
-    if arguments.split(' ').any(|argument| argument.starts_with("rmachine.slot=")) {
+    if !is_diskless(machine)? {
         return Ok(false);
     }
     if !args.image.is_empty() {
@@ -28,6 +24,14 @@ pub(super) fn applies(machine: &Machine, args: &Upgrade) -> Result<bool, Failure
         .code(Failure::MISUSED));
     }
     Ok(true)
+}
+
+pub(super) fn is_diskless(machine: &Machine) -> Result<bool, Failure> {
+    if !machine_provision::runs_our_image(&machine.place) {
+        return Ok(false);
+    }
+    let arguments = shell(machine)?.run("cat /proc/cmdline")?;
+    Ok(!arguments.split(' ').any(|argument| argument.starts_with("rmachine.slot=")))
 }
 
 pub(super) fn upgrade(context: &Context, machine: &mut Machine, timeout: Duration) -> Result<(), Failure> {

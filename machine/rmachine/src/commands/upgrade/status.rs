@@ -36,6 +36,11 @@ impl Updates {
         has_news.then(|| status.to_string())
     }
 
+    /// Whether the machine with this id holds the restart lock.
+    pub(crate) fn is_holder(&self, id: &str) -> bool {
+        self.0.holders.iter().any(|holder| holder.client.id == id)
+    }
+
     /// Holders of the restart lock, and rejections that no machine shows.
     pub(crate) fn notes(&self) -> Vec<String> {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();

@@ -2,6 +2,7 @@
 //! NAT and their security groups. All of it is in private namespaces, where rmachine runs as an unprivileged user.
 
 mod backups;
+mod apply;
 mod hetzner;
 mod images;
 mod kubernetes;

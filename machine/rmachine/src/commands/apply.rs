@@ -1,0 +1,164 @@
+//! `rmachine apply`: reads a cluster's file, observes the cluster, and performs the plan of `apply-core`. It then
+//! observes and plans again, so a run succeeds only if a second one would change nothing.
+
+mod checks;
+pub(super) mod export;
+mod host;
+mod input;
+mod objects;
+mod observe;
+mod options;
+mod stacks;
+mod steps;
+mod units;
+
+use std::fs::{File, TryLockError};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use apply_core::{Note, Plan, Step};
+use clap::Args;
+use input::Input;
+use machine_cluster::{cluster, quorum};
+use machine_control::confirm::ask;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_types::MachineName;
+
+/// Repairs take up to four plans, and a new machine may differ from the file in what only then can be observed.
+const MAX_PLANS: usize = 8;
+
+/// Flags of `apply`.
+#[derive(Debug, Args)]
+pub(crate) struct Apply {
+    /// File that describes the cluster
+    #[arg(default_value = "cluster.yaml")]
+    file: PathBuf,
+    /// Print the plan, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not prompt for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    /// Remove what the file does not list, and replace machines that cannot
+    /// be changed
+    #[arg(long)]
+    prune: bool,
+    /// Apply nothing but the machines, as before a restore or `image push`
+    #[arg(long)]
+    machines_only: bool,
+    /// Seconds to wait for each stack, unit, start, upgrade or change of role
+    #[arg(long, default_value_t = 600, value_name = "SECONDS")]
+    timeout: u32,
+    /// Print the JSON Schema of the file, for editors
+    #[arg(long, exclusive = true)]
+    schema: bool,
+}
+
+/// What all parts of one run need.
+struct Run<'a> {
+    context: &'a Context,
+    args: &'a Apply,
+    input: &'a Input,
+    cluster: &'a MachineName,
+    timeout: Duration,
+}
+
+pub(crate) fn run(context: &Context, args: &Apply) -> Result<ExitCode, Failure> {
+    if args.schema {
+        say!("{:#}", host::schema()?);
+        return Ok(ExitCode::SUCCESS);
+    }
+    let input = &Input::read(&args.file)?;
+    let cluster = &input.file.name;
+    let run = Run { context, args, input, cluster, timeout: Duration::from_secs(args.timeout.into()) };
+    let _lock = if args.dry_run { None } else { Some(lock(context, cluster)?) };
+    let mut done = Vec::new();
+    for _ in 0..MAX_PLANS {
+        let (desired, observed) = observe::both_sides(&run, &done)?;
+        let plan = apply_core::plan(&desired, &observed, args.prune);
+        if plan.steps.is_empty() {
+            return conclude(&run, &plan);
+        }
+        refuse_repetition(&plan, &done)?;
+        print(&plan, cluster, observed.machines.is_empty());
+        if args.dry_run {
+            return check_notes(&run, &plan);
+        }
+        checks::before_plan(&run, &plan)?;
+        if !args.yes && !ask("Apply this plan?")? {
+            return Err(Failure::new("the plan was not applied").hint("`--yes` skips the question"));
+        }
+        steps::perform(&run, &plan, observed.voters - observed.serving)?;
+        done.extend(plan.steps);
+    }
+    Err(Failure::new(format!("cluster `{cluster}` keeps changing"))
+        .hint("is another workstation working on it?"))
+}
+
+fn print(plan: &Plan, cluster: &MachineName, is_new: bool) {
+    say!("Plan for {}cluster {cluster}:", if is_new { "the new " } else { "" });
+    plan.steps.iter().for_each(|step| say!("  {step}"));
+    if plan.is_partial {
+        say!("The rest can be planned only after that.");
+    }
+    plan.notes.iter().for_each(|note| say!("note: {note}"));
+}
+
+fn conclude(run: &Run<'_>, plan: &Plan) -> Result<ExitCode, Failure> {
+    if plan.notes.is_empty() && run.args.machines_only {
+        say!("The machines of cluster {} match {}.", run.cluster, run.args.file.display());
+    } else if plan.notes.is_empty() {
+        say!("Cluster {} matches {}.", run.cluster, run.args.file.display());
+    }
+    if plan.notes.contains(&Note::NoQuorum) {
+        // Its error says how to get one.
+        quorum::require_majority(run.context, &cluster::load(run.context, run.cluster)?)?;
+    }
+    plan.notes.iter().for_each(|note| say!("note: {note}"));
+    check_notes(run, plan)
+}
+
+fn check_notes(run: &Run<'_>, plan: &Plan) -> Result<ExitCode, Failure> {
+    if plan.notes.iter().any(Note::is_problem) {
+        return Err(Failure::new(format!("{} cannot be applied in full", run.args.file.display()))
+            .hint(format!("see the notes, and `rmachine status --cluster {}`", run.cluster)));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Above all, no machine is replaced twice. Only an unfinished machine may be created and labelled again.
+fn refuse_repetition(plan: &Plan, done: &[Step]) -> Result<(), Failure> {
+    let mut once = plan.steps.iter().filter(|step| !matches!(step, Step::Create { .. } | Step::Label { .. }));
+    match once.find(|step| done.contains(step)) {
+        Some(step) => Err(Failure::new(format!("the step \"{step}\" has had no lasting effect"))
+            .hint("is something else changing the cluster?")),
+        None => Ok(()),
+    }
+}
+
+/// Keeps a second run from acting on what this one is changing. The steps take their own locks.
+fn lock(context: &Context, cluster: &MachineName) -> Result<File, Failure> {
+    let dir = context.store.root().join("locks");
+    context.store.make_dir(&dir)?;
+    let path = dir.join(format!("apply_{cluster}"));
+    let failed = |error| Failure::because(format!("could not lock {}", path.display()), &error);
+    let file = File::create(&path).map_err(failed)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => {
+            Err(Failure::new(format!("another `apply` is working on cluster `{cluster}`"))
+                .hint("wait until it is done, and try again"))
+        }
+        Err(TryLockError::Error(error)) => Err(failed(error)),
+    }
+}
+
+/// The arguments of another command, from the words after its name.
+fn arguments<T: Args>(words: impl IntoIterator<Item = impl Into<String>>) -> Result<T, Failure> {
+    let command = T::augment_args(clap::Command::new("rmachine").no_binary_name(true));
+    let words: Vec<String> = words.into_iter().map(Into::into).collect();
+    let parsed = command.try_get_matches_from(words).and_then(|matches| T::from_arg_matches(&matches));
+    parsed.map_err(|error| Failure::compat(error.to_string().trim_end()))
+}

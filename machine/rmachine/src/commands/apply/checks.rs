@@ -1,0 +1,85 @@
+//! Finds what would make a later step fail, before the first one changes anything. Drivers query their providers here.
+
+use apply_core::file::Group;
+use apply_core::{Kind, Plan, Step};
+use machine_control::drivers;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_types::MachineName;
+use uuid::Uuid;
+
+use super::host::JOINED;
+use super::observe::has_record;
+use super::{Run, steps};
+use crate::commands::create::{Create, from_file};
+use crate::commands::{set, tools};
+
+pub(super) fn before_plan(run: &Run<'_>, plan: &Plan) -> Result<(), Failure> {
+    let mut are_on_switch = None;
+    for step in &plan.steps {
+        match step {
+            Step::Create { names, .. } => {
+                let group = steps::group(run, &names[0]);
+                creation(run, group, names, &mut are_on_switch)
+                    .map_err(|failure| run.input.at(&group.at, failure))?;
+            }
+            Step::SetAndRestart { name, keys } => {
+                let machine = Machine::load(run.context, name)?;
+                set::check_resources(run.context, &machine, &steps::set_arguments(run, name, keys)?)
+                    .map_err(|failure| run.input.at_setting(steps::group(run, name), &keys[0], failure))?;
+            }
+            Step::Remove { name, .. } if has_record(run.context, name)? => {
+                Machine::load(run.context, name)?.check_removal()?;
+            }
+            Step::Add(Kind::Unit, _) | Step::Update(Kind::Unit, _) | Step::Delete(Kind::Unit, _) => {
+                tools::find("fleetctl")?;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// `are_on_switch` says where the new machines before these will be.
+fn creation(
+    run: &Run<'_>,
+    group: &Group,
+    names: &[MachineName],
+    are_on_switch: &mut Option<bool>,
+) -> Result<(), Failure> {
+    if group.driver == JOINED {
+        return Err(Failure::new(format!("`{}` has not joined cluster `{}`", names[0], run.cluster))
+            .hint("let it join, or name a driver that can create it"));
+    }
+    let kind = drivers::find(&group.driver)?;
+    let create = Create::of_group(&run.input.file, group, names)?;
+    let erases_disk = group.settings.iter().any(|it| it.flag.ends_with("-erase") && it.values == ["true"]);
+    let may_destroy =
+        erases_disk || create.may_erase_server(kind) || kind.takes_from_owner(&create.driver_flags.0);
+    if may_destroy && !run.args.prune {
+        return Err(Failure::new(format!(
+            "creating `{}` may erase or take over a server that exists",
+            names[0]
+        ))
+        .hint("`--prune` allows that"));
+    }
+    for name in names {
+        let name = if !has_record(run.context, name)? {
+            name.clone()
+        } else if run.context.store.load(name)?.is_complete() {
+            // Its predecessor still has the name at the provider.
+            format!("new-{:.8}", Uuid::new_v4().to_string()).parse().expect("it is a valid name")
+        } else {
+            continue;
+        };
+        let is_on_switch = from_file::check(run.context, &create, &name)?;
+        let expected = *are_on_switch.get_or_insert(is_on_switch);
+        if is_on_switch != expected {
+            return Err(Failure::new(
+                "machines on this workstation's switch and machines elsewhere cannot reach each other",
+            )
+            .hint("make them two clusters"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,101 @@
+//! What a cluster has besides machines: how each kind is compared, stored and removed. A kind whose key the file
+//! leaves out is not even read.
+
+use apply_core::file::flags::Setting;
+use apply_core::{Desired, Kind, Object};
+use machine_cluster::kv::Kv;
+use machine_cluster::{addresses, kubernetes};
+use machine_control::failure::Failure;
+use machine_kubernetes::Settings;
+
+use super::{Run, arguments, stacks, units};
+use crate::commands::cluster;
+use crate::kubernetes_flags;
+
+pub(super) fn desire(run: &Run<'_>, desired: &mut Desired) -> Result<(), Failure> {
+    let file = &run.input.file;
+    if let Some(addresses) = &file.addresses {
+        desired.listed.insert(Kind::Address);
+        desired.objects.extend(addresses.iter().map(|it| Object::new(Kind::Address, it.to_string(), "")));
+    }
+    if let Some((settings, place)) = &file.kubernetes {
+        let settings = desired_kubernetes(run, settings).map_err(|failure| run.input.at(place, failure))?;
+        desired.objects.push(kubernetes_object(&settings));
+    }
+    if file.units.is_some() {
+        desired.listed.insert(Kind::Unit);
+        desired.objects.extend(run.input.units.iter().map(units::Unit::object));
+    }
+    if file.stacks.is_some() {
+        desired.listed.extend([Kind::Stack, Kind::Service]);
+        desired.objects.extend(run.input.stacks.iter().map(stacks::Stack::object));
+    }
+    Ok(())
+}
+
+pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
+    let file = &run.input.file;
+    let kv = Kv::of(run.context, run.cluster)?;
+    let mut objects = Vec::new();
+    if file.stacks.is_some() {
+        objects.extend(stacks::observe(run)?);
+    }
+    if file.units.is_some() {
+        objects.extend(units::observe(run, &kv)?);
+    }
+    if file.kubernetes.is_some() {
+        objects.extend(
+            kubernetes::installed(run.context, run.cluster)?.map(|it| kubernetes_object(&it.settings)),
+        );
+    }
+    if file.addresses.is_some() {
+        let held = addresses::list(&kv, |_| true)?;
+        objects.extend(held.iter().map(|it| Object::new(Kind::Address, it.address.to_string(), "")));
+    }
+    Ok(objects)
+}
+
+pub(super) fn store(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failure> {
+    let cluster = run.cluster.as_str();
+    match kind {
+        Kind::Address => cluster_command(run, ["address", "add", cluster, name]),
+        Kind::Kubernetes => {
+            let settings = run.input.file.kubernetes.iter().flat_map(|(settings, _)| settings);
+            let head =
+                ["kubernetes".to_owned(), cluster.to_owned(), format!("--timeout={}", run.args.timeout)];
+            cluster_command(run, head.into_iter().chain(settings.flat_map(Setting::words)))
+        }
+        Kind::Unit => units::store(run, name),
+        Kind::Stack => stacks::deploy(run, name),
+        _ => Err(Failure::new("this step is not supported")),
+    }
+}
+
+pub(super) fn delete(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failure> {
+    match kind {
+        Kind::Address => cluster_command(run, ["address", "rm", run.cluster.as_str(), name]),
+        Kind::Unit => units::fleetctl(run, &["destroy", "--", name]),
+        Kind::Stack => stacks::remove(run, name),
+        Kind::Service => stacks::remove_service(run, name),
+        _ => Err(Failure::new("this step is not supported")),
+    }
+}
+
+fn cluster_command(run: &Run<'_>, words: impl IntoIterator<Item = impl Into<String>>) -> Result<(), Failure> {
+    cluster::run(run.context, &arguments(words)?).map(drop)
+}
+
+/// The settings that `cluster kubernetes` would leave with these flags.
+fn desired_kubernetes(run: &Run<'_>, flags: &[Setting]) -> Result<Settings, Failure> {
+    let request = arguments::<kubernetes_flags::Flags>(flags.iter().flat_map(Setting::words))?.request()?;
+    let present = kubernetes::installed(run.context, run.cluster)?.map(|record| record.settings);
+    let mut settings = request.software.settings(run.cluster.as_str(), present.as_ref())?;
+    if let Some(encryption) = flags.iter().find(|setting| setting.flag == "kubernetes-encryption") {
+        settings.set_encrypted(encryption.values == ["on"]);
+    }
+    Ok(settings)
+}
+
+fn kubernetes_object(settings: &Settings) -> Object {
+    Object::new(Kind::Kubernetes, "", serde_json::json!(settings).to_string())
+}

@@ -1,0 +1,149 @@
+//! The stacks of a cluster's file, deployed by the code of the machines' `docker stack deploy`.
+//!
+//! A swarm completes the specs that it gets, and never returns a secret, so they cannot be compared with the files.
+//! Once a stack runs, a digest of both its files and its services is stored. A change on either side alters it, and a
+//! deploy that has failed or was interrupted has none.
+
+use std::collections::BTreeSet;
+
+use apply_core::{Kind, Object, file};
+use machine_cluster::kv::eventually;
+use machine_cluster::stacks::{digests, set_digest};
+use machine_control::failure::Failure;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use super::Run;
+use super::input::Input;
+use super::observe::ANSWER_TIMEOUT;
+use crate::manager::Manager;
+
+const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
+const AUTOSCALE_LABEL: &str = "rmachine.autoscale.max";
+const IMAGE_ID_LABEL: &str = "rmachine.image-id";
+const DEPLOYED: &str = "deployed";
+
+pub(super) struct Stack {
+    name: String,
+    files: Vec<String>,
+    /// The other flags of `stack deploy`.
+    flags: [String; 2],
+    specs: Vec<(&'static str, Value)>,
+}
+
+impl Stack {
+    fn read(entry: &file::Stack) -> Result<Self, String> {
+        if let Some(path) = entry.files.iter().find(|path| path.contains(',')) {
+            return Err(format!("`docker stack deploy` cannot read {path}, whose path has a comma"));
+        }
+        Ok(Self {
+            name: entry.name.clone(),
+            files: entry.files.clone(),
+            flags: [
+                format!("--resolve-image={}", entry.resolve_image),
+                format!("--with-registry-auth={}", entry.with_registry_auth),
+            ],
+            specs: engine_cli::stack_specs(&entry.name, &entry.files)?,
+        })
+    }
+
+    pub(super) fn object(&self) -> Object {
+        Object::new(Kind::Stack, &self.name, DEPLOYED)
+    }
+
+    fn has(&self, service: &Value) -> bool {
+        self.specs.iter().any(|(kind, spec)| *kind == "service" && spec["Name"] == service["Spec"]["Name"])
+    }
+
+    /// `services` are all those of the swarm.
+    fn digest(&self, services: &[Value]) -> String {
+        let mut all = json!({ "files": self.specs, "flags": self.flags });
+        for service in services.iter().filter(|service| self.has(service)) {
+            let mut spec = service["Spec"].clone();
+            // A forced restart, a pushed image and an autoscaler do not contradict the files.
+            spec["TaskTemplate"]["ContainerSpec"]["Labels"][IMAGE_ID_LABEL].take();
+            spec["TaskTemplate"]["ForceUpdate"].take();
+            if spec["Labels"][AUTOSCALE_LABEL].is_string() {
+                spec["Mode"].take();
+            }
+            all["services"][name_of(service)] = spec;
+        }
+        all.sort_all_objects();
+        hex::encode(Sha256::digest(all.to_string()))
+    }
+}
+
+pub(super) fn read(input: &Input) -> Result<Vec<Stack>, Failure> {
+    let entries = input.file.stacks.iter().flatten();
+    entries
+        .map(|entry| Stack::read(entry).map_err(|problem| input.at(&entry.at, Failure::new(problem))))
+        .collect()
+}
+
+/// All stacks, and the surplus services of the file's stacks.
+pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
+    let manager = Manager::of(run.context, run.cluster, &[])?;
+    let services = manager.list("/services")?;
+    let digests = digests(run.context, run.cluster, &manager.machine)?;
+    let names: BTreeSet<&str> =
+        services.iter().filter_map(stack_of).chain(digests.keys().map(String::as_str)).collect();
+    let mut objects = Vec::new();
+    for name in names {
+        let stack = find(run, name);
+        let is_deployed = stack.is_some_and(|stack| digests.get(name) == Some(&stack.digest(&services)));
+        objects.push(Object::new(Kind::Stack, name, if is_deployed { DEPLOYED } else { "" }));
+        let Some(stack) = stack else { continue };
+        let surplus =
+            services.iter().filter(|service| stack_of(service) == Some(name) && !stack.has(service));
+        objects.extend(surplus.map(|service| Object::new(Kind::Service, name_of(service), "")));
+    }
+    Ok(objects)
+}
+
+pub(super) fn deploy(run: &Run<'_>, name: &str) -> Result<(), Failure> {
+    let stack = find(run, name).expect("only the file's stacks are deployed");
+    let manager = begin(run, name)?;
+    let mut words = vec!["stack", "deploy", "--detach=false"];
+    words.extend(stack.files.iter().flat_map(|file| ["--compose-file", file]));
+    words.extend(stack.flags.iter().map(String::as_str).chain([name]));
+    manager.docker(run.context, &words, run.timeout)?;
+    let digest = stack.digest(&manager.list("/services")?);
+    set_digest(run.context, run.cluster, &manager.machine, name, Some(digest))
+}
+
+pub(super) fn remove(run: &Run<'_>, name: &str) -> Result<(), Failure> {
+    let manager = begin(run, name)?;
+    manager.docker(run.context, &["stack", "rm", "--detach=false", "--", name], run.timeout)?;
+    set_digest(run.context, run.cluster, &manager.machine, name, None)
+}
+
+pub(super) fn remove_service(run: &Run<'_>, name: &str) -> Result<(), Failure> {
+    manager(run)?.docker(run.context, &["service", "rm", name], run.timeout)
+}
+
+pub(super) fn stack_of(service: &Value) -> Option<&str> {
+    service["Spec"]["Labels"][NAMESPACE_LABEL].as_str()
+}
+
+/// Stores an empty digest, by which the next run finds the stack even while it has only networks or secrets.
+fn begin(run: &Run<'_>, name: &str) -> Result<Manager, Failure> {
+    let manager = manager(run)?;
+    set_digest(run.context, run.cluster, &manager.machine, name, Some(String::new()))?;
+    Ok(manager)
+}
+
+/// Waits for the swarm, whose leader may just have restarted.
+fn manager(run: &Run<'_>) -> Result<Manager, Failure> {
+    eventually(run.context, ANSWER_TIMEOUT, || {
+        let manager = Manager::of(run.context, run.cluster, &[])?;
+        manager.list("/services").map(|_| manager)
+    })
+}
+
+fn find<'a>(run: &Run<'a>, name: &str) -> Option<&'a Stack> {
+    run.input.stacks.iter().find(|stack| stack.name == name)
+}
+
+fn name_of(service: &Value) -> &str {
+    service["Spec"]["Name"].as_str().unwrap_or_default()
+}

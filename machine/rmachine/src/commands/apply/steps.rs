@@ -1,0 +1,207 @@
+//! Performs a plan, each step with the code of the command that does the same. None of them is forced, so their own
+//! guards of the quorum apply too.
+
+use std::process::ExitCode;
+use std::slice;
+
+use apply_core::file::Group;
+use apply_core::{Plan, Role, Step};
+use machine_cluster::kv::{Kv, eventually};
+use machine_cluster::{cluster, leave, member, quorum, roles};
+use machine_control::confirm::Answer;
+use machine_control::failure::{self, Failure};
+use machine_control::machine::Machine;
+use machine_core::quorum::Quorum;
+use machine_types::MachineName;
+use serde_json::{Value, json};
+
+use super::observe::{ANSWER_TIMEOUT, fleet_id};
+use super::{Run, arguments, objects, options};
+use crate::commands::create::{self, Create};
+use crate::commands::set::{self, Set};
+use crate::commands::{self, power, reinstall, rm, upgrade};
+use crate::image;
+use crate::manager::Manager;
+
+/// `silent` is the number of voters that did not answer when the plan was made.
+pub(super) fn perform(run: &Run<'_>, plan: &Plan, mut silent: usize) -> Result<(), Failure> {
+    for (index, step) in plan.steps.iter().enumerate() {
+        run.context.cancel().check()?;
+        if !plan.is_partial {
+            silent = wait_for_voters(run, silent)?;
+        }
+        eprintln!("[{}/{}] {step}", index + 1, plan.steps.len());
+        if let Err(failure) = perform_one(run, step) {
+            failure.print();
+            return Err(Failure::new(format!("could not {step}"))
+                .hint("the steps before it are done, and the same command continues")
+                .code(if failure.code == Failure::INTERRUPTED { failure.code } else { 1 }));
+        }
+    }
+    if !plan.is_partial {
+        wait_for_voters(run, silent)?;
+    }
+    Ok(())
+}
+
+fn perform_one(run: &Run<'_>, step: &Step) -> Result<(), Failure> {
+    let context = run.context;
+    match step {
+        Step::Start(names) => start(run, names),
+        Step::Create { names, .. } => {
+            names.iter().try_for_each(|name| undo_interrupted_entry(run, name))?;
+            let create = Create::of_group(&run.input.file, group(run, &names[0]), names)?;
+            create::run(context, &create.erasing(run.args.yes && run.args.prune)).map(drop)
+        }
+        Step::Join { name, role } => join(run, name, *role),
+        Step::SetRole { name, role } => set_role(run, name, *role),
+        Step::Label { name, labels } => set_on_node(run, name, "Labels", &json!(labels)),
+        Step::Set { name, keys } => set::run(context, &set_arguments(run, name, keys)?).map(drop),
+        Step::SetAndRestart { name, keys } => {
+            set::for_restart(context, name, &set_arguments(run, name, keys)?)?;
+            power::restart_all(context, slice::from_ref(name), Answer::Open, run.timeout).map(drop)
+        }
+        Step::Upgrade { name, to, .. } => {
+            let mut words = vec![name.to_string(), format!("--timeout={}", run.args.timeout)];
+            if group(run, name).release.as_ref().is_some_and(|(release, _)| release != image::CURRENT) {
+                words.push(format!("--image={to}"));
+            }
+            upgrade::run(context, &arguments(words)?).map(drop)
+        }
+        Step::Reinstall { name, .. } => reinstall(run, name).map(drop),
+        Step::Remove { name, .. } => remove(run, name).map(drop),
+        Step::Add(kind, name) | Step::Update(kind, name) => objects::store(run, *kind, name),
+        Step::Delete(kind, name) => objects::delete(run, *kind, name),
+        _ => Err(Failure::new("this step is not supported")),
+    }
+}
+
+pub(super) fn group<'a>(run: &Run<'a>, name: &MachineName) -> &'a Group {
+    run.input.group_of(name).expect("only the file's machines are created or changed")
+}
+
+/// The arguments of the `set` that gives these options the file's values.
+pub(super) fn set_arguments(run: &Run<'_>, name: &MachineName, keys: &[String]) -> Result<Set, Failure> {
+    let present = run.context.store.load(name)?.host_options.engine_options;
+    let mut words = vec![name.to_string()];
+    for key in keys {
+        if let Some((flag, values)) = set::engine::lists(&present).find(|(flag, _)| flag == key) {
+            words.extend(set::engine::removals(flag, values));
+        }
+        let setting =
+            group(run, name).settings.iter().find(|setting| options::canonical(&setting.flag) == *key);
+        words.extend(setting.into_iter().flat_map(|setting| setting.words()));
+    }
+    arguments(words)
+}
+
+/// The plan counts on the voters that answered. Returns how many are silent now.
+fn wait_for_voters(run: &Run<'_>, allowed: usize) -> Result<usize, Failure> {
+    if cluster::find(run.context, run.cluster)?.is_none() {
+        return Ok(0);
+    }
+    eventually(run.context, run.timeout, || {
+        let quorum = voters(run)?;
+        let silent = quorum.voters.len() - quorum.serving();
+        if silent <= allowed && quorum.has_majority() {
+            return Ok(silent);
+        }
+        Err(Failure::new("a manager has stopped answering, so the rest of the plan is not safe")
+            .hint(format!("see `rmachine status --cluster {}`; the same command plans again", run.cluster)))
+    })
+}
+
+fn voters(run: &Run<'_>) -> Result<Quorum, Failure> {
+    Ok(quorum::observe(run.context, &cluster::load(run.context, run.cluster)?)?.quorum)
+}
+
+/// A machine that does not start is down in the next plan, which may do without it.
+fn start(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> {
+    failure::warn(power::start_all(run.context, names, run.timeout).map(drop));
+    failure::warn(eventually(run.context, ANSWER_TIMEOUT, || {
+        match voters(run)?.silent().into_iter().find(|name| names.contains(name)) {
+            Some(name) => Err(Failure::new(format!("the kv of `{name}` does not answer"))),
+            None => Ok(()),
+        }
+    }));
+    Ok(run.context.cancel().check()?)
+}
+
+/// A local machine boots on after its command was killed, and its kv starts as the member that a repeated `create` would
+/// replace. So it is removed first, as after Ctrl-C.
+fn undo_interrupted_entry(run: &Run<'_>, name: &MachineName) -> Result<(), Failure> {
+    let Some(record) = cluster::find(run.context, run.cluster)? else { return Ok(()) };
+    let was_joining =
+        record.is_bootstrapped() && record.members.get(name).is_some_and(|it| !it.founder && !it.complete);
+    if was_joining
+        && Machine::load(run.context, name).is_ok_and(|it| !it.record.is_complete() && it.switch().is_some())
+    {
+        rm::remove_confirmed(run.context, name)?;
+    }
+    Ok(())
+}
+
+fn join(run: &Run<'_>, name: &MachineName, role: Role) -> Result<(), Failure> {
+    let is_entered = cluster::load(run.context, run.cluster)?.members.contains_key(name);
+    if is_entered && Kv::of(run.context, run.cluster)?.status(name).is_ok() {
+        return member::finish_joining(run.context, run.cluster, &Machine::load(run.context, name)?);
+    }
+    let mut words = vec!["join", run.cluster.as_str(), name.as_str(), "--role", noun(role)];
+    if let Some(address) = run.input.group_of(name).and_then(|group| group.setting("cluster-address")) {
+        words.extend(["--cluster-address", &address.values[0]]);
+    }
+    commands::cluster::run(run.context, &arguments(words)?).map(drop)
+}
+
+fn set_role(run: &Run<'_>, name: &MachineName, role: Role) -> Result<(), Failure> {
+    set_on_node(run, name, "Role", &noun(role).into())?;
+    let machine = Machine::load(run.context, name)?;
+    eventually(run.context, run.timeout, || {
+        let has_followed = match voters(run)?.voters.iter().find(|voter| voter.machine.as_ref() == Some(name))
+        {
+            Some(voter) => role == Role::Manager && voter.serves,
+            None => role == Role::Worker && roles::reports_demotion(&machine),
+        };
+        has_followed.then_some(()).ok_or_else(|| {
+            Failure::new(format!("`{name}` has not become a {}", noun(role)))
+                .hint(format!("see `rmachine ssh {name} sudo journalctl -u fleet.service`"))
+        })
+    })
+}
+
+/// The swarm lists a new machine a moment after the fleet does, so the request is repeated.
+fn set_on_node(run: &Run<'_>, name: &MachineName, field: &str, value: &Value) -> Result<(), Failure> {
+    let id = fleet_id(run.context, &cluster::load(run.context, run.cluster)?, name);
+    let id = swarm_api::node_id(&id.ok_or_else(|| Failure::new(format!("`{name}` is not a member")))?);
+    eventually(run.context, ANSWER_TIMEOUT, || {
+        Manager::of(run.context, run.cluster, &[])?.set_on_node(&id, field, value.clone())
+    })
+}
+
+fn reinstall(run: &Run<'_>, name: &MachineName) -> Result<ExitCode, Failure> {
+    // `reinstall` has no `--files-dir`, so it gets the translated config.
+    let mut entries = run.input.file.groups.iter().zip(&run.input.options);
+    let (_, options) = entries.find(|(group, _)| group.names.contains(name)).expect("the file lists it");
+    let failed = |error| Failure::because("could not write a temporary file", &error);
+    let config = tempfile::NamedTempFile::new().map_err(failed)?;
+    std::fs::write(&config, &options["ignition"]).map_err(failed)?;
+    let flag = format!("--ignition={}", config.path().display());
+    reinstall::run(run.context, &arguments([name.as_str(), "-y", &flag])?)
+}
+
+fn remove(run: &Run<'_>, name: &MachineName) -> Result<ExitCode, Failure> {
+    let is_member = cluster::find(run.context, run.cluster)?.is_some_and(|it| it.members.contains_key(name));
+    let works = Machine::load(run.context, name).is_ok_and(|it| it.record.is_complete() && it.url().is_ok());
+    if is_member && works {
+        let drained = leave::drain(run.context, run.cluster, name);
+        run.context.cancel().check()?;
+        failure::warn(
+            drained.map_err(|it| it.within(&format!("what runs on `{name}` stops without moving first"))),
+        );
+    }
+    rm::remove_confirmed(run.context, name)
+}
+
+pub(super) fn noun(role: Role) -> &'static str {
+    if role == Role::Manager { "manager" } else { "worker" }
+}

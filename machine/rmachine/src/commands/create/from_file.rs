@@ -1,0 +1,105 @@
+//! `create` for an entry of a cluster's file: what no flag says, and its checks ahead of the first step of a plan.
+
+use std::ffi::OsString;
+
+use apply_core::Role;
+use apply_core::file::{File, Group};
+use hostos_api::Arch;
+use hostos_api::manifest::Flavor;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::{drivers, machine};
+use machine_driver::{DriverKind, Scope};
+use machine_store::Image;
+use machine_types::MachineName;
+use uuid::Uuid;
+
+use super::workstation::ThisWorkstation;
+use super::{Create, kubernetes, prepare};
+use crate::image;
+
+#[derive(Debug, Default)]
+pub(crate) struct FromFile {
+    /// All names of the entry, also those that exist already.
+    group: Vec<String>,
+    release: Option<String>,
+    /// Whether a later step installs Kubernetes.
+    has_kubernetes: bool,
+}
+
+impl Create {
+    /// The command that creates these machines of an entry.
+    pub(crate) fn of_group(file: &File, group: &Group, names: &[MachineName]) -> Result<Self, Failure> {
+        let mut words = vec![format!("--cluster={}", file.name)];
+        words.extend(group.settings.iter().flat_map(|setting| setting.words()));
+        if gets_our_image_by_default(drivers::find(&group.driver)?) && group.setting("hostos").is_none() {
+            words.push("--hostos".into());
+        }
+        if group.role == Role::Worker {
+            words.push("--managers=0".into());
+        }
+        let words: Vec<OsString> = words.into_iter().map(OsString::from).collect();
+        let mut create = Self::from_words(&group.driver, names[0].as_str(), &words)?;
+        create.names = names.iter().map(ToString::to_string).collect();
+        create.from_file = FromFile {
+            group: group.names.iter().map(ToString::to_string).collect(),
+            release: group.release.as_ref().map(|(release, _)| release.clone()),
+            has_kubernetes: file.kubernetes.is_some(),
+        };
+        Ok(create)
+    }
+
+    /// Whether it may erase a server that it has not created.
+    pub(crate) fn may_erase_server(&self, kind: &dyn DriverKind) -> bool {
+        let is_external = drivers::BUILT_IN.iter().all(|kind| kind.info().name != self.driver);
+        self.hostos && (is_external || kind.info().scope == Scope::Daemons)
+    }
+
+    /// As with `--yes`, if `is_permitted`.
+    pub(crate) fn erasing(mut self, is_permitted: bool) -> Self {
+        self.yes = is_permitted;
+        self
+    }
+
+    /// The names to which a flag with a value for each machine refers.
+    pub(super) fn group(&self) -> &[String] {
+        if self.from_file.group.is_empty() { &self.names } else { &self.from_file.group }
+    }
+
+    pub(super) fn adds_kubernetes(&self) -> bool {
+        self.kubernetes || self.from_file.has_kubernetes
+    }
+
+    /// The image that a flag has `requested`, or else that of the file's release, or else the default.
+    pub(super) fn image(
+        &self,
+        context: &Context,
+        requested: Option<&str>,
+        flavor: Flavor,
+        arch: Option<Arch>,
+    ) -> Result<Image, Failure> {
+        if requested.is_some() {
+            return image::choose(context, requested, arch);
+        }
+        image::of_release(context, self.from_file.release.as_deref().unwrap_or(image::CURRENT), flavor, arch)
+    }
+}
+
+/// Whether a file implies `--hostos`: the driver creates servers at a provider.
+pub(crate) fn gets_our_image_by_default(kind: &dyn DriverKind) -> bool {
+    kind.info().scope == Scope::Machine && kind.hypervisor().is_none() && kind.bare_metal().is_none()
+}
+
+/// Runs the driver's checks for a new machine, and returns whether it will be on the cluster's switch.
+pub(crate) fn check(context: &Context, args: &Create, name: &MachineName) -> Result<bool, Failure> {
+    let kind = drivers::find(&args.driver)?;
+    if kind.bare_metal().is_some() {
+        // Its further checks would wait for the computer.
+        let place = machine::directory(&context.store, name, Uuid::new_v4());
+        kind.configure(&prepare::request(&ThisWorkstation { context, args }, kind, &place)?)?;
+        return Ok(false);
+    }
+    let prepared = [prepare::prepare_from(context, kind, args, name, None)?];
+    kubernetes::check(context, args, None, &prepared)?;
+    Ok(prepared[0].machine.switch().is_some())
+}

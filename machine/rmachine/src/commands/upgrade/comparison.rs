@@ -1,0 +1,68 @@
+//! What an upgrade to the `release` of a cluster's file would change on a running machine.
+
+use std::sync::{Mutex, PoisonError};
+
+use hostos_api::manifest::Flavor;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::ssh::shell;
+use sha2::{Digest as _, Sha256};
+
+use super::{boots_from_disk, daemons, diskless, own_disk};
+use crate::image;
+
+/// Machines are examined at the same time, but an image is fetched once.
+static TURN: Mutex<()> = Mutex::new(());
+
+/// Two ids of images, or two digests of the daemons.
+pub(crate) struct Comparison {
+    pub(crate) running: String,
+    pub(crate) wanted: String,
+    pub(crate) is_unfinished: bool,
+}
+
+/// `None` for a computer that runs whatever its boot server offers.
+pub(crate) fn compare(
+    context: &Context,
+    machine: &Machine,
+    release: &str,
+) -> Result<Option<Comparison>, Failure> {
+    if let Some(program) = daemons::program_for(machine)? {
+        if release != image::CURRENT {
+            return Err(has_no_image(machine.record.name.as_str()));
+        }
+        let (running, is_unfinished) = machine_provision::installed_daemons(&shell(machine)?)?;
+        let wanted = hex::encode(Sha256::digest(machine_store::read(&program)?));
+        let [running, wanted] = [running, wanted].map(|digest| format!("daemons {digest:.12}"));
+        return Ok(Some(Comparison { running, wanted, is_unfinished }));
+    }
+    if diskless::is_diskless(machine)? {
+        return Ok(None);
+    }
+    let (running, is_unfinished) = if boots_from_disk(machine) {
+        let status = own_disk::status(machine)?;
+        (status.release.to_string(), status.on_trial)
+    } else {
+        (machine.driver.image().unwrap_or_default(), false)
+    };
+    if is_of(&running, release) {
+        return Ok(Some(Comparison { wanted: running.clone(), running, is_unfinished }));
+    }
+    let is_metal = machine.driver.image().is_none() && own_disk::is_metal(machine)?;
+    let flavor = if is_metal { Flavor::Metal } else { Flavor::Vm };
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let wanted = image::of_release(context, release, flavor, Some(machine.driver.arch()))?.id;
+    Ok(Some(Comparison { running, wanted, is_unfinished }))
+}
+
+pub(crate) fn has_no_image(name: &str) -> Failure {
+    Failure::new(format!("`{name}` has a Linux of its own, and cannot run this image"))
+        .hint("give its entry `release: current`, for the daemons of this rmachine")
+}
+
+/// Whether `release` is this id or its version, with or without the kernel.
+fn is_of(id: &str, release: &str) -> bool {
+    let version = id.rsplit_once('-').map_or(id, |(version, _)| version);
+    id == release || version == release || version.split('+').next() == Some(release)
+}

@@ -1,0 +1,140 @@
+//! Requests to a cluster's swarm, through the engine of a manager that serves.
+
+use std::ffi::OsString;
+use std::fs::Permissions;
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine_client::{Client, Request};
+use machine_cluster::{cluster, quorum};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::{engine, tasks};
+use machine_types::MachineName;
+use net_transport::Remote;
+use net_transport::dial::Target;
+use net_transport::tls::Tls;
+use serde_json::Value;
+use tokio::net::UnixListener;
+use tokio::task::JoinSet;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_RESPONSE: usize = 64 << 20;
+const CANCEL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(crate) struct Manager {
+    pub(crate) machine: Machine,
+    url: String,
+    tls: Tls,
+}
+
+impl Manager {
+    /// Any but those in `except`.
+    pub(crate) fn of(context: &Context, name: &MachineName, except: &[MachineName]) -> Result<Self, Failure> {
+        let voters = quorum::observe(context, &cluster::load(context, name)?)?.quorum.voters;
+        let serving = voters.into_iter().filter(|voter| voter.serves).filter_map(|voter| voter.machine);
+        let mut last = Failure::new(format!("no manager of cluster `{name}` can take the request"));
+        for name in serving.filter(|machine| !except.contains(machine)) {
+            match Machine::load(context, &name).and_then(Self::at) {
+                Ok(manager) => return Ok(manager),
+                Err(failure) => last = failure,
+            }
+        }
+        Err(last)
+    }
+
+    fn at(machine: Machine) -> Result<Self, Failure> {
+        let url = machine.url()?.replacen("tcp://", "https://", 1);
+        let tls = Tls::from_rustls(Arc::new(engine::client_config(&machine.place.dir)?));
+        let manager = Self { machine, url, tls };
+        manager.call(async |engine| engine.call(&Request::get("/_ping")).await)?;
+        Ok(manager)
+    }
+
+    /// The objects at a path such as `/nodes`.
+    pub(crate) fn list(&self, path: &str) -> Result<Vec<Value>, Failure> {
+        self.call(async |engine| engine.json(&Request::get(path)).await)
+    }
+
+    /// Sets one field of a node's spec, as `docker node update` does.
+    pub(crate) fn set_on_node(&self, id: &str, field: &str, value: Value) -> Result<(), Failure> {
+        self.call(async |engine| {
+            let mut node: Value = engine.json(&Request::get(format!("/nodes/{id}"))).await?;
+            node["Spec"][field] = value;
+            let mut request = Request::post(format!("/nodes/{id}/update"));
+            request.set("version", &node["Version"]["Index"].to_string());
+            request.set_json(node["Spec"].to_string());
+            engine.call(&request).await.map(drop)
+        })
+    }
+
+    /// Runs a command of the machines' `docker` in this process, where the user's files and variables are. That client
+    /// has neither TLS nor timeouts, so it gets a private socket, whose end also ends the command.
+    pub(crate) fn docker(&self, context: &Context, words: &[&str], limit: Duration) -> Result<(), Failure> {
+        let failed = |error: io::Error| self.failure(&error);
+        let dir =
+            tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir().map_err(failed)?;
+        let socket = dir.path().join("engine");
+        let host = format!("unix://{}", socket.display());
+        let args: Vec<OsString> =
+            ["docker", "--host", &host].iter().chain(words).map(OsString::from).collect();
+        let shown = format!("`docker {}`", words[..2].join(" "));
+        tasks::runtime()?.block_on(async {
+            let listener = UnixListener::bind(&socket).map_err(failed)?;
+            tokio::select! {
+                code = tokio::task::spawn_blocking(|| engine_cli::run(args)) => match code {
+                    Ok(code) if code == ExitCode::SUCCESS => Ok(()),
+                    _ => Err(Failure::new(format!("{shown} failed for the reason above"))),
+                },
+                relayed = self.relay(listener) => relayed.map_err(failed),
+                failure = deadline(context, &shown, limit) => Err(failure),
+            }
+        })
+    }
+
+    /// Ends only with an error.
+    async fn relay(&self, listener: UnixListener) -> io::Result<()> {
+        let target = Target::parse(&self.url, Some(&self.tls), None).map_err(io::Error::other)?;
+        let mut connections = JoinSet::new();
+        loop {
+            let (mut client, _) = listener.accept().await?;
+            let mut engine = target.open(b"http/1.1", REQUEST_TIMEOUT).await?;
+            // The client reports a connection that breaks.
+            connections.spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut engine).await });
+            while connections.try_join_next().is_some() {}
+        }
+    }
+
+    fn call<T>(
+        &self,
+        work: impl AsyncFnOnce(&Client) -> Result<T, engine_client::Error>,
+    ) -> Result<T, Failure> {
+        tasks::runtime()?.block_on(async {
+            let remote = Remote::at(self.url.clone(), Some(self.tls.clone()), None, 1, REQUEST_TIMEOUT);
+            work(&Client::new(remote, REQUEST_TIMEOUT, MAX_RESPONSE))
+                .await
+                .map_err(|error| self.failure(&error))
+        })
+    }
+
+    fn failure(&self, error: &dyn std::error::Error) -> Failure {
+        Failure::because(format!("the request to `{}` failed", self.machine.record.name), error)
+    }
+}
+
+/// Waits for Ctrl-C or the end of a command's `--timeout`.
+pub(crate) async fn deadline(context: &Context, command: &str, limit: Duration) -> Failure {
+    let start = tokio::time::Instant::now();
+    while start.elapsed() < limit {
+        if let Err(error) = context.cancel().check() {
+            return error.into();
+        }
+        tokio::time::sleep(CANCEL_INTERVAL).await;
+    }
+    Failure::new(format!("{command} has not finished within {} s", limit.as_secs()))
+        .hint("the cluster keeps trying; `--timeout` waits longer")
+}

@@ -1,0 +1,155 @@
+//! `rmachine apply` on the hosts behind `hetzner.py`. Each step edits the file, and names the plan that must follow.
+
+use super::IMPORT_BUSYBOX;
+use super::rig::Cloud;
+
+/// The anchor `server` is put before it.
+const MACHINES: &str = "name: prod
+release: current
+machines:
+  - { <<: *server, names: [a], labels: { disk: ssd } }
+";
+const WORK: &str = "stacks: { shop: { files: compose.yaml, resolve-image: never } }
+units: [web@1.service, web@.service, main.service, { file: job.service, state: loaded }]
+";
+const COMPOSE: &str = "x-service: &service
+  image: box
+  command: [busybox, sleep, '${SECONDS_TO_SLEEP:-900}']
+  stop_grace_period: 0s
+  secrets: [password]
+  deploy: { update_config: { monitor: 1s } }
+secrets: { password: { file: password } }
+services:
+  web: *service
+  extra: *service
+";
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn machines_follow_their_file() {
+    let Some(cloud) = start(MACHINES) else { return };
+    assert!(cloud.ok("! rmachine apply git/cluster.yaml 2>&1").contains("`--yes` skips the question"));
+    assert_eq!(cloud.ok("rmachine ls -q"), "");
+    apply(&cloud, "", "create manager a; set the labels of a to disk=ssd");
+
+    edit(
+        &cloud,
+        "$a\\  - { <<: *server, names: [b], role: manager }\\n  - { <<: *server, names: [c], role: worker }",
+    );
+    kill_at(&cloud, "", "joining cluster");
+    apply(&cloud, "", "create manager b; create worker c");
+
+    // Two managers cannot restart, but three can.
+    cloud.configure(&format!("echo '# the next release' >> {}", cloud.path("hostbox").display()));
+    assert!(cloud.ok("! rmachine apply --dry-run git/cluster.yaml").contains("cannot upgrade a"));
+    edit(&cloud, "s/role: worker/role: manager/");
+    apply(&cloud, "", "make c a manager; upgrade a; upgrade b; upgrade c");
+    assert_eq!(cloud.ok("rmachine ssh c tail -n 1 /opt/rmachine/bin/hostbox"), "# the next release");
+
+    for zone in ["east", "west"] {
+        edit(&cloud, &format!("s/ssd }}.*/ssd }}, engine-label: [{zone}=1] }}/"));
+        apply(&cloud, "", "change engine-label of a");
+    }
+    let labels = cloud.ok("rmachine ssh a docker info --format {{.Labels}}");
+    assert!(labels.contains("west=1") && !labels.contains("east"), "{labels}");
+    exported_file_changes_nothing(&cloud);
+
+    cloud.ok("printf 'variant: fcos\\nversion: 1.5.0\\n' > git/host.bu; rmachine kvctl put kept yes");
+    edit(&cloud, r"s/\[b\]/[b], ignition: host.bu/");
+    assert!(apply(&cloud, "", "").contains("`--prune` would remove machine b"));
+    kill_at(&cloud, "--prune", "Successfully removed b");
+    apply(&cloud, "--prune", "create manager b");
+    exported_file_changes_nothing(&cloud);
+
+    edit(&cloud, r"/\[a\]/d; /\[c\]/s/manager/worker/");
+    apply(&cloud, "--prune", "make c a worker; remove machine a with its volumes");
+    assert_eq!(cloud.ok("rmachine ls -q; rmachine kvctl get kept --print-value-only"), "b\nc\nyes");
+    cloud.eventually("rmachine status --cluster prod");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn stacks_and_units_follow_their_files() {
+    let Some(cloud) = start(&format!("{MACHINES}{WORK}")) else { return };
+    std::fs::write(cloud.path("home/git/compose.yaml"), COMPOSE).unwrap();
+    cloud.ok("cd git; echo first > password; printf '[Service]\\nExecStart=/bin/sleep 900\\n' | tee web@.service job.service main.service");
+    apply(&cloud, "--machines-only", "create manager a; set the labels of a to disk=ssd");
+    cloud.ok(&format!("rmachine ssh a '{IMPORT_BUSYBOX}'"));
+    apply(
+        &cloud,
+        "",
+        "add unit web@.service; add unit job.service; add unit web@1.service; add unit main.service; add stack shop",
+    );
+    let services = || cloud.ok("rmachine ssh a docker service ls --format {{.Name}}={{.Replicas}} | xargs");
+    assert_eq!(services(), "shop_extra=1/1 shop_web=1/1");
+    assert_eq!(
+        cloud.ok("rmachine ssh a sudo systemctl is-active web@1 main job | xargs"),
+        "active active inactive"
+    );
+    apply(&cloud, "--prune", "");
+    exported_file_changes_nothing(&cloud);
+
+    // Changes by hand are undone, except for further instances of a template.
+    cloud.ok("rmachine ssh a docker service scale -d shop_web=0; rmachine fleetctl stop main; rmachine fleetctl start job web@2");
+    apply(&cloud, "--prune", "update unit job.service; update unit main.service; update stack shop");
+    assert_eq!(services(), "shop_extra=1/1 shop_web=1/1");
+
+    cloud.ok("cd git; sed -i s/900/901/ web@.service; sed -i /extra/d compose.yaml");
+    let output = apply(&cloud, "", "update unit web@.service; update unit web@1.service; update stack shop");
+    assert!(output.contains("`--prune` would remove service shop_extra"), "{output}");
+    assert!(cloud.ok("rmachine fleetctl cat web@2.service").contains("901"));
+    apply(&cloud, "--prune", "remove service shop_extra");
+
+    // A deploy that fails or takes too long is never taken for done.
+    cloud.ok("echo second > git/password; rmachine apply --dry-run git/cluster.yaml | grep 'update stack'; echo first > git/password");
+    let output = cloud.ok("! SECONDS_TO_SLEEP=902 rmachine apply -y --timeout 1 git/cluster.yaml 2>&1");
+    assert!(output.contains("has not finished within 1 s"), "{output}");
+    cloud.ok("SECONDS_TO_SLEEP=902 rmachine apply --dry-run git/cluster.yaml | grep 'update stack'");
+
+    edit(&cloud, "s/^stacks.*/stacks: {}/; s/ main.service,//");
+    apply(&cloud, "--prune", "remove stack shop; remove unit main.service");
+    assert_eq!(cloud.ok("rmachine ssh a 'docker service ls -q; docker secret ls -q'"), "");
+}
+
+/// A workstation with this file in the directory `git`.
+fn start(file: &str) -> Option<Cloud> {
+    let cloud = Cloud::start_with("hetzner.py")?;
+    let server = format!(
+        "x-server: &server {{ driver: hetzner, hostos: false, hetzner-ssh-user: ubuntu, hetzner-server-type: cx23, \
+         hetzner-api-token: {{ env: HCLOUD_TOKEN }}, engine-opt: [cgroup-parent={}] }}",
+        cloud.cgroup()
+    );
+    cloud.ok("mkdir git");
+    std::fs::write(cloud.path("home/git/cluster.yaml"), format!("{server}\n{file}")).unwrap();
+    Some(cloud)
+}
+
+fn edit(cloud: &Cloud, script: &str) {
+    cloud.ok(&format!("sed -i '{script}' git/cluster.yaml"));
+}
+
+/// Applies the file, compares the steps without their releases, and returns all output.
+#[track_caller]
+fn apply(cloud: &Cloud, flags: &str, expected: &str) -> String {
+    let output = cloud.ok(&format!("rmachine apply -y --timeout 120 {flags} git/cluster.yaml"));
+    let steps = output.lines().filter_map(|line| line.strip_prefix("  ")?.split(" from ").next());
+    assert_eq!(steps.collect::<Vec<_>>().join("; "), expected);
+    output
+}
+
+/// Kills a run as soon as it has printed `text`.
+fn kill_at(cloud: &Cloud, flags: &str, text: &str) {
+    cloud.ok(&format!(
+        ": > log; rmachine apply -y {flags} git/cluster.yaml > log 2>&1 &
+        timeout 120 sh -c 'until grep -q \"{text}\" log; do sleep 0.05; done' || true
+        cat log; kill -9 $!; ! wait $!"
+    ));
+}
+
+fn exported_file_changes_nothing(cloud: &Cloud) {
+    cloud.ok("rm -rf copy; rmachine cluster export prod copy; cat copy/cluster.yaml; ! rmachine cluster export prod copy");
+    assert_eq!(
+        cloud.ok("rmachine apply --prune copy/cluster.yaml"),
+        "Cluster prod matches copy/cluster.yaml."
+    );
+}
