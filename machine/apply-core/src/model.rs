@@ -128,6 +128,7 @@ pub enum Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Kind {
+    Backups,
     Address,
     Kubernetes,
     Unit,

@@ -148,6 +148,7 @@ fn noun(role: Role) -> &'static str {
 
 fn object(kind: Kind, name: &str) -> String {
     match kind {
+        Kind::Backups => "the backup settings".to_owned(),
         Kind::Address => format!("floating address {name}"),
         Kind::Kubernetes => "Kubernetes".to_owned(),
         Kind::Unit => format!("unit {name}"),

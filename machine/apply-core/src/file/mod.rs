@@ -23,7 +23,8 @@ pub use schema::schema;
 
 use crate::Labels;
 
-const KEYS: &[&str] = &["name", "release", "machines", "kubernetes", "addresses", "stacks", "units"];
+const KEYS: &[&str] =
+    &["name", "release", "machines", "kubernetes", "addresses", "stacks", "units", "backups"];
 const GROUP_KEYS: &[&str] = &["names", "driver", "role", "labels", "release"];
 const STACK_KEYS: &[&str] = &["files", "resolve-image", "with-registry-auth"];
 const UNIT_KEYS: &[&str] = &["file", "state"];
@@ -38,6 +39,8 @@ pub trait Host {
     fn machine_flags(&self, driver: &str) -> std::result::Result<Vec<Arg>, String>;
     /// The flags `--kubernetes-…`.
     fn kubernetes_flags(&self) -> Vec<Arg>;
+    /// The keys of `backups`, as flags.
+    fn backup_flags(&self) -> Vec<Arg>;
     /// The value of a variable, unless it is unset or empty.
     fn variable(&self, name: &str) -> Option<String>;
     /// The absolute form of a path in the file.
@@ -52,6 +55,7 @@ pub struct File {
     pub name: MachineName,
     pub groups: Vec<Group>,
     pub kubernetes: Option<(Vec<Setting>, Place)>,
+    pub backups: Option<(Vec<Setting>, Place)>,
     pub addresses: Option<Vec<Ipv4Addr>>,
     pub stacks: Option<Vec<Stack>>,
     pub units: Option<Vec<Unit>>,
@@ -100,16 +104,15 @@ pub struct Unit {
 pub fn parse(bytes: &[u8], host: &dyn Host) -> Result<File> {
     let text = text_input::decode(bytes).map_err(|error| Place::default().error(error.to_string()))?;
     let root = yaml::parse(&text)?;
-    for key in ["backups", "users"] {
-        if let Some(node) = root.get(key) {
-            return Err(node.at.error(format!("`{key}` is not supported in a cluster's file")));
-        }
+    if let Some(node) = root.get("users") {
+        return Err(node.at.error("`users` is not supported in a cluster's file"));
     }
     check_keys(&root, KEYS)?;
     Ok(File {
         name: parsed(root.require("name")?)?,
         groups: groups(root.require("machines")?, root.get("release"), host)?,
         kubernetes: root.get("kubernetes").map(|node| kubernetes(node, host)).transpose()?,
+        backups: root.get("backups").map(|node| section(node, &host.backup_flags(), host)).transpose()?,
         addresses: root.get("addresses").map(|node| distinct(node, &mut BTreeSet::new())).transpose()?,
         stacks: root.get("stacks").map(|node| stacks(node, host)).transpose()?,
         units: root.get("units").map(|node| node.items()?.map(|it| unit(it, host)).collect()).transpose()?,
@@ -151,12 +154,17 @@ fn labels(node: &Node) -> Result<Labels> {
 
 fn kubernetes(node: &Node, host: &dyn Host) -> Result<(Vec<Setting>, Place)> {
     if node.is_map() {
-        return Ok((flags::read(node, &host.kubernetes_flags(), &[], host)?, node.at.clone()));
+        return section(node, &host.kubernetes_flags(), host);
     }
     if !node.boolean()? {
         return Err(hint(node.at.error("Kubernetes cannot be turned off"), "leave the key out"));
     }
     Ok((Vec::new(), node.at.clone()))
+}
+
+/// A mapping that has only flags.
+fn section(node: &Node, flags: &[Arg], host: &dyn Host) -> Result<(Vec<Setting>, Place)> {
+    Ok((flags::read(node, flags, &[], host)?, node.at.clone()))
 }
 
 fn stacks(node: &Node, host: &dyn Host) -> Result<Vec<Stack>> {

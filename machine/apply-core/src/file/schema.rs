@@ -50,6 +50,7 @@ pub fn schema(host: &dyn Host, drivers: &[&str]) -> Result<Value, String> {
         "kubernetes": {
             "anyOf": [{ "const": true }, mapping(&with_flags(json!({}), &host.kubernetes_flags()), &[])],
         },
+        "backups": mapping(&with_flags(json!({}), &host.backup_flags()), &[]),
         "addresses": {
             "description": "Floating addresses",
             "type": "array",

@@ -28,6 +28,10 @@ impl Host for Workstation {
         vec![Arg::new("network").long("kubernetes-network").value_parser(["builtin", "cni"])]
     }
 
+    fn backup_flags(&self) -> Vec<Arg> {
+        vec![Arg::new("secret").long("secret-access-key")]
+    }
+
     fn variable(&self, name: &str) -> Option<String> {
         (name == "TOKEN").then(|| "hunter2".into())
     }
@@ -91,7 +95,7 @@ fn a_mistake_is_reported_at_its_line_and_without_secrets() {
         ("stacks:\n  --prune: a.yaml", 6, "not a valid stack name"),
         ("stacks:\n  shop: { file: a.yaml }", 6, "did you mean `files`?"),
         ("units:\n- { file: a.service, state: on }", 6, "launched or loaded"),
-        ("backups: {}", 5, "`backups` is not supported"),
+        ("backups:\n  secret-access-key: hunter2", 6, "is a secret"),
         ("users: {}", 5, "`users` is not supported"),
     ] {
         let error = parse(format!("{HEAD}{tail}\n").as_bytes(), &Workstation).err().expect(tail);

@@ -1,6 +1,7 @@
 //! `rmachine apply`: reads a cluster's file, observes the cluster, and performs the plan of `apply-core`. It then
 //! observes and plans again, so a run succeeds only if a second one would change nothing.
 
+mod backups;
 mod checks;
 pub(super) mod export;
 mod host;

@@ -35,6 +35,8 @@ pub(super) const CLUSTER_FILE: Story = Story {
         "Grow it",
         "Upgrade it",
         "Remove something",
+        "Back it up",
+        "After the loss of everything",
         "Start from an existing cluster",
     ],
 };
@@ -82,12 +84,16 @@ impl Story {
     }
 
     fn run(&self) -> Result<()> {
-        self.run_with(|_, _| Ok(()))
+        self.run_with(&[], |_, _| Ok(()))
     }
 
     /// Ends at a command that fails, but reports all output that differs. `prepare` runs before each section, and provides
     /// what the page assumes there.
-    pub(super) fn run_with(&self, mut prepare: impl FnMut(&Workstation, &str) -> Result<()>) -> Result<()> {
+    pub(super) fn run_with(
+        &self,
+        variables: &[(&str, &str)],
+        mut prepare: impl FnMut(&Workstation, &str) -> Result<()>,
+    ) -> Result<()> {
         let hub = Hub::start()?;
         let here = Workstation::unprivileged()?;
         let kubernetes = here.add_kubernetes()?;
@@ -107,6 +113,7 @@ impl Story {
             let mut shell = here.as_user("timeout");
             shell.args([SECONDS_PER_BLOCK, "bash", "-ec", &format!("exec 2>&1\n{}", block.script)]);
             shell.env("SSL_CERT_FILE", hub.ca()).env("RMACHINE_KUBERNETES_DIR", &kubernetes);
+            shell.envs(variables.iter().copied());
             // Machines get the size that a reader's would.
             shell.env_remove("QEMU_MEMORY").env_remove("QEMU_CPU_COUNT");
             let printed = ran(shell.current_dir(here.home().join("empty")))?.stdout_if_ok(&place)?;

@@ -10,7 +10,7 @@ use apply_core::{ObservedMachine, Role};
 use clap::Args;
 use fleet_unit::TargetState;
 use machine_cluster::kv::Kv;
-use machine_cluster::{addresses, cluster, joined, kubernetes, quorum};
+use machine_cluster::{addresses, backups, cluster, joined, kubernetes, quorum};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
@@ -57,6 +57,10 @@ pub(crate) fn run(context: &Context, Export { name, dir }: &Export) -> Result<Ex
     // Older managers have no floating addresses, and fail.
     if let Ok(held @ [_, ..]) = addresses::list(&kv, |_| true).as_deref() {
         lines.push(format!("addresses: {}", list(held.iter().map(|it| it.address))));
+    }
+    match backups::settings(context, name) {
+        Ok(settings) => lines.extend(backup_lines(&settings)),
+        Err(failure) => eprintln!("warning: `backups` is left out: {}", failure.message),
     }
     lines.extend(unit_lines(&kv, &mut files)?);
     let services = Manager::of(context, name, &[])?.list("/services")?;
@@ -172,6 +176,23 @@ fn kubernetes_lines(settings: &Settings) -> [String; 5] {
         format!("  encryption: {}", scalar(if settings.is_encrypted() { "on" } else { "off" })),
         format!("  flag: {}", list(flags)),
     ]
+}
+
+fn backup_lines(settings: &backup_core::Settings) -> Vec<String> {
+    let mut lines = vec![
+        "backups:".to_owned(),
+        format!("  every: {}", scalar(backup_core::format_every(settings.every))),
+        format!("  keep: {}", settings.keep),
+    ];
+    if let Some(backup_core::Upload { bucket, recipient, .. }) = &settings.upload {
+        lines.push(format!("  to: {}", bucket.location));
+        lines.extend(bucket.endpoint.iter().map(|url| format!("  endpoint: {}", scalar(url))));
+        lines.push(format!("  region: {}", scalar(&bucket.region)));
+        lines.push(format!("  recipient: {}", scalar(recipient)));
+        lines.push("  access-key-id: { env: AWS_ACCESS_KEY_ID }".into());
+        lines.push("  secret-access-key: { env: AWS_SECRET_ACCESS_KEY }".into());
+    }
+    lines
 }
 
 fn unit_lines(kv: &Kv, files: &mut Files) -> Result<Vec<String>, Failure> {

@@ -51,6 +51,10 @@ impl Host for Workstation {
         flags_of::<kubernetes_flags::Flags>()
     }
 
+    fn backup_flags(&self) -> Vec<Arg> {
+        flags_of::<super::backups::Keys>()
+    }
+
     fn variable(&self, name: &str) -> Option<String> {
         variable(name)
     }

@@ -10,7 +10,7 @@ use machine_control::{drivers, ignition};
 use machine_types::MachineName;
 
 use super::host::{self, JOINED, Workstation};
-use super::{options, stacks, units};
+use super::{backups, options, stacks, units};
 use crate::commands::create::{self, Create};
 use crate::commands::upgrade::comparison::has_no_image;
 use crate::image;
@@ -21,6 +21,7 @@ pub(super) struct Input {
     pub(super) file: File,
     /// The options of each entry of `machines`, as they are compared.
     pub(super) options: Vec<BTreeMap<String, String>>,
+    pub(super) backups: Option<backup_core::Settings>,
     pub(super) stacks: Vec<stacks::Stack>,
     /// In the order in which they are stored.
     pub(super) units: Vec<units::Unit>,
@@ -37,9 +38,11 @@ impl Input {
         directory.pop();
         let path = path.display().to_string();
         let file = file::parse(&bytes, &Workstation { directory }).map_err(|error| in_file(&path, error))?;
-        let mut input = Self { path, file, options: Vec::new(), stacks: Vec::new(), units: Vec::new() };
+        let mut input =
+            Self { path, file, options: Vec::new(), backups: None, stacks: Vec::new(), units: Vec::new() };
         input.options =
             input.file.groups.iter().map(|group| input.check_group(group)).collect::<Result<_, _>>()?;
+        input.backups = backups::read(&input)?;
         input.stacks = stacks::read(&input)?;
         input.units = units::read(&input)?;
         Ok(input)
@@ -89,7 +92,7 @@ fn in_file(path: &str, error: Diagnostic) -> Failure {
 }
 
 /// The first paragraph of an error about flags that do not go together.
-fn without_usage(failure: &Failure) -> Failure {
+pub(super) fn without_usage(failure: &Failure) -> Failure {
     let lines = failure.message.trim_start_matches("error: ").lines().map(str::trim);
     Failure::new(lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().join(" "))
 }

@@ -4,7 +4,7 @@
 use apply_core::file::flags::Setting;
 use apply_core::{Desired, Kind, Object};
 use machine_cluster::kv::Kv;
-use machine_cluster::{addresses, kubernetes};
+use machine_cluster::{addresses, backups, kubernetes};
 use machine_control::failure::Failure;
 use machine_kubernetes::Settings;
 
@@ -14,6 +14,7 @@ use crate::kubernetes_flags;
 
 pub(super) fn desire(run: &Run<'_>, desired: &mut Desired) -> Result<(), Failure> {
     let file = &run.input.file;
+    desired.objects.extend(run.input.backups.iter().map(super::backups::object));
     if let Some(addresses) = &file.addresses {
         desired.listed.insert(Kind::Address);
         desired.objects.extend(addresses.iter().map(|it| Object::new(Kind::Address, it.to_string(), "")));
@@ -52,12 +53,18 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
         let held = addresses::list(&kv, |_| true)?;
         objects.extend(held.iter().map(|it| Object::new(Kind::Address, it.address.to_string(), "")));
     }
+    if file.backups.is_some() {
+        objects.push(super::backups::object(&backups::settings(run.context, run.cluster)?));
+    }
     Ok(objects)
 }
 
 pub(super) fn store(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failure> {
     let cluster = run.cluster.as_str();
     match kind {
+        Kind::Backups => {
+            run.input.backups.iter().try_for_each(|it| backups::set(run.context, run.cluster, it))
+        }
         Kind::Address => cluster_command(run, ["address", "add", cluster, name]),
         Kind::Kubernetes => {
             let settings = run.input.file.kubernetes.iter().flat_map(|(settings, _)| settings);

@@ -111,6 +111,17 @@ fn stacks_and_units_follow_their_files() {
     assert_eq!(cloud.ok("rmachine ssh a 'docker service ls -q; docker secret ls -q'"), "");
 }
 
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn backups_follow_the_file() {
+    let Some(cloud) = start(&format!("{MACHINES}backups: {{ every: 6h }}\n")) else { return };
+    apply(&cloud, "", "create manager a; set the labels of a to disk=ssd; add the backup settings");
+    edit(&cloud, "s/every: 6h/keep: 3/");
+    apply(&cloud, "", "update the backup settings");
+    exported_file_changes_nothing(&cloud);
+    assert_eq!(cloud.ok("grep -A 2 ^backups copy/cluster.yaml | xargs"), "backups: every: 12h keep: 3");
+}
+
 /// A workstation with this file in the directory `git`.
 fn start(file: &str) -> Option<Cloud> {
     let cloud = Cloud::start_with("hetzner.py")?;

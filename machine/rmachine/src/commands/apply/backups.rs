@@ -1,0 +1,71 @@
+//! The key `backups` of a cluster's file. Unlike the flags of `cluster backups set`, it describes all settings.
+//!
+//! The credentials have no default: managers store them, and AWS's usual variables may hold the key that creates servers.
+
+use std::time::Duration;
+
+use apply_core::file::flags::Setting;
+use apply_core::{Kind, Object};
+use backup_core::{Bucket, Location, Settings, Upload, parse_every};
+use clap::Args;
+use machine_control::failure::Failure;
+
+use super::arguments;
+use super::input::{Input, without_usage};
+
+#[derive(Args)]
+pub(super) struct Keys {
+    /// Time between backups, such as 12h, or off
+    #[arg(long, value_parser = parse_every)]
+    every: Option<Duration>,
+    /// Backups to keep on each manager, and in the bucket
+    #[arg(long)]
+    keep: Option<usize>,
+    /// Upload to s3://BUCKET/PREFIX
+    #[arg(long)]
+    to: Option<Location>,
+    /// URL of the S3 server [default: AWS]
+    #[arg(long, requires = "to")]
+    endpoint: Option<String>,
+    /// Region of the bucket [default: us-east-1]
+    #[arg(long, requires = "to")]
+    region: Option<String>,
+    /// Public key to encrypt uploads for, from `cluster backups keygen`
+    #[arg(long, requires = "to")]
+    recipient: Option<String>,
+    /// Id of the bucket's access key
+    #[arg(long, requires = "to")]
+    access_key_id: Option<String>,
+    /// Secret of the bucket's access key
+    #[arg(long, requires = "to")]
+    secret_access_key: Option<String>,
+}
+
+impl Keys {
+    fn settings(self) -> Result<Settings, String> {
+        let mut settings = Settings::default();
+        settings.every = self.every.unwrap_or(settings.every);
+        settings.keep = self.keep.unwrap_or(settings.keep);
+        if let Some(location) = self.to {
+            let id = self.access_key_id.ok_or("`to` needs `access-key-id`")?;
+            let secret = self.secret_access_key.ok_or("`to` needs `secret-access-key`")?;
+            let mut bucket = Bucket::new(location, id, secret);
+            bucket.endpoint = self.endpoint;
+            bucket.region = self.region.unwrap_or(bucket.region);
+            settings.upload = Some(Upload::new(bucket, &self.recipient.ok_or("`to` needs `recipient`")?)?);
+        }
+        settings.check()?;
+        Ok(settings)
+    }
+}
+
+pub(super) fn read(input: &Input) -> Result<Option<Settings>, Failure> {
+    let Some((settings, place)) = &input.file.backups else { return Ok(None) };
+    let keys = arguments::<Keys>(settings.iter().flat_map(Setting::words));
+    let keys = keys.map_err(|failure| input.at(place, without_usage(&failure)))?;
+    keys.settings().map(Some).map_err(|problem| input.at(place, Failure::new(problem)))
+}
+
+pub(super) fn object(settings: &Settings) -> Object {
+    Object::new(Kind::Backups, "", serde_json::json!(settings).to_string())
+}
