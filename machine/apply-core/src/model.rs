@@ -129,6 +129,8 @@ pub enum Change {
 #[non_exhaustive]
 pub enum Kind {
     Backups,
+    /// Changing a user ends its credential, so that counts as a removal.
+    User,
     Address,
     Kubernetes,
     Unit,

@@ -114,6 +114,7 @@ impl fmt::Display for Step {
                 write!(f, "remove machine {name} with its volumes to change its {}", keys.join(", "))
             }
             Self::Add(kind, name) => write!(f, "add {}", object(*kind, name)),
+            Self::Update(Kind::User, name) => write!(f, "replace user {name}, who must log in again"),
             Self::Update(kind, name) => write!(f, "update {}", object(*kind, name)),
             Self::Delete(kind, name) => write!(f, "remove {}", object(*kind, name)),
         }
@@ -149,6 +150,7 @@ fn noun(role: Role) -> &'static str {
 fn object(kind: Kind, name: &str) -> String {
     match kind {
         Kind::Backups => "the backup settings".to_owned(),
+        Kind::User => format!("user {name}"),
         Kind::Address => format!("floating address {name}"),
         Kind::Kubernetes => "Kubernetes".to_owned(),
         Kind::Unit => format!("unit {name}"),

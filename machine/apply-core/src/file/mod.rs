@@ -24,10 +24,12 @@ pub use schema::schema;
 use crate::Labels;
 
 const KEYS: &[&str] =
-    &["name", "release", "machines", "kubernetes", "addresses", "stacks", "units", "backups"];
+    &["name", "release", "machines", "kubernetes", "addresses", "stacks", "units", "backups", "users"];
 const GROUP_KEYS: &[&str] = &["names", "driver", "role", "labels", "release"];
 const STACK_KEYS: &[&str] = &["files", "resolve-image", "with-registry-auth"];
 const UNIT_KEYS: &[&str] = &["file", "state"];
+const USER_KEYS: &[&str] = &["role", "ci", "namespace"];
+const USER_ROLES: &[&str] = &["read", "deploy", "admin"];
 // The first of each list is the default.
 const ROLES: &[&str] = &["manager", "worker"];
 const RESOLVE_MODES: &[&str] = &["changed", "always", "never"];
@@ -56,6 +58,7 @@ pub struct File {
     pub groups: Vec<Group>,
     pub kubernetes: Option<(Vec<Setting>, Place)>,
     pub backups: Option<(Vec<Setting>, Place)>,
+    pub users: Option<Vec<User>>,
     pub addresses: Option<Vec<Ipv4Addr>>,
     pub stacks: Option<Vec<Stack>>,
     pub units: Option<Vec<Unit>>,
@@ -100,19 +103,30 @@ pub struct Unit {
     pub is_launched: bool,
 }
 
+/// An entry of `users`, with the flags of `cluster user add`.
+#[non_exhaustive]
+pub struct User {
+    pub at: Place,
+    pub name: String,
+    pub role: &'static str,
+    pub is_ci: bool,
+    pub namespace: Option<String>,
+}
+
 /// Reads the bytes of a file. The error has no file name.
 pub fn parse(bytes: &[u8], host: &dyn Host) -> Result<File> {
     let text = text_input::decode(bytes).map_err(|error| Place::default().error(error.to_string()))?;
     let root = yaml::parse(&text)?;
-    if let Some(node) = root.get("users") {
-        return Err(node.at.error("`users` is not supported in a cluster's file"));
-    }
     check_keys(&root, KEYS)?;
     Ok(File {
         name: parsed(root.require("name")?)?,
         groups: groups(root.require("machines")?, root.get("release"), host)?,
         kubernetes: root.get("kubernetes").map(|node| kubernetes(node, host)).transpose()?,
         backups: root.get("backups").map(|node| section(node, &host.backup_flags(), host)).transpose()?,
+        users: root
+            .get("users")
+            .map(|node| entries(node)?.map(|(name, it)| user(name, it)).collect())
+            .transpose()?,
         addresses: root.get("addresses").map(|node| distinct(node, &mut BTreeSet::new())).transpose()?,
         stacks: root.get("stacks").map(|node| stacks(node, host)).transpose()?,
         units: root.get("units").map(|node| node.items()?.map(|it| unit(it, host)).collect()).transpose()?,
@@ -196,6 +210,16 @@ fn unit(node: &Node, host: &dyn Host) -> Result<Unit> {
         at: node.at.clone(),
         path: host.path(filled(main_value(node, UNIT_KEYS)?)?),
         is_launched: choice(node.get("state"), UNIT_STATES)? == "launched",
+    })
+}
+
+fn user(name: &str, node: &Node) -> Result<User> {
+    Ok(User {
+        at: node.at.clone(),
+        name: name.to_owned(),
+        role: choice(Some(main_value(node, USER_KEYS)?), USER_ROLES)?,
+        is_ci: node.get("ci").map_or(Ok(false), Node::boolean)?,
+        namespace: node.get("namespace").map(parsed).transpose()?,
     })
 }
 

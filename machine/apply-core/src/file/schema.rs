@@ -3,7 +3,7 @@
 use clap::Arg;
 use serde_json::{Value, json};
 
-use super::{Host, RESOLVE_MODES, ROLES, UNIT_STATES, flags};
+use super::{Host, RESOLVE_MODES, ROLES, UNIT_STATES, USER_ROLES, flags};
 
 /// The schema with the options of these drivers. An entry with another driver may have any key.
 pub fn schema(host: &dyn Host, drivers: &[&str]) -> Result<Value, String> {
@@ -33,6 +33,7 @@ pub fn schema(host: &dyn Host, drivers: &[&str]) -> Result<Value, String> {
         "with-registry-auth": { "type": "boolean" },
     });
     let unit = json!({ "file": text, "state": { "enum": UNIT_STATES, "default": UNIT_STATES[0] } });
+    let user = json!({ "role": { "enum": USER_ROLES }, "ci": { "type": "boolean" }, "namespace": text });
     let properties = json!({
         "name": name,
         "release": release,
@@ -51,6 +52,11 @@ pub fn schema(host: &dyn Host, drivers: &[&str]) -> Result<Value, String> {
             "anyOf": [{ "const": true }, mapping(&with_flags(json!({}), &host.kubernetes_flags()), &[])],
         },
         "backups": mapping(&with_flags(json!({}), &host.backup_flags()), &[]),
+        "users": {
+            "description": "Roles, by the name of their user",
+            "type": "object",
+            "additionalProperties": { "anyOf": [user["role"], mapping(&user, &["role"])] },
+        },
         "addresses": {
             "description": "Floating addresses",
             "type": "array",

@@ -3,7 +3,7 @@
 use clap::{Arg, ArgAction, value_parser};
 
 use super::flags::Setting;
-use super::{GROUP_KEYS, Host, KEYS, STACK_KEYS, UNIT_KEYS, parse, schema};
+use super::{GROUP_KEYS, Host, KEYS, STACK_KEYS, UNIT_KEYS, USER_KEYS, parse, schema};
 
 const HEAD: &str = "name: home\nmachines:\n- names: [a, b]\n  driver: cloud\n";
 
@@ -96,7 +96,7 @@ fn a_mistake_is_reported_at_its_line_and_without_secrets() {
         ("stacks:\n  shop: { file: a.yaml }", 6, "did you mean `files`?"),
         ("units:\n- { file: a.service, state: on }", 6, "launched or loaded"),
         ("backups:\n  secret-access-key: hunter2", 6, "is a secret"),
-        ("users: {}", 5, "`users` is not supported"),
+        ("users:\n  ada: root", 6, "read or deploy or admin"),
     ] {
         let error = parse(format!("{HEAD}{tail}\n").as_bytes(), &Workstation).err().expect(tail);
         let text = format!("{}; {}", error.message, error.hint);
@@ -112,6 +112,7 @@ fn the_schema_has_the_keys_of_the_parser() {
     let schema = schema(&Workstation, &["cloud"]).unwrap();
     for (pointer, keys) in [
         ("", KEYS),
+        ("/properties/users/additionalProperties/anyOf/1", USER_KEYS),
         ("/properties/machines/items/else", GROUP_KEYS),
         ("/properties/stacks/additionalProperties/anyOf/1", STACK_KEYS),
         ("/properties/units/items/anyOf/1", UNIT_KEYS),

@@ -12,7 +12,7 @@ mod tests;
 
 use std::collections::{HashMap, HashSet};
 
-use crate::{Desired, Note, Object, Observed, Step};
+use crate::{Desired, Kind, Note, Object, Observed, Step};
 
 /// The way from a cluster to its file.
 #[derive(Debug, Default)]
@@ -61,8 +61,11 @@ fn plan_objects(desired: &Desired, observed: &Observed, prune: bool, plan: &mut 
     for Object { kind, name, content } in objects {
         match present.get(&(*kind, name)) {
             None => plan.steps.push(Step::Add(*kind, name.clone())),
-            Some(stored) if *stored != content => plan.steps.push(Step::Update(*kind, name.clone())),
-            Some(_) => {}
+            Some(stored) if *stored == content => {}
+            Some(_) if *kind == Kind::User && !prune => {
+                plan.notes.push(Note::NeedsPrune(Step::Update(*kind, name.clone())))
+            }
+            Some(_) => plan.steps.push(Step::Update(*kind, name.clone())),
         }
     }
 }

@@ -12,6 +12,7 @@ mod options;
 mod stacks;
 mod steps;
 mod units;
+mod users;
 
 use std::fs::{File, TryLockError};
 use std::path::PathBuf;

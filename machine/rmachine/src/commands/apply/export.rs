@@ -10,7 +10,7 @@ use apply_core::{ObservedMachine, Role};
 use clap::Args;
 use fleet_unit::TargetState;
 use machine_cluster::kv::Kv;
-use machine_cluster::{addresses, backups, cluster, joined, kubernetes, quorum};
+use machine_cluster::{addresses, backups, cluster, joined, kubernetes, quorum, users};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
@@ -61,6 +61,10 @@ pub(crate) fn run(context: &Context, Export { name, dir }: &Export) -> Result<Ex
     match backups::settings(context, name) {
         Ok(settings) => lines.extend(backup_lines(&settings)),
         Err(failure) => eprintln!("warning: `backups` is left out: {}", failure.message),
+    }
+    match users::list(context, name) {
+        Ok(users) => lines.extend(user_lines(&users)),
+        Err(failure) => eprintln!("warning: `users` is left out: {}", failure.message),
     }
     lines.extend(unit_lines(&kv, &mut files)?);
     let services = Manager::of(context, name, &[])?.list("/services")?;
@@ -191,6 +195,17 @@ fn backup_lines(settings: &backup_core::Settings) -> Vec<String> {
         lines.push(format!("  recipient: {}", scalar(recipient)));
         lines.push("  access-key-id: { env: AWS_ACCESS_KEY_ID }".into());
         lines.push("  secret-access-key: { env: AWS_SECRET_ACCESS_KEY }".into());
+    }
+    lines
+}
+
+fn user_lines(users: &[users::Listed]) -> Vec<String> {
+    let mut lines = Vec::from_iter((!users.is_empty()).then(|| "users:".to_owned()));
+    for user in users {
+        let mut keys = vec![format!("role: {}", user.role)];
+        keys.extend(user.reusable.then(|| "ci: true".to_owned()));
+        keys.extend(user.namespace.iter().map(|namespace| format!("namespace: {}", scalar(namespace))));
+        lines.push(format!("  {}: {{ {} }}", scalar(&user.name), keys.join(", ")));
     }
     lines
 }

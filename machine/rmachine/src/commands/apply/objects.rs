@@ -8,13 +8,17 @@ use machine_cluster::{addresses, backups, kubernetes};
 use machine_control::failure::Failure;
 use machine_kubernetes::Settings;
 
-use super::{Run, arguments, stacks, units};
+use super::{Run, arguments, stacks, units, users};
 use crate::commands::cluster;
 use crate::kubernetes_flags;
 
 pub(super) fn desire(run: &Run<'_>, desired: &mut Desired) -> Result<(), Failure> {
     let file = &run.input.file;
     desired.objects.extend(run.input.backups.iter().map(super::backups::object));
+    if file.users.is_some() {
+        desired.listed.insert(Kind::User);
+        desired.objects.extend(users::desired(run.input)?);
+    }
     if let Some(addresses) = &file.addresses {
         desired.listed.insert(Kind::Address);
         desired.objects.extend(addresses.iter().map(|it| Object::new(Kind::Address, it.to_string(), "")));
@@ -56,6 +60,9 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
     if file.backups.is_some() {
         objects.push(super::backups::object(&backups::settings(run.context, run.cluster)?));
     }
+    if file.users.is_some() {
+        objects.extend(users::observe(run)?);
+    }
     Ok(objects)
 }
 
@@ -72,6 +79,7 @@ pub(super) fn store(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failure
                 ["kubernetes".to_owned(), cluster.to_owned(), format!("--timeout={}", run.args.timeout)];
             cluster_command(run, head.into_iter().chain(settings.flat_map(Setting::words)))
         }
+        Kind::User => users::store(run, name),
         Kind::Unit => units::store(run, name),
         Kind::Stack => stacks::deploy(run, name),
         _ => Err(Failure::new("this step is not supported")),
@@ -81,6 +89,7 @@ pub(super) fn store(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failure
 pub(super) fn delete(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failure> {
     match kind {
         Kind::Address => cluster_command(run, ["address", "rm", run.cluster.as_str(), name]),
+        Kind::User => users::remove(run, name),
         Kind::Unit => units::fleetctl(run, &["destroy", "--", name]),
         Kind::Stack => stacks::remove(run, name),
         Kind::Service => stacks::remove_service(run, name),
@@ -88,7 +97,10 @@ pub(super) fn delete(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failur
     }
 }
 
-fn cluster_command(run: &Run<'_>, words: impl IntoIterator<Item = impl Into<String>>) -> Result<(), Failure> {
+pub(super) fn cluster_command(
+    run: &Run<'_>,
+    words: impl IntoIterator<Item = impl Into<String>>,
+) -> Result<(), Failure> {
     cluster::run(run.context, &arguments(words)?).map(drop)
 }
 

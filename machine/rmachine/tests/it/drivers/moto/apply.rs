@@ -122,6 +122,19 @@ fn backups_follow_the_file() {
     assert_eq!(cloud.ok("grep -A 2 ^backups copy/cluster.yaml | xargs"), "backups: every: 12h keep: 3");
 }
 
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn users_follow_the_file() {
+    let users = "users: { ada: read, job: { role: deploy, ci: true } }\n";
+    let Some(cloud) = start(&format!("{MACHINES}{users}")) else { return };
+    apply(&cloud, "", "create manager a; set the labels of a to disk=ssd; add user ada; add user job");
+    exported_file_changes_nothing(&cloud);
+    edit(&cloud, "s/^users.*/users: { ada: admin }/");
+    assert!(apply(&cloud, "", "").contains("`--prune` would replace user ada"));
+    apply(&cloud, "--prune", "remove user job; replace user ada, who must log in again");
+    assert_eq!(cloud.ok("rmachine cluster user ls prod | awk 'NR > 1 { print $1, $2 }'"), "ada admin");
+}
+
 /// A workstation with this file in the directory `git`.
 fn start(file: &str) -> Option<Cloud> {
     let cloud = Cloud::start_with("hetzner.py")?;

@@ -1,0 +1,81 @@
+//! The users of a cluster's file. A user whose credential has ended still counts as present: a new token needs a person
+//! who hands it over, so no run issues one unless the file has changed.
+
+use apply_core::file::User;
+use apply_core::{Kind, Object};
+use machine_cluster::cluster;
+use machine_cluster::users::{self, NewUser, Role};
+use machine_control::failure::Failure;
+
+use super::Run;
+use super::input::Input;
+use super::objects::cluster_command;
+
+pub(super) fn desired(input: &Input) -> Result<Vec<Object>, Failure> {
+    let checked = |user: &User| {
+        let role: Role = user.role.parse().expect("the parser admits only roles");
+        let mut new = NewUser::new(&user.name, role);
+        new.namespace.clone_from(&user.namespace);
+        new.check().map_err(|problem| input.at(&user.at, Failure::new(problem)))?;
+        Ok(object(&user.name, role, user.is_ci, user.namespace.as_deref()))
+    };
+    input.file.users.iter().flatten().map(checked).collect()
+}
+
+pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
+    let listed = users::list(run.context, run.cluster)?;
+    Ok(listed
+        .iter()
+        .map(|user| object(&user.name, user.role, user.reusable, user.namespace.as_deref()))
+        .collect())
+}
+
+/// Prints the user's token.
+pub(super) fn store(run: &Run<'_>, name: &str) -> Result<(), Failure> {
+    if observe(run)?.iter().any(|user| user.name == name) {
+        remove(run, name)?;
+    }
+    let user = find(run, name);
+    let mut words = vec!["user", "add", run.cluster.as_str(), name, "--role", user.role];
+    words.extend(user.is_ci.then_some("--ci"));
+    if let Some(namespace) = &user.namespace {
+        words.extend(["--namespace", namespace.as_str()]);
+    }
+    cluster_command(run, words)
+}
+
+pub(super) fn remove(run: &Run<'_>, name: &str) -> Result<(), Failure> {
+    cluster_command(run, ["user", "rm", run.cluster.as_str(), name])
+}
+
+/// `are_on_switch` says where the plan's new machines will be, if it has any.
+pub(super) fn check_network(run: &Run<'_>, name: &str, are_on_switch: Option<bool>) -> Result<(), Failure> {
+    let has_switch = cluster::find(run.context, run.cluster)?.is_some_and(|record| !record.is_routed());
+    if are_on_switch.unwrap_or(has_switch) {
+        let failure = Failure::new("a cluster on this workstation's switch cannot have users");
+        return Err(run.input.at(&find(run, name).at, failure.hint("leave out `users`")));
+    }
+    Ok(())
+}
+
+pub(super) fn refuse_own(run: &Run<'_>, name: &str) -> Result<(), Failure> {
+    if users::name(&run.context.store.cluster(run.cluster)).as_deref() == Some(name) {
+        return Err(Failure::new(format!("the plan would end the access of `{name}`, with which it runs"))
+            .hint("keep that user as it is, or let another administrator apply the file"));
+    }
+    Ok(())
+}
+
+fn object(name: &str, role: Role, is_ci: bool, namespace: Option<&str>) -> Object {
+    Object::new(Kind::User, name, format!("{role} {is_ci} {}", namespace.unwrap_or(name)))
+}
+
+fn find<'a>(run: &Run<'a>, name: &str) -> &'a User {
+    run.input
+        .file
+        .users
+        .iter()
+        .flatten()
+        .find(|user| user.name == name)
+        .expect("only the file's users are added")
+}
