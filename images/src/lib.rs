@@ -16,6 +16,7 @@ pub mod kernel;
 mod last_build;
 mod loader;
 mod modinfo;
+mod module_index;
 mod module_list;
 mod modules;
 pub mod notices;
