@@ -9,7 +9,6 @@ use machine_control::keys::sync_keys;
 use machine_control::machine::{Machine, READY_LIMIT, known, locked, refuse_unfinished};
 use machine_control::progress::Printer;
 use machine_control::{identity, ignition};
-use machine_core::driver::{Event, Observer as _};
 use machine_store::Draft;
 use machine_types::{MachineName, Record};
 use machine_workstation::{settings, sleep};
@@ -17,7 +16,7 @@ use uuid::Uuid;
 
 use crate::commands::power::start_all;
 use crate::commands::rename::{in_directory_of, refuse_taken};
-use crate::commands::snapshot::{copy_disk, now, refuse_member};
+use crate::commands::snapshot::{copy_disk, now, refuse_member, shares};
 
 /// Words of `clone`.
 #[derive(Debug, Args)]
@@ -63,13 +62,11 @@ fn copy(context: &Context, name: &MachineName, new: &MachineName) -> Result<(), 
     let record = Record { id, driver, created: now(), ..source.record.clone() };
     settle(context, in_directory_of(record, new), draft, ignition::stored(&source)?.as_ref())?;
     printer.step(&format!("is a copy of {name}"));
-    for share in source.driver.directories().iter().filter(|share| !share.read_only) {
-        let path = share.source.display();
-        printer.notice(Event::Warning(format!(
-            "{path} is shared, not copied, so the containers of both machines write there. If it holds a database, \
-             run only one of them, or remove the share: `rmachine mount -u DIR {new}`"
-        )));
-    }
+    let consequence = format!(
+        "the containers of both machines write there. With a database there, run only one of them, or remove the \
+         share: `rmachine mount -u DIR {new}`"
+    );
+    shares::warn_of_uncopied(&source, &printer, &consequence);
     Ok(())
 }
 

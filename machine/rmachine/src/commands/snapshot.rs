@@ -136,6 +136,11 @@ fn make(context: &Context, args: &Make) -> Result<ExitCode, Failure> {
         copy_disk(context, &mut machine, &printer, to)
     })?;
     printer.step(&format!("snapshot {wanted} is made"));
+    shares::warn_of_uncopied(
+        &machine,
+        &printer,
+        "a restore will not bring that data back. Back it up yourself",
+    );
     eprintln!("hint: restore it with `rmachine restore {name} {wanted}`");
     Ok(ExitCode::SUCCESS)
 }
@@ -228,6 +233,7 @@ pub(crate) fn restore(context: &Context, args: &Restore) -> Result<ExitCode, Fai
     // Its keys may be others since, or its name.
     identity::write(context, &machine, ignition::stored(&machine)?.as_ref(), false)?;
     printer.step(&format!("snapshot {} is restored", args.snapshot));
+    shares::warn_of_uncopied(&machine, &printer, "the restored containers find that data as it is now");
     eprintln!("hint: what was there before is the snapshot {BEFORE_RESTORE}, until the next restore");
     if args.restart {
         bring_up(context, &mut machine, &printer, READY_LIMIT)?;

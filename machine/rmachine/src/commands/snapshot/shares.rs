@@ -5,6 +5,7 @@ use std::path::Path;
 
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
+use machine_control::progress::Printer;
 use machine_core::directory::Directory;
 
 /// Beside the snapshot's disk. Those of 0.3.0 and earlier have none.
@@ -22,6 +23,18 @@ pub(super) fn warn_of_missing(machine: &Machine, disk: &Path) {
     let present = machine.driver.directories();
     missing.retain(|old| !present.iter().any(|share| share.includes(old, &[])));
     warn(machine, missing);
+}
+
+/// Names, once, the shares that containers write to: no copy of the machine's disk has their data.
+pub(crate) fn warn_of_uncopied(machine: &Machine, printer: &Printer, consequence: &str) {
+    let writable = machine.driver.directories().into_iter().filter(|share| !share.read_only);
+    let paths: Vec<_> = writable.map(|share| share.source.display().to_string()).collect();
+    let verb = match paths.len() {
+        0 => return,
+        1 => "is",
+        _ => "are",
+    };
+    printer.step(&format!("warning: {} {verb} shared, not copied, so {consequence}", paths.join(", ")));
 }
 
 /// Says how to get back shares that the containers on a machine's disk may expect.
