@@ -1,4 +1,6 @@
-//! Applies the settings that the workstation passes to a local machine at every boot. Everything goes below /run.
+//! Applies the settings that the workstation passes to a local machine at every boot. All but the time zone go below /run.
+
+mod zone;
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -17,12 +19,12 @@ const ENGINE_ENVIRONMENT: &str = "/run/hostos/engine.env";
 
 /// After the config and the network, before the first unit starts.
 pub(crate) fn apply(reporter: &Reporter, network: &Network) {
-    if let Err(error) = receive(network) {
+    if let Err(error) = receive(reporter, network) {
         reporter.warn(format!("the workstation's settings are not applied: {error}"));
     }
 }
 
-fn receive(network: &Network) -> io::Result<()> {
+fn receive(reporter: &Reporter, network: &Network) -> io::Result<()> {
     let message = match fs::read(Path::new(FIRMWARE).join(FW_CFG).join("raw")) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         result => result?,
@@ -37,6 +39,11 @@ fn receive(network: &Network) -> io::Result<()> {
     }
     for (path, contents, mode) in files(&settings) {
         write(Path::new(&path), contents.as_bytes(), mode)?;
+    }
+    if let Some(name) = serde_json::from_slice::<serde_json::Value>(&message)?["time-zone"].as_str()
+        && let Err(error) = zone::follow(Path::new("/etc"), name)
+    {
+        reporter.warn(format!("could not set the workstation's time zone `{name}`: {error}"));
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Settings of this workstation that local machines receive at every start: its proxy, its CAs and its registry
-//! certificates. Machines elsewhere never get them.
+//! Settings of this workstation that local machines receive at every start: its proxy, its CAs, its registry
+//! certificates and its time zone. Machines elsewhere never get them.
 //!
 //! A setting that cannot be passed on is a warning; it never keeps a machine from starting.
 
@@ -7,6 +7,7 @@ mod certificates;
 mod names;
 pub mod network;
 mod proxy;
+mod zone;
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -76,7 +77,9 @@ pub fn refresh(
     for warning in warnings {
         observer.notice(Event::Warning(warning));
     }
-    let message = serde_json::to_vec(&settings).expect("settings are plain JSON");
+    let mut message = serde_json::to_value(&settings).expect("settings are plain JSON");
+    message["time-zone"] = zone::name(Path::new("/etc")).into();
+    let message = message.to_string().into_bytes();
     Ok(machine_store::write_unsynced(&machine.place.dir.join(files::WORKSTATION), &message, 0o600)?)
 }
 
