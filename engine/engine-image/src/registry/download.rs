@@ -43,7 +43,7 @@ impl Registry {
         let host = url.host_str().unwrap_or_default().to_owned();
         let client = transport::client(&host, &self.inner.config, true)?;
         let routes = super::proxy::Routes::new(&self.inner.config.proxies, &host);
-        let http = Http { client, routes, timing: self.timing };
+        let http = Http { client, routes, may_be_on_workstation: false, timing: self.timing };
         let response = http.send(http.client.get(url.clone())).await?;
         let status = response.status();
         if status.as_u16() >= 400 {

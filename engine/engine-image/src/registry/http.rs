@@ -12,7 +12,7 @@ use stall_timeout::StallTimeout;
 use super::auth::{Challenge, challenge};
 use super::proxy::Routes;
 use super::transport::IDLE_CONNECTIONS;
-use super::{Timing, network_error, origin, registry_error, rejection};
+use super::{Timing, loopback, network_error, origin, registry_error, rejection};
 use crate::error::{ImageError, Result};
 
 pub(super) const MOST_REDIRECTS: usize = 10;
@@ -22,12 +22,14 @@ pub(super) const LARGEST_REJECTION: usize = 64 << 10;
 pub(super) struct Http {
     pub client: reqwest::Client,
     pub routes: Routes,
+    pub may_be_on_workstation: bool,
     pub timing: Timing,
 }
 
 /// A response whose body is still to come.
 pub(super) struct Response {
     inner: reqwest::Response,
+    url: Url,
     method: Method,
     stall: Duration,
 }
@@ -57,12 +59,15 @@ impl Http {
     }
 
     /// Sends a request to its URL and no further.
-    pub(super) async fn hop(&self, request: Request, timeout: &StallTimeout) -> Result<Response> {
+    pub(super) async fn hop(&self, mut request: Request, timeout: &StallTimeout) -> Result<Response> {
         let (method, url) = (request.method().clone(), request.url().clone());
         let proxy =
             self.routes.proxy_for(&url).map_err(|reason| request_error(&method, &url, &reason, 500))?;
+        if self.may_be_on_workstation {
+            loopback::connect_by_name(&mut request);
+        }
         let reason = match timeout.run(self.execute(request)).await {
-            Ok(Ok(inner)) => return Ok(Response { inner, method, stall: self.timing.stall }),
+            Ok(Ok(inner)) => return Ok(Response { inner, url, method, stall: self.timing.stall }),
             Ok(Err(error)) => match proxy {
                 Some(proxy) => network_error::describe_proxied(&error, proxy),
                 None => network_error::describe(&error),
@@ -94,7 +99,7 @@ impl Response {
 
     /// That of the last hop.
     pub(super) fn url(&self) -> &Url {
-        self.inner.url()
+        &self.url
     }
 
     pub(super) fn headers(&self) -> &HeaderMap {

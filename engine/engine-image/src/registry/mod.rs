@@ -7,6 +7,7 @@ mod auth;
 mod download;
 mod fetch;
 mod http;
+mod loopback;
 mod manifest;
 mod network_error;
 mod origin;
@@ -205,7 +206,8 @@ impl Registry {
 
     fn http(&self, endpoint: &Endpoint) -> Result<http::Http> {
         let routes = proxy::Routes::new(&self.inner.config.proxies, &endpoint.host);
-        Ok(http::Http { client: self.client(endpoint)?, routes, timing: self.timing })
+        let may_be_on_workstation = !loopback::fallbacks(&endpoint.host).is_empty();
+        Ok(http::Http { client: self.client(endpoint)?, routes, may_be_on_workstation, timing: self.timing })
     }
 
     fn client(&self, endpoint: &Endpoint) -> Result<reqwest::Client> {

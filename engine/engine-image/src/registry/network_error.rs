@@ -77,7 +77,7 @@ fn known(reason: String) -> String {
         Some(("invalid peer certificate", why)) if why.contains("CaUsedAsEndEntity") => {
             format!(
                 "{UNKNOWN_AUTHORITY}: the server's certificate has CA:TRUE, so it counts only if it is itself in \
-                 /etc/docker/certs.d/HOST[:PORT]/, as a .crt file"
+                 /etc/ssl/certs or, as a .crt file, in /etc/docker/certs.d/HOST[:PORT]/"
             )
         }
         Some(("invalid peer certificate", _)) => format!("tls: {reason}"),

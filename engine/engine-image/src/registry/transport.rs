@@ -9,7 +9,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::{Proxies, RegistryConfig};
+use super::{Proxies, RegistryConfig, loopback};
 use crate::error::{ImageError, Result};
 
 /// For each host.
@@ -30,7 +30,7 @@ pub(super) fn client(host: &str, config: &RegistryConfig, verify: bool) -> Resul
     let direct = internet_client::builder(tls(host, &config.certificates, verify)?).no_proxy();
     proxies
         .into_iter()
-        .fold(direct, reqwest::ClientBuilder::proxy)
+        .fold(loopback::extend(direct, host), reqwest::ClientBuilder::proxy)
         .redirect(reqwest::redirect::Policy::none())
         .connect_timeout(Duration::from_secs(30))
         .tcp_user_timeout(UNACKNOWLEDGED_TIMEOUT)

@@ -1,0 +1,43 @@
+//! On a machine of a workstation, a registry at `localhost` is the machine's if one listens there, and otherwise the
+//! workstation's. The name simply has both addresses, so image names, logins and redirects stay as they are.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use reqwest::header::{HOST, HeaderValue};
+use reqwest::{ClientBuilder, Request};
+
+use super::host_name;
+
+const NAME: &str = "localhost";
+const ADDRESS: &str = "127.0.0.1";
+
+/// The workstation's addresses, if the registry `host` may be there.
+pub(super) fn fallbacks(host: &str) -> Vec<IpAddr> {
+    let name = host_name(host);
+    if [NAME, ADDRESS].contains(&name) || name.ends_with(".localhost") {
+        hostos_names::workstation::own_addresses()
+    } else {
+        Vec::new()
+    }
+}
+
+/// Lets the client for `host` try the workstation after the machine.
+pub(super) fn extend(client: ClientBuilder, host: &str) -> ClientBuilder {
+    let fallbacks = fallbacks(host);
+    if fallbacks.is_empty() {
+        return client;
+    }
+    let all = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()].into_iter().chain(fallbacks);
+    let all: Vec<_> = all.map(|address| SocketAddr::new(address, 0)).collect();
+    client.resolve_to_addrs(NAME, &all).resolve_to_addrs(host_name(host), &all)
+}
+
+/// An address is never resolved, so a request for it connects by the name. The server still sees the address.
+pub(super) fn connect_by_name(request: &mut Request) {
+    if request.url().host_str() == Some(ADDRESS)
+        && let Ok(host) = HeaderValue::from_str(request.url().authority())
+    {
+        request.headers_mut().insert(HOST, host);
+        request.url_mut().set_host(Some(NAME)).expect("a URL with a host takes another");
+    }
+}
