@@ -34,6 +34,8 @@ pub struct Container {
     pub(crate) network: Mutex<Option<super::sandbox::Sandbox>>,
     /// Whether another container may ever have joined its network namespace.
     pub(crate) may_have_sidecars: AtomicBool,
+    /// Whether it was last started with ports that no workstation has checked.
+    pub(crate) has_unchecked_ports: AtomicBool,
     pub(crate) removal_waiters: super::compat_delay::RemovalWaiters,
     /// Clients that wait for the next program.
     pub(crate) attachers: super::attach::Attachers,
@@ -56,6 +58,7 @@ impl Container {
             execs: Mutex::default(),
             network: Mutex::default(),
             may_have_sidecars: AtomicBool::new(false),
+            has_unchecked_ports: AtomicBool::new(false),
             removal_waiters: super::compat_delay::RemovalWaiters::default(),
             attachers: super::attach::Attachers::default(),
             shortages: AtomicU64::new(0),

@@ -56,6 +56,7 @@ mod task_files;
 mod update;
 mod volume_mounts;
 mod volumes;
+pub mod workstation;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -107,6 +108,7 @@ pub struct Daemon {
     health_failures: AtomicU64,
     seccomp: seccomp::Profiles,
     pod_images: pods::PodImages,
+    workstation: workstation::Link,
     stopping: AtomicBool,
 }
 
@@ -164,6 +166,7 @@ impl Daemon {
             health_failures: AtomicU64::new(0),
             seccomp,
             pod_images: pods::PodImages::read(root),
+            workstation: workstation::Link::default(),
             stopping: AtomicBool::new(false),
             config,
         });

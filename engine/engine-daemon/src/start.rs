@@ -66,6 +66,7 @@ impl Daemon {
         mut record: Record,
     ) -> Result<(), StartError> {
         self.check_linked_run(&record)?;
+        self.claim_ports(container, &record).await?;
         let spec = self.set_up(container, &mut record).await?;
         if !record.sandbox.is_empty() {
             // The next engine may find the program running, and must then know its addresses and ports.

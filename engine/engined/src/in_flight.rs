@@ -27,8 +27,9 @@ impl InFlight {
 
 impl Handler for InFlight {
     async fn handle(&self, exchange: &mut Exchange) -> std::io::Result<()> {
-        // A stream of events ends only with the engine.
-        let is_endless = exchange.head.method == "GET" && exchange.head.path.ends_with("/events");
+        // A stream of events, or to the workstation, ends only with the engine.
+        let is_events = exchange.head.method == "GET" && exchange.head.path.ends_with("/events");
+        let is_endless = is_events || exchange.head.path.ends_with("/_node/workstation");
         let _counted = (!is_endless).then(|| self.requests.subscribe());
         self.api.handle(exchange).await
     }

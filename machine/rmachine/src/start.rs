@@ -50,6 +50,9 @@ pub(crate) fn bring_up(
     if let Err(failure) = ports::launch(context, machine) {
         observer.notice(Event::Warning(failure.message));
     }
+    for warning in ports::await_review(machine) {
+        observer.notice(Event::Warning(warning));
+    }
     if let Some(cluster) = kubernetes::cluster_of(machine)
         && let Err(failure) = kubernetes::forwarder::ensure(context, cluster)
     {

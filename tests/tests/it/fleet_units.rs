@@ -17,6 +17,8 @@ fn units_as_people_gave_them_to_fleet_run_as_they_are() -> Result<()> {
     let address = registry.from_machine();
     here.rmachine(&[
         "create",
+        // The units have fixed ports, which may be taken here.
+        "--no-auto-ports",
         "--qemu-network=user",
         "-d",
         "qemu",

@@ -46,7 +46,13 @@ fn what_containers_publish_is_open_here_while_they_run() -> Result<()> {
 
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let number = taken.local_addr()?.port();
-    publish(&format!("{number}:80"))?;
+    let refused = publish(&format!("{number}:80")).err().context("a taken port was published")?;
+    ensure!(format!("{refused:#}").contains("address already in use"), "{refused:#}");
+    // A container in the host's network names no port before it starts.
+    docker(&["run", "-d", "--network", "host", "app", "sh", "-c", &format!("{SERVE} -p {number}")])?;
+    eventually("its port is listed", SOON, || {
+        here.rmachine(&["port", "ls", "web"]).is_ok_and(|listed| listed.contains(&format!(" {number}/tcp")))
+    })?;
     let listed = here.rmachine(&["port", "ls", "web"])?;
     let line = listed.lines().find(|line| line.contains(&format!(" {number}/tcp")));
     let line = line.with_context(|| listed.clone())?;

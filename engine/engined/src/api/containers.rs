@@ -31,11 +31,8 @@ pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let mut created = d.create(request, platform).await?;
     created.warnings.extend(warning);
     let host = call.ex.head.header("host").unwrap_or_default();
-    created.warnings.extend(super::unshared::warnings(
-        &d.config().labels,
-        host,
-        &created.container.view().mounts,
-    ));
+    let mounts = created.container.view().mounts.clone();
+    created.warnings.extend(super::unshared::warnings(d, host, &mounts));
     let warnings =
         if call.at_least(25) || !created.warnings.is_empty() { json!(created.warnings) } else { Value::Null };
     call.reply_json(StatusCode::CREATED, &json!({ "Id": created.container.id(), "Warnings": warnings })).await

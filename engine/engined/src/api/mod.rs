@@ -34,6 +34,7 @@ mod transfer;
 mod unshared;
 mod volumes;
 mod websocket;
+mod workstation;
 
 use std::sync::Arc;
 

@@ -13,7 +13,7 @@ use super::call::{ApiError, ApiResult, Call};
 /// A task may have dozens of configs of a megabyte each.
 const BODY_LIMIT: usize = 128 << 20;
 
-async fn body<T: DeserializeOwned>(call: &mut Call<'_>) -> Result<T, ApiError> {
+pub(super) async fn body<T: DeserializeOwned>(call: &mut Call<'_>) -> Result<T, ApiError> {
     let bytes = call.ex.body(BODY_LIMIT).await?;
     serde_json::from_slice(&bytes).map_err(|error| ApiError::bad(format!("invalid request body: {error}")))
 }

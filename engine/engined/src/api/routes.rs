@@ -11,7 +11,7 @@ use engine_daemon::Daemon;
 use super::call::{ApiResult, Call};
 use super::{
     build, build_cache, buildkit, containers, disk_usage, events, files, images, logs, metrics, networks,
-    node, registry, stats, streams, swarm, system, transfer, volumes, websocket,
+    node, registry, stats, streams, swarm, system, transfer, volumes, websocket, workstation,
 };
 
 /// A row: `module::function` is called with the daemon and the call, `module::function(name)` also with what the
@@ -110,6 +110,9 @@ static ROUTES: &[Route] = &[
     route!("GET", "/_node/attachments", node::attachments),
     route!("PUT", "/_node/containers/{name}/files", node::set_files(name)),
     route!("GET", "/_node/ports", node::ports),
+    route!("POST", "/_node/workstation", workstation::attach),
+    route!("POST", "/_node/workstation/answers", workstation::answer),
+    route!("GET", "/_node/workstation/review", workstation::review),
     route!("GET", "/plugins", system::plugins),
     unsupported("*", "/plugins/pull", PLUGINS),
     unsupported("*", "/plugins/create", PLUGINS),

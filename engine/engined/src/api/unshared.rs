@@ -1,9 +1,10 @@
-//! Warns a client on the workstation that a bind names a path which its machine does not share. The container would
-//! get an empty directory, and its data would end up where the user does not look.
+//! Warns a client on the workstation or in a container that a bind names a path which the machine does not share. The
+//! container would get an empty directory, and its data would end up where the user does not look.
 
 use std::path::Path;
 
 use engine_core::record::Mounted;
+use engine_daemon::{Container, Daemon};
 use nix::sys::statfs::{FUSE_SUPER_MAGIC, statfs};
 
 /// rmachine gives it to the machines that run on the workstation.
@@ -13,21 +14,41 @@ const SYSTEM: &[&str] =
     &["/boot", "/dev", "/etc", "/home/core", "/lib", "/proc", "/run", "/sys", "/usr", "/var"];
 
 /// `host` is the request's Host header; only a client on TCP has a port in it.
-pub(super) fn warnings(labels: &[String], host: &str, mounts: &[Mounted]) -> Vec<String> {
-    if !labels.iter().any(|label| label == LOCAL_MACHINE) || !host.contains(':') {
+pub(super) fn warnings(daemon: &Daemon, host: &str, mounts: &[Mounted]) -> Vec<String> {
+    if !daemon.config().labels.iter().any(|label| label == LOCAL_MACHINE) {
         return Vec::new();
     }
     let name = nix::unistd::gethostname().unwrap_or_default();
     let name = name.to_string_lossy();
     let warning = |mount: &Mounted| {
+        let otherwise = if host.contains(':') {
+            format!(
+                ", or select the machine with `rmachine use {name}` instead of `rmachine env`: that shares whatever \
+                 you mount"
+            )
+        } else if daemon.containers().iter().any(|container| may_be_client(container)) {
+            " on the workstation: a request from a container shares nothing".to_owned()
+        } else {
+            // A unit or a shell of the machine means the machine's path.
+            return None;
+        };
         let path = mount.source.display();
-        format!(
+        Some(format!(
             "{path} is not shared with this machine, so the container does not see your files there. \
-             Share it with `rmachine mount {path} {name}`, or select the machine with `rmachine use {name}` \
-             instead of `rmachine env`: that shares whatever you mount."
-        )
+             Share it with `rmachine mount {path} {name}`{otherwise}."
+        ))
     };
-    mounts.iter().filter(|mount| mount.kind == "bind" && is_unshared(&mount.source)).map(warning).collect()
+    mounts
+        .iter()
+        .filter(|mount| mount.kind == "bind" && is_unshared(&mount.source))
+        .filter_map(warning)
+        .collect()
+}
+
+/// Whether it runs with the engine's socket.
+fn may_be_client(container: &Container) -> bool {
+    let record = container.view();
+    record.check_alive().is_ok() && record.mounts.iter().any(|mount| mount.source.ends_with("docker.sock"))
 }
 
 fn is_unshared(path: &Path) -> bool {
@@ -48,16 +69,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_remote_client_of_a_local_machine_is_warned_of_what_is_not_there() {
-        let count = |label: &str, host: &str, source: &str| {
-            let mount = Mounted { kind: "bind".into(), source: source.into(), ..Mounted::default() };
-            warnings(&[label.to_owned()], host, &[mount]).len()
-        };
-        assert_eq!(count(LOCAL_MACHINE, "127.0.0.1:2376", "/nowhere/site"), 1);
-        assert_eq!(count("provider=hetzner", "127.0.0.1:2376", "/nowhere/site"), 0);
-        assert_eq!(count(LOCAL_MACHINE, "api.moby.localhost", "/nowhere/site"), 0);
+    fn the_machines_own_paths_need_no_share() {
+        assert!(is_unshared(Path::new("/nowhere/site")));
         for own in ["/", "/var/run/docker.sock", "/etc/localtime", "/home/core/site"] {
-            assert_eq!(count(LOCAL_MACHINE, "127.0.0.1:2376", own), 0, "{own}");
+            assert!(!is_unshared(Path::new(own)), "{own}");
         }
     }
 }

@@ -16,21 +16,22 @@ use machine_control::machine::Machine;
 use machine_control::ssh;
 use machine_core::driver::{Forward, MachineDir};
 use machine_core::files;
-use machine_core::published::Bindings;
+use machine_core::published::{Bindings, bindings_of_list};
 use machine_driver::{DriverKind, RunningMachine};
 use machine_store::Store;
 use machine_types::{MachineName, Record};
+use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-use super::engine::{Change, Engine, follow};
+use super::engine::{Answer, Change, Engine, follow};
 use super::services::{self, ApiServer};
 use super::table::Table;
 use super::tunnel::Login;
 use super::watch::engine_starts;
-use super::{OWN, Request, SOCKET, agent};
+use super::{OWN, Request, SOCKET, agent, lan, taken};
 
 /// For a command to say what it wants, and to take the answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -66,6 +67,9 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
         engine: None,
         running: url.is_none().then(Bindings::new),
         starting: BTreeMap::new(),
+        listening: Bindings::new(),
+        claims: BTreeMap::new(),
+        is_member: false,
     };
     // Connections are relayed on the worker, also while this thread waits for QEMU.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
@@ -85,6 +89,12 @@ struct State {
     running: Option<Bindings>,
     /// What containers that are just starting will publish, by their ids.
     starting: BTreeMap<String, Bindings>,
+    /// What containers in the host's network listen on.
+    listening: Bindings,
+    /// The containers whose start waits for an answer.
+    claims: BTreeMap<u64, Value>,
+    /// The members of a cluster run the same units, so their ports move when they are taken.
+    is_member: bool,
     table: Table,
     store: Store,
     /// Of a machine that runs Kubernetes.
@@ -139,6 +149,7 @@ impl State {
                         self.take(change).await;
                     }
                     self.update().await;
+                    self.answer_claims().await;
                 }
                 Ok((stream, _)) = listener.accept(), if is_settled => {
                     // If one is pending, it will see the change too.
@@ -172,6 +183,7 @@ impl State {
             Change::Connected(engine) => {
                 self.engine = Some(engine);
                 self.starting.clear();
+                self.claims.clear();
                 self.refresh().await;
             }
             Change::Starting(id) => {
@@ -182,10 +194,34 @@ impl State {
                     self.starting.insert(id, ports);
                 }
             }
+            Change::Status(status) => {
+                self.listening = bindings_of_list(&status.listeners);
+                self.claims = status.claims;
+            }
             Change::Other(id) => {
                 self.starting.remove(&id);
                 self.refresh().await;
             }
+        }
+    }
+
+    async fn answer_claims(&mut self) {
+        let claims = std::mem::take(&mut self.claims);
+        let Some(engine) = &self.engine else { return };
+        if claims.is_empty() {
+            return;
+        }
+        let is_own = |port| self.table.holds(port, &self.recorded);
+        let taken = taken::list(is_own);
+        let answer = |(claim, container)| {
+            let bindings = bindings_of_list(&Value::Array(vec![container]));
+            let conflict =
+                if self.is_member { None } else { taken::conflict(&bindings, self.table.is_on_lan, is_own) };
+            Answer { claim, conflict, taken: taken.clone() }
+        };
+        let answers: Vec<_> = claims.into_iter().map(answer).collect();
+        if let Err(error) = engine.answer(&answers).await {
+            eprintln!("the engine did not learn which ports are free: {}", chain(&error));
         }
     }
 
@@ -201,12 +237,16 @@ impl State {
     async fn update(&mut self) {
         // While the record cannot be read, its last forwards hold.
         if let Some((recorded, cluster)) = self.read_record() {
+            self.is_member = cluster.is_some();
             let server = cluster.and_then(|name| ApiServer::of(self.store.cluster(&name), &recorded));
             self.api_server.send_if_modified(|old| std::mem::replace(old, server) != *old);
             self.recorded = recorded;
         }
+        self.table.is_on_lan = lan::is_on(&self.place.dir);
         let mut published = self.running.clone().unwrap_or_default();
-        for (binding, container) in self.starting.values().flatten().chain(&self.services) {
+        for (binding, container) in
+            self.starting.values().flatten().chain(&self.services).chain(&self.listening)
+        {
             published.entry(*binding).or_insert_with(|| container.clone());
         }
         let is_complete = self.running.is_some();

@@ -1,5 +1,6 @@
 //! What the engine of a machine says of its containers, as it happens.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use machine_control::failure::Failure;
 use machine_core::published::{Bindings, bindings_of_ingress, bindings_of_list, bindings_of_request};
 use net_transport::Remote;
 use net_transport::tls::Tls;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch::Receiver;
@@ -27,6 +29,8 @@ const EVENTS: &[(&str, &[&str])] = &[
 ];
 /// An event is some hundred bytes.
 const MAX_EVENT: usize = 1 << 20;
+/// A container may claim every port.
+const MAX_STATUS: usize = 16 << 20;
 /// An emulated machine takes long for a new connection.
 const KEPT_CONNECTIONS: usize = 4;
 
@@ -39,6 +43,28 @@ pub(super) enum Change {
     Starting(String),
     /// A container started, ended or is called otherwise.
     Other(String),
+    /// Starts wait for an answer, or containers in the host's network listen on other ports.
+    Status(Status),
+}
+
+/// A message of `/_node/workstation`. Its containers have the format of `GET /containers/json`.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Status {
+    /// Containers that are about to publish ports, by the number for their [`Answer`].
+    pub(super) claims: BTreeMap<u64, Value>,
+    /// The list of containers in the host's network.
+    pub(super) listeners: Value,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Answer {
+    pub(super) claim: u64,
+    /// Why the container must not start.
+    pub(super) conflict: Option<String>,
+    /// The TCP ports that the engine should not choose.
+    pub(super) taken: Vec<u16>,
 }
 
 /// Connections to an engine.
@@ -69,6 +95,12 @@ impl Engine {
         let container = self.json(Request::inspect(id)).await?;
         let runs = container["State"]["Running"] == true;
         Ok(if runs { Bindings::new() } else { bindings_of_request(&container) })
+    }
+
+    pub(super) async fn answer(&self, answers: &[Answer]) -> Result<(), Error> {
+        let mut request = Request::post("/_node/workstation/answers");
+        request.set_json(serde_json::to_vec(answers)?);
+        self.0.call(&request).await.map(drop)
     }
 
     async fn json(&self, request: Request) -> Result<Value, Error> {
@@ -105,10 +137,32 @@ async fn listen(url: &str, keys: &Path, changes: &Sender<Change>) -> bool {
     };
     let request = Request::get("/events").with_filters(EVENTS);
     let Ok(body) = engine.0.stream(&request).await else { return false };
-    let mut events = Messages::new(body, MAX_EVENT);
-    if changes.send(Change::Connected(engine)).await.is_err() {
+    let events = Messages::new(body, MAX_EVENT);
+    if changes.send(Change::Connected(engine.clone())).await.is_err() {
         return true;
     }
+    tokio::select! {
+        () = pass_events(events, changes) => {}
+        () = pass_status(&engine, changes) => {}
+    }
+    true
+}
+
+async fn pass_status(engine: &Engine, changes: &Sender<Change>) {
+    let mut messages = match engine.0.stream(&Request::post("/_node/workstation")).await {
+        Ok(body) => Messages::new(body, MAX_STATUS),
+        // An engine of an earlier release.
+        Err(Error::Status(..)) => return std::future::pending().await,
+        Err(_) => return,
+    };
+    while let Ok(Some(status)) = messages.next_valid().await {
+        if changes.send(Change::Status(status)).await.is_err() {
+            break;
+        }
+    }
+}
+
+async fn pass_events(mut events: Messages, changes: &Sender<Change>) {
     while let Ok(Some(event)) = events.next_valid().await {
         if let Some(change) = change(&event)
             && changes.send(change).await.is_err()
@@ -116,7 +170,6 @@ async fn listen(url: &str, keys: &Path, changes: &Sender<Change>) -> bool {
             break;
         }
     }
-    true
 }
 
 fn change(event: &Event) -> Option<Change> {

@@ -7,12 +7,15 @@ pub mod agent;
 mod companion;
 mod engine;
 mod front;
+pub mod lan;
 mod listener;
 mod services;
 mod table;
+pub(crate) mod taken;
 mod tunnel;
 mod watch;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr};
@@ -48,6 +51,9 @@ const START_LIMIT: Duration = Duration::from_secs(5);
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// For one that only adds to what a command says anyway.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// For the engine to stop the containers whose ports are taken.
+const REVIEW_LIMIT: Duration = Duration::from_secs(90);
 
 /// What a companion can be asked. Each answer lists all ports.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -123,6 +129,22 @@ pub fn launch(context: &Context, machine: &Machine) -> Result<(), Failure> {
     command.arg("-s").arg(context.store.root()).args(["port-companion", name.as_str()]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.map_err(failed)?);
     command.spawn().map(drop).map_err(failed)
+}
+
+/// After [`launch`]: waits until no container that started with the machine claims a port of another program. Returns a
+/// warning for each one that the engine stopped.
+pub fn await_review(machine: &Machine) -> Vec<String> {
+    let may_conflict = machine.forwards_published_ports() && machine.record.host_options.cluster.is_none();
+    if !may_conflict || !machine.record.is_complete() {
+        return Vec::new();
+    }
+    let url = machine.driver.engine_url().unwrap_or_default();
+    let body =
+        machine_control::engine::get(&url, &machine.place.dir, "/_node/workstation/review", REVIEW_LIMIT);
+    // An engine of an earlier release has no review. Its ports move, and `status` says so.
+    let stopped: BTreeMap<String, String> =
+        serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
+    stopped.iter().map(|(name, reason)| format!("container `{name}` does not run: {reason}")).collect()
 }
 
 /// Starts the companion of a running machine if it has none, as after a crash.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use machine_control::failure::chain;
@@ -25,6 +25,8 @@ pub(super) struct Table {
     pub(super) closed: BTreeSet<MachinePort>,
     /// Opened by a former companion, until it is known what is still published.
     left: Vec<Forward>,
+    /// Whether what is published on all addresses of the machine is open on all addresses here.
+    pub(super) is_on_lan: bool,
 }
 
 /// A published port on this workstation.
@@ -32,6 +34,8 @@ struct Opened {
     container: String,
     way: Way,
     front: Front,
+    /// The setting that it was opened with.
+    is_on_lan: bool,
     /// Why it is not under its own number, or empty.
     note: String,
 }
@@ -56,11 +60,23 @@ impl Table {
         let mut left = ports.all()?;
         left.retain(|forward| !recorded.contains(forward));
         let (published, added, closed) = Default::default();
-        Ok(Self { login: Arc::new(login), published, added, closed, left })
+        Ok(Self { login: Arc::new(login), published, added, closed, left, is_on_lan: false })
     }
 
     pub(super) fn list(&self) -> Vec<ContainerPort> {
         self.published.iter().map(|(binding, opened)| opened.shown(*binding)).collect()
+    }
+
+    /// Whether the machine alone has this number here. A port that was moved there gives way when it is published.
+    pub(super) fn holds(&self, port: MachinePort, recorded: &[Forward]) -> bool {
+        // A front has a note if another program listens on IPv6.
+        let whole = self.published.values().filter(|opened| opened.front.note.is_empty());
+        let published = whole.filter_map(|opened| match &opened.way {
+            Way::Hypervisor(forward) | Way::Ssh(forward) => Some(forward),
+            Way::Users(_) | Way::Closed => None,
+        });
+        let mut own = published.chain(&self.left).chain(recorded.iter().filter(|forward| !is_moved(forward)));
+        own.any(|forward| (forward.protocol, forward.host_port) == (port.protocol, port.port))
     }
 
     /// Closes what is not wanted any more, and opens what is new. Unless `is_complete`, more may be published.
@@ -90,7 +106,7 @@ impl Table {
             let own = opened.in_qemu().filter(|own| in_qemu.contains(own)).cloned();
             let works = match &opened.way {
                 Way::Hypervisor(forward) | Way::Ssh(forward) if is_in_the_way(forward, &wanted) => false,
-                Way::Hypervisor(_) => own.is_some(),
+                Way::Hypervisor(_) => own.is_some() && opened.is_on_lan == self.is_on_lan,
                 Way::Ssh(_) => true,
                 Way::Users(forward) => recorded.contains(forward),
                 Way::Closed => false,
@@ -166,7 +182,7 @@ impl Table {
             if !note.is_empty() && note != CLOSED && notes.get(&binding) != Some(&note) {
                 eprintln!("{container}: {note}");
             }
-            self.published.insert(binding, Opened { container, way, front, note });
+            self.published.insert(binding, Opened { container, way, front, is_on_lan: self.is_on_lan, note });
         }
         // Once for all the others: it takes as long as QEMU has ports.
         if has_backlog == Some(true) {
@@ -192,18 +208,22 @@ impl Table {
         port: MachinePort,
     ) -> Result<(Way, String), DriverError> {
         let MachinePort { protocol, port: guest_port } = port;
-        let why_not = || why_not(port.port, probe(protocol, SocketAddr::new(LOCALHOST, port.port)).err());
+        let host_address = if self.is_on_lan { Ipv4Addr::UNSPECIFIED.into() } else { LOCALHOST };
+        let why_not = || why_not(port.port, probe(protocol, SocketAddr::new(host_address, port.port)).err());
         if let Some(at) = self.left.iter().position(|it| port.is_behind(it) && it.host_address != BACKEND) {
             let forward = self.left.swap_remove(at);
-            let note = if forward.host_port == guest_port { String::new() } else { why_not() };
-            return Ok((Way::Hypervisor(forward), note));
+            if forward.host_address == host_address {
+                let note = if forward.host_port == guest_port { String::new() } else { why_not() };
+                return Ok((Way::Hypervisor(forward), note));
+            }
+            self.close(ports, Some(forward));
         }
         if let Some(users) = recorded.iter().find(|forward| port.is_served_by(forward)) {
             return Ok((Way::Users(users.clone()), String::new()));
         }
         let mut note = String::new();
         for host_port in port.numbers() {
-            let forward = Forward { protocol, host_address: LOCALHOST, host_port, guest_port };
+            let forward = Forward { protocol, host_address, host_port, guest_port };
             if ports.open(&forward)? {
                 return Ok((Way::Hypervisor(forward), note));
             }
@@ -283,7 +303,8 @@ fn is_in_the_way(forward: &Forward, published: &Bindings) -> bool {
     let occupied = MachinePort { protocol: forward.protocol, port: forward.host_port };
     let owners = published.keys().filter(|(port, _)| *port == occupied);
     let mut addresses = owners.map(|(_, only_at)| only_at.filter(IpAddr::is_loopback).unwrap_or(LOCALHOST));
-    is_moved(forward) && addresses.any(|address| address == forward.host_address)
+    is_moved(forward)
+        && addresses.any(|address| address == forward.host_address || forward.host_address.is_unspecified())
 }
 
 fn front(

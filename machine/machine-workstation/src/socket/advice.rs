@@ -21,7 +21,7 @@ impl Advice {
         let more =
             format!("give the machine more with `rmachine set {} --cpus {cpus} --restart`", server.name);
         Self {
-            warnings: published::moves(server, &request),
+            warnings: published::warnings(server, &request),
             hint: (cpus > 1).then_some(("CPUs available", more)),
         }
     }

@@ -1,9 +1,10 @@
 //! Checks the ports that a container publishes against this workstation. The companion would move one that is taken,
 //! and `localhost` would lead to the other program; so the start fails, as it does with dockerd.
+//!
+//! The engine makes the same check for every start, except in a cluster and with an image of 0.4.0 or earlier.
 
-use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -20,11 +21,9 @@ use tokio::time::timeout;
 use super::advice::Advice;
 use super::pool::Connection;
 use super::server::Server;
-use crate::ports::{self, Request, is_moved, probe};
+use crate::ports::{self, Request, is_moved, lan, probe, taken};
 
 const ENGINE_LIMIT: Duration = Duration::from_secs(120);
-/// They must fit into a command line.
-const MAX_TAKEN_PORTS: usize = 4096;
 
 /// Before a container starts. The inner error is the message for the client.
 pub(super) async fn check(
@@ -42,56 +41,83 @@ pub(super) async fn check(
         }
     }
     let bindings = bindings_of_request(&described);
-    if bindings.is_empty() || described["State"]["Running"] == true {
+    let publishes = !bindings.is_empty() && described["HostConfig"]["NetworkMode"] != "host";
+    if !publishes || described["State"]["Running"] == true {
         return Ok(Ok(Advice::default()));
     }
     let hint = bindings.keys().find_map(|binding| address_hint(server, *binding));
     let server = server.clone();
-    let Some((port, address)) = tokio::task::spawn_blocking(move || conflict(&server, &bindings)).await?
-    else {
+    let Some(conflict) = tokio::task::spawn_blocking(move || conflict(&server, &bindings)).await? else {
         return Ok(Ok(Advice { hint, ..Advice::default() }));
     };
     // As the engine does after a failed start. `docker run --rm` waits for it.
     if described["HostConfig"]["AutoRemove"] == true {
         call(engine, &format!("DELETE /containers/{container}?v=1")).await?;
     }
-    Ok(Err(format!(
-        "failed to bind host port {address}/{}: address already in use on the workstation; \
-         stop the program or machine that has it (`ss -lntup` names it), or publish another port",
-        port.protocol
-    )))
+    Ok(Err(conflict))
 }
 
 /// Whether the engine chooses the number of a port.
 fn leaves_a_choice(host_config: &Value) -> bool {
-    let by_port = host_config["PortBindings"].as_object().into_iter().flatten();
-    let mut bindings = by_port.filter_map(|(_, bindings)| bindings.as_array()).flatten();
     let is_fixed = |number: &str| number.parse::<NonZeroU16>().is_ok();
     host_config["PublishAllPorts"] == true
-        || bindings.any(|binding| !binding["HostPort"].as_str().is_some_and(is_fixed))
+        || port_bindings(host_config).any(|binding| !binding["HostPort"].as_str().is_some_and(is_fixed))
 }
 
-/// Tells the engine which numbers not to choose. A second machine or a local Docker begins with the same ones.
+/// Tells the engine which numbers not to choose.
 fn send_taken_ports(server: &Server) -> Result<(), Failure> {
     /// The commands share a temporary file.
     static SENDING: Mutex<()> = Mutex::new(());
     let Some(machine) = forwarding(server) else { return Ok(()) };
     let _alone = SENDING.lock();
-    let mut taken = BTreeSet::from_iter(workstation_os::listening_ports());
-    for own in ports::known(&machine).iter().filter(|port| !is_moved(&port.forward)) {
-        taken.remove(&own.forward.host_port);
-    }
-    let json = Value::from_iter(taken.into_iter().take(MAX_TAKEN_PORTS));
+    let own = ports::known(&machine);
+    let json =
+        Value::from(taken::list(|port| own.iter().any(|it| it.port() == port && !is_moved(&it.forward))));
     let path = TAKEN_PORTS_PATH;
     run_as_root(&machine, &format!("echo '{json}' > {path}.new && mv {path}.new {path}"))
 }
 
-/// Warnings for the ports of a new container that this user may not open.
-pub(super) fn moves(server: &Server, request: &Value) -> Vec<String> {
+/// Where the ports of a new container differ from those that it would have with a local Docker.
+pub(super) fn warnings(server: &Server, request: &Value) -> Vec<String> {
+    let name = &server.name;
+    let is_local_only = |machine: &Machine| !lan::is_on(&machine.place.dir);
+    let for_others = format!("for other computers, run `rmachine set {name} --lan-ports`");
+    if request["HostConfig"]["NetworkMode"] == "host" {
+        let inbound = match forwarding(server) {
+            Some(machine) if is_local_only(&machine) => {
+                format!("Its ports open on localhost, as `rmachine port ls {name}` shows; {for_others}")
+            }
+            Some(_) => format!("Its ports open on the workstation, as `rmachine port ls {name}` shows"),
+            None => format!("Open its ports with `rmachine port add {name} PORT`"),
+        };
+        return vec![format!(
+            "the host's network is that of the machine: the container finds the workstation's servers at \
+             host.docker.internal, not at localhost, and gets no broadcasts from your LAN. {inbound}"
+        )];
+    }
+    let mut warnings = moves(server, request);
+    let is_for_all = |binding: &Value| binding["HostIp"] == "0.0.0.0";
+    if port_bindings(&request["HostConfig"]).any(is_for_all)
+        && forwarding(server).as_ref().is_some_and(is_local_only)
+    {
+        warnings.push(format!("a port on 0.0.0.0 opens on the workstation's localhost only; {for_others}"));
+    }
+    warnings
+}
+
+fn port_bindings(host_config: &Value) -> impl Iterator<Item = &Value> {
+    let by_port = host_config["PortBindings"].as_object().into_iter().flatten();
+    by_port.filter_map(|(_, bindings)| bindings.as_array()).flatten()
+}
+
+/// Warnings for the ports that this user may not open.
+fn moves(server: &Server, request: &Value) -> Vec<String> {
     let bindings = bindings_of_request(request);
     let warning = |binding @ (port, _): Binding| {
         let other = port.numbers().nth(1)?;
-        let address = refusal(binding, ErrorKind::PermissionDenied)?;
+        let is_denied = |error: io::Error| error.kind() == ErrorKind::PermissionDenied;
+        let address =
+            taken::addresses(binding, false).find(|it| probe(port.protocol, *it).is_err_and(is_denied))?;
         forwarding(server)?;
         let moved = SocketAddr::new(address.ip(), other);
         let is_published = bindings.keys().any(|(own, _)| *own == MachinePort { port: other, ..port });
@@ -100,16 +126,20 @@ pub(super) fn moves(server: &Server, request: &Value) -> Vec<String> {
         } else {
             format!("under the number that `rmachine port ls {}` shows", server.name)
         };
-        Some(format!("only root may open port {port} on the workstation, so it opens {place}"))
+        Some(format!(
+            "only root may open port {port} on the workstation, so it opens {place}; to allow it, run \
+             `sudo sysctl net.ipv4.ip_unprivileged_port_start={}`",
+            port.port
+        ))
     };
     bindings.keys().copied().filter_map(warning).collect()
 }
 
-/// The first port that something other than this machine has.
-fn conflict(server: &Server, bindings: &Bindings) -> Option<(MachinePort, SocketAddr)> {
-    let taken = |binding: &Binding| Some((binding.0, refusal(*binding, ErrorKind::AddrInUse)?));
-    bindings.keys().find_map(taken)?;
+/// The error for the first port that something other than this machine has.
+fn conflict(server: &Server, bindings: &Bindings) -> Option<String> {
     let machine = forwarding(server)?;
+    let is_on_lan = lan::is_on(&machine.place.dir);
+    taken::conflict(bindings, is_on_lan, |_| false)?;
     // This also closes the ports of containers that have just ended.
     let published = ports::call_companion(&server.context, &machine, Request::Look).ok()?;
     let mut own = machine.driver.forwards();
@@ -119,17 +149,7 @@ fn conflict(server: &Server, bindings: &Bindings) -> Option<(MachinePort, Socket
     let is_own = |port: MachinePort| {
         own.iter().any(|it: &Forward| (it.protocol, it.host_port) == (port.protocol, port.port))
     };
-    bindings.keys().filter(|(port, _)| !is_own(*port)).find_map(taken)
-}
-
-/// Of the addresses where the companion would listen, one that fails in this way.
-fn refusal((port, only_at): Binding, kind: ErrorKind) -> Option<SocketAddr> {
-    let addresses = match only_at.filter(IpAddr::is_loopback) {
-        Some(address) => vec![address],
-        None => vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()],
-    };
-    let mut addresses = addresses.into_iter().map(|address| SocketAddr::new(address, port.port));
-    addresses.find(|address| probe(port.protocol, *address).is_err_and(|error| error.kind() == kind))
+    taken::conflict(bindings, is_on_lan, is_own)
 }
 
 /// Only the user opens a port to other computers, never what an engine reports.
@@ -138,7 +158,7 @@ fn address_hint(server: &Server, (port, only_at): Binding) -> Option<(&'static s
     probe(port.protocol, SocketAddr::new(address, 0)).ok()?;
     let hint = format!(
         "{address} is an address of the workstation, not of the machine: publish the port without it, \
-         and run `rmachine port add {} {}:{port}`",
+         and run `rmachine port add {0} {1}:{port}`, or `rmachine set {0} --lan-ports` for all ports",
         server.name,
         SocketAddr::new(address, port.port)
     );

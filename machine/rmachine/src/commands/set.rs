@@ -37,6 +37,11 @@ pub(crate) struct Set {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_parser = crate::cli::go_bool)]
     ssh_agent: Option<bool>,
+    /// Open the ports that containers publish to other computers too, as a
+    /// local Docker does
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_parser = crate::cli::go_bool)]
+    lan_ports: Option<bool>,
     /// Run and build images of the other architecture too, with QEMU's
     /// user-mode emulators
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -63,6 +68,7 @@ impl Set {
             self.workstation_settings.is_some(),
             self.autostart.is_some(),
             self.ssh_agent.is_some(),
+            self.lan_ports.is_some(),
             self.emulate.is_some(),
             self.sleep_after.is_some(),
             self.restart,
@@ -111,6 +117,9 @@ fn change(context: &Context, machine: &mut Machine, args: &Set) -> Result<bool, 
     if args.ssh_agent == Some(true) {
         ports::agent::check(machine.kind)?;
     }
+    if args.lan_ports.is_some() {
+        ports::lan::check(machine)?;
+    }
     args.sleep_after.map_or(Ok(()), |delay| sleep::check(context, machine, delay))?;
     let engine = args.engine.check(machine, args.force.answer())?;
     let emulation =
@@ -122,6 +131,7 @@ fn change(context: &Context, machine: &mut Machine, args: &Set) -> Result<bool, 
         eprintln!("{} {}", machine.record.name, change.apply(machine)?);
     }
     args.ssh_agent.map_or(Ok(()), |is_wanted| ports::agent::set(context, machine, is_wanted))?;
+    args.lan_ports.map_or(Ok(()), |is_wanted| ports::lan::set(context, machine, is_wanted))?;
     let mut waits_for_restart = args.resources.apply(context, machine)?;
     if let Some(delay) = args.sleep_after {
         waits_for_restart |= sleep::set(machine, delay)?;
@@ -148,6 +158,9 @@ fn print(machine: &Machine) -> Result<(), Failure> {
     }
     if let Some(socket) = ports::agent::recorded(&machine.place.dir) {
         say!("ssh-agent: {}", socket.display());
+    }
+    if ports::lan::is_on(&machine.place.dir) {
+        say!("lan-ports: on");
     }
     if let Some(delay) = sleep::recorded(&machine.place.dir) {
         say!("sleep-after: {delay}");

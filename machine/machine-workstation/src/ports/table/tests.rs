@@ -150,3 +150,45 @@ async fn a_port_opens_on_each_address_that_was_given_and_a_taken_one_is_noted() 
     table.reconcile(&vm, &[], [at("")].into(), true).await.unwrap();
     assert!(table.list()[0].note.starts_with(&format!("another program has [::1]:{port}")));
 }
+
+#[tokio::test]
+async fn the_machines_own_port_is_no_conflict_unless_another_program_has_it_on_ipv6() {
+    let vm = Hypervisor::new(true);
+    let port = free_port();
+    let published = Bindings::from([((tcp(port), None), "web".to_owned())]);
+    let mut table = vm.table(&[]);
+    let conflict =
+        |table: &Table| crate::ports::taken::conflict(&published, false, |it| table.holds(it, &[]));
+    table.reconcile(&vm, &[], published.clone(), true).await.unwrap();
+    assert_eq!(conflict(&table), None);
+    table.reconcile(&vm, &[], Bindings::new(), true).await.unwrap();
+    let _other = TcpListener::bind((Ipv6Addr::LOCALHOST, port)).unwrap();
+    assert!(conflict(&table).unwrap().contains(&format!("[::1]:{port}/tcp: address already in use")));
+    table.reconcile(&vm, &[], published.clone(), true).await.unwrap();
+    assert!(conflict(&table).is_some());
+}
+
+#[tokio::test]
+async fn open_ports_follow_the_setting_for_the_lan() {
+    if !test_kit::own_mounts_and_network() {
+        return;
+    }
+    for (port, may_be_traced, has_crashed) in [(7000, true, false), (7010, true, true), (7020, false, false)]
+    {
+        let vm = Hypervisor::new(may_be_traced);
+        let published =
+            [(tcp(port), None), (tcp(port + 1), Some(LOCALHOST))].map(|it| (it, "web".to_owned()));
+        let mut table = vm.table(&[]);
+        for is_on_lan in [false, true, false] {
+            if has_crashed {
+                table = vm.table(&[]);
+                tokio::task::yield_now().await;
+            }
+            table.is_on_lan = is_on_lan;
+            table.reconcile(&vm, &[], published.clone().into(), true).await.unwrap();
+            assert_eq!(vm.arrival((LOCALHOST, port)).await, Some(port));
+            assert_eq!(vm.arrival(([127, 0, 0, 9], port)).await, is_on_lan.then_some(port));
+            assert_eq!(vm.arrival(([127, 0, 0, 9], port + 1)).await, None);
+        }
+    }
+}

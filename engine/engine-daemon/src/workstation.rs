@@ -1,0 +1,219 @@
+//! The ports of a machine on a workstation, whose companion process opens them there.
+//!
+//! A port that is taken on the workstation would lead its clients to the other program. So while a companion is
+//! attached, every start first claims its ports there, and fails if it is refused. Containers that started without one,
+//! as in a boot, are reviewed when it attaches. The tasks of a swarm are exempt: several machines publish the same port.
+//!
+//! The companion also learns what containers in the host's network listen on.
+
+mod listeners;
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use engine_core::network::ports::{self, PortRequest};
+use engine_core::record::Record;
+use engine_core::{Error, Result};
+use engine_node_api::TASK_LABEL;
+use engine_types::network::Protocol;
+use hostos_api::workstation::TAKEN_PORTS_PATH;
+use replace_file::Durability;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::effects::detached;
+use crate::{BoxFuture, Container, Daemon};
+
+/// For a companion to attach, or to answer. Containers run without it.
+const COMPANION_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// All that a companion needs to know. It is sent as JSON after each change.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Status {
+    /// Those that wait for an answer, by their numbers.
+    claims: BTreeMap<u64, Claim>,
+    listeners: Vec<ContainerPorts>,
+}
+
+/// A companion's answer to a claim.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Answer {
+    claim: u64,
+    /// Why the container must not start.
+    conflict: Option<String>,
+    /// The TCP ports that the engine should not choose.
+    taken: Option<Vec<u16>>,
+}
+
+#[derive(Serialize)]
+struct Claim {
+    #[serde(flatten)]
+    ports: ContainerPorts,
+    #[serde(skip)]
+    answer: oneshot::Sender<Option<String>>,
+}
+
+/// In the format of `GET /containers/json`.
+#[derive(PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ContainerPorts {
+    names: [String; 1],
+    ports: Vec<Port>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+struct Port {
+    #[serde(rename = "Type")]
+    protocol: Protocol,
+    #[serde(rename = "IP")]
+    address: IpAddr,
+    /// 0 if the engine will choose it.
+    #[serde(rename = "PublicPort")]
+    number: u16,
+}
+
+#[derive(Default)]
+pub(crate) struct Link {
+    /// Each companion holds a receiver.
+    status: watch::Sender<Status>,
+    was_attached: watch::Sender<bool>,
+    next_claim: AtomicU64,
+    /// Why reviews have stopped containers, by name, until that is reported. It is locked during a review.
+    stopped: Mutex<BTreeMap<String, String>>,
+}
+
+impl Link {
+    /// The companion's decision; `None` if there is no answer.
+    async fn claim(&self, name: &str, ports: Vec<Port>) -> Option<Result<()>> {
+        let number = self.next_claim.fetch_add(1, Ordering::Relaxed);
+        let (answer, answered) = oneshot::channel();
+        let claim = Claim { ports: ContainerPorts { names: [name.to_owned()], ports }, answer };
+        self.status.send_modify(|status| drop(status.claims.insert(number, claim)));
+        let answer = tokio::select! {
+            biased;
+            answer = timeout(COMPANION_TIMEOUT, answered) => answer.ok().and_then(|it| it.ok()),
+            () = self.status.closed() => None,
+        };
+        self.status.send_if_modified(|status| status.claims.remove(&number).is_some());
+        Some(answer?.map_or(Ok(()), |conflict| Err(Error::internal(conflict))))
+    }
+}
+
+impl Daemon {
+    /// Attaches a companion until the receiver is dropped. The future keeps the status current, and never ends.
+    pub fn attach_workstation(self: &Arc<Self>) -> (watch::Receiver<Status>, BoxFuture<'_, ()>) {
+        let status = self.workstation.status.subscribe();
+        self.workstation.was_attached.send_replace(true);
+        let work = async move {
+            tokio::join!(self.review_all(), listeners::follow(self));
+        };
+        (status, Box::pin(work))
+    }
+
+    /// Passes an answer to the start that waits for it, if that still does.
+    pub fn answer_claim(&self, answer: Answer) {
+        // Under the status's lock, since answers share a temporary file.
+        self.workstation.status.send_if_modified(|status| {
+            let Some(claim) = status.claims.remove(&answer.claim) else { return false };
+            if let Some(taken) = answer.taken {
+                let json = serde_json::json!(taken).to_string();
+                let path = Path::new(TAKEN_PORTS_PATH);
+                if let Err(error) = replace_file::replace(path, json, 0o644, Durability::Unsynced) {
+                    tracing::warn!(%error, "could not store the workstation's ports");
+                }
+            }
+            // The start may have given up in this moment.
+            let _ = claim.answer.send(answer.conflict);
+            true
+        });
+    }
+
+    /// Waits until the containers that started with the engine are reviewed. Returns those that were stopped, with why.
+    pub fn await_review(self: &Arc<Self>) -> BoxFuture<'_, BTreeMap<String, String>> {
+        Box::pin(async move {
+            if !self.unchecked().is_empty() {
+                let mut was_attached = self.workstation.was_attached.subscribe();
+                // Without a companion, the review ends at once.
+                let _ = timeout(COMPANION_TIMEOUT, was_attached.wait_for(|it| *it)).await;
+                self.review_all().await;
+            }
+            std::mem::take(&mut *self.workstation.stopped.lock().await)
+        })
+    }
+
+    /// Fails if the workstation refuses a port of a container that is about to start.
+    pub(crate) async fn claim_ports(&self, container: &Container, record: &Record) -> Result<()> {
+        let ports = claimed_by(record);
+        container.has_unchecked_ports.store(!ports.is_empty(), Ordering::SeqCst);
+        if ports.is_empty() {
+            return Ok(());
+        }
+        let Some(decision) = self.workstation.claim(&record.name, ports).await else { return Ok(()) };
+        container.has_unchecked_ports.store(false, Ordering::SeqCst);
+        decision
+    }
+
+    fn unchecked(&self) -> Vec<Arc<Container>> {
+        let mut all = self.containers();
+        all.retain(|container| container.has_unchecked_ports.load(Ordering::SeqCst));
+        all
+    }
+
+    /// It continues when the future is dropped.
+    async fn review_all(self: &Arc<Self>) {
+        let daemon = self.clone();
+        let work = detached(async move {
+            let mut stopped = daemon.workstation.stopped.lock().await;
+            let reviews: JoinSet<_> =
+                daemon.unchecked().into_iter().map(|it| daemon.clone().review(it)).collect();
+            stopped.extend(reviews.join_all().await.into_iter().flatten());
+            Ok(())
+        });
+        if let Err(error) = work.await {
+            tracing::error!(%error, "could not review the published ports");
+        }
+    }
+
+    /// Returns the container's name and the reason, if it had to stop.
+    async fn review(self: Arc<Self>, container: Arc<Container>) -> Option<(String, String)> {
+        let lock = container.lifecycle.lock().await;
+        let published = container.record().published.clone();
+        let ports = published.iter().map(|it| Port {
+            protocol: it.protocol,
+            address: it.host_ip,
+            number: it.host_port,
+        });
+        let decision = self.workstation.claim(&container.name(), ports.collect()).await?;
+        container.has_unchecked_ports.store(false, Ordering::SeqCst);
+        if decision.is_ok() || container.program().is_none() {
+            return None;
+        }
+        drop(lock);
+        // The new start chooses other numbers, or fails as it does with dockerd. Unlike a stop, it keeps the policy.
+        let error = self.restart(&container, None, None).await.err()?;
+        tracing::warn!(container = %container.id, %error, "stopped a container whose port is taken");
+        Some((container.name(), error.message))
+    }
+}
+
+fn claimed_by(record: &Record) -> Vec<Port> {
+    let is_task = record.config.labels.as_ref().is_some_and(|labels| labels.contains_key(TASK_LABEL));
+    if is_task || matches!(record.host.network(), "host" | "none") {
+        return Vec::new();
+    }
+    let port = |request: PortRequest| Port {
+        protocol: request.protocol,
+        address: request.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+        number: request.range.filter(|range| range.start() == range.end()).map_or(0, |range| *range.start()),
+    };
+    // The start itself reports invalid ports.
+    ports::requested(record).unwrap_or_default().into_iter().map(port).collect()
+}

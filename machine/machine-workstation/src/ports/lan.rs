@@ -1,0 +1,42 @@
+//! `--lan-ports`: what containers publish on all addresses is open to other computers, as with a local Docker.
+
+use std::path::Path;
+
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+
+use super::{Request, call_companion};
+
+/// In a machine's directory. Its presence is the user's consent, so it is in no clone or export.
+const FILE: &str = "lan-ports";
+
+/// Whether the machine in this directory has the setting.
+pub fn is_on(dir: &Path) -> bool {
+    dir.join(FILE).exists()
+}
+
+/// Fails unless the machine's published ports are opened on this workstation.
+pub fn check(machine: &Machine) -> Result<(), Failure> {
+    if machine.forwards_published_ports() {
+        return Ok(());
+    }
+    Err(Failure::new("`--lan-ports` is only for machines whose published ports open on this workstation")
+        .hint("with `--no-auto-ports`, open each port: `rmachine port add NAME 0.0.0.0:8080`"))
+}
+
+/// `set --lan-ports[=false]`, which takes effect at once. [`check`] comes first.
+pub fn set(context: &Context, machine: &Machine, is_wanted: bool) -> Result<(), Failure> {
+    let path = machine.place.dir.join(FILE);
+    if is_wanted {
+        machine_store::write_atomic(&path, b"", 0o600)?;
+    } else if path.exists() {
+        std::fs::remove_file(&path)
+            .map_err(|error| Failure::because(format!("could not remove {}", path.display()), &error))?;
+    }
+    call_companion(context, machine, Request::Look)?;
+    let reach =
+        if is_wanted { "every computer that reaches this workstation" } else { "this workstation only" };
+    eprintln!("what containers on {} publish is open to {reach}", machine.record.name);
+    Ok(())
+}

@@ -1,0 +1,59 @@
+//! Which ports other programs have on this workstation. A container must not publish one: `localhost` would lead its
+//! clients to that program.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use machine_core::driver::Protocol;
+use machine_core::published::{Binding, Bindings, MachinePort};
+
+use super::front::{LOCALHOST, probe};
+
+/// They must fit into a command line.
+const MAX_LISTED: usize = 4096;
+
+/// The error for the first port that something other than the machine has.
+pub(crate) fn conflict(
+    bindings: &Bindings,
+    is_on_lan: bool,
+    is_own: impl Fn(MachinePort) -> bool,
+) -> Option<String> {
+    let mut foreign = bindings.keys().filter(|(port, _)| !is_own(*port));
+    let (port, address) =
+        foreign.find_map(|binding| Some((binding.0, taken_address(*binding, is_on_lan)?)))?;
+    Some(format!(
+        "failed to bind host port {address}/{}: address already in use on the workstation; \
+         stop the program or machine that has it (`ss -lntup` names it), or publish another port",
+        port.protocol
+    ))
+}
+
+/// The TCP ports that the engine should not choose. A second machine or a local Docker begins with the same ones.
+pub(crate) fn list(is_own: impl Fn(MachinePort) -> bool) -> Vec<u16> {
+    let all = BTreeSet::from_iter(workstation_os::listening_ports()).into_iter();
+    all.filter(|&port| !is_own(MachinePort { protocol: Protocol::Tcp, port })).take(MAX_LISTED).collect()
+}
+
+/// Where the companion would listen.
+pub(crate) fn addresses((port, only_at): Binding, is_on_lan: bool) -> impl Iterator<Item = SocketAddr> {
+    let addresses: Vec<IpAddr> = match only_at {
+        Some(address) if address.is_loopback() => vec![address],
+        None if is_on_lan => vec![Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::LOCALHOST.into()],
+        _ => vec![LOCALHOST, Ipv6Addr::LOCALHOST.into()],
+    };
+    addresses.into_iter().map(move |address| SocketAddr::new(address, port.port))
+}
+
+fn taken_address(binding @ (port, only_at): Binding, is_on_lan: bool) -> Option<SocketAddr> {
+    addresses(binding, is_on_lan).find(|address| {
+        match probe(port.protocol, *address).map_err(|it| it.kind()) {
+            Err(ErrorKind::AddrInUse) => true,
+            // For a low port, that error hides the other.
+            Err(ErrorKind::PermissionDenied) if only_at.is_none() && port.protocol == Protocol::Tcp => {
+                workstation_os::listening_ports().contains(&port.port)
+            }
+            _ => false,
+        }
+    })
+}
