@@ -33,7 +33,8 @@ const MACHINE_TREES: &[&str] = &[
     "/var/lib/containerd",
     "/var/lib/docker",
     "/var/lib/kubelet",
-    "/var/log",
+    "/var/log/containers",
+    "/var/log/pods",
     "/var/run",
 ];
 /// How the path of a share begins that cannot have its own path on the machine; a number may follow.
@@ -41,7 +42,7 @@ const RELOCATED: &str = "/mnt/workstation";
 /// The user's own files among the machine's trees.
 const USER_TREES: &[&str] = &["/run/media", "/run/user"];
 /// These are the machine's as a whole. A path below them is the workstation's if it exists there, or is the user's.
-const SYSTEM: &[&str] = &["/etc", "/lib", "/usr", "/var", "/var/lib"];
+const SYSTEM: &[&str] = &["/etc", "/lib", "/usr", "/var", "/var/lib", "/var/log"];
 
 /// What is at a path of the workstation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,7 +122,9 @@ impl Workstation<'_> {
             written.starts_with(&share.target)
                 && (share.read_only || share.source != Path::new(&share.target))
         };
-        if is_of_the_machine(&written) || self.permanent.iter().any(is_chosen) {
+        // A service that collects logs means those of each node.
+        let is_of_nodes = bind.if_missing == IfMissing::Keep && written.starts_with("/var/log");
+        if is_of_nodes || is_of_the_machine(&written) || self.permanent.iter().any(is_chosen) {
             return Ok(Place::Machine(bind.source.clone().into()));
         }
         let refuse = |reason: String| format!("cannot share {} with the machine: {reason}", bind.source);

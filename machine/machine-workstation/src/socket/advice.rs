@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 
-use super::published;
 use super::server::Server;
+use super::shares::Prepared;
+use super::{published, warnings};
 
 #[derive(Default)]
 pub(super) struct Advice {
@@ -14,14 +15,15 @@ pub(super) struct Advice {
 }
 
 impl Advice {
-    /// For `POST /containers/create` with this body.
-    pub(super) fn for_create(server: &Server, body: &[u8]) -> Self {
-        let request: Value = serde_json::from_slice(body).unwrap_or_default();
+    /// For `POST /containers/create`.
+    pub(super) fn for_create(server: &Server, prepared: Prepared) -> Self {
+        let request: Value = serde_json::from_slice(&prepared.body).unwrap_or_default();
         let cpus = request["HostConfig"]["NanoCpus"].as_u64().unwrap_or_default().div_ceil(1_000_000_000);
         let more =
             format!("give the machine more with `rmachine set {} --cpus {cpus} --restart`", server.name);
+        let devices = warnings::of_devices(&request["HostConfig"]);
         Self {
-            warnings: published::warnings(server, &request),
+            warnings: [published::warnings(server, &request), prepared.warnings, devices].concat(),
             hint: (cpus > 1).then_some(("CPUs available", more)),
         }
     }

@@ -8,6 +8,7 @@ mod chores;
 mod contexts;
 pub mod exposed;
 mod first_start;
+mod group;
 mod message;
 mod pool;
 mod published;
@@ -17,6 +18,7 @@ mod server;
 mod shares;
 mod tools;
 mod user_file;
+mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};

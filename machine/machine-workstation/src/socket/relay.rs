@@ -25,6 +25,7 @@ use super::pool::Connection;
 use super::published;
 use super::reader::Reader;
 use super::server::Server;
+use super::shares::Prepared;
 
 /// Between two requests, and for a body that is searched.
 const IDLE_LIMIT: Duration = Duration::from_secs(600);
@@ -100,13 +101,13 @@ async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request)
         server.pool.connect().await.map_err(unavailable)?
     };
     if let Some(call) = call.filter(|_| server.shares.are_possible()) {
-        let body = share_binds(server, client, &mut request, call.clone()).await?;
+        let prepared = share_binds(server, client, &mut request, call.clone()).await?;
         let unanswered = |error: io::Error| {
             server.pool.reset();
             unavailable(Failure::because("its engine did not answer", &error))
         };
         let advice = match call {
-            Call::CreateContainer => Advice::for_create(server, &body),
+            Call::CreateContainer => Advice::for_create(server, prepared),
             Call::Start(container) => {
                 let checked = published::check(server, &mut engine, &container).await.map_err(unanswered)?;
                 checked.map_err(|conflict| (StatusCode::INTERNAL_SERVER_ERROR, conflict))?
@@ -142,13 +143,13 @@ async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request)
     }
 }
 
-/// Shares what the request binds, and leaves it in the client's buffer as the engine is to get it. Returns its body.
+/// Shares what the request binds, and leaves it in the client's buffer as the engine is to get it.
 async fn share_binds(
     server: &Arc<Server>,
     client: &mut Client,
     request: &mut Request,
     call: Call,
-) -> Result<Vec<u8>, Rejection> {
+) -> Result<Prepared, Rejection> {
     let head: Vec<u8> = client.reader.buffer.drain(..request.length).collect();
     if request.expects_continue {
         client
@@ -161,13 +162,13 @@ async fn share_binds(
     let body = body.map_err(|error| bad_request(&error))?.map_err(|error| bad_request(&error))?;
     let server = server.clone();
     let prepared = tokio::task::spawn_blocking(move || server.shares.prepare(&call, body)).await;
-    let body = prepared.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
-    let body = body.map_err(|reason| (StatusCode::BAD_REQUEST, reason))?;
-    let rewritten = message::with_body(&head, &body);
+    let prepared = prepared.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    let prepared = prepared.map_err(|reason| (StatusCode::BAD_REQUEST, reason))?;
+    let rewritten = message::with_body(&head, &prepared.body);
     request.length = rewritten.len();
     request.body = Body::Bytes(0);
     client.reader.buffer.splice(..0, rewritten);
-    Ok(body)
+    Ok(prepared)
 }
 
 /// Sends a request that is whole in the client's buffer, and adds advice to its response.

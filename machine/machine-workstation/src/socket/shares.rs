@@ -19,14 +19,14 @@ use machine_control::machine::{Machine, locked};
 use machine_control::progress::Silent;
 use machine_core::binds::place::{Entry, Files, Place, Workstation};
 use machine_core::binds::{Bind, Call, is_used, mounted_by};
-use machine_core::directory::Directory;
+use machine_core::directory::{Directory, normalize};
 use machine_types::MachineName;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, open, openat};
 use nix::sys::stat::{Mode, mkdirat};
 use serde_json::Value;
 
-use super::exposed;
+use super::{exposed, group, warnings};
 use crate::{directories, ports};
 
 /// How long a share stays after a request for it: the container may not exist yet, and the next one finds warm caches.
@@ -40,6 +40,14 @@ pub(super) struct Shares {
     started: Instant,
     /// Paths of the machine that requests were given lately. It is locked while shares change.
     recent: Mutex<BTreeMap<PathBuf, Instant>>,
+}
+
+/// A request whose binds are shared.
+pub(super) struct Prepared {
+    /// For the engine.
+    pub(super) body: Vec<u8>,
+    /// For the client.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Shares {
@@ -69,31 +77,46 @@ impl Shares {
         }
     }
 
-    /// Shares what a request needs. Returns its body for the engine, or the message for the client.
-    pub(super) fn prepare(&self, call: &Call, body: Vec<u8>) -> Result<Vec<u8>, String> {
+    /// Shares what a request needs. The error is the message for the client.
+    pub(super) fn prepare(&self, call: &Call, body: Vec<u8>) -> Result<Prepared, String> {
+        let mut prepared = Prepared { body, warnings: Vec::new() };
         if let Call::Start(container) = call {
-            return self.repair(call, container).map(|()| body).map_err(|failure| one_line(&failure));
+            return self.repair(call, container).map(|()| prepared).map_err(|failure| one_line(&failure));
         }
         // Like Go's decoder, it ignores what follows the first value.
-        let first = serde_json::Deserializer::from_slice(&body).into_iter::<Value>().next();
-        let Some(Ok(mut request)) = first else { return Ok(body) };
+        let first = serde_json::Deserializer::from_slice(&prepared.body).into_iter::<Value>().next();
+        let Some(Ok(mut request)) = first else { return Ok(prepared) };
         let binds = call.binds(&request);
         if binds.is_empty() {
-            return Ok(body);
+            return Ok(prepared);
         }
         let mut is_changed = false;
-        for (bind, source) in self.share(&binds).map_err(|failure| one_line(&failure))? {
+        for (bind, source) in
+            self.share(&binds, &mut prepared.warnings).map_err(|failure| one_line(&failure))?
+        {
             if Path::new(&source) != Path::new(&bind.source) {
                 bind.redirect(&mut request, &source)?;
                 is_changed = true;
             }
+            if group::ENGINE_SOCKETS.contains(&source.as_str()) {
+                let socket = super::path(&self.context.store.machine(&self.name));
+                is_changed |= group::add(&mut request, &group::of_sockets(&socket));
+            }
         }
-        Ok(if is_changed { request.to_string().into_bytes() } else { body })
+        if is_changed {
+            prepared.body = request.to_string().into_bytes();
+        }
+        Ok(prepared)
     }
 
     /// Returns the path on the machine for each bind. If one is refused, nothing is created or shared.
-    fn share<'a>(&self, binds: &'a [Bind]) -> Result<Vec<(&'a Bind, String)>, Failure> {
+    fn share<'a>(
+        &self,
+        binds: &'a [Bind],
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<(&'a Bind, String)>, Failure> {
         let mut recent = self.recent();
+        let shares = Machine::load(&self.context, &self.name)?.driver.directories();
         let mut places: Vec<_> = binds.iter().zip(self.places(binds)?).collect();
         // A directory first, so that what is in it needs no share of its own.
         places.sort_by(|(a, a_place), (b, b_place)| {
@@ -101,11 +124,25 @@ impl Shares {
         });
         let mut sources = Vec::new();
         for (bind, place) in places {
-            let source = self.provide(&place, bind.read_only)?;
+            let own = self.warnings(&place, bind.read_only, &shares);
+            let explain =
+                |failure: Failure| if own.is_empty() { failure } else { failure.hint(own.join("; ")) };
+            let source = self.provide(&place, bind.read_only).map_err(explain)?;
+            warnings.extend(own);
             recent.insert(source.clone().into(), Instant::now());
             sources.push((bind, source));
         }
         Ok(sources)
+    }
+
+    fn warnings(&self, place: &Place, read_only: bool, shares: &[Directory]) -> Vec<String> {
+        match place {
+            Place::Share(path) => warnings::of_share(path, read_only),
+            Place::Machine(path) if !shares.iter().any(|share| path.starts_with(&share.target)) => {
+                Vec::from_iter(warnings::of_machine_path(&normalize(path), path.exists(), &self.name))
+            }
+            Place::Machine(_) | Place::Create(_) => Vec::new(),
+        }
     }
 
     fn places(&self, binds: &[Bind]) -> Result<Vec<Place>, Failure> {
@@ -135,7 +172,7 @@ impl Shares {
                         format!("could not create {} on the workstation", path.display()),
                         &error,
                     )
-                    .hint("create it yourself, or use a named volume")
+                    .hint("create it yourself, or use a named volume. If another Docker left its parent, `sudo chown` that")
                 })?;
                 path
             }

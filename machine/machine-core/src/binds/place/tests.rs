@@ -25,6 +25,7 @@ const TREE: &[(&str, &str, u64)] = &[
     ("/home/me/project", ">p", 150),
     ("/home/me/root", ">/", 1),
     ("/run/user/1000/x", "", 1),
+    ("/var/log/auth.log", "", 1),
     ("/var/www/shop", "", 1),
 ];
 
@@ -83,6 +84,7 @@ fn files_of_the_workstation_are_shared_under_their_real_path() {
         ("/home/me/p/old", "/home/me/big"),
         ("/home/me/p/new-inside", "/home/me/p/src"),
         ("/etc/passwd", "/etc/passwd"),
+        ("/var/log/auth.log", "/var/log/auth.log"),
         ("/run/user/1000/x", "/run/user/1000/x"),
     ] {
         assert_eq!(place(source), Ok(Place::Share(real.into())), "{source}");
@@ -100,6 +102,8 @@ fn paths_of_the_system_are_the_machines() {
         "/proc",
         "/sys/fs/cgroup",
         "/dev/shm",
+        "/var/log",
+        "/var/log/missing",
         "/var/run/docker.sock",
         "/var/lib/docker/containers",
         "/run/host-services/ssh-auth.sock",
