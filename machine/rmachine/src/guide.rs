@@ -30,6 +30,7 @@ pub(crate) const GROUPS: Groups = &[
             "rename",
             "export",
             "import",
+            "migrate",
             "upgrade",
             "reinstall",
             "relocate",
@@ -114,6 +115,11 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
          rmachine ssh web journalctl -n 20",
     ),
     ("ssh-config", "rmachine ssh-config web >> ~/.ssh/config    # then: ssh web"),
+    (
+        "migrate",
+        "rmachine migrate --from default dev    # all of this workstation's Docker
+         rmachine migrate --from colima --volume shop_db dev",
+    ),
     ("rm", "rmachine rm web"),
     (
         "mount",

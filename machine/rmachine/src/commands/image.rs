@@ -4,7 +4,7 @@ pub(crate) mod disk;
 mod installer;
 mod layers;
 mod publish;
-mod push;
+pub(crate) mod push;
 mod vagrant;
 
 use std::path::PathBuf;

@@ -26,6 +26,7 @@ pub(crate) mod inspect;
 pub(crate) mod kubeconfig;
 pub(crate) mod logs;
 pub(crate) mod ls;
+mod migrate;
 pub(crate) mod monitoring;
 pub(crate) mod mount;
 pub(crate) mod pause;
@@ -157,6 +158,8 @@ commands! {
         autostart::session::enter();
         relay::run(&context.store)
     },
+    /// Copy images and volumes from another Docker engine
+    Migrate(migrate::Migrate) => migrate::run,
     /// Set up Prometheus and Grafana for a cluster
     Monitoring(monitoring::Monitoring) => monitoring::run,
     /// Share a directory of this workstation with a machine

@@ -221,14 +221,20 @@ fn to_send(reach: &Reach, args: &Push, ids: &str, printer: &Printer) -> Vec<Stri
 }
 
 /// The stock client, pointed to a machine whatever the environment says.
-fn client(reach: &Reach) -> Command {
-    let mut docker = Command::new("docker");
-    for variable in ["DOCKER_HOST", "DOCKER_CONTEXT", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"] {
-        docker.env_remove(variable);
-    }
+pub(crate) fn client(reach: &Reach) -> Command {
+    let mut docker = neutral_client();
     docker.args(["-H", &reach.url, "--tlsverify"]);
     for (flag, file) in [("tlscacert", "ca.pem"), ("tlscert", "cert.pem"), ("tlskey", "key.pem")] {
         docker.arg(format!("--{flag}={}/{file}", reach.keys));
+    }
+    docker
+}
+
+/// The stock client without the variables that choose an engine.
+pub(crate) fn neutral_client() -> Command {
+    let mut docker = Command::new("docker");
+    for variable in ["DOCKER_HOST", "DOCKER_CONTEXT", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"] {
+        docker.env_remove(variable);
     }
     docker
 }
@@ -238,7 +244,7 @@ fn ids(docker: &mut Command, images: &[String]) -> Result<String, Failure> {
     output(docker.args(["image", "inspect", "--format", "{{.Id}} {{.Architecture}}"]).args(images))
 }
 
-fn output(docker: &mut Command) -> Result<String, Failure> {
+pub(crate) fn output(docker: &mut Command) -> Result<String, Failure> {
     // A pipe would fill up before the client ends.
     let failed = |error: io::Error| Failure::because("could not keep the output of `docker`", &error);
     let mut printed = tempfile::tempfile().map_err(failed)?;
@@ -260,7 +266,7 @@ fn output(docker: &mut Command) -> Result<String, Failure> {
 }
 
 /// Kills a child that takes longer.
-fn wait(child: &mut Child, timeout: Duration) -> io::Result<ExitStatus> {
+pub(crate) fn wait(child: &mut Child, timeout: Duration) -> io::Result<ExitStatus> {
     let start = Instant::now();
     while start.elapsed() < timeout {
         if let Some(status) = child.try_wait()? {
@@ -273,7 +279,7 @@ fn wait(child: &mut Child, timeout: Duration) -> io::Result<ExitStatus> {
     Err(io::ErrorKind::TimedOut.into())
 }
 
-fn no_client(error: &io::Error) -> Failure {
+pub(crate) fn no_client(error: &io::Error) -> Failure {
     if error.kind() == io::ErrorKind::TimedOut {
         return Failure::new("`docker` did not finish in time")
             .hint("see `docker info` and `rmachine ls`; --timeout gives a transfer longer");
