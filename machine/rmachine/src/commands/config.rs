@@ -1,6 +1,6 @@
 //! `rmachine config`: flags for a docker client.
 
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use clap::Args;
@@ -13,8 +13,11 @@ use machine_control::machine::{Machine, name_or_default};
 use machine_types::MachineName;
 use machine_workstation::ports;
 
+use crate::commands::image::push::output;
+
 /// For the engine to answer.
 const LIMIT: Duration = Duration::from_secs(20);
+const FILES: [(&str, &str); 3] = [("tlscacert", "ca.pem"), ("tlscert", "cert.pem"), ("tlskey", "key.pem")];
 
 /// Flags of `config`.
 #[derive(Debug, Args)]
@@ -30,11 +33,25 @@ pub(crate) fn run(context: &Context, args: &Config) -> Result<ExitCode, Failure>
     let name = name_or_default(context, args.name.as_ref())?;
     let reach = if args.swarm { crate::swarm::reach(context, &name)? } else { reach(context, &name)? };
     say!("--tlsverify");
-    for (flag, file) in [("tlscacert", "ca.pem"), ("tlscert", "cert.pem"), ("tlskey", "key.pem")] {
+    for (flag, file) in FILES {
         say!("--{flag}=\"{}/{file}\"", reach.keys);
     }
     say!("-H={}", reach.url);
+    // Programs match the lines above with their quotes, so those stay. For docker, the last value of a flag counts.
+    let needs_quotes = !reach.keys.chars().all(|it| it.is_alphanumeric() || "/._-+@:,".contains(it));
+    if !needs_quotes && client_keeps_quotes() {
+        for (flag, file) in FILES {
+            say!("--{flag}\n{}/{file}", reach.keys);
+        }
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+/// A shell leaves the quotes in `$(rmachine config)`. Until release 28, Docker's client removed them itself.
+fn client_keeps_quotes() -> bool {
+    let text = output(Command::new("docker").arg("--version")).unwrap_or_default();
+    let major = text.strip_prefix("Docker version ").and_then(|it| it.split('.').next()?.parse::<u32>().ok());
+    major.is_some_and(|major| major >= 29)
 }
 
 /// What a client needs.

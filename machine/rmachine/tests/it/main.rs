@@ -114,7 +114,7 @@ fn a_machine_without_a_driver_answers_every_question() {
         ]
     );
     let config = here.ok(&["config", "m1"]);
-    assert!(config.starts_with("--tlsverify\n--tlscacert=\"") && config.ends_with(&format!("-H={url}\n")));
+    assert!(config.starts_with("--tlsverify\n--tlscacert=\"") && config.contains(&format!("-H={url}\n")));
     let active = decode_output(here.command(&["active"]).env("DOCKER_HOST", &url).output().expect("it runs"));
     assert_eq!((active.code, active.out.as_str()), (0, "m1\n"));
     here.ok(&["rm", "-y", "m1"]);
