@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use system_tests::{Workstation, busybox, eventually, processes_naming, ran};
 
+use crate::computers::step;
 use crate::workstation::fails_with;
 use crate::workstation_network::{Background, serve_names};
 
@@ -150,6 +151,33 @@ fn containers_reach_the_workstations_networks_and_all_its_name_servers() -> Resu
     says(&here, "docker run --rm app sh -c 'nc -w 20 git 7000 -e true && echo reached'", "reached")?;
     as_root("ip address add 172.20.1.1/24 dev vpn")?;
     says(&here, "rmachine doctor", "the network `app` of `dev` (172.20.0.0/16) hides")
+}
+
+/// The steps are in `tests/laptop/host.sh`, which is read again for each. All run, so that one boot finds every fault.
+#[test]
+fn host_means_the_workstation_or_docker_says_why_not() -> Result<()> {
+    ensure!(test_kit::own_mounts_and_network(), "this test needs root");
+    let here = Workstation::unprivileged()?;
+    busybox(here.home())?;
+    let command = |name: &str| -> Result<Command> {
+        let script = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/laptop/host.sh"))?;
+        let mut bash = if name.starts_with("root_") { Command::new("bash") } else { here.as_user("bash") };
+        bash.args(["-c", &script, "host.sh", name]).current_dir(here.home());
+        Ok(bash)
+    };
+    let run = |name: &str| ran(&mut command(name)?)?.stdout_if_ok(name);
+    run("root_workstation")?;
+    let _servers = test_kit::Daemon::spawn(&mut command("root_servers")?)?;
+    step("create", || run("create").map(drop))?;
+    let mut failed = Vec::new();
+    for name in run("steps")?.split_whitespace() {
+        if let Err(error) = step(name, || run(name).map(drop)) {
+            eprintln!("==== {error:#}");
+            failed.push(name.to_owned());
+        }
+    }
+    ensure!(failed.is_empty(), "these steps failed: {failed:?}");
+    Ok(())
 }
 
 fn create(here: &Workstation, command: &str) -> Result<()> {

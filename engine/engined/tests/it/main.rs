@@ -38,3 +38,4 @@ mod tools;
 mod version;
 mod volume_mounts;
 mod wire;
+mod workstation;

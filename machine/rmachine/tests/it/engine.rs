@@ -15,7 +15,7 @@ impl Engine {
     pub(crate) fn start(store: &Path) -> Self {
         let address = serve(identity(store), |request| match request.path.as_str() {
             "/_ping" => (200, "OK".into()),
-            "/version" => (200, r#"{"Version": "20.10.99"}"#.into()),
+            path if path.ends_with("/version") => (200, r#"{"Version": "20.10.99"}"#.into()),
             _ => (404, String::new()),
         });
         Self { address }

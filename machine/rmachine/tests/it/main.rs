@@ -87,6 +87,26 @@ fn decode_output(output: Output) -> RunOutput {
 }
 
 #[test]
+#[ignore = "needs the Docker client: `cargo xtask test` provides for it"]
+fn the_flags_of_config_work_with_the_current_client() {
+    let Some(client) = test_kit::installed("docker-current") else {
+        return must_run::skip("no docker-current");
+    };
+    let here = Workstation::new();
+    let _engine = here.create_with_engine("m1");
+    let home = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink(client, home.path().join("docker")).unwrap();
+    for start in ["docker", "eval docker"] {
+        let line = format!(r#"{start} $("$0" -s "$1" config m1) version -f {{{{.Server.Version}}}}"#);
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", &line, env!("CARGO_BIN_EXE_rmachine")]).arg(here.store());
+        shell.env_clear().env("PATH", home.path()).env("HOME", home.path()).env("DOCKER_HOST", SILENT);
+        let output = decode_output(shell.output().unwrap());
+        assert_eq!(output.out, "20.10.99\n", "{}", output.err);
+    }
+}
+
+#[test]
 fn a_machine_without_a_driver_answers_every_question() {
     let here = Workstation::new();
     let url = here.create_with_engine("m1").url();

@@ -100,7 +100,7 @@ fn begin_on_terminal(here: &Workstation, line: &str) -> Result<Console> {
 
 /// One step of a long story. With `STORY_PAUSE=FILE`, a failure creates that file and keeps the computers running.
 /// Deleting the file repeats the step, with whatever `RMACHINE_BIN` is by then; emptying it continues with the next.
-fn step(name: &str, mut work: impl FnMut() -> Result<()>) -> Result<()> {
+pub(crate) fn step(name: &str, mut work: impl FnMut() -> Result<()>) -> Result<()> {
     loop {
         let start = Instant::now();
         let Err(error) = work() else {
