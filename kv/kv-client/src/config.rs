@@ -30,8 +30,8 @@ impl Config {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
             tls: None,
             token: None,
-            connect_timeout: Duration::from_secs(2),
-            request_timeout: Duration::from_secs(5),
+            connect_timeout: scaled_timeout::scaled(Duration::from_secs(2)),
+            request_timeout: scaled_timeout::scaled(Duration::from_secs(5)),
             dialer: None,
         }
     }

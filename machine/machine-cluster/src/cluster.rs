@@ -10,6 +10,7 @@ use machine_control::machine::Machine;
 use machine_core::cluster::{CLUSTER_VERSION, Cluster};
 use machine_store::Lock;
 use machine_types::MachineName;
+use scaled_timeout::scaled;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use uuid::Uuid;
@@ -23,7 +24,7 @@ pub const PXE: &str = "pxe.address";
 const LOCK_LIMIT: Duration = Duration::from_secs(30);
 
 pub fn lock(context: &Context, name: &MachineName) -> Result<Lock, Failure> {
-    Ok(context.store.lock_cluster(name, LOCK_LIMIT)?)
+    Ok(context.store.lock_cluster(name, scaled(LOCK_LIMIT))?)
 }
 
 /// The cluster of this name, if there is one.

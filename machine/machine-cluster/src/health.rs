@@ -8,6 +8,7 @@ use machine_control::machine::Machine;
 use machine_control::{engine, ssh};
 use machine_core::cluster::Cluster;
 use machine_types::{MachineName, State};
+use scaled_timeout::scaled;
 use serde_json::Value;
 
 use crate::kv::Kv;
@@ -125,7 +126,8 @@ fn expiry(name: &MachineName, error: &str) -> Option<String> {
 
 /// Null if the engine does not answer.
 pub fn engine_info(machine: &Machine) -> Value {
-    let info = machine.url().and_then(|url| engine::get(&url, &machine.place.dir, "/info", INFO_TIMEOUT));
+    let info =
+        machine.url().and_then(|url| engine::get(&url, &machine.place.dir, "/info", scaled(INFO_TIMEOUT)));
     info.ok().and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default()
 }
 

@@ -16,6 +16,7 @@ use machine_control::failure::{Failure, chain};
 use machine_control::{machine, tasks};
 use machine_core::ports::{FLEET_PORT, KV_PORT};
 use machine_types::MachineName;
+use scaled_timeout::scaled;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
@@ -30,6 +31,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(4);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// After this a read goes to the next fleetd as well: one may be waiting for a member that just died.
 const HEDGE_DELAY: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// A client for the members of one cluster.
 pub struct Kv {
@@ -183,7 +186,9 @@ impl Kv {
         let calls = urls.map(|(name, url)| async move {
             let method = if body.is_some() { Method::POST } else { Method::GET };
             let answer =
-                match fetch(method, &url, body.map(str::to_owned), Some(&self.tls), READ_TIMEOUT).await {
+                match fetch(method, &url, body.map(str::to_owned), Some(&self.tls), scaled(READ_TIMEOUT))
+                    .await
+                {
                     Ok((200, _, text)) => serde_json::from_str(&text).map_err(|error| error.to_string()),
                     Ok((status, ..)) => Err(format!("it answers {status}")),
                     Err(error) => Err(chain(&error)),
@@ -264,8 +269,7 @@ impl Kv {
 
     /// Adds or removes a floating address.
     pub(crate) fn change_address(&self, method: Method, address: std::net::Ipv4Addr) -> Result<(), Failure> {
-        // The manager first probes the network for another user of the address.
-        match self.call_fleet_within(Request::new(method, &format!("/addresses/{address}")), CHANGE_TIMEOUT) {
+        match self.call_fleet(Request::new(method, &format!("/addresses/{address}"))) {
             Ok(_) => Ok(()),
             Err(RequestError::Unknown { .. }) => {
                 Err(Failure::new("a manager is too old for floating addresses")
@@ -332,16 +336,13 @@ impl Kv {
     }
 
     fn call_fleet(&self, request: Request) -> Result<Value, RequestError> {
-        self.call_fleet_within(request, READ_TIMEOUT)
-    }
-
-    /// `limit` is the time that each member has for its answer.
-    fn call_fleet_within(&self, request: Request, limit: Duration) -> Result<Value, RequestError> {
         let Request { method, target: path, body, .. } = request;
         let body = Some(String::from_utf8_lossy(&body).into_owned());
         let mut last = RequestError::NoFleet { cluster: self.name.clone() };
         let mut untried = self.machines.iter().filter_map(|(_, _, fleet)| fleet.as_deref());
-        let delay = if method == Method::GET { HEDGE_DELAY } else { CHANGE_TIMEOUT };
+        let is_read = method == Method::GET;
+        let limit = scaled(if is_read { READ_TIMEOUT } else { CHANGE_TIMEOUT });
+        let delay = if is_read { scaled(HEDGE_DELAY) } else { limit };
         self.runtime.block_on(async {
             let mut pending = JoinSet::new();
             loop {
@@ -392,7 +393,7 @@ impl Kv {
     fn call(&self, at: &str, path: &str, request: &Value) -> Result<Value, RequestError> {
         let url = format!("https://{at}{path}");
         let changes = ["add", "remove", "promote"].iter().any(|verb| path.ends_with(verb));
-        let limit = if changes { CHANGE_TIMEOUT } else { READ_TIMEOUT };
+        let limit = scaled(if changes { CHANGE_TIMEOUT } else { READ_TIMEOUT });
         let pending = fetch(Method::POST, &url, Some(request.to_string()), Some(&self.tls), limit);
         let (status, _, text) = self.runtime.block_on(pending)?;
         let answer: Value = serde_json::from_str(&text).unwrap_or_default();
@@ -457,7 +458,7 @@ impl From<RequestError> for Failure {
     }
 }
 
-/// Tries again until it works or `limit` is over; returns the last error. Ctrl-C ends it.
+/// Tries again until it works or `limit`, [scaled] by `--timeout`, is over; returns the last error. Ctrl-C ends it.
 pub fn eventually<T>(
     context: &Context,
     limit: Duration,
@@ -476,12 +477,14 @@ pub fn eventually<T>(
 pub fn retry<T>(limit: Duration, mut attempt: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
     let start = Instant::now();
     loop {
+        let began = Instant::now();
         match attempt() {
             Ok(value) => return Ok(value),
-            Err(failure) if start.elapsed() >= limit => return Err(failure),
+            Err(failure) if start.elapsed() >= scaled(limit) => return Err(failure),
             Err(failure) => tracing::debug!(failure.message, "trying again"),
         }
-        std::thread::sleep(Duration::from_millis(200));
+        // Each attempt costs a slow machine a handshake, so it gets as much time for the work that is awaited.
+        std::thread::sleep(began.elapsed().clamp(RETRY_DELAY, LONGEST_RETRY_DELAY));
     }
 }
 

@@ -128,7 +128,8 @@ pub fn no_majority(quorum: &Quorum) -> Failure {
 }
 
 /// Does `work` to machines, which stops each for a while. Machines of one cluster take turns, so that its store goes
-/// on; where one alone ends the majority for those that stay, the user is asked first.
+/// on; where one alone ends the majority for those that stay, the user is asked first. It returns when each member that
+/// served before serves again, so that the next command may stop another one.
 pub fn in_turns(
     context: &Context,
     names: &[MachineName],
@@ -137,14 +138,19 @@ pub fn in_turns(
     work: impl Fn(&MachineName) -> Result<(), Failure> + Sync,
 ) -> Result<std::process::ExitCode, Failure> {
     let mut turns: Vec<(Option<MachineName>, Vec<MachineName>)> = Vec::new();
+    let mut serving: BTreeMap<MachineName, MachineName> = BTreeMap::new();
     for (cluster, machines) in by_cluster(context, names)? {
-        let quorum = match &cluster {
-            Some(record) => observe(context, record)?.quorum,
+        let Observation { quorum, statuses, .. } = match &cluster {
+            Some(record) => observe(context, record)?,
             None => {
                 turns.extend(machines.into_iter().map(|name| (None, vec![name])));
                 continue;
             }
         };
+        if quorum.has_majority() {
+            let led = statuses.into_iter().filter(|(_, status)| status.leader != 0);
+            serving.extend(led.map(|(name, _)| (name, quorum.cluster.clone())));
+        }
         let harmless = machines.iter().all(|name| !quorum.stopping_ends_it(std::slice::from_ref(name)));
         if harmless && quorum.has_majority() && machines.len() > 1 {
             turns.push((Some(quorum.cluster.clone()), quorum.removal_order(&machines)));
@@ -160,7 +166,9 @@ pub fn in_turns(
             work(name)?;
             let is_last = at + 1 == names.len();
             if !is_last && let Some(cluster) = cluster {
-                wait_until_serving(context, cluster, name)?;
+                wait_until_serving(context, cluster, name, ", so the machines after it are left alone")?;
+            } else if let Some(cluster) = serving.get(name) {
+                wait_until_serving(context, cluster, name, "")?;
             }
         }
         Ok(())
@@ -226,7 +234,12 @@ fn by_cluster(
 }
 
 /// Waits until a machine that was away takes part in its store again.
-fn wait_until_serving(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
+fn wait_until_serving(
+    context: &Context,
+    cluster: &MachineName,
+    name: &MachineName,
+    consequence: &str,
+) -> Result<(), Failure> {
     let record = cluster::load(context, cluster)?;
     let is_own = |member: &KvMember| machine_of(&record, member).as_ref() == Some(name);
     if observe(context, &record)
@@ -241,9 +254,7 @@ fn wait_until_serving(context: &Context, cluster: &MachineName, name: &MachineNa
     })
     .map_err(|failure| {
         failure
-            .within(&format!(
-                "the kv of `{name}` does not serve again, so the machines after it are left alone"
-            ))
+            .within(&format!("the kv of `{name}` does not serve again{consequence}"))
             .hint(format!("look at `rmachine status --cluster {cluster}`"))
     })
 }

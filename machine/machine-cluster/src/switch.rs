@@ -18,6 +18,7 @@ use machine_driver::{LocalNetwork, SHARED_SWITCH};
 use machine_switch::{Network, Options, ServeError};
 use machine_types::MachineName;
 use machine_workstation::autostart;
+use scaled_timeout::scaled;
 use workstation_os::connect_in;
 
 use crate::cluster;
@@ -59,11 +60,11 @@ pub fn ensure(context: &Context, cluster: Option<&MachineName>) -> Result<(), Fa
     let mut child = None;
     while !listens(&dir) {
         context.cancel().check()?;
-        if start.elapsed() >= START_LIMIT {
+        if start.elapsed() >= scaled(START_LIMIT) {
             let log = std::fs::read_to_string(dir.join(LOG)).unwrap_or_default();
             return Err(Failure::new(format!(
                 "the switch of {owner} did not start within {} s: {}",
-                START_LIMIT.as_secs(),
+                scaled(START_LIMIT).as_secs(),
                 log.trim()
             )));
         }

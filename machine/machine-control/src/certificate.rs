@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use machine_pki::Certificate;
 use machine_ssh::{CopyError, Session};
+use scaled_timeout::scaled;
 use time::OffsetDateTime;
 
 use crate::context::Context;
@@ -55,7 +56,7 @@ pub fn install(context: &Context, machine: &mut Machine, renew: bool) -> Result<
     let config = ignition::render(machine, &keys, extra.as_ref())?;
     if machine.driver.has_own_ssh() {
         // Such a host is provisioned by what created it.
-        machine.drive(context, &Silent, RESTART_LIMIT, |driver, session| {
+        machine.drive(context, &Silent, scaled(RESTART_LIMIT), |driver, session| {
             driver.create(session, config.as_bytes())
         })?;
         return Ok(());
@@ -106,10 +107,10 @@ async fn push(
         remote.write(path, contents.as_bytes(), mode).await.map_err(copy)?;
     }
     let restart = session.output("sync; systemctl restart docker.service");
-    let (exit, _, errors) = tokio::time::timeout(RESTART_LIMIT, restart)
+    let (exit, _, errors) = tokio::time::timeout(scaled(RESTART_LIMIT), restart)
         .await
         .map_err(|_| {
-            Failure::new(format!("the engine did not restart within {} s", RESTART_LIMIT.as_secs()))
+            Failure::new(format!("the engine did not restart within {} s", scaled(RESTART_LIMIT).as_secs()))
         })?
         .map_err(|error| ssh_failure(&error))?;
     if exit.code() != 0 {

@@ -11,6 +11,7 @@ use net_transport::tls::ServerCheck;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use scaled_timeout::scaled;
 
 use crate::context::Context;
 use crate::failure::Failure;
@@ -102,7 +103,7 @@ fn connect(
 
 /// Waits until the engine answers over TLS. A machine that is ready has it listen at once or soon.
 pub fn wait_until_reachable(context: &Context, machine: &Machine) -> Result<(), Failure> {
-    wait_for_answer(context, machine, READY_LIMIT)
+    wait_for_answer(context, machine, scaled(READY_LIMIT))
 }
 
 /// Waits until the engine answers over TLS. One that has accepted the connection and is only slow gets all of `limit`.
@@ -113,13 +114,16 @@ pub fn wait_for_answer(context: &Context, machine: &Machine, limit: Duration) ->
     let Some(url) = machine.driver.engine_url() else { return Ok(()) };
     let start = Instant::now();
     let mut last_slow_attempt = start;
+    let mut attempt_limit = ANSWER_LIMIT;
     loop {
         let attempt = Instant::now();
-        let Err(failure) = get(&url, &machine.place.dir, "/_ping", ANSWER_LIMIT) else { return Ok(()) };
+        let Err(failure) = get(&url, &machine.place.dir, "/_ping", attempt_limit) else { return Ok(()) };
         if attempt.elapsed() >= ANSWER_LIMIT / 2 && accepts_connections(&url) {
             last_slow_attempt = Instant::now();
+            // Each attempt begins with a new handshake, which would be just as slow.
+            attempt_limit = (attempt_limit * 2).min(scaled(ANSWER_LIMIT * 3));
         }
-        if last_slow_attempt.elapsed() >= ANSWER_LIMIT || start.elapsed() >= limit.max(ANSWER_LIMIT) {
+        if last_slow_attempt.elapsed() >= scaled(ANSWER_LIMIT) || start.elapsed() >= limit.max(ANSWER_LIMIT) {
             return Err(failure);
         }
         context.cancel().check()?;

@@ -9,6 +9,7 @@ use machine_provision::is_from_docker_machine;
 use machine_ssh::{HostKey, KeyPair};
 use machine_store::{read, write_unsynced};
 use machine_types::MachineName;
+use scaled_timeout::scaled;
 use time::OffsetDateTime;
 
 use crate::certificate::certificate_names;
@@ -31,7 +32,7 @@ pub struct MachineKeys {
 /// The CA and the client, created on first use, by one rmachine only. A caller that relies on them beyond a
 /// crash of this computer calls [`sync_store_keys`].
 pub(crate) fn store_keys(context: &Context) -> Result<(Pair, Pair), Failure> {
-    let _lock = context.store.lock_certs(LOCK_LIMIT)?;
+    let _lock = context.store.lock_certs(scaled(LOCK_LIMIT))?;
     context.store.make_dir(&context.store.certs())?;
     let certs = &context.certs;
     let now = OffsetDateTime::now_utc();
@@ -68,7 +69,7 @@ pub(crate) fn store_keys(context: &Context) -> Result<(Pair, Pair), Failure> {
 /// A new certificate for the client. Machines trust the CA, so they take it at once.
 pub fn renew_client(context: &Context) -> Result<(), Failure> {
     let (ca, _) = store_keys(context)?;
-    let _lock = context.store.lock_certs(LOCK_LIMIT)?;
+    let _lock = context.store.lock_certs(scaled(LOCK_LIMIT))?;
     let pair = client(&ca, &organization(), OffsetDateTime::now_utc()).map_err(|error| pki(&error))?;
     write_pair(&context.certs.client, &context.certs.client_key, &pair)?;
     sync_store_keys(context)

@@ -6,6 +6,7 @@ use machine_core::driver::{Cancel, Driver, DriverError, MachineDir, Observer, Se
 use machine_driver::{DriverKind, LocalNetwork};
 use machine_store::Store;
 use machine_types::{MachineName, Record, State};
+use scaled_timeout::scaled;
 use uuid::Uuid;
 
 use crate::background::{self, Shield};
@@ -19,7 +20,7 @@ const DEFAULT: &str = "default";
 /// More names than these do not help in a hint.
 const MOST_NAMED: usize = 8;
 /// What a command allows a start, unless it has a flag for it.
-pub const READY_LIMIT: Duration = Duration::from_secs(120);
+pub const READY_LIMIT: Duration = scaled_timeout::DEFAULT;
 
 /// A machine of the store together with its driver.
 #[non_exhaustive]
@@ -129,7 +130,7 @@ impl Machine {
         }
         let addresses = || (self.driver.address(), self.driver.private_address());
         let before = addresses();
-        let state = self.driver.state(&self.place, limit)?;
+        let state = self.driver.state(&self.place, scaled(limit))?;
         if addresses() != before {
             address::remember(self);
         }

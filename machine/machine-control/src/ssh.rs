@@ -7,6 +7,7 @@ use machine_core::driver::{DriverError, SshEndpoint};
 use machine_provision::Shell;
 use machine_ssh::{HostKey, Session, SshError, Target};
 use machine_types::{MachineName, State};
+use scaled_timeout::scaled;
 
 use crate::diagnosis;
 use crate::engine::socket_address;
@@ -45,7 +46,7 @@ pub fn target(machine: &Machine) -> Result<Target, Failure> {
         user: endpoint.user,
         private_key: text(&key_path(machine)?)?,
         host_key: None,
-        limit: CONNECT,
+        limit: scaled(CONNECT),
     };
     if let Some(member) = Membership::of(&machine.record) {
         joined::login::prepare(machine, member, &target, &known_hosts, is_users_key)?;
@@ -104,7 +105,8 @@ pub fn run_as_root(machine: &Machine, command: &str) -> Result<(), Failure> {
 /// The same within `limit`, and returns what the command printed.
 pub fn output_as_root(machine: &Machine, command: &str, limit: Duration) -> Result<String, Failure> {
     let mut target = target(machine)?;
-    target.limit = limit.min(CONNECT);
+    let limit = scaled(limit);
+    target.limit = limit.min(target.limit);
     let runtime = runtime()?;
     let outcome = runtime.block_on(async {
         let session = Session::connect_as_root(&target).await.map_err(|error| ssh_failure(&error))?;

@@ -8,6 +8,7 @@ use machine_core::driver::{DriverError, MachineDir};
 use machine_core::files;
 use machine_ssh::{HostKey, Session, SshError, Target};
 use machine_store::{write_atomic, write_unsynced};
+use scaled_timeout::scaled;
 use stall_timeout::StallTimeout;
 use tokio::runtime::{Builder, Runtime};
 
@@ -58,7 +59,8 @@ impl Shell {
             move |error: std::io::Error| DriverError::failed(message).source(error)
         };
         let key = fs::read_to_string(login_key(place)).map_err(failed("no ssh key"))?;
-        let target = Target { address, user: user.to_owned(), private_key: key, host_key, limit: CONNECT };
+        let target =
+            Target { address, user: user.to_owned(), private_key: key, host_key, limit: scaled(CONNECT) };
         let runtime = Builder::new_current_thread().enable_all().build().map_err(failed("no runtime"))?;
         let session = runtime.block_on(Session::connect(&target)).map_err(|error| {
             let hint = match &error {
@@ -113,10 +115,11 @@ impl Shell {
     }
 
     fn run_with(&self, command: &str, input: &[u8]) -> Result<String, DriverError> {
-        let timeout = StallTimeout::new(COMMAND);
+        let timeout = StallTimeout::new(scaled(COMMAND));
         let mut input = timeout.watch(input);
         let work = self.session.output_from(command, &mut input);
-        let late = || DriverError::failed(format!("`{command}` took more than {} s", COMMAND.as_secs()));
+        let late =
+            || DriverError::failed(format!("`{command}` took more than {} s", scaled(COMMAND).as_secs()));
         let outcome = self.runtime.block_on(timeout.run(work));
         let (exit, output, errors) = outcome
             .map_err(|_| late())?

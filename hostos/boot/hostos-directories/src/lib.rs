@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 
 use hostos_api::directories::{KERNEL_ARGUMENT, PORT_PREFIX};
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
+use scaled_timeout::scaled;
 use sd_notify::NotifyState;
 
 const USAGE: &str = "Usage: hostos-directories\n\nMounts the directories that the workstation shares. directories.service runs it.";
@@ -66,10 +67,11 @@ fn watch(command_line: &str) -> io::Result<()> {
     let mut served = BTreeSet::new();
     look_after_new(&mut served, &decided);
     let expected = expected(command_line).max(served.len());
-    let deadline = Instant::now() + START_LIMIT;
+    scaled_timeout::set_from_firmware();
+    let deadline = Instant::now() + scaled(START_LIMIT);
     for _ in 0..expected {
         if decisions.recv_timeout(deadline.saturating_duration_since(Instant::now())).is_err() {
-            eprintln!("not all directories were mounted within {} s", START_LIMIT.as_secs());
+            eprintln!("not all directories were mounted within {} s", scaled(START_LIMIT).as_secs());
             break;
         }
         look_after_new(&mut served, &decided);

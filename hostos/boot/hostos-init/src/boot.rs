@@ -43,8 +43,10 @@ use crate::{
 /// The time between a failure of the metadata service and the restart.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-/// A daemon that is silent for so long will not answer.
-const DAEMON_LIMIT: Duration = Duration::from_secs(120);
+/// The boot has failed when no further daemon has answered for so long.
+const DAEMON_LIMIT: Duration = scaled_timeout::DEFAULT;
+/// A daemon that answers within this time after that still makes the machine ready.
+const LATE_LIMIT: Duration = Duration::from_secs(1800);
 
 /// The first call to a machine that has just become ready has the processor for itself: loading a
 /// module cannot be interrupted.
@@ -106,6 +108,7 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, Option<StateDisk>), Fa
     early::set_up_cgroups().map_err(|error| failure(Stage::Init, &error, ""))?;
     reporter.stage(Stage::Init, "");
     load_modules("early").map_err(|error| failure(Stage::Modules, &error, DAMAGED))?;
+    scaled_timeout::set_from_firmware();
     if let Err(error) = hostos_stage1::drivers::Drivers::default().start() {
         tracing::warn!(%error, "devices that are plugged in later get no driver");
     }
@@ -261,7 +264,7 @@ async fn accompany(
     logins: &Logins,
     mut network: Network,
     disk: Option<StateDisk>,
-    expected: Vec<&'static str>,
+    mut expected: Vec<&'static str>,
     mut events: mpsc::UnboundedReceiver<UnitEvent>,
     remote: Remote,
 ) {
@@ -293,15 +296,27 @@ async fn accompany(
     };
     let ready = async {
         let address = known.get().unwrap_or(Ipv4Addr::LOCALHOST.into());
-        let result = wait_for_daemons(reporter, &expected, address, &mut events).await;
+        let limit = scaled_timeout::scaled(DAEMON_LIMIT);
+        let result = wait_for_daemons(reporter, &mut expected, address, &mut events, limit).await;
         report_result(reporter, result, known.get());
-        // No further events are needed.
-        events.close();
+        let late = async {
+            // An update on trial is being rolled back by now.
+            if !expected.is_empty() && !own_disk::is_on_trial() {
+                let result =
+                    wait_for_daemons(reporter, &mut expected, address, &mut events, LATE_LIMIT).await;
+                if result.is_ok() {
+                    report_result(reporter, result, known.get());
+                }
+            }
+            // No further events are needed.
+            events.close();
+        };
         if installer::is_running() {
             if let Err(error) = installer::answer_searches() {
                 reporter.warn(format!("workstations cannot find this installer: {error}"));
             }
             logins.greet().await;
+            late.await;
             return std::future::pending().await;
         }
         tokio::time::sleep(FIRST_CALL).await;
@@ -316,7 +331,7 @@ async fn accompany(
                 free_root_memory().await;
             }
         };
-        tokio::join!(root, sleep.follow_use(reporter));
+        tokio::join!(late, root, sleep.follow_use(reporter));
         std::future::pending::<()>().await;
     };
     tokio::select! {
@@ -383,17 +398,18 @@ fn load_modules(list: &str) -> Result<usize, modules::LoadModulesError> {
     modules::load_list(&tree, &tree.join(format!("load.{list}")))
 }
 
-/// Waits until every expected service serves, or one of them has failed for good.
+/// Waits until every expected service serves, or one of them has failed for good. Each answer restarts `limit`. Those
+/// that have not answered stay in `waiting`.
 async fn wait_for_daemons(
     reporter: &Reporter,
-    expected: &[&'static str],
+    waiting: &mut Vec<&'static str>,
     address: IpAddr,
     events: &mut mpsc::UnboundedReceiver<UnitEvent>,
+    limit: Duration,
 ) -> Result<(), Failure> {
-    let polled = expected.iter().filter(|unit| !units::NOTIFYING.contains(unit));
+    let polled = waiting.iter().filter(|unit| !units::NOTIFYING.contains(unit));
     let mut coming: JoinSet<_> = polled.map(|unit| answers(unit, address)).collect();
-    let mut waiting = expected.to_vec();
-    let end = tokio::time::Instant::now() + DAEMON_LIMIT;
+    let mut end = tokio::time::Instant::now() + limit;
     while let Some(first) = waiting.first() {
         let heard = tokio::select! {
             Some(joined) = coming.join_next() => joined.ok(),
@@ -408,12 +424,14 @@ async fn wait_for_daemons(
                 },
             },
             () = tokio::time::sleep_until(end) => {
-                let ((_, what), limit) = (describe_daemon(first), DAEMON_LIMIT.as_secs());
+                let (_, what) = describe_daemon(first);
+                let limit = limit.as_secs();
                 return Err(daemon_failure(first, format!("{what} did not answer within {limit} s")));
             }
         };
         if let Some(unit) = heard {
             waiting.retain(|other| *other != unit);
+            end = tokio::time::Instant::now() + limit;
             reporter.stage(describe_daemon(unit).0, "");
         }
     }

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use hostos_net::{CONTROL_SOCKET, Configuration, Network, NetworkPaths, NetworkUpError};
+use scaled_timeout::scaled;
 
 use crate::keep;
 use crate::report::Reporter;
@@ -63,7 +64,7 @@ async fn start(
     if let Err(error) = network.listen(Path::new(CONTROL_SOCKET)) {
         reporter.warn(format!("changed network files will need a reboot: {CONTROL_SOCKET}: {error}"));
     }
-    match network.wait_online(FIRST_ADDRESS).await {
+    match network.wait_online(scaled(FIRST_ADDRESS)).await {
         Err(error) if need == Need::Wanted => {
             let why = error_causes::with_causes(&error);
             reporter.warn(format!("no network yet: {why}; the units start, and the links keep trying"));
@@ -71,7 +72,7 @@ async fn start(
         }
         // A card on USB appears seconds after its controller.
         Err(NetworkUpError::NoLink) => {
-            tokio::time::timeout(FIRST_CARD, network.come_online())
+            tokio::time::timeout(scaled(FIRST_CARD), network.come_online())
                 .await
                 .map_err(|_| NetworkUpError::NoLink)?;
             Ok(network)

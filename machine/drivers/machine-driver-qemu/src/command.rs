@@ -74,6 +74,9 @@ pub(crate) fn arguments(
     if place.dir.join(sleep_core::FILE).exists() {
         args.pair("-fw_cfg", format!("name={},file={}", sleep_core::FW_CFG, sleep_core::FILE));
     }
+    if let Some(timeout) = scaled_timeout::raised() {
+        args.pair("-fw_cfg", format!("name={},string={}", scaled_timeout::FW_CFG, timeout.as_secs()));
+    }
     args.pair("-drive", drive(config));
     // Without a boot order, UEFI firmware first starts its drivers for all other devices.
     let order = if options.boot == crate::boot::Boot::Uefi { ",bootindex=0" } else { "" };

@@ -5,14 +5,13 @@ use std::time::{Duration, Instant};
 
 use machine_core::boot::{BootWatch, Phase};
 use machine_core::driver::{DriverError, Event, MachineDir, Session};
+use scaled_timeout::scaled;
 use serde_json::json;
 
 use crate::files;
 use crate::process::Process;
 use crate::qmp::{Qmp, QmpError};
 
-/// For one question to a QEMU that may be busy.
-pub(crate) const QMP_TIMEOUT: Duration = Duration::from_secs(5);
 /// For a guest to go down by itself after the power button.
 const POWER_DOWN: Duration = Duration::from_secs(30);
 /// For a guest that reports that it is stopping: its units may state up to 30 minutes.
@@ -22,20 +21,25 @@ const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// For a killed process to vanish.
 const VANISH: Duration = Duration::from_secs(10);
 
+/// For one question to a QEMU that may be busy.
+pub(crate) fn qmp_timeout() -> Duration {
+    scaled(Duration::from_secs(5))
+}
+
 /// Ends every QEMU that outlived its machine's directory; says how many there were.
 pub fn sweep_orphans(dir: &Path) -> usize {
     let orphans = Process::orphans(dir);
     for orphan in &orphans {
         tracing::info!(pid = orphan.pid(), dir = %dir.display(), "ending a QEMU without a directory");
         orphan.kill();
-        orphan.wait(VANISH, &|| false);
+        orphan.wait(scaled(VANISH), &|| false);
     }
     orphans.len()
 }
 
 /// Ends whatever QEMU listens in a machine's directory, although nothing else is known of the machine.
 pub fn sweep(dir: &Path) -> Result<(), DriverError> {
-    match Qmp::connect(dir, files::CONTROL, QMP_TIMEOUT) {
+    match Qmp::connect(dir, files::CONTROL, qmp_timeout()) {
         Ok(Some(mut qmp)) => quit(&mut qmp),
         Ok(None) => Ok(()),
         Err(error) => Err(DriverError::failed("could not end QEMU").source(error)),
@@ -81,7 +85,7 @@ pub(crate) fn foreign(place: &MachineDir, uuid: &str) -> DriverError {
 
 /// The machine's QEMU, if one runs. It is certain to be this machine's.
 pub(crate) fn connect(place: &MachineDir, socket: &str) -> Result<Option<Qmp>, DriverError> {
-    connect_within(place, socket, QMP_TIMEOUT)
+    connect_within(place, socket, qmp_timeout())
 }
 
 fn connect_within(place: &MachineDir, socket: &str, limit: Duration) -> Result<Option<Qmp>, DriverError> {
@@ -110,11 +114,11 @@ pub(crate) fn power_down(qmp: &mut Qmp, session: &Session<'_>, is_key: bool) -> 
     let start = Instant::now();
     let mut pressed: Option<Instant> = None;
     // A paused machine would not notice the button.
-    match qmp.execute("cont", json!({}), QMP_TIMEOUT) {
+    match qmp.execute("cont", json!({}), qmp_timeout()) {
         Ok(_) | Err(QmpError::Refused { .. }) => {}
         Err(error) => return Err(failed(error)),
     }
-    let mut limit = POWER_DOWN;
+    let mut limit = scaled(POWER_DOWN);
     while start.elapsed() < limit {
         session.cancel.check()?;
         // Early in its boot a machine does not listen to the button yet: press again.
@@ -122,7 +126,7 @@ pub(crate) fn power_down(qmp: &mut Qmp, session: &Session<'_>, is_key: bool) -> 
             if crate::pause::has_no_space(qmp) {
                 break;
             }
-            match qmp.execute(press, arguments.clone(), QMP_TIMEOUT) {
+            match qmp.execute(press, arguments.clone(), qmp_timeout()) {
                 Ok(_) => pressed = Some(Instant::now()),
                 Err(QmpError::Closed) => return Ok(true),
                 Err(error) => return Err(failed(error)),
@@ -133,7 +137,7 @@ pub(crate) fn power_down(qmp: &mut Qmp, session: &Session<'_>, is_key: bool) -> 
             Err(QmpError::Closed) => return Ok(true),
             Err(error) => return Err(failed(error)),
         }
-        if limit == POWER_DOWN && start.elapsed() >= limit && is_stopping(session.place) {
+        if limit == scaled(POWER_DOWN) && start.elapsed() >= limit && is_stopping(session.place) {
             let step =
                 "its units are still stopping; to turn it off now, press Ctrl-C and use `rmachine kill`";
             session.observer.notice(Event::Step(step.into()));
@@ -153,7 +157,7 @@ fn is_stopping(place: &MachineDir) -> bool {
 pub(crate) fn end(place: &MachineDir) -> Result<(), DriverError> {
     let process = Process::find(&place.dir, place.id);
     // An unresponsive one that we know by its pid is not waited for long.
-    let limit = if process.is_some() { UNRESPONSIVE_TIMEOUT } else { QMP_TIMEOUT };
+    let limit = if process.is_some() { UNRESPONSIVE_TIMEOUT } else { qmp_timeout() };
     match connect_within(place, files::CONTROL, limit) {
         Ok(Some(mut qmp)) => {
             if let Err(error) = quit(&mut qmp) {
@@ -169,7 +173,7 @@ pub(crate) fn end(place: &MachineDir) -> Result<(), DriverError> {
         return Ok(());
     }
     process.kill();
-    if process.wait(VANISH, &|| false) {
+    if process.wait(scaled(VANISH), &|| false) {
         Ok(())
     } else {
         Err(DriverError::failed(format!(
@@ -183,7 +187,7 @@ pub(crate) fn end(place: &MachineDir) -> Result<(), DriverError> {
 /// Waits for a QEMU that has closed its sockets. Until it exits, it locks the pid file that the next one needs.
 pub(crate) fn wait_for_exit(place: &MachineDir) -> Result<(), DriverError> {
     match Process::find(&place.dir, place.id) {
-        Some(process) if !process.wait(VANISH, &|| false) => {
+        Some(process) if !process.wait(scaled(VANISH), &|| false) => {
             let name = &place.name;
             Err(DriverError::failed(format!("QEMU of machine `{name}` still runs, but does not answer"))
                 .hint(format!("end it with `rmachine kill {name}`")))
@@ -193,11 +197,11 @@ pub(crate) fn wait_for_exit(place: &MachineDir) -> Result<(), DriverError> {
 }
 
 fn quit(qmp: &mut Qmp) -> Result<(), DriverError> {
-    match qmp.execute("quit", json!({}), QMP_TIMEOUT) {
+    match qmp.execute("quit", json!({}), qmp_timeout()) {
         Ok(_) | Err(QmpError::Closed) => {}
         Err(error) => return Err(DriverError::failed("QEMU did not quit").source(error)),
     }
-    let deadline = Instant::now() + QMP_TIMEOUT;
+    let deadline = Instant::now() + qmp_timeout();
     while Instant::now() < deadline {
         if let Err(QmpError::Closed) = qmp.event(Duration::from_millis(50)) {
             return Ok(());

@@ -15,7 +15,7 @@ use machine_store::{StoreError, copy_file, write_unsynced};
 use serde_json::{Value, json};
 
 use crate::config::QemuConfig;
-use crate::control::{QMP_TIMEOUT, connect};
+use crate::control::{connect, qmp_timeout};
 use crate::disk_header::DiskHeader;
 use crate::files;
 use crate::process::Process;
@@ -42,7 +42,7 @@ pub(crate) fn growth(place: &MachineDir, config: &QemuConfig) -> Option<u64> {
 
 /// Lets the disk of a machine grow that has not begun to run. The machine makes its filesystem as large.
 pub(crate) fn grow(qmp: &mut Qmp, place: &MachineDir, size: u64) -> Result<(), DriverError> {
-    let grown = qmp.execute("block_resize", json!({ "device": DRIVE, "size": size }), QMP_TIMEOUT);
+    let grown = qmp.execute("block_resize", json!({ "device": DRIVE, "size": size }), qmp_timeout());
     grown.map(drop).map_err(|error| {
         DriverError::failed(format!("the disk of machine `{}` did not grow", place.name)).source(error)
     })
@@ -127,15 +127,15 @@ fn copy_running(session: &Session<'_>, qmp: &mut Qmp, to: &Path) -> Result<(), D
     let target = json!({
         "node-name": COPY, "driver": "qcow2", "file": file, "discard": "unmap", "detect-zeroes": "unmap",
     });
-    qmp.execute("blockdev-add", target, QMP_TIMEOUT).map_err(failed)?;
+    qmp.execute("blockdev-add", target, qmp_timeout()).map_err(failed)?;
     let job = json!({ "job-id": COPY, "device": DRIVE, "target": COPY, "sync": "full" });
     let copied =
-        qmp.execute("blockdev-backup", job, QMP_TIMEOUT).map_err(failed).and_then(|_| follow(session, qmp));
+        qmp.execute("blockdev-backup", job, qmp_timeout()).map_err(failed).and_then(|_| follow(session, qmp));
     if copied.is_err() {
         abandon(qmp).map_err(failed)?;
         return copied;
     }
-    qmp.execute("blockdev-del", json!({ "node-name": COPY }), QMP_TIMEOUT).map_err(failed)?;
+    qmp.execute("blockdev-del", json!({ "node-name": COPY }), qmp_timeout()).map_err(failed)?;
     machine_store::sync_paths(&[to.to_owned()]).map_err(|error| written(place, error))
 }
 
@@ -160,7 +160,7 @@ fn follow(session: &Session<'_>, qmp: &mut Qmp) -> Result<(), DriverError> {
             }
             continue;
         }
-        let jobs = qmp.execute("query-block-jobs", json!({}), QMP_TIMEOUT).unwrap_or_default();
+        let jobs = qmp.execute("query-block-jobs", json!({}), qmp_timeout()).unwrap_or_default();
         let job = jobs.as_array().into_iter().flatten().find(|job| job["device"] == COPY);
         let now = job.map_or(Value::Null, |job| job["offset"].clone());
         if reported.elapsed() > REPORT_EVERY
@@ -182,13 +182,13 @@ fn follow(session: &Session<'_>, qmp: &mut Qmp) -> Result<(), DriverError> {
 
 /// Ends a copy, also one whose rmachine is gone. There being none is fine.
 fn abandon(qmp: &mut Qmp) -> Result<(), QmpError> {
-    let deadline = Instant::now() + QMP_TIMEOUT;
+    let deadline = Instant::now() + qmp_timeout();
     loop {
-        match qmp.execute("block-job-cancel", json!({ "device": COPY, "force": true }), QMP_TIMEOUT) {
+        match qmp.execute("block-job-cancel", json!({ "device": COPY, "force": true }), qmp_timeout()) {
             Ok(_) | Err(QmpError::Refused { .. }) => {}
             Err(error) => return Err(error),
         }
-        match qmp.execute("blockdev-del", json!({ "node-name": COPY }), QMP_TIMEOUT) {
+        match qmp.execute("blockdev-del", json!({ "node-name": COPY }), qmp_timeout()) {
             // The job has not ended yet.
             Err(QmpError::Refused { reason, .. })
                 if reason.contains("in use") && Instant::now() < deadline =>

@@ -24,7 +24,7 @@ use uuid::Uuid;
 use crate::check::{check_room, check_shape, find_program};
 use crate::config::{ENGINE_PORT, QemuConfig, QemuOptions, SSH_PORT};
 use crate::control::{
-    IdentityError, QMP_TIMEOUT, check_identity, connect, end, foreign, power_down, wait_for_exit,
+    IdentityError, check_identity, connect, end, foreign, power_down, qmp_timeout, wait_for_exit,
 };
 use crate::directories::Transport;
 use crate::process::Process;
@@ -336,7 +336,7 @@ impl Driver for QemuDriver {
             Outcome::Silent => return Err(silence::error(&self.config, self.options.arch, session)),
         }
         // From here on a reboot is the guest's own business.
-        qmp.execute("set-action", json!({ "reboot": "reset" }), QMP_TIMEOUT).map_err(|error| {
+        qmp.execute("set-action", json!({ "reboot": "reset" }), qmp_timeout()).map_err(|error| {
             DriverError::failed("could not let the machine reboot by itself").source(error)
         })?;
         Ok(())

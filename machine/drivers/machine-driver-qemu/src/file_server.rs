@@ -13,9 +13,10 @@ use std::time::{Duration, Instant};
 
 use machine_core::directory::{DEVICE_SOCKET, SERVER_LOG, SERVER_SOCKET};
 use machine_core::driver::{DriverError, MachineDir};
+use scaled_timeout::scaled;
 use serde_json::{Value, json};
 
-use crate::control::QMP_TIMEOUT;
+use crate::control::qmp_timeout;
 use crate::directories::DEVICE;
 use crate::qmp::Qmp;
 
@@ -111,7 +112,7 @@ pub(crate) fn ensure(command: &[OsString], qmp: &mut Qmp, place: &MachineDir) ->
 fn wait_for_connection(qmp: &mut Qmp, place: &MachineDir) -> Result<(), DriverError> {
     let start = Instant::now();
     while is_connected(qmp)? == Some(false) {
-        if start.elapsed() > CONNECT_TIMEOUT {
+        if start.elapsed() > scaled(CONNECT_TIMEOUT) {
             let name = &place.name;
             return Err(DriverError::failed(format!("the file server of machine `{name}` did not start"))
                 .hint(format!(
@@ -125,7 +126,7 @@ fn wait_for_connection(qmp: &mut Qmp, place: &MachineDir) -> Result<(), DriverEr
 }
 
 fn execute(qmp: &mut Qmp, command: &str) -> Result<Value, DriverError> {
-    qmp.execute(command, json!({}), QMP_TIMEOUT)
+    qmp.execute(command, json!({}), qmp_timeout())
         .map_err(|error| DriverError::failed("could not check the machine's file server").source(error))
 }
 

@@ -8,6 +8,7 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::time::Duration;
 
 use machine_core::driver::{DriverError, Forward, Protocol};
+use scaled_timeout::scaled;
 use uuid::Uuid;
 
 use crate::backlog;
@@ -71,7 +72,7 @@ pub(crate) fn existing(qmp: &mut Qmp) -> Result<Vec<Forward>, DriverError> {
 
 /// QEMU's own list of its sockets.
 pub(crate) fn table(qmp: &mut Qmp) -> Result<String, DriverError> {
-    qmp.human("info usernet", LIMIT)
+    qmp.human("info usernet", scaled(LIMIT))
         .map_err(|error| DriverError::failed("could not list the machine's ports").source(error))
 }
 
@@ -103,7 +104,7 @@ pub(crate) fn close(qmp: &mut Qmp, forward: &Forward) -> Result<(), DriverError>
         return Ok(());
     }
     let said = qmp
-        .human(&format!("hostfwd_remove net0 {protocol}:{host_address}:{host_port}"), LIMIT)
+        .human(&format!("hostfwd_remove net0 {protocol}:{host_address}:{host_port}"), scaled(LIMIT))
         .map_err(|error| DriverError::failed(format!("could not close {forward}")).source(error))?;
     if said.contains("removed") || said.contains("not found") || said.is_empty() {
         Ok(())
@@ -123,7 +124,7 @@ pub(crate) fn bind(qmp: &mut Qmp, forward: &Forward) -> Result<bool, DriverError
     }
     let command = format!("hostfwd_add net0 {protocol}:{host_address}:{host_port}-:{guest_port}");
     let said = qmp
-        .human(&command, LIMIT)
+        .human(&command, scaled(LIMIT))
         .map_err(|error| DriverError::failed(format!("could not open {forward}")).source(error))?;
     if said.is_empty() {
         Ok(true)

@@ -3,7 +3,7 @@
 use machine_core::driver::{DriverError, MachineDir};
 use serde_json::json;
 
-use crate::control::{QMP_TIMEOUT, connect};
+use crate::control::{connect, qmp_timeout};
 use crate::files;
 use crate::qmp::{Qmp, QmpError};
 
@@ -24,7 +24,8 @@ pub(crate) fn resume(place: &MachineDir) -> Result<(), DriverError> {
 
 /// Lets a machine go on if it stands still: it was paused, an interrupted start left it so, or its disk could not grow.
 pub(crate) fn go_on(qmp: &mut Qmp, place: &MachineDir) -> Result<(), DriverError> {
-    let status = qmp.execute("query-status", json!({}), QMP_TIMEOUT).map_err(|error| failed(place, error))?;
+    let status =
+        qmp.execute("query-status", json!({}), qmp_timeout()).map_err(|error| failed(place, error))?;
     if STANDING.contains(&status["status"].as_str().unwrap_or_default()) {
         execute(qmp, place, "cont")?;
     }
@@ -38,11 +39,11 @@ pub(crate) fn waits_for_space(place: &MachineDir) -> bool {
 }
 
 pub(crate) fn has_no_space(qmp: &mut Qmp) -> bool {
-    qmp.execute("query-status", json!({}), QMP_TIMEOUT).is_ok_and(|status| status["status"] == "io-error")
+    qmp.execute("query-status", json!({}), qmp_timeout()).is_ok_and(|status| status["status"] == "io-error")
 }
 
 fn execute(qmp: &mut Qmp, place: &MachineDir, command: &str) -> Result<(), DriverError> {
-    qmp.execute(command, json!({}), QMP_TIMEOUT).map(drop).map_err(|error| failed(place, error))
+    qmp.execute(command, json!({}), qmp_timeout()).map(drop).map_err(|error| failed(place, error))
 }
 
 fn failed(place: &MachineDir, error: QmpError) -> DriverError {

@@ -24,6 +24,8 @@ use crate::qmp::{Qmp, QmpError};
 /// How long a panicking kernel may still print before it is reported.
 const PANIC_OUTPUT_TIME: Duration = Duration::from_millis(700);
 const TICK: Duration = Duration::from_millis(50);
+/// More than a boot has. Further reports are repetitions.
+const MAX_STAGES: usize = 20;
 const SHOWN_LINES: usize = 12;
 
 /// What came of waiting.
@@ -36,14 +38,14 @@ pub(crate) enum Outcome {
     Restart(KernelArguments),
 }
 
-/// Waits. With `silence_limit` it gives up early on a machine that prints and reports nothing at all.
+/// Waits, for `ready_limit` after each new stage. With `silence_limit` it gives up early on a machine that prints and reports nothing at all.
 pub(crate) fn wait(
     session: &Session<'_>,
     qmp: &mut Qmp,
     silence_limit: Option<Duration>,
 ) -> Result<Outcome, DriverError> {
     let dir = &session.place.dir;
-    let start = Instant::now();
+    let mut progress = Progress { stages: 0, since: Instant::now() };
     let growth = WriteWatch::new(dir)
         .map(Growth)
         .map_err(|error| DriverError::failed("could not watch the machine's directory").source(error))?;
@@ -81,7 +83,7 @@ pub(crate) fn wait(
         }
         session.cancel.check()?;
         let is_silent = *watch.phase() == Phase::Silent && console.is_empty();
-        let elapsed = start.elapsed();
+        let elapsed = progress.stalled_for(watch.stages().len(), Instant::now());
         if is_silent && elapsed >= silence_limit.unwrap_or(session.ready_limit) {
             return Ok(Outcome::Silent);
         }
@@ -93,6 +95,21 @@ pub(crate) fn wait(
             QemuEvent::End => true,
             QemuEvent::NoSpace => return Err(no_space(session)),
         };
+    }
+}
+
+/// The most stages that a boot has reported, and since when. A machine that restarts in a loop gets no further.
+struct Progress {
+    stages: usize,
+    since: Instant,
+}
+
+impl Progress {
+    fn stalled_for(&mut self, stages: usize, now: Instant) -> Duration {
+        if stages > self.stages && stages <= MAX_STAGES {
+            *self = Self { stages, since: now };
+        }
+        now - self.since
     }
 }
 
@@ -235,4 +252,18 @@ fn never_ready(session: &Session<'_>, phase: &Phase) -> DriverError {
     DriverError::new(ErrorKind::TimedOut, message)
         .evidence(last_lines(&serial, SHOWN_LINES))
         .hint("on a slow or busy workstation allow more with `--timeout SECONDS`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_stage_restarts_the_timeout_and_a_repeated_one_does_not() {
+        let start = Instant::now();
+        let mut progress = Progress { stages: 0, since: start };
+        let stalls = [(0, 100), (1, 110), (1, 200), (5, 220), (1, 250), (5, 300), (99, 400)]
+            .map(|(stages, at)| progress.stalled_for(stages, start + Duration::from_secs(at)).as_secs());
+        assert_eq!(stalls, [100, 0, 90, 0, 30, 80, 180]);
+    }
 }

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use machine_core::driver::DriverError;
+use scaled_timeout::scaled;
 
 use crate::config::{Network, QemuConfig};
 
@@ -74,12 +75,12 @@ fn query(program: &Path) -> io::Result<String> {
     let start = Instant::now();
     // The answer is two lines, which the pipe holds.
     while child.try_wait()?.is_none() {
-        if start.elapsed() > LIMIT {
+        if start.elapsed() > scaled(LIMIT) {
             child.kill()?;
             child.wait()?;
             return Err(io::Error::new(
                 io::ErrorKind::TimedOut,
-                format!("no answer within {} s", LIMIT.as_secs()),
+                format!("no answer within {} s", scaled(LIMIT).as_secs()),
             ));
         }
         thread::sleep(Duration::from_millis(5));

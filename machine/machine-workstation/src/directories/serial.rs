@@ -18,6 +18,7 @@ use machine_core::directory::{Directory, SERVER_LOG};
 use machine_core::files::directory_socket;
 use machine_directories::{Change, Share};
 use machine_types::MachineName;
+use scaled_timeout::scaled;
 use workstation_os::connect_in;
 
 use super::{MOUNT_LIMIT, State, UNIT, closed};
@@ -81,12 +82,12 @@ pub(super) fn ensure(context: &Context, machine: &Machine, directory: &Directory
     let mut child = None;
     while state(machine, number) == State::Off {
         context.cancel().check()?;
-        if start.elapsed() >= START_LIMIT {
+        if start.elapsed() >= scaled(START_LIMIT) {
             let logged = std::fs::read_to_string(&log).unwrap_or_default();
             return Err(Failure::new(format!(
                 "the file server of {} did not start within {} s: {}",
                 directory.source.display(),
-                START_LIMIT.as_secs(),
+                scaled(START_LIMIT).as_secs(),
                 logged.trim()
             )));
         }

@@ -35,6 +35,7 @@ use machine_core::files;
 use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT, SSH_PORT};
 use machine_core::published::MachinePort;
 use machine_types::{MachineName, State};
+use scaled_timeout::scaled;
 use serde::{Deserialize, Serialize};
 use table::CLOSED;
 use workstation_os::connect_in;
@@ -168,9 +169,9 @@ pub fn call_companion(
     ensure(context, machine)?;
     let start = Instant::now();
     loop {
-        match request_from(&machine.place.dir, request, ANSWER_LIMIT) {
+        match request_from(&machine.place.dir, request, scaled(ANSWER_LIMIT)) {
             Ok(ports) => return Ok(ports),
-            Err(error) if start.elapsed() >= START_LIMIT => {
+            Err(error) if start.elapsed() >= scaled(START_LIMIT) => {
                 let name = &machine.record.name;
                 let message = format!("the ports that containers on `{name}` publish are not known");
                 return Err(

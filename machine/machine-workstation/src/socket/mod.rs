@@ -34,6 +34,7 @@ use machine_control::context::{Context, variable};
 use machine_control::failure::{Failure, warn};
 use machine_control::machine::Machine;
 use machine_types::MachineName;
+use scaled_timeout::scaled;
 use serde::{Deserialize, Serialize};
 pub use server::run;
 pub use shares::query;
@@ -139,7 +140,7 @@ pub fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure> {
     let mut server = command.spawn().map_err(failed)?;
     let start = Instant::now();
     while !is_served() {
-        if start.elapsed() >= START_LIMIT || server.try_wait().map_err(failed)?.is_some() {
+        if start.elapsed() >= scaled(START_LIMIT) || server.try_wait().map_err(failed)?.is_some() {
             let mut failure = Failure::new(format!("the server of {} did not start", path(dir).display()));
             let logged = fs::read_to_string(dir.join(LOG)).unwrap_or_default();
             failure.evidence = logged.lines().map(str::to_owned).collect();

@@ -41,6 +41,7 @@ use crate::start::bring_up;
 
 pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure> {
     progress::follow_docker_machine();
+    scaled_timeout::set(args.ready_limit());
     let kind = drivers::find(&args.driver)?;
     let names = args.check(kind)?;
     crate::swarm::check(&args.swarm_options())?;

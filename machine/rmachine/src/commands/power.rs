@@ -29,7 +29,7 @@ pub(crate) struct Power {
     /// Names of machines [default: default]
     #[arg(value_name = "NAME")]
     names: Vec<String>,
-    /// Seconds that a machine may take until it is ready
+    /// Seconds that each step of a machine may take
     #[arg(long, default_value_t = READY_LIMIT.as_secs(), value_name = "SECONDS")]
     timeout: u64,
 }
@@ -54,6 +54,7 @@ pub(crate) struct Stop {
 }
 
 pub(crate) fn start(context: &Context, args: &Power) -> Result<ExitCode, Failure> {
+    scaled_timeout::set(Duration::from_secs(args.timeout));
     let names = all_known(context, &args.names)?;
     start_all(context, &names, Duration::from_secs(args.timeout))
 }
@@ -113,6 +114,7 @@ pub(crate) fn lost_its_switch(context: &Context, machine: &Machine) -> bool {
 }
 
 pub(crate) fn restart(context: &Context, args: &Restart) -> Result<ExitCode, Failure> {
+    scaled_timeout::set(Duration::from_secs(args.power.timeout));
     let names = all_known(context, &args.power.names)?;
     restart_all(context, &names, args.force.answer(), Duration::from_secs(args.power.timeout))
 }

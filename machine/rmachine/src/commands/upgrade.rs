@@ -44,7 +44,7 @@ pub(crate) struct Upgrade {
     /// repeat it for machines of both architectures
     #[arg(long, value_name = "IMAGE")]
     image: Vec<String>,
-    /// Seconds that a machine may take until it is ready
+    /// Seconds that each step of a machine may take
     #[arg(long, default_value_t = READY_LIMIT.as_secs(), value_name = "SECONDS")]
     timeout: u64,
     /// Try an image again that was rolled back before
@@ -67,6 +67,7 @@ struct Job<'a> {
 }
 
 pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure> {
+    scaled_timeout::set(Duration::from_secs(args.timeout));
     let names = all_known(context, &args.names)?;
     let _turns = machine_cluster::turn::take_around(context, &names, "upgrade")?;
     let machines = names.iter().map(|name| Machine::load(context, name)).collect::<Result<Vec<_>, _>>()?;

@@ -19,12 +19,13 @@ const STATE_LIMIT: Duration = Duration::from_secs(10);
 pub(super) struct Start {
     /// Name of the cluster
     name: MachineName,
-    /// Seconds that each machine may take until it is ready
+    /// Seconds that each step of a machine may take
     #[arg(long, default_value_t = READY_LIMIT.as_secs(), value_name = "SECONDS")]
     timeout: u64,
 }
 
 pub(super) fn start(context: &Context, args: &Start) -> Result<ExitCode, Failure> {
+    scaled_timeout::set(Duration::from_secs(args.timeout));
     let off = |machine: &Machine| {
         let state = machine.state(STATE_LIMIT)?;
         Ok(state != State::Running || is_cut_off(context, &machine.record.name))

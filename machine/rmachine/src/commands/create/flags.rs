@@ -71,7 +71,7 @@ pub(crate) struct Create {
     /// [default: 5m]
     #[arg(long, value_name = "DURATION")]
     pub(super) sleep_after: Option<sleep_core::Delay>,
-    /// Seconds that the machine may take until it is ready
+    /// Seconds that each step of a machine may take
     #[arg(long, visible_alias = "qemu-ready-timeout", default_value_t = READY_LIMIT.as_secs())]
     #[arg(value_name = "SECONDS")]
     timeout: u64,

@@ -14,6 +14,7 @@ use machine_control::failure::{Failure, chain};
 use machine_control::tasks::runtime;
 use machine_core::ports::FLEET_PORT;
 use machine_types::MachineName;
+use scaled_timeout::scaled;
 use serde::Serialize;
 
 use super::Job;
@@ -103,8 +104,12 @@ impl Coordinator {
             *request.method_mut() = method.clone();
             request.headers_mut().insert(PROTOCOL_HEADER, HeaderValue::from_static("true"));
             let url = format!("https://{endpoint}{BASE_PATH}{path}");
-            match runtime.block_on(kv_client::fetch::send(&url, request, self.tls.as_ref(), REQUEST_TIMEOUT))
-            {
+            match runtime.block_on(kv_client::fetch::send(
+                &url,
+                request,
+                self.tls.as_ref(),
+                scaled(REQUEST_TIMEOUT),
+            )) {
                 Ok((200, _, text)) => return Ok(text),
                 Ok((404, ..)) => is_too_old = true,
                 Ok((status, _, text)) => {
