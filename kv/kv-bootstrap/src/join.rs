@@ -33,7 +33,7 @@ pub(super) async fn fetch_identity(config: &Config, is_new: bool) -> Result<Iden
     let began = Instant::now();
     let mut first_answer = None;
     loop {
-        let listings = listings(&others, &client).await;
+        let listings = listings(&others, &client, began.elapsed()).await;
         if listings.iter().any(|listing| !listing.members.is_empty()) {
             let settled = first_answer.get_or_insert_with(Instant::now).elapsed() >= SETTLED;
             let members = listings.iter().flat_map(|listing| &listing.members);

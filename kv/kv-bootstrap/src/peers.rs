@@ -14,7 +14,9 @@ use tokio::time::{Instant, sleep};
 use super::{BootstrapError, Identity};
 use crate::dial;
 
+/// For one member's answer, at first.
 const LIMIT: Duration = Duration::from_secs(1);
+const LONGEST_LIMIT: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// All others are waited for this long; then a quorum will do, since one of them may be gone for good.
 const WAIT_FOR_ALL: Duration = Duration::from_secs(3);
@@ -46,23 +48,40 @@ impl Listed {
 }
 
 /// Asks members for their lists, all at once. Each has one or more URLs; of those that answer, one list each.
-pub(crate) async fn listings(members: &[Vec<String>], client: &kv_client::Config) -> Vec<Listing> {
-    let answers = join_all(members.iter().map(|urls| first_listing(urls, client)));
+///
+/// The longer the caller has `waited`, the longer each may take. A slow machine would otherwise spend its CPU on
+/// handshakes that are all abandoned.
+pub(crate) async fn listings(
+    members: &[Vec<String>],
+    client: &kv_client::Config,
+    waited: Duration,
+) -> Vec<Listing> {
+    let limit = (waited / 2).clamp(LIMIT, LONGEST_LIMIT);
+    let client = &kv_client::Config { connect_timeout: limit, ..client.clone() };
+    let answers = join_all(members.iter().map(|urls| first_listing_within(urls, client, limit)));
     answers.await.into_iter().flatten().collect()
 }
 
 /// The list of the first of these peer URLs that answers.
 pub async fn first_listing(urls: &[String], client: &kv_client::Config) -> Option<Listing> {
+    first_listing_within(urls, client, LIMIT).await
+}
+
+async fn first_listing_within(
+    urls: &[String],
+    client: &kv_client::Config,
+    limit: Duration,
+) -> Option<Listing> {
     for url in urls {
-        if let Some(listing) = listing(url, client).await {
+        if let Some(listing) = listing(url, client, limit).await {
             return Some(listing);
         }
     }
     None
 }
 
-async fn listing(url: &str, client: &kv_client::Config) -> Option<Listing> {
-    let (headers, text) = dial::get(&format!("{url}/members"), client, LIMIT).await.ok()?;
+async fn listing(url: &str, client: &kv_client::Config, limit: Duration) -> Option<Listing> {
+    let (headers, text) = dial::get(&format!("{url}/members"), client, limit).await.ok()?;
     let cluster_id = headers.get("x-etcd-cluster-id")?.to_str().ok()?;
     Some(Listing {
         cluster_id: u64::from_str_radix(cluster_id, 16).ok()?,
@@ -99,7 +118,7 @@ pub async fn is_new(
     }
     let client = dial::to_peers(config).map_err(BootstrapError::Wire)?;
     let mut answered = 0;
-    for listing in listings(others, &client).await {
+    for listing in listings(others, &client, waited).await {
         if listing.cluster_id == identity.cluster_id {
             check_listing(identity, &config.advertise_peer, &listing)?;
             answered += 1;
@@ -198,6 +217,23 @@ mod tests {
             client_urls: if *started { urls("http://client") } else { Vec::new() },
         });
         Listing { cluster_id: 9, members: members.collect() }
+    }
+
+    #[tokio::test]
+    async fn a_slow_member_is_heard_by_a_caller_that_has_waited() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let members = [urls(&format!("http://{}", listener.local_addr().expect("bound")))];
+        let member = async {
+            let (mut stream, _) = listener.accept().await.expect("a caller");
+            assert!(stream.read(&mut [0; 1024]).await.expect("a request") > 0);
+            sleep(LIMIT * 3 / 2).await;
+            let answer = b"HTTP/1.1 200 OK\r\nx-etcd-cluster-id: 9\r\ncontent-length: 2\r\n\r\n[]";
+            stream.write_all(answer).await.expect("the caller waits");
+        };
+        let client = kv_client::Config::new::<String>([]);
+        let (heard, ()) = tokio::join!(listings(&members, &client, Duration::from_secs(20)), member);
+        assert_eq!(heard, [listing(&[])]);
     }
 
     #[test]

@@ -86,7 +86,7 @@ pub fn channel(endpoint: &str, config: &Config) -> Result<Channel, ConfigError> 
         .executor(YieldingExecutor)
         // A watch says nothing for hours: only this shows that the machine behind it is gone.
         .http2_keep_alive_interval(Duration::from_secs(2))
-        .keep_alive_timeout(Duration::from_secs(3))
+        .keep_alive_timeout(config.connect_timeout.max(Duration::from_secs(3)))
         .initial_connection_window_size(4 << 20)
         .initial_stream_window_size(1 << 20)
         .keep_alive_while_idle(false);

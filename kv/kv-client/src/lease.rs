@@ -1,8 +1,8 @@
 //! Leases: granting, revoking, and a task that keeps one alive until its [`LeaseKeeper`] is dropped.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use kv_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
@@ -19,6 +19,7 @@ use crate::{Client, Error, Result, client::Kind, connect::Channel};
 
 /// The least time for one renewal.
 const LEAST: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Client {
     /// A new lease of `ttl` (rounded up to seconds); `id` 0 lets the cluster choose.
@@ -184,38 +185,54 @@ impl Drop for LeaseKeeper {
 }
 
 async fn renew_until_lost(client: &Client, id: i64, ttl: Duration) {
-    let (mut valid_until, mut stream) = (Instant::now() + ttl, None);
+    let mut renewed_at = Instant::now();
+    let mut valid_until = renewed_at + ttl;
+    let mut stream = None;
     let pause = ttl / 4;
-    // An endpoint that says nothing must leave time to try another.
-    let limit = pause.max(LEAST);
     loop {
-        tokio::time::sleep(pause).await;
-        for failures in 0_u64.. {
-            let sent = Instant::now();
-            let renewal = async {
-                tokio::select! {
-                    biased;
-                    renewed = client.renew(id, stream.take()) => renewed,
-                    renewed = client.renew_elsewhere(id, limit), if failures > 0 => Ok(renewed),
-                }
-            };
-            match tokio::time::timeout(limit, renewal).await {
-                Ok(Ok((seconds, open))) if seconds > 0 => {
-                    stream = Some(open);
-                    valid_until = sent + Duration::from_secs(seconds as u64);
-                    break;
-                }
-                Ok(Ok(_)) => return,
-                Ok(Err(error)) => tracing::debug!(%error, lease = id, "lease not renewed, trying again"),
-                Err(_) => {
-                    tracing::debug!(lease = id, "lease not renewed in time, trying elsewhere");
-                    client.move_on();
-                }
+        tokio::time::sleep_until(renewed_at + pause).await;
+        let renewal = renew_before(client, id, stream.take(), pause.max(LEAST), valid_until).await;
+        let Some((sent, (seconds @ 1.., open))) = renewal else { return };
+        stream = Some(open);
+        renewed_at = sent;
+        valid_until = sent + Duration::from_secs(seconds as u64);
+    }
+}
+
+/// The first answer to a renewal, and when its request was sent. `None` if there is none by the `deadline`.
+///
+/// An endpoint that says nothing for `limit` must leave time to try another. It may only be slow, and a new stream would
+/// be slower still, so the first request stays open meanwhile.
+async fn renew_before(
+    client: &Client,
+    id: i64,
+    stream: Option<Renewals>,
+    limit: Duration,
+    deadline: Instant,
+) -> Option<(Instant, (i64, Renewals))> {
+    let first_sent = Instant::now();
+    let mut first = pin!(client.renew(id, stream).fuse());
+    let mut sent = first_sent;
+    let mut outcome = tokio::time::timeout(limit, &mut first).await;
+    loop {
+        match outcome {
+            Ok(Ok(answer)) => return Some((sent, answer)),
+            Ok(Err(error)) => tracing::debug!(%error, lease = id, "lease not renewed, trying again"),
+            Err(_) => {
+                tracing::debug!(lease = id, "lease not renewed in time, trying elsewhere");
+                client.move_on();
             }
-            if Instant::now() >= valid_until {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
         }
+        if Instant::now() >= deadline {
+            return None;
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+        sent = Instant::now();
+        outcome = tokio::select! {
+            biased;
+            Ok(answer) = &mut first => return Some((first_sent, answer)),
+            outcome = tokio::time::timeout(limit, client.renew(id, None)) => outcome,
+            answer = client.renew_elsewhere(id, limit) => Ok(Ok(answer)),
+        };
     }
 }

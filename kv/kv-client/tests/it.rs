@@ -188,3 +188,40 @@ async fn a_lease_is_renewed_elsewhere_when_the_preferred_member_and_the_next_are
     }
     assert!(!lease.is_lost());
 }
+
+/// A relay for one connection, on which all that the store sends arrives late.
+async fn delayed(etcd: &Etcd, delay: Duration) -> String {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("bound").to_string();
+    let store = tokio::net::TcpStream::connect(etcd.endpoint().trim_start_matches("http://")).await;
+    let (mut from_store, mut to_store) = store.expect("it listens").into_split();
+    tokio::spawn(async move {
+        let (mut from_client, mut to_client) = listener.accept().await.expect("a client").0.into_split();
+        let (queue, mut queued) = tokio::sync::mpsc::channel(1024);
+        let receive = async {
+            let mut bytes = [0; 4096];
+            while let Ok(count @ 1..) = from_store.read(&mut bytes).await {
+                let due = tokio::time::Instant::now() + delay;
+                queue.send((due, bytes[..count].to_vec())).await.expect("the relay runs");
+            }
+        };
+        let deliver = async {
+            while let Some((due, bytes)) = queued.recv().await {
+                tokio::time::sleep_until(due).await;
+                to_client.write_all(&bytes).await.expect("the client reads");
+            }
+        };
+        tokio::join!(tokio::io::copy(&mut from_client, &mut to_store), receive, deliver)
+    });
+    address
+}
+
+#[tokio::test]
+async fn a_lease_is_kept_when_each_renewal_takes_over_a_quarter_of_its_ttl() {
+    let Some(etcd) = Etcd::start() else { return };
+    let granted = connect(&etcd).await.lease_grant(Duration::from_secs(60), 0).await.expect("lease");
+    let client = Client::new(Config::new([delayed(&etcd, Duration::from_millis(700)).await])).expect("good");
+    let lease = client.keep_alive(granted.id, Duration::from_secs(2));
+    assert!(tokio::time::timeout(Duration::from_secs(3), lease.lost()).await.is_err());
+}
