@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::kv::Kv;
 use crate::liveness::Liveness;
 
-/// A manager without a quorum takes two seconds.
+/// A manager without a quorum takes up to three seconds.
 const INFO_TIMEOUT: Duration = Duration::from_secs(4);
 const SSH_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -85,8 +85,9 @@ fn reported(observed: &Observed, id: &str, outage: bool) -> Option<Status> {
             &nodes.find(|it| it.id == node && it.status.state == swarm_api::NodeState::Ready)?.status.message
         }
     };
-    let is_explained =
-        outage && observed.fleet.is_registered(id) || problem.contains("does not have a leader");
+    let is_one_slow_request =
+        ["does not have a leader", "(no answer in time)"].iter().any(|it| problem.contains(it));
+    let is_explained = outage && observed.fleet.is_registered(id) || is_one_slow_request;
     (!problem.is_empty() && !is_explained).then(|| Status::new(Health::Failed, "unhealthy").because(problem))
 }
 

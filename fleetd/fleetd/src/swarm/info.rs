@@ -5,11 +5,16 @@ use std::time::Duration;
 
 use swarm_api::node_id;
 use swarm_node::wire::{Info, ManagerInfo, RemoteManager};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::error::{NO_QUORUM, classify};
 use super::{Node, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// The same while the store has a leader. rmachine waits four seconds.
+const SLOW_TIMEOUT: Duration = Duration::from_secs(3);
+const SLOW: &str = "This node does not reach the swarm's store (no answer in time), although that has a leader. A \
+                    manager may be overloaded.";
 const TWO_MANAGERS: &str = "WARNING: Running Swarm in a two-manager configuration. Both must run for the swarm to be \
                             managed: add a third manager, or demote one.";
 const PORT_TAKEN: &str = "WARNING: This manager cannot listen on port 2377; \"journalctl -u fleet\" says why. Until it \
@@ -53,17 +58,36 @@ impl Node {
         if !self.is_manager() {
             return Ok(None);
         }
-        let info = tokio::time::timeout(TIMEOUT, self.read_manager_info()).await.map_err(|_| NO_QUORUM)?;
+        let info = tokio::select! {
+            biased;
+            info = self.read_manager_info() => info,
+            problem = self.explain_silence() => return Err(problem.to_owned()),
+        };
         info.map(Some).map_err(|error| classify(error).message)
+    }
+
+    /// Waits for as long as a read may take. A member reports its leader without asking the others.
+    async fn explain_silence(&self) -> &'static str {
+        let deadline = Instant::now() + SLOW_TIMEOUT;
+        sleep(TIMEOUT).await;
+        let status = timeout_at(deadline, self.membership.cluster.0.status()).await;
+        if !matches!(status, Ok(Ok(status)) if status.leader != 0) {
+            return NO_QUORUM;
+        }
+        sleep_until(deadline).await;
+        SLOW
     }
 
     async fn read_manager_info(&self) -> Result<ManagerInfo> {
         self.prepare().await?;
-        let managers = self.membership.read_managers().await?.len();
+        // Reads that arrive together share one round between the members.
+        let (managers, nodes, record) =
+            tokio::join!(self.membership.read_managers(), self.control.nodes(), self.record());
+        let managers = managers?.len();
         Ok(ManagerInfo {
-            nodes: self.control.nodes().await?.len(),
+            nodes: nodes?.len(),
             managers,
-            cluster: self.record().await?.swarm,
+            cluster: record?.swarm,
             warnings: [
                 (managers == 2, TWO_MANAGERS),
                 (self.lacks_default_port.load(Ordering::Relaxed), PORT_TAKEN),

@@ -68,7 +68,7 @@ impl Control {
             (settings_of_labels(&old.spec.labels) == *settings)
                 .then(|| Change::Service(id.to_owned(), Some(new)))
         };
-        self.prepare(&mut |state| Ok(change(state).into_iter().collect())).ok()?
+        self.prepare(&mut |state| Ok(change(state).into_iter().collect()), "").ok()?
     }
 }
 

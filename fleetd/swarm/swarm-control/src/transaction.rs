@@ -25,6 +25,7 @@ use crate::codec::{self, Write};
 use crate::{Control, Result};
 
 const DEADLINE: Duration = Duration::from_secs(20);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long the lock of a node outlives a manager that fails.
 const LOCK_TTL: Duration = Duration::from_secs(10);
 
@@ -59,10 +60,11 @@ impl Control {
             loop {
                 let turn = self.writing.lock().await;
                 self.synchronise(keys::SERIAL).await?;
-                let Some(txn) = self.prepare(decide)? else { return Ok(()) };
-                let succeeded = match self.client.txn(txn).await {
+                let mark = rand::random::<u64>().to_string();
+                let Some(txn) = self.prepare(decide, &mark)? else { return Ok(()) };
+                let succeeded = match self.commit(txn, &mark).await {
                     Err(error) if error.kind() == Some(ErrorKind::NoSpace) => self.delete(decide).await?,
-                    response => response.map_err(store_error)?.succeeded,
+                    outcome => outcome.map_err(store_error)?,
                 };
                 if succeeded {
                     return Ok(());
@@ -72,6 +74,23 @@ impl Control {
             }
         })
         .await
+    }
+
+    /// Runs a transaction that was prepared with this random `mark`. Returns whether its conditions held.
+    ///
+    /// It can succeed only once, so it is sent again if the answer is missing. The serial's value then shows
+    /// whether an earlier attempt has succeeded.
+    async fn commit(&self, txn: Txn, mark: &str) -> kv_client::Result<bool> {
+        let unanswered = match self.client.txn(txn.clone()).await {
+            Err(error) if is_unanswered(&error) => error,
+            response => return Ok(response?.succeeded),
+        };
+        if until_answered(|| self.client.txn(txn.clone())).await?.succeeded {
+            return Ok(true);
+        }
+        let serial = until_answered(|| self.client.get(keys::SERIAL)).await?;
+        // After another manager's write, the outcome stays unknown.
+        if serial.is_some_and(|pair| pair.value == mark) { Ok(true) } else { Err(unanswered) }
     }
 
     /// Does `work` while no manager removes or promotes this machine.
@@ -132,16 +151,18 @@ impl Control {
     /// Waits until the copy contains the latest write of a key.
     pub(crate) async fn synchronise(&self, key: &'static str) -> Result<()> {
         with_deadline(async {
-            let pair = self.client.get(key).await.map_err(store_error)?;
+            let pair = until_answered(|| self.client.get(key)).await.map_err(store_error)?;
             self.catch_up(pair.map_or(0, |pair| pair.mod_revision)).await;
             Ok(())
         })
         .await
     }
 
+    /// `mark` becomes the value of the serial.
     pub(crate) fn prepare(
         &self,
         decide: &mut dyn FnMut(&State) -> Result<Vec<Change>>,
+        mark: &str,
     ) -> Result<Option<Txn>> {
         let mirror = self.mirror.borrow();
         let changes = decide(&mirror.state)?;
@@ -150,7 +171,7 @@ impl Control {
             .when(changes.iter().flat_map(vips_are_free))
             .when(changes.iter().filter_map(|change| has_no_new_endpoint(change, mirror.revision)))
             .then(changes.iter().flat_map(codec::writes).map(Write::into_op))
-            .then([op::put(keys::SERIAL, "")]);
+            .then([op::put(keys::SERIAL, mark.to_owned())]);
         Ok((!changes.is_empty()).then_some(txn))
     }
 }
@@ -175,6 +196,29 @@ fn has_no_new_endpoint(change: &Change, revision: i64) -> Option<Compare> {
         range_end,
         ..compare::created_at(prefix, revision + 1)
     })
+}
+
+/// Repeats a call while the store is slow, and once if it is still electing a leader. The caller sets the deadline.
+async fn until_answered<T, F: Future<Output = kv_client::Result<T>>>(
+    call: impl Fn() -> F,
+) -> kv_client::Result<T> {
+    let mut was_leaderless = false;
+    loop {
+        match call().await {
+            Err(error @ kv_client::Error::NoEndpoint { .. }) if was_leaderless => return Err(error),
+            Err(error) if is_unanswered(&error) => {
+                was_leaderless |= matches!(error, kv_client::Error::NoEndpoint { .. });
+            }
+            outcome => return outcome,
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+fn is_unanswered(error: &kv_client::Error) -> bool {
+    use ErrorKind::{Timeout, TimeoutDueToConnectionLost, TimeoutDueToLeaderFail};
+    matches!(error, kv_client::Error::Timeout(_) | kv_client::Error::NoEndpoint { .. })
+        || matches!(error.kind(), Some(Timeout | TimeoutDueToConnectionLost | TimeoutDueToLeaderFail))
 }
 
 async fn with_deadline(work: impl Future<Output = Result<()>>) -> Result<()> {

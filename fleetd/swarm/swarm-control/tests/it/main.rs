@@ -3,4 +3,5 @@
 mod managers;
 mod races;
 mod scale;
+mod slow;
 mod swarm;

@@ -22,7 +22,7 @@ pub(crate) const LONG: Duration = Duration::from_secs(120);
 pub(crate) struct Swarm {
     tasks: JoinSet<()>,
     pub(crate) client: Client,
-    _etcd: Option<Etcd>,
+    pub(crate) etcd: Option<Etcd>,
 }
 
 impl Swarm {
@@ -33,7 +33,7 @@ impl Swarm {
         };
         let mut config = kv_client::Config::new(vec![endpoint]);
         config.request_timeout = LONG;
-        Some(Self { tasks: JoinSet::new(), client: Client::new(config).unwrap(), _etcd: etcd })
+        Some(Self { tasks: JoinSet::new(), client: Client::new(config).unwrap(), etcd })
     }
 
     pub(crate) async fn manager(&mut self) -> Control {
