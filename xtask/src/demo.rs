@@ -20,12 +20,13 @@ pub(crate) struct Args {
     /// Leave the machines running and tell how to use them
     #[arg(long)]
     keep: bool,
+    /// Seconds that each step may take
+    #[arg(long, default_value_t = 300, value_name = "SECONDS")]
+    timeout: u64,
 }
 
 const CLUSTER: &str = "demo";
 const MACHINES: [&str; 3] = ["worker1", "worker2", "worker3"];
-/// For everything that waits: two cores under an emulator are slow.
-const TIMEOUT: Duration = Duration::from_secs(240);
 const BARE: &str = "52:54:00:64:65:6d";
 const UNIT: &str = "[Unit]\nDescription=Says hello\n\n[Service]\nExecStart=/bin/sh -c 'while true; do echo hello; sleep 2; done'\n";
 
@@ -38,7 +39,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         Ok(images::foreign_package("busybox-static", Arch::NATIVE.name(), &image::package_cache(), &report)?)
     })?;
     image::build(&image::Args::default(), &mut progress)?;
-    let demo = Demo::new(busybox)?;
+    let demo = Demo::new(busybox, args.timeout)?;
     let began = Instant::now();
     let outcome = demo.story(&mut progress);
     progress.note("  all of it once built", began.elapsed());
@@ -56,6 +57,7 @@ struct Demo {
     store: PathBuf,
     /// A directory with a static `bin/busybox`. The demo pulls no image.
     busybox: PathBuf,
+    timeout_seconds: u64,
 }
 
 /// A process that ends with the demo.
@@ -70,10 +72,10 @@ impl Drop for KillOnDrop {
 }
 
 impl Demo {
-    fn new(busybox: PathBuf) -> Result<Self> {
+    fn new(busybox: PathBuf, timeout_seconds: u64) -> Result<Self> {
         let store = cargo::target_dir().join("demo");
         std::fs::create_dir_all(&store).with_context(|| format!("could not make {}", store.display()))?;
-        let demo = Self { store, busybox };
+        let demo = Self { store, busybox, timeout_seconds };
         // What an interrupted demo left behind.
         demo.remove()?;
         Ok(demo)
@@ -87,14 +89,15 @@ impl Demo {
     }
 
     fn story(&self, progress: &mut Progress) -> Result<()> {
+        let timeout = self.timeout_seconds.to_string();
         progress.stage("create three machines", || {
-            let create = ["create", "-d", "qemu", "--timeout", "300", "--cluster", CLUSTER];
+            let create = ["create", "-d", "qemu", "--timeout", &timeout, "--cluster", CLUSTER];
             cargo::run(self.command(&[&create[..], &MACHINES].concat()).stdout(Stdio::inherit()))
         })?;
         for (stage, uptime) in self.boot_stages()? {
             progress.note(&format!("  {} since kernel start: {stage}", MACHINES[0]), uptime);
         }
-        progress.stage("cluster health", || self.show(&["status", "--cluster", CLUSTER]))?;
+        progress.stage("cluster health", || self.show_health())?;
         progress.stage("a container", || self.container())?;
         progress.stage("a key by kvctl", || {
             self.show(&["kvctl", "--", "put", "greeting", "hello from kvctl"])?;
@@ -121,13 +124,22 @@ impl Demo {
             self.show(&["fleetctl", "--", "list-units"])
         })?;
         progress.stage("everything healed", || {
-            self.rmachine(&["start", "--timeout", "300", MACHINES[2]])?;
-            self.eventually("the cluster is healthy", || {
-                self.rmachine(&["status", "--cluster", CLUSTER]).is_ok()
-            })?;
-            self.show(&["status", "--cluster", CLUSTER])
+            self.rmachine(&["start", "--timeout", &timeout, MACHINES[2]])?;
+            self.show_health()
         })?;
         progress.stage("a bare machine joins over the network", || self.bare_machine())
+    }
+
+    /// Waits until the cluster is healthy. The problems on the way there are shown only if it never is.
+    fn show_health(&self) -> Result<()> {
+        let mut shown = Vec::new();
+        let outcome = self.eventually("the cluster is healthy", || {
+            let Ok(output) = self.command(&["status", "--cluster", CLUSTER]).output() else { return false };
+            shown = [output.stdout, output.stderr].concat();
+            output.status.success()
+        });
+        print!("{}", String::from_utf8_lossy(&shown));
+        outcome
     }
 
     fn bare_machine(&self) -> Result<()> {
@@ -205,10 +217,11 @@ impl Demo {
     fn eventually(&self, what: &str, mut is_so: impl FnMut() -> bool) -> Result<()> {
         let began = Instant::now();
         while !is_so() {
-            if began.elapsed() > TIMEOUT {
-                bail!("not within {} s: {what}", TIMEOUT.as_secs());
+            if began.elapsed().as_secs() >= self.timeout_seconds {
+                bail!("not within {} s: {what}", self.timeout_seconds);
             }
-            std::thread::sleep(Duration::from_millis(250));
+            // Each check takes CPU time from the machines, so slow ones are checked less often.
+            std::thread::sleep((began.elapsed() / 20).max(Duration::from_millis(250)));
         }
         Ok(())
     }
@@ -222,6 +235,10 @@ impl Demo {
     fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(image::rmachine());
         command.arg("-s").arg(&self.store).args(words);
+        let request = (self.timeout_seconds / 10).max(15);
+        command.env("FLEETCTL_REQUEST_TIMEOUT", request.to_string());
+        command.env("ETCDCTL_COMMAND_TIMEOUT", format!("{request}s"));
+        command.env("ETCDCTL_DIAL_TIMEOUT", format!("{}s", request / 3));
         command
     }
 

@@ -80,7 +80,7 @@ impl Session {
         self.tasks.spawn(faults::watch(checks.faults.clone(), checks.directories.clone(), Units::of(config)));
         self.start_registration(config, lease_in);
         if let Some(node) = self.node.clone() {
-            self.start_swarm_agent(Arc::clone(&node), lease.clone());
+            self.start_swarm_agent(Arc::clone(&node), lease.clone(), config.agent_ttl);
             self.tasks.spawn(Arc::clone(&node).watch_health());
             self.spawn(node.run());
         }
@@ -118,10 +118,10 @@ impl Session {
         });
     }
 
-    fn start_swarm_agent(&mut self, node: Arc<swarm::Node>, lease: member::LeaseView) {
+    fn start_swarm_agent(&mut self, node: Arc<swarm::Node>, lease: member::LeaseView, ttl: Duration) {
         let faults = self.api.checks.faults.subscribe();
         self.agents.spawn(self.api.format.clone().guard(async move {
-            let run = || Arc::clone(&node).run_agent(lease.clone());
+            let run = || Arc::clone(&node).run_agent(lease.clone(), ttl);
             let stop_tasks = || async {
                 node.stop_tasks().await;
             };

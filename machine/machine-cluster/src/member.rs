@@ -15,7 +15,9 @@ use machine_control::ignition::MEMBER_CONFIG;
 use machine_control::machine::Machine;
 use machine_control::progress::Printer;
 use machine_control::ssh;
-use machine_core::cluster::{Authority, Bootstrap, Entry, Part, Proof, config, remove_private_keys};
+use machine_core::cluster::{
+    Authority, Bootstrap, Entry, Part, Proof, config, remove_private_keys, slow_config,
+};
 use machine_core::driver::Observer;
 use machine_core::files;
 use machine_pki::Pair;
@@ -154,12 +156,13 @@ fn member_config(
         .map(|(_, member)| member.address)
         .collect();
     let revoked = keys::no_revocations(ca)?;
-    Ok(config(&Part {
+    let render = if plan.is_overloaded { slow_config } else { config };
+    Ok(render(&Part {
         name,
         address,
         bootstrap: is_manager.then_some(&bootstrap),
         token: &cluster.token,
-        heartbeat_ms: if plan.is_crowded { CROWDED_HEARTBEAT_MS } else { HEARTBEAT_MS },
+        heartbeat_ms: if plan.is_crowded || plan.is_overloaded { CROWDED_HEARTBEAT_MS } else { HEARTBEAT_MS },
         metadata: &machine.record.host_options.engine_options.labels,
         others: &addresses,
         ca: &ca.cert,

@@ -29,6 +29,8 @@ pub struct Plan {
     pub(crate) service: Option<String>,
     /// Whether they run more of Kubernetes' control planes than this workstation has CPUs.
     pub(crate) is_crowded: bool,
+    /// Whether other work leaves them only a small share of a CPU.
+    pub(crate) is_overloaded: bool,
     /// Others must not take these machines for abandoned while they have no record yet.
     _announced: Vec<Lock>,
     /// Whether the cluster begins with this command.
@@ -78,6 +80,7 @@ impl Plan {
             listed: Vec::new(),
             service: None,
             is_crowded: false,
+            is_overloaded: false,
             _announced: Vec::new(),
             is_new: false,
             needed: 0,
@@ -168,6 +171,12 @@ pub fn decide_with_workers(
     let initial = cluster.initial_members(&listed).len();
     keys::cluster_keys(context, &name)?;
     cluster::save(context, &cluster)?;
+    let is_overloaded = crate::load::is_overloaded();
+    if is_overloaded {
+        eprintln!(
+            "({name}) this workstation is overloaded: the new machines get a longer `agent_ttl` in /etc/fleet/fleet.conf"
+        );
+    }
     Ok(Plan {
         // Initial members that come through a service, or by another command, are not known here.
         needed: if all_initial && service.is_none() && initial == managers.len() {
@@ -181,6 +190,7 @@ pub fn decide_with_workers(
         listed,
         service,
         is_crowded: capacity::scarce_cpus(control_planes).is_some(),
+        is_overloaded,
         _announced: announced,
         is_new,
         failed: Mutex::default(),

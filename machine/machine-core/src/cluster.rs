@@ -18,7 +18,7 @@ use machine_types::MachineName;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub use settings::{Authority, Bootstrap, JOIN_UNIT, Part, Proof, config, remove_private_keys};
+pub use settings::{Authority, Bootstrap, JOIN_UNIT, Part, Proof, config, remove_private_keys, slow_config};
 
 /// Layout of `cluster.json` that this version writes.
 pub const CLUSTER_VERSION: u32 = 1;

@@ -231,6 +231,14 @@ pub fn total_memory() -> Option<u64> {
     Some(total.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? >> 10)
 }
 
+/// How many threads run or wait for a CPU at this moment, the caller included, and how many CPUs they share.
+pub fn runnable_threads_and_cpus() -> Option<(usize, usize)> {
+    let figures = fs::read_to_string("/proc/stat").ok()?;
+    let threads = figures.lines().find_map(|line| line.strip_prefix("procs_running "))?.parse().ok()?;
+    let cpus = figures.lines().filter(|line| line.starts_with("cpu") && !line.starts_with("cpu "));
+    Some((threads, cpus.count()))
+}
+
 /// The lowest port that a user other than root may listen on.
 pub fn first_unprivileged_port() -> u16 {
     let setting = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start").unwrap_or_default();

@@ -32,6 +32,7 @@ mod metal;
 mod nesting;
 mod network_boot;
 mod options;
+mod overload;
 mod pod_network;
 mod power_cut;
 mod programs;

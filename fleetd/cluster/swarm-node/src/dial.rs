@@ -26,6 +26,8 @@ pub fn client(
     // `http` leaves TLS to the dialer.
     let slots = Config::new((0..SLOTS).map(|slot| format!("http://manager:{slot}")));
     let mut config = Config { request_timeout, ..slots.with_tls(tls.clone()) };
+    // It includes the handshake, and leaves a request time for two more members.
+    config.connect_timeout = config.connect_timeout.max(request_timeout * 2 / 5);
     config.dialer = Some(Dialer::new(move |_, slot| {
         let own = own.borrow().map(|ports| ports.clients);
         let other = slot.checked_sub(1).and_then(|at| others.borrow().iter().cycle().nth(at.into()).copied());

@@ -16,7 +16,7 @@ use crate::member::LeaseView;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Node {
-    pub(crate) async fn run_agent(self: Arc<Self>, mut lease: LeaseView) {
+    pub(crate) async fn run_agent(self: Arc<Self>, mut lease: LeaseView, ttl: Duration) {
         while self.lacks_engine() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -24,7 +24,7 @@ impl Node {
         while lease.wait_for(Option::is_some).await.is_ok() {
             self.removed.store(false, Ordering::Relaxed);
             tokio::select! {
-                () = swarm_agent::run(self.agent_config(), self.membership.cluster.0.clone()) => {}
+                () = swarm_agent::run_with_ttl(self.agent_config(), self.membership.cluster.0.clone(), ttl) => {}
                 () = self.until_removed(&lease) => {}
             }
             tracing::warn!("this node was removed from the swarm: its tasks stop");

@@ -41,6 +41,8 @@ pub use network::encryption::{encrypts_by_default, has_wireguard};
 const RETRY: Duration = Duration::from_millis(250);
 /// Time for all machines to take a task out of their load balancers before it is stopped.
 const DRAIN: Duration = Duration::from_secs(2);
+/// Of the lease that makes the node count as ready.
+const DEFAULT_TTL: Duration = Duration::from_secs(5);
 /// How many containers are created or started at a time.
 const PARALLEL_STARTS: usize = 8;
 
@@ -68,6 +70,7 @@ pub struct Config {
 /// What the agent's loops share.
 struct Agent {
     config: Config,
+    ttl: Duration,
     engine: Engine,
     /// Set while the stream of its events is broken.
     engine_down: watch::Sender<bool>,
@@ -84,7 +87,13 @@ struct Agent {
 
 /// Runs until it is dropped, which leaves all containers as they are.
 pub async fn run(config: Config, client: kv_client::Client) {
+    run_with_ttl(config, client, DEFAULT_TTL).await;
+}
+
+/// As [`run`]. The node counts as down once it has not reached the store for `ttl`.
+pub async fn run_with_ttl(config: Config, client: kv_client::Client, ttl: Duration) {
     let agent = Arc::new(Agent {
+        ttl,
         engine: Engine::new(&config.engine_socket),
         engine_down: watch::Sender::default(),
         placed_changed: Notify::new(),

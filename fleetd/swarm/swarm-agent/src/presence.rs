@@ -20,7 +20,6 @@ use tokio::time::{sleep, timeout};
 use crate::network::encryption::has_wireguard;
 use crate::{Agent, RETRY, reserved, retry};
 
-const LEASE: Duration = Duration::from_secs(5);
 /// How often the description is read again: labels and the host name can change.
 const REFRESH: Duration = Duration::from_secs(10);
 /// The same while something is wrong.
@@ -102,7 +101,7 @@ async fn announce(
 ) {
     let (mut engine, mut resumed) = (agent.engine_down.subscribe(), client.resumed());
     loop {
-        let lease = retry(|| client.lease(LEASE)).await;
+        let lease = retry(|| client.lease(agent.ttl)).await;
         while !lease.is_lost() {
             let engine_down = *engine.borrow_and_update();
             let presence = changes.borrow_and_update().clone().map(|it| Presence { engine_down, ..it });

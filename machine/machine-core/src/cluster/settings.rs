@@ -73,6 +73,17 @@ pub struct Authority<'a> {
 /// The part of a machine's Ignition config that makes it a member.
 #[must_use]
 pub fn config(part: &Part<'_>) -> Value {
+    config_with(part, "etcd_request_timeout = 5")
+}
+
+/// The same for a machine that often waits seconds for a CPU, and must not count as lost for that.
+#[must_use]
+pub fn slow_config(part: &Part<'_>) -> Value {
+    config_with(part, "etcd_request_timeout = 15\nagent_ttl = 30s")
+}
+
+/// `timeouts` are lines of fleet.conf.
+fn config_with(part: &Part<'_>, timeouts: &str) -> Value {
     let environment = format!(
         "COREOS_PRIVATE_IPV4={0}\nCOREOS_PUBLIC_IPV4={0}\nETCDCTL_API=3\n\
          ETCDCTL_ENDPOINTS={1}\nETCDCTL_CACERT=/var/lib/fleet/tls/ca.pem\n\
@@ -82,7 +93,7 @@ pub fn config(part: &Part<'_>) -> Value {
     );
     let mut files = vec![
         file("/var/lib/fleet/tls/ca.pem", 0o644, part.ca),
-        file("/etc/fleet/fleet.conf", 0o644, &fleet_conf(part)),
+        file("/etc/fleet/fleet.conf", 0o644, &fleet_conf(part, timeouts)),
         file("/etc/environment", 0o644, &environment),
     ];
     let mut units = vec![json!({ "name": "fleet.service", "enabled": true })];
@@ -199,7 +210,7 @@ fn kv_environment(part: &Part<'_>, bootstrap: &Bootstrap) -> String {
     text
 }
 
-fn fleet_conf(part: &Part<'_>) -> String {
+fn fleet_conf(part: &Part<'_>, timeouts: &str) -> String {
     let servers: Vec<String> = servers(part).iter().map(|url| format!("\"{url}\"")).collect();
     let pairs: Vec<&str> =
         part.metadata.iter().map(String::as_str).filter(|pair| pair.contains('=')).collect();
@@ -208,7 +219,7 @@ fn fleet_conf(part: &Part<'_>) -> String {
          etcd_keyfile = /var/lib/fleet/tls/key.pem\ntls_ca_file = /var/lib/fleet/tls/ca.pem\n\
          tls_cert_file = /var/lib/fleet/tls/cert.pem\ntls_key_file = /var/lib/fleet/tls/key.pem\n\
          listen = [\"/run/fleet.sock\", \"0.0.0.0:49153\"]\npublic_ip = {}\n\
-         etcd_request_timeout = 5\nmetadata = {}\n",
+         {timeouts}\nmetadata = {}\n",
         servers.join(", "),
         part.address,
         pairs.join(","),
@@ -262,7 +273,7 @@ mod tests {
         assert!(env.contains("ETCD_INITIAL_CLUSTER_STATE=existing\n"), "{env}");
         assert!(!env.contains("http://"), "{env}");
         assert!(env.contains("ETCD_CLIENT_CRL_FILE=/var/lib/fleet/tls/crl.pem\n"), "{env}");
-        assert!(fleet_conf(&part).contains("metadata = zone=a\n"));
+        assert!(fleet_conf(&part, "").contains("metadata = zone=a\n"));
         let config = config(&part);
         let files = config["storage"]["files"].as_array().expect("files");
         let rules = env.lines().find_map(|line| line.strip_prefix("ETCD_CLIENT_CERT_RULES_FILE="));

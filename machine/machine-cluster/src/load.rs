@@ -1,0 +1,36 @@
+//! Whether this workstation is so busy that the members of a cluster would take each other for lost.
+//!
+//! The load average lags by minutes: it is high after a build that has ended, and low beside one that has just begun.
+
+use std::time::Duration;
+
+/// With more other threads than this for each CPU, an emulated member has little more than it needs while idle.
+const THREADS_PER_CPU: usize = 3;
+const SAMPLES: usize = 10;
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// Takes a second if it is, and no time if it is idle.
+pub(crate) fn is_overloaded() -> bool {
+    for _ in 0..SAMPLES {
+        if !workstation_os::runnable_threads_and_cpus().is_some_and(is_too_many) {
+            return false;
+        }
+        std::thread::sleep(INTERVAL);
+    }
+    true
+}
+
+fn is_too_many((threads, cpus): (usize, usize)) -> bool {
+    threads.saturating_sub(1) > THREADS_PER_CPU * cpus
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_build_on_all_cpus_is_no_overload_and_eight_loops_on_two_are() {
+        assert_eq!([(1, 2), (17, 16), (7, 2), (9, 2)].map(is_too_many), [false, false, false, true]);
+        assert!(matches!(workstation_os::runnable_threads_and_cpus(), Some((1.., 1..))));
+    }
+}

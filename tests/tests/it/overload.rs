@@ -1,0 +1,90 @@
+//! The demo's story beside eight busy loops for each two cores: late, but without an error.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use system_tests::{Cluster, Workstation, busybox, poll};
+use test_kit::{Daemon, Wait};
+
+const MACHINES: [&str; 3] = ["a", "b", "c"];
+const LOOPS_PER_CPU: usize = 4;
+const LIMIT: Duration = Duration::from_secs(900);
+const STACK: &str = include_str!("../../../xtask/src/demo/stack.yml");
+const UNIT: &str = "[Service]\nExecStart=/bin/sleep 1d\n";
+
+#[test]
+fn the_demo_runs_beside_busy_loops() -> Result<()> {
+    let loops = LOOPS_PER_CPU * std::thread::available_parallelism()?.get();
+    let _loops = (0..loops).map(|_| busy_loop()).collect::<Result<Vec<_>>>()?;
+    let cluster = &Cluster { here: Workstation::new()?, name: "demo" };
+    let here = &cluster.here;
+    run(here, "create --timeout 900 --cluster demo a b c")?;
+    until("the cluster is healthy", || Ok(cluster.is_healthy()))?;
+
+    let image = busybox(here.store())?;
+    for machine in MACHINES {
+        here.docker(machine, &["import", &image.to_string_lossy(), "localhost/busybox"])?;
+    }
+    ensure!(here.docker("a", &["run", "--rm", "localhost/busybox", "echo", "hello"])? == "hello\n");
+    cluster.kvctl(&["--dial-timeout=20s", "--command-timeout=60s", "put", "greeting", "hello"])?;
+    cluster.fleetctl(&["submit", &cluster.unit_file("hello@.service", UNIT)?])?;
+    cluster.fleetctl(&["scale", "hello@", "3"])?;
+    let stack = cluster.unit_file("stack.yml", STACK)?;
+    here.docker("a", &["stack", "deploy", "--resolve-image=never", "-c", &stack, "shop"])?;
+    all_runs_on(cluster, &MACHINES)?;
+    let tasks = here.docker("a", &["stack", "ps", "shop"])?;
+    ensure!(tasks.lines().skip(1).count() == 4, "a slow node lost a task:\n{tasks}");
+
+    run(here, "kill -f c")?;
+    all_runs_on(cluster, &MACHINES[..2])?;
+    run(here, "start --timeout 900 c")?;
+    until("the cluster has healed", || Ok(cluster.is_healthy()))?;
+    // The second would be refused while the first member's kv does not serve.
+    run(here, "restart --timeout 900 b")?;
+    run(here, "restart --timeout 900 c")?;
+    ensure!(
+        cluster.kvctl(&["--dial-timeout=20s", "--command-timeout=60s", "get", "greeting"])?.contains("hello")
+    );
+    Ok(())
+}
+
+fn all_runs_on(cluster: &Cluster, machines: &[&str]) -> Result<()> {
+    until("the tasks run", || {
+        let words =
+            ["stack", "ps", "shop", "-f", "desired-state=running", "--format", "{{.Node}} {{.CurrentState}}"];
+        let runs = |line: &&str| machines.iter().any(|name| line.starts_with(&format!("{name} Running")));
+        Ok(cluster.here.docker("a", &words)?.lines().filter(runs).count() == 4)
+    })?;
+    until("the units run", || {
+        let mut places = (1..=3).map(|number| cluster.machine_of(&format!("hello@{number}.service")));
+        Ok(places.all(|place| place.is_some_and(|name| machines.contains(&name.as_str()))))
+    })?;
+    until("the published port answers", || {
+        Ok(cluster.here.rmachine(&["ssh", "a", "curl -fsS -m 60 http://127.0.0.1:8080/hostname"]).is_ok())
+    })
+}
+
+/// Unlike `eventually`, it fails with the first error.
+fn until(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
+    let mut last = Ok(false);
+    poll(Wait::up_to(LIMIT).every_ms(5000), what, || {
+        last = is_so();
+        !matches!(last, Ok(false))
+    })?;
+    last.map(drop).context(what.to_owned())
+}
+
+fn run(here: &Workstation, line: &str) -> Result<()> {
+    let start = Instant::now();
+    let outcome = here.try_rmachine(&Vec::from_iter(line.split(' ')))?;
+    eprintln!("{}==== {line}: {} s", outcome.stderr, start.elapsed().as_secs());
+    ensure!(!outcome.stderr.contains("does not have a leader"), "`{line}` took a slow store for a lost one");
+    outcome.stdout_if_ok(line).map(drop)
+}
+
+/// In a session of its own, as each QEMU is: Linux may divide the CPUs between sessions first. It ends with this process.
+fn busy_loop() -> Result<Daemon> {
+    let script = format!("while [ -d /proc/{} ] && [ -d /proc/$PPID ]; do :; done", std::process::id());
+    Ok(Daemon::spawn(Command::new("setsid").args(["--wait", "sh", "-c", &script]))?)
+}
