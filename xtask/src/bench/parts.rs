@@ -29,6 +29,9 @@ pub(super) enum Part {
     Machine,
     Shares,
     Peer,
+    Cluster,
+    Sleep,
+    Install,
     Shell,
     Demo,
 }
@@ -53,6 +56,9 @@ impl Part {
             Self::Machine => machine()?,
             Self::Shares => super::shares::for_targets()?,
             Self::Peer => super::peer::for_targets()?,
+            Self::Cluster => super::peer::cluster_figures()?,
+            Self::Sleep => super::peer::sleep_figures()?,
+            Self::Install => install()?,
             Self::Shell => super::shell::figures()?,
             Self::Demo => demo()?,
         };
@@ -92,6 +98,16 @@ fn machine() -> Result<Value> {
     figures["image_mb"] = (footprint::image_size(&release) as f64 / 1e6).into();
     figures["all_used_mib"] = footprint::used_by_all_daemons()?.into();
     Ok(figures)
+}
+
+/// That program has the tests' network of bare computers.
+fn install() -> Result<Value> {
+    setup::run(&setup::Args { references: true })?;
+    let release = image::build(&image::Args::default(), &mut Progress::new())?;
+    let mut bench = cargo::cargo(["run", "--quiet", "-p", "system-tests", "--bin", "install-bench"]);
+    bench.env("RMACHINE_BIN", image::rmachine()).env("RMACHINE_IMAGE", release.dir);
+    let printed = cargo::output(bench.env("PATH", setup::path_with_references()))?;
+    serde_json::from_str(&printed).context("install-bench printed no JSON")
 }
 
 /// Of the last commit, with nothing built but Debian's packages installed and the crates downloaded.

@@ -3,13 +3,15 @@
 //! Emulation distorts what a guest's CPU does. So each time comes with the workstation's share: the CPU time of clients,
 //! helpers, file servers and QEMU, without the thread that runs the guest.
 
+mod cluster;
 mod debian;
 mod machine;
 mod ours;
+mod sleeping;
 mod usage;
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
@@ -19,25 +21,30 @@ use machine::{Home, Machine};
 use serde_json::{Value, json};
 use usage::Cpu;
 
+use super::create::median;
 use crate::{cargo, image, setup};
 
 const INPUTS: &str = include_str!("peer/inputs.sh");
 const PROJECTS: &str = include_str!("peer/projects.sh");
 
-/// The work in a share, and its rounds. What a user repeats runs with the machine's caches empty, and once more.
-const WORK: [(&str, u32); 4] = [("npm", 1), ("git", 2), ("pytest", 2), ("pgbench", 2)];
+/// The work in a share, and its rounds. The first one finds the machine's caches empty.
+const WORK: [(&str, u32); 4] = [("npm", 1), ("git", 5), ("pytest", 3), ("pgbench", 3)];
 /// A machine takes so long to return the memory that it has freed.
 const SETTLE: Duration = Duration::from_secs(60);
 /// The interval of the shop's health checks, so that each runs once.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// Prints the table. `shares` or `shop` leaves out the other one.
+/// Prints the table of the part that `rest` names, or of `shares` and `shop`.
 pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
     let figures = match rest {
         [] => for_targets()?,
         [word] if word == "shares" => measure(&[Bench::shares])?,
         [word] if word == "shop" => measure(&[Bench::shop])?,
-        _ => bail!("the benchmark takes one argument: `shares` or `shop`, to measure only that"),
+        [word] if word == "cluster" => cluster_figures()?,
+        [word] if word == "start" => measure(&[Bench::start])?,
+        _ => bail!(
+            "the benchmark takes one argument: `shares`, `shop`, `start` or `cluster`, to measure only that"
+        ),
     };
     if json {
         println!("{figures}");
@@ -55,23 +62,62 @@ pub(super) fn for_targets() -> Result<Value> {
     measure(&[Bench::shares, Bench::shop])
 }
 
-/// With `RMACHINE_IMAGE`, the programs are measured as they were last built.
+pub(super) fn cluster_figures() -> Result<Value> {
+    in_scratch(|dir| cluster::figures(dir, &inputs()?))
+}
+
+pub(super) fn sleep_figures() -> Result<Value> {
+    in_scratch(sleeping::figures)
+}
+
 fn measure(steps: &[fn(&mut Bench) -> Result<()>]) -> Result<Value> {
+    in_scratch(|dir| {
+        let inputs = inputs()?;
+        let ours = ours::Ours::new(Home::create(dir.join("ours"), &inputs)?)?;
+        let peer = debian::Debian::new(Home::create(dir.join("debian"), &inputs)?)?;
+        let mut bench = Bench { machines: [Box::new(ours), Box::new(peer)], figures: json!({}) };
+        bench.create()?;
+        steps.iter().try_for_each(|step| step(&mut bench))?;
+        Ok(bench.figures)
+    })
+}
+
+/// Gives `work` an empty directory. With `RMACHINE_IMAGE`, the programs are measured as they were last built.
+fn in_scratch(work: impl FnOnce(&Path) -> Result<Value>) -> Result<Value> {
     if std::env::var_os("RMACHINE_IMAGE").is_none() {
         setup::run(&setup::Args { references: true })?;
         image::run(&image::Args::default())?;
     }
-    let (inputs, dir) = (inputs()?, cargo::target_dir().join("bench/peer"));
+    let dir = cargo::target_dir().join("bench/peer");
     // Only a run that failed leaves it.
     let _ = fs::remove_dir_all(&dir);
-    let ours = ours::Ours::new(Home::create(dir.join("ours"), &inputs)?)?;
-    let peer = debian::Debian::new(Home::create(dir.join("debian"), &inputs)?)?;
-    let mut bench = Bench { machines: [Box::new(ours), Box::new(peer)], figures: json!({}) };
-    bench.create()?;
-    steps.iter().try_for_each(|step| step(&mut bench))?;
-    drop(bench.machines);
+    fs::create_dir_all(&dir).with_context(|| format!("could not create {}", dir.display()))?;
+    let figures = work(&dir.canonicalize()?)?;
     fs::remove_dir_all(&dir).with_context(|| format!("could not remove {}", dir.display()))?;
-    Ok(bench.figures)
+    Ok(figures)
+}
+
+/// What the machines in a directory cost once they have settled.
+fn idle_cost(dir: &Path) -> Value {
+    thread::sleep(SETTLE);
+    let before = Cpu::of(dir);
+    thread::sleep(IDLE);
+    let percent = 100.0 * Cpu::of(dir).since(before).all / IDLE.as_secs_f64();
+    let processes = usage::memory(dir);
+    eprintln!("    {percent:.2} % of a core; MiB by process: {processes:.0?}");
+    let memory: f64 = processes.iter().map(|(_, mib)| mib).sum();
+    let code = usage::translated_code(dir);
+    json!({ "CPU, %": percent, "memory, MiB": memory, "translated code, MiB": code, "other memory, MiB": memory - code })
+}
+
+/// A row for each figure that both have.
+fn compare(ours: &Value, peer: &Value) -> Value {
+    let figures = ours.as_object().into_iter().flatten();
+    figures.filter_map(|(name, ours)| Some((name, row(ours.as_f64()?, peer[name].as_f64()?)))).collect()
+}
+
+fn row(ours: f64, peer: f64) -> Value {
+    json!({ "ours": ours, "peer": peer, "ratio": ours / peer })
 }
 
 /// The directory of disks, images and projects. It is cached until the scripts change.
@@ -140,17 +186,21 @@ impl Bench {
         self.prepare(
             r#"cp -r "$CHECKOUT/tests/shop" share; cd share/shop; chmod -R a+rX .; docker compose create"#,
         )?;
+        self.start()?;
+        self.prepare("cd share/shop; docker compose up --wait")?;
+        thread::sleep(SETTLE);
+        self.idle();
+        self.prepare("test $(docker ps -q --filter health=healthy | wc -l) = 4")
+    }
+
+    fn start(&mut self) -> Result<()> {
         self.machines.iter_mut().try_for_each(|machine| machine.stop())?;
         self.in_turn("start", 1, |machine| {
             let began = Instant::now();
             machine.start()?;
             machine.home().sh("docker ps")?;
             Ok(began.elapsed())
-        })?;
-        self.prepare("cd share/shop; docker compose up --wait")?;
-        thread::sleep(SETTLE);
-        self.idle();
-        self.prepare("test $(docker ps -q --filter health=healthy | wc -l) = 4")
+        })
     }
 
     fn idle(&mut self) {
@@ -166,23 +216,27 @@ impl Bench {
         self.record("idle memory, MiB", memory.map(|processes| processes.iter().map(|(_, mib)| mib).sum()));
     }
 
-    /// Records the means of the time that `work` returns, and of the workstation's share.
+    /// Records the median of the time that `work` returns and its first round, and the mean of the workstation's share.
     fn in_turn(
         &mut self,
         name: &str,
         rounds: u32,
         work: impl Fn(&mut dyn Machine) -> Result<Duration>,
     ) -> Result<()> {
-        let (mut times, mut shares) = ([0.0; 2], [0.0; 2]);
+        let mut times = [Vec::new(), Vec::new()];
+        let mut shares = [0.0; 2];
         for _ in 0..rounds {
             for (side, machine) in self.machines.iter_mut().enumerate() {
                 let before = Cpu::of(&machine.home().dir);
-                times[side] += work(machine.as_mut())?.as_secs_f64();
+                times[side].push(work(machine.as_mut())?.as_secs_f64());
                 let used = Cpu::of(&machine.home().dir).since(before);
                 shares[side] += used.all - used.guest;
             }
         }
-        self.record(&format!("{name}, s"), times.map(|sum| sum / f64::from(rounds)));
+        if rounds > 1 {
+            self.record(&format!("{name}, first round, s"), times.each_ref().map(|times| times[0]));
+        }
+        self.record(&format!("{name}, s"), times.map(|times| median(&times)));
         self.record(&format!("{name}, workstation's share, s"), shares.map(|sum| sum / f64::from(rounds)));
         Ok(())
     }
@@ -203,6 +257,6 @@ impl Bench {
 
     fn record(&mut self, name: &str, [ours, peer]: [f64; 2]) {
         eprintln!("    {name}: ours {ours:.2}, peer {peer:.2}");
-        self.figures[name] = json!({ "ours": ours, "peer": peer, "ratio": ours / peer });
+        self.figures[name] = row(ours, peer);
     }
 }

@@ -15,7 +15,7 @@ use super::machine::{Home, Machine};
 use crate::bench::create::Ended;
 use crate::bench::create::debian::free_port;
 
-const TIMEOUT: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// With its own C library, which may be newer than this computer's. Without file handles it needs a descriptor for
 /// each file that the guest knows, which is more than many systems allow.
@@ -32,13 +32,14 @@ const QEMU: &str = r#"exec ~/qemu -nodefaults -no-user-config -no-reboot -displa
     -append "root=/dev/vda rw console=ttyS0 no_timer_check quiet panic=-1 \
         systemd.mount-extra=\"share:$HOME/share:virtiofs\"" \
     -drive if=none,id=root,file=disk.qcow2,format=qcow2 -device virtio-blk-pci,drive=root \
-    -netdev user,id=net,restrict=on,hostfwd=tcp:127.0.0.1:$ENGINE_PORT-:2375 \
+    -netdev user,id=net,restrict=on,hostfwd=tcp:127.0.0.1:$ENGINE_PORT-:2375,hostfwd=tcp:127.0.0.1:$PORT-:$PORT \
     -device virtio-net-pci,netdev=net,romfile= -device virtio-rng-pci \
     -chardev socket,id=share,path=share.sock -device vhost-user-fs-pci,chardev=share,tag=share,queue-size=1024"#;
 
 pub(super) struct Debian {
     home: Home,
     engine_port: u16,
+    qemu_flags: String,
     /// QEMU and virtiofsd.
     running: Option<(Ended, Ended)>,
 }
@@ -49,7 +50,11 @@ impl Debian {
         home.sh(&format!(
             "exec 2>&1; docker context create peer --docker host=tcp://127.0.0.1:{engine_port}; docker context use peer"
         ))?;
-        Ok(Self { home, engine_port, running: None })
+        Ok(Self { home, engine_port, qemu_flags: String::new(), running: None })
+    }
+
+    pub(super) fn with(self, qemu_flags: String) -> Self {
+        Self { qemu_flags, ..self }
     }
 
     fn spawn(&self, script: &str) -> Result<Ended> {
@@ -91,7 +96,7 @@ impl Machine for Debian {
             ensure!(virtiofsd.0.try_wait()?.is_none(), "virtiofsd has ended");
             Ok(self.home.dir.join("share.sock").exists())
         })?;
-        let mut qemu = self.spawn(QEMU)?;
+        let mut qemu = self.spawn(&format!("{QEMU} {}", self.qemu_flags))?;
         // Polling the engine would slow the guest. Its socket listens before the prompt, and long before it answers.
         self.wait_for("the peer's login prompt", || {
             ensure!(qemu.0.try_wait()?.is_none(), "the peer's QEMU has ended");

@@ -12,7 +12,7 @@ debian_root() {
 
 # The peer's disk, and its root for the kernel and virtiofsd.
 create_peer() {
-    local root
+    local root node
     root=$(debian_root peer systemd-sysv dbus udev kmod iptables openssh-server docker.io virtiofsd \
         linux-image-cloud-amd64 initramfs-tools zstd)
     ln -sr "$root" debian
@@ -22,6 +22,11 @@ create_peer() {
     rm -r root/etc/systemd/system/timers.target.wants
     printf '%s\n' '[Match]' Driver=virtio_net '[Network]' Address=10.0.2.15/24 LinkLocalAddressing=no \
         >root/etc/systemd/network/wired.network
+    # The second cards of three peers in a swarm.
+    for node in 1 2 3; do
+        printf '%s\n' '[Match]' "MACAddress=52:54:00:77:00:0$node" '[Network]' "Address=10.77.0.$node/24" LinkLocalAddressing=no \
+            >"root/etc/systemd/network/swarm$node.network"
+    done
     # With `-H tcp://`, dockerd would delay its start to show a warning.
     mkdir -p root/etc/systemd/system/docker.socket.d root/etc/docker
     printf '%s\n' '[Socket]' ListenStream=0.0.0.0:2375 >root/etc/systemd/system/docker.socket.d/tcp.conf

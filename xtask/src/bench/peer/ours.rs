@@ -48,7 +48,9 @@ impl Machine for Ours {
 
 impl Drop for Ours {
     fn drop(&mut self) {
-        if let Err(error) = self.0.sh("rmachine rm -f dev 2>&1") {
+        let script =
+            "exec 2>&1; rmachine cluster ls -q | xargs -r rmachine cluster rm -f; rmachine rm -f dev";
+        if let Err(error) = self.0.sh(script) {
             eprintln!("the machine could not be removed: {error:#}");
         }
     }

@@ -43,6 +43,17 @@ pub(super) fn memory(machine: &Path) -> Vec<(String, f64)> {
     processes(machine).filter_map(resident).collect()
 }
 
+/// The MiB of [`memory`] that hold the guest's code as QEMU has translated it. With KVM there are none.
+pub(super) fn translated_code(machine: &Path) -> f64 {
+    processes(machine).map(|process| writable_code_kib(&read(&process, "smaps"))).sum::<f64>() / 1024.0
+}
+
+fn writable_code_kib(smaps: &str) -> f64 {
+    let resident =
+        |mapping: &str| mapping.split_once("\nPss:")?.1.split_whitespace().next()?.parse::<f64>().ok();
+    smaps.split(" rwxp ").skip(1).filter_map(resident).sum()
+}
+
 fn processes(machine: &Path) -> impl Iterator<Item = PathBuf> {
     entries(Path::new("/proc")).filter(move |process| {
         process.join("cwd").read_link().is_ok_and(|dir| dir.starts_with(machine))
@@ -63,4 +74,10 @@ fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 /// Empty if the process has ended.
 fn read(process: &Path, file: &str) -> String {
     fs::read_to_string(process.join(file)).unwrap_or_default()
+}
+
+#[test]
+fn only_writable_code_counts_as_translated() {
+    let smaps = "1-2 r-xp 0 0:0 0\nPss: 1 kB\n2-3 rwxp 0 0:0 0\nRss: 9 kB\nPss: 20 kB\n3-4 rw-s 0 0:0 0\nPss: 300 kB\n";
+    assert_eq!(writable_code_kib(smaps) as u64, 20);
 }
