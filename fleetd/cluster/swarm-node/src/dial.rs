@@ -3,6 +3,8 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kv_client::{Client, Config, ConfigError, Dialer, Tls};
@@ -15,6 +17,9 @@ use crate::kvd::Ports;
 /// The node's own and six others: any majority of up to eleven managers has one among the first six.
 const SLOTS: u16 = 7;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Follows each refusal until a member has been reached. At a boot, every caller would otherwise go through all slots five
+/// times a second, with the CPU that the machine's own member needs to start.
+const STARTUP_DELAY: Duration = Duration::from_millis(100);
 
 /// A client that follows `own` and `others`.
 pub fn client(
@@ -28,10 +33,22 @@ pub fn client(
     let mut config = Config { request_timeout, ..slots.with_tls(tls.clone()) };
     // It includes the handshake, and leaves a request time for two more members.
     config.connect_timeout = config.connect_timeout.max(request_timeout * 2 / 5);
+    let was_reached = Arc::new(AtomicBool::new(false));
     config.dialer = Some(Dialer::new(move |_, slot| {
         let own = own.borrow().map(|ports| ports.clients);
         let other = slot.checked_sub(1).and_then(|at| others.borrow().iter().cycle().nth(at.into()).copied());
-        Box::pin(connect(other.or(own), tls.clone()))
+        let connecting = connect(other.or(own), tls.clone());
+        let was_reached = was_reached.clone();
+        Box::pin(async move {
+            let outcome = connecting.await;
+            was_reached.fetch_or(outcome.is_ok(), Ordering::Relaxed);
+            let is_refused =
+                outcome.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
+            if is_refused && !was_reached.load(Ordering::Relaxed) {
+                tokio::time::sleep(STARTUP_DELAY).await;
+            }
+            outcome
+        })
     }));
     Client::new(config)
 }

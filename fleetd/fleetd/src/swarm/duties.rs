@@ -65,15 +65,17 @@ impl Node {
     /// Runs until it is cancelled.
     pub(super) async fn perform_duties(&self) {
         let (mut cluster, mut nodes) = (self.changed.subscribe(), self.control.nodes_changed());
+        let mut revisions = [0; 2];
         loop {
-            let outcome = if self.is_manager() { self.duties().await } else { Ok(IDLE_INTERVAL) };
+            let outcome =
+                if self.is_manager() { self.duties(&mut revisions).await } else { Ok(IDLE_INTERVAL) };
             let delay = outcome.unwrap_or_else(|error| {
                 tracing::debug!(error = %format!("{error:#}"), "membership is not in step; trying again");
                 RETRY_DELAY
             });
             tokio::select! {
-                _ = cluster.changed() => {}
-                _ = nodes.changed() => {}
+                _ = cluster.changed() => revisions = [0; 2],
+                _ = nodes.changed() => revisions = [0; 2],
                 () = tokio::time::sleep(delay) => {}
             }
             tokio::time::sleep(DEBOUNCE).await;
@@ -81,15 +83,23 @@ impl Node {
     }
 
     /// One pass; returns when the next is due.
-    async fn duties(&self) -> Result<Duration> {
+    ///
+    /// `revisions` are those of the store before the leader's last two complete passes. A third one with the same revision
+    /// would find nothing to do. One is not enough, because this manager's copy of the state may have been behind.
+    async fn duties(&self, revisions: &mut [i64; 2]) -> Result<Duration> {
         self.prepare().await?;
         if self.membership.api.registry.leader().await?.as_deref() != Some(self.machine()) {
+            return Ok(IDLE_INTERVAL);
+        }
+        let revision = self.membership.cluster.0.status().await?.header.unwrap_or_default().revision;
+        if *revisions == [revision; 2] {
             return Ok(IDLE_INTERVAL);
         }
         self.align_roles().await?;
         self.readmit().await?;
         let record = self.record().await?;
         if !record.swarm.root_rotation_in_progress {
+            *revisions = [revisions[1], revision];
             return Ok(IDLE_INTERVAL);
         }
         self.advance_rotation(record).await?;
