@@ -336,13 +336,18 @@ impl Kv {
     }
 
     fn call_fleet(&self, request: Request) -> Result<Value, RequestError> {
+        let limit = if request.method == Method::GET { READ_TIMEOUT } else { CHANGE_TIMEOUT };
+        self.call_fleet_within(request, limit)
+    }
+
+    /// `limit` is the time that each member has for its answer.
+    fn call_fleet_within(&self, request: Request, limit: Duration) -> Result<Value, RequestError> {
         let Request { method, target: path, body, .. } = request;
         let body = Some(String::from_utf8_lossy(&body).into_owned());
         let mut last = RequestError::NoFleet { cluster: self.name.clone() };
         let mut untried = self.machines.iter().filter_map(|(_, _, fleet)| fleet.as_deref());
-        let is_read = method == Method::GET;
-        let limit = scaled(if is_read { READ_TIMEOUT } else { CHANGE_TIMEOUT });
-        let delay = if is_read { scaled(HEDGE_DELAY) } else { limit };
+        let limit = scaled(limit);
+        let delay = if method == Method::GET { scaled(HEDGE_DELAY) } else { limit };
         self.runtime.block_on(async {
             let mut pending = JoinSet::new();
             loop {

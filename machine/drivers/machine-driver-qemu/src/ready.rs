@@ -38,7 +38,8 @@ pub(crate) enum Outcome {
     Restart(KernelArguments),
 }
 
-/// Waits, for `ready_limit` after each new stage. With `silence_limit` it gives up early on a machine that prints and reports nothing at all.
+/// Waits, for `ready_limit` after each new stage. With `silence_limit` it gives up early on a machine that prints and
+/// reports nothing at all.
 pub(crate) fn wait(
     session: &Session<'_>,
     qmp: &mut Qmp,
