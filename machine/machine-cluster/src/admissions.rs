@@ -50,7 +50,9 @@ impl Admissions {
     /// As one member has them; it needs no quorum.
     pub(crate) async fn read(client: &Client) -> kv_client::Result<Self> {
         let mut keys = BTreeMap::new();
-        for prefix in [JOIN, SETTINGS, RECORD, PUBLIC, REPORTS, NODES, AUDIT, BACKUPS].into_iter().chain(HARDENING) {
+        for prefix in
+            [JOIN, SETTINGS, RECORD, PUBLIC, REPORTS, NODES, AUDIT, BACKUPS].into_iter().chain(HARDENING)
+        {
             let range_end = prefix_end(prefix.as_bytes());
             let request =
                 RangeRequest { key: prefix.into(), range_end, serializable: true, ..Default::default() };

@@ -18,6 +18,7 @@ use machine_types::MachineName;
 use net_transport::Remote;
 use net_transport::dial::Target;
 use net_transport::tls::Tls;
+use scaled_timeout::scaled;
 use serde_json::Value;
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
@@ -102,7 +103,7 @@ impl Manager {
         let mut connections = JoinSet::new();
         loop {
             let (mut client, _) = listener.accept().await?;
-            let mut engine = target.open(b"http/1.1", REQUEST_TIMEOUT).await?;
+            let mut engine = target.open(b"http/1.1", scaled(REQUEST_TIMEOUT)).await?;
             // The client reports a connection that breaks.
             connections.spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut engine).await });
             while connections.try_join_next().is_some() {}
@@ -114,8 +115,9 @@ impl Manager {
         work: impl AsyncFnOnce(&Client) -> Result<T, engine_client::Error>,
     ) -> Result<T, Failure> {
         tasks::runtime()?.block_on(async {
-            let remote = Remote::at(self.url.clone(), Some(self.tls.clone()), None, 1, REQUEST_TIMEOUT);
-            work(&Client::new(remote, REQUEST_TIMEOUT, MAX_RESPONSE))
+            let remote =
+                Remote::at(self.url.clone(), Some(self.tls.clone()), None, 1, scaled(REQUEST_TIMEOUT));
+            work(&Client::new(remote, scaled(REQUEST_TIMEOUT), MAX_RESPONSE))
                 .await
                 .map_err(|error| self.failure(&error))
         })

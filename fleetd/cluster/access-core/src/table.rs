@@ -86,7 +86,7 @@ pub const ROWS: &[Row] = &[
          DELETE /kubernetes/**"),
     row(Api::Fleet, Deploy, "record the images that were pushed", "PUT images"),
     row(Api::Fleet, Admin, "change units and machines; tokens, users, the audit log; the dashboard's containers and keys",
-        "GET join/tokens metrics/readings access/users access/removed access/audit
+        "GET join/tokens metrics/readings access/users access/removed access/audit backups/settings
              /dashboard/api/console/* /dashboard/api/engine/** /dashboard/api/keys /dashboard/api/key
              /dashboard/api/watch
          POST join/tokens/*/rotate join/invitations access/users access/removed access/notes backups

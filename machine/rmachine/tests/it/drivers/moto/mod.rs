@@ -1,8 +1,8 @@
 //! `amazonec2` against moto, a mock of AWS that others wrote, with hosts that run a real sshd and our real daemons behind
 //! NAT and their security groups. All of it is in private namespaces, where rmachine runs as an unprivileged user.
 
-mod backups;
 mod apply;
+mod backups;
 mod hetzner;
 mod images;
 mod kubernetes;
@@ -10,8 +10,8 @@ mod moves;
 mod owners;
 mod rig;
 mod rotation;
-mod workstations;
 mod routine;
+mod workstations;
 
 use rig::Cloud;
 
