@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use access_core::audit::PREFIX as AUDIT;
-use backup_core::SETTINGS_KEY as BACKUPS;
+use backup_core::{SETTINGS_KEY as BACKUPS, UPLOADER_KEY as UPLOADER};
 use kv_client::pb::{RangeRequest, RequestOp};
 use kv_client::{Client, Txn, op, prefix_end};
 use serde::{Deserialize, Serialize};
@@ -50,8 +50,9 @@ impl Admissions {
     /// As one member has them; it needs no quorum.
     pub(crate) async fn read(client: &Client) -> kv_client::Result<Self> {
         let mut keys = BTreeMap::new();
-        for prefix in
-            [JOIN, SETTINGS, RECORD, PUBLIC, REPORTS, NODES, AUDIT, BACKUPS].into_iter().chain(HARDENING)
+        for prefix in [JOIN, SETTINGS, RECORD, PUBLIC, REPORTS, NODES, AUDIT, BACKUPS, UPLOADER]
+            .into_iter()
+            .chain(HARDENING)
         {
             let range_end = prefix_end(prefix.as_bytes());
             let request =
@@ -96,9 +97,9 @@ impl Admissions {
             // A new machine may have its address, and would lose its vote in its place.
             writes.extend([MANAGERS, ROLES].map(|prefix| (format!("{prefix}{id}"), None)));
         }
-        if !self.0.is_empty() {
-            // A replaced key must not return, and a cluster for a rehearsal must not upload to the original's bucket.
-            writes.insert(BACKUPS.to_owned(), self.0.get(BACKUPS).cloned());
+        if !self.0.is_empty() || has_same_ca == Some(false) {
+            // A replaced key must not return, and a copy of a cluster must not upload in the original's name.
+            writes.extend([BACKUPS, UPLOADER].map(|key| (key.to_owned(), self.0.get(key).cloned())));
         }
         writes.retain(|key, value| restored.0.get(key) != value.as_ref());
         Corrections { writes, former_managers, has_other_ca: has_same_ca == Some(false) }

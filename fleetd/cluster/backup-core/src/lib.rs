@@ -3,8 +3,9 @@
 //! Each manager keeps snapshots of the store on its own disk, and the leader also uploads encrypted ones. Nothing records what has
 //! been done: the names in the directory and in the bucket say it, so a restart, a new leader or a restore loses no state.
 //!
-//! A place in a bucket belongs to one cluster, whose id is in each name. A cluster that replaces a lost one has the same settings
-//! and no data. It therefore neither uploads nor deletes there until a restore has given it the lost cluster's id.
+//! Each upload's name has two ids. The *swarm's* goes with the data: a new cluster that has a lost one's settings uploads nothing
+//! until a restore has given it that id. The *uploader's* stays with the machines: a cluster counts and deletes only its own uploads,
+//! because nothing tells a restored copy whether the original still runs.
 
 pub mod names;
 pub mod report;
@@ -16,5 +17,7 @@ pub use settings::{Bucket, Location, Settings, Upload, format_every, parse_every
 
 /// The key of the [`Settings`] in the store. Only managers and administrators may read it.
 pub const SETTINGS_KEY: &str = "/_rmachine/backup/settings";
+/// The key of the uploader's id. The leader creates it, and a restore does not take it from a backup.
+pub const UPLOADER_KEY: &str = "/_rmachine/backup/uploader";
 /// Where a manager keeps its backups.
 pub const DIRECTORY: &str = "/var/lib/fleet/backups";

@@ -1,5 +1,7 @@
 //! The names of backups. A file or object with any other name is not ours, and is never deleted.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
@@ -30,18 +32,28 @@ impl Backup {
     /// `None` unless the name is one of [`object`].
     #[must_use]
     pub fn of_object(name: &str, size: u64) -> Option<Self> {
-        let (time, cluster) = name.strip_suffix(ARCHIVE)?.split_once('-')?;
-        if !cluster.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
-            return None;
-        }
+        let [time, ..] = parts(name)?;
         Some(Self { time: parse(time)?, name: name.to_owned(), size })
     }
 
-    /// Whether the cluster with this id has uploaded it.
+    /// The id of the swarm whose data an upload has.
     #[must_use]
-    pub fn is_of(&self, cluster: &str) -> bool {
-        self.name == object(self.time, cluster)
+    pub fn swarm(&self) -> Option<&str> {
+        parts(&self.name).map(|[_, swarm, _]| swarm)
     }
+
+    /// The id of the cluster that has uploaded it.
+    #[must_use]
+    pub fn uploader(&self) -> Option<&str> {
+        parts(&self.name).map(|[.., uploader]| uploader)
+    }
+}
+
+/// The newest backup of each uploader, the newest first. `backups` has the oldest first.
+#[must_use]
+pub fn newest_of_each(backups: &[Backup]) -> Vec<&Backup> {
+    let mut seen = BTreeSet::new();
+    backups.iter().rev().filter(|backup| seen.insert(backup.uploader())).collect()
 }
 
 /// The name of a snapshot on a manager's disk.
@@ -52,8 +64,8 @@ pub fn file(time: i64) -> String {
 
 /// The name of an encrypted archive in a bucket.
 #[must_use]
-pub fn object(time: i64, cluster: &str) -> String {
-    format!("{}-{cluster}{ARCHIVE}", stamp(time))
+pub fn object(time: i64, swarm: &str, uploader: &str) -> String {
+    format!("{}-{swarm}-{uploader}{ARCHIVE}", stamp(time))
 }
 
 /// A time in ISO 8601's basic format, as in `20260131T120000Z`.
@@ -61,6 +73,14 @@ pub fn object(time: i64, cluster: &str) -> String {
 pub fn stamp(time: i64) -> String {
     let time = OffsetDateTime::from_unix_timestamp(time).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     time.format(TIME).expect("it has a date and a time")
+}
+
+fn parts(object: &str) -> Option<[&str; 3]> {
+    let parts: Vec<&str> = object.strip_suffix(ARCHIVE)?.split('-').collect();
+    if !parts.iter().all(|part| part.bytes().all(|byte| byte.is_ascii_alphanumeric())) {
+        return None;
+    }
+    parts.try_into().ok()
 }
 
 fn parse(stamp: &str) -> Option<i64> {
@@ -72,12 +92,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_copy_does_not_hide_the_original() {
+        let all = [(1, "original"), (2, "original"), (3, "copy"), (4, "copy")]
+            .map(|(time, uploader)| Backup::of_object(&object(time, "swarm", uploader), 0).unwrap());
+        assert_eq!(newest_of_each(&all), [&all[3], &all[1]]);
+    }
+
+    #[test]
     fn only_our_own_names_are_backups() {
         assert_eq!(file(86_461), "19700102T000101Z.db");
         assert_eq!(Backup::of_file(&file(86_461), 0).unwrap().time, 86_461);
-        let uploaded = Backup::of_object("19700102T000101Z-abc.tar.gz.age", 0).unwrap();
-        assert!(uploaded.is_of("abc") && !uploaded.is_of("ab"));
-        for name in ["mine.db", "19700102T000101Z.db.part", "my-notes.tar.gz.age", &object(0, "a/../b")] {
+        let uploaded = Backup::of_object("19700102T000101Z-abc-x.tar.gz.age", 0).unwrap();
+        assert_eq!((uploaded.swarm(), uploaded.uploader()), (Some("abc"), Some("x")));
+        for name in ["mine.db", "19700102T000101Z.db.part", "my-notes.tar.gz.age", &object(0, "a/../b", "x")]
+        {
             assert_eq!(Backup::of_file(name, 0).or(Backup::of_object(name, 0)), None);
         }
     }

@@ -39,6 +39,8 @@ struct State {
     bucket: Option<Schedule>,
     /// An upload was requested, and has not succeeded yet.
     owes_upload: bool,
+    /// The name of the last upload, until those that it replaces are deleted.
+    unpruned: Option<String>,
     /// How many backups were requested, and how many of those requests were served.
     requested: u64,
     served: u64,
@@ -146,6 +148,7 @@ impl Backups {
             state.settings = settings.clone();
             state.disk.finish(Ok(()), self.started.elapsed());
             state.bucket = None;
+            state.unpruned = None;
         }
     }
 

@@ -5,12 +5,13 @@ use std::io::ErrorKind;
 use anyhow::{Context as _, Result};
 use backup_core::names::{self, Backup};
 use backup_core::schedule::Schedule;
-use backup_core::{Location, Settings, Upload, retention};
+use backup_core::{Location, Settings, UPLOADER_KEY, Upload, retention};
 use backup_store::archive::Keys;
 use backup_store::s3::S3;
 use backup_store::{directory, encryption};
 use kube_core::state::Cluster as Kubernetes;
 use kube_core::{Installation, layout};
+use kv_client::{Txn, compare, op};
 use swarm_node::cluster::Cluster;
 use swarm_node::record::Record;
 
@@ -41,27 +42,32 @@ impl Backups {
     async fn upload(&self, api: &Api, settings: &Settings, upload: &Upload) -> Result<()> {
         let s3 = S3::new(&upload.bucket)?;
         let record = record(api).await?;
-        let backups = s3.list().await?;
+        // This fails in the middle of a restore, while the store has the original's uploader.
+        let keys = keys(api, &record)?;
+        let uploader = uploader(api).await?;
+        let mut backups = s3.list().await?;
         check_owner(&backups, &record, &upload.bucket.location)?;
+        backups.retain(|backup| backup.uploader() == Some(uploader.as_str()));
         let time = now();
         self.bucket(|schedule| schedule.found(backups.iter().map(|backup| backup.time), time));
-        let mut newest = backups.last().map(|backup| backup.name.clone()).unwrap_or_default();
         let is_owed = self.state().owes_upload;
         if is_owed || self.bucket(|schedule| schedule.is_due(settings.every, time)) {
-            let archive =
-                directory::pack(api.registry.client(), keys(api, &record)?, upload.recipient.clone()).await?;
+            let archive = directory::pack(api.registry.client(), keys, upload.recipient.clone()).await?;
             let later = self::record(api).await?;
             let is_unchanged = later.swarm.id == record.swarm.id && later.roots() == record.roots();
             anyhow::ensure!(is_unchanged, "the cluster was restored or got a new CA meanwhile");
-            newest = names::object(time, &record.swarm.id);
+            let newest = names::object(time, &record.swarm.id, &uploader);
             s3.put(&newest, archive).await?;
             tracing::info!(name = %newest, "backup uploaded");
             self.state().owes_upload = false;
             self.bucket(|schedule| schedule.found([time], time));
+            self.state().unpruned = Some(newest);
         }
+        let Some(newest) = self.state().unpruned.clone() else { return Ok(()) };
         for old in retention::expired(&backups, &newest, settings.keep, u64::MAX) {
             s3.delete(&old.name).await?;
         }
+        self.state().unpruned = None;
         Ok(())
     }
 
@@ -83,11 +89,19 @@ pub(crate) async fn probe(api: &Api, upload: &Upload) -> Result<Option<String>> 
 
 fn check_owner(backups: &[Backup], record: &Record, location: &Location) -> Result<()> {
     anyhow::ensure!(
-        backups.iter().all(|backup| backup.is_of(&record.swarm.id)),
+        backups.is_empty() || backups.iter().any(|backup| backup.swarm() == Some(record.swarm.id.as_str())),
         "the backups there are of another cluster; continue that one with \
          `rmachine cluster restore NAME {location} --key FILE`, or choose another prefix"
     );
     Ok(())
+}
+
+async fn uploader(api: &Api) -> Result<String> {
+    let client = api.registry.client();
+    let create = op::put(UPLOADER_KEY, format!("{:.8}", swarm_node::new_id()));
+    client.txn(Txn::new().when([compare::absent(UPLOADER_KEY)]).then([create])).await?;
+    let stored = client.get(UPLOADER_KEY).await?.context("the cluster was restored meanwhile")?;
+    Ok(String::from_utf8_lossy(&stored.value).into_owned())
 }
 
 async fn record(api: &Api) -> Result<Record> {

@@ -3,7 +3,7 @@
 use std::io::{BufReader, Read, Seek as _};
 use std::path::Path;
 
-use backup_core::names::Backup;
+use backup_core::names::{self, Backup};
 use backup_core::{Bucket, DIRECTORY};
 use backup_store::archive;
 use backup_store::encryption::PrivateKeys;
@@ -57,7 +57,7 @@ impl Fetched {
         Self::decrypt(file.display().to_string(), machine_store::read(file)?.as_slice(), key)
     }
 
-    /// The backup that the location names, or else the newest one in it.
+    /// The backup that the location names, or else the newest one in it, if all are from one cluster.
     pub fn from_bucket(context: &Context, bucket: &Bucket, key: &Path) -> Result<Self, Failure> {
         read_key(key)?;
         let (bucket, name) = choose(bucket)?;
@@ -125,11 +125,21 @@ fn choose(bucket: &Bucket) -> Result<(Bucket, String), Failure> {
         place.location = parent;
         return Ok((place, name.to_owned()));
     }
-    let newest = list(bucket)?.pop().ok_or_else(|| {
-        Failure::new(format!("{} has no backups", bucket.location))
-            .hint("name the whole prefix that they went to")
-    })?;
-    Ok((place, newest.name))
+    let location = &bucket.location;
+    let backups = list(bucket)?;
+    match names::newest_of_each(&backups).as_slice() {
+        [] => Err(Failure::new(format!("{location} has no backups"))
+            .hint("name the whole prefix that they went to")),
+        [newest] => Ok((place, newest.name.clone())),
+        several => {
+            let urls: Vec<String> =
+                several.iter().map(|backup| format!("{location}/{}", backup.name)).collect();
+            Err(Failure::new(format!(
+                "several clusters have uploaded to {location}, such as an original and its restored copy"
+            ))
+            .hint(format!("name one backup; these are the newest of each cluster:\n  {}", urls.join("\n  "))))
+        }
+    }
 }
 
 fn read_key(file: &Path) -> Result<PrivateKeys, Failure> {
