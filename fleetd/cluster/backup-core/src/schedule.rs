@@ -1,7 +1,7 @@
 //! When a backup is due, when a failed one is repeated, and when one is late.
 //!
-//! The date decides what is due. Delays count only the time in which the manager has run, so a machine that was off or asleep
-//! catches up without being reported as late.
+//! The date decides what is due and what is late, so a restart of fleetd hides nothing. Only a machine that has just booted gets
+//! time to catch up.
 
 use std::time::Duration;
 
@@ -9,16 +9,19 @@ use crate::report::Target;
 
 /// A backup that has been due for so long is a problem.
 const LATE: Duration = Duration::from_mins(30);
+const BOOT_GRACE: Duration = Duration::from_mins(5);
 const FIRST_RETRY: Duration = Duration::from_secs(30);
 const LONGEST_RETRY: Duration = Duration::from_mins(30);
 /// Another manager's clock may be ahead by so many seconds.
 const CLOCK_SKEW: i64 = 300;
 
-/// The state of the backups to one place. `now` is in seconds since 1970, and `uptime` is how long the manager has run.
+/// The state of the backups to one place. `now` is in seconds since 1970, and `uptime` is the time since the machine booted.
 #[derive(Clone, Debug, Default)]
 pub struct Schedule {
     newest: Option<i64>,
     due_since: Option<Duration>,
+    /// For how long a backup had been due at `due_since`.
+    backlog: Duration,
     failure: Option<String>,
     retry_delay: Duration,
     retry_at: Duration,
@@ -27,7 +30,11 @@ pub struct Schedule {
 impl Schedule {
     /// Takes note of the backups that exist. One that a wrong clock has dated in the future must not hold up the next.
     pub fn found(&mut self, times: impl IntoIterator<Item = i64>, now: i64) {
-        self.newest = times.into_iter().filter(|time| *time <= now + CLOCK_SKEW).max();
+        let newest = times.into_iter().filter(|time| *time <= now + CLOCK_SKEW).max();
+        if newest != self.newest {
+            self.newest = newest;
+            self.due_since = None;
+        }
     }
 
     /// Whether the newest backup is too old.
@@ -40,6 +47,10 @@ impl Schedule {
     /// Advances to the present, and returns whether to attempt a backup.
     pub fn poll(&mut self, every: Duration, now: i64, uptime: Duration) -> bool {
         let is_due = self.is_due(every, now);
+        if self.due_since.is_none() {
+            let age = self.newest.and_then(|time| u64::try_from(now - time).ok());
+            self.backlog = Duration::from_secs(age.unwrap_or(0)).saturating_sub(every);
+        }
         self.due_since = is_due.then(|| self.due_since.unwrap_or(uptime));
         (is_due || self.failure.is_some()) && uptime >= self.retry_at
     }
@@ -59,10 +70,11 @@ impl Schedule {
     /// `place` completes the words "the backup to".
     #[must_use]
     pub fn report(&self, place: &str, uptime: Duration) -> Target {
-        let waited = self.due_since.map_or(Duration::ZERO, |since| uptime.saturating_sub(since));
+        let waited =
+            self.due_since.map_or(Duration::ZERO, |since| self.backlog + uptime.saturating_sub(since));
         let problem = match &self.failure {
             Some(reason) => Some(format!("the backup to {place} failed: {reason}")),
-            None if waited >= LATE => {
+            None if waited >= LATE && uptime >= BOOT_GRACE => {
                 Some(format!("the backup to {place} is {} minutes late", waited.as_secs() / 60))
             }
             None => None,
@@ -78,16 +90,28 @@ mod tests {
     const HOUR: Duration = Duration::from_hours(1);
 
     #[test]
-    fn a_backup_is_due_by_the_date_and_late_by_the_uptime() {
+    fn a_backup_is_due_and_late_by_the_date() {
         let mut schedule = Schedule::default();
         assert!(schedule.is_due(HOUR, 0) && !schedule.is_due(Duration::ZERO, 0));
         schedule.found([100, 1000, 9_000_000], 2000);
         assert!(!schedule.is_due(HOUR, 4599) && schedule.is_due(HOUR, 4600));
         assert!(schedule.is_due(HOUR, 0), "the clock was set back");
-        assert!(schedule.poll(HOUR, 1_000_000, HOUR));
+        assert!(schedule.poll(HOUR, 4600, HOUR));
         assert_eq!(schedule.report("x", HOUR).problem, None);
-        assert!(schedule.poll(HOUR, 1_001_800, HOUR + LATE));
+        assert!(schedule.poll(HOUR, 6400, HOUR + LATE));
         assert_eq!(schedule.report("x", HOUR + LATE).problem.unwrap(), "the backup to x is 30 minutes late");
+    }
+
+    #[test]
+    fn a_restart_hides_nothing_but_a_boot_gets_time_to_catch_up() {
+        let problem_at_start = |uptime| {
+            let mut schedule = Schedule::default();
+            schedule.found([0], 7200);
+            assert!(schedule.poll(HOUR, 7200, uptime));
+            schedule.report("x", uptime).problem
+        };
+        assert_eq!(problem_at_start(BOOT_GRACE).unwrap(), "the backup to x is 60 minutes late");
+        assert_eq!(problem_at_start(Duration::ZERO), None);
     }
 
     #[test]

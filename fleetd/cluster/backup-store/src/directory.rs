@@ -4,6 +4,7 @@ use std::fs::{self, DirEntry, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use backup_core::DIRECTORY;
@@ -46,6 +47,13 @@ pub async fn pack(client: &Client, keys: Keys, recipient: String) -> Result<File
     let output = temporary()?;
     let packing = tokio::task::spawn_blocking(move || archive::pack(snapshot, &keys, &recipient, output));
     packing.await?.context("could not encrypt the backup")
+}
+
+/// The time since the directory was created, which happens now if it is missing.
+pub fn age() -> Result<Duration> {
+    prepare()?;
+    let metadata = fs::metadata(DIRECTORY)?;
+    Ok(metadata.created().or_else(|_| metadata.modified())?.elapsed().unwrap_or_default())
 }
 
 /// Deletes all backups.

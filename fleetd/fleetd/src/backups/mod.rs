@@ -19,12 +19,18 @@ use tokio::sync::Notify;
 use crate::api::Api;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// A machine that has just started has more urgent work, and a new cluster has nothing to save.
+/// Right after a start, the store may not answer yet, and the leader may not be elected.
+const FIRST_POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// A new manager has more urgent work, and a new cluster has nothing to save. A restart does not begin this time again.
 const WARM_UP: Duration = Duration::from_mins(10);
 
 /// What the task and the API share.
 pub(crate) struct Backups {
     started: Instant,
+    /// The machine's uptime at `started`.
+    earlier_uptime: Duration,
+    /// For how long the machine had been a manager at `started`.
+    earlier_service: Duration,
     state: Mutex<State>,
     /// Ends the task's pause.
     pub(crate) wake: Notify,
@@ -55,6 +61,9 @@ pub(crate) async fn keep(api: Api) {
     api.until_not_a_worker().await;
     let backups = api.backups.get_or_init(|| Backups {
         started: Instant::now(),
+        earlier_uptime: machine_uptime().unwrap_or_default(),
+        // The first backup reports a directory that cannot be used.
+        earlier_service: directory::age().unwrap_or(WARM_UP),
         state: Mutex::default(),
         wake: Notify::new(),
     });
@@ -64,7 +73,9 @@ pub(crate) async fn keep(api: Api) {
         Box::pin(backups.pass(&api, is_requested)).await;
         backups.state().served = requested;
         let every = backups.state().settings.every;
-        let pause = if every.is_zero() { POLL_INTERVAL } else { every.min(POLL_INTERVAL) };
+        let interval =
+            if backups.started.elapsed() < POLL_INTERVAL { FIRST_POLL_INTERVAL } else { POLL_INTERVAL };
+        let pause = if every.is_zero() { interval } else { every.min(interval) };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = backups.wake.notified() => {}
@@ -100,7 +111,7 @@ impl Backups {
     /// It needs no store.
     pub(crate) fn report(&self) -> Report {
         let state = self.state();
-        let uptime = self.started.elapsed();
+        let uptime = self.uptime();
         let mut report = Report::default();
         report.is_busy = state.requested > state.served;
         report.disk = state.disk.report("its disk", uptime);
@@ -116,17 +127,18 @@ impl Backups {
     }
 
     async fn pass(&self, api: &Api, is_requested: bool) {
-        self.find_files();
+        let has_files = self.find_files();
         let read = settings(api).await;
         if let Ok(settings) = &read {
             self.adopt(settings);
         }
         let every = self.state().settings.every;
         // A request ends the warm-up, so that its failure is followed by another attempt.
-        if self.state().requested == 0 && self.started.elapsed() < every.min(WARM_UP) {
+        let is_new = !has_files && self.earlier_service + self.started.elapsed() < every.min(WARM_UP);
+        if is_new && self.state().requested == 0 {
             return;
         }
-        let is_due = self.state().disk.poll(every, now(), self.started.elapsed());
+        let is_due = self.state().disk.poll(every, now(), self.uptime());
         match read {
             Ok(settings) => {
                 if is_due || is_requested {
@@ -146,16 +158,18 @@ impl Backups {
         let mut state = self.state();
         if state.settings != *settings {
             state.settings = settings.clone();
-            state.disk.finish(Ok(()), self.started.elapsed());
+            state.disk.finish(Ok(()), self.uptime());
             state.bucket = None;
             state.unpruned = None;
         }
     }
 
-    fn find_files(&self) {
+    /// Returns whether there are any.
+    fn find_files(&self) -> bool {
         // The report shows a directory that cannot be read.
         let files = directory::list().unwrap_or_default();
         self.state().disk.found(files.iter().map(|file| file.time), now());
+        !files.is_empty()
     }
 
     fn finish(&self, outcome: Result<()>) {
@@ -165,12 +179,21 @@ impl Backups {
             Err(error) => tracing::warn!(%error, "backup failed"),
         }
         self.find_files();
-        self.state().disk.finish(outcome, self.started.elapsed());
+        self.state().disk.finish(outcome, self.uptime());
+    }
+
+    fn uptime(&self) -> Duration {
+        self.earlier_uptime + self.started.elapsed()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no holder of this lock panics")
     }
+}
+
+fn machine_uptime() -> Option<Duration> {
+    let text = std::fs::read_to_string("/proc/uptime").ok()?;
+    text.split_once('.')?.0.parse().ok().map(Duration::from_secs)
 }
 
 fn now() -> i64 {

@@ -28,7 +28,7 @@ impl Backups {
             return;
         }
         self.state().owes_upload |= is_requested;
-        let is_due = self.bucket(|schedule| schedule.poll(settings.every, now(), self.started.elapsed()));
+        let is_due = self.bucket(|schedule| schedule.poll(settings.every, now(), self.uptime()));
         if !is_due && !is_requested {
             return;
         }
@@ -36,7 +36,7 @@ impl Backups {
         if let Err(error) = &outcome {
             tracing::warn!(%error, "upload of a backup failed");
         }
-        self.bucket(|schedule| schedule.finish(outcome, self.started.elapsed()));
+        self.bucket(|schedule| schedule.finish(outcome, self.uptime()));
     }
 
     async fn upload(&self, api: &Api, settings: &Settings, upload: &Upload) -> Result<()> {
@@ -50,6 +50,8 @@ impl Backups {
         backups.retain(|backup| backup.uploader() == Some(uploader.as_str()));
         let time = now();
         self.bucket(|schedule| schedule.found(backups.iter().map(|backup| backup.time), time));
+        // Only now can a new leader know that the upload is late.
+        self.bucket(|schedule| schedule.poll(settings.every, time, self.uptime()));
         let is_owed = self.state().owes_upload;
         if is_owed || self.bucket(|schedule| schedule.is_due(settings.every, time)) {
             let archive = directory::pack(api.registry.client(), keys, upload.recipient.clone()).await?;
