@@ -40,8 +40,8 @@ pub(crate) struct Admissions(BTreeMap<String, String>);
 pub(crate) struct Corrections {
     /// `None` deletes the key.
     writes: BTreeMap<String, Option<String>>,
-    /// The ids of the backup's managers that are no longer in the cluster.
-    pub(crate) former_managers: Vec<String>,
+    /// The ids of the backup's machines that are no longer in the cluster.
+    pub(crate) former_machines: Vec<String>,
     /// The backup was taken under another CA, and no former CA of the cluster has opened it.
     pub(crate) has_other_ca: bool,
 }
@@ -80,7 +80,10 @@ impl Admissions {
         }
         // The first line of a certificate has its serial number.
         let has_ca = |roots: &String| ca.lines().nth(1).is_some_and(|line| roots.contains(line));
-        let has_same_ca = restored.0.get(ROOTS).map(has_ca);
+        // A backup from the middle of a rotation also has the root that was dropped since.
+        let is_outdated =
+            |roots: &String| roots.matches("BEGIN CERTIFICATE").count() > 1 && self.0.contains_key(ROOTS);
+        let has_same_ca = restored.0.get(ROOTS).map(|roots| has_ca(roots) && !is_outdated(roots));
         if has_same_ca != Some(true) {
             // Without a record, the managers write a new one.
             writes.extend([RECORD, ROOTS].map(|key| (key.to_owned(), self.0.get(key).cloned())));
@@ -91,9 +94,17 @@ impl Admissions {
         let closed = self.0.keys().filter(|key| HARDENING.iter().any(|prefix| key.starts_with(prefix)));
         writes.extend(closed.map(|key| (key.clone(), Some(String::new()))));
         writes.extend(self.present_roles(restored));
-        let former_managers: Vec<String> =
+        let mut former_machines: Vec<String> =
             restored.below(MANAGERS).filter(|id| !present.contains(id)).map(str::to_owned).collect();
-        for id in &former_managers {
+        if has_same_ca == Some(false) && !self.0.is_empty() {
+            // The workers of another cluster would count as lost, and keep their names from the new ones.
+            let mut others: BTreeSet<&str> = restored.below(MEMBERS).chain(restored.below(NODES)).collect();
+            for id in self.below(NODES).chain(restored.below(MANAGERS)) {
+                others.remove(id);
+            }
+            former_machines.extend(others.difference(&present).map(|id| (*id).to_owned()));
+        }
+        for id in &former_machines {
             // A new machine may have its address, and would lose its vote in its place.
             writes.extend([MANAGERS, ROLES].map(|prefix| (format!("{prefix}{id}"), None)));
         }
@@ -102,7 +113,7 @@ impl Admissions {
             writes.extend([BACKUPS, UPLOADER].map(|key| (key.to_owned(), self.0.get(key).cloned())));
         }
         writes.retain(|key, value| restored.0.get(key) != value.as_ref());
-        Corrections { writes, former_managers, has_other_ca: has_same_ca == Some(false) }
+        Corrections { writes, former_machines, has_other_ca: has_same_ca == Some(false) }
     }
 
     /// The writes that keep promotions and demotions since the backup. They keep the nodes' reports too: a worker does not
@@ -204,7 +215,7 @@ mod tests {
         ]);
         let corrections = before.corrections(&restored, &["a".into()], CA);
         assert_eq!(
-            (corrections.former_managers, corrections.has_other_ca),
+            (corrections.former_machines, corrections.has_other_ca),
             (vec!["stolen".to_owned()], false)
         );
         let mut after = restored.0;
@@ -237,6 +248,22 @@ mod tests {
         assert_eq!(write(keys(&[(BACKUPS, "", "now")])), Some(Some("now".into())));
         assert_eq!(write(keys(&[(ROOTS, "", "OURS")])), Some(None));
         assert_eq!(write(Admissions::default()), None);
+    }
+
+    #[test]
+    fn a_copy_gets_neither_the_machines_nor_the_uploader_of_the_original() {
+        let restored =
+            keys(&[(ROOTS, "", "THEIRS"), (UPLOADER, "", "x"), (NODES, "theirs", ""), (NODES, "ours", "")]);
+        let corrections = keys(&[(NODES, "ours", "")]).corrections(&restored, &[], CA);
+        assert_eq!(corrections.former_machines, ["theirs"]);
+        assert_eq!(corrections.writes[UPLOADER], None);
+    }
+
+    #[test]
+    fn a_backup_from_a_rotation_does_not_bring_back_the_old_root() {
+        let restored = keys(&[(ROOTS, "", &(CA.replace("OURS", "STOLEN") + CA))]);
+        let corrections = keys(&[(ROOTS, "", CA)]).corrections(&restored, &[], CA);
+        assert_eq!(corrections.writes[ROOTS].as_deref(), Some(CA));
     }
 
     #[test]

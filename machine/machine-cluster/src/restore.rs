@@ -13,6 +13,7 @@ use machine_control::progress::Printer;
 use machine_control::ssh;
 use machine_control::tasks::runtime;
 use machine_core::cluster::Cluster;
+use machine_kubernetes::Installation;
 use machine_types::{MachineName, State};
 use uuid::Uuid;
 
@@ -62,6 +63,7 @@ pub fn restore_fetched(
     let Fetched { origin, arguments, .. } = backup;
     let record = cluster::load(context, name)?;
     let kubernetes = kubernetes::backup::check(context, name, backup)?;
+    let replaces_kubernetes = kubernetes.is_some() && kubernetes::installed(context, name)?.is_some();
     moved::follow_cluster(context, name);
     let observation = observe(context, &record)?;
     let mut machines = Vec::new();
@@ -82,18 +84,39 @@ pub fn restore_fetched(
         machines.push(machine);
         locks.push(lock);
     }
-    let question =
-        Failure::new(format!("the keys, units and services of cluster `{name}` are set back to {origin}"));
+    let also = if replaces_kubernetes {
+        ", and its Kubernetes, with all pods, is replaced by the backup's"
+    } else {
+        ""
+    };
+    let question = Failure::new(format!(
+        "the keys, units and services of cluster `{name}` are set back to {origin}{also}"
+    ));
     let hint = format!("to go ahead: `rmachine cluster restore {name} {arguments} -f`");
     confirm::or_refuse(answer, question.hint(hint))?;
-    replace(context, &record, &observation, &machines, backup).map_err(|failure| {
+    replace(context, &record, &observation, &machines, backup, kubernetes.as_ref()).map_err(|failure| {
         let again = format!("`rmachine cluster restore {name} {arguments}` can be repeated");
         let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
         failure.within(&format!("cluster `{name}` is not restored")).hint(hint)
     })?;
     drop(locks);
-    kubernetes::setup::await_restored(context, name);
-    kubernetes.map_or(Ok(()), |saved| kubernetes::backup::adopt(context, name, saved))?;
+    if replaces_kubernetes {
+        kubernetes::setup::install(
+            context,
+            name,
+            &kubernetes::Request::default(),
+            kubernetes::setup::STEP_TIMEOUT,
+        )
+        .map_err(|failure| {
+            failure.within(&format!(
+                "the backup is restored, but its Kubernetes still needs `rmachine cluster kubernetes {name}`"
+            ))
+        })?;
+    } else if kubernetes::started(context, name)?.is_some() {
+        kubernetes::setup::await_restored(context, name);
+    } else if kubernetes::installed(context, name)?.is_some() {
+        eprintln!("hint: start the restored Kubernetes with `rmachine cluster kubernetes {name}`");
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -134,6 +157,7 @@ fn replace(
     observation: &Observation,
     machines: &[Machine],
     backup: &Fetched,
+    other_kubernetes: Option<&Installation>,
 ) -> Result<(), Failure> {
     let name = &record.name;
     let dir = context.store.cluster(&record.name);
@@ -144,6 +168,9 @@ fn replace(
     }
     // This marks the restore as begun, so a host that refuses the upload must not get here.
     let before = save_present(context, name, observation)?;
+    if other_kubernetes.is_some() {
+        kubernetes::backup::make_way(context, name, machines, &dir.join(NEW_COPY))?;
+    }
     printer.step("replacing the store");
     let settings = settings(record, machines, &new_token(context, name, machines)?);
     let bump = observation.newest().map_or(0, |(_, revision)| revision) + REVISION_BUMP;
@@ -166,6 +193,9 @@ fn replace(
     })?;
     printer.step("the backup is in the store");
     correct(context, record, machines, &before, &keyring)?;
+    if let Some(saved) = other_kubernetes {
+        kubernetes::backup::adopt(context, name, saved)?;
+    }
     let has_copy = machine_store::is_there(&dir.join(NEW_COPY))?;
     for machine in machines {
         let keep = if has_copy { "true" } else { KEEP_OLD };
@@ -175,6 +205,7 @@ fn replace(
         |error: std::io::Error| Failure::because(format!("could not tidy {}", dir.display()), &error);
     if has_copy {
         std::fs::rename(dir.join(NEW_COPY), dir.join(COPY)).map_err(failed)?;
+        kubernetes::backup::move_keys(&dir.join(NEW_COPY), &dir.join(COPY))?;
     }
     std::fs::remove_file(dir.join(PENDING)).map_err(failed)?;
     wait_for_fleet(context, name, &Vec::from_iter(machines.iter().map(|it| it.record.name.clone())))?;
@@ -269,8 +300,8 @@ fn correct(
     }
     // A manager enters itself in the swarm at its start. Units and containers keep running.
     machines.iter().try_for_each(|machine| run_as_root(machine, "systemctl restart fleet.service"))?;
-    for id in corrections.former_managers.iter().filter_map(|id| id.parse().ok()) {
-        if let Err(failure) = eventually(context, FLEET_TIMEOUT, || Kv::of(context, name)?.remove_machine(id))
+    for id in &corrections.former_machines {
+        if let Err(failure) = eventually(context, FLEET_TIMEOUT, || Kv::of(context, name)?.remove_member(id))
         {
             eprintln!("warning: the certificate of a former machine is still valid: {}", failure.message);
         }

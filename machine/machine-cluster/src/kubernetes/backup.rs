@@ -1,16 +1,28 @@
 //! Kubernetes' keys and settings in a backup. Its objects are in kv's snapshot, whose format is fixed, so these are a
 //! second file beside it. Without them its Secrets cannot be read, and its tokens and certificates are void.
+//!
+//! A cluster that runs another Kubernetes than the backup's loses its own: it is removed from the machines before their store is
+//! replaced, and the backup's is installed afterwards.
 
 use std::path::{Path, PathBuf};
 
 use machine_control::context::Context;
-use machine_control::failure::Failure;
+use machine_control::failure::{self, Failure};
+use machine_control::machine::Machine;
+use machine_core::files;
 use machine_kubernetes::Installation;
 use machine_types::MachineName;
 
 use super::{directory, installed, update};
 use crate::backups::source::Fetched;
 use crate::cluster;
+use crate::daemons::run_as_root;
+
+/// The programs stay, since the workstation may have no copy of them.
+const REMOVE: &str = "if test -d /var/lib/kubernetes; then cd /var/lib/kubernetes && { systemctl stop kubernetes.service || true; } && \
+    mkdir -p programs && { test -d programs.kept || mv programs programs.kept; } && \
+    PATH=/opt/rmachine/bin:$PATH kubed remove && mv programs.kept programs; fi";
+const JOIN: &str = "PATH=/opt/rmachine/bin:$PATH kubed join";
 
 fn beside(backup: &Path) -> PathBuf {
     let mut path = backup.as_os_str().to_owned();
@@ -20,12 +32,35 @@ fn beside(backup: &Path) -> PathBuf {
 
 pub fn save(context: &Context, name: &MachineName, backup: &Path) -> Result<(), Failure> {
     let _keys = super::borrowed::keys(context, name);
-    let Some(record) = installed(context, name)? else { return Ok(()) };
+    if write(context, name, backup)? {
+        eprintln!("saved the keys of its Kubernetes to {}; keep that file secret", beside(backup).display());
+    }
+    Ok(())
+}
+
+/// Returns whether the cluster has Kubernetes.
+fn write(context: &Context, name: &MachineName, backup: &Path) -> Result<bool, Failure> {
+    let Some(record) = installed(context, name)? else { return Ok(false) };
     let installation = directory(context, name).installation(&record.settings)?;
     let text = serde_json::to_vec_pretty(&installation).expect("an installation is plain JSON");
     machine_store::write_atomic(&beside(backup), &text, 0o600)?;
-    eprintln!("saved the keys of its Kubernetes to {}; keep that file secret", beside(backup).display());
-    Ok(())
+    Ok(true)
+}
+
+/// Lets the keys follow a backup that replaces another.
+pub(crate) fn move_keys(from: &Path, to: &Path) -> Result<(), Failure> {
+    let Some(keys) = read(from)? else { return remove_file(&beside(to)) };
+    machine_store::write_atomic(&beside(to), &keys, 0o600)?;
+    remove_file(&beside(from))
+}
+
+fn remove_file(path: &Path) -> Result<(), Failure> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(Failure::because(format!("could not remove {}", path.display()), &error))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// What [`save`] has written beside a backup, if anything.
@@ -34,7 +69,7 @@ pub(crate) fn read(backup: &Path) -> Result<Option<Vec<u8>>, Failure> {
     Ok(machine_store::is_there(&path)?.then(|| machine_store::read(&path)).transpose()?)
 }
 
-/// Refuses the backup of another Kubernetes than the cluster runs. Returns what a cluster without one must [`adopt`].
+/// The backup's Kubernetes, unless the cluster has it already. The cluster must [`adopt`] it.
 pub(crate) fn check(
     context: &Context,
     name: &MachineName,
@@ -51,17 +86,52 @@ pub(crate) fn check(
     {
         return Ok(None);
     }
-    Err(Failure::new(format!("the backup is of a Kubernetes with other keys than that of cluster `{name}`"))
-        .hint("restore it into a cluster that was created without `--kubernetes`"))
+    Ok(Some(saved))
+}
+
+/// Removes the cluster's own Kubernetes, if it has one. Its keys are kept beside `copy`, the snapshot of its store.
+pub(crate) fn make_way(
+    context: &Context,
+    name: &MachineName,
+    managers: &[Machine],
+    copy: &Path,
+) -> Result<(), Failure> {
+    if !write(context, name, copy)? {
+        return Ok(());
+    }
+    for machine in cluster::all_machines(context, name)? {
+        remove_file(&machine.place.dir.join(files::KUBERNETES))?;
+        let Err(failure) = run_as_root(&machine, REMOVE) else { continue };
+        let node = &machine.record.name;
+        if managers.iter().any(|manager| manager.record.name == *node) {
+            return Err(failure.within(&format!("could not remove Kubernetes from `{node}`")));
+        }
+        eprintln!("warning: `{node}` keeps the former Kubernetes: {}", failure.message);
+        eprintln!("hint: after the restore, run `sudo kubed remove` and `sudo kubed join` there");
+    }
+    Ok(())
 }
 
 /// Makes the keys of a restored Kubernetes the cluster's.
-pub(crate) fn adopt(context: &Context, name: &MachineName, mut saved: Installation) -> Result<(), Failure> {
-    name.as_str().clone_into(&mut saved.settings.cluster);
+pub(crate) fn adopt(context: &Context, name: &MachineName, saved: &Installation) -> Result<(), Failure> {
+    let mut settings = saved.settings.clone();
+    name.as_str().clone_into(&mut settings.cluster);
+    settings.serial = 0;
+    let former = installed(context, name)?;
+    if former.is_some() {
+        // The unit that joins has run already.
+        for machine in cluster::all_machines(context, name)? {
+            failure::warn(run_as_root(&machine, JOIN));
+        }
+    }
     let lock = cluster::lock(context, name)?;
-    directory(context, name).create(&saved.settings, Some(&saved.secrets))?;
+    directory(context, name).create(&settings, Some(&saved.secrets))?;
     drop(lock);
-    update(context, name, &|record| record.installed = true)?;
-    eprintln!("hint: start the restored Kubernetes with `rmachine cluster kubernetes {name}`");
-    Ok(())
+    update(context, name, &|record| {
+        record.installed = true;
+        if let Some(former) = &former {
+            record.port = former.port;
+            record.kubeconfigs.clone_from(&former.kubeconfigs);
+        }
+    })
 }

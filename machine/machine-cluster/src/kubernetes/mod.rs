@@ -45,6 +45,14 @@ pub fn installed(context: &Context, cluster: &MachineName) -> Result<Option<Reco
     Ok(directory(context, cluster).record()?.filter(|record| record.installed))
 }
 
+/// As [`installed`], but `None` while no machine has it, as after a restore onto new machines.
+pub fn started(context: &Context, cluster: &MachineName) -> Result<Option<Record>, Failure> {
+    if control_plane(context, cluster)?.iter().all(|machine| cluster_of(machine).is_none()) {
+        return Ok(None);
+    }
+    installed(context, cluster)
+}
+
 /// As [`installed`], or a failure that says how to get it.
 fn require(context: &Context, cluster: &MachineName) -> Result<Record, Failure> {
     cluster::load(context, cluster)?;

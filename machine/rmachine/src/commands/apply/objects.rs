@@ -49,9 +49,8 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
         objects.extend(units::observe(run, &kv)?);
     }
     if file.kubernetes.is_some() {
-        objects.extend(
-            kubernetes::installed(run.context, run.cluster)?.map(|it| kubernetes_object(&it.settings)),
-        );
+        objects
+            .extend(kubernetes::started(run.context, run.cluster)?.map(|it| kubernetes_object(&it.settings)));
     }
     if file.addresses.is_some() {
         let held = addresses::list(&kv, |_| true)?;
