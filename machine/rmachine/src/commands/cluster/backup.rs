@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use machine_cluster::quorum::{no_majority, observe};
-use machine_cluster::{backup, cluster, kubernetes, moved};
+use machine_cluster::{backup, cluster, keys, kubernetes, moved};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
@@ -42,10 +42,18 @@ pub(super) fn backup(context: &Context, Backup { name, file }: &Backup) -> Resul
         eprintln!("saved revision {revision} of cluster `{name}` to {}", file.display());
         kubernetes::backup::save(context, name, file)?;
     }
-    eprintln!(
-        "hint: keep a copy of {} too: swarm secrets can be read only with its CA key",
-        context.store.cluster(name).display()
-    );
+    let directory = context.store.cluster(name);
+    if keys::is_login(&directory) {
+        eprintln!(
+            "warning: this storage path lacks the CA's key, which opens the backup's swarm secrets if all managers are lost"
+        );
+        eprintln!("hint: uploaded backups have that key; see `rmachine cluster backups set --help`");
+    } else {
+        eprintln!(
+            "hint: keep a copy of {} too: swarm secrets can be read only with its CA key",
+            directory.display()
+        );
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -7,7 +7,7 @@ use regex::Regex;
 /// What the first group matches stays, and the rest is replaced.
 const PATTERNS: [&str; 7] = [
     r#"()-----BEGIN [A-Z ]*PRIVATE KEY-----[^"]*?(?:-----END [A-Z ]*-----|\z)"#,
-    r"(SWMTKN-|SWMKEY-|AGE-SECRET-KEY-)[A-Za-z0-9+/-]+",
+    r"(SWMTKN-|SWMKEY-|RMUSER-|AGE-SECRET-KEY-)[A-Za-z0-9+/_-]+",
     r#"(://)[^\s/"\\]*@"#,
     r#"(://[^\s?"\\]*\?)[^\s"\\]+"#,
     r"(?i)((?:bearer|basic) )[a-z0-9+/._=-]{8,}",
@@ -40,6 +40,7 @@ mod tests {
         for text in [
             "-----BEGIN EC PRIVATE KEY-----\nJan 1 a kv[1]: sesame\n-----END EC PRIVATE KEY-----",
             "join with SWMTKN-1-abc-sesame",
+            "login RMUSER-1-a_sesame",
             "HTTP Proxy: http://me:a@sesame@proxy.test:3128",
             "GET https://s3.test/x?X-Amz-Signature=sesame failed",
             "Authorization: Bearer abc.sesame",

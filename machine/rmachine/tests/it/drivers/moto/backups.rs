@@ -11,6 +11,7 @@ const DOCKER: &str = "eval docker $(rmachine config a)";
 const IMPORT_BUSYBOX: &str = "tar -C /usr -c bin/busybox | docker import - localhost/box";
 const NOW: &str = "rmachine cluster backups now prod";
 const METRICS: &str = "for name in a b; do rmachine ssh $name sudo curl -s --unix-socket /run/fleet.sock http://fleet/metrics; done";
+const WITH_WORKER: &str = "--managers 2 a b c";
 const UNIT: &str = "[Service]\nExecStart=/bin/sleep 600\n";
 
 impl Cloud {
@@ -26,12 +27,13 @@ impl Cloud {
 #[ignore = "needs root and moto: `cargo xtask test` provides for it"]
 fn managers_keep_their_schedule_and_report_failures() {
     let Some(cloud) = Cloud::start() else { return };
-    let set = prepare(&cloud);
+    let set = prepare(&cloud, "a b");
     cloud.add_tool("age", "age");
     wrong_settings_are_refused(&cloud, &set);
     cloud.ok(&set);
     the_schedule_keeps_two_of_each(&cloud);
     failures_are_problems_until_they_end(&cloud);
+    a_restart_hides_no_missing_backup(&cloud);
     a_demoted_manager_keeps_no_backup(&cloud);
 }
 
@@ -39,7 +41,7 @@ fn managers_keep_their_schedule_and_report_failures() {
 #[ignore = "needs root and moto: `cargo xtask test` provides for it"]
 fn the_bucket_and_the_key_bring_back_a_lost_cluster() {
     let Some(cloud) = Cloud::start() else { return };
-    let set = prepare(&cloud);
+    let set = prepare(&cloud, WITH_WORKER);
     // Names have whole seconds.
     cloud.ok(&format!("{set}; {NOW}; sleep 1"));
     add_work(&cloud);
@@ -48,8 +50,8 @@ fn the_bucket_and_the_key_bring_back_a_lost_cluster() {
 
     let saved = uploaded(&cloud);
     cloud.ok("rmachine cluster rm -f prod; rm -r .rmachine");
-    cloud.create_prod("a b");
-    cloud.ok(&format!("rmachine ssh a '{IMPORT_BUSYBOX}'"));
+    cloud.create_prod(WITH_WORKER);
+    cloud.ok(&format!("rmachine ssh c '{IMPORT_BUSYBOX}'"));
     assert!(cloud.ok(&format!("{set} 2>&1")).contains("of another cluster"));
     fails(&cloud, NOW, "of another cluster");
     assert_eq!(uploaded(&cloud), saved, "the empty cluster has touched the lost one's backups");
@@ -61,21 +63,76 @@ fn the_bucket_and_the_key_bring_back_a_lost_cluster() {
     assert!(output.contains(&saved[1]) && !output.contains("warning"), "{output}");
     the_work_is_there(&cloud);
     cloud.eventually(NOW);
-    assert_eq!(uploaded(&cloud).len(), 2);
-    assert_ne!(uploaded(&cloud), saved);
+    cloud.ok(&format!("sleep 1; {NOW}; sleep 1; {NOW}"));
+    let both = uploaded(&cloud);
+    assert!(both.len() == 4 && both.starts_with(&saved), "each cluster keeps its own two: {both:?}");
+    fails(&cloud, restore, &format!("{}\n  {}", both[3], saved[1]));
+    cloud.eventually("test \"$(rmachine ssh a docker node ls --format {{.Hostname}} | xargs)\" = 'a b c'");
+    assert_eq!(cloud.ok("rmachine ls -q"), "a\nb\nc");
     cloud.eventually("rmachine status --cluster prod");
 
     cloud.ok("rmachine kvctl del greeting");
     let own = cloud.ok("rmachine cluster backups ls prod | awk '$2 == \"b\" { print $1 }' | tail -1");
     cloud.ok(&format!("rmachine cluster restore -f prod {own} --from b"));
     the_work_is_there(&cloud);
+    cloud.eventually(NOW);
+    assert_eq!(uploaded(&cloud).len(), 4, "a restore has made the cluster another uploader");
+
+    let url = saved[0].replace("s3://backups/prod", FILES);
+    cloud.ok(&format!(
+        "curl -sSfo first.age {url}; rmachine cluster restore -f prod first.age --key backup.key"
+    ));
+    assert_eq!(cloud.ok("rmachine kvctl get greeting"), "");
     cloud.ok("rmachine cluster backup prod - > piped.db; test ! -e ./-; kvctl snapshot status piped.db");
 }
 
-/// Creates the bucket, a cluster and a key. Returns the command that connects them.
-fn prepare(cloud: &Cloud) -> String {
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn a_file_with_kubernetes_is_applied_and_then_restored() {
+    let Some(cloud) = Cloud::start() else { return };
+    super::kubernetes::add_tools(&cloud);
     cloud.start_s3();
-    cloud.create_prod("a b");
+    let recipient = cloud.ok("rmachine cluster backups keygen backup.key");
+    let server = format!("driver: amazonec2, amazonec2-ami: {}, hostos: false", cloud.image());
+    let file = format!(
+        "name: prod
+machines: [{{ names: [a], role: manager, {server} }}, {{ names: [b], role: worker, {server} }}]
+kubernetes: {{ dir: ../kubernetes }}
+backups:
+  to: s3://backups/prod
+  endpoint: http://{ADDRESS}:8333
+  access-key-id: {{ env: AWS_ACCESS_KEY_ID }}
+  secret-access-key: {{ env: AWS_SECRET_ACCESS_KEY }}
+  recipient: {recipient}
+"
+    );
+    std::fs::write(cloud.path("home/cluster.yaml"), file).unwrap();
+    let apply = format!("{CREDENTIALS} rmachine apply --yes --timeout 240");
+    let import = "tar -C ../root -c . | docker-on b import -c 'ENV PATH=/bin' - localhost/box:1";
+    cloud.ok(&format!(
+        "{apply}; {import}; kubectl create secret generic kept --from-literal=WORD=sesame; kubectl cordon a
+         kubectl create deployment idle --image=localhost/box:1 --replicas=0 -- sleep 3000
+         kubectl set env deployment/idle --from=secret/kept; kubectl scale deployment/idle --replicas=1
+         kubectl rollout status --timeout=120s deployment/idle; {NOW}"
+    ));
+    let restore = format!(
+        "{CREDENTIALS} rmachine cluster restore -f prod s3://backups/prod --key backup.key --endpoint http://{ADDRESS}:8333"
+    );
+    for commands in [
+        format!("{apply}; {import}; {restore}; ls .rmachine/clusters/prod/before-restore.db.kubernetes"),
+        format!("{apply} --machines-only; {import}; {restore}; {apply}"),
+    ] {
+        cloud.ok("rmachine cluster rm -f prod; rm -rf .rmachine .kube");
+        cloud.ok(&commands);
+        cloud.eventually("sleep 2; kubectl exec deployment/idle -- env | grep WORD=sesame");
+        cloud.eventually("sleep 2; rmachine status --cluster prod");
+    }
+}
+
+/// Creates the bucket, a cluster and a key. Returns the command that connects them.
+fn prepare(cloud: &Cloud, machines: &str) -> String {
+    cloud.start_s3();
+    cloud.create_prod(machines);
     let recipient = cloud.ok("rmachine cluster backups keygen backup.key");
     format!(
         "{CREDENTIALS} rmachine cluster backups set prod --keep 2 --to s3://backups/prod --endpoint http://{ADDRESS}:8333 \
@@ -107,8 +164,8 @@ fn wrong_settings_are_refused(cloud: &Cloud, set: &str) {
 
 fn add_work(cloud: &Cloud) {
     cloud.ok(&format!(
-        "rmachine ssh a '{IMPORT_BUSYBOX}'; echo sesame | {DOCKER} secret create password -
-         {DOCKER} service create -d --no-resolve-image --constraint node.hostname==a --secret password localhost/box busybox sleep 600
+        "rmachine ssh c '{IMPORT_BUSYBOX}'; echo sesame | {DOCKER} secret create password -
+         {DOCKER} service create -d --no-resolve-image --constraint node.hostname==c --secret password localhost/box busybox sleep 600
          printf '{UNIT}' > idle.service; rmachine fleetctl start idle.service; rmachine kvctl put greeting hello"
     ));
 }
@@ -116,8 +173,8 @@ fn add_work(cloud: &Cloud) {
 fn the_work_is_there(cloud: &Cloud) {
     assert_eq!(cloud.ok("rmachine kvctl get greeting --print-value-only"), "hello");
     cloud
-        .eventually("rmachine ssh a 'docker exec $(docker ps -q) busybox grep sesame /run/secrets/password'");
-    cloud.eventually("rmachine ssh a systemctl is-active idle || rmachine ssh b systemctl is-active idle");
+        .eventually("rmachine ssh c 'docker exec $(docker ps -q) busybox grep sesame /run/secrets/password'");
+    cloud.eventually("for name in a b c; do rmachine ssh $name systemctl is-active idle && exit; done");
 }
 
 fn the_schedule_keeps_two_of_each(cloud: &Cloud) {
@@ -161,6 +218,16 @@ fn failures_are_problems_until_they_end(cloud: &Cloud) {
     );
     cloud.ok(NOW);
     assert_eq!(cloud.ok(&failing), "");
+}
+
+fn a_restart_hides_no_missing_backup(cloud: &Cloud) {
+    cloud.ok(
+        "rmachine ssh b 'sudo systemctl stop fleet; sudo mount -t tmpfs -o size=16k small /var/lib/fleet/backups
+         sudo touch /var/lib/fleet/backups/20200101T000000Z.db; sudo systemctl start fleet'",
+    );
+    cloud.eventually("rmachine status --cluster prod 2>&1 | grep 'the backup to its disk'");
+    cloud.ok("rmachine ssh b sudo umount /var/lib/fleet/backups");
+    cloud.eventually(NOW);
 }
 
 fn a_demoted_manager_keeps_no_backup(cloud: &Cloud) {

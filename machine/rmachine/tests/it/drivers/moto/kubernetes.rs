@@ -107,7 +107,7 @@ fn a_rotation_ends_old_credentials_and_keeps_pods_and_backups() {
 }
 
 /// The checkout may be closed to other users, so all is mounted or copied.
-fn add_tools(cloud: &Cloud) {
+pub(super) fn add_tools(cloud: &Cloud) {
     let find = |name| test_kit::installed(name).unwrap().canonicalize().unwrap();
     let current = find("kube-apiserver").with_file_name("");
     let older = std::env::var_os("OLDER_KUBERNETES").map_or(current.clone(), PathBuf::from);
