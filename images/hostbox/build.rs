@@ -9,9 +9,9 @@
 //!
 //! Only lld merges and orders the functions. Without it the program works, but is larger and starts more slowly.
 
-use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{env, fs, io};
 
 /// The crate `libc` names these with a version that only a shared glibc has. `src/terminal_speed.rs` replaces them.
 const REPLACED: [(&str, &str); 5] = [
@@ -30,7 +30,7 @@ fn main() {
     let mut arguments = ["-static", "-no-pie"].map(String::from).to_vec();
     if let Some(dir) = lld_dir() {
         arguments.extend([format!("-B{}", dir.display()), "-fuse-ld=lld".to_owned()]);
-        arguments.extend(layout_arguments());
+        arguments.extend(layout_arguments(&dir));
     } else {
         println!("cargo:warning=lld is not installed, so the image will be larger and boot more slowly");
     }
@@ -54,12 +54,14 @@ fn lld_dir() -> Option<PathBuf> {
 }
 
 /// The arguments with which lld merges and orders sections.
-fn layout_arguments() -> Vec<String> {
+fn layout_arguments(lld_dir: &Path) -> Vec<String> {
     let mut arguments = Vec::new();
     let mut scripts = vec!["sorted.ld"];
-    // These cost the linker most of a minute, and the order is that of optimised code.
+    // These cost the linker time, and the order is that of optimised code.
     if variable("PROFILE") == "release" {
-        scripts.push("startup.ld");
+        scripts.push("rare.ld");
+        let wrapper = install_wrapper(lld_dir).expect("OUT_DIR is writable");
+        arguments.push(format!("-B{}", wrapper.display()));
         arguments.extend(["-Wl,--icf=all", "-Wl,-O2"].map(String::from));
         // Beside the program, for `cargo xtask startup-order`.
         arguments.push(format!("-Wl,-Map={}/hostbox.map", profile_dir().display()));
@@ -69,6 +71,21 @@ fn layout_arguments() -> Vec<String> {
         arguments.push(format!("-T{}/{script}", variable("CARGO_MANIFEST_DIR")));
     }
     arguments
+}
+
+/// Returns a directory with `real-ld`, which orders the functions, and with what that needs.
+fn install_wrapper(lld_dir: &Path) -> io::Result<PathBuf> {
+    let dir = Path::new(&variable("OUT_DIR")).join("linker");
+    if dir.exists() {
+        fs::remove_dir_all(&dir)?;
+    }
+    fs::create_dir(&dir)?;
+    for file in ["real-ld", "startup.txt"] {
+        println!("cargo:rerun-if-changed={file}");
+        fs::copy(file, dir.join(file))?;
+    }
+    std::os::unix::fs::symlink(lld_dir, dir.join("lld"))?;
+    Ok(dir)
 }
 
 /// The directory of the finished program. How far below its `build` directory `OUT_DIR` is depends on Cargo's version.

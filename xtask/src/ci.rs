@@ -256,6 +256,9 @@ fn prepare_machines(args: &Args, tests: &[Test], runner: &mut Runner) -> Result<
         return Ok(());
     }
     image::build(&image::Args::default(), &mut runner.progress)?;
+    if args.is_whole() {
+        runner.check("order of functions", crate::startup_order::check);
+    }
     if remaining.iter().any(|test| !test.is_long && test.needs.contains(&Need::Packages)) {
         runner.preparations.pack_in_background()?;
     }

@@ -1,32 +1,64 @@
-//! `cargo xtask startup-order`: records which functions of hostbox a boot runs, as a script that links them side by side.
+//! `cargo xtask startup-order`: records which functions of hostbox the boot of a cluster's member runs, so that
+//! `images/hostbox/real-ld` can link them side by side.
 //!
-//! Scattered, they make a machine unpack and keep several times their size. The script names functions without their
-//! hashes, so it outlives most changes, and an outdated line costs nothing but time.
+//! Scattered, they make a machine unpack and keep several times their size. The list names functions without their
+//! hashes, so it outlives most changes. An outdated name breaks nothing, which is why CI counts them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use hostos_api::Arch;
 
 use crate::bench::guest::Guest;
-use crate::{cargo, image};
+use crate::{cargo, image, toolchain};
 
-const SCRIPT: &str = "images/hostbox/startup.ld";
+const LIST: &str = "images/hostbox/startup.txt";
 /// `17h`, 16 digits and `E` end a mangled name.
 const HASH: &str = "17h";
-/// Functions that rarely run. Sorted, their copies are neighbours, and compress better.
-const RARE: [&str; 4] = ["unlikely.", "*core..fmt..Debug", "*core..error..Error", "_ZN4core5error"];
+/// Of the list's names, so many must still exist.
+const LEAST_PERCENT: usize = 85;
 
 /// A piece of code in the linker's map.
 struct Section<'a> {
     address: u64,
     object: &'a str,
-    name: &'a str,
+    /// A function in it.
+    symbol: &'a str,
+}
+
+/// Fails if the last link found too few of the listed functions.
+pub(crate) fn check() -> Result<()> {
+    if !is_recorded_build() {
+        return Ok(());
+    }
+    let report = fs::read_to_string(image::rmachine().with_file_name("hostbox.map.order"));
+    judge(&report.context("hostbox was linked without its order of functions, which needs GCC and lld")?)
+}
+
+/// Another compiler names and inlines functions differently.
+fn is_recorded_build() -> bool {
+    toolchain::is_reference() && Arch::NATIVE == Arch::Amd64
+}
+
+fn judge(report: &str) -> Result<()> {
+    let (found, listed) = report.trim().split_once(' ').context("the linker's report is damaged")?;
+    let percent = 100 * found.parse::<usize>()? / listed.parse::<usize>()?.max(1);
+    ensure!(
+        percent >= LEAST_PERCENT,
+        "only {percent} % of the functions in {LIST} exist, so machines boot slowly; run `cargo xtask startup-order`"
+    );
+    Ok(())
 }
 
 pub(crate) fn run() -> Result<()> {
+    ensure!(
+        is_recorded_build(),
+        "record the order on amd64 with Rust {}, as releases are built",
+        toolchain::REFERENCE
+    );
     // Links again, because the last map may be that of hostbox's unit tests.
-    fs::File::open(cargo::root().join(SCRIPT))?.set_modified(std::time::SystemTime::now())?;
+    fs::File::open(cargo::root().join(LIST))?.set_modified(std::time::SystemTime::now())?;
     image::run(&image::Args::default())?;
     let programs = image::rmachine().with_file_name("");
     let map = fs::read_to_string(programs.join("hostbox.map")).context("could not read the linker's map")?;
@@ -37,67 +69,80 @@ pub(crate) fn run() -> Result<()> {
     let flags = format!("-d in_asm -dfilter {}..{} -D '{}'", first.address, last.address, log.display());
     let qemu =
         Guest::script("startup-qemu", &format!("#!/bin/sh\nexec qemu-system-x86_64 \"$@\" {flags}\n"))?;
-    let guest = Guest::create("startup", &[], &["--qemu-program", &qemu.to_string_lossy()])?;
+    let flags = ["--cluster", "startup", "--timeout", "600", "--qemu-program", &qemu.to_string_lossy()];
+    let guest = Guest::create("startup", &[], &flags)?;
     let log = fs::read_to_string(log).context("could not read QEMU's log")?;
     drop(guest);
 
     let ran = ran(&sections, &log);
     ensure!(!ran.is_empty(), "QEMU logged no code of hostbox");
-    fs::write(cargo::root().join(SCRIPT), script(&ran)).with_context(|| format!("could not write {SCRIPT}"))
+    fs::write(cargo::root().join(LIST), list(&ran)).with_context(|| format!("could not write {LIST}"))
 }
 
 /// In the order of their addresses.
 fn sections(map: &str) -> Vec<Section<'_>> {
-    fn section(line: &str) -> Option<Section<'_>> {
-        let (head, name) = line.strip_suffix(')')?.rsplit_once(":(")?;
+    fn section<'a>((line, next): (&'a str, &'a str)) -> Option<Section<'a>> {
+        let (head, name) = line.strip_suffix(')')?.rsplit_once(":(.text")?;
         let address = u64::from_str_radix(head.split_whitespace().next()?, 16).ok()?;
-        name.starts_with(".text").then_some(Section { address, object: head.rsplit('/').next()?, name })
+        // The symbols follow their section, but Rust's are demangled there.
+        let name = name.trim_start_matches(".unlikely").trim_start_matches('.');
+        let symbol = if is_rust(name) || next.ends_with(')') { name } else { next.rsplit(' ').next()? };
+        Some(Section { address, object: head.rsplit(['/', '(']).next()?, symbol })
     }
-    map.lines().filter_map(section).collect()
+    map.lines().zip(map.lines().skip(1)).filter_map(section).collect()
 }
 
-/// Patterns for the sections that QEMU translated, by a pattern for their object file.
-fn ran(sections: &[Section<'_>], log: &str) -> BTreeMap<String, BTreeSet<String>> {
-    let section = |line: &str| {
+fn is_rust(symbol: &str) -> bool {
+    symbol.starts_with("_ZN") || symbol.starts_with("_R")
+}
+
+/// The functions that QEMU translated, by their crate.
+fn ran<'a>(sections: &[Section<'a>], log: &str) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
+    let index = |line: &str| {
         let address = u64::from_str_radix(line.strip_prefix("0x")?.split_once(':')?.0, 16).ok()?;
-        sections[..sections.partition_point(|it| it.address <= address)].last()
+        sections.partition_point(|it| it.address <= address).checked_sub(1)
     };
-    let mut ran: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     // The kernel unpacks itself at the same addresses, before any program starts.
-    for Section { object, name, .. } in
-        log.lines().filter_map(section).skip_while(|it| !it.object.contains("crt1"))
-    {
-        let object = match (object.split_once(".a("), object.split_once('-')) {
-            (Some((archive, member)), _) => format!("*/{archive}.a:{}", member.trim_end_matches(')')),
-            (None, Some((krate, _))) => format!("*/{krate}-*"),
-            (None, None) => format!("*/{object}"),
+    let indexes: BTreeSet<usize> =
+        log.lines().filter_map(index).skip_while(|at| !sections[*at].object.contains("crt1")).collect();
+    let mut ran: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for Section { object, symbol, .. } in indexes.into_iter().map(|at| &sections[at]) {
+        let krate = if is_rust(symbol) { object.split('-').next().unwrap_or_default() } else { "C" };
+        let name = match symbol.rsplit_once(HASH) {
+            Some((path, _)) if symbol.starts_with("_ZN") => path,
+            _ => *symbol,
         };
-        let without_hash = name.rsplit_once(HASH).filter(|_| name.contains("._ZN"));
-        let name = without_hash.map_or_else(|| (*name).to_owned(), |(path, _)| format!("{path}{HASH}*"));
-        ran.entry(object).or_default().insert(name);
+        ran.entry(krate).or_default().insert(name);
     }
     ran
 }
 
-fn script(ran: &BTreeMap<String, BTreeSet<String>>) -> String {
-    let mut lines =
-        vec!["/* Generated by `cargo xtask startup-order`. */\nOVERWRITE_SECTIONS { .text : {".to_owned()];
-    for (object, names) in ran {
-        lines.push(format!("{object}("));
-        lines.extend(names.iter().map(|name| format!("  {name}")));
-        lines.push(")".to_owned());
+fn list(ran: &BTreeMap<&str, BTreeSet<&str>>) -> String {
+    let mut lines = vec!["# Generated by `cargo xtask startup-order`.".to_owned()];
+    for (krate, names) in ran {
+        lines.push(format!("{krate}:"));
+        lines.extend(names.iter().map(|name| (*name).to_owned()));
     }
-    lines.extend(RARE.map(|name| format!("*(SORT_BY_NAME(.text.{name}*))")));
-    lines.join("\n") + "\n*(.text .text.*)\n} }\n"
+    lines.join("\n") + "\n"
 }
 
 #[test]
 fn only_what_ran_after_the_start_is_named_and_without_hashes() {
     let map = "10 10 8 16 /lib/crt1.o:(.text)\n\
+               10 10 8 1 _start\n\
                20 20 8 16 /t/liba-12.rlib(a-12.o):(.text._ZN1a1f17h0123456789abcdefE)\n\
+               20 20 8 1 a::f::h0123456789abcdef\n\
                30 30 8 16 /t/liba-12.rlib(a-12.o):(.text._ZN1a1g17h0123456789abcdefE)\n\
-               40 40 8 16 /lib/libc.a(dl-tls.o):(.text)\n";
-    let script = script(&ran(&sections(map), "0x30: nop\nIN:\n0x10: nop\n0x27: nop\n0x40: nop\n"));
-    let expected = "*/liba-*(\n  .text._ZN1a1f17h*\n)\n*/libc.a:dl-tls.o(\n  .text\n)\n*(";
-    assert!(script.contains(expected), "{script}");
+               40 40 8 16 /lib/libc.a(dl-tls.o):(.text)\n\
+               40 40 8 1 allocate_dtv\n";
+    let list = list(&ran(&sections(map), "0x30: nop\nIN:\n0x10: nop\n0x27: nop\n0x40: nop\n"));
+    assert!(list.ends_with("\nC:\n_start\nallocate_dtv\na:\n_ZN1a1f\n"), "{list}");
+}
+
+#[test]
+fn an_outdated_or_empty_list_fails() {
+    assert_eq!(
+        ["90 100\n", "5 100\n", "0 0\n", ""].map(|report| judge(report).is_ok()),
+        [true, false, false, false]
+    );
 }
