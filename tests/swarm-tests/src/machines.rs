@@ -75,6 +75,8 @@ pub fn install(node: &Node, id: &str, config: &serde_json::Value) {
         .filter_map(|it| Some((it["name"].as_str()?.strip_suffix(".service")?, it["contents"].as_str()?)));
     for (name, text) in SERVICES.into_iter().chain(own) {
         let text = text.replace("/usr/bin", &format!("{dir}/bin")).replace("[Service]", &settings);
+        // These daemons must not take the CPU from other tests.
+        let text = text.replace("\nNice=", "\n#Nice=");
         write(&format!("host/units/{name}.service"), text.as_bytes());
     }
     write("host/units/multi-user.target", b"[Unit]\n");
