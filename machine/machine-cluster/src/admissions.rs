@@ -80,10 +80,8 @@ impl Admissions {
         }
         // The first line of a certificate has its serial number.
         let has_ca = |roots: &String| ca.lines().nth(1).is_some_and(|line| roots.contains(line));
-        // A backup from the middle of a rotation also has the root that was dropped since.
-        let is_outdated =
-            |roots: &String| roots.matches("BEGIN CERTIFICATE").count() > 1 && self.0.contains_key(ROOTS);
-        let has_same_ca = restored.0.get(ROOTS).map(|roots| has_ca(roots) && !is_outdated(roots));
+        // A rotation that was under way in the backup is left to finish again: nodes may have begun to follow it.
+        let has_same_ca = restored.0.get(ROOTS).map(has_ca);
         if has_same_ca != Some(true) {
             // Without a record, the managers write a new one.
             writes.extend([RECORD, ROOTS].map(|key| (key.to_owned(), self.0.get(key).cloned())));
@@ -257,13 +255,6 @@ mod tests {
         let corrections = keys(&[(NODES, "ours", "")]).corrections(&restored, &[], CA);
         assert_eq!(corrections.former_machines, ["theirs"]);
         assert_eq!(corrections.writes[UPLOADER], None);
-    }
-
-    #[test]
-    fn a_backup_from_a_rotation_does_not_bring_back_the_old_root() {
-        let restored = keys(&[(ROOTS, "", &(CA.replace("OURS", "STOLEN") + CA))]);
-        let corrections = keys(&[(ROOTS, "", CA)]).corrections(&restored, &[], CA);
-        assert_eq!(corrections.writes[ROOTS].as_deref(), Some(CA));
     }
 
     #[test]

@@ -175,6 +175,10 @@ impl Follower {
         };
         let (mut own, is_rotating) = (self.keys.load()?, roots.len() > 1);
         if is_rotating || self.keys.is_rotating() {
+            // During a restore, the store may briefly show the rotation of another cluster.
+            let trusted = own.report().roots;
+            let is_ours = roots.iter().any(|root| trusted.contains(&swarm_node::fingerprint(root)));
+            ensure!(is_ours, "the store has none of this machine's root certificates");
             self.keys.set_rotating(true)?;
             own.roots = roots;
         }
