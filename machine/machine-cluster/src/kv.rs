@@ -347,7 +347,8 @@ impl Kv {
         let mut last = RequestError::NoFleet { cluster: self.name.clone() };
         let mut untried = self.machines.iter().filter_map(|(_, _, fleet)| fleet.as_deref());
         let limit = scaled(limit);
-        let delay = if method == Method::GET { scaled(HEDGE_DELAY) } else { limit };
+        // A change goes to the next member only when the last request has ended.
+        let delay = if method == Method::GET { scaled(HEDGE_DELAY) } else { limit * 2 };
         self.runtime.block_on(async {
             let mut pending = JoinSet::new();
             loop {
