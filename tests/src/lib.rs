@@ -32,8 +32,9 @@ pub use release::Release;
 use test_kit::{Observation, Wait};
 pub use web::Web;
 
-/// Tests run side by side, so none has the workstation to itself.
-const SMALL_MACHINES: [(&str, &str); 2] = [("QEMU_MEMORY", "1024"), ("QEMU_CPU_COUNT", "1")];
+/// Tests run side by side, so none has the workstation to itself. What else runs must not change a cluster's timeouts.
+const SMALL_MACHINES: [(&str, &str); 3] =
+    [("QEMU_MEMORY", "1024"), ("QEMU_CPU_COUNT", "1"), ("RMACHINE_OVERLOADED", "0")];
 
 /// Whether an [`eventually`] of this test has failed. nextest runs each test in a process of its own.
 static HAS_TIMED_OUT: AtomicBool = AtomicBool::new(false);

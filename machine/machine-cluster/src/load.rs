@@ -4,13 +4,26 @@
 
 use std::time::Duration;
 
+use machine_control::failure::Failure;
+
+const VARIABLE: &str = "RMACHINE_OVERLOADED";
 /// With more other threads than this for each CPU, an emulated member has little more than it needs while idle.
 const THREADS_PER_CPU: usize = 3;
 const SAMPLES: usize = 10;
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// Takes a second if it is, and no time if it is idle.
-pub(crate) fn is_overloaded() -> bool {
+/// As the user says, or else as measured.
+pub(crate) fn is_overloaded() -> Result<bool, Failure> {
+    match std::env::var_os(VARIABLE).unwrap_or_default().to_str() {
+        Some("") => Ok(measure()),
+        Some("0") => Ok(false),
+        Some("1") => Ok(true),
+        _ => Err(Failure::new(format!("{VARIABLE} must be 0 or 1")).code(Failure::CHECK_FAILED)),
+    }
+}
+
+/// Takes a second if it is overloaded, and no time if it is idle.
+fn measure() -> bool {
     for _ in 0..SAMPLES {
         if !workstation_os::runnable_threads_and_cpus().is_some_and(is_too_many) {
             return false;

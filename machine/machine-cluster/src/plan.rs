@@ -123,6 +123,7 @@ pub fn decide_with_workers(
     control_planes: usize,
 ) -> Result<Plan, Failure> {
     let names = &[managers, workers].concat();
+    let is_overloaded = crate::load::is_overloaded()?;
     let _lock = cluster::lock(context, &name)?;
     let known = cluster::find(context, &name)?;
     let is_new = known.is_none();
@@ -171,7 +172,6 @@ pub fn decide_with_workers(
     let initial = cluster.initial_members(&listed).len();
     keys::cluster_keys(context, &name)?;
     cluster::save(context, &cluster)?;
-    let is_overloaded = crate::load::is_overloaded();
     if is_overloaded {
         eprintln!(
             "({name}) this workstation is overloaded: the new machines get a longer `agent_ttl` in /etc/fleet/fleet.conf"

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use system_tests::{Cluster, Workstation, busybox, poll};
+use system_tests::{Cluster, Workstation, busybox, poll, ran};
 use test_kit::{Daemon, Wait};
 
 const MACHINES: [&str; 3] = ["a", "b", "c"];
@@ -77,7 +77,7 @@ fn until(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
 
 fn run(here: &Workstation, line: &str) -> Result<()> {
     let start = Instant::now();
-    let outcome = here.try_rmachine(&Vec::from_iter(line.split(' ')))?;
+    let outcome = ran(here.command(&Vec::from_iter(line.split(' '))).env_remove("RMACHINE_OVERLOADED"))?;
     eprintln!("{}==== {line}: {} s", outcome.stderr, start.elapsed().as_secs());
     ensure!(!outcome.stderr.contains("does not have a leader"), "`{line}` took a slow store for a lost one");
     outcome.stdout_if_ok(line).map(drop)

@@ -25,7 +25,7 @@ fn ours(dir: &Path, inputs: &Path) -> Result<Value> {
     let machines = Ours::new(Home::create(dir.to_owned(), inputs)?)?;
     let began = Instant::now();
     machines.home().sh(&format!(
-        r#"exec 2>&1; rmachine create --qemu-accel tcg --cluster bench a b c
+        r#"exec 2>&1; RMACHINE_OVERLOADED=0 rmachine create --timeout 300 --qemu-accel tcg --cluster bench a b c
         for name in a b c; do (eval "$(rmachine env --shell sh $name)"; {IMPORT}); done
         rmachine use a"#
     ))?;
