@@ -132,9 +132,11 @@ impl Demo {
 
     /// Waits until the cluster is healthy. The problems on the way there are shown only if it never is.
     fn show_health(&self) -> Result<()> {
+        let timeout = (self.timeout_seconds / 30).max(4).to_string();
+        let words = ["status", "--cluster", CLUSTER, "--timeout", &timeout];
         let mut shown = Vec::new();
         let outcome = self.eventually("the cluster is healthy", || {
-            let Ok(output) = self.command(&["status", "--cluster", CLUSTER]).output() else { return false };
+            let Ok(output) = self.command(&words).output() else { return false };
             shown = [output.stdout, output.stderr].concat();
             output.status.success()
         });

@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
 use system_tests::{Cluster, Workstation, busybox, poll, ran};
 use test_kit::{Daemon, Wait};
 
@@ -20,7 +21,7 @@ fn the_demo_runs_beside_busy_loops() -> Result<()> {
     let cluster = &Cluster { here: Workstation::new()?, name: "demo" };
     let here = &cluster.here;
     run(here, "create --timeout 900 --cluster demo a b c")?;
-    until("the cluster is healthy", || Ok(cluster.is_healthy()))?;
+    until("the cluster is healthy", || Ok(status(cluster)?["Healthy"] == true))?;
 
     let image = busybox(here.store())?;
     for machine in MACHINES {
@@ -28,8 +29,8 @@ fn the_demo_runs_beside_busy_loops() -> Result<()> {
     }
     ensure!(here.docker("a", &["run", "--rm", "localhost/busybox", "echo", "hello"])? == "hello\n");
     cluster.kvctl(&["--dial-timeout=20s", "--command-timeout=60s", "put", "greeting", "hello"])?;
-    cluster.fleetctl(&["submit", &cluster.unit_file("hello@.service", UNIT)?])?;
-    cluster.fleetctl(&["scale", "hello@", "3"])?;
+    cluster.fleetctl(&["--request-timeout=60", "submit", &cluster.unit_file("hello@.service", UNIT)?])?;
+    cluster.fleetctl(&["--request-timeout=60", "scale", "hello@", "3"])?;
     let stack = cluster.unit_file("stack.yml", STACK)?;
     here.docker("a", &["stack", "deploy", "--resolve-image=never", "-c", &stack, "shop"])?;
     all_runs_on(cluster, &MACHINES)?;
@@ -39,7 +40,7 @@ fn the_demo_runs_beside_busy_loops() -> Result<()> {
     run(here, "kill -f c")?;
     all_runs_on(cluster, &MACHINES[..2])?;
     run(here, "start --timeout 900 c")?;
-    until("the cluster has healed", || Ok(cluster.is_healthy()))?;
+    until("the cluster has healed", || Ok(status(cluster)?["Healthy"] == true))?;
     // The second would be refused while the first member's kv does not serve.
     run(here, "restart --timeout 900 b")?;
     run(here, "restart --timeout 900 c")?;
@@ -57,12 +58,26 @@ fn all_runs_on(cluster: &Cluster, machines: &[&str]) -> Result<()> {
         Ok(cluster.here.docker("a", &words)?.lines().filter(runs).count() == 4)
     })?;
     until("the units run", || {
-        let mut places = (1..=3).map(|number| cluster.machine_of(&format!("hello@{number}.service")));
-        Ok(places.all(|place| place.is_some_and(|name| machines.contains(&name.as_str()))))
+        let seen = status(cluster)?;
+        let all = |key: &str| seen[key].as_array().cloned().unwrap_or_default();
+        let mut hosts = all("Machines");
+        hosts.retain(|host| machines.iter().any(|name| host["Name"] == *name));
+        let runs = |unit: &&Value| {
+            unit["systemdActiveState"] == "active" && hosts.iter().any(|host| host["Id"] == unit["machineID"])
+        };
+        Ok(all("Units").iter().filter(runs).count() == 3)
     })?;
     until("the published port answers", || {
         Ok(cluster.here.rmachine(&["ssh", "a", "curl -fsS -m 60 http://127.0.0.1:8080/hostname"]).is_ok())
     })
+}
+
+fn status(cluster: &Cluster) -> Result<Value> {
+    let words = ["status", "--cluster", cluster.name, "--timeout", "30", "--format", "json"];
+    let outcome = cluster.here.try_rmachine(&words)?;
+    let seen: Value = serde_json::from_str(&outcome.stdout).context(outcome.stderr)?;
+    eprintln!("problems: {}", seen["Problems"]);
+    Ok(seen)
 }
 
 /// Unlike `eventually`, it fails with the first error.

@@ -30,6 +30,7 @@ use machine_types::MachineName;
 
 /// Repairs take up to four plans, and a new machine may differ from the file in what only then can be observed.
 const MAX_PLANS: usize = 8;
+const DEFAULT_TIMEOUT: u32 = 600;
 
 /// Flags of `apply`.
 #[derive(Debug, Args)]
@@ -51,7 +52,7 @@ pub(crate) struct Apply {
     #[arg(long)]
     machines_only: bool,
     /// Seconds to wait for each stack, unit, start, upgrade or change of role
-    #[arg(long, default_value_t = 600, value_name = "SECONDS")]
+    #[arg(long, default_value_t = DEFAULT_TIMEOUT, value_name = "SECONDS")]
     timeout: u32,
     /// Print the JSON Schema of the file, for editors
     #[arg(long, exclusive = true)]
@@ -75,6 +76,9 @@ pub(crate) fn run(context: &Context, args: &Apply) -> Result<ExitCode, Failure> 
     let input = &Input::read(&args.file)?;
     let cluster = &input.file.name;
     let run = Run { context, args, input, cluster, timeout: Duration::from_secs(args.timeout.into()) };
+    if args.timeout > DEFAULT_TIMEOUT {
+        scaled_timeout::set(run.timeout);
+    }
     let _lock = if args.dry_run { None } else { Some(lock(context, cluster)?) };
     let mut done = Vec::new();
     for _ in 0..MAX_PLANS {

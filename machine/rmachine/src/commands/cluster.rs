@@ -200,6 +200,12 @@ impl Action {
 }
 
 pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Failure> {
+    if let Action::Kubernetes(Kubernetes { timeout, .. }) | Action::Rotate(Rotate { timeout, .. }) =
+        &args.action
+        && *timeout > kubernetes::setup::STEP_TIMEOUT.as_secs()
+    {
+        scaled_timeout::set(Duration::from_secs(*timeout));
+    }
     let exclusive = args.action.exclusive();
     let _turn = exclusive.map(|(name, command)| turn::take(context, name, command)).transpose()?;
     let _keys = exclusive.map(|(name, _)| kubernetes::borrowed::keys(context, name));

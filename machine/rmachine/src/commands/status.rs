@@ -39,11 +39,18 @@ pub(crate) struct Status {
     /// Print a cluster's status as json
     #[arg(long, value_name = "json", requires = "cluster")]
     format: Option<String>,
+    /// Seconds that a daemon may take to answer
+    #[arg(long, default_value_t = ANSWER_SECONDS, value_name = "SECONDS")]
+    #[arg(value_parser = clap::value_parser!(u32).range(i64::from(ANSWER_SECONDS)..))]
+    timeout: u32,
 }
 
+/// What reads of kv, fleet and the engine have before they are scaled.
+const ANSWER_SECONDS: u32 = 4;
 const LIMIT: Duration = Duration::from_secs(10);
 
 pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure> {
+    scaled_timeout::set(scaled_timeout::DEFAULT * args.timeout / ANSWER_SECONDS);
     let Some(name) = &args.cluster else {
         let name = name_or_default(context, args.name.as_ref())?;
         let machine = Machine::load(context, &name)?;

@@ -219,7 +219,8 @@ impl Create {
     }
 
     pub(crate) fn ready_limit(&self) -> Duration {
-        Duration::from_secs(self.timeout)
+        // `apply` may have raised the timeout of the whole command.
+        scaled_timeout::scaled(Duration::from_secs(self.timeout))
     }
 
     /// The names, or what is wrong with the flags alone.
