@@ -114,7 +114,8 @@ impl Demo {
         progress.stage("a stack: three web replicas and a cache", || self.deploy_stack())?;
         progress.stage("one machine killed: its unit and its tasks move", || {
             let client = self.start_client()?;
-            self.rmachine(&["kill", MACHINES[2]])?;
+            // A member that answers late would count as missing from the majority.
+            self.rmachine(&["kill", "-f", MACHINES[2]])?;
             let began = Instant::now();
             self.eventually("its instance runs elsewhere", || {
                 self.running().is_ok_and(|on| on.len() == 3 && !on.iter().any(|name| name == MACHINES[2]))
@@ -130,13 +131,16 @@ impl Demo {
         progress.stage("a bare machine joins over the network", || self.bare_machine())
     }
 
+    fn status(&self) -> Command {
+        let timeout = (self.timeout_seconds / 30).max(4).to_string();
+        self.command(&["status", "--cluster", CLUSTER, "--timeout", &timeout])
+    }
+
     /// Waits until the cluster is healthy. The problems on the way there are shown only if it never is.
     fn show_health(&self) -> Result<()> {
-        let timeout = (self.timeout_seconds / 30).max(4).to_string();
-        let words = ["status", "--cluster", CLUSTER, "--timeout", &timeout];
         let mut shown = Vec::new();
         let outcome = self.eventually("the cluster is healthy", || {
-            let Ok(output) = self.command(&words).output() else { return false };
+            let Ok(output) = self.status().output() else { return false };
             shown = [output.stdout, output.stderr].concat();
             output.status.success()
         });
@@ -182,7 +186,8 @@ impl Demo {
 
     /// The machines that instances of the unit are active on.
     fn running(&self) -> Result<Vec<String>> {
-        let mut command = self.command(&["status", "--cluster", CLUSTER, "--format", "json"]);
+        let mut command = self.status();
+        command.args(["--format", "json"]);
         // It ends with 1 while anything is wrong, and tells all the same.
         let output = command.stderr(Stdio::null()).output().context("no rmachine")?;
         let seen: serde_json::Value = serde_json::from_slice(&output.stdout).context("no status")?;

@@ -13,6 +13,7 @@ use machine_control::machine::Machine;
 use machine_control::tasks::runtime;
 use machine_pki::Certificate;
 use machine_types::MachineName;
+use scaled_timeout::scaled;
 use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 
@@ -99,9 +100,9 @@ impl<'a> Applications<'a> {
         let (mut stored, revoked) = self.call(async |client| {
             let read =
                 async { Ok((client.get_prefix(RECORDS).await?.kvs, client.get_prefix(REVOKED).await?.kvs)) };
-            tokio::time::timeout(READ_TIMEOUT, read)
+            tokio::time::timeout(scaled(READ_TIMEOUT), read)
                 .await
-                .map_err(|_| kv_client::Error::Timeout(READ_TIMEOUT))?
+                .map_err(|_| kv_client::Error::Timeout(scaled(READ_TIMEOUT)))?
         })?;
         let revoked: BTreeSet<&[u8]> = revoked.iter().map(|pair| &pair.key[REVOKED.len()..]).collect();
         stored.sort_by_key(|pair| pair.create_revision);
