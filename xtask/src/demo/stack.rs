@@ -15,6 +15,8 @@ use crate::prerequisites::Need;
 
 const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// For those that must succeed before the demo goes on.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Ends when it is dropped.
 pub(super) struct Client {
@@ -51,13 +53,13 @@ impl Demo {
             return Ok(None);
         }
         self.eventually("the published port answers", || {
-            self.published().is_ok_and(|it| (0..3).all(|_| request(it)))
+            self.published().is_ok_and(|it| (0..3).all(|_| request(it, FIRST_REQUEST_TIMEOUT)))
         })?;
         let (address, (stop, stopped)) = (self.published()?, mpsc::channel());
         let requests = std::thread::spawn(move || {
             let (start, mut requests) = (Instant::now(), Vec::new());
             while stopped.recv_timeout(REQUEST_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                requests.push((start.elapsed(), request(address)));
+                requests.push((start.elapsed(), request(address, REQUEST_TIMEOUT)));
             }
             requests
         });
@@ -104,10 +106,10 @@ impl Demo {
     }
 }
 
-fn request(address: SocketAddr) -> bool {
+fn request(address: SocketAddr, timeout: Duration) -> bool {
     let mut status = [0; 12];
-    let exchanged = TcpStream::connect_timeout(&address, REQUEST_TIMEOUT).and_then(|mut stream| {
-        stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+    let exchanged = TcpStream::connect_timeout(&address, timeout).and_then(|mut stream| {
+        stream.set_read_timeout(Some(timeout))?;
         stream.write_all(b"GET /hostname HTTP/1.0\r\n\r\n")?;
         stream.read_exact(&mut status)
     });
