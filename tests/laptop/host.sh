@@ -106,7 +106,7 @@ root_workstation() {
         -addext subjectAltName=IP:$LAN -addext basicConstraints=critical,CA:TRUE -keyout /run/tls.key -out /run/tls.crt
 }
 
-# Two registries, a server on a low port, and the Docker that the user comes from.
+# Two registries, servers on low ports, and the Docker that the user comes from.
 root_servers() {
     local common='version: 0.1, log: {level: error}, storage: {inmemory: {}}'
     echo "{$common, http: {addr: '127.0.0.1:5001'}}" > /run/plain.yml
@@ -114,6 +114,7 @@ root_servers() {
     $TIED docker-registry serve /run/plain.yml &
     $TIED docker-registry serve /run/tls.yml &
     native 81
+    $TIED busybox httpd -f -p 127.0.0.53:82 -h /run/site &
     $TIED unshare -n dockerd -H $OTHER -G "$(stat -c %g .)" --data-root /run/other/root -s vfs --bridge none \
         --iptables=false --cgroup-parent "rmtest-$$" &
     wait
@@ -241,6 +242,8 @@ modules() {
 low_ports() {
     says 'sudo sysctl net.ipv4.ip_unprivileged_port_start=80' run -p 80:80 -p 8080:8080 app true
     fails 'address already in use' run -p 81:80 app true
+    fails 'address already in use' run -p 127.0.0.1:81:80 app true
+    says 'opens at 127.0.0.1:8082' run -p 82:80 app true
 }
 
 lan_closed() {

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::time::Duration;
 
 use machine_core::driver::Protocol;
 use machine_core::published::{Binding, Bindings, MachinePort};
@@ -12,6 +13,8 @@ use super::front::{LOCALHOST, probe};
 
 /// They must fit into a command line.
 const MAX_LISTED: usize = 4096;
+/// On the loopback, only a server with a full backlog takes any time.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The error for the first port that something other than the machine has.
 pub(crate) fn conflict(
@@ -45,15 +48,24 @@ pub(crate) fn addresses((port, only_at): Binding, is_on_lan: bool) -> impl Itera
     addresses.into_iter().map(move |address| SocketAddr::new(address, port.port))
 }
 
-fn taken_address(binding @ (port, only_at): Binding, is_on_lan: bool) -> Option<SocketAddr> {
+fn taken_address(binding @ (port, _): Binding, is_on_lan: bool) -> Option<SocketAddr> {
     addresses(binding, is_on_lan).find(|address| {
         match probe(port.protocol, *address).map_err(|it| it.kind()) {
             Err(ErrorKind::AddrInUse) => true,
             // For a low port, that error hides the other.
-            Err(ErrorKind::PermissionDenied) if only_at.is_none() && port.protocol == Protocol::Tcp => {
-                workstation_os::listening_ports().contains(&port.port)
-            }
+            Err(ErrorKind::PermissionDenied) if port.protocol == Protocol::Tcp => is_served(*address),
             _ => false,
         }
     })
+}
+
+/// Whether a client of this address reaches a server. One on another address, like systemd's resolver, does not count.
+fn is_served(address: SocketAddr) -> bool {
+    if !workstation_os::listening_ports().contains(&address.port()) {
+        return false;
+    }
+    match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
+        Ok(_) => true,
+        Err(error) => error.kind() == ErrorKind::TimedOut,
+    }
 }
