@@ -12,13 +12,18 @@ use std::path::Path;
 /// One of the two cannot be written.
 pub fn keep_zone(etc: &Path) -> io::Result<()> {
     let (link, text) = (etc.join("localtime"), etc.join("timezone"));
-    if fs::symlink_metadata(&link).is_err() {
+    let is_chosen = fs::symlink_metadata(&link).is_ok();
+    if !is_chosen {
         symlink("../usr/share/zoneinfo/UTC", &link)?;
     }
     if fs::symlink_metadata(&text).is_err() {
         let target = fs::read_link(&link).unwrap_or_default();
         let name = target.to_str().and_then(|target| target.split_once("zoneinfo/")).map(|(_, name)| name);
-        let name = name.filter(|name| !name.is_empty() && *name != "UTC").unwrap_or("Etc/UTC");
+        // Only the default has a name that differs from its link, which tells it from a config's UTC.
+        let name = match name {
+            Some(name) if is_chosen && !name.is_empty() => name,
+            _ => "Etc/UTC",
+        };
         fs::write(text, format!("{name}\n"))?;
     }
     Ok(())

@@ -17,7 +17,7 @@ pub(super) fn follow(etc: &Path, zone: &str) -> io::Result<()> {
     let link = etc.join("localtime");
     let has_zone = |name: &str| fs::read_link(&link).is_ok_and(|it| it == Path::new(ZONES).join(name));
     let read = |file: &str| fs::read_to_string(etc.join(file)).unwrap_or_default();
-    // `timedatectl` writes the same name in both places.
+    // A config and `timedatectl` leave the same name in both places.
     let is_inherited =
         if has_zone("UTC") { read("timezone") == "Etc/UTC\n" } else { has_zone(&read(INHERITED)) };
     if has_zone(zone) || !is_inherited {
@@ -30,11 +30,13 @@ pub(super) fn follow(etc: &Path, zone: &str) -> io::Result<()> {
             "see `timedatectl list-timezones` for the known ones",
         ));
     }
-    // In this order, the next boot completes a change that was interrupted.
+    // In this order, an interruption never leaves a name that contradicts the link.
     fs::remove_file(etc.join("timezone"))?;
     fs::remove_file(&link)?;
     replace_file::replace(&etc.join(INHERITED), zone, 0o644, Durability::OldOrNew)?;
-    symlink(target, &link)?;
+    if zone != "UTC" {
+        symlink(target, &link)?;
+    }
     hostos_timesync::keep_zone(etc)
 }
 
@@ -59,7 +61,8 @@ fn the_zone_follows_the_workstation_until_the_machine_has_its_own() {
     for own in ["UTC", "Cuba"] {
         fs::remove_file(etc.join("localtime")).unwrap();
         symlink(Path::new(ZONES).join(own), etc.join("localtime")).unwrap();
-        fs::write(etc.join("timezone"), format!("{own}\n")).unwrap();
+        fs::remove_file(etc.join("timezone")).unwrap();
+        hostos_timesync::keep_zone(&etc).unwrap();
         assert_eq!(after("Japan"), format!("{own}\n{own}"));
     }
 }
