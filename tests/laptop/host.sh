@@ -227,7 +227,7 @@ socket_group() {
     group=$(stat -c %g .rmachine/machines/dev/docker.sock)
     says 'CONTAINER ID' with_client -u 1000 --group-add "$group" app /docker ps
     says 'CONTAINER ID' with_client -u 1000:0 app /docker ps
-    fails 'ermission denied' with_client -u 1000:1000 app /docker ps
+    fails 'Cannot connect' with_client -u 1000:1000 app /docker ps
 }
 
 modules() {
