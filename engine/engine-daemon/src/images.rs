@@ -120,10 +120,24 @@ impl Daemon {
         quiet: bool,
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'_, Result<()>> {
+        self.load_images_protecting(archive, platform, None, quiet, sink)
+    }
+
+    /// The same, with the limits of [`Store::load_protecting`].
+    pub fn load_images_protecting(
+        &self,
+        archive: PipeReader,
+        platform: Option<Platform>,
+        protected: Option<Vec<String>>,
+        quiet: bool,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let lease = self.store.lease();
             let (store, reporter) = (Store::clone(&lease), sink.clone());
-            let work = move || store.load_for(archive, platform, quiet, &*reporter).map_err(Error::from);
+            let work = move || {
+                store.load_protecting(archive, platform, protected, quiet, &*reporter).map_err(Error::from)
+            };
             match tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(e.to_string()))? {
                 Ok(ids) => {
                     for id in ids {

@@ -118,9 +118,12 @@ impl Acceptor {
             anew.mark_changed();
         }
         while let Some((first, others)) = chain.as_deref().and_then(<[_]>::split_first) {
+            // The access of a cluster's user ends with its certificate.
+            let is_user = net_tls::common_name(first).is_some_and(|name| name.starts_with("user "));
             tokio::select! {
                 changed = anew.changed() => if changed.is_err() { break },
                 () = expiry(application.as_ref()) => return,
+                () = tokio::time::sleep(Duration::from_secs(5)), if is_user => {}
             }
             let verifier = self.loaded.lock().unwrap_or_else(PoisonError::into_inner).tls.verifier.clone();
             if verifier.is_some_and(|it| it.verify_client_cert(first, others, UnixTime::now()).is_err()) {

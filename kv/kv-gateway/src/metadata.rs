@@ -11,6 +11,7 @@ use prost_reflect::MethodDescriptor;
 
 pub(super) struct Metadata {
     headers: HeaderMap,
+    user: Option<kv_member::audit::ClusterUser>,
     restrictions: Option<Restrictions>,
     pub(super) timeout: Option<Duration>,
 }
@@ -35,7 +36,12 @@ impl Metadata {
             let text = String::from_utf8_lossy(value.as_bytes());
             timeout(&text).ok_or_else(|| format!("invalid grpc-timeout: {text}"))
         });
-        Ok(Self { headers, restrictions: request.extensions().get().cloned(), timeout: timeout.transpose()? })
+        Ok(Self {
+            headers,
+            user: request.extensions().get().cloned(),
+            restrictions: request.extensions().get().cloned(),
+            timeout: timeout.transpose()?,
+        })
     }
 
     pub(super) fn request<B>(self, method: &MethodDescriptor, body: B) -> Request<B> {
@@ -45,6 +51,9 @@ impl Metadata {
         *request.headers_mut() = self.headers;
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
+        if let Some(user) = self.user {
+            request.extensions_mut().insert(user);
+        }
         if let Some(restrictions) = self.restrictions {
             request.extensions_mut().insert(restrictions);
         }

@@ -82,6 +82,11 @@ pub trait Handler: Clone + Send + Sync + 'static {
         self
     }
 
+    /// Itself for a TLS connection from this address. It follows [`Handler::known_as`].
+    fn called_from(self, _address: SocketAddr) -> Self {
+        self
+    }
+
     /// Itself for a connection whose client showed this certificate; nothing if that client is not served here.
     fn for_holder_of(self, _certificate: &CertificateDer<'_>) -> Option<Self> {
         Some(self)
@@ -296,6 +301,7 @@ async fn serve_tls<H: Handler>(
             let name = chain.as_deref().and_then(|chain| common_name(chain.first()?));
             let handler = handler.over_tls();
             let handler = name.map_or(handler.clone(), |name| handler.known_as(&name));
+            let handler = from.map_or(handler.clone(), |from| handler.called_from(from));
             let certificate = chain.as_deref().and_then(<[_]>::first);
             if let Some((certificate, from)) = certificate.zip(from)
                 && !handler.admits(certificate, from).await

@@ -18,7 +18,7 @@ use rand::{Rng as _, distr::Alphanumeric};
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Status};
 
-use crate::{Core, grpc::refused};
+use crate::{Core, audit::ClusterUser, grpc::refused};
 
 /// Headers that a token comes in: of gRPC clients, and of those of the gateway.
 const HEADERS: [&str; 2] = ["token", "authorization"];
@@ -36,6 +36,7 @@ pub struct Credentials {
     token: Option<String>,
     name: Option<CommonName>,
     restrictions: Option<Restrictions>,
+    cluster_user: Option<ClusterUser>,
 }
 
 impl Credentials {
@@ -45,6 +46,7 @@ impl Credentials {
         Self {
             token: token.map(|token| token.strip_prefix("Bearer ").unwrap_or(token).to_owned()),
             name: request.extensions().get().cloned(),
+            cluster_user: request.extensions().get().cloned(),
             restrictions: request.extensions().get().cloned(),
         }
     }
@@ -55,6 +57,7 @@ impl Credentials {
             token: None,
             name: Some(CommonName(name.into())).filter(|_| !name.is_empty()),
             restrictions: None,
+            cluster_user: None,
         }
     }
 
@@ -201,6 +204,9 @@ impl Core {
             // The list of a lease's keys must not be stale.
             let view = self.view(!matches!(op, op::Op::LeaseRevoke(_))).await?;
             credentials.within(|restriction| credentials.rights(&view, restriction).operation(&op))?;
+        }
+        if let Some(user) = &credentials.cluster_user {
+            user.report_keys(&op);
         }
         // Authentication is usually off, and then the state need not be read.
         match (&credentials.token, &credentials.name) {

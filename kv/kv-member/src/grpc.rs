@@ -30,7 +30,7 @@ use kv_raft::BoxFuture;
 use tonic::{Status, service::Routes};
 use tower_service::Service as _;
 
-use crate::Core;
+use crate::{Core, audit::ClusterUser};
 
 pub use methods::ROUTES;
 
@@ -96,6 +96,7 @@ impl Services {
         let span = self.core.tracer.as_ref().and_then(|tracer| tracer.begin(path, request.headers()));
         let counted = self.core.metrics.calls.begin(path, request.headers()).map(|call| call.traced(span));
         guard::delay_early_login(&self.core, path).await;
+        let audited = request.extensions().get::<ClusterUser>().map(|user| (user.clone(), path.to_owned()));
         let is_watch = path == "/etcdserverpb.Watch/Watch";
         let checked = guard::check(&self.core, path, request.headers());
         let has_old_codes = guard::has_codes_of_3_5(request.headers());
@@ -114,6 +115,9 @@ impl Services {
                 }
             }
         };
+        if let Some((user, path)) = audited {
+            user.report_call(&path, response.headers());
+        }
         if has_old_codes {
             guard::refuse_as_learner_of_3_5(response.headers_mut());
         }

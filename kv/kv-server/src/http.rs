@@ -17,7 +17,9 @@ use kv_listener::{
     Body, Handler, Lines, ListenError, PLAIN, browser, full, grpc, is_grpc, method_not_allowed, not_found,
     reply,
 };
-use kv_member::{Core, callers::CommonName, corruption, grpc::Services, metrics, peer::PeerService};
+use kv_member::{
+    Core, audit::ClusterUser, callers::CommonName, corruption, grpc::Services, metrics, peer::PeerService,
+};
 use rustls::pki_types::CertificateDer;
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -39,6 +41,7 @@ pub(crate) struct ClientPort {
     gateway: Option<Arc<Gateway>>,
     /// Whom the connection's certificate names, where that is the user.
     name: Option<CommonName>,
+    user: Option<ClusterUser>,
     restrictions: Option<Restrictions>,
     is_tls: bool,
     serves: Serves,
@@ -64,6 +67,7 @@ pub(crate) async fn listen(core: &Arc<Core>, tasks: &mut JoinSet<()>) -> Result<
         services,
         gateway,
         name: None,
+        user: None,
         restrictions: None,
         is_tls: false,
         serves,
@@ -87,6 +91,10 @@ impl Handler for ClientPort {
         Self { name: is_user.then(|| CommonName(name.into())), ..self }
     }
 
+    fn called_from(self, address: SocketAddr) -> Self {
+        Self { user: self.name.as_ref().and_then(|name| ClusterUser::of(&name.0, address.ip())), ..self }
+    }
+
     fn for_holder_of(self, certificate: &CertificateDer<'_>) -> Option<Self> {
         Some(Self { restrictions: self.core.config.cert_rules.restrict(certificate), ..self })
     }
@@ -97,6 +105,9 @@ impl Handler for ClientPort {
         }
         if let Some(name) = &self.name {
             request.extensions_mut().insert(name.clone());
+        }
+        if let Some(user) = &self.user {
+            request.extensions_mut().insert(user.clone());
         }
         if is_grpc(&request) && self.serves != Serves::Http {
             return self.services.clone().serve(request);
@@ -157,13 +168,22 @@ async fn plain_or_api(
     {
         return answer;
     }
+    let user = request.extensions().get::<ClusterUser>().cloned();
+    let method = request.method().clone();
     let most = core.config.max_request_bytes.saturating_mul(2);
     let request = match kv_v2::BufferedRequest::read(request, most, is_tls).await {
         Ok(request) => request,
         Err(error) => return error,
     };
     if core.config.enable_v2 && kv_v2::serves(&path) {
-        return kv_v2::answer(core, request).await;
+        let response = kv_v2::answer(core, request).await;
+        let is_refused = matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+        if let Some(user) = user
+            && (is_refused || !method.is_safe())
+        {
+            user.report(&format!("{method} {path}"), if is_refused { "the store forbids it" } else { "" });
+        }
+        return response;
     }
     not_found()
 }

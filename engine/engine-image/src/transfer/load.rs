@@ -27,6 +27,8 @@ use crate::store::{LayerHold, Store};
 const LARGEST_JSON: u64 = 8 << 20;
 /// All JSON members together.
 const LARGEST_SUM: usize = 64 << 20;
+/// How many digits of an id `docker images` shows.
+const SHORT_ID: usize = 12;
 
 /// What passed so far.
 #[derive(Default)]
@@ -41,6 +43,8 @@ pub(super) struct Parts {
     pub links: HashMap<PathBuf, PathBuf>,
     /// Images for other platforms are skipped.
     pub platform: Option<Platform>,
+    /// See [`Store::load_protecting`].
+    protected: Option<Vec<String>>,
 }
 
 #[derive(Deserialize)]
@@ -69,8 +73,21 @@ impl Store {
         quiet: bool,
         sink: &dyn Sink,
     ) -> Result<Vec<ImageId>> {
+        self.load_protecting(archive, platform, None, quiet, sink)
+    }
+
+    /// [`Store::load_for`]. With `protected`, the archive is not trusted: it sets no name whose last part is listed, none that
+    /// passes for a digest or an id, and none that was pulled from a registry.
+    pub fn load_protecting(
+        &self,
+        archive: impl BufRead + Send,
+        platform: Option<Platform>,
+        protected: Option<Vec<String>>,
+        quiet: bool,
+        sink: &dyn Sink,
+    ) -> Result<Vec<ImageId>> {
         let (_, archive) = archive::decompress(archive).map_err(ImageError::stream(NO_TAR))?;
-        let mut parts = Parts { platform, ..Parts::default() };
+        let mut parts = Parts { platform, protected, ..Parts::default() };
         let mut reader = Reader::new(archive, NoWatch);
         let failed = || ImageError::stream(NO_TAR);
         let mut sum = 0;
@@ -167,7 +184,7 @@ impl Store {
         let layers = item.layers.as_deref().unwrap_or_default();
         let id = self.add_loaded(config, layers, parts, quiet, sink)?;
         let tags = item.repo_tags.as_deref().unwrap_or_default();
-        self.tag_loaded(&id, tags, sink)?;
+        self.tag_loaded(&id, tags, parts, sink)?;
         Ok(id)
     }
 
@@ -208,9 +225,42 @@ impl Store {
         Ok(self.add_image(config.to_vec(), None)?.id)
     }
 
-    pub(super) fn tag_loaded(&self, id: &ImageId, tags: &[String], sink: &dyn Sink) -> Result<()> {
+    fn check_unprotected(&self, id: &ImageId, reference: &Reference, protected: &[String]) -> Result<()> {
+        let present = self.resolve(reference);
+        if present == Some(*id) {
+            return Ok(());
+        }
+        let name = reference.familiar_name();
+        let last_part = name.rsplit('/').next().unwrap_or_default();
+        let is_like_id =
+            name == "sha256" || (name.len() >= SHORT_ID && name.bytes().all(|it| it.is_ascii_hexdigit()));
+        let digests = present.map(|present| self.digests_of(&present)).unwrap_or_default();
+        let reason = if is_like_id || reference.digest().is_some() {
+            "which passes for a digest or an id".to_owned()
+        } else if protected.iter().any(|it| it == last_part) {
+            format!("since a unit or a container with access to a host uses the name `{last_part}`")
+        } else if digests.iter().any(|digest| digest.starts_with(&format!("{name}@"))) {
+            "which this machine has from its registry".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(ImageError::Conflict(format!(
+            "the role `deploy` does not allow the tag {reference}, {reason}: that needs the role `admin`"
+        )))
+    }
+
+    pub(super) fn tag_loaded(
+        &self,
+        id: &ImageId,
+        tags: &[String],
+        parts: &Parts,
+        sink: &dyn Sink,
+    ) -> Result<()> {
         for tag in tags {
             let reference = Reference::parse(tag)?.with_default_tag();
+            if let Some(protected) = &parts.protected {
+                self.check_unprotected(id, &reference, protected)?;
+            }
             if let Some(old) = self.resolve(&reference).filter(|old| old != id) {
                 let line = format!(
                     "The image {reference} already exists, renaming the old one with ID {old} to empty string\n"

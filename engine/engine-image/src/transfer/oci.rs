@@ -63,7 +63,7 @@ impl Store {
                 continue;
             }
             if let Some(id) = self.load_manifest(descriptor, parts, quiet, sink, 0)? {
-                self.tag_loaded(&id, &names, sink)?;
+                self.tag_loaded(&id, &names, parts, sink)?;
                 loaded.push(id);
             }
         }

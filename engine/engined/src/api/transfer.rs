@@ -43,13 +43,14 @@ pub(super) async fn body_pipe(call: &mut Call<'_>) -> Result<engine_image::pipe:
 pub(super) async fn load(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let quiet = call.query.flag_or("quiet", true);
     let platform = call.platform("platform")?;
+    // fleetd adds this for a cluster's user who is not an administrator.
+    let protected: Option<Vec<String>> =
+        call.ex.head.header("x-protected-images").map(|names| names.split(',').map(str::to_owned).collect());
     let archive = body_pipe(call).await?;
     let d = d.clone();
-    progress::stream(
-        call,
-        false,
-        |sink| async move { Ok(d.load_images(archive, platform, quiet, sink).await?) },
-    )
+    progress::stream(call, false, |sink| async move {
+        Ok(d.load_images_protecting(archive, platform, protected, quiet, sink).await?)
+    })
     .await
 }
 

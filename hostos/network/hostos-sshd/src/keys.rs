@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::IpAddr;
+use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ use crate::rights::{self, Rights};
 /// More than this is not a list of keys.
 const LARGEST: u64 = 1024 * 1024;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// fleetd takes datagrams of four lines here: user, address, action and refusal.
+const AUDIT_SOCKET: &str = "/run/fleet-audit.sock";
 
 /// A line that fleetd keeps for a user of the cluster. It ends with `ID rmachine-user=NAME`. Unlike other lines, it takes
 /// its open connections with it when it is removed.
@@ -31,6 +34,18 @@ impl UserLine {
         let mut words = line.split_whitespace();
         let name = words.next_back()?.strip_prefix("rmachine-user=")?.to_owned();
         Some(Self { path: path.to_owned(), id: words.next_back()?.to_owned(), name })
+    }
+
+    /// Adds a login to the cluster's audit log. It does not wait, since an administrator may come to repair fleetd.
+    pub(crate) fn report_login(&self, account: &str, peer: IpAddr) {
+        let message = format!("{}\n{}\nssh: log in as {account}\n", self.name, peer.to_canonical());
+        let sent = UnixDatagram::unbound().and_then(|socket| {
+            socket.set_nonblocking(true)?;
+            socket.send_to(message.as_bytes(), AUDIT_SOCKET)
+        });
+        if let Err(error) = sent {
+            tracing::warn!(cluster_user = self.name, %error, "login is not in the audit log");
+        }
     }
 
     pub(crate) async fn until_removed(&self) {

@@ -112,6 +112,9 @@ impl Connection {
         let ca = credential.certificate.map(|it| it.signature_key().fingerprint(HashAlg::Sha256).to_string());
         let cluster_user = login.cluster_user().map(|line| line.name.as_str());
         info!(user, peer = %self.ends.client, id, serial, ca, cluster_user, "logged in");
+        if let Some(line) = login.cluster_user() {
+            line.report_login(user, self.ends.client.ip());
+        }
         // russh verifies the signature, but neither checks its flags nor passes them on.
         if crate::keys::is_fido(credential.algorithm) && login.needs_touch() {
             warn!(user, "this server cannot check whether the FIDO key was touched");

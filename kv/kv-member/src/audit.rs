@@ -1,0 +1,91 @@
+//! Reports what the users of an rmachine cluster change or are refused to this machine's fleetd, which keeps the audit log.
+//!
+//! A report is one datagram with four lines: user, address, action and refusal. It names keys, but no values. No call waits for
+//! it, and other clients cause none.
+
+use std::{net::IpAddr, os::unix::net::UnixDatagram, sync::Arc};
+
+use kv_api::{
+    etcdserverpb::{DeleteRangeRequest, TxnRequest, request_op::Request},
+    internal::op::Op,
+};
+use tonic::{Code, Status};
+
+const SOCKET: &str = "/run/fleet-audit.sock";
+/// The log keeps no more characters of a text.
+const LONGEST_TEXT: usize = 200;
+/// The methods that change something other than keys, or copy the whole store.
+const REPORTED_METHODS: &str = "Compact LeaseRevoke MemberAdd MemberRemove MemberUpdate MemberPromote Defragment Snapshot \
+    MoveLeader Downgrade AuthEnable AuthDisable UserAdd UserDelete UserChangePassword UserGrantRole UserRevokeRole RoleAdd \
+    RoleDelete RoleGrantPermission RoleRevokePermission";
+
+/// The user on a connection. It goes along with the requests.
+#[derive(Clone, Debug)]
+pub struct ClusterUser {
+    name: Arc<str>,
+    address: IpAddr,
+}
+
+impl ClusterUser {
+    /// `None` unless the common name is that of a user's certificate.
+    pub fn of(common_name: &str, address: IpAddr) -> Option<Self> {
+        Some(Self { name: common_name.strip_prefix("user ")?.into(), address: address.to_canonical() })
+    }
+
+    /// The refusal is empty for a request that was admitted.
+    pub fn report(&self, action: &str, refusal: &str) {
+        let [action, refusal] =
+            [action, refusal].map(|text| String::from_iter(text.escape_debug().take(LONGEST_TEXT)));
+        let message = format!("{}\n{}\nstore: {action}\n{refusal}", self.name, self.address);
+        let sent = UnixDatagram::unbound().and_then(|socket| {
+            socket.set_nonblocking(true)?;
+            socket.send_to(message.as_bytes(), SOCKET)
+        });
+        if let Err(error) = sent {
+            tracing::info!(user = &*self.name, action, refusal, %error, "request is not in the audit log");
+        }
+    }
+
+    /// For a gRPC call that has been answered with these headers.
+    pub(crate) fn report_call(&self, path: &str, response: &http::HeaderMap) {
+        let method = path.rsplit('/').next().unwrap_or_default();
+        match Status::from_header_map(response) {
+            Some(status) if status.code() == Code::PermissionDenied => self.report(method, status.message()),
+            _ if REPORTED_METHODS.split(' ').any(|it| it == method) => self.report(method, ""),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn report_keys(&self, op: &Op) {
+        match op {
+            Op::Put(request) => self.report(&put(&request.key), ""),
+            Op::DeleteRange(request) => self.report(&deletion(request), ""),
+            Op::Txn(request) => self.report(&transaction(request), ""),
+            _ => {}
+        }
+    }
+}
+
+fn put(key: &[u8]) -> String {
+    format!("put {}", String::from_utf8_lossy(key))
+}
+
+fn deletion(request: &DeleteRangeRequest) -> String {
+    let key = String::from_utf8_lossy(&request.key);
+    if request.range_end.is_empty() {
+        return format!("delete {key}");
+    }
+    format!("delete {key} up to {}", String::from_utf8_lossy(&request.range_end))
+}
+
+/// The writes of both branches.
+fn transaction(request: &TxnRequest) -> String {
+    let writes =
+        request.success.iter().chain(&request.failure).filter_map(|op| match op.request.as_ref()? {
+            Request::RequestPut(request) => Some(put(&request.key)),
+            Request::RequestDeleteRange(request) => Some(deletion(request)),
+            Request::RequestTxn(request) => Some(transaction(request)),
+            Request::RequestRange(_) => None,
+        });
+    format!("txn ({})", Vec::from_iter(writes).join(", "))
+}
