@@ -1,6 +1,8 @@
 //! Keys that are closed to a caller whatever its user may do: ranges, and the exceptions within them. A restricted
 //! caller does not administer the cluster either. What a [`Rights`] of users grants comes on top of this.
 
+use std::{io, sync::OnceLock};
+
 use bytes::Bytes;
 use kv_api::{KeyRange, authpb::permission::Type, prefix_end};
 
@@ -56,26 +58,31 @@ impl Restriction {
         }
     }
 
+    /// `known` keeps the prefixes for the request's further keys, such as those of its lease. The exceptions of the rules, where
+    /// a machine's daemons write, stay open and cost no lookup.
     pub(crate) fn check_closed_prefixes(
         &self,
         view: &View,
+        known: &OnceLock<Vec<KeyRange>>,
         wanted: Type,
         range: &KeyRange,
     ) -> Result<(), OpError> {
-        let below = |prefix: &Bytes| KeyRange::new(prefix, &prefix_end(prefix));
-        let mut closed = Vec::new();
-        if wanted != Type::Read {
-            closed.push(CLOSED_PREFIXES.clone());
+        let keys = if wanted == Type::Read { &self.read } else { &self.write };
+        if wanted != Type::Read && common(&below(&CLOSED_PREFIXES), range).is_some() {
+            return Err(self.no_administration());
         }
-        view.each_generation(Space::V3, &below(&CLOSED_PREFIXES), view.revision(), &mut |key, _| {
-            closed.push(key.slice(CLOSED_PREFIXES.len()..));
-            Ok(())
-        })?;
-        match closed.iter().find(|prefix| !prefix.is_empty() && common(&below(prefix), range).is_some()) {
+        if covers(keys.open.iter(), range) {
+            return Ok(());
+        }
+        if known.get().is_none() {
+            let stored = closed_prefixes(view)?;
+            known.get_or_init(|| stored);
+        }
+        match known.get().into_iter().flatten().find(|prefix| common(prefix, range).is_some()) {
             Some(prefix) => Err(OpError::Restricted(format!(
                 "{} may not use the closed prefix `{}`",
                 self.who,
-                prefix.escape_ascii()
+                prefix.start().escape_ascii()
             ))),
             None => Ok(()),
         }
@@ -94,6 +101,21 @@ impl View {
     pub fn rights_within<'v>(&'v self, restriction: &'v Restriction) -> Rights<'v> {
         Rights::within(self, restriction)
     }
+}
+
+fn closed_prefixes(view: &View) -> io::Result<Vec<KeyRange>> {
+    let mut closed = Vec::new();
+    view.each_generation(Space::V3, &below(&CLOSED_PREFIXES), view.revision(), &mut |key, _| {
+        if key.len() > CLOSED_PREFIXES.len() {
+            closed.push(below(&key.slice(CLOSED_PREFIXES.len()..)));
+        }
+        Ok(())
+    })?;
+    Ok(closed)
+}
+
+fn below(prefix: &Bytes) -> KeyRange {
+    KeyRange::new(prefix, &prefix_end(prefix))
 }
 
 /// The keys that are in both ranges.

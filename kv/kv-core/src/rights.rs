@@ -1,5 +1,7 @@
 //! What a user may do. Checked on the same state as the operation itself, so that no change of rights comes in between.
 
+use std::sync::OnceLock;
+
 use bytes::Bytes;
 use kv_api::{
     ErrorKind, KeyRange,
@@ -23,8 +25,8 @@ pub struct Rights<'v> {
     /// None: everything.
     granted: Option<Vec<(Type, KeyRange)>>,
     restriction: Option<&'v Restriction>,
-    /// Whether the prefixes that the store itself names as closed add to the restriction.
-    obeys_closed_prefixes: bool,
+    /// The prefixes that the store itself names as closed, if they add to the restriction.
+    closed_prefixes: Option<OnceLock<Vec<KeyRange>>>,
 }
 
 impl View {
@@ -33,7 +35,7 @@ impl View {
     /// # Errors
     /// When the caller is anonymous or must authenticate again.
     pub fn rights(&self, caller: &Caller) -> Result<Rights<'_>, OpError> {
-        let all = Rights { view: self, granted: None, restriction: None, obeys_closed_prefixes: false };
+        let all = Rights { view: self, granted: None, restriction: None, closed_prefixes: None };
         if !self.auth.enabled {
             return Ok(all);
         }
@@ -75,13 +77,13 @@ impl View {
 impl<'v> Rights<'v> {
     /// What a restriction leaves, for any user.
     pub(crate) fn within(view: &'v View, restriction: &'v Restriction) -> Self {
-        Self { view, granted: None, restriction: Some(restriction), obeys_closed_prefixes: false }
+        Self { view, granted: None, restriction: Some(restriction), closed_prefixes: None }
     }
 
     /// Also keeps a restricted caller from each prefix for which the store has a key `/_rmachine/closed/PREFIX`.
     #[must_use]
     pub fn without_closed_prefixes(self) -> Self {
-        Self { obeys_closed_prefixes: true, ..self }
+        Self { closed_prefixes: Some(OnceLock::new()), ..self }
     }
 }
 
@@ -174,8 +176,8 @@ impl Rights<'_> {
         if let Some(restriction) = self.restriction {
             let range = KeyRange::new(key, range_end);
             restriction.check(wanted, &range)?;
-            if self.obeys_closed_prefixes {
-                restriction.check_closed_prefixes(self.view, wanted, &range)?;
+            if let Some(known) = &self.closed_prefixes {
+                restriction.check_closed_prefixes(self.view, known, wanted, &range)?;
             }
         }
         let Some(granted) = &self.granted else { return Ok(()) };
