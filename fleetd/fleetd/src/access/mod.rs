@@ -6,7 +6,7 @@
 pub(crate) mod audit;
 pub(crate) mod docker;
 pub(crate) mod kubernetes;
-mod ssh;
+pub(crate) mod ssh;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

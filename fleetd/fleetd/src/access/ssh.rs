@@ -14,7 +14,7 @@ use passwd_file::User as Account;
 use replace_file::{Durability, replace_via, unique_temporary};
 
 /// Followed by a machine's id. The value is the account by which rmachine logs in there.
-pub(super) const ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
+pub(crate) const ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
 
 /// For root, `core` and `account`, where they exist. It continues after a failure.
 pub(super) fn authorize(users: &Users, roots: &[String], account: Option<&str>) -> Result<()> {

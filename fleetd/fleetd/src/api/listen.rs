@@ -17,9 +17,11 @@ use net_tls::ServerCheck;
 use net_transport::Wire;
 use net_transport::accept::{self, OnStop};
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
 use super::activation::{self, Socket};
@@ -27,6 +29,7 @@ use super::{Api, Role};
 use crate::access::Caller;
 use crate::config::Config;
 use crate::floating::certificate::Certificates;
+use crate::signer::Signer;
 
 const HEADER_LIMIT: Duration = Duration::from_secs(30);
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
@@ -47,6 +50,7 @@ pub(crate) struct Identity {
     pub(crate) client: Arc<ClientConfig>,
     /// The digests of the CAs that it trusts.
     pub(crate) roots: Arc<[String]>,
+    verifier: Arc<dyn ClientCertVerifier>,
     floating: Arc<Certificates>,
 }
 
@@ -66,12 +70,14 @@ impl Identity {
             PrivateKeyDer::from_pem_file(key).with_context(|| format!("{} holds no key", key.display()))?;
         // Who shows no certificate may join with a token; the API refuses it everything else.
         let verifier = net_tls::clients_of(Arc::clone(&roots)).allow_unauthenticated().build()?;
-        let server = net_tls::server(Some(verifier)).with_single_cert(chain.clone(), key.clone_key())?;
+        let server =
+            net_tls::server(Some(Arc::clone(&verifier))).with_single_cert(chain.clone(), key.clone_key())?;
         let client = net_tls::client(ServerCheck::Roots(roots)).with_client_auth_cert(chain, key)?;
         Ok(Some(Self {
             server: Arc::new(server),
             client: Arc::new(client),
             roots: digests,
+            verifier,
             floating: Arc::default(),
         }))
     }
@@ -183,6 +189,7 @@ pub(crate) async fn serve_tls(listener: TcpListener, api: Api) {
 }
 
 pub(crate) async fn serve_tls_connection(stream: Box<dyn Wire>, source: Option<SocketAddr>, api: Api) {
+    let reloads = api.signer.subscribe();
     let Some(identity) = api.identity() else { return };
     let stream = match tokio::time::timeout(
         HANDSHAKE_LIMIT,
@@ -208,7 +215,26 @@ pub(crate) async fn serve_tls_connection(stream: Box<dyn Wire>, source: Option<S
     tokio::select! {
         () = serve_client(Box::new(stream), api.clone(), role, certificate) => {}
         () = until_revoked(&api) => tracing::debug!("closing a connection whose certificate is revoked"),
+        () = until_distrusted(&api, chain.as_deref(), reloads) => tracing::debug!("closing a connection whose CA was replaced"),
     }
+}
+
+/// Returns once a rotation has removed the CA that signed the client's certificate.
+async fn until_distrusted(
+    api: &Api,
+    chain: Option<&[CertificateDer<'static>]>,
+    mut reloads: watch::Receiver<Signer>,
+) {
+    let Some([first, others @ ..]) = chain else { return std::future::pending().await };
+    let opened = UnixTime::now();
+    let refuses = |identity: Identity| identity.verifier.verify_client_cert(first, others, opened).is_err();
+    // `api` holds the sender, so the channel cannot close.
+    while reloads.changed().await.is_ok() {
+        if api.identity().is_some_and(refuses) {
+            break;
+        }
+    }
+    tokio::time::sleep(USERS_LAST_ANSWER_LIMIT).await;
 }
 
 /// Requests are refused at once. This ends the streams that were opened before.

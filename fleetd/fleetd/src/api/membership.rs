@@ -95,18 +95,29 @@ impl Api {
             );
             return Err(api_error(StatusCode::CONFLICT, &message));
         }
-        // Its first call as a worker would revoke the certificates of a manager that is only down.
-        let is_that_manager =
-            |it: &Member| it.machine_id == params.machine_id && it.role == MemberRole::Manager;
-        if role == MemberRole::Worker && self.registry.members().await?.iter().any(is_that_manager) {
-            let id = &params.machine_id;
-            let message =
-                format!("machine {id} is a manager; after `fleetctl remove {id}` it can join as a worker");
-            return Err(api_error(StatusCode::CONFLICT, &message));
+        if role == MemberRole::Worker {
+            self.check_vacant(&params.machine_id).await?;
         }
         let reply = self.sign(&signer, &params.machine_id, role, params.names, &params.request, true).await?;
         tracing::info!(machine = %params.machine_id, %role, "machine joined");
         Ok(json(&reply))
+    }
+
+    /// A worker's token reuses only the id of a worker that joined by itself, which may have no disk to keep its key on.
+    async fn check_vacant(&self, id: &str) -> Result<(), ApiError> {
+        let members = self.registry.members().await?;
+        let Some(member) = members.iter().find(|it| it.machine_id == id) else { return Ok(()) };
+        let account = self.registry.client().get(format!("{}{id}", crate::access::ssh::ACCOUNTS)).await;
+        let account =
+            account.map_err(|error| api_error(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()))?;
+        let reason = match member.role {
+            // Its first call as a worker would revoke the certificates of a manager that is only down.
+            MemberRole::Manager => "is a manager",
+            MemberRole::Worker if account.is_some() => "was created by rmachine",
+            MemberRole::Worker => return Ok(()),
+        };
+        let message = format!("machine {id} {reason}; after `fleetctl remove {id}` it can join as a worker");
+        Err(api_error(StatusCode::CONFLICT, &message))
     }
 
     /// A machine that was meant, whether its former self is alive or not: it boots anew.

@@ -148,8 +148,8 @@ impl Api {
     /// Reads the certificates again; connections that are open keep the old ones.
     pub(crate) fn reload(&self, config: &Config) -> Result<()> {
         let (identity, signer) = (Identity::load(config)?, signer_of(config)?);
-        self.signer.send_replace(signer);
         *self.identity.write().expect("no holder of this lock panics") = identity;
+        self.signer.send_replace(signer);
         Ok(())
     }
 
