@@ -1,7 +1,7 @@
 //! The entries of the audit log, and its bounds.
 //!
-//! The log has four parts, each with a limit of its own. So neither a flood of refusals, nor a busy CI job, nor a
-//! worker can push out what administrators did.
+//! The log has six parts, each with a limit of its own. So neither a flood of refusals, nor a busy CI job, a worker, a
+//! script that logs in by ssh or an import of keys can push out what administrators did.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +12,7 @@ use crate::Role;
 /// What the log's keys in the store begin with. Only administrators and managers may read them.
 pub const PREFIX: &str = "/_rmachine/cluster/audit/";
 /// Follow [`PREFIX`].
-pub const PARTS: [&str; 4] = ["admin/", "user/", "refused/", "worker/"];
+pub const PARTS: [&str; 6] = ["admin/", "user/", "refused/", "worker/", "ssh/", "store/"];
 /// How many entries each part keeps.
 pub const KEPT: i64 = 2500;
 /// How many entries are written at once. The store allows 128 operations in a transaction.
@@ -53,10 +53,12 @@ impl Entry {
 
     /// Its key in the store. Within a part, keys sort by time.
     pub fn key(&self, is_from_worker: bool) -> String {
-        let [admin, user, refused, worker] = PARTS;
+        let [admin, user, refused, worker, ssh, store] = PARTS;
         let part = match self.role {
             _ if is_from_worker => worker,
             _ if self.refusal.is_some() => refused,
+            _ if self.action.starts_with("ssh: ") => ssh,
+            _ if self.action.starts_with("store: ") => store,
             Some(Role::Admin) => admin,
             _ => user,
         };
@@ -88,6 +90,8 @@ impl Queue {
             if *count > REFUSALS_PER_MINUTE {
                 return false;
             }
+            room /= 2;
+        } else if entry.action.starts_with("store: ") {
             room /= 2;
         }
         // Two entries must not share a key, but a clock that is set back is believed.

@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | [`table`] | which role a request needs |
 //! | [`deploy`] | which services and networks have access to a host |
+//! | [`images`] | which images run with access to a host |
 //! | [`kubernetes`] | what each role is there |
 //! | [`redact`] | what is hidden in an engine's answers |
 //! | [`users`] | who is a user, also after a restore |
@@ -17,6 +18,7 @@
 
 pub mod audit;
 pub mod deploy;
+pub mod images;
 pub mod kubernetes;
 pub mod redact;
 pub mod ssh;

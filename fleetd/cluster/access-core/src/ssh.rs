@@ -1,5 +1,8 @@
 //! The administrators' lines of `authorized_keys`, which both our server and OpenSSH read. All other lines stay.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
 
 use crate::users::{DAY, Users};
@@ -59,6 +62,19 @@ fn id_in(line: &str) -> Option<&str> {
 pub fn is_openssh_session(title: &str, account: &str) -> bool {
     let rest = title.strip_prefix("sshd: ").or_else(|| title.strip_prefix("sshd-session: "));
     rest.and_then(|rest| rest.split([' ', '@', '\0']).next()) == Some(account)
+}
+
+/// The user, the address and the account in a line of OpenSSH's log, if it is about a user's login.
+pub fn openssh_login<'a>(line: &'a str, users: &'a Users) -> Option<[&'a str; 3]> {
+    let words: Vec<&str> = line.strip_prefix("Accepted publickey for ")?.split_whitespace().collect();
+    let [account, "from", address, "port", _, _, _, fingerprint] = words[..] else { return None };
+    let digest = STANDARD_NO_PAD.decode(fingerprint.strip_prefix("SHA256:")?).ok()?;
+    let is_used = |key: &String| {
+        let decoded = STANDARD_NO_PAD.decode(key.trim_start_matches("ssh-ed25519 "));
+        decoded.is_ok_and(|bytes| Sha256::digest(bytes).to_vec() == digest)
+    };
+    let user = users.present.values().find(|user| user.ssh_keys.iter().any(is_used))?;
+    Some([user.terms.name.as_str(), address, account])
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use access_core::deploy::{self, Surroundings};
-use access_core::{Role as UserRole, redact, table};
+use access_core::{Role as UserRole, images, redact, table};
 use engine_client::Request;
 use serde_json::{Value, json};
 use swarm_api::{ApiError, MountType, NetworkSpec, ServiceSpec};
@@ -101,6 +101,13 @@ impl Person {
             (_, ["services" | "networks", ..]) if !self.api.signer().signs() => {
                 return Err(ApiError::new(503, "this machine is a worker: use a manager of the cluster"));
             }
+            ("POST", ["images", "load"]) => {
+                let protected =
+                    self.node.protected_images().await.map_err(|error| ApiError::new(503, error))?;
+                let names =
+                    http::HeaderValue::from_str(&protected.to_header()).map_err(ApiError::bad_request)?;
+                request.headers.insert(images::HEADER, names);
+            }
             ("POST", ["services", "create"]) => drop(self.confine_service(request, None).await?),
             ("POST", ["services", name, "update"]) => {
                 let id = self.confine_service(request, Some(name)).await?;
@@ -136,9 +143,7 @@ impl Person {
             cluster.host_volumes.extend(self.node.endpoint.mounting_volumes().await?);
         }
         let check = |state: &State| -> Result<String, ApiError> {
-            let overlays = state.networks.values().filter(|it| deploy::check_overlay(&it.spec).is_ok());
-            cluster.overlays = overlays.map(|network| network.id.clone()).collect();
-            cluster.protect(state.services.values().map(|service| &service.spec));
+            survey(&mut cluster, state);
             for network in spec.networks.iter_mut().chain(&mut spec.task_template.networks) {
                 network.target = find::network(state, &network.target)?.id.clone();
             }
@@ -160,7 +165,14 @@ impl Person {
     }
 }
 
-fn specs(state: &State) -> impl Iterator<Item = &ServiceSpec> {
+/// Adds the overlays, and closes what services with access to a host use.
+pub(crate) fn survey(cluster: &mut Surroundings, state: &State) {
+    let overlays = state.networks.values().filter(|it| deploy::check_overlay(&it.spec).is_ok());
+    cluster.overlays = overlays.map(|network| network.id.clone()).collect();
+    cluster.protect(state.services.values().map(|service| &service.spec));
+}
+
+pub(crate) fn specs(state: &State) -> impl Iterator<Item = &ServiceSpec> {
     state.services.values().flat_map(|service| service.previous_spec.iter().chain([&service.spec]))
 }
 

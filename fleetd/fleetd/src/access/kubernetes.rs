@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use access_core::images::Protected;
 use access_core::wire::NewUser;
 use access_core::{Role as UserRole, kubernetes as rbac};
 use anyhow::{Context as _, Result};
@@ -152,6 +153,43 @@ async fn prepare(prepared: &Prepared, user: &NewUser) -> Result<Result<(), Strin
     }
     prepared.insert(user.namespace.clone(), Instant::now());
     Ok(Ok(()))
+}
+
+/// Adds the images of all workloads outside the namespaces of the role `deploy`.
+pub(crate) async fn protect_images(api: &Api, protected: &mut Protected) -> Result<()> {
+    const WORKLOADS: [&str; 6] = [
+        "/api/v1/pods",
+        "/apis/apps/v1/daemonsets",
+        "/apis/apps/v1/deployments",
+        "/apis/apps/v1/statefulsets",
+        "/apis/batch/v1/cronjobs",
+        "/apis/batch/v1/jobs",
+    ];
+    if !is_installed() {
+        return Ok(());
+    }
+    let admin = kube_client::Client::new(&url(), Some(tls("admin.pem")?), None);
+    let given: Vec<String> =
+        api.access.users.borrow().present.values().filter_map(|it| it.terms.namespace.clone()).collect();
+    let mut open = Vec::new();
+    let mut note = |namespace: serde_json::Value| -> serde_json::Result<()> {
+        let name = namespace["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        if given.contains(&name) && rbac::check_namespace(&name, &namespace).is_ok() {
+            open.push(name);
+        }
+        Ok(())
+    };
+    admin.each("/api/v1/namespaces", &mut note).await?;
+    let mut add = |object: serde_json::Value| -> serde_json::Result<()> {
+        if open.iter().all(|name| object["metadata"]["namespace"] != name.as_str()) {
+            protected.add_workload(&object["spec"]);
+        }
+        Ok(())
+    };
+    for path in WORKLOADS {
+        admin.each(path, &mut add).await?;
+    }
+    Ok(())
 }
 
 fn url() -> String {

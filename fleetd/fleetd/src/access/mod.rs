@@ -6,6 +6,7 @@
 pub(crate) mod audit;
 pub(crate) mod docker;
 pub(crate) mod kubernetes;
+mod reports;
 pub(crate) mod ssh;
 
 use std::io::ErrorKind;
@@ -241,7 +242,7 @@ pub(crate) async fn keep(api: Api) {
     let with_store = async {
         tokio::join!(following, audit::keep(api));
     };
-    tokio::join!(api.format.clone().guard(with_store), keep_files(api));
+    tokio::join!(api.format.clone().guard(with_store), keep_files(api), reports::keep(api));
 }
 
 async fn follow(api: &Api) -> Result<()> {

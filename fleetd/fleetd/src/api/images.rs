@@ -1,13 +1,14 @@
 //! `images` (ours): records which build of a tag all machines have received, so that the next deploy of that tag replaces its tasks.
 
+use fleet_join::CertificateRole;
 use fleet_registry::RegistryError;
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 use serde::Deserialize;
 
-use super::Api;
 use super::api_error::{ApiError, api_error, body_of, understood};
 use super::reply::{Reply, empty};
+use super::{Api, Role};
 
 const MAX_BODY: usize = 1 << 10;
 
@@ -18,8 +19,22 @@ struct Build {
     id: String,
 }
 
+impl Build {
+    /// The architecture becomes part of a key, and the id a label of services.
+    fn is_valid(&self) -> bool {
+        let digits = self.id.strip_prefix("sha256:").unwrap_or_default();
+        digits.len() == 64
+            && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+            && self.architecture.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    }
+}
+
 impl Api {
-    pub(super) async fn record_build(&self, request: Request<Incoming>) -> Result<Reply, ApiError> {
+    pub(super) async fn record_build(
+        &self,
+        role: &Role,
+        request: Request<Incoming>,
+    ) -> Result<Reply, ApiError> {
         if request.method() != Method::PUT {
             return Err(api_error(
                 StatusCode::METHOD_NOT_ALLOWED,
@@ -27,6 +42,18 @@ impl Api {
             ));
         }
         let build: Build = understood(serde_json::from_slice(&body_of(request, MAX_BODY).await?))?;
+        if !build.is_valid() {
+            return Err(api_error(StatusCode::BAD_REQUEST, "the image's id or architecture is not valid"));
+        }
+        if *role != Role::Known(CertificateRole::Admin) {
+            let unavailable = |message: &str| api_error(StatusCode::SERVICE_UNAVAILABLE, message);
+            let node = self.node().ok_or_else(|| unavailable("this machine does not serve swarm mode"))?;
+            let protected = node.protected_images().await.map_err(|message| unavailable(&message))?;
+            if let Err(refusal) = protected.check(&build.image) {
+                self.audit(role, &format!("record a build of {}", build.image), Some(&refusal));
+                return Err(api_error(StatusCode::FORBIDDEN, &refusal));
+            }
+        }
         // A name with a digest has only one build.
         if let Some(prefix) = swarm_store::keys::builds_of(&build.image) {
             // The store refuses a worker, and the client then tries the next machine.

@@ -393,7 +393,7 @@ impl Api {
             ("health", None) => self.health(&request).await,
             ("addresses", address) => self.addresses(address, request.method()).await,
             ("backups", item) => self.backups(item, role, request).await,
-            ("images", None) => self.record_build(request).await,
+            ("images", None) => self.record_build(role, request).await,
             ("tasks", Some(machine)) => self.tasks_on(machine).await,
             ("volumes", None) => self.volumes().await,
             ("events", None) => Ok(self.events()),

@@ -29,6 +29,7 @@ mod info;
 mod leave;
 mod membership;
 mod peers;
+mod protected;
 mod readiness;
 mod settings;
 mod socket;

@@ -6,6 +6,8 @@
 //! | `GET ready` | any node: returns when the swarm counts it as ready | a manager |
 //! | `POST leave` | a node that leaves | another manager |
 //! | `GET data/TASK/ID` | the node of that task, for a secret or config | a manager |
+//! | `GET cluster-images` | a worker, for the images that the role `deploy` may not replace | a manager |
+//! | `GET machine-images` | a manager, for the same | any node |
 //! | any other `GET` | a manager, for logs | any node |
 
 use std::time::Duration;
@@ -43,7 +45,7 @@ impl Node {
 
     async fn route_peer(&self, caller: &str, role: MemberRole, request: Request<Bytes>) -> Result<Reply> {
         let path: Vec<&str> = request.uri().path().trim_start_matches(PEER_PATH).split('/').collect();
-        if ["register", "ready", "leave", "data"].contains(&path[0]) {
+        if ["register", "ready", "leave", "data", "cluster-images"].contains(&path[0]) {
             ensure!(self.is_manager(), status(503, NOT_A_MANAGER));
             self.prepare().await?;
         }
@@ -56,6 +58,13 @@ impl Node {
             ("GET", ["data", task, id]) => {
                 let data = self.control.secret_for(caller, task, id).await?;
                 Ok(with_body(StatusCode::OK, "application/octet-stream", Full::new(data).boxed()))
+            }
+            ("GET", ["cluster-images"]) => Ok(json(&Box::pin(self.images_of_cluster()).await?)),
+            ("GET", ["machine-images"]) => {
+                let is_manager =
+                    role == MemberRole::Manager && self.membership.is_still_manager(caller).await;
+                ensure!(is_manager, status(403, format!("machine {caller} may not do that")));
+                Ok(json(&Box::pin(self.images_of_machine()).await?))
             }
             ("GET", _) if role == MemberRole::Manager && self.membership.is_still_manager(caller).await => {
                 Ok(swarm_agent::logs::serve(&self.membership.engine_socket(), &request.uri().to_string())
@@ -149,7 +158,7 @@ impl Membership {
         Err(failure)
     }
 
-    async fn exchange(&self, request: PeerRequest<'_>) -> Result<(StatusCode, Bytes)> {
+    pub(super) async fn exchange(&self, request: PeerRequest<'_>) -> Result<(StatusCode, Bytes)> {
         let response = request.open(self.api.identity().context("this node has no certificate")?).await?;
         let (head, body) = response.into_parts();
         Ok((head.status, tokio::time::timeout(BODY_TIMEOUT, body.collect()).await??.to_bytes()))

@@ -1,0 +1,118 @@
+//! Which images the role `deploy` may not replace, because what runs them has access to a host.
+//!
+//! An image counts by the last part of its name, without registry and tag: units often take those from variables.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use swarm_api::{MountType, ServiceSpec};
+
+use crate::Role;
+
+/// The header of a load that tells the engine these names.
+pub const HEADER: &str = "x-protected-images";
+/// What the host's `toolbox` runs by default.
+const TOOLBOX: &str = "fedora";
+const LONGEST_NAME: usize = 255;
+
+/// The last parts of names.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Protected(BTreeSet<String>);
+
+impl Default for Protected {
+    fn default() -> Self {
+        Self(BTreeSet::from([TOOLBOX.to_owned()]))
+    }
+}
+
+impl Protected {
+    /// Text that cannot name an image is left out.
+    pub fn add(&mut self, image: &str) {
+        let name = last_part(image);
+        let is_allowed =
+            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"._-".contains(&byte);
+        if (1..=LONGEST_NAME).contains(&name.len()) && name.bytes().all(is_allowed) {
+            self.0.insert(name.to_owned());
+        }
+    }
+
+    /// Another machine's answer is checked like any text.
+    pub fn merge(&mut self, other: &Self) {
+        other.0.iter().for_each(|name| self.add(name));
+    }
+
+    pub fn add_service(&mut self, spec: &ServiceSpec) {
+        let Some(container) = &spec.task_template.container_spec else { return };
+        self.add(&container.image);
+        container.mounts.iter().filter(|it| it.kind == MountType::Image).for_each(|it| self.add(&it.source));
+    }
+
+    /// Any word of a command that calls Docker may be the image, and any variable of such a unit.
+    pub fn add_unit(&mut self, text: &str) {
+        let text = text.replace("\\\n", " ");
+        let settings = || text.lines().filter_map(|line| line.trim_start().split_once('='));
+        let calls_docker = |(key, value): &(&str, &str)| key.starts_with("Exec") && value.contains("docker ");
+        let runs_containers = settings().any(|it| calls_docker(&it));
+        for (key, value) in settings() {
+            let is_variable = key.trim_end() == "Environment" && (runs_containers || value.contains("IMAGE"));
+            if is_variable || calls_docker(&(key, value)) {
+                let words = value.split(|it: char| it.is_whitespace() || "=\"'\\;&|()".contains(it));
+                words.filter(|word| !word.starts_with(['/', '-'])).for_each(|word| self.add(word));
+            }
+        }
+    }
+
+    /// The images of a Kubernetes object, at any depth.
+    pub fn add_workload(&mut self, object: &Value) {
+        if let Some(image) = object["image"].as_str().or(object["image"]["reference"].as_str()) {
+            self.add(image);
+        }
+        match object {
+            Value::Array(items) => items.iter().for_each(|item| self.add_workload(item)),
+            Value::Object(fields) => fields.values().for_each(|field| self.add_workload(field)),
+            _ => {}
+        }
+    }
+
+    /// Fails with the refusal for a protected image.
+    pub fn check(&self, image: &str) -> Result<(), String> {
+        if !self.0.contains(last_part(image)) {
+            return Ok(());
+        }
+        let what =
+            format!("the tag {image}, since a unit or a container with access to a host uses that name");
+        Err(Role::Deploy.refusal(&what, Role::Admin))
+    }
+
+    /// The value of [`HEADER`].
+    pub fn to_header(&self) -> String {
+        Vec::from_iter(self.0.iter().map(String::as_str)).join(",")
+    }
+}
+
+fn last_part(image: &str) -> &str {
+    image.rsplit('/').next().and_then(|name| name.split([':', '@']).next()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_is_protected_however_it_is_spelled() {
+        let mut protected = Protected::default();
+        protected.add_unit(
+            "[Unit]\nDescription=shop\n[Service]\nEnvironment=\"NAME=tools/probe:2\"\nExecStartPre=/bin/echo shop\n\
+             ExecStart=/bin/sh -c 'docker run -v /srv:/shop \\\n  ${REGISTRY}/agent:%i'\n",
+        );
+        protected.add_unit("[Service]\nEnvironment=NAME=shop\nExecStart=/bin/true\n");
+        protected.add_workload(
+            &serde_json::json!({"spec": {"initContainers": [{"image": "host:5000/cni@sha256:ab"}]}}),
+        );
+        for image in ["agent", "library/agent:7", "probe", "cni:1", "fedora:41"] {
+            assert!(protected.check(image).is_err(), "{image}");
+        }
+        assert_eq!(protected.check("agent/shop:1"), Ok(()));
+    }
+}

@@ -1,0 +1,126 @@
+//! Collects the images that run with access to a host, which the role `deploy` may not replace.
+//!
+//! What is loaded on a worker stays there. What a manager gets can reach every machine, through the cluster's endpoint or
+//! Kubernetes, so a manager asks them all. While a source does not answer, nothing is loaded.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use access_core::deploy::Surroundings;
+use access_core::images::Protected;
+use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
+use engine_client::{Client, Request};
+use http::Method;
+use serde_json::Value;
+use swarm_api::ApiError;
+use swarm_core::State;
+use swarm_endpoint::BoxFuture;
+use tokio::task::JoinSet;
+
+use super::{Membership, Node};
+use crate::access::{docker, kubernetes};
+use crate::api::peer::PeerRequest;
+
+const UNIT_DIRECTORIES: [&str; 3] = ["/etc/systemd/system", "/run/systemd/system", "/usr/lib/systemd/system"];
+const TASK_LABEL: &str = "com.docker.swarm.task.id";
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Node {
+    /// For a load that this machine admits.
+    pub(crate) fn protected_images(&self) -> BoxFuture<'_, Result<Protected, String>> {
+        Box::pin(async move {
+            let collected = self.collect_protected().await;
+            collected
+                .map_err(|error| format!("could not check which images run with access to a host: {error:#}"))
+        })
+    }
+
+    async fn collect_protected(&self) -> Result<Protected> {
+        let api = &self.membership.api;
+        let mut protected = self.images_of_machine().await?;
+        if !self.is_manager() {
+            let answer =
+                self.membership.call_manager(Method::GET, "/swarm-node/cluster-images", Bytes::new()).await?;
+            protected.merge(&serde_json::from_slice::<Protected>(&answer)?);
+            return Ok(protected);
+        }
+        protected.merge(&self.images_of_cluster().await?);
+        let mut machines = api.registry.snapshot_of_machines().await?.machines;
+        machines.remove(&api.machine);
+        let mut calls = JoinSet::new();
+        for machine in machines.into_values() {
+            calls.spawn(query(Arc::clone(&self.membership), machine.api));
+        }
+        for answer in calls.join_all().await {
+            protected.merge(&answer?);
+        }
+        Ok(protected)
+    }
+
+    /// Those of services, also after a rollback, of fleet's units and of Kubernetes. Only a manager knows them.
+    pub(super) async fn images_of_cluster(&self) -> Result<Protected> {
+        let api = &self.membership.api;
+        let mut cluster = Surroundings::default();
+        cluster.host_volumes.extend(self.endpoint.mounting_volumes().await?);
+        let of_services = |state: &State| -> Result<Protected, ApiError> {
+            docker::survey(&mut cluster, state);
+            let mut protected = Protected::default();
+            for spec in docker::specs(state).filter(|spec| cluster.check_service(spec).is_err()) {
+                protected.add_service(spec);
+            }
+            Ok(protected)
+        };
+        let mut protected = self.control.read(of_services).await?;
+        for unit in api.registry.snapshot().await?.units.values() {
+            protected.add_unit(&unit.options.to_text());
+        }
+        kubernetes::protect_images(api, &mut protected).await?;
+        Ok(protected)
+    }
+
+    /// Those of this machine's own units, and of its containers other than tasks, which only administrators can create.
+    pub(super) async fn images_of_machine(&self) -> Result<Protected> {
+        let of_units = || {
+            let mut protected = Protected::default();
+            for directory in UNIT_DIRECTORIES {
+                add_units(Path::new(directory), &mut protected);
+            }
+            protected
+        };
+        let mut protected = tokio::task::spawn_blocking(of_units).await?;
+        let engine = Client::local(&self.membership.engine_socket(), ENGINE_TIMEOUT);
+        let containers: Vec<Value> = engine.json(&Request::get("/containers/json").with("all", "1")).await?;
+        for container in containers.iter().filter(|it| it["Labels"][TASK_LABEL].is_null()) {
+            protected.add(container["Image"].as_str().unwrap_or_default());
+        }
+        Ok(protected)
+    }
+}
+
+/// An earlier release does not know the call, and its engine would not protect any image.
+async fn query(membership: Arc<Membership>, url: String) -> Result<Protected> {
+    let address = url.trim_start_matches("https://");
+    let answer = membership.exchange(PeerRequest::get(address, "/swarm-node/machine-images")).await;
+    let (status, body) = answer.with_context(|| format!("the machine at {address}"))?;
+    ensure!(
+        status.is_success(),
+        "the machine at {address} answers {status}: start its engine, or upgrade it"
+    );
+    Ok(serde_json::from_slice(&body)?)
+}
+
+/// With drop-ins. What root cannot read does not run either.
+fn add_units(directory: &Path, protected: &mut Protected) {
+    for path in fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        match path.extension().and_then(|it| it.to_str()) {
+            Some("d") if !path.is_symlink() => add_units(&path, protected),
+            Some("service" | "conf") if path.is_file() => {
+                protected.add_unit(&String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()));
+            }
+            _ => {}
+        }
+    }
+}
