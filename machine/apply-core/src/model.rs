@@ -1,4 +1,4 @@
-//! The two sides that are compared. A value that either side lacks is not compared.
+//! The two sides that are compared. A value that the file lacks is not compared.
 //!
 //! Options and contents may hold secrets, so these types have no `Debug`, and steps name only their keys.
 
@@ -105,6 +105,8 @@ pub enum State {
     Stopped,
     /// It does not work, and needs its administrator.
     Down,
+    /// This workstation cannot tell whether it works. No plan touches it.
+    Unknown,
     /// Its removal or reinstallation was interrupted after it had left the cluster.
     Departed,
 }
@@ -122,6 +124,8 @@ pub enum Change {
     Replace,
     /// Only new machines get the value.
     Never,
+    /// Only the workstation that created the machine can change it.
+    Elsewhere,
 }
 
 /// What a cluster has besides machines, in the order in which the kinds are stored.

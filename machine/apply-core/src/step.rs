@@ -67,9 +67,20 @@ pub enum Note {
         name: MachineName,
         keys: Vec<String>,
     },
+    /// These options differ, and another workstation must change them.
+    Elsewhere {
+        name: MachineName,
+        keys: Vec<String>,
+    },
+    /// The machine's values of these options are not known.
+    NotCompared {
+        name: MachineName,
+        keys: Vec<String>,
+    },
     /// The step would leave the store without a majority.
     NeedsManagers(Step),
     Down(MachineName),
+    Unknown(MachineName),
     NoQuorum,
 }
 
@@ -77,8 +88,12 @@ impl Note {
     /// Whether the run has failed to do what was requested.
     pub fn is_problem(&self) -> bool {
         match self {
-            Self::NeedsPrune(_) | Self::Keeps { .. } => false,
-            Self::NeedsManagers(_) | Self::Down(_) | Self::NoQuorum => true,
+            Self::NeedsPrune(_) | Self::Keeps { .. } | Self::NotCompared { .. } => false,
+            Self::NeedsManagers(_)
+            | Self::Elsewhere { .. }
+            | Self::Down(_)
+            | Self::Unknown(_)
+            | Self::NoQuorum => true,
         }
     }
 }
@@ -128,6 +143,20 @@ impl fmt::Display for Note {
             Self::Keeps { name, keys } => {
                 write!(f, "{name} keeps its {}: only new machines get the file's value", keys.join(", "))
             }
+            Self::Elsewhere { name, keys } => write!(
+                f,
+                "cannot change {} of {name} from here: apply the file on the workstation that created it",
+                keys.join(", ")
+            ),
+            Self::NotCompared { name, keys } => write!(
+                f,
+                "{name} may differ in {}: its values are not recorded, and stay as they are",
+                keys.join(", ")
+            ),
+            Self::Unknown(name) => write!(
+                f,
+                "{name} is left alone: its state cannot be read; if it is gone, `rmachine rm {name}`"
+            ),
             Self::NeedsManagers(step) => {
                 write!(f, "cannot {step}: the cluster would lose its quorum; add or repair a manager first")
             }

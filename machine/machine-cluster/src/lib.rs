@@ -19,6 +19,7 @@
 pub mod addresses;
 mod admissions;
 pub mod applications;
+pub mod applied;
 pub mod authority;
 pub mod backup;
 pub mod backups;
@@ -52,7 +53,6 @@ pub mod roles;
 pub mod roster;
 pub mod rotation;
 pub mod routing;
-pub mod stacks;
 pub mod switch;
 pub mod turn;
 pub mod users;

@@ -48,7 +48,8 @@ impl Manager {
         Err(last)
     }
 
-    fn at(machine: Machine) -> Result<Self, Failure> {
+    /// Also for requests to the engine of a worker.
+    pub(crate) fn at(machine: Machine) -> Result<Self, Failure> {
         let url = machine.url()?.replacen("tcp://", "https://", 1);
         let tls = Tls::from_rustls(Arc::new(engine::client_config(&machine.place.dir)?));
         let manager = Self { machine, url, tls };
@@ -59,6 +60,14 @@ impl Manager {
     /// The objects at a path such as `/nodes`.
     pub(crate) fn list(&self, path: &str) -> Result<Vec<Value>, Failure> {
         self.call(async |engine| engine.json(&Request::get(path)).await)
+    }
+
+    /// The names of the volumes whose data is on this machine's own disk.
+    pub(crate) fn local_volumes(&self) -> Result<Vec<String>, Failure> {
+        let listed: Value = self.call(async |engine| engine.json(&Request::get("/volumes")).await)?;
+        let is_remote = |it: &Value| matches!(it["Options"]["type"].as_str(), Some("nfs" | "nfs4" | "cifs"));
+        let volumes = listed["Volumes"].as_array().into_iter().flatten().filter(|it| !is_remote(it));
+        Ok(volumes.filter_map(|volume| volume["Name"].as_str().map(str::to_owned)).collect())
     }
 
     /// Sets one field of a node's spec, as `docker node update` does.

@@ -18,6 +18,10 @@ pub struct Setting {
     /// Without the dashes.
     pub flag: String,
     pub values: Vec<String>,
+    /// See [`is_secret`].
+    pub is_secret: bool,
+    /// See [`may_be_path`].
+    pub may_be_path: bool,
 }
 
 impl Setting {
@@ -35,7 +39,12 @@ pub fn key(flag: &Arg) -> &str {
 
 /// Whether its value must come from a variable or a file.
 pub fn is_secret(flag: &Arg) -> bool {
-    !is_switch(flag) && SECRET_ENDINGS.iter().any(|ending| key(flag).ends_with(ending))
+    !is_switch(flag) && is_secret_key(key(flag))
+}
+
+/// The same for the key of a flag that takes a value.
+pub fn is_secret_key(key: &str) -> bool {
+    SECRET_ENDINGS.iter().any(|ending| key.ends_with(ending))
 }
 
 /// Whether it can be repeated.
@@ -79,6 +88,8 @@ pub(super) fn read(node: &Node, flags: &[Arg], others: &[&str], host: &dyn Host)
         settings.push(Setting {
             at: node.at.clone(),
             flag: flag.get_long().unwrap_or_default().to_owned(),
+            is_secret: is_secret(flag),
+            may_be_path: may_be_path(flag),
             values: items.into_iter().map(|item| value(flag, item, host)).collect::<Result<_>>()?,
         });
     }

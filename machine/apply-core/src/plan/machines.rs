@@ -127,11 +127,13 @@ impl<'a> Planner<'a> {
         for (wanted, found) in std::mem::take(&mut self.pairs) {
             match (renewal(wanted, found), found.state) {
                 (_, State::Unfinished) => self.missing.push(wanted),
-                (Some(step @ Step::Remove { .. }), _) if self.prune && !is_working(found) => {
+                (Some(step @ Step::Remove { .. }), State::Departed) if self.prune && !found.serves => {
                     if self.depart(found, step) {
                         self.missing.push(wanted);
                     }
                 }
+                (_, State::Unknown) => self.plan.notes.push(Note::Unknown(found.name.clone())),
+                // A replacement could not move its work away, and several may be down with all copies of some data.
                 (_, State::Down) => self.plan.notes.push(Note::Down(found.name.clone())),
                 (Some(step), _) if self.prune => renewed.push(((wanted, found), step)),
                 (step, _) => {
@@ -206,6 +208,14 @@ impl<'a> Planner<'a> {
             let name = || found.name.clone();
             let differing = |change| differing(wanted, found, change);
             self.plan.notes.extend(differing(Change::Never).map(|keys| Note::Keeps { name: name(), keys }));
+            self.plan
+                .notes
+                .extend(differing(Change::Elsewhere).map(|keys| Note::Elsewhere { name: name(), keys }));
+            let keys: Vec<_> =
+                wanted.options.keys().filter(|key| !found.options.contains_key(*key)).cloned().collect();
+            if !keys.is_empty() {
+                self.plan.notes.push(Note::NotCompared { name: name(), keys });
+            }
             let resize = differing(Change::Restart).map(|keys| Step::SetAndRestart { name: name(), keys });
             let restarts = upgrade(wanted, found).into_iter().chain(resize);
             let may_vote = found.role == Role::Manager || wanted.role == Role::Manager;
@@ -222,7 +232,9 @@ impl<'a> Planner<'a> {
 
     fn remove(&mut self, found: &ObservedMachine) {
         let step = Step::Remove { name: found.name.clone(), keys: Vec::new() };
-        if self.prune {
+        if found.state == State::Unknown {
+            self.plan.notes.push(Note::Unknown(found.name.clone()));
+        } else if self.prune {
             self.depart(found, step);
         } else {
             self.plan.notes.push(Note::NeedsPrune(step));

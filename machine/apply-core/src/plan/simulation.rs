@@ -63,7 +63,7 @@ fn history(seed: u64) {
     world
         .machines
         .values_mut()
-        .filter(|it| it.state == State::Down)
+        .filter(|it| matches!(it.state, State::Down | State::Unknown))
         .for_each(|it| set_state(it, State::Stopped));
     for name in ["x", "y", "z"] {
         world.file.machines.push(new_machine(name.parse().unwrap(), Role::Manager));
@@ -119,11 +119,12 @@ impl World {
         if self.machines.values().any(|it| it.votes && it.role == Role::Worker) {
             return;
         }
-        let state = *[State::Running, State::Stopped, State::Down].choose(&mut self.random).unwrap();
+        let state =
+            *[State::Running, State::Stopped, State::Down, State::Unknown].choose(&mut self.random).unwrap();
         let mut machines: Vec<_> = self
             .machines
             .values_mut()
-            .filter(|it| matches!(it.state, State::Running | State::Down))
+            .filter(|it| matches!(it.state, State::Running | State::Down | State::Unknown))
             .collect();
         if let Some(machine) = machines.choose_mut(&mut self.random) {
             set_state(machine, state);
@@ -242,6 +243,7 @@ impl World {
     }
 
     fn remove(&mut self, name: &MachineName) -> Result<(), Crash> {
+        assert_ne!(self.machines[name].state, State::Unknown);
         self.part(name, |it| {
             set_role(it, Role::Worker);
             if it.state != State::Unfinished {

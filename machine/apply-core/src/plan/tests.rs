@@ -1,4 +1,5 @@
-//! Plans as users see them. A machine is a word: its name, in capitals for a manager, and `!` if it is down.
+//! Plans as users see them. A machine is a word: its name, in capitals for a manager, `!` if it is down, and `?` if
+//! that is unknown.
 
 use super::plan;
 use crate::{Change, Desired, DesiredMachine, Kind, Object, Observed, ObservedMachine, Role, State};
@@ -10,6 +11,10 @@ fn machine(word: &str) -> ObservedMachine {
         machine.state = State::Down;
         machine.serves = false;
     }
+    if word.ends_with('?') {
+        machine.state = State::Unknown;
+    }
+    machine.options.insert("cpus".into(), ("1".into(), Change::Elsewhere));
     machine.release = Some("1".into());
     machine.options.insert("size".into(), ("small".into(), Change::Replace));
     machine.options.insert("tags".into(), ("old".into(), Change::Never));
@@ -47,6 +52,7 @@ fn a_cluster_grows_before_it_shrinks() {
         ("A b", "a B", "make b a manager; make a a worker"),
         ("A B C!", "A D", "remove machine c; create manager d; remove machine b"),
         ("A B C!", "A C", "c is down; cannot remove machine b"),
+        ("A B C? w?", "A B", "w is left alone; c is left alone"),
         ("A B! C!", "A", "the cluster has no quorum"),
     ] {
         assert_eq!(shown(&file(wanted, |_| ()), &cluster(present), true), steps);
@@ -80,7 +86,9 @@ fn machines_are_replaced_one_at_a_time_and_only_with_prune() {
     assert_eq!(changed("A", "size", false), "`--prune` would remove machine a");
     assert_eq!(changed("A", "size", true), "cannot remove machine a");
     assert_eq!(changed("A", "tags", true), "a keeps its tags");
-    assert_eq!(changed("A", "token", true), "");
+    assert_eq!(changed("A", "mount", true), "a may differ in mount");
+    assert_eq!(changed("A", "cpus", true), "cannot change cpus of a from here");
+    assert_eq!(changed("A? v? w!", "size", true), "a is left alone; v is left alone; w is down");
 }
 
 #[test]

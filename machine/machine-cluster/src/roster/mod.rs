@@ -91,6 +91,11 @@ pub fn forget(context: &Context, name: &MachineName) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The name that its creator gave a machine of another workstation. It has another one here if that name was taken.
+pub fn original_name(context: &Context, name: &MachineName) -> Option<MachineName> {
+    records::stored_entry(&context.store.machine(name)).map(|entry| entry.name)
+}
+
 /// Whether other workstations may manage this cluster too.
 pub(crate) fn is_shared(context: &Context, name: &MachineName) -> bool {
     matches!(cluster::find(context, name), Ok(Some(record)) if record.is_routed() && record.is_bootstrapped())

@@ -115,7 +115,7 @@ fn shared_files(directory: &Path) -> BTreeMap<String, String> {
         .collect()
 }
 
-fn stored_entry(directory: &Path) -> Option<Entry> {
+pub(super) fn stored_entry(directory: &Path) -> Option<Entry> {
     serde_json::from_slice(&std::fs::read(directory.join(ENTRY)).ok()?).ok()
 }
 

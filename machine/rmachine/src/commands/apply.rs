@@ -3,9 +3,11 @@
 
 mod backups;
 mod checks;
+mod digests;
 pub(super) mod export;
 mod host;
 mod input;
+mod losses;
 mod objects;
 mod observe;
 mod options;
@@ -22,9 +24,10 @@ use std::time::Duration;
 use apply_core::{Note, Plan, Step};
 use clap::Args;
 use input::Input;
-use machine_cluster::{cluster, quorum};
+use machine_cluster::users::Role;
+use machine_cluster::{cluster, kubernetes, moved, quorum, turn};
 use machine_control::confirm::ask;
-use machine_control::context::Context;
+use machine_control::context::{Context, variable};
 use machine_control::failure::Failure;
 use machine_types::MachineName;
 
@@ -48,10 +51,14 @@ pub(crate) struct Apply {
     /// be changed
     #[arg(long)]
     prune: bool,
+    /// Confirm that the cluster does not exist yet, so that servers may be
+    /// erased for it
+    #[arg(long)]
+    new: bool,
     /// Apply nothing but the machines, as before a restore or `image push`
     #[arg(long)]
     machines_only: bool,
-    /// Seconds to wait for each stack, unit, start, upgrade or change of role
+    /// Seconds to wait for each stack, unit, and step of a machine
     #[arg(long, default_value_t = DEFAULT_TIMEOUT, value_name = "SECONDS")]
     timeout: u32,
     /// Print the JSON Schema of the file, for editors
@@ -76,10 +83,15 @@ pub(crate) fn run(context: &Context, args: &Apply) -> Result<ExitCode, Failure> 
     let input = &Input::read(&args.file)?;
     let cluster = &input.file.name;
     let run = Run { context, args, input, cluster, timeout: Duration::from_secs(args.timeout.into()) };
-    if args.timeout > DEFAULT_TIMEOUT {
-        scaled_timeout::set(run.timeout);
-    }
+    scaled_timeout::set(requested_timeout(&run));
+    check_access(&run)?;
     let _lock = if args.dry_run { None } else { Some(lock(context, cluster)?) };
+    if cluster::find(context, cluster)?.is_some() {
+        // The store may be elsewhere, or behind a firewall that has yet to admit this workstation.
+        moved::follow_cluster(context, cluster);
+    }
+    let _turn = if args.dry_run { None } else { Some(turn::take(context, cluster, "apply")?) };
+    let _keys = kubernetes::borrowed::keys(context, cluster);
     let mut done = Vec::new();
     for _ in 0..MAX_PLANS {
         let (desired, observed) = observe::both_sides(&run, &done)?;
@@ -88,7 +100,7 @@ pub(crate) fn run(context: &Context, args: &Apply) -> Result<ExitCode, Failure> 
             return conclude(&run, &plan);
         }
         refuse_repetition(&plan, &done)?;
-        print(&plan, cluster, observed.machines.is_empty());
+        print(&run, &plan, observed.machines.is_empty());
         if args.dry_run {
             return check_notes(&run, &plan);
         }
@@ -103,9 +115,42 @@ pub(crate) fn run(context: &Context, args: &Apply) -> Result<ExitCode, Failure> 
         .hint("is another workstation working on it?"))
 }
 
-fn print(plan: &Plan, cluster: &MachineName, is_new: bool) {
+/// The longest one that the user has asked for. The default of `--timeout` allows for pulls, not for a slow computer.
+fn requested_timeout(run: &Run<'_>) -> Duration {
+    let of_entries = run
+        .input
+        .file
+        .groups
+        .iter()
+        .filter_map(|group| group.setting("timeout")?.values[0].parse::<u64>().ok());
+    let own = if run.args.timeout == DEFAULT_TIMEOUT { Duration::ZERO } else { run.timeout };
+    of_entries.map(Duration::from_secs).fold(own, Duration::max)
+}
+
+fn check_access(run: &Run<'_>) -> Result<(), Failure> {
+    let cluster = run.cluster;
+    if let Some(role) = machine_cluster::users::role(&run.context.store.cluster(cluster))
+        && role != Role::Admin
+    {
+        return Err(Failure::new(role.refusal("`apply`", Role::Admin)));
+    }
+    if variable("RMACHINE_TOKEN").is_some() && !run.args.new && cluster::find(run.context, cluster)?.is_none()
+    {
+        return Err(Failure::new(format!(
+            "RMACHINE_TOKEN is set, but there is no login to cluster `{cluster}`"
+        ))
+        .hint("run `rmachine cluster login` first; `--new` creates a new cluster instead"));
+    }
+    Ok(())
+}
+
+fn print(run: &Run<'_>, plan: &Plan, is_new: bool) {
+    let cluster = run.cluster;
     say!("Plan for {}cluster {cluster}:", if is_new { "the new " } else { "" });
     plan.steps.iter().for_each(|step| say!("  {step}"));
+    for loss in plan.steps.iter().filter_map(|step| losses::of(run.context, step)) {
+        say!("warning: {loss}");
+    }
     if plan.is_partial {
         say!("The rest can be planned only after that.");
     }
@@ -113,16 +158,23 @@ fn print(plan: &Plan, cluster: &MachineName, is_new: bool) {
 }
 
 fn conclude(run: &Run<'_>, plan: &Plan) -> Result<ExitCode, Failure> {
-    if plan.notes.is_empty() && run.args.machines_only {
-        say!("The machines of cluster {} match {}.", run.cluster, run.args.file.display());
-    } else if plan.notes.is_empty() {
-        say!("Cluster {} matches {}.", run.cluster, run.args.file.display());
-    }
     if plan.notes.contains(&Note::NoQuorum) {
         // Its error says how to get one.
         quorum::require_majority(run.context, &cluster::load(run.context, run.cluster)?)?;
     }
-    plan.notes.iter().for_each(|note| say!("note: {note}"));
+    if !run.args.dry_run {
+        digests::publish(run)?;
+    }
+    let mut notes: Vec<String> = plan.notes.iter().map(ToString::to_string).collect();
+    if !run.args.machines_only {
+        notes.extend(users::notes(run)?);
+    }
+    if notes.is_empty() && run.args.machines_only {
+        say!("The machines of cluster {} match {}.", run.cluster, run.args.file.display());
+    } else if notes.is_empty() {
+        say!("Cluster {} matches {}.", run.cluster, run.args.file.display());
+    }
+    notes.iter().for_each(|note| say!("note: {note}"));
     check_notes(run, plan)
 }
 

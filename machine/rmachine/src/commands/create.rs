@@ -208,6 +208,7 @@ fn finish(
     managers: &workers::PendingManagers,
     printer: &Printer,
 ) -> Result<(), Failure> {
+    args.from_file.save_options(machine)?;
     if machine.driver.has_own_engine() {
         // Its keys are its owner's; only ours are kept beside the record.
         own_keys(context, machine)?;

@@ -2,8 +2,10 @@
 
 use apply_core::file::Group;
 use apply_core::{Kind, Plan, Step};
+use machine_cluster::cluster;
 use machine_control::drivers;
 use machine_control::failure::Failure;
+use machine_control::joined::provider;
 use machine_control::machine::Machine;
 use machine_types::MachineName;
 use uuid::Uuid;
@@ -29,7 +31,7 @@ pub(super) fn before_plan(run: &Run<'_>, plan: &Plan) -> Result<(), Failure> {
                     .map_err(|failure| run.input.at_setting(steps::group(run, name), &keys[0], failure))?;
             }
             Step::Remove { name, .. } if has_record(run.context, name)? => {
-                Machine::load(run.context, name)?.check_removal()?;
+                provider::view(Machine::load(run.context, name)?)?.check_removal()?;
             }
             Step::Add(Kind::Unit, _) | Step::Update(Kind::Unit, _) | Step::Delete(Kind::Unit, _) => {
                 tools::find("fleetctl")?;
@@ -64,6 +66,14 @@ fn creation(
             names[0]
         ))
         .hint("`--prune` allows that"));
+    }
+    let is_known = cluster::find(run.context, run.cluster)?.is_some_and(|record| record.is_bootstrapped());
+    if may_destroy && !is_known && !run.args.new {
+        return Err(Failure::new(format!(
+            "this storage path does not know cluster `{}`, so `{}` may be running in it",
+            run.cluster, names[0]
+        ))
+        .hint("if the cluster exists, run `rmachine cluster login` first; otherwise add `--new`"));
     }
     for name in names {
         let name = if !has_record(run.context, name)? {

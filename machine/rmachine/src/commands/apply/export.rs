@@ -46,6 +46,7 @@ pub(crate) fn run(context: &Context, Export { name, dir }: &Export) -> Result<Ex
     cluster::load(context, name)?;
     let machines = observe::membership(context, name, &[])?.machines;
     quorum::require_majority(context, &cluster::load(context, name)?)?;
+    let _keys = kubernetes::borrowed::keys(context, name);
     let kv = Kv::of(context, name)?;
     let mut files = Files::from([(SCHEMA.to_owned(), format!("{:#}\n", host::schema()?))]);
     let mut lines =
@@ -62,7 +63,7 @@ pub(crate) fn run(context: &Context, Export { name, dir }: &Export) -> Result<Ex
         Ok(settings) => lines.extend(backup_lines(&settings)),
         Err(failure) => eprintln!("warning: `backups` is left out: {}", failure.message),
     }
-    match users::list(context, name) {
+    match super::users::current(context, name) {
         Ok(users) => lines.extend(user_lines(&users)),
         Err(failure) => eprintln!("warning: `users` is left out: {}", failure.message),
     }

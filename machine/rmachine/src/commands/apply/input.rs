@@ -37,11 +37,16 @@ impl Input {
             .map_err(|error| Failure::because("there is no working directory", &error))?;
         directory.pop();
         let path = path.display().to_string();
-        let file = file::parse(&bytes, &Workstation { directory }).map_err(|error| in_file(&path, error))?;
+        let file = file::parse(&bytes, &Workstation { directory: directory.clone() })
+            .map_err(|error| in_file(&path, error))?;
         let mut input =
             Self { path, file, options: Vec::new(), backups: None, stacks: Vec::new(), units: Vec::new() };
-        input.options =
-            input.file.groups.iter().map(|group| input.check_group(group)).collect::<Result<_, _>>()?;
+        input.options = input
+            .file
+            .groups
+            .iter()
+            .map(|group| input.check_group(group, &directory))
+            .collect::<Result<_, _>>()?;
         input.backups = backups::read(&input)?;
         input.stacks = stacks::read(&input)?;
         input.units = units::read(&input)?;
@@ -62,7 +67,7 @@ impl Input {
         self.file.groups.iter().find(|group| group.names.contains(name))
     }
 
-    fn check_group(&self, group: &Group) -> Result<BTreeMap<String, String>, Failure> {
+    fn check_group(&self, group: &Group, directory: &Path) -> Result<BTreeMap<String, String>, Failure> {
         if group.driver == JOINED {
             return Ok(BTreeMap::new());
         }
@@ -82,7 +87,7 @@ impl Input {
         {
             return Err(self.at(place, has_no_image(group.names[0].as_str())));
         }
-        Ok(options::desired(group, &create, config.as_ref()))
+        Ok(options::desired(group, &create, config.as_ref(), directory))
     }
 }
 

@@ -5,8 +5,9 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use apply_core::{Desired, DesiredMachine, Observed, ObservedMachine, Role, State, Step};
+use machine_cluster::applied::{Applied, MACHINES};
 use machine_cluster::kv::{Kv, eventually};
-use machine_cluster::{cluster, joined, moved, quorum};
+use machine_cluster::{cluster, joined, moved, quorum, roster};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
@@ -14,8 +15,9 @@ use machine_control::tasks::each;
 use machine_core::cluster::Cluster;
 use machine_driver::Scope;
 use machine_types::{MachineName, State as Power};
+use scaled_timeout::scaled;
 
-use super::{Run, objects, options};
+use super::{Run, digests, objects, options};
 use crate::commands::upgrade::comparison::compare;
 use crate::commands::upgrade::status::Updates;
 use crate::commands::{power, reinstall};
@@ -33,12 +35,20 @@ pub(super) fn both_sides(run: &Run<'_>, done: &[Step]) -> Result<(Desired, Obser
         for name in &group.names {
             let mut wanted = DesiredMachine::new(name.clone(), index, group.role);
             wanted.labels.clone_from(&group.labels);
-            wanted.options.clone_from(&run.input.options[index]);
+            wanted.options = digests::desired(run, name);
             desired.machines.push(wanted);
         }
     }
     let mut observed = membership(run.context, run.cluster, &listed_members(run)?)?;
-    let examined = in_parallel(&observed.machines, |found| examine(run, found.clone()))?;
+    observed.machines.iter().try_for_each(|found| refuse_renamed(run, &found.name))?;
+    let published = if is_serving(&observed) {
+        eventually(run.context, scaled(ANSWER_TIMEOUT), || {
+            Applied::open(run.context, run.cluster)?.list(MACHINES)
+        })?
+    } else {
+        BTreeMap::new()
+    };
+    let examined = in_parallel(&observed.machines, |found| examine(run, found.clone(), &published))?;
     observed.machines.clear();
     let mut releases = BTreeMap::new();
     for (mut found, release) in examined {
@@ -57,7 +67,7 @@ pub(super) fn both_sides(run: &Run<'_>, done: &[Step]) -> Result<(Desired, Obser
     }
     objects::desire(run, &mut desired)?;
     if is_serving(&observed) {
-        observed.objects = eventually(run.context, ANSWER_TIMEOUT, || objects::observe(run))?;
+        observed.objects = eventually(run.context, scaled(ANSWER_TIMEOUT), || objects::observe(run))?;
     }
     Ok((desired, observed))
 }
@@ -92,7 +102,7 @@ pub(super) fn membership(
         Ok(found)
     })?;
     if is_serving(&observed) {
-        eventually(context, ANSWER_TIMEOUT, || add_nodes(context, &record, &mut observed.machines))?;
+        eventually(context, scaled(ANSWER_TIMEOUT), || add_nodes(context, &record, &mut observed.machines))?;
     }
     Ok(observed)
 }
@@ -139,6 +149,19 @@ fn listed_members(run: &Run<'_>) -> Result<Vec<MachineName>, Failure> {
     Ok(names)
 }
 
+/// Such a machine would count as surplus, and its entry as missing.
+fn refuse_renamed(run: &Run<'_>, name: &MachineName) -> Result<(), Failure> {
+    match roster::original_name(run.context, name) {
+        Some(original) if run.input.group_of(name).is_none() && run.input.group_of(&original).is_some() => {
+            Err(Failure::new(format!(
+                "the cluster's machine `{original}` is called `{name}` in this storage path"
+            ))
+            .hint("log in with an empty storage path (`rmachine -s DIR`), and apply the file there"))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn state(context: &Context, record: &Cluster, name: &MachineName) -> Result<State, Failure> {
     let member = record.members.get(name);
     if !has_record(context, name)? {
@@ -159,23 +182,28 @@ fn state(context: &Context, record: &Cluster, name: &MachineName) -> Result<Stat
         Ok(Power::Running) if member.complete || member.worker => State::Running,
         Ok(Power::Running) => State::Joining,
         Ok(Power::Stopped | Power::Stopping | Power::Starting) if can_start => State::Stopped,
+        Ok(Power::Timeout | Power::Error) => State::Unknown,
         Ok(_) => State::Down,
         Err(error) => {
             machine_control::failure::warn(Err(error.within(&format!("the state of `{name}` is unknown"))));
-            State::Down
+            State::Unknown
         }
     })
 }
 
 fn add_nodes(context: &Context, record: &Cluster, machines: &mut [ObservedMachine]) -> Result<(), Failure> {
     let nodes = Manager::of(context, &record.name, &[])?.list("/nodes")?;
-    let specs: BTreeMap<_, _> =
-        nodes.iter().filter_map(|node| Some((node["ID"].as_str()?, &node["Spec"]))).collect();
+    let by_id: BTreeMap<_, _> = nodes.iter().filter_map(|node| Some((node["ID"].as_str()?, node))).collect();
     let updates = Updates::fetch(&Kv::of(context, &record.name)?)?;
     for found in machines {
         let Some(id) = fleet_id(context, record, &found.name) else { continue };
         found.is_upgrading = updates.is_holder(&id);
-        let Some(spec) = specs.get(swarm_api::node_id(&id).as_str()) else { continue };
+        let Some(node) = by_id.get(swarm_api::node_id(&id).as_str()) else { continue };
+        if found.state == State::Down && node["Status"]["State"] == "ready" {
+            // Only this workstation does not reach it.
+            found.state = State::Unknown;
+        }
+        let spec = &node["Spec"];
         found.labels = serde_json::from_value(spec["Labels"].clone()).unwrap_or_default();
         if found.state == State::Running {
             found.role = if spec["Role"] == "manager" { Role::Manager } else { Role::Worker };
@@ -185,7 +213,11 @@ fn add_nodes(context: &Context, record: &Cluster, machines: &mut [ObservedMachin
 }
 
 /// Adds the options and the release of a machine that the file lists, and returns the release that it is to run.
-fn examine(run: &Run<'_>, mut found: ObservedMachine) -> Result<(ObservedMachine, Option<String>), Failure> {
+fn examine(
+    run: &Run<'_>,
+    mut found: ObservedMachine,
+    published: &BTreeMap<String, String>,
+) -> Result<(ObservedMachine, Option<String>), Failure> {
     let Some(group) = run.input.group_of(&found.name) else { return Ok((found, None)) };
     if found.state == State::Unfinished || !has_record(run.context, &found.name)? {
         return Ok((found, None));
@@ -194,12 +226,14 @@ fn examine(run: &Run<'_>, mut found: ObservedMachine) -> Result<(ObservedMachine
     let is_running = found.state == State::Running;
     let wants_image = group.setting("hostos").is_some_and(|setting| setting.values == ["true"]);
     let lacks_image = wants_image && options::has_own_linux(&machine);
-    if joined::membership_of(run.context, &found.name).is_none() {
-        found.options = options::observed(&machine, lacks_image)?;
-    }
+    found.options = digests::observed(run, group, &machine, lacks_image, published)?;
     let Some((release, place)) = &group.release else { return Ok((found, None)) };
     if !is_running || lacks_image {
         return Ok((found, None));
+    }
+    if joined::membership_of(run.context, &found.name).is_some() {
+        // A machine accepts an administrator's ssh key a moment after the login.
+        eventually(run.context, scaled(ANSWER_TIMEOUT), || machine_control::ssh::shell(&machine).map(drop))?;
     }
     let comparison =
         compare(run.context, &machine, release).map_err(|failure| run.input.at(place, failure))?;

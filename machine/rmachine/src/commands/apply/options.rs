@@ -4,6 +4,7 @@
 //! must not cost a machine, so only the options in [`DEFINING`] lead to a replacement.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use apply_core::Change;
 use apply_core::file::{Group, flags};
@@ -19,7 +20,7 @@ use machine_core::size;
 use machine_driver::{Scope, Sizing};
 use serde_json::Value;
 
-use super::host::flags_of;
+use super::host::{self, flags_of};
 use crate::commands::create::Create;
 use crate::commands::set::{Set, engine};
 
@@ -28,11 +29,27 @@ pub(super) const SIZES: [&str; 3] = ["memory", "cpus", "disk"];
 /// Flags without their driver's name that choose a server's size or place, and that are stored as they were given.
 const DEFINING: [&str; 8] =
     ["server-type", "server-location", "instance-type", "root-size", "volume-type", "size", "region", "zone"];
+/// Flags that steer the command `create`, and describe nothing of its machine.
+const TRANSIENT: [&str; 7] = [
+    "timeout",
+    "files-dir",
+    "generic-take-over",
+    "metal-erase",
+    "metal-interface",
+    "metal-address",
+    "metal-controller-password-file",
+];
 
-pub(super) fn desired(group: &Group, create: &Create, config: Option<&Config>) -> BTreeMap<String, String> {
+/// `directory` is that of the cluster's file.
+pub(super) fn desired(
+    group: &Group,
+    create: &Create,
+    config: Option<&Config>,
+    directory: &Path,
+) -> BTreeMap<String, String> {
     let mut options = BTreeMap::from([("driver".to_owned(), group.driver.clone())]);
     let engine_options = create.engine_options();
-    for setting in &group.settings {
+    for setting in group.settings.iter().filter(|it| !TRANSIENT.contains(&it.flag.as_str())) {
         let key = canonical(&setting.flag);
         let text = setting.values.join("\n");
         let converted = match key.as_str() {
@@ -40,6 +57,9 @@ pub(super) fn desired(group: &Group, create: &Create, config: Option<&Config>) -
             "disk" => size::megabytes(&text).ok().map(|size| size.to_string()),
             "arch" => text.parse::<Arch>().ok().map(|arch| arch.to_string()),
             "ignition" => config.map(Config::to_json),
+            _ if setting.may_be_path => {
+                Some(setting.values.iter().map(|it| portable(it, directory) + "\n").collect())
+            }
             _ => {
                 engine::lists(&engine_options).find(|(flag, _)| *flag == key).map(|(_, list)| list.join("\n"))
             }
@@ -48,6 +68,17 @@ pub(super) fn desired(group: &Group, create: &Create, config: Option<&Config>) -
         options.entry(key).or_insert(plain_number(converted.unwrap_or(text)));
     }
     options
+}
+
+/// A file's content, or else a path that is the same in each checkout.
+fn portable(path: &str, directory: &Path) -> String {
+    let path = Path::new(path);
+    if path.is_file()
+        && let Ok(text) = host::read_text(path)
+    {
+        return text;
+    }
+    path.strip_prefix(directory).unwrap_or(path).display().to_string()
 }
 
 /// The flag of `set` that a driver's flag stands for, or else the same flag.
@@ -83,8 +114,9 @@ pub(super) fn observed(
     add("ignition", config(machine)?.unwrap_or_default(), if is_metal { Change::Reinstall } else { renewal });
     if has_own_linux {
         add("hostos", false.to_string(), renewal);
-    } else if machine_provision::runs_our_image(&machine.place) {
-        add("hostos", true.to_string(), Change::Never);
+    } else {
+        let has_image = !machine.driver.has_own_ssh() || machine_provision::runs_our_image(&machine.place);
+        add("hostos", has_image.to_string(), Change::Never);
     }
     for (flag, list) in engine::lists(&machine.record.host_options.engine_options) {
         add(flag, list.join("\n"), Change::Live);

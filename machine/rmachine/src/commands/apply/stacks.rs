@@ -1,15 +1,16 @@
 //! The stacks of a cluster's file, deployed by the code of the machines' `docker stack deploy`.
 //!
 //! A swarm completes the specs that it gets, and never returns a secret, so they cannot be compared with the files.
-//! Once a stack runs, a digest of both its files and its services is stored. A change on either side alters it, and a
+//! Once a stack runs, a digest of its files, pushed images and services is stored. Any change alters it, and a
 //! deploy that has failed or was interrupted has none.
 
 use std::collections::BTreeSet;
 
 use apply_core::{Kind, Object, file};
+use machine_cluster::applied::{Applied, STACKS};
 use machine_cluster::kv::eventually;
-use machine_cluster::stacks::{digests, set_digest};
 use machine_control::failure::Failure;
+use scaled_timeout::scaled;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -55,9 +56,20 @@ impl Stack {
         self.specs.iter().any(|(kind, spec)| *kind == "service" && spec["Name"] == service["Spec"]["Name"])
     }
 
+    /// What `image push` has sent of its images.
+    fn builds(&self, store: &Applied) -> Result<Vec<String>, Failure> {
+        let mut ids = Vec::new();
+        for (_, spec) in &self.specs {
+            if let Some(image) = spec["TaskTemplate"]["ContainerSpec"]["Image"].as_str() {
+                ids.extend(store.builds(image)?.into_values());
+            }
+        }
+        Ok(ids)
+    }
+
     /// `services` are all those of the swarm.
-    fn digest(&self, services: &[Value]) -> String {
-        let mut all = json!({ "files": self.specs, "flags": self.flags });
+    fn digest(&self, services: &[Value], builds: &[String]) -> String {
+        let mut all = json!({ "files": self.specs, "flags": self.flags, "builds": builds });
         for service in services.iter().filter(|service| self.has(service)) {
             let mut spec = service["Spec"].clone();
             // A forced restart, a pushed image and an autoscaler do not contradict the files.
@@ -84,13 +96,17 @@ pub(super) fn read(input: &Input) -> Result<Vec<Stack>, Failure> {
 pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
     let manager = Manager::of(run.context, run.cluster, &[])?;
     let services = manager.list("/services")?;
-    let digests = digests(run.context, run.cluster, &manager.machine)?;
+    let store = Applied::open(run.context, run.cluster)?;
+    let digests = store.list(STACKS)?;
     let names: BTreeSet<&str> =
         services.iter().filter_map(stack_of).chain(digests.keys().map(String::as_str)).collect();
     let mut objects = Vec::new();
     for name in names {
         let stack = find(run, name);
-        let is_deployed = stack.is_some_and(|stack| digests.get(name) == Some(&stack.digest(&services)));
+        let is_deployed = match stack {
+            Some(stack) => digests.get(name) == Some(&stack.digest(&services, &stack.builds(&store)?)),
+            None => false,
+        };
         objects.push(Object::new(Kind::Stack, name, if is_deployed { DEPLOYED } else { "" }));
         let Some(stack) = stack else { continue };
         let surplus =
@@ -103,18 +119,19 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
 pub(super) fn deploy(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     let stack = find(run, name).expect("only the file's stacks are deployed");
     let manager = begin(run, name)?;
+    let builds = stack.builds(&Applied::open(run.context, run.cluster)?)?;
     let mut words = vec!["stack", "deploy", "--detach=false"];
     words.extend(stack.files.iter().flat_map(|file| ["--compose-file", file]));
     words.extend(stack.flags.iter().map(String::as_str).chain([name]));
     manager.docker(run.context, &words, run.timeout)?;
-    let digest = stack.digest(&manager.list("/services")?);
-    set_digest(run.context, run.cluster, &manager.machine, name, Some(digest))
+    let digest = stack.digest(&manager.list("/services")?, &builds);
+    set_digest(run, name, Some(digest))
 }
 
 pub(super) fn remove(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     let manager = begin(run, name)?;
     manager.docker(run.context, &["stack", "rm", "--detach=false", "--", name], run.timeout)?;
-    set_digest(run.context, run.cluster, &manager.machine, name, None)
+    set_digest(run, name, None)
 }
 
 pub(super) fn remove_service(run: &Run<'_>, name: &str) -> Result<(), Failure> {
@@ -128,13 +145,17 @@ pub(super) fn stack_of(service: &Value) -> Option<&str> {
 /// Stores an empty digest, by which the next run finds the stack even while it has only networks or secrets.
 fn begin(run: &Run<'_>, name: &str) -> Result<Manager, Failure> {
     let manager = manager(run)?;
-    set_digest(run.context, run.cluster, &manager.machine, name, Some(String::new()))?;
+    set_digest(run, name, Some(String::new()))?;
     Ok(manager)
+}
+
+fn set_digest(run: &Run<'_>, name: &str, digest: Option<String>) -> Result<(), Failure> {
+    Applied::open(run.context, run.cluster)?.set(STACKS, name, digest)
 }
 
 /// Waits for the swarm, whose leader may just have restarted.
 fn manager(run: &Run<'_>) -> Result<Manager, Failure> {
-    eventually(run.context, ANSWER_TIMEOUT, || {
+    eventually(run.context, scaled(ANSWER_TIMEOUT), || {
         let manager = Manager::of(run.context, run.cluster, &[])?;
         manager.list("/services").map(|_| manager)
     })

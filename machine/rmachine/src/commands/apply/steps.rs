@@ -7,16 +7,17 @@ use std::slice;
 use apply_core::file::Group;
 use apply_core::{Plan, Role, Step};
 use machine_cluster::kv::{Kv, eventually};
-use machine_cluster::{cluster, leave, member, quorum, roles};
+use machine_cluster::{cluster, leave, member, quorum, roles, turn};
 use machine_control::confirm::Answer;
 use machine_control::failure::{self, Failure};
 use machine_control::machine::Machine;
 use machine_core::quorum::Quorum;
 use machine_types::MachineName;
+use scaled_timeout::scaled;
 use serde_json::{Value, json};
 
 use super::observe::{ANSWER_TIMEOUT, fleet_id};
-use super::{Run, arguments, objects, options};
+use super::{Run, arguments, digests, objects, options};
 use crate::commands::create::{self, Create};
 use crate::commands::set::{self, Set};
 use crate::commands::{self, power, reinstall, rm, upgrade};
@@ -48,15 +49,14 @@ fn perform_one(run: &Run<'_>, step: &Step) -> Result<(), Failure> {
     let context = run.context;
     match step {
         Step::Start(names) => start(run, names),
-        Step::Create { names, .. } => {
-            names.iter().try_for_each(|name| undo_interrupted_entry(run, name))?;
-            let create = Create::of_group(&run.input.file, group(run, &names[0]), names)?;
-            create::run(context, &create.erasing(run.args.yes && run.args.prune)).map(drop)
-        }
+        Step::Create { names, .. } => create_machines(run, names),
         Step::Join { name, role } => join(run, name, *role),
         Step::SetRole { name, role } => set_role(run, name, *role),
         Step::Label { name, labels } => set_on_node(run, name, "Labels", &json!(labels)),
-        Step::Set { name, keys } => set::run(context, &set_arguments(run, name, keys)?).map(drop),
+        Step::Set { name, keys } => {
+            set::run(context, &set_arguments(run, name, keys)?)?;
+            digests::update(run, name, keys)
+        }
         Step::SetAndRestart { name, keys } => {
             set::for_restart(context, name, &set_arguments(run, name, keys)?)?;
             power::restart_all(context, slice::from_ref(name), Answer::Open, run.timeout).map(drop)
@@ -74,6 +74,22 @@ fn perform_one(run: &Run<'_>, step: &Step) -> Result<(), Failure> {
         Step::Delete(kind, name) => objects::delete(run, *kind, name),
         _ => Err(Failure::new("this step is not supported")),
     }
+}
+
+fn create_machines(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> {
+    names.iter().try_for_each(|name| undo_interrupted_entry(run, name))?;
+    let group = group(run, &names[0]);
+    let mut create = Create::of_group(&run.input.file, group, names)?;
+    if group.setting("timeout").is_none() {
+        create.timeout = create.timeout.max(run.timeout.as_secs());
+    }
+    for name in names {
+        create.from_file.options.insert(name.clone(), json!(digests::desired(run, name)).to_string());
+    }
+    create::run(run.context, &create.erasing(run.args.yes && run.args.prune))?;
+    // The storage path of a CI job may not outlast this run.
+    failure::warn(digests::publish(run));
+    Ok(())
 }
 
 pub(super) fn group<'a>(run: &Run<'a>, name: &MachineName) -> &'a Group {
@@ -118,7 +134,7 @@ fn voters(run: &Run<'_>) -> Result<Quorum, Failure> {
 /// A machine that does not start is down in the next plan, which may do without it.
 fn start(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> {
     failure::warn(power::start_all(run.context, names, run.timeout).map(drop));
-    failure::warn(eventually(run.context, ANSWER_TIMEOUT, || {
+    failure::warn(eventually(run.context, scaled(ANSWER_TIMEOUT), || {
         match voters(run)?.silent().into_iter().find(|name| names.contains(name)) {
             Some(name) => Err(Failure::new(format!("the kv of `{name}` does not answer"))),
             None => Ok(()),
@@ -173,7 +189,7 @@ fn set_role(run: &Run<'_>, name: &MachineName, role: Role) -> Result<(), Failure
 fn set_on_node(run: &Run<'_>, name: &MachineName, field: &str, value: &Value) -> Result<(), Failure> {
     let id = fleet_id(run.context, &cluster::load(run.context, run.cluster)?, name);
     let id = swarm_api::node_id(&id.ok_or_else(|| Failure::new(format!("`{name}` is not a member")))?);
-    eventually(run.context, ANSWER_TIMEOUT, || {
+    eventually(run.context, scaled(ANSWER_TIMEOUT), || {
         Manager::of(run.context, run.cluster, &[])?.set_on_node(&id, field, value.clone())
     })
 }
@@ -190,6 +206,8 @@ fn reinstall(run: &Run<'_>, name: &MachineName) -> Result<ExitCode, Failure> {
 }
 
 fn remove(run: &Run<'_>, name: &MachineName) -> Result<ExitCode, Failure> {
+    // Its end publishes the removal, before a successor takes the name.
+    let _turn = turn::take(run.context, run.cluster, "apply")?;
     let is_member = cluster::find(run.context, run.cluster)?.is_some_and(|it| it.members.contains_key(name));
     let works = Machine::load(run.context, name).is_ok_and(|it| it.record.is_complete() && it.url().is_ok());
     if is_member && works {

@@ -4,8 +4,10 @@
 use apply_core::file::User;
 use apply_core::{Kind, Object};
 use machine_cluster::cluster;
-use machine_cluster::users::{self, NewUser, Role};
+use machine_cluster::users::{self, Listed, NewUser, Role, State};
+use machine_control::context::Context;
 use machine_control::failure::Failure;
+use machine_types::MachineName;
 
 use super::Run;
 use super::input::Input;
@@ -23,11 +25,35 @@ pub(super) fn desired(input: &Input) -> Result<Vec<Object>, Failure> {
 }
 
 pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
-    let listed = users::list(run.context, run.cluster)?;
+    let listed = current(run.context, run.cluster)?;
     Ok(listed
         .iter()
         .map(|user| object(&user.name, user.role, user.reusable, user.namespace.as_deref()))
         .collect())
+}
+
+/// One record for each name. A restore may add that of a former CA.
+pub(super) fn current(context: &Context, cluster: &MachineName) -> Result<Vec<Listed>, Failure> {
+    let mut listed = users::list(context, cluster)?;
+    listed.sort_by_key(|user| (user.name.clone(), has_ended(user)));
+    listed.dedup_by_key(|user| user.name.clone());
+    Ok(listed)
+}
+
+/// A note for each user of the file who cannot log in.
+pub(super) fn notes(run: &Run<'_>) -> Result<Vec<String>, Failure> {
+    let Some(wanted) = &run.input.file.users else { return Ok(Vec::new()) };
+    let mut listed = current(run.context, run.cluster)?;
+    listed.retain(|user| has_ended(user) && wanted.iter().any(|it| it.name == user.name));
+    let note = |Listed { name, state, .. }| {
+        let command = format!("rmachine cluster user rm {} {name}", run.cluster);
+        format!("the credential of {name} is {state}: after `{command}`, the next run prints a new token")
+    };
+    Ok(listed.into_iter().map(note).collect())
+}
+
+fn has_ended(user: &Listed) -> bool {
+    matches!(user.state, State::Expired | State::FormerCa)
 }
 
 /// Prints the user's token.

@@ -74,7 +74,7 @@ pub(crate) struct Create {
     /// Seconds that each step of a machine may take
     #[arg(long, visible_alias = "qemu-ready-timeout", default_value_t = READY_LIMIT.as_secs())]
     #[arg(value_name = "SECONDS")]
-    timeout: u64,
+    pub(crate) timeout: u64,
     /// Additional name or address for the machine's certificate
     #[arg(long, value_name = "NAME")]
     pub(crate) tls_san: Vec<String>,

@@ -1,5 +1,6 @@
 //! `create` for an entry of a cluster's file: what no flag says, and its checks ahead of the first step of a plan.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use apply_core::Role;
@@ -18,6 +19,9 @@ use super::workstation::ThisWorkstation;
 use super::{Create, kubernetes, prepare};
 use crate::image;
 
+/// In the directory of a machine that `apply` has created: the digests of its options.
+pub(crate) const OPTIONS_FILE: &str = "applied.json";
+
 #[derive(Debug, Default)]
 pub(crate) struct FromFile {
     /// All names of the entry, also those that exist already.
@@ -25,6 +29,21 @@ pub(crate) struct FromFile {
     release: Option<String>,
     /// Whether a later step installs Kubernetes.
     has_kubernetes: bool,
+    /// The content of each machine's [`OPTIONS_FILE`].
+    pub(crate) options: BTreeMap<MachineName, String>,
+}
+
+impl FromFile {
+    /// An unfinished machine keeps the options with which it began.
+    pub(super) fn save_options(&self, machine: &machine::Machine) -> Result<(), Failure> {
+        let path = machine.place.dir.join(OPTIONS_FILE);
+        if let Some(text) = self.options.get(&machine.record.name)
+            && !path.exists()
+        {
+            machine_store::write_atomic(&path, text.as_bytes(), 0o600)?;
+        }
+        Ok(())
+    }
 }
 
 impl Create {
@@ -45,6 +64,7 @@ impl Create {
             group: group.names.iter().map(ToString::to_string).collect(),
             release: group.release.as_ref().map(|(release, _)| release.clone()),
             has_kubernetes: file.kubernetes.is_some(),
+            options: BTreeMap::new(),
         };
         Ok(create)
     }

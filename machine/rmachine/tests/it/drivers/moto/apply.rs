@@ -52,6 +52,8 @@ fn machines_follow_their_file() {
     }
     let labels = cloud.ok("rmachine ssh a docker info --format {{.Labels}}");
     assert!(labels.contains("west=1") && !labels.contains("east"), "{labels}");
+    edit(&cloud, "s/west=1]/&, tls-san: [a.example]/");
+    assert!(apply(&cloud, "", "").contains("a keeps its tls-san"));
     exported_file_changes_nothing(&cloud);
 
     cloud.ok("printf 'variant: fcos\\nversion: 1.5.0\\n' > git/host.bu; rmachine kvctl put kept yes");
@@ -100,6 +102,9 @@ fn stacks_and_units_follow_their_files() {
     assert!(cloud.ok("rmachine fleetctl cat web@2.service").contains("901"));
     apply(&cloud, "--prune", "remove service shop_extra");
 
+    cloud.ok("eval \"$(rmachine env --shell sh a)\"; rmachine image push box --cluster prod");
+    apply(&cloud, "", "update stack shop");
+
     // A deploy that fails or takes too long is never taken for done.
     cloud.ok("echo second > git/password; rmachine apply --dry-run git/cluster.yaml | grep 'update stack'; echo first > git/password");
     let output = cloud.ok("! SECONDS_TO_SLEEP=902 rmachine apply -y --timeout 1 git/cluster.yaml 2>&1");
@@ -133,6 +138,82 @@ fn users_follow_the_file() {
     assert!(apply(&cloud, "", "").contains("`--prune` would replace user ada"));
     apply(&cloud, "--prune", "remove user job; replace user ada, who must log in again");
     assert_eq!(cloud.ok("rmachine cluster user ls prod | awk 'NR > 1 { print $1, $2 }'"), "ada admin");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_job_applies_the_file_with_nothing_but_its_token() {
+    let rest = "  - { <<: *server, names: [w], role: worker }\nusers: { job: { role: admin, ci: true } }\n";
+    let Some(cloud) = start(&format!("{MACHINES}{rest}")) else { return };
+    cloud.ok("rmachine apply -y git/cluster.yaml > log; grep -v ' ' log > token");
+    cloud.ok(&format!("for name in a w; do rmachine ssh $name '{IMPORT_BUSYBOX}'; done; rmachine ssh w docker volume create rows"));
+    cloud.ok("mv .rmachine first");
+    cloud.prints(
+        "! RMACHINE_TOKEN=$(cat token) rmachine apply -y git/cluster.yaml",
+        "no login to cluster `prod`",
+    );
+    cloud.ok("! rmachine apply -y --prune git/cluster.yaml");
+    let next_job = || cloud.ok("rm -rf .rmachine; RMACHINE_TOKEN=$(cat token) rmachine cluster login");
+    next_job();
+    assert_eq!(apply(&cloud, "--prune", ""), "Cluster prod matches git/cluster.yaml.");
+
+    std::fs::write(cloud.path("home/git/compose.yaml"), COMPOSE).unwrap();
+    cloud
+        .ok("cd git; echo first > password; printf '[Service]\\nExecStart=/bin/sleep 900\\n' > main.service");
+    edit(
+        &cloud,
+        "$a\\stacks: { shop: { files: compose.yaml, resolve-image: never } }\\nunits: [main.service]",
+    );
+    apply(&cloud, "", "add unit main.service; add stack shop");
+
+    edit(&cloud, "s/role: worker/&, engine-label: [east=1]/");
+    cloud.prints("! rmachine apply -y git/cluster.yaml", "cannot change engine-label of w from here");
+    cloud.ok("printf 'variant: fcos\\nversion: 1.5.0\\n' > git/host.bu");
+    edit(&cloud, "s/role: worker/&, ignition: host.bu/");
+    let output =
+        apply(&cloud, "--prune", "remove machine w with its volumes to change its ignition; create worker w");
+    assert!(output.contains("volumes of w is destroyed: rows"), "{output}");
+    next_job();
+    assert_eq!(apply(&cloud, "--prune", ""), "Cluster prod matches git/cluster.yaml.");
+
+    // The first workstation still has the former `w`.
+    cloud.ok("! rmachine -s first apply -y --prune git/cluster.yaml && rmachine -s first rm -y w");
+    cloud.prints("rmachine -s first apply -y --prune git/cluster.yaml", "Cluster prod matches");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn own_hosts_get_an_address_and_are_not_touched_blindly() {
+    let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
+    super::moves::start_hosts(&cloud, &[("a", 1), ("w", 2)]);
+    let file = format!(
+        "x-host: &host {{ driver: generic, generic-ssh-user: core, generic-ssh-key: ~/key, engine-opt: [cgroup-parent={}] }}
+name: prod
+addresses: [10.7.0.50]
+machines:
+  - {{ <<: *host, names: [a], generic-ip-address: 10.7.0.1 }}
+  - {{ <<: *host, names: [w], generic-ip-address: 10.7.0.2, role: worker }}
+", cloud.cgroup());
+    cloud.ok(&format!("mkdir git; echo '{file}' > git/cluster.yaml"));
+    let output = apply(&cloud, "", "create manager a; create worker w; add floating address 10.7.0.50");
+    assert!(output.contains("Cluster prod matches"), "{output}");
+    edit(&cloud, "s/0.50]/0.51]/");
+    apply(&cloud, "--prune", "remove floating address 10.7.0.50; add floating address 10.7.0.51");
+    cloud.eventually("ssh-keyscan -t ed25519 10.7.0.51 | grep -q ed25519");
+    exported_file_changes_nothing(&cloud);
+
+    let from_empty = "! rmachine -s empty apply -y --prune git/cluster.yaml";
+    cloud.prints(from_empty, "take-over");
+    edit(&cloud, "s/driver: generic/&, generic-take-over: true/");
+    cloud.prints(from_empty, "`a` may be running in it");
+    cloud.eventually("rmachine status --cluster prod");
+
+    // Only the workstation loses its way to `w`.
+    edit(&cloud, "/role: worker/d");
+    cloud.configure("ip -n w route add blackhole 10.7.0.254");
+    cloud.prints("! rmachine apply -y --prune git/cluster.yaml", "w is left alone");
+    cloud.configure("ip -n w route del blackhole 10.7.0.254");
+    apply(&cloud, "--prune", "remove machine w with its volumes");
 }
 
 /// A workstation with this file in the directory `git`.

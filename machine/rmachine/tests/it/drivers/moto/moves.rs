@@ -69,14 +69,11 @@ fn the_workstation_follows_its_machines_to_new_addresses() {
     each_machine_answers(&cloud);
 }
 
-/// Managers of the drivers `metal` and `generic`, and a worker of the driver `joined`.
-fn create_cluster(cloud: &Cloud) {
-    let docker = test_kit::installed("docker-current").expect("the setup provides the Docker client");
-    std::fs::create_dir(cloud.path("tools")).unwrap();
-    std::fs::copy(docker, cloud.path("tools/docker")).unwrap();
+/// Hosts at 10.7.0.N, whose user `core` accepts the file `key`.
+pub(super) fn start_hosts(cloud: &Cloud, hosts: &[(&str, u8)]) {
     cloud.ok("ssh-keygen -q -t ed25519 -N '' -f key");
     cloud.configure("ip link add lan up type bridge; ip address add 10.7.0.254/24 dev lan");
-    for (name, host) in [("a", 1), ("b", 2), ("c", 3), ("d", 4)] {
+    for (name, host) in hosts {
         cloud.configure(&format!(
             "cd {}; cp home/key.pub {name}.pub; echo '{USER_DATA}' > {name}.data
             ip netns add {name}; ip link add port-{name} up master lan type veth peer name eth0 netns {name}
@@ -88,6 +85,17 @@ fn create_cluster(cloud: &Cloud) {
             env!("CARGO_MANIFEST_DIR"),
         ));
         cloud.eventually(&format!("ssh-keyscan -t ed25519 10.7.0.{host} | grep -q ed25519"));
+    }
+}
+
+/// Managers of the drivers `metal` and `generic`, and a worker of the driver `joined`.
+fn create_cluster(cloud: &Cloud) {
+    let docker = test_kit::installed("docker-current").expect("the setup provides the Docker client");
+    std::fs::create_dir(cloud.path("tools")).unwrap();
+    std::fs::copy(docker, cloud.path("tools/docker")).unwrap();
+    let hosts = [("a", 1), ("b", 2), ("c", 3), ("d", 4)];
+    start_hosts(cloud, &hosts);
+    for (name, host) in hosts {
         cloud.ok(&format!(
             "rmachine create -d generic --generic-ip-address 10.7.0.{host} --generic-ssh-user core --generic-ssh-key key \
             --engine-opt cgroup-parent={} --cluster home {} {name}",

@@ -1,0 +1,48 @@
+//! The digests by which `rmachine apply` compares what a cluster cannot report. They are in kv, where only administrators
+//! read them, because secrets go into them.
+
+use std::collections::BTreeMap;
+
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_types::MachineName;
+use scaled_timeout::scaled;
+
+use crate::connection::{self, Connection};
+
+/// By the name of a stack. Without its digest, a stack is merely deployed once more.
+pub const STACKS: &str = "/_rmachine/apply/stacks/";
+/// By the id of a machine: its options, for the workstations that did not create it.
+pub const MACHINES: &str = "/_rmachine/apply/machines/";
+
+/// A connection to a cluster's store.
+pub struct Applied(Connection);
+
+impl Applied {
+    /// It needs a quorum.
+    pub fn open(context: &Context, cluster: &MachineName) -> Result<Self, Failure> {
+        Ok(Self(Connection::open(context, cluster, scaled(connection::TIMEOUT))?))
+    }
+
+    /// The values below a prefix, by the rest of their keys.
+    pub fn list(&self, prefix: &str) -> Result<BTreeMap<String, String>, Failure> {
+        let key = prefix.to_owned();
+        let stored = self.0.call(async |client| client.get_prefix(key).await)?;
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        Ok(stored.kvs.iter().map(|pair| (text(&pair.key[prefix.len()..]), text(&pair.value))).collect())
+    }
+
+    /// Stores a value, or with `None` removes it.
+    pub fn set(&self, prefix: &str, name: &str, value: Option<String>) -> Result<(), Failure> {
+        let key = format!("{prefix}{name}");
+        match value {
+            Some(value) => self.0.call(async |client| client.put(key, value).await).map(drop),
+            None => self.0.call(async |client| client.delete(key).await).map(drop),
+        }
+    }
+
+    /// The ids that `image push` has recorded for an image, by architecture.
+    pub fn builds(&self, image: &str) -> Result<BTreeMap<String, String>, Failure> {
+        swarm_store::keys::builds_of(image).map_or(Ok(BTreeMap::new()), |prefix| self.list(&prefix))
+    }
+}

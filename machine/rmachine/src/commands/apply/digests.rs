@@ -1,0 +1,184 @@
+//! Options are compared by digest, so that those which no record has can be compared too, and on any workstation.
+//!
+//! A machine that `apply` creates keeps the digests of its entry in its directory. Its workstation publishes them in the
+//! cluster's store, together with those of its record. An option that has no digest gets a note in the plan.
+
+use std::collections::BTreeMap;
+
+use apply_core::Change;
+use apply_core::file::Group;
+use apply_core::file::flags::{self, Setting};
+use machine_cluster::applied::{Applied, MACHINES};
+use machine_cluster::cluster;
+use machine_control::failure::Failure;
+use machine_control::joined::Membership;
+use machine_control::machine::Machine;
+use machine_types::MachineName;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+
+use super::{Run, options};
+use crate::commands::create::from_file::OPTIONS_FILE;
+
+/// Flags of `set` whose values are not in the record.
+const SETTABLE: [&str; 4] = ["emulate", "sleep-after", "ssh-agent", "workstation-settings"];
+/// Flags that may have a value for each name of their entry.
+const FOR_EACH: [&str; 4] = ["metal-mac", "metal-controller", "metal-controller-fingerprint", "metal-disk"];
+
+/// By the option's key.
+type Digests = BTreeMap<String, String>;
+type Observed = BTreeMap<String, (String, Change)>;
+
+/// A machine's options, by what it takes to change them.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Published {
+    replace: Digests,
+    creator: Digests,
+    never: Digests,
+    /// Whether `apply` has created the machine, which therefore has no other options.
+    is_complete: bool,
+}
+
+/// Of a machine that the file lists.
+pub(super) fn desired(run: &Run<'_>, name: &MachineName) -> Digests {
+    let mut digests = Digests::new();
+    for (group, options) in run.input.file.groups.iter().zip(&run.input.options) {
+        let Some(index) = group.names.iter().position(|it| it == name) else { continue };
+        for (key, value) in options {
+            let items: Vec<&str> = value.split(['\n', ',']).collect();
+            let is_split = FOR_EACH.contains(&key.as_str()) && items.len() == group.names.len();
+            digests.insert(key.clone(), digest(if is_split { items[index] } else { value }));
+        }
+    }
+    digests
+}
+
+/// `published` has the values below [`MACHINES`].
+pub(super) fn observed(
+    run: &Run<'_>,
+    group: &Group,
+    machine: &Machine,
+    lacks_image: bool,
+    published: &BTreeMap<String, String>,
+) -> Result<Observed, Failure> {
+    let member = Membership::of(&machine.record);
+    let (mut found, is_complete) = match &member {
+        Some(member) => of_other(member, published.get(&machine.record.id.to_string())),
+        None => of_own(machine, lacks_image)?,
+    };
+    let stored = options::stored_flags(machine);
+    for (key, wanted) in desired(run, &machine.record.name) {
+        let is_met = group.setting(&key).is_some_and(|setting| {
+            let is_stored =
+                stored.iter().any(|(flag, values)| flags::key(flag) == key && *values == setting.values);
+            is_stored || is_credential(setting) && (member.is_some() || !found.contains_key(&key))
+        });
+        if is_met && found.get(&key).is_none_or(|(_, change)| *change == Change::Never) {
+            found.insert(key, (wanted, Change::Never));
+        } else if is_complete {
+            // A switch that was left out is off, and any other value differs.
+            let change = if member.is_some() { Change::Never } else { change_of(&key) };
+            found.entry(key).or_insert((digest("false"), change));
+        }
+    }
+    Ok(found)
+}
+
+/// Records that these options now have the file's values.
+pub(super) fn update(run: &Run<'_>, name: &MachineName, keys: &[String]) -> Result<(), Failure> {
+    let machine = Machine::load(run.context, name)?;
+    let Some(mut digests) = created_with(&machine) else { return Ok(()) };
+    digests.extend(desired(run, name).into_iter().filter(|(key, _)| keys.contains(key)));
+    let path = machine.place.dir.join(OPTIONS_FILE);
+    Ok(machine_store::write_atomic(&path, json!(digests).to_string().as_bytes(), 0o600)?)
+}
+
+/// Stores the digests of the machines that were created here, and removes those of former members.
+pub(super) fn publish(run: &Run<'_>) -> Result<(), Failure> {
+    let Some(record) = cluster::find(run.context, run.cluster)? else { return Ok(()) };
+    if !record.is_routed() {
+        return Ok(());
+    }
+    let store = Applied::open(run.context, run.cluster)?;
+    let mut stored = store.list(MACHINES)?;
+    for (name, member) in &record.members {
+        let Some(id) = member.machine.map(|id| id.to_string()) else { continue };
+        let present = stored.remove(&id);
+        let Ok(machine) = Machine::load(run.context, name) else { continue };
+        if Membership::of(&machine.record).is_some() {
+            continue;
+        }
+        let text = Some(json!(for_others(&machine)?).to_string());
+        if text != present {
+            store.set(MACHINES, &id, text)?;
+        }
+    }
+    stored.keys().try_for_each(|id| store.set(MACHINES, id, None))
+}
+
+fn for_others(machine: &Machine) -> Result<Published, Failure> {
+    let (found, is_complete) = of_own(machine, false)?;
+    let mut published = Published { is_complete, ..Published::default() };
+    for (key, (value, change)) in found.into_iter().filter(|(key, _)| !flags::is_secret_key(key)) {
+        let digests = match change {
+            Change::Replace => &mut published.replace,
+            Change::Never => &mut published.never,
+            _ => &mut published.creator,
+        };
+        digests.insert(key, value);
+    }
+    Ok(published)
+}
+
+/// Also returns whether these are all of its options.
+fn of_own(machine: &Machine, lacks_image: bool) -> Result<(Observed, bool), Failure> {
+    let mut found = options::observed(machine, lacks_image)?;
+    for (value, _) in found.values_mut() {
+        *value = digest(value);
+    }
+    let Some(created) = created_with(machine) else { return Ok((found, false)) };
+    for (key, value) in created {
+        // The record may have a converted value, but only the record follows changes by hand.
+        if found.get(&key).is_none_or(|(_, change)| *change == Change::Never) {
+            let change = change_of(&key);
+            found.insert(key, (value, change));
+        }
+    }
+    Ok((found, true))
+}
+
+/// The same for a machine that was not created here.
+fn of_other(member: &Membership, text: Option<&String>) -> (Observed, bool) {
+    let Some(origin) = &member.origin else { return (Observed::new(), false) };
+    let mut published: Published = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    published.replace.insert("driver".to_owned(), digest(&origin.driver));
+    let replacement = if origin.server.is_some() { Change::Replace } else { Change::Elsewhere };
+    let mut found = Observed::new();
+    for (digests, change) in [
+        (published.replace, replacement),
+        (published.creator, Change::Elsewhere),
+        (published.never, Change::Never),
+    ] {
+        found.extend(digests.into_iter().map(|(key, value)| (key, (value, change))));
+    }
+    (found, published.is_complete)
+}
+
+fn created_with(machine: &Machine) -> Option<Digests> {
+    serde_json::from_slice(&std::fs::read(machine.place.dir.join(OPTIONS_FILE)).ok()?).ok()
+}
+
+fn change_of(key: &str) -> Change {
+    if SETTABLE.contains(&key) { Change::Live } else { Change::Never }
+}
+
+/// Each administrator has their own.
+fn is_credential(setting: &Setting) -> bool {
+    setting.is_secret || setting.may_be_path && setting.flag.contains("-key")
+}
+
+fn digest(value: &str) -> String {
+    hex::encode(Sha256::digest(value))
+}
