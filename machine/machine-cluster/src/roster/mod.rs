@@ -96,6 +96,20 @@ pub fn original_name(context: &Context, name: &MachineName) -> Option<MachineNam
     records::stored_entry(&context.store.machine(name)).map(|entry| entry.name)
 }
 
+/// Records such a machine again, under its [`original_name`] if that is free by now.
+pub fn record_again(context: &Context, name: &MachineName, machine: &MachineName) -> Result<(), Failure> {
+    let store = Connection::open(context, name, connection::TIMEOUT)?;
+    let _lock = cluster::lock(context, name)?;
+    let id = context.store.load(machine)?.id;
+    if let Some(mut cache) = load_cache(context, name) {
+        // Otherwise the missing record would be published as a removal.
+        cache.local.remove(&id);
+        save_cache(context, name, &cache)?;
+    }
+    records::forget(context, &mut cluster::load(context, name)?, id)?;
+    exchange(context, name, &store).map(drop)
+}
+
 /// Whether other workstations may manage this cluster too.
 pub(crate) fn is_shared(context: &Context, name: &MachineName) -> bool {
     matches!(cluster::find(context, name), Ok(Some(record)) if record.is_routed() && record.is_bootstrapped())
@@ -106,8 +120,7 @@ fn exchange(context: &Context, name: &MachineName, store: &Connection) -> Result
     let directory = context.store.cluster(name);
     let mut record = cluster::load(context, name)?;
     // Without a usable cache, this is a first sync.
-    let cache: Option<Cache> =
-        std::fs::read(directory.join(CACHE)).ok().and_then(|it| serde_json::from_slice(&it).ok());
+    let cache = load_cache(context, name);
     let known = cache.clone().unwrap_or_default().local;
     let local = records::describe_all(context, &record, &known);
     let mut before = removed_meanwhile(store, &known, &local)?;
@@ -132,6 +145,10 @@ fn exchange(context: &Context, name: &MachineName, store: &Connection) -> Result
         save_cache(context, name, &next)?;
     }
     Ok(changed)
+}
+
+fn load_cache(context: &Context, name: &MachineName) -> Option<Cache> {
+    serde_json::from_slice(&std::fs::read(context.store.cluster(name).join(CACHE)).ok()?).ok()
 }
 
 fn save_cache(context: &Context, name: &MachineName, cache: &Cache) -> Result<(), Failure> {

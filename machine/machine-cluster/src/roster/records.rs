@@ -165,7 +165,11 @@ fn try_lock(context: &Context, name: &MachineName) -> Result<Option<Lock>, Failu
     }
 }
 
-fn forget(context: &Context, record: &mut Cluster, id: Uuid) -> Result<Option<MachineName>, Failure> {
+pub(super) fn forget(
+    context: &Context,
+    record: &mut Cluster,
+    id: Uuid,
+) -> Result<Option<MachineName>, Failure> {
     let Some(name) = name_of(record, id) else { return Ok(None) };
     let Some(_lock) = try_lock(context, &name)? else { return Ok(None) };
     match context.store.load(&name).ok().filter(|machine| machine.id == id) {

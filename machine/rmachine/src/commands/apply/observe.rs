@@ -39,8 +39,7 @@ pub(super) fn both_sides(run: &Run<'_>, done: &[Step]) -> Result<(Desired, Obser
             desired.machines.push(wanted);
         }
     }
-    let mut observed = membership(run.context, run.cluster, &listed_members(run)?)?;
-    observed.machines.iter().try_for_each(|found| refuse_renamed(run, &found.name))?;
+    let mut observed = named_members(run)?;
     let published = if is_serving(&observed) {
         eventually(run.context, scaled(ANSWER_TIMEOUT), || {
             Applied::open(run.context, run.cluster)?.list(MACHINES)
@@ -139,7 +138,7 @@ fn listed_members(run: &Run<'_>) -> Result<Vec<MachineName>, Failure> {
                     "machine `{name}` exists, and is not in cluster `{cluster}`"
                 ))
                 .hint(format!(
-                    "choose another name, or add it with `rmachine cluster join {cluster} {name}`"
+                    "choose another name, or `rmachine cluster join {cluster} {name}`; if it was replaced, `rmachine rm {name}`"
                 ));
                 return Err(run.input.at(&group.at, failure));
             }
@@ -149,16 +148,27 @@ fn listed_members(run: &Run<'_>) -> Result<Vec<MachineName>, Failure> {
     Ok(names)
 }
 
-/// Such a machine would count as surplus, and its entry as missing.
-fn refuse_renamed(run: &Run<'_>, name: &MachineName) -> Result<(), Failure> {
-    match roster::original_name(run.context, name) {
-        Some(original) if run.input.group_of(name).is_none() && run.input.group_of(&original).is_some() => {
-            Err(Failure::new(format!(
-                "the cluster's machine `{original}` is called `{name}` in this storage path"
-            ))
-            .hint("log in with an empty storage path (`rmachine -s DIR`), and apply the file there"))
+/// The file's name for a machine that has another one in this storage path. It must not count as surplus.
+fn name_in_file(run: &Run<'_>, name: &MachineName) -> Option<MachineName> {
+    let original = roster::original_name(run.context, name)?;
+    (run.input.group_of(name).is_none() && run.input.group_of(&original).is_some()).then_some(original)
+}
+
+/// The cluster's machines, under the names that the file has for them.
+fn named_members(run: &Run<'_>) -> Result<Observed, Failure> {
+    let listed = listed_members(run)?;
+    for machine in cluster::all_machines(run.context, run.cluster)? {
+        if name_in_file(run, &machine.record.name).is_some() {
+            roster::record_again(run.context, run.cluster, &machine.record.name)?;
         }
-        _ => Ok(()),
+    }
+    let observed = membership(run.context, run.cluster, &listed)?;
+    match observed.machines.iter().find_map(|found| name_in_file(run, &found.name)) {
+        Some(name) => {
+            Err(Failure::new(format!("the cluster's machine `{name}` has another name in this storage path"))
+                .hint("log in with an empty storage path (`rmachine -s DIR`), and apply the file there"))
+        }
+        None => Ok(observed),
     }
 }
 
