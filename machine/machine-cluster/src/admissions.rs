@@ -134,7 +134,7 @@ impl Admissions {
         writes
     }
 
-    fn record(&self) -> Option<Record> {
+    pub(crate) fn record(&self) -> Option<Record> {
         serde_json::from_str(self.0.get(RECORD)?).ok()
     }
 

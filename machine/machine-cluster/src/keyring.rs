@@ -10,6 +10,7 @@ use machine_pki::Pair;
 use machine_types::MachineName;
 use swarm_node::record::Record;
 
+use crate::backups::data_key::DataKey;
 use crate::{authority, keys};
 
 /// In a cluster's directory. It has one file for each former CA, with its certificate and its key.
@@ -20,6 +21,7 @@ const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
 pub(crate) struct Keyring {
     pub(crate) present: Authority,
     former: Vec<Authority>,
+    data_key: Option<DataKey>,
 }
 
 /// What a restored store needs so that the present managers can read its secrets.
@@ -53,7 +55,7 @@ impl Keyring {
             |error: std::io::Error| Failure::because(format!("could not read {}", path.display()), &error);
         let entries = match std::fs::read_dir(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                return Ok(Self { present, former: Vec::new() });
+                return Ok(Self { present, former: Vec::new(), data_key: None });
             }
             entries => entries.map_err(unreadable)?,
         };
@@ -65,14 +67,15 @@ impl Keyring {
                 Err(failure) => eprintln!("warning: {}", failure.message),
             }
         }
-        Ok(Self { present, former })
+        Ok(Self { present, former, data_key: None })
     }
 
-    /// Adds the CA that an uploaded backup brings along. It only opens that backup, and is not stored.
+    /// Adds the CA or the data key that a backup brings along. It only opens that backup, and is not stored.
     pub(crate) fn with_ca_of(mut self, backup: &crate::backups::source::Fetched) -> Result<Self, Failure> {
         if let Some(pem) = &backup.authority {
             self.former.push(parse(pem, Path::new(&backup.origin))?);
         }
+        self.data_key.clone_from(&backup.data_key);
         Ok(self)
     }
 
@@ -82,7 +85,9 @@ impl Keyring {
         if present.is_some_and(|it| !it.swarm.id.is_empty() && it.swarm.id == backup.swarm.id) {
             return Secrets::InPresentRecord;
         }
-        if !self.former.iter().any(|former| backup.replace_root(former, &self.present).is_ok()) {
+        if let Some(key) = self.data_key.as_ref().and_then(|saved| saved.of(&backup)) {
+            backup.seal_under(&self.present, &key);
+        } else if !self.former.iter().any(|former| backup.replace_root(former, &self.present).is_ok()) {
             return Secrets::Unreadable;
         }
         let data_key = |record: &Record| record.data_key(&self.present).ok();

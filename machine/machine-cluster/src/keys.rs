@@ -19,6 +19,7 @@ use rustls_pki_types::pem::PemObject as _;
 use time::OffsetDateTime;
 use uuid::Uuid;
 
+use crate::users::{self, Role};
 use crate::{authority, cluster, daemons, quorum, roles};
 
 /// Where a running machine keeps its new key until that is certified.
@@ -63,6 +64,18 @@ pub fn cluster_keys(context: &Context, name: &MachineName) -> Result<(Pair, Pair
 /// Whether a cluster's directory has a personal credential instead of the CA's key.
 pub fn is_login(directory: &Path) -> bool {
     machine_control::credential::user(directory).is_some()
+}
+
+/// Fails for a login that could create machines, but not add them to its cluster.
+pub fn check_can_admit(context: &Context, name: &MachineName) -> Result<(), Failure> {
+    match users::role(&context.store.cluster(name)) {
+        Some(Role::Admin) if !cluster::load(context, name)?.is_bootstrapped() => Err(Failure::new(format!(
+            "this storage path is logged in to cluster `{name}`, which has no machines left"
+        ))
+        .hint(format!("log out with `rmachine cluster rm {name}`; then this command creates a new cluster"))),
+        None | Some(Role::Admin) => Ok(()),
+        Some(role) => Err(Failure::new(role.refusal("`create`", Role::Admin))),
+    }
 }
 
 /// Whether the certificate in a cluster's directory may change the cluster.

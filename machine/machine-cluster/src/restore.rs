@@ -309,7 +309,7 @@ fn correct(
     Ok(())
 }
 
-fn with_client<T>(
+pub(crate) fn with_client<T>(
     context: &Context,
     cluster: &MachineName,
     machine: &Machine,

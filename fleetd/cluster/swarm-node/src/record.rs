@@ -153,10 +153,16 @@ impl Record {
     /// # Errors
     /// `old` is not an authority of this record.
     pub fn replace_root(&mut self, old: &Authority, new: &Authority) -> Result<()> {
-        self.roots = vec![Root::new(new, &self.data_key(old)?, false)];
+        let data_key = self.data_key(old)?;
+        self.seal_under(new, &data_key);
+        Ok(())
+    }
+
+    /// The same for a caller that has the swarm's data key instead of its authority.
+    pub fn seal_under(&mut self, new: &Authority, data_key: &Key) {
+        self.roots = vec![Root::new(new, data_key, false)];
         self.swarm.tls_info = tls_info(&new.pair().cert);
         self.swarm.root_rotation_in_progress = false;
-        Ok(())
     }
 
     /// Takes the next step if the reports of all nodes allow it; returns whether it did.

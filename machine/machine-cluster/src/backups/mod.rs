@@ -1,5 +1,6 @@
 //! The backups that a cluster's managers take by themselves. Nothing of them is kept on the workstation.
 
+pub mod data_key;
 pub mod source;
 
 use std::collections::BTreeMap;

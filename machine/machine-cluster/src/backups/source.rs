@@ -17,6 +17,7 @@ use machine_control::tasks::runtime;
 use machine_provision::quote;
 use sha2::{Digest as _, Sha256};
 
+use super::data_key::DataKey;
 use crate::kubernetes;
 
 /// A backup that is complete.
@@ -28,6 +29,7 @@ pub struct Fetched {
     pub(crate) snapshot: Vec<u8>,
     /// The CA under which it was taken, with its key.
     pub(crate) authority: Option<String>,
+    pub(crate) data_key: Option<DataKey>,
     pub(crate) kubernetes: Option<Vec<u8>>,
 }
 
@@ -35,7 +37,7 @@ impl Fetched {
     /// A file of `cluster backup` or `kvctl snapshot save`.
     pub fn from_file(file: &Path) -> Result<Self, Failure> {
         let fetched = Self::new(file.display().to_string(), machine_store::read(file)?)?;
-        Ok(Self { kubernetes: kubernetes::backup::read(file)?, ..fetched })
+        Ok(Self { kubernetes: kubernetes::backup::read(file)?, data_key: DataKey::read(file)?, ..fetched })
     }
 
     /// One of a manager's own backups. Only its ssh server must work.
@@ -99,7 +101,14 @@ impl Fetched {
         }
         match snapshot.split_last_chunk::<32>() {
             Some((body, checksum)) if !body.is_empty() && Sha256::digest(body)[..] == checksum[..] => {
-                Ok(Self { arguments: origin.clone(), origin, snapshot, authority: None, kubernetes: None })
+                Ok(Self {
+                    arguments: origin.clone(),
+                    origin,
+                    snapshot,
+                    authority: None,
+                    data_key: None,
+                    kubernetes: None,
+                })
             }
             _ => Err(Failure::new(format!("{origin} is not a backup of a store, or is damaged"))
                 .hint("use a file from `rmachine cluster backup` or `kvctl snapshot save`")),

@@ -47,6 +47,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     crate::swarm::check(&args.swarm_options())?;
     if let Some(cluster) = args.cluster_name() {
         machine_cluster::roster::sync(context, &cluster);
+        machine_cluster::keys::check_can_admit(context, &cluster)?;
     }
     let _keys = args.cluster_name().map(|it| machine_cluster::kubernetes::borrowed::keys(context, &it));
     workers::check(context, args, &names)?;

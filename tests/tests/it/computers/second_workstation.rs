@@ -16,7 +16,7 @@ fn a_second_workstation_replaces_a_machine_upgrades_and_restores() -> Result<()>
     let mut worker = install(&lan, &first, "--managers 0 b")?;
     step("login", || {
         let token = run(&first, "cluster user add home ops --role admin")?;
-        run(second, &format!("cluster login {token}")).map(drop)
+        run(second, &format!("cluster login {}", token.trim())).map(drop)
     })?;
     let stolen_key = second.store().join("stolen");
     std::fs::copy(first.machine_dir("a").join("id_ed25519"), &stolen_key)?;
@@ -24,9 +24,11 @@ fn a_second_workstation_replaces_a_machine_upgrades_and_restores() -> Result<()>
         std::fs::remove_dir_all(first.store().join(directory))?;
     }
     let healthy = || eventually("it is healthy", TIMEOUT, || run(second, "status --cluster home").map(drop));
+    let backup = second.store().join("home.db").display().to_string();
     step("backup", || {
-        let lines = ["kvctl put key then", "cluster backup home home.db", "kvctl put key now"];
-        lines.iter().try_for_each(|line| run(second, line).map(drop))
+        run(second, "kvctl put key then")?;
+        run(second, &format!("cluster backup home {backup}"))?;
+        run(second, "kvctl put key now").map(drop)
     })?;
 
     worker.cut_power();
@@ -41,7 +43,7 @@ fn a_second_workstation_replaces_a_machine_upgrades_and_restores() -> Result<()>
         healthy()
     })?;
     step("restore", || {
-        run(second, "cluster restore -f home home.db")?;
+        run(second, &format!("cluster restore -f home {backup}"))?;
         ensure!(run(second, "kvctl get key --print-value-only")? == "then\n");
         healthy()?;
         ensure!(run(second, "ls -q")? == "a\nc\n");

@@ -43,11 +43,12 @@ pub(super) fn backup(context: &Context, Backup { name, file }: &Backup) -> Resul
         kubernetes::backup::save(context, name, file)?;
     }
     let directory = context.store.cluster(name);
-    if keys::is_login(&directory) {
-        eprintln!(
-            "warning: this storage path lacks the CA's key, which opens the backup's swarm secrets if all managers are lost"
-        );
-        eprintln!("hint: uploaded backups have that key; see `rmachine cluster backups set --help`");
+    if keys::is_login(&directory) && is_piped {
+        eprintln!("warning: if all managers are lost, the swarm secrets in this backup cannot be read");
+        eprintln!("hint: name a file, and their key is saved beside it");
+    } else if keys::is_login(&directory) {
+        machine_cluster::backups::data_key::save(context, name, &machine, file)
+            .map_err(|failure| failure.within("the backup lacks the key of its swarm secrets"))?;
     } else {
         eprintln!(
             "hint: keep a copy of {} too: swarm secrets can be read only with its CA key",

@@ -1,0 +1,63 @@
+//! The key of a swarm's secrets, in a file beside a backup.
+//!
+//! The snapshot has it only sealed under the cluster's CA, whose key a login does not keep. Unlike that one, this key opens no port.
+
+use std::path::{Path, PathBuf};
+
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_types::MachineName;
+use serde::{Deserialize, Serialize};
+use swarm_node::Key;
+use swarm_node::record::Record;
+
+use crate::admissions::Admissions;
+use crate::keyring::Keyring;
+use crate::restore::with_client;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct DataKey {
+    swarm: String,
+    key: String,
+}
+
+impl DataKey {
+    pub(crate) fn read(backup: &Path) -> Result<Option<Self>, Failure> {
+        let path = beside(backup);
+        if !machine_store::is_there(&path)? {
+            return Ok(None);
+        }
+        serde_json::from_slice(&machine_store::read(&path)?)
+            .map_err(|error| Failure::because(format!("{} is damaged", path.display()), &error))
+    }
+
+    /// `None` for another swarm's record.
+    pub(crate) fn of(&self, record: &Record) -> Option<Key> {
+        if self.swarm == record.swarm.id { Key::parse(&self.key) } else { None }
+    }
+}
+
+/// Writes the file for a backup of the member on `machine`. It needs no quorum.
+pub fn save(
+    context: &Context,
+    cluster: &MachineName,
+    machine: &Machine,
+    backup: &Path,
+) -> Result<(), Failure> {
+    let stored = with_client(context, cluster, machine, async |client| Admissions::read(client).await)?;
+    let Some(record) = stored.record() else { return Ok(()) };
+    let key = record.data_key(&Keyring::of(context, cluster)?.present);
+    let key = key.map_err(|error| Failure::new(format!("{error:#}")))?.text();
+    let saved = DataKey { swarm: record.swarm.id, key };
+    let path = beside(backup);
+    machine_store::write_atomic(&path, serde_json::json!(saved).to_string().as_bytes(), 0o600)?;
+    eprintln!("saved the key of its swarm secrets to {}; keep that file secret", path.display());
+    Ok(())
+}
+
+fn beside(backup: &Path) -> PathBuf {
+    let mut path = backup.as_os_str().to_owned();
+    path.push(".swarm");
+    path.into()
+}
