@@ -1,4 +1,7 @@
 //! A blocking connection to whichever member of a cluster's store serves first. Members that are down cause no delay.
+//!
+//! A kernel accepts a connection however busy the daemon is. So a slow member gets the whole timeout, and a machine that is off
+//! only a short one.
 
 use std::time::Duration;
 
@@ -9,9 +12,10 @@ use kv_client::fetch::fetch;
 use kv_client::{Client, Config, Tls};
 use machine_control::context::Context;
 use machine_control::failure::{Failure, chain};
-use machine_control::tasks;
+use machine_control::{engine, tasks};
 use machine_core::ports::KV_PORT;
 use machine_types::MachineName;
+use scaled_timeout::scaled;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
@@ -19,6 +23,12 @@ use crate::{cluster, kv};
 
 /// For callers that cannot do without the store.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// A call that hangs must leave time to renew the lock of `turn`.
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(25);
+/// Most members have answered by then.
+const PROBE_DELAY: Duration = Duration::from_millis(500);
+/// Allows for one lost SYN.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Connection {
     client: Client,
@@ -42,7 +52,7 @@ impl From<ConnectError> for Failure {
 }
 
 impl Connection {
-    /// Connects with this workstation's certificate. `limit` applies to that, and to each later call.
+    /// Connects with this workstation's certificate. `limit`, once scaled, applies to that, and to each later call.
     pub(crate) fn open(context: &Context, name: &MachineName, limit: Duration) -> Result<Self, ConnectError> {
         let unusable = |failure: Failure| ConnectError::NoAnswer(failure.message);
         let tls = kv::tls(&context.store.cluster(name)).map_err(unusable)?;
@@ -54,7 +64,7 @@ impl Connection {
         let runtime = tasks::runtime().map_err(|failure| ConnectError::NoAnswer(failure.message))?;
         let (client, store_id) = runtime.block_on(async {
             let mut attempts: FuturesUnordered<_> =
-                endpoints.iter().map(|at| connect(at, tls, limit)).collect();
+                endpoints.iter().map(|at| connect(at, tls, scaled(limit).min(LONGEST_TIMEOUT))).collect();
             let mut reason = ConnectError::NoAnswer("this workstation knows none of its managers".into());
             while let Some(attempt) = attempts.next().await {
                 match attempt {
@@ -87,7 +97,10 @@ pub(crate) fn endpoints(context: &Context, name: &MachineName) -> Result<Vec<Str
 
 async fn connect(endpoint: &str, tls: &Tls, limit: Duration) -> Result<(Client, u64), ConnectError> {
     let url = format!("https://{endpoint}/v3/maintenance/status");
-    let answer = fetch(Method::POST, &url, Some("{}".into()), Some(tls), limit).await;
+    let answer = tokio::select! {
+        answer = fetch(Method::POST, &url, Some("{}".into()), Some(tls), limit) => answer,
+        () = until_silent(endpoint) => return Err(ConnectError::NoAnswer(format!("nothing answers at {endpoint}"))),
+    };
     let (code, _, text) = answer.map_err(|error| ConnectError::NoAnswer(chain(&error)))?;
     if code != 200 {
         return Err(ConnectError::NoAnswer(format!("{url} answered {code}")));
@@ -102,4 +115,14 @@ async fn connect(endpoint: &str, tls: &Tls, limit: Duration) -> Result<(Client, 
         client.map_err(|error| ConnectError::NoAnswer(chain(&error)))?,
         kv::id(&status["header"]["cluster_id"]),
     ))
+}
+
+/// Returns only if the endpoint neither accepts nor refuses a connection.
+async fn until_silent(endpoint: &str) {
+    tokio::time::sleep(PROBE_DELAY).await;
+    let (host, port) = engine::host_and_port(endpoint).unwrap_or_default();
+    let dial = net_transport::dial::tcp(host.trim_matches(['[', ']']), port);
+    if tokio::time::timeout(PROBE_TIMEOUT, dial).await.is_ok() {
+        std::future::pending::<()>().await;
+    }
 }

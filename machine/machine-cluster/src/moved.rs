@@ -65,9 +65,12 @@ pub fn follow(context: &Context, machine: &Machine) -> Result<(), Failure> {
 /// Makes a cluster's members reachable from here again, and syncs its list of machines. The caller holds no lock. Only warns.
 pub fn follow_cluster(context: &Context, name: &MachineName) {
     find_members(context, name);
-    let machines = cluster::machines(context, name).unwrap_or_default();
+    let machines = cluster::all_machines(context, name).unwrap_or_default();
     let names: Vec<MachineName> = machines
         .into_iter()
+        .filter(|it| {
+            Membership::of(&it.record).is_none_or(|member| member.serves_store || member.origin.is_some())
+        })
         .filter_map(|it| provider::view(it).ok())
         .filter(can_move)
         .map(|it| it.record.name)
@@ -105,10 +108,26 @@ pub fn follow_cluster(context: &Context, name: &MachineName) {
         eprintln!("warning: {}", failure.message);
     }
     if is_shut_out.into_inner() {
-        Printer::new(name).step("admitting this workstation's address in the members' firewalls");
-        firewall::update(context, name);
+        admit(context, name);
     }
     roster::sync(context, name);
+}
+
+/// Opens the members' firewalls if they keep this workstation out, and returns whether they did. It locks no machine.
+pub(crate) fn admit_workstation(context: &Context, name: &MachineName) -> bool {
+    let machines = cluster::machines(context, name).unwrap_or_default();
+    let names: Vec<MachineName> = machines.into_iter().map(|it| it.record.name).collect();
+    let closed = each(&names, |name| Ok(firewall::load(context, name).is_ok_and(|it| drops_packets(&it))));
+    let is_shut_out = closed.unwrap_or_default().contains(&true);
+    if is_shut_out {
+        admit(context, name);
+    }
+    is_shut_out
+}
+
+fn admit(context: &Context, name: &MachineName) {
+    Printer::new(name).step("admitting this workstation's address in the members' firewalls");
+    firewall::update(context, name);
 }
 
 /// Whether a running machine's firewall keeps this workstation out.
@@ -146,7 +165,7 @@ pub fn advice(context: &Context, quorum: &Quorum) -> String {
 
 /// What to do if a firewall may be all that separates this workstation from a member.
 fn firewall_advice(context: &Context, cluster: &MachineName, member: &MachineName) -> Option<String> {
-    let machine = Machine::load(context, member).ok()?;
+    let machine = firewall::load(context, member).ok()?;
     if !machine.driver.manages_firewall() || !is_dropped(connect(&machine, KV_PORT)) {
         return None;
     }

@@ -20,25 +20,25 @@ use machine_control::context::{Context, variable};
 use machine_control::failure::Failure;
 use machine_types::MachineName;
 use nix::sys::signal::{Signal, kill};
+use scaled_timeout::scaled;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::connection::{ConnectError, Connection};
-use crate::{kv, roster, users};
+use crate::connection::{ConnectError, Connection, TIMEOUT};
+use crate::{kv, moved, roster, users};
 
 const KEY: &str = "/_rmachine/cluster/lock";
 /// In a cluster's directory. It is locked too, and holds the lease, so that the successor of a killed command need not wait.
 const FILE: &str = "turn.lock";
 const TTL: Duration = Duration::from_secs(60);
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A store that has no leader for longer has lost its quorum.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(8);
 /// The time that the holder has to put the lock into a restored store.
-const RESTORE_GRACE: Duration = Duration::from_secs(15);
+const RESTORE_GRACE: Duration = Duration::from_secs(30);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// The locks of this process, which its threads and nested commands share.
@@ -66,11 +66,14 @@ pub fn take<'a>(context: &'a Context, cluster: &MachineName, command: &str) -> R
             return Err(Failure::new(role.refusal(&format!("`{command}`"), users::Role::Admin)));
         }
         let mut claim = Claim::new(context, cluster, command)?;
-        let store = claim.wait(context)?;
+        let mut store = claim.wait(context)?;
+        if store.is_none() && moved::admit_workstation(context, cluster) {
+            store = claim.wait(context)?;
+        }
         let started = Arc::new(Keeper::start(claim));
         had_quorum = store.is_some();
         if let Some(store) = store {
-            roster::sync_with(context, cluster, &store)?;
+            kv::eventually(context, ELECTION_TIMEOUT, || roster::sync_with(context, cluster, &store))?;
             users::note(context, cluster, &format!("begin `rmachine {command}`"));
         }
         held.insert(cluster.clone(), Arc::downgrade(&started));
@@ -96,7 +99,7 @@ pub fn holder(context: &Context, cluster: &MachineName) -> Option<Value> {
     if !roster::is_shared(context, cluster) {
         return None;
     }
-    let store = Connection::open(context, cluster, CALL_TIMEOUT).ok()?;
+    let store = Connection::open(context, cluster, TIMEOUT).ok()?;
     serde_json::from_slice(&store.call(async |client| client.get(KEY).await).ok()??.value).ok()
 }
 
@@ -114,7 +117,7 @@ impl Drop for Turn<'_> {
         }
         // The removal of a manager may have caused an election.
         let limit = if self.had_quorum { ELECTION_TIMEOUT } else { Duration::ZERO };
-        let synced = kv::retry(limit, || match Connection::open(self.context, &self.cluster, CALL_TIMEOUT) {
+        let synced = kv::retry(limit, || match Connection::open(self.context, &self.cluster, TIMEOUT) {
             Err(ConnectError::NoAnswer(_)) => Ok(()),
             store => roster::sync_with(self.context, &self.cluster, &store?),
         });
@@ -217,7 +220,7 @@ impl Claim {
     }
 
     fn connect(&self) -> Result<Connection, ConnectError> {
-        Connection::open(&self.context, &self.cluster, CALL_TIMEOUT)
+        Connection::open(&self.context, &self.cluster, TIMEOUT)
     }
 
     /// Returns the store once the lock is taken, or `None` if the store cannot grant one.
@@ -256,7 +259,7 @@ impl Claim {
                     waiting.pause(other)?;
                 }
                 // A store that is full grants no lease, and may need a restore too.
-                Err(failure) if taken_in.is_none() && began.elapsed() >= ELECTION_TIMEOUT => {
+                Err(failure) if taken_in.is_none() && began.elapsed() >= scaled(ELECTION_TIMEOUT) => {
                     eprintln!(
                         "warning: continuing without the lock of cluster `{}`: {}",
                         self.cluster, failure.message

@@ -45,9 +45,10 @@ pub fn refresh_all(context: &Context, limit: Duration) -> Vec<MachineName> {
     });
     let update = |name: &MachineName| {
         let start = Instant::now();
-        let mut changed = BTreeSet::from_iter(roster::sync_within(context, name, limit));
+        let synced = roster::sync_within(context, name, limit);
         // A cluster that is silent is waited for only once.
-        let limit = if start.elapsed() < limit { limit } else { Duration::ZERO };
+        let limit = if synced.is_some() { limit } else { limit.saturating_sub(start.elapsed()) };
+        let mut changed = BTreeSet::from_iter(synced.unwrap_or_default());
         changed.extend(refresh_cluster(context, name, limit));
         changed
     };

@@ -30,7 +30,7 @@ const SSH_ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
 /// In a cluster's directory.
 const CACHE: &str = "machines.json";
 /// For a command that can do with the records that it has.
-const BRIEF_TIMEOUT: Duration = Duration::from_secs(2);
+const BRIEF_TIMEOUT: Duration = Duration::from_secs(4);
 const ATTEMPTS: usize = 5;
 
 /// Syncs a cluster if its store answers at once. The caller does not hold the cluster's lock.
@@ -38,20 +38,25 @@ pub fn sync(context: &Context, name: &MachineName) {
     sync_within(context, name, BRIEF_TIMEOUT);
 }
 
-/// As [`sync`]. Returns the machines that are new, changed or gone.
-pub(crate) fn sync_within(context: &Context, name: &MachineName, limit: Duration) -> Vec<MachineName> {
+/// As [`sync`]. Returns the machines that are new, changed or gone, if it has synced.
+pub(crate) fn sync_within(
+    context: &Context,
+    name: &MachineName,
+    limit: Duration,
+) -> Option<Vec<MachineName>> {
     if limit.is_zero() || !is_shared(context, name) {
-        return Vec::new();
+        return None;
     }
     let attempt = || {
         let store = Connection::open(context, name, limit)?;
         let _lock = context.store.lock_cluster(name, limit)?;
         exchange(context, name, &store)
     };
-    attempt().unwrap_or_else(|failure| {
-        tracing::debug!(cluster = %name, why = failure.message, "list of machines not synced");
-        Vec::new()
-    })
+    attempt()
+        .inspect_err(
+            |failure| tracing::debug!(cluster = %name, why = failure.message, "list of machines not synced"),
+        )
+        .ok()
 }
 
 /// A sync that must succeed.
