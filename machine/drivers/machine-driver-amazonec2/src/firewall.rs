@@ -144,6 +144,7 @@ pub(crate) fn set_cluster_peers(
     if machine.dir.join(machine_core::files::KUBERNETES).exists() {
         wanted.extend(rules::of_kubernetes(members, workstation));
     }
+    rules::sign(&mut wanted, &Owner::of(machine)?.store.unwrap_or_default().to_string());
     authorize(api, &id, &wanted)?;
     let revoked = change(api, REVOKE, &id, |existing| {
         let mut outdated = rules::outdated(existing, &wanted, workstation.is_none() && !members.is_empty());

@@ -72,14 +72,23 @@ fn rule(protocol: &str, ports: RangeInclusive<u16>, source: &IpAddr, description
     Rule { protocol: protocol.into(), ports, source: format!("{source}/32"), description: description.into() }
 }
 
-/// The rules of a machine's own group that its cluster no longer needs.
+/// Names a storage path in its workstation's rules, so that those of a team leave each other's alone.
+pub(crate) fn sign(rules: &mut [Rule], store: &str) {
+    for rule in rules.iter_mut().filter(|rule| rule.description == WORKSTATION) {
+        rule.description = format!("{WORKSTATION} {store}");
+    }
+}
+
+/// The rules of a machine's own group that its cluster no longer needs. If none is wanted, the machine leaves.
 pub(crate) fn outdated(existing: &[Rule], wanted: &[Rule], keeps_workstation: bool) -> Vec<Rule> {
     // Earlier releases opened these to the internet.
     let public = [KV_PORT, KV_PEER_PORT, FLEET_PORT].map(|port| Rule::public("tcp", port));
-    let is_managed = |rule: &&Rule| {
-        rule.description == MEMBER
-            || !keeps_workstation && (rule.description == WORKSTATION || public.contains(rule))
+    let is_replaced = |rule: &Rule| match rule.description.strip_prefix(WORKSTATION) {
+        Some("") => true,
+        Some(_) => wanted.is_empty() || wanted.iter().any(|it| it.description == rule.description),
+        None => public.contains(rule),
     };
+    let is_managed = |rule: &&Rule| rule.description == MEMBER || !keeps_workstation && is_replaced(rule);
     existing
         .iter()
         .filter(is_managed)

@@ -58,6 +58,8 @@ pub fn view(machine: Machine) -> Result<Machine, Failure> {
         ))
         .hint(format!("if that is its provider's API, set {} to it", variables[0])));
     }
+    // The driver logs in to learn this workstation's address. Other roles than `admin` have no key, and need none here.
+    let _ = super::login::use_personal_key(&machine);
     let kind = drivers::find(&origin.driver)?;
     let driver = kind.load(&machine.place, data.clone())?;
     Ok(Machine::new(
