@@ -256,6 +256,9 @@ fn become_member(
         MemberRole::Manager => wait_until_voting(context, plan, machine, printer)?,
         MemberRole::Worker => wait_until_working(context, plan, machine, printer)?,
     }
+    if plan.entries[&machine.record.name] == Entry::Found {
+        crate::hardening::confine_workers(context, cluster);
+    }
     roles::save(machine, role)
 }
 

@@ -22,7 +22,7 @@ use std::time::Duration;
 use journal::Journal;
 use machine_control::confirm::{self, Answer};
 use machine_control::context::Context;
-use machine_control::failure::Failure;
+use machine_control::failure::{self, Failure};
 use machine_control::machine::{Machine, locked};
 use machine_control::progress::Printer;
 use machine_types::MachineName;
@@ -106,7 +106,7 @@ impl Rotation<'_> {
             kubernetes::check(name, &shell)?;
         }
         engines::check(self)?;
-        losses.push("an ssh key of your own that `create` was given".into());
+        losses.push("an ssh key of your own that `create` was given, and open ssh sessions".into());
         if let Some((member, _)) = observation.newest() {
             let mut applications = Applications::new(self.context, self.cluster, member).list()?;
             applications.retain(|(_, state)| matches!(state, State::Valid | State::Expiring));
@@ -131,6 +131,11 @@ impl Rotation<'_> {
         self.on_each("ssh-again", |machine| ssh::finish(self, machine, &old_keys))?;
         self.journal.once("kubernetes", || kubernetes::replace(self))?;
         self.journal.remove()?;
+        // Last, since this command may itself run in such a session.
+        for machine in self.machines()? {
+            let context = format!("open ssh connections to `{}` stay until it restarts", machine.record.name);
+            failure::warn(ssh::end_sessions(self, &machine).map_err(|failure| failure.within(&context)));
+        }
         self.printer.step("all its keys are replaced");
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use access_core::ssh::is_openssh_session;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_control::progress::Printer;
@@ -20,6 +21,10 @@ use crate::roster::records::{self, HOST_KEY, public_login_key};
 
 /// For sshd to restart, or for fleetd to authorise a user's key again.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Prints the id and the title of each OpenSSH process outside containers.
+const LIST_OPENSSH: &str = r#"cd /proc; for id in $(grep -ls '^sshd' [0-9]*/comm | cut -d/ -f1); do
+    test "$(readlink $id/ns/pid $id/ns/net)" != "$(readlink self/ns/pid self/ns/net)" || echo "$id $(tr '\0\n' '  ' < $id/cmdline)"
+done"#;
 
 /// The login keys of the storage paths that created the machines. Providers replace their comments.
 pub(super) fn held_keys(rotation: &Rotation<'_>) -> Result<Vec<String>, Failure> {
@@ -105,6 +110,29 @@ pub(super) fn finish(rotation: &Rotation<'_>, machine: &Machine, old_keys: &[Str
         }
     }
     Ok(())
+}
+
+/// No server checks a key again, so all connections end that an old one may have opened.
+pub(super) fn end_sessions(rotation: &Rotation<'_>, machine: &Machine) -> Result<(), Failure> {
+    let session = shell(machine)?;
+    let user = target(machine)?.user;
+    let listed = session.root(LIST_OPENSSH)?;
+    let processes = listed.lines().filter_map(|line| line.split_once(' '));
+    let is_login = |title: &str| is_openssh_session(title, "root") || is_openssh_session(title, &user);
+    let ids: Vec<&str> = processes
+        .filter(|(id, title)| id.parse::<u32>().is_ok() && is_login(title))
+        .map(|(id, _)| id)
+        .collect();
+    let command = if !ids.is_empty() {
+        format!("kill -9 {}", ids.join(" "))
+    } else if !machine.driver.has_own_ssh() || machine_provision::runs_our_image(&machine.place) {
+        "systemctl restart sshd.service".to_owned()
+    } else {
+        return Err(Failure::new("its ssh server is not OpenSSH"));
+    };
+    // This session ends too, so there may be no answer.
+    let _ = session.root(&command);
+    eventually(rotation.context, LOGIN_TIMEOUT, || log_in(&target(machine)?))
 }
 
 fn remove_old_keys(machine: &Machine, shell: &Shell, old_keys: &[String]) -> Result<(), Failure> {

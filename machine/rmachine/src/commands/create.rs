@@ -98,7 +98,8 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
 
     let Some(cluster) = cluster else { return Ok(ExitCode::SUCCESS) };
     member::wait_for_fleet(context, &cluster, &names)?;
-    if is_new_cluster {
+    // The first machine of a routed cluster has done this when it joined.
+    if is_new_cluster && on_switch {
         machine_cluster::hardening::confine_workers(context, &cluster);
     }
     if has_firewall {
