@@ -9,6 +9,7 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::thread;
 use std::time::Duration;
 
 use machine_control::address::{self, can_move, has_moved};
@@ -116,9 +117,13 @@ pub fn follow_cluster(context: &Context, name: &MachineName) {
 /// Opens the members' firewalls if they keep this workstation out, and returns whether they did. It locks no machine.
 pub(crate) fn admit_workstation(context: &Context, name: &MachineName) -> bool {
     let machines = cluster::machines(context, name).unwrap_or_default();
-    let names: Vec<MachineName> = machines.into_iter().map(|it| it.record.name).collect();
-    let closed = each(&names, |name| Ok(firewall::load(context, name).is_ok_and(|it| drops_packets(&it))));
-    let is_shut_out = closed.unwrap_or_default().contains(&true);
+    let is_shut_out = thread::scope(|scope| {
+        let probe = |name: MachineName| {
+            scope.spawn(move || firewall::load(context, &name).is_ok_and(|it| drops_packets(&it)))
+        };
+        let probes: Vec<_> = machines.into_iter().map(|it| it.record.name).map(probe).collect();
+        probes.into_iter().any(|probe| probe.join().unwrap_or(false))
+    });
     if is_shut_out {
         admit(context, name);
     }

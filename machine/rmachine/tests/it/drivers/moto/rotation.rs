@@ -16,6 +16,12 @@ pub(super) fn open_ports(cloud: &Cloud, path: &str, machine: &str) -> String {
     ))
 }
 
+/// Starts a client that keeps its connection. The file `NAME.ended` appears when it has lost it.
+fn hold(cloud: &Cloud, name: &str, command: &str) {
+    cloud.ok(&format!("({command} || true; touch {name}.ended) > {name}.log 2>&1 &"));
+    cloud.eventually(&format!("grep -E '^(open|HTTP.* 200)' {name}.log"));
+}
+
 #[test]
 #[ignore = "needs root and moto: `cargo xtask test` provides for it"]
 fn an_interrupted_rotation_locks_a_copy_out_and_keeps_services_and_backups() {
@@ -40,14 +46,24 @@ fn an_interrupted_rotation_locks_a_copy_out_and_keeps_services_and_backups() {
     cloud.prints("! rmachine cluster rotate prod", "to go ahead");
     assert_eq!(open_ports(&cloud, "stolen", "a"), ALL_PORTS);
 
-    for (file, delay) in [("login-key-*", 0), ("done-engines-ca", 0), ("client.pem", 1)] {
+    hold(&cloud, "ssh", "rmachine -s stolen ssh w 'echo open; sleep 900'");
+    let interrupt = |file: &str, delay: u8| {
         cloud.ok(&format!(
             "rmachine cluster rotate -f prod &
              timeout 120 sh -c 'until ls .rmachine/clusters/prod/rotation/{file} 2> /dev/null; do sleep 0.05; done'
              sleep {delay}; kill -9 $!"
         ));
+    };
+    for file in ["login-key-*", "done-engines-ca", "done-engine-*"] {
+        interrupt(file, 0);
     }
+    let curl = "curl -skiN --cert stolen/clusters/prod/cert.pem --key stolen/clusters/prod/key.pem https://$(rmachine ip a)";
+    hold(&cloud, "events", &format!("{curl}:49153/events"));
+    hold(&cloud, "watch", &format!(r#"{curl}:2379/v3/watch -d '{{"create_request":{{"key":"YQ=="}}}}'"#));
+    cloud.ok("! ls *.ended");
+    interrupt("client.pem", 1);
     cloud.prints("rmachine cluster rotate prod", "continuing its rotation");
+    cloud.eventually("ls ssh.ended events.ended watch.ended");
     cloud.ok("! rmachine -s stolen status --cluster prod");
     assert_eq!(["a", "w"].map(|machine| open_ports(&cloud, "stolen", machine)), ["", ""]);
     assert_eq!(open_ports(&cloud, ".rmachine", "a"), ALL_PORTS);

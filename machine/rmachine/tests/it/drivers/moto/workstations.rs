@@ -1,5 +1,6 @@
 //! Several storage paths manage one cluster: its list of machines, its lock, and the rights of its workers.
 
+use super::IMPORT_BUSYBOX;
 use super::rig::Cloud;
 use super::rotation::{ALL_PORTS, open_ports};
 
@@ -17,8 +18,18 @@ fn a_copied_storage_path_stays_in_step_and_workers_stay_in_their_role() {
 
     commands_take_turns(&cloud);
     workers_stay_in_their_role(&cloud);
+    a_token_does_not_take_a_workers_id(&cloud);
     cloud.ok("rmachine rm -y w");
     lists(&cloud, "copy", "a old");
+}
+
+fn a_token_does_not_take_a_workers_id(cloud: &Cloud) {
+    let id = cloud.ok("rmachine ssh w 'sudo systemctl stop fleet.service; cat /opt/rmachine/owner'");
+    let token = cloud.ok("rmachine ssh a docker swarm join-token -q worker");
+    let body = serde_json::json!({ "token": token, "machineID": id, "names": [], "request": "" });
+    cloud.eventually(&format!(
+        "curl -sk -d '{body}' https://$(rmachine ip a):49153/fleet/v1/join | grep 'was created by rmachine'"
+    ));
 }
 
 /// `ls` gives a cluster two seconds, which a busy computer may exceed.
@@ -127,4 +138,41 @@ fn a_second_workstation_replaces_upgrades_restores_and_rotates_without_the_first
     cloud.eventually("rmachine -s stolen ssh a true; rmachine -s stolen version a");
     cloud.prints("rmachine -s stolen cluster rm -f prod", "logged out");
     cloud.ok("rmachine status --cluster prod");
+}
+
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn a_login_at_another_address_shares_the_firewall_and_restores_a_lost_cluster() {
+    let Some(cloud) = Cloud::start() else { return };
+    let create = format!(
+        "create -d amazonec2 --amazonec2-ami {} --engine-opt cgroup-parent={} --cluster prod",
+        cloud.image(),
+        cloud.cgroup()
+    );
+    cloud.ok(&format!("rmachine -s first {create} a"));
+    cloud.eventually("rmachine -s first ssh a 'echo sesame | docker secret create password -'");
+    cloud.ok("rmachine cluster login $(rmachine -s first cluster user add prod ops --role admin)");
+    for host in [3, 4] {
+        cloud.configure(&format!(
+            "ip address add 198.51.100.{host} dev eth0; ip address del 198.51.100.{}/32 dev eth0",
+            host - 1
+        ));
+        cloud.prints("rmachine upgrade -f a", "admitting this workstation's address");
+    }
+    let sources = cloud.ec2("DescribeSecurityGroups", "cidrIp");
+    assert_eq!([2, 3, 4].map(|host| sources.contains(&format!("198.51.100.{host}/32"))), [true, false, true]);
+
+    cloud.ok("rmachine cluster backup prod prod.db; rm -r first; rmachine rm -y a");
+    cloud.prints(&format!("! rmachine {create} b"), "log out");
+    assert_eq!(cloud.ec2("DescribeInstances", "name"), ["terminated"]);
+    cloud.ok(&format!(
+        "rmachine cluster rm prod; rmachine {create} b; rmachine cluster restore -f prod prod.db"
+    ));
+    cloud.ok(&format!("rmachine ssh b '{IMPORT_BUSYBOX}'"));
+    cloud.eventually(
+        "rmachine ssh b docker service create -d --no-resolve-image --secret password box busybox sleep 900",
+    );
+    cloud
+        .eventually("rmachine ssh b 'docker exec $(docker ps -q) busybox grep sesame /run/secrets/password'");
+    cloud.eventually("rmachine status --cluster prod");
 }
