@@ -1,8 +1,8 @@
 //! The one table of what each role may request. Whatever it does not list needs an administrator.
 //!
 //! fleetd enforces the rows of its own port. The other rows state what the store's rules, `authorized_keys` and the CAs
-//! amount to. `access::` in `swarm-tests` tries every row with every kind of credential; the tests here compare the
-//! rows with the routers' sources and with the manual.
+//! amount to. rmachine's test `moto::access` tries every row with every kind of credential, and compares the rows with the
+//! routers' sources and the open ports. A test here compares them with the manual.
 
 #[cfg(test)]
 mod tests;
@@ -21,7 +21,29 @@ pub enum Api {
     Store,
     /// The port between the store's members.
     Peers,
+    /// An engine's own port, which has the routes of [`Api::Docker`].
+    Engine,
+    Kubernetes,
+    NodeMetrics,
+    /// Its routes are the names of its requests.
+    Kubed,
     Ssh,
+}
+
+impl Api {
+    /// The TCP ports at which a manager serves it.
+    pub fn ports(self) -> &'static [u16] {
+        match self {
+            Self::Docker | Self::Fleet => &[49153, 2377],
+            Self::Store => &[2379],
+            Self::Peers => &[2380],
+            Self::Engine => &[2376],
+            Self::Kubernetes => &[6443, 10250],
+            Self::NodeMetrics => &[6446],
+            Self::Kubed => &[6445],
+            Self::Ssh => &[22],
+        }
+    }
 }
 
 /// Requests that need the same role.
@@ -29,7 +51,10 @@ pub enum Api {
 #[non_exhaustive]
 pub struct Row {
     pub api: Api,
-    pub role: Role,
+    /// The least role that may; `None` if no user may.
+    pub role: Option<Role>,
+    /// Whether the keys in the storage path that created the cluster allow them.
+    pub is_open_to_creator: bool,
     /// Whether a worker's certificate allows them, for another machine than itself.
     pub is_open_to_workers: bool,
     /// For the manual.
@@ -39,7 +64,11 @@ pub struct Row {
 }
 
 const fn row(api: Api, role: Role, summary: &'static str, routes: &'static str) -> Row {
-    Row { api, role, is_open_to_workers: false, summary, routes }
+    Row { role: Some(role), is_open_to_creator: true, ..no_user(api, summary, routes) }
+}
+
+const fn no_user(api: Api, summary: &'static str, routes: &'static str) -> Row {
+    Row { api, role: None, is_open_to_creator: false, is_open_to_workers: false, summary, routes }
 }
 
 pub const ROWS: &[Row] = &[
@@ -78,40 +107,80 @@ pub const ROWS: &[Row] = &[
              units units/* state state/* machines discovery why/* previous/* rollouts/* journal/* status/*
              metrics/history autoscale autoscale/* health addresses tasks/* volumes events updates updates/health/*
              join/members backups access/removed/*").and_workers(),
-    row(Api::Fleet, Read, "renew the own credential; Kubernetes, which then decides by the role",
-        "GET access/kubernetes /kubernetes/**
-         POST access/renew /kubernetes/**
+    row(Api::Fleet, Read, "renew the own credential", "GET access/kubernetes POST access/renew"),
+    row(Api::Fleet, Read, "Kubernetes, which then decides by the role",
+        "GET /kubernetes/**
+         POST /kubernetes/**
          PUT /kubernetes/**
          PATCH /kubernetes/**
-         DELETE /kubernetes/**"),
+         DELETE /kubernetes/**").with_creator(false),
     row(Api::Fleet, Deploy, "record the images that were pushed", "PUT images"),
     row(Api::Fleet, Admin, "change units and machines; tokens, users, the audit log; the dashboard's containers and keys",
         "GET join/tokens metrics/readings access/users access/removed access/audit backups/settings
              /dashboard/api/console/* /dashboard/api/engine/** /dashboard/api/keys /dashboard/api/key
              /dashboard/api/watch
-         POST join/tokens/*/rotate join/invitations access/users access/removed access/notes backups
+         POST join/tokens/worker/rotate join/tokens/manager/rotate
+              join/invitations access/users access/removed access/notes access/login backups
               /dashboard/api/machine/*/start /dashboard/api/machine/*/resume /dashboard/api/engine/**
-         PUT units/* rollouts/* machines/* drain/* autoscale/* addresses/* backups/settings /dashboard/api/key
+         PUT units/* rollouts/* machines/* drain/* autoscale/* addresses/* backups/settings updates/status/*
+             /dashboard/api/key
          PATCH machines
          DELETE units/* machines/* drain/* autoscale/* addresses/* updates/lock/* updates/rejected/* access/users/*
                 /dashboard/api/key /dashboard/api/engine/**"),
-    row(Api::Fleet, Admin, "take the lock for restarts; report to the audit log",
-        "POST updates/v1/pre-reboot updates/v1/steady-state access/audit").and_workers(),
-    row(Api::Store, Read, "read the keys that no rule closes; members and status",
-        "POST /v3/kv/range /v3/cluster/member/list /v3/maintenance/status").and_workers(),
-    row(Api::Store, Admin, "write the keys that no rule closes", "POST /v3/kv/put /v3/kv/deleterange").and_workers(),
+    row(Api::Fleet, Admin, "take the lock for restarts; reject a release; report to the audit log; pass a join on",
+        "GET join/authority
+         POST updates/v1/pre-reboot updates/v1/steady-state access/audit join
+         PUT updates/rejected/*").and_workers(),
+    no_user(Api::Fleet, "register, renew the certificate and leave as a machine",
+        "GET /swarm-node/ready /swarm-node/cluster-images
+         POST join/renew /swarm-node/register /swarm-node/leave").and_workers(),
+    no_user(Api::Fleet, "the secrets of another machine's tasks; what managers ask of nodes",
+        "GET /swarm-node/data/*/* /swarm-node/machine-images /swarm-node/**"),
+    row(Api::Store, Read, "read the keys that no rule closes; leases without closed keys; members, status and metrics",
+        "GET /version /health /livez /livez/* /readyz /readyz/* /metrics /debug/vars
+             /v2/keys/** /v2/members /v2/members/leader /v2/machines /v2/stats/* /v2/auth/enable /v1/clusters/*
+         POST /v3/kv/range /v3/watch /v3/election/leader /v3/election/observe /v3/cluster/member/list
+              /v3/maintenance/status /v3/maintenance/alarm /v3/auth/authenticate /v3beta/kv/range
+              /v3/lease/grant /v3/lease/revoke /v3/lease/keepalive /v3/lease/timetolive /v3/lease/leases
+              /v3/kv/lease/revoke /v3/kv/lease/timetolive /v3/kv/lease/leases").and_workers(),
+    row(Api::Store, Admin, "write the keys that no rule closes; locks and elections",
+        "GET /new
+         POST /v3/kv/put /v3/kv/deleterange /v3/kv/txn /v3/lock/lock /v3/lock/unlock /v3/election/campaign
+              /v3/election/proclaim /v3/election/resign /v2/keys/** /v1/clusters /v1/clusters/*
+         PUT /v2/keys/**
+         DELETE /v2/keys/** /v1/clusters/*").and_workers(),
     row(Api::Store, Admin, "snapshots, compaction, changes of members, etcd's users",
-        "POST /v3/kv/compaction /v3/maintenance/snapshot /v3/maintenance/defragment /v3/maintenance/hash
-              /v3/maintenance/transfer-leadership /v3/cluster/member/add /v3/cluster/member/remove
-              /v3/cluster/member/update /v3/cluster/member/promote /v3/auth/enable /v3/auth/user/add
-              /v3/auth/role/add"),
-    row(Api::Peers, Admin, "connect as a member", "GET /version"),
-    row(Api::Ssh, Admin, "log in as root", "LOGIN root"),
+        "GET /v2/auth/users /v2/auth/users/* /v2/auth/roles /v2/auth/roles/*
+         POST /v3/kv/compaction /v3/maintenance/snapshot /v3/maintenance/defragment /v3/maintenance/hash
+              /v3/maintenance/hashkv /v3/maintenance/downgrade /v3/maintenance/transfer-leadership
+              /v3/cluster/member/add /v3/cluster/member/remove /v3/cluster/member/update /v3/cluster/member/promote
+              /v3/auth/status /v3/auth/enable /v3/auth/disable /v3/auth/user/add /v3/auth/user/get /v3/auth/user/list
+              /v3/auth/user/changepw /v3/auth/user/grant /v3/auth/user/revoke /v3/auth/user/delete /v3/auth/role/add
+              /v3/auth/role/get /v3/auth/role/list /v3/auth/role/grant /v3/auth/role/revoke /v3/auth/role/delete
+              /v2/members
+         PUT /v2/members/* /v2/auth/enable /v2/auth/users/* /v2/auth/roles/*
+         DELETE /v2/members/* /v2/auth/enable /v2/auth/users/* /v2/auth/roles/*"),
+    row(Api::Peers, Admin, "connect as a member", "GET /version /members"),
+    no_user(Api::Engine, "the whole Docker API", "GET /_ping").with_creator(true),
+    no_user(Api::Kubernetes, "Kubernetes' API server and kubelets, as their administrator", "GET /metrics").with_creator(true),
+    no_user(Api::NodeMetrics, "the metrics that API servers ask for", "GET /apis/metrics.k8s.io/v1beta1/nodes"),
+    no_user(Api::Kubed, "a node's certificates, programs and images",
+        "SEND certificates programs image imagearchive").and_workers(),
+    no_user(Api::Kubed, "Kubernetes' keys", "SEND secrets"),
+    row(Api::Ssh, Admin, "log in", "LOGIN *"),
 ];
 
 impl Row {
     const fn and_workers(self) -> Self {
         Self { is_open_to_workers: true, ..self }
+    }
+
+    const fn with_creator(self, is_open_to_creator: bool) -> Self {
+        Self { is_open_to_creator, ..self }
+    }
+
+    pub fn is_open_to(&self, role: Role) -> bool {
+        self.role.is_some_and(|least| role >= least)
     }
 
     /// Each method with the pattern of a path.
@@ -127,12 +196,12 @@ impl Row {
     }
 }
 
-/// Fails with a message that names the role which the request needs.
+/// Fails with a message that names the role which the request needs. The routes of machines refuse an administrator themselves.
 pub fn permit(role: Role, api: Api, method: &str, path: &str) -> Result<(), String> {
     if role == Admin {
         return Ok(());
     }
-    let needed = find(api, method, path).map_or(Admin, |row| row.role);
+    let needed = find(api, method, path).and_then(|row| row.role).unwrap_or(Admin);
     if role >= needed { Ok(()) } else { Err(role.refusal(&format!("{method} {path}"), needed)) }
 }
 

@@ -42,6 +42,17 @@ fn roles_apply_and_a_removal_ends_watches_and_shells() {
         assert_eq!(ana.must(&format!("{curl} https://{}:{port}/metrics", node.address)), "401");
     }
 
+    let idle = "kubectl create deployment idle --replicas 0 --image";
+    ana.must(&format!("{idle} agent:1 -n kube-system"));
+    ci.must(&format!("{idle} shop:1"));
+    let load = |image: &str| {
+        format!(
+            "docker tag busybox {image}; docker save {image} >saved; docker rmi {image}; eval $(rmachine env --shell sh node1); docker load <saved"
+        )
+    };
+    ci.must(&load("shop:1"));
+    ci.refuses(&load("agent:1"), "the role `deploy` does not allow the tag agent:1");
+
     let streams = ["get pods --watch >watch", "exec web -- sh -c 'echo in; sleep 999' >shell"];
     let mut clients = streams.map(|it| node.command(&ci.line(&format!("kubectl {it}"))).spawn().unwrap());
     ci.wait_for("test -s watch -a -s shell", "");

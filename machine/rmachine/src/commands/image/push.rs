@@ -76,11 +76,12 @@ pub(super) fn run(context: &Context, args: &Push) -> Result<std::process::ExitCo
 
 fn record(context: &Context, cluster: &str, images: &[String], ids: &str) -> Result<(), Failure> {
     let kv = Kv::of(context, &known(cluster)?)?;
+    let mut outcome = Ok(());
     for (image, line) in images.iter().zip(ids.lines()) {
         let (id, architecture) = line.split_once(' ').unwrap_or((line, ""));
-        kv.record_build(image, architecture, id)?;
+        outcome = outcome.and(kv.record_build(image, architecture, id));
     }
-    Ok(())
+    outcome
 }
 
 fn push(

@@ -6,9 +6,7 @@ use access_core::users::KEY;
 use swarm_tests::machines::boot;
 use swarm_tests::users::User;
 
-use super::{DOCKER, ETCDCTL, MANAGER, SSH, Team, WORKER};
-
-const CURL: &str = "curl -sN --http1.1 --cacert $KEYS/ca.pem --cert $KEYS/cert.pem --key $KEYS/key.pem";
+use super::{CURL, DOCKER, ETCDCTL, MANAGER, SSH, Team, WORKER};
 
 #[test]
 fn a_removed_administrator_stays_out_and_the_last_one_gets_in() {
@@ -17,6 +15,10 @@ fn a_removed_administrator_stays_out_and_the_last_one_gets_in() {
     let [bob, cy] = ["bob", "cy"].map(|name| ana.add(name, "--role admin"));
     ana.must(&format!("{ETCDCTL} get --print-value-only {KEY} >backup"));
     open_connections_end(&ana, &bob);
+    let watch =
+        format!(r#"{CURL} -m 60 -d '{{"create_request":{{"key":"YQ=="}}}}' https://{MANAGER}:2379/v3/watch"#);
+    let output = ana.add("brief", "--expires 15s").must(&format!("{watch} || echo exit $?"));
+    assert!(output.contains("created") && !output.ends_with("exit 28"), "an expiry ends a watch: {output}");
 
     team.worker.power_off();
     let output = ana.must("rmachine cluster user rm prod cy 2>&1");

@@ -2,7 +2,7 @@
 
 use swarm_tests::users::User;
 
-use super::{DOCKER, ETCDCTL, Team};
+use super::{CURL, DOCKER, ETCDCTL, MANAGER, Team};
 
 const STACK: &str = "version: '3.8'
 services:
@@ -33,6 +33,7 @@ fn each_role_does_its_work_and_no_more() {
     }
     a_reader_sees_no_secrets(&ana);
     a_deployer_reaches_no_host(&team, &ci);
+    a_deployer_replaces_no_image_of_a_host(&team, &ci);
     User::log_in(&team.desk, "job2", &token).must(&format!("{DOCKER} stack rm shop"));
 
     for entry in [
@@ -43,8 +44,14 @@ fn each_role_does_its_work_and_no_more() {
         "ci .*(x) .*Type=bind",
         "(engine) .*POST /services/create (agent)",
         "(anonymous) .*log in .*used already",
+        "ana *admin *192.168.77.3 *node1 *store: put /greeting",
+        "eve *read .*store: Put .*permission denied",
     ] {
         ana.wait_for(&format!("rmachine cluster audit prod | grep -c '{entry}'"), "1");
+    }
+    for machine in ["node1", "node2"] {
+        let entry = format!("ana *admin *192.168.77.3 *{machine} *ssh: log in as");
+        ana.wait_for(&format!("rmachine cluster audit prod >audit; grep -q '{entry}' audit"), "");
     }
     let log = ana.must("rmachine cluster audit prod --format json");
     assert!(serde_json::from_str::<Vec<serde_json::Value>>(&log).is_ok() && !log.contains("sesame"), "{log}");
@@ -90,7 +97,11 @@ fn a_reader_sees_no_secrets(ana: &User<'_>) {
     assert!(!eve.must(&format!("{DOCKER} config inspect --pretty shop_site")).contains("sesame"));
     assert_eq!(eve.must(&format!("{ETCDCTL} get --print-value-only /greeting")), "hello");
     eve.must("rmachine status --cluster prod | grep node2");
-    eve.refuses(&format!("{ETCDCTL} get --prefix /_rmachine/cluster/audit/"), "permission denied");
+    for request in
+        ["put /greeting sesame", "get --prefix /_rmachine/cluster/audit/", "get /_rmachine/backup/settings"]
+    {
+        eve.refuses(&format!("{ETCDCTL} {request}"), "permission denied");
+    }
     eve.refuses(". ./env; docker service rm x", "that needs the role `deploy`");
     for command in ["ssh node1 true", "cluster user add prod x", "cluster audit prod", "cluster token prod"] {
         eve.refuses(&format!("rmachine {command}"), "the role `read` does not allow");
@@ -121,4 +132,34 @@ fn a_deployer_reaches_no_host(team: &Team, ci: &User<'_>) {
     }
     team.manager.must("docker service update -d --mount-rm /h agent");
     ci.refuses(&format!("{DOCKER} service rollback -d agent"), "Type=bind");
+}
+
+fn a_deployer_replaces_no_image_of_a_host(team: &Team, ci: &User<'_>) {
+    const REFUSAL: &str = "the role `deploy` does not allow the tag";
+    let unit = |image: &str| format!(r"printf '[Service]\nExecStart=/usr/bin/docker run --rm {image}\n'");
+    team.manager.must("docker service create -d --no-resolve-image --replicas 0 --cap-add SYS_ADMIN probe:1");
+    team.manager.must(&format!("{} >job.service; fleetctl submit job.service", unit("job:1")));
+    team.worker
+        .must(&format!("mkdir -p /etc/systemd/system; {} >/etc/systemd/system/own.service", unit("own")));
+    team.worker.must("docker tag busybox manual; docker create manual");
+    let id = ci.must("tar -c stack.yml | docker import -");
+    for image in ["probe:1", "job:1", "own", "manual", "fedora"] {
+        ci.must(&format!("docker tag {id} {image}"));
+        ci.refuses(&format!("rmachine image push --machine node2 {image}"), REFUSAL);
+        ci.refuses(&format!("docker save {image} | {DOCKER} load"), REFUSAL);
+        let build = format!(r#"{{"image":"{image}","architecture":"amd64","id":"{id}"}}"#);
+        let answer = ci.must(&format!("{CURL} -X PUT -d '{build}' https://{MANAGER}:49153/fleet/v1/images"));
+        assert!(answer.contains(REFUSAL), "{answer}");
+    }
+    for name in [format!("pinned@{id}"), "0123456789ab:latest".to_owned()] {
+        ci.must(&format!(
+            "mkdir -p saved; docker save job:1 | tar -xC saved; sed -i s/job:1/{name}/ saved/manifest.json"
+        ));
+        ci.refuses(&format!("tar -cC saved . | {DOCKER} load"), "passes for a digest or an id");
+    }
+    let output = ci.must(&format!("docker tag {id} shop:1; rmachine image push --cluster prod shop:1 2>&1"));
+    assert!(!output.contains("warning"), "{output}");
+    for node in [&team.manager, &team.worker] {
+        assert_eq!(node.must(&format!("docker inspect -f '{{{{.RepoTags}}}}' {id}")), "[shop:1]");
+    }
 }

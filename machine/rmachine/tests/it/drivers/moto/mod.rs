@@ -1,6 +1,7 @@
 //! `amazonec2` against moto, a mock of AWS that others wrote, with hosts that run a real sshd and our real daemons behind
 //! NAT and their security groups. All of it is in private namespaces, where rmachine runs as an unprivileged user.
 
+mod access;
 mod apply;
 mod backups;
 mod hetzner;

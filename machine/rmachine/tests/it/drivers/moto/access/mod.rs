@@ -1,0 +1,110 @@
+//! Every row of `access_core::table` with every kind of credential, on a cluster with Kubernetes.
+
+mod clients;
+mod routers;
+
+use access_core::Role;
+use access_core::table::{Api, ROWS, Row};
+use clients::Holder;
+
+use super::rig::Cloud;
+
+/// Kubernetes' DNS, which takes no credential.
+const OTHER_PORTS: [u16; 1] = [10053];
+/// A machine that may request this is gone afterwards.
+const LEAVE: (&str, &str) = ("POST", "/swarm-node/leave");
+const FROM_WORKSTATION: &str = "IpPermissions.1.IpProtocol=tcp&IpPermissions.1.FromPort=0&IpPermissions.1.ToPort=65535\
+    &IpPermissions.1.IpRanges.1.CidrIp=198.51.100.0/24";
+
+#[derive(Clone, Copy)]
+enum Rights {
+    Of(Role),
+    Creator,
+    Worker,
+    None,
+}
+
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn each_credential_opens_its_rows_of_the_table_and_no_others() {
+    routers::check();
+    if !["kube-apiserver", "docker-current", "openssl"].into_iter().all(test_kit::has) {
+        return;
+    }
+    let Some(cloud) = Cloud::start() else { return };
+    create_cluster(&cloud);
+    let admin = Holder::user(&cloud, "admin", "--role admin");
+    let expired = Holder::user(&cloud, "expired", "--role admin --expires 40s");
+    let removed = Holder::user(&cloud, "removed", "--role admin");
+    let former = Holder::machine(&cloud, "x");
+    cloud.ok("rmachine rm -y x; rmachine cluster user rm prod removed");
+    let copy = Holder::storage_path(&cloud, "copy");
+
+    let mut wrong = unlisted_ports(&cloud);
+    wrong.extend(compare(&copy, Rights::Creator));
+    wrong.extend(compare(&admin, Rights::Of(Role::Admin)));
+    wrong.extend(compare(&Holder::user(&cloud, "deploy", "--role deploy"), Rights::Of(Role::Deploy)));
+    wrong.extend(compare(&Holder::user(&cloud, "read", "--role read"), Rights::Of(Role::Read)));
+    wrong.extend(compare(&Holder::machine(&cloud, "w"), Rights::Worker));
+    cloud.eventually("rmachine cluster user ls prod | grep 'workstation *expired'");
+    for ended in [&removed, &former, &expired] {
+        wrong.extend(compare(ended, Rights::None));
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+
+    cloud.ok("rmachine cluster rotate -f prod --timeout 300");
+    wrong.extend(compare(&copy, Rights::None));
+    wrong.extend(compare(&admin, Rights::None));
+    let worker = Holder::machine(&cloud, "w");
+    // The router skips the second slash.
+    wrong.extend(worker.try_routes(Api::Fleet, 49153, &[("GET", "/fleet/v1//join/tokens")], false));
+    wrong.extend(worker.try_routes(Api::Fleet, 49153, &[LEAVE], true));
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+fn create_cluster(cloud: &Cloud) {
+    super::kubernetes::add_tools(cloud);
+    let group = cloud.ec2("CreateSecurityGroup&GroupName=open&GroupDescription=ours", "groupId").remove(0);
+    cloud.ec2(&format!("AuthorizeSecurityGroupIngress&GroupId={group}&{FROM_WORKSTATION}"), "return");
+    cloud.ok(&format!(
+        "rmachine create -d amazonec2 --amazonec2-ami {} --amazonec2-security-group open --cluster prod \
+         --kubernetes --kubernetes-dir ../kubernetes --managers 1 --timeout 600 a w x",
+        cloud.image()
+    ));
+    // Workers may submit units until there is a secret.
+    cloud.eventually("rmachine ssh a 'echo a | docker secret create a -'");
+    cloud.ok("rmachine ip a > manager; rmachine ip w > worker");
+}
+
+fn unlisted_ports(cloud: &Cloud) -> Vec<String> {
+    let listeners = cloud.ok("for host in a w; do rmachine ssh $host ss -Hltn; done | awk '{print $4}'");
+    assert!(listeners.contains(":2376"), "{listeners}");
+    let is_unlisted = |listener: &&str| {
+        let (address, port) = listener.rsplit_once(':').unwrap();
+        let port: u16 = port.parse().unwrap();
+        let is_listed = OTHER_PORTS.contains(&port) || ROWS.iter().any(|row| row.api.ports().contains(&port));
+        !is_listed && address != "127.0.0.1"
+    };
+    listeners.lines().filter(is_unlisted).map(|listener| format!("{listener} has no row")).collect()
+}
+
+/// A line for each answer that differs from the table.
+fn compare(holder: &Holder<'_>, rights: Rights) -> Vec<String> {
+    let mut wrong = Vec::new();
+    for row in ROWS {
+        let is_allowed = match rights {
+            Rights::Of(role) => row.is_open_to(role),
+            Rights::Creator => row.is_open_to_creator,
+            Rights::Worker => row.is_open_to_workers,
+            Rights::None => false,
+        };
+        let mut routes: Vec<_> = row.routes().filter(|route| !is_allowed || *route != LEAVE).collect();
+        if row.api == Api::Engine {
+            routes.extend(ROWS.iter().filter(|it| it.api == Api::Docker).flat_map(Row::routes));
+        }
+        for port in row.api.ports() {
+            wrong.extend(holder.try_routes(row.api, *port, &routes, is_allowed));
+        }
+    }
+    wrong
+}
