@@ -89,6 +89,11 @@ impl Kv {
         self.machines.retain(|(name, ..)| keep(name));
     }
 
+    /// Sends later requests to this machine only if no other answers.
+    pub(crate) fn ask_last(&mut self, machine: &MachineName) {
+        self.machines.sort_by_key(|(name, ..)| name == machine);
+    }
+
     /// The kv endpoints, by machine.
     pub fn endpoints(&self) -> impl Iterator<Item = (&MachineName, &str)> {
         self.machines.iter().filter_map(|(name, kv, _)| Some((name, kv.as_deref()?)))

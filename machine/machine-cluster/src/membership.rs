@@ -39,7 +39,9 @@ pub(crate) fn deregister(
             Some(_) => member.peer_url(),
         };
         retry(SETTLE, || {
-            let kv = Kv::of(context, cluster)?;
+            let mut kv = Kv::of(context, cluster)?;
+            // Only another member delays its answer until the voters have changed, which may need this machine's vote.
+            kv.ask_last(name);
             kv.change_members(|all| removals(&record, name, &store_name, all))?;
             // Last, for from then on the others do not talk to it.
             id.as_ref().map_or(Ok(()), |id| kv.remove_member(id))

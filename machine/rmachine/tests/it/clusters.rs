@@ -179,6 +179,10 @@ fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
         }
         "/v3/cluster/member/remove" if majority => {
             let id = requested["ID"].as_str().and_then(|id| id.parse().ok()).unwrap_or_default();
+            if id == own {
+                // A real member would answer while the others may still need its vote.
+                return (400, json!({ "message": "a member was asked to remove itself" }).to_string());
+            }
             members.remove(&id);
             (200, "{}".into())
         }
