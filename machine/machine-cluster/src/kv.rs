@@ -223,14 +223,18 @@ impl Kv {
         }
     }
 
-    /// A sentence for each swarm replica that has left data behind or waits for it. Older managers report none.
-    pub fn volume_notes(&self) -> Result<Vec<String>, Failure> {
+    /// A sentence for each swarm replica that has left data behind or waits for it, and whether it waits. Older managers
+    /// report none.
+    pub fn volume_notes(&self) -> Result<Vec<(String, bool)>, Failure> {
         let answer = match self.call_fleet(Request::get("/volumes")) {
             Err(RequestError::Unknown { .. }) => Value::Null,
             result => result?,
         };
         let notes = answer["notes"].as_object().into_iter().flatten();
-        Ok(notes.filter_map(|(slot, note)| Some(format!("{slot}: {}", note.as_str()?))).collect())
+        let waits = |slot: &str| answer["waiting"].as_array().into_iter().flatten().any(|it| it == slot);
+        Ok(notes
+            .filter_map(|(slot, note)| Some((format!("{slot}: {}", note.as_str()?), waits(slot))))
+            .collect())
     }
 
     /// The names of the swarm tasks on a machine. Older managers report none.

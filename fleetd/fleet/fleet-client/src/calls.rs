@@ -101,6 +101,15 @@ impl Client {
         }
     }
 
+    /// What a drain would do to each replica whose data is on a machine. Older managers report nothing.
+    pub async fn drain_warnings(&self, machine: &str) -> Result<Vec<String>, Error> {
+        let report: serde_json::Value = match self.get("/volumes").await {
+            Err(Error::Api { code: 404, .. }) => return Ok(Vec::new()),
+            result => result?,
+        };
+        Ok(serde_json::from_value(report["drains"][machine].clone()).unwrap_or_default())
+    }
+
     /// The join tokens.
     pub async fn tokens(&self) -> Result<TokenReply, Error> {
         self.get("/join/tokens").await

@@ -9,6 +9,12 @@ pub(crate) async fn run(client: &Client, machine: &str, draining: bool) -> Resul
     let id = &machines.find(machine)?.id;
     let called = machines.called(id);
     let units = client.units().await?.iter().filter(|unit| unit.machine_id == *id).count();
+    if draining {
+        // A drain must also work for a caller that cannot read the swarm.
+        for warning in client.drain_warnings(id).await.unwrap_or_default() {
+            eprintln!("warning: {warning}");
+        }
+    }
     client.set_draining(id, draining).await?;
     if !draining {
         say!("Machine {called} takes units");

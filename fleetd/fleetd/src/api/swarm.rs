@@ -44,9 +44,10 @@ impl Api {
             Some(node) if !self.signer().is_worker() => node,
             _ => return Err(api_error(StatusCode::NOT_FOUND, "this machine is not a manager of a swarm")),
         };
-        let notes = node.control.volume_notes().await;
-        let notes = notes.map_err(|error| api_error(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()))?;
-        Ok(reply::json(&serde_json::json!({ "notes": notes })))
+        let report = node.control.volume_report().await;
+        let report =
+            report.map_err(|error| api_error(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()))?;
+        Ok(reply::json(&report))
     }
 
     /// `GET tasks/MACHINE`: the names of the swarm tasks that a drain of the machine has yet to stop.

@@ -85,9 +85,9 @@ impl Control {
         swarm_core::explain::explain(&mirror.state, name, &others, now())
     }
 
-    /// A sentence for each replica that has left data behind or waits for it, by `SERVICE.SLOT`.
-    pub async fn volume_notes(&self) -> Result<BTreeMap<String, String>> {
-        self.read_with_homes(|state, homes| Ok(swarm_core::homes::notes(state, homes))).await
+    /// Which replicas have left data behind, wait for it, or would do so after a drain.
+    pub async fn volume_report(&self) -> Result<swarm_core::homes::Report> {
+        self.read_with_homes(|state, homes| Ok(swarm_core::homes::report(state, homes))).await
     }
 
     /// Looks at the state as last seen, which needs no quorum.

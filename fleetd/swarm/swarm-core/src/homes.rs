@@ -184,11 +184,44 @@ pub fn render_task(state: &State, homes: &Homes, task: &TaskRecord) -> Task {
 /// A sentence for each slot that has left data behind, or has data and no node. The keys are `SERVICE.SLOT`.
 pub fn notes(state: &State, homes: &Homes) -> BTreeMap<String, String> {
     let note = |task: &TaskRecord| {
-        let waits = task.is_live() && task.machine.is_none() && !task.status.err.is_empty();
-        if waits && location(state, homes, task).is_some() {
+        if is_waiting(state, homes, task) {
             return Some(task.status.err.clone());
         }
         left_behind(state, homes, task)
     };
     state.tasks.values().filter_map(|task| note(task).map(|note| (key(task), note))).collect()
+}
+
+/// What fleet's API says about the data of replicas.
+#[derive(Debug, Serialize)]
+pub struct Report {
+    notes: BTreeMap<String, String>,
+    /// The slots that have data and no node.
+    waiting: BTreeSet<String>,
+    /// By machine: what its drain would do to each replica whose data it has.
+    drains: BTreeMap<String, Vec<String>>,
+}
+
+/// The [`notes`], and what commands need to warn of.
+pub fn report(state: &State, homes: &Homes) -> Report {
+    let mut report = Report { notes: notes(state, homes), waiting: BTreeSet::new(), drains: BTreeMap::new() };
+    for task in state.tasks.values().filter(|task| task.is_live()) {
+        let Some(location) = location(state, homes, task) else { continue };
+        if is_waiting(state, homes, task) {
+            report.waiting.insert(key(task));
+        }
+        let fate = if policy(state, task) == Policy::Wait {
+            "stops until it can return to"
+        } else {
+            "moves without"
+        };
+        let sentence = format!("{} {fate} its {}", key(task), location.volume_list());
+        report.drains.entry(location.machine.clone()).or_default().push(sentence);
+    }
+    report
+}
+
+fn is_waiting(state: &State, homes: &Homes, task: &TaskRecord) -> bool {
+    let has_no_node = task.is_live() && task.machine.is_none() && !task.status.err.is_empty();
+    has_no_node && location(state, homes, task).is_some()
 }

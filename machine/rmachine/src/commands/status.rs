@@ -160,7 +160,15 @@ pub(super) fn look(context: &Context, name: &MachineName) -> Result<Value, Failu
     let states = if fleet.is_null() { Value::Null } else { or_warn("units", kv.fleet("/state")) };
     let units = states["states"].as_array().cloned().unwrap_or_default();
     let updates = if fleet.is_null() { Updates::default() } else { or_warn("updates", Updates::fetch(&kv)) };
-    let volumes = if fleet.is_null() { Vec::new() } else { or_warn("volumes", kv.volume_notes()) };
+    let notes = if fleet.is_null() { Vec::new() } else { or_warn("volumes", kv.volume_notes()) };
+    let mut volumes = Vec::new();
+    for (note, is_waiting) in notes {
+        if is_waiting {
+            problems.push(note);
+        } else {
+            volumes.push(note);
+        }
+    }
     let mut machines = Vec::new();
     for (machine, member) in &kept.members {
         let own = probed.get(machine).map(|it| &it.machine);

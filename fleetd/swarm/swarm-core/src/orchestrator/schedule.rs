@@ -75,7 +75,13 @@ fn return_to_data(
             location.volume_list()
         ))
     };
-    let Some(candidate) = candidates.get_mut(machine) else { return waits("was removed") };
+    let Some(candidate) = candidates.get_mut(machine) else {
+        // A successor of the same name may not have the data yet.
+        return waits(
+            "was removed; once the data is on a NODE, update the service with \
+             --constraint-add node.hostname==NODE --label-add rmachine.volumes=ignore",
+        );
+    };
     let is_there =
         |task: &TaskRecord| task.machine.as_deref() == Some(machine) && state.occupies_machine(task);
     // It may have been cleared to start while the node was down.

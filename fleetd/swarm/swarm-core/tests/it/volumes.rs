@@ -38,6 +38,10 @@ fn notes(world: &World) -> String {
     Vec::from_iter(notes.iter().map(|(slot, note)| format!("{slot}: {note}"))).join("\n")
 }
 
+fn report(world: &World) -> Value {
+    json!(homes::report(&world.state, &world.homes))
+}
+
 fn run_at_home(world: &mut World, seconds: usize) {
     world.run_checking(seconds, |world| {
         let own: Vec<_> = world.assignments.iter().filter(|(_, it)| it.name.starts_with("db.")).collect();
@@ -113,6 +117,7 @@ fn a_replica_leaves_a_lost_or_drained_node_and_says_so_unless_it_is_to_wait() {
     ];
     for cause in causes {
         let mut world = database(json!({}));
+        assert_eq!(report(&world)["drains"], json!({ "m0": ["db.1 moves without its volume data"] }));
         cause(&mut world);
         world.run(62);
         assert!(world.running("db").ends_with("v1@m1"));
@@ -122,6 +127,7 @@ fn a_replica_leaves_a_lost_or_drained_node_and_says_so_unless_it_is_to_wait() {
         cause(&mut world);
         run_at_home(&mut world, 1000);
         assert!(notes(&world).starts_with("db.1: waits for m0, which has its volume data and "));
+        assert_eq!(report(&world)["waiting"], json!(["db.1"]));
         world.update("db", &[json!({ "Labels": {} })]);
         world.run(2);
         assert_eq!(notes(&world), STAYED);
