@@ -29,6 +29,10 @@ const SECTIONS: [&str; 6] = ["version", "services", "networks", "volumes", "secr
 /// What a stack file may refer to.
 pub(crate) trait Host {
     fn variable(&self, name: &str) -> Option<String>;
+    /// Whether a variable without a default must be set. The stock client takes it for empty.
+    fn requires_variables(&self) -> bool {
+        false
+    }
     /// The lines of an `env_file` that are not comments.
     fn lines(&self, path: &Path) -> Result<Vec<String>, String>;
 }

@@ -169,6 +169,11 @@ fn interpolate(text: &str, host: &dyn Host) -> Result<String, String> {
         }
         let value = host.variable(name).filter(|value| !(value.is_empty() && operation.starts_with(':')));
         out += &match operation.strip_prefix(':').unwrap_or(operation).split_at_checked(1) {
+            None if operation.is_empty() && value.is_none() && host.requires_variables() => {
+                return Err(format!(
+                    "the variable {name} is not set; if it may be empty, write ${{{name}:-}}"
+                ));
+            }
             None if operation.is_empty() => value.unwrap_or_default(),
             Some(("-", default)) => value.unwrap_or_else(|| default.to_owned()),
             Some(("?", why)) => {

@@ -50,11 +50,17 @@ pub(super) fn subcommands() -> Vec<Subcommand> {
     ]
 }
 
-struct ThisHost;
+struct ThisHost {
+    requires_variables: bool,
+}
 
 impl Host for ThisHost {
     fn variable(&self, name: &str) -> Option<String> {
         std::env::var(name).ok()
+    }
+
+    fn requires_variables(&self) -> bool {
+        self.requires_variables
     }
 
     fn lines(&self, path: &Path) -> Result<Vec<String>, String> {
@@ -62,7 +68,7 @@ impl Host for ThisHost {
     }
 }
 
-fn load(name: &str, files: &[String]) -> Result<Stack, CliError> {
+fn load(name: &str, files: &[String], host: &ThisHost) -> Result<Stack, CliError> {
     let first = files
         .first()
         .ok_or_else(|| CliError::Usage("specify a Compose file (with --compose-file)".into()))?;
@@ -71,7 +77,7 @@ fn load(name: &str, files: &[String]) -> Result<Stack, CliError> {
     for file in files {
         let bytes = secret::read(file.as_ref())?;
         let content = text_input::decode(&bytes).map_err(|error| error.to_string());
-        let added = content.and_then(|content| stack.add(&content, &ThisHost));
+        let added = content.and_then(|content| stack.add(&content, host));
         added.map_err(|problem| CliError::Usage(format!("{file}: {problem}")))?;
     }
     Ok(stack)
@@ -79,8 +85,10 @@ fn load(name: &str, files: &[String]) -> Result<Stack, CliError> {
 
 /// Checks a stack's files without an engine, and returns the specs that a deploy would store, each with its kind:
 /// `secret`, `config`, `network` or `service`. They hold the secrets' data, and names in place of ids.
+/// A variable that is not set and has no default is an error.
 pub fn stack_specs(name: &str, paths: &[String]) -> Result<Vec<(&'static str, Value)>, String> {
-    let stack = load(name, paths).map_err(|error| error.to_string())?;
+    let stack =
+        load(name, paths, &ThisHost { requires_variables: true }).map_err(|error| error.to_string())?;
     let mut specs = files(&stack).map_err(|error| error.to_string())?;
     specs.extend(stack.networks()?.into_iter().filter_map(|network| Some(("network", network.spec?))));
     specs.extend(stack.services(&|_, name| Ok(name.to_owned()))?.into_iter().map(|spec| ("service", spec)));
@@ -108,7 +116,7 @@ fn deploy(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
         return Err(options.wrong("resolve-image", &resolve, "use always, changed or never"));
     }
     // All that the files can get wrong is found before anything is changed.
-    let stack = load(&name, &options.many("compose-file"))?;
+    let stack = load(&name, &options.many("compose-file"), &ThisHost { requires_variables: false })?;
     stack.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     let (files, networks) = (files(&stack)?, stack.networks().map_err(CliError::Usage)?);
     let is_own =

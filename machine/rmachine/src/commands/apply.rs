@@ -34,6 +34,8 @@ use machine_types::MachineName;
 /// Repairs take up to four plans, and a new machine may differ from the file in what only then can be observed.
 const MAX_PLANS: usize = 8;
 const DEFAULT_TIMEOUT: u32 = 600;
+/// For replicas to return to a machine that has just restarted.
+const SETTLE_SECONDS: u32 = 20;
 
 /// Flags of `apply`.
 #[derive(Debug, Args)]
@@ -97,12 +99,12 @@ pub(crate) fn run(context: &Context, args: &Apply) -> Result<ExitCode, Failure> 
         let (desired, observed) = observe::both_sides(&run, &done)?;
         let plan = apply_core::plan(&desired, &observed, args.prune);
         if plan.steps.is_empty() {
-            return conclude(&run, &plan);
+            return conclude(&run, &plan, !done.is_empty());
         }
         refuse_repetition(&plan, &done)?;
         print(&run, &plan, observed.machines.is_empty());
         if args.dry_run {
-            return check_notes(&run, &plan);
+            return exit_code(&run, plan.notes.iter().any(Note::is_problem));
         }
         checks::before_plan(&run, &plan)?;
         if !args.yes && !ask("Apply this plan?")? {
@@ -157,7 +159,7 @@ fn print(run: &Run<'_>, plan: &Plan, is_new: bool) {
     plan.notes.iter().for_each(|note| say!("note: {note}"));
 }
 
-fn conclude(run: &Run<'_>, plan: &Plan) -> Result<ExitCode, Failure> {
+fn conclude(run: &Run<'_>, plan: &Plan, has_changed: bool) -> Result<ExitCode, Failure> {
     if plan.notes.contains(&Note::NoQuorum) {
         // Its error says how to get one.
         quorum::require_majority(run.context, &cluster::load(run.context, run.cluster)?)?;
@@ -166,8 +168,12 @@ fn conclude(run: &Run<'_>, plan: &Plan) -> Result<ExitCode, Failure> {
         digests::publish(run)?;
     }
     let mut notes: Vec<String> = plan.notes.iter().map(ToString::to_string).collect();
+    let mut has_problem = plan.notes.iter().any(Note::is_problem);
     if !run.args.machines_only {
         notes.extend(users::notes(run)?);
+        let problems = lasting_problems(run, if has_changed { SETTLE_SECONDS } else { 0 })?;
+        has_problem |= !problems.is_empty();
+        notes.extend(problems);
     }
     if notes.is_empty() && run.args.machines_only {
         say!("The machines of cluster {} match {}.", run.cluster, run.args.file.display());
@@ -175,11 +181,22 @@ fn conclude(run: &Run<'_>, plan: &Plan) -> Result<ExitCode, Failure> {
         say!("Cluster {} matches {}.", run.cluster, run.args.file.display());
     }
     notes.iter().for_each(|note| say!("note: {note}"));
-    check_notes(run, plan)
+    exit_code(run, has_problem)
 }
 
-fn check_notes(run: &Run<'_>, plan: &Plan) -> Result<ExitCode, Failure> {
-    if plan.notes.iter().any(Note::is_problem) {
+fn lasting_problems(run: &Run<'_>, seconds: u32) -> Result<Vec<String>, Failure> {
+    for _ in 0..seconds {
+        if objects::problems(run)?.is_empty() {
+            return Ok(Vec::new());
+        }
+        run.context.cancel().check()?;
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    objects::problems(run)
+}
+
+fn exit_code(run: &Run<'_>, has_problem: bool) -> Result<ExitCode, Failure> {
+    if has_problem {
         return Err(Failure::new(format!("{} cannot be applied in full", run.args.file.display()))
             .hint(format!("see the notes, and `rmachine status --cluster {}`", run.cluster)));
     }

@@ -65,6 +65,19 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
     Ok(objects)
 }
 
+/// What is stored as the file has it, but does not run. No step would help.
+pub(super) fn problems(run: &Run<'_>) -> Result<Vec<String>, Failure> {
+    let kv = Kv::of(run.context, run.cluster)?;
+    let mut problems = units::failures(run, &kv)?;
+    for (note, is_waiting) in kv.volume_notes()? {
+        let mut stacks = run.input.file.stacks.iter().flatten();
+        if is_waiting && stacks.any(|stack| note.starts_with(&format!("{}_", stack.name))) {
+            problems.push(note);
+        }
+    }
+    Ok(problems)
+}
+
 pub(super) fn store(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failure> {
     let cluster = run.cluster.as_str();
     match kind {

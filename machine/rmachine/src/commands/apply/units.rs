@@ -94,6 +94,19 @@ pub(super) fn observe(run: &Run<'_>, kv: &Kv) -> Result<Vec<Object>, Failure> {
     Ok(objects)
 }
 
+/// A sentence for each launched unit of the file that has failed.
+pub(super) fn failures(run: &Run<'_>, kv: &Kv) -> Result<Vec<String>, Failure> {
+    let answer = kv.fleet("/state")?;
+    let has_failed = |unit: &&Unit| {
+        let mut states = answer["states"].as_array().into_iter().flatten();
+        states.any(|it| it["name"] == unit.name.as_str() && it["systemdActiveState"] == "failed")
+    };
+    let launched = run.input.units.iter().filter(|unit| unit.state == TargetState::Launched);
+    let sentence =
+        |Unit { name, .. }: &Unit| format!("unit {name} has failed: see `rmachine fleetctl journal {name}`");
+    Ok(launched.filter(has_failed).map(sentence).collect())
+}
+
 pub(super) fn store(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     let unit = find(run, name).expect("only the file's units are stored");
     let kv = Kv::of(run.context, run.cluster)?;

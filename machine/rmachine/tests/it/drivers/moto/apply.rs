@@ -102,6 +102,7 @@ fn stacks_and_units_follow_their_files() {
     assert!(cloud.ok("rmachine fleetctl cat web@2.service").contains("901"));
     apply(&cloud, "--prune", "remove service shop_extra");
 
+    cloud.add_tool("docker-current", "docker");
     cloud.ok("eval \"$(rmachine env --shell sh a)\"; rmachine image push box --cluster prod");
     apply(&cloud, "", "update stack shop");
 
@@ -114,6 +115,24 @@ fn stacks_and_units_follow_their_files() {
     edit(&cloud, "s/^stacks.*/stacks: {}/; s/ main.service,//");
     apply(&cloud, "--prune", "remove stack shop; remove unit main.service");
     assert_eq!(cloud.ok("rmachine ssh a 'docker service ls -q; docker secret ls -q'"), "");
+    what_does_not_run_is_a_problem(&cloud);
+}
+
+fn what_does_not_run_is_a_problem(cloud: &Cloud) {
+    let service = "image: box, command: [busybox, sleep, 1h], stop_grace_period: 0s, volumes: [data:/data], \
+                   deploy: { labels: { rmachine.volumes: wait } }";
+    cloud.ok(&format!(
+        "echo '{{ volumes: {{ data: {{}} }}, services: {{ db: {{ {service} }} }} }}' > git/db.yaml"
+    ));
+    edit(cloud, "s/^stacks.*/stacks: { s: { files: db.yaml, resolve-image: never } }/");
+    apply(cloud, "", "add stack s");
+    cloud.prints("rmachine fleetctl drain a", "s_db.1 stops until it can return to its volume s_data");
+    cloud.eventually("rmachine status --cluster prod | grep 'problem: s_db.1: waits for'");
+    cloud.prints("! rmachine apply git/cluster.yaml", "note: s_db.1: waits for");
+    cloud.ok("rmachine fleetctl undrain a; sed -i s/sleep/absent/ git/main.service");
+    edit(cloud, "s/web@.service,/& main.service,/");
+    cloud.ok("! rmachine apply -y git/cluster.yaml");
+    cloud.prints("! rmachine apply -y git/cluster.yaml", "unit main.service has failed");
 }
 
 #[test]
@@ -177,7 +196,7 @@ fn a_job_applies_the_file_with_nothing_but_its_token() {
     assert_eq!(apply(&cloud, "--prune", ""), "Cluster prod matches git/cluster.yaml.");
 
     // The first workstation still has the former `w`.
-    cloud.ok("! rmachine -s first apply -y --prune git/cluster.yaml && rmachine -s first rm -y w");
+    cloud.ok("! rmachine -s first apply -y --prune git/cluster.yaml && rmachine -s first rm -f w");
     cloud.prints("rmachine -s first apply -y --prune git/cluster.yaml", "Cluster prod matches");
 }
 
