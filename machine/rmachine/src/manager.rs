@@ -146,6 +146,6 @@ pub(crate) async fn deadline(context: &Context, command: &str, limit: Duration) 
         }
         tokio::time::sleep(CANCEL_INTERVAL).await;
     }
-    Failure::new(format!("{command} has not finished within {} s", limit.as_secs()))
+    Failure::new(format!("{command} has not finished within {} s, and was disconnected", limit.as_secs()))
         .hint("the cluster keeps trying; `--timeout` waits longer")
 }
