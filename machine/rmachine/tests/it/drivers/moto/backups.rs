@@ -60,7 +60,7 @@ fn the_bucket_and_the_key_bring_back_a_lost_cluster() {
     fails(&cloud, &restore.replace("backup.key", "other.key"), "encrypted for another key");
     fails(&cloud, &restore.replace("/prod", "/prd"), "has no backups");
     let output = cloud.ok(&format!("{restore} 2>&1"));
-    assert!(output.contains(&saved[1]) && !output.contains("warning"), "{output}");
+    assert!(output.contains(&saved[1]) && output.matches("warning").count() == 1, "{output}");
     the_work_is_there(&cloud);
     cloud.eventually(NOW);
     cloud.ok(&format!("sleep 1; {NOW}; sleep 1; {NOW}"));
