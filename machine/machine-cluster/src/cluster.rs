@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use machine_control::context::Context;
 use machine_control::failure::Failure;
+use machine_control::joined::Membership;
 use machine_control::machine::Machine;
 use machine_core::cluster::{CLUSTER_VERSION, Cluster};
 use machine_store::Lock;
@@ -102,6 +103,19 @@ pub fn machines(context: &Context, name: &MachineName) -> Result<Vec<Machine>, F
     let mut machines = all_machines(context, name)?;
     machines.retain(|machine| !crate::joined::is_worker(machine));
     Ok(machines)
+}
+
+/// As [`machines`], and the workers that other workstations have created, after a sync. The caller holds no lock.
+pub fn managed_machines(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {
+    crate::roster::sync(context, name);
+    let mut machines = all_machines(context, name)?;
+    machines.retain(is_managed);
+    Ok(machines)
+}
+
+/// False for a worker that joined by itself.
+pub(crate) fn is_managed(machine: &Machine) -> bool {
+    Membership::of(&machine.record).is_none_or(|member| member.serves_store || member.origin.is_some())
 }
 
 /// All its machines that are in the store.

@@ -121,6 +121,23 @@ pub(crate) fn keep(directory: &Path, ca: &Pair) -> Result<(), Failure> {
     Ok(machine_store::write_atomic(&file, format!("{}\n{}", ca.cert.trim_end(), ca.key).as_bytes(), 0o600)?)
 }
 
+/// Removes a cluster's directory. Its former CAs stay, for a new cluster of that name to restore older backups.
+pub(crate) fn remove_all_but_former(directory: &Path) -> Result<(), Failure> {
+    let former = directory.join(FORMER);
+    let remove = || {
+        if !former.exists() {
+            return std::fs::remove_dir_all(directory);
+        }
+        eprintln!("note: {} is kept, since it opens the secrets in older backups", former.display());
+        std::fs::read_dir(directory)?.try_for_each(|entry| match entry?.path() {
+            path if path == former => Ok(()),
+            path if path.is_dir() => std::fs::remove_dir_all(path),
+            path => std::fs::remove_file(path),
+        })
+    };
+    remove().map_err(|error| Failure::because(format!("could not remove {}", directory.display()), &error))
+}
+
 fn present_pem(directory: &Path) -> Result<String, Failure> {
     let certificate = read(&directory.join("ca.pem"))?;
     let key = read(&directory.join("ca-key.pem"))?;

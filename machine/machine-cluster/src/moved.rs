@@ -69,9 +69,7 @@ pub fn follow_cluster(context: &Context, name: &MachineName) {
     let machines = cluster::all_machines(context, name).unwrap_or_default();
     let names: Vec<MachineName> = machines
         .into_iter()
-        .filter(|it| {
-            Membership::of(&it.record).is_none_or(|member| member.serves_store || member.origin.is_some())
-        })
+        .filter(cluster::is_managed)
         .filter_map(|it| provider::view(it).ok())
         .filter(can_move)
         .map(|it| it.record.name)

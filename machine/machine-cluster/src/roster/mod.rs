@@ -77,8 +77,8 @@ pub(crate) fn adopt(context: &Context, name: &MachineName, host: &str) -> Result
     exchange(context, name, &store).map(drop)
 }
 
-/// Deletes the records that came from a cluster, and changes nothing there. Machines that were created here keep theirs.
-pub fn forget(context: &Context, name: &MachineName) -> Result<(), Failure> {
+/// Deletes a login and the records that came with it. Machines that were created here keep theirs.
+pub fn log_out(context: &Context, name: &MachineName) -> Result<(), Failure> {
     for Machine { mut record, .. } in cluster::all_machines(context, name)? {
         let _lock = context.lock(&record.name)?;
         if Membership::of(&record).is_some() {
@@ -93,7 +93,9 @@ pub fn forget(context: &Context, name: &MachineName) -> Result<(), Failure> {
             );
         }
     }
-    Ok(())
+    let _lock = cluster::lock(context, name)?;
+    crate::kubernetes::forget(context, name);
+    crate::keyring::remove_all_but_former(&context.store.cluster(name))
 }
 
 /// The name that its creator gave a machine of another workstation. It has another one here if that name was taken.

@@ -129,11 +129,15 @@ pub(crate) fn disown(directory: &Path) -> Result<(), Failure> {
         .map_or(Ok(()), |entry| store_entry(directory, &Entry { is_disowned: true, ..entry }))
 }
 
-/// Whether a machine that was created here can now be reached only as other workstations reach it. A local one needs its driver.
+/// Whether a machine that was created here can now be reached only with the user's credential. A local one needs its driver.
 fn has_lost_keys(context: &Context, name: &MachineName, entry: &Entry) -> bool {
+    let is_login = |cluster: MachineName| keys::is_login(&context.store.cluster(&cluster));
     entry.is_disowned
-        && Machine::load(context, name)
-            .is_ok_and(|it| Membership::of(&it.record).is_none() && it.kind.hypervisor().is_none())
+        && Machine::load(context, name).is_ok_and(|it| {
+            Membership::of(&it.record).is_none()
+                && it.kind.hypervisor().is_none()
+                && it.record.host_options.cluster.clone().is_some_and(is_login)
+        })
 }
 
 /// Makes the records match the list, and returns the machines that this has changed. A machine that a command is working on is

@@ -66,7 +66,7 @@ pub fn rotate(
     } else {
         let losses = rotation.check().map_err(|failure| failure.within("no key was replaced"))?;
         let question = Failure::new(format!(
-            "all keys of cluster `{cluster}` are replaced, which locks out {}",
+            "replacing all keys of cluster `{cluster}` locks out {}",
             losses.join("; ")
         ));
         confirm::or_refuse(

@@ -313,10 +313,11 @@ fn remove(context: &Context, args: &Remove) -> Result<ExitCode, Failure> {
     cluster::reject_newer(context, &args.name)?;
     let name = &args.name;
     if keys::is_login(&context.store.cluster(name)) {
-        roster::forget(context, name)?;
+        roster::log_out(context, name)?;
         eprintln!("note: this workstation has logged out of cluster `{name}`, which keeps running");
-        return remove_directory(context, name);
+        return Ok(ExitCode::SUCCESS);
     }
+    let _turn = args.force.then(|| turn::take(context, name, "cluster rm")).transpose()?;
     let mut machines: Vec<MachineName> =
         cluster::machines(context, name)?.into_iter().map(|machine| machine.record.name).collect();
     machines.extend(detached::machines(context, name)?);

@@ -78,7 +78,8 @@ fn reject_foreign(configuration: &Path, name: &MachineName) -> Result<(), Failur
 
 /// Stopped machines are targets too: that they are down is what Prometheus is to report.
 fn targets(context: &Context, name: &MachineName) -> Result<Vec<Target>, Failure> {
-    let (kept, machines) = (cluster::load(context, name)?, cluster::machines(context, name)?);
+    let machines = cluster::managed_machines(context, name)?;
+    let kept = cluster::load(context, name)?;
     let gateway =
         machines.iter().find_map(|machine| cluster::endpoint(machine, FLEET_PORT)).ok_or_else(|| {
             Failure::new(format!("cluster `{name}` has no machine that this workstation can reach"))

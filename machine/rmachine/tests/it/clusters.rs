@@ -187,7 +187,8 @@ fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
             (200, "{}".into())
         }
         "/v3/maintenance/alarm" if majority => (200, "{}".into()),
-        // fleetd answers this from memory, without the store.
+        // fleetd answers these from memory, without the store.
+        "/fleet/v1/backups" => (404, "{}".into()),
         "/fleet/v1/addresses" => (200, json!({ "addresses": [] }).to_string()),
         path if path.starts_with("/fleet/") && majority => {
             (200, json!({ "machines": [], "states": [], "units": [] }).to_string())

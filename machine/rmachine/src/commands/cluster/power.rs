@@ -55,7 +55,7 @@ fn select_machines(
 ) -> Result<Vec<MachineName>, Failure> {
     cluster::load(context, cluster)?;
     machine_cluster::moved::find_members(context, cluster);
-    let machines = cluster::machines(context, cluster)?;
+    let machines = cluster::managed_machines(context, cluster)?;
     if machines.is_empty() {
         return Err(Failure::new(format!("cluster `{cluster}` has no machines"))
             .hint(format!("create some with `rmachine create --cluster {cluster} NAME …`")));

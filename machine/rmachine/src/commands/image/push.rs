@@ -50,7 +50,9 @@ pub(super) fn run(context: &Context, args: &Push) -> Result<std::process::ExitCo
     let mut names = if args.machines.is_empty() { Vec::new() } else { all_known(context, &args.machines)? };
     if let Some(cluster) = &args.cluster {
         let of_cluster = cluster::load(context, &known(cluster)?)?;
-        names.extend(cluster::machines(context, &of_cluster.name)?.into_iter().map(|it| it.record.name));
+        names.extend(
+            cluster::managed_machines(context, &of_cluster.name)?.into_iter().map(|it| it.record.name),
+        );
         // A worker that joined by itself and is off is no error.
         let all = cluster::all_machines(context, &of_cluster.name)?;
         let others: Vec<_> =

@@ -19,7 +19,7 @@ pub(super) fn open_ports(cloud: &Cloud, path: &str, machine: &str) -> String {
 /// Starts a client that keeps its connection. The file `NAME.ended` appears when it has lost it.
 fn hold(cloud: &Cloud, name: &str, command: &str) {
     cloud.ok(&format!("({command} || true; touch {name}.ended) > {name}.log 2>&1 &"));
-    cloud.eventually(&format!("grep -E '^(open|HTTP.* 200)' {name}.log"));
+    cloud.eventually(&format!("grep -E '^(open|< HTTP.* 200)' {name}.log"));
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn an_interrupted_rotation_locks_a_copy_out_and_keeps_services_and_backups() {
     for file in ["login-key-*", "done-engines-ca", "done-engine-*"] {
         interrupt(file, 0);
     }
-    let curl = "curl -skiN --cert stolen/clusters/prod/cert.pem --key stolen/clusters/prod/key.pem https://$(rmachine ip a)";
+    let curl = "curl -skvN --cert stolen/clusters/prod/cert.pem --key stolen/clusters/prod/key.pem https://$(rmachine ip a)";
     hold(&cloud, "events", &format!("{curl}:49153/events"));
     hold(&cloud, "watch", &format!(r#"{curl}:2379/v3/watch -d '{{"create_request":{{"key":"YQ=="}}}}'"#));
     cloud.ok("! ls *.ended");

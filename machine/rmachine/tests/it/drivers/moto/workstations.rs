@@ -137,6 +137,7 @@ fn a_second_workstation_replaces_upgrades_restores_and_rotates_without_the_first
     cloud.ok("rmachine -s stolen cluster login -f $(rmachine cluster user add prod ann --role admin)");
     cloud.eventually("rmachine -s stolen ssh a true; rmachine -s stolen version a");
     cloud.prints("rmachine -s stolen cluster rm -f prod", "logged out");
+    assert_eq!(cloud.ok("ls stolen/clusters/prod"), "former-cas");
     cloud.ok("rmachine status --cluster prod");
 }
 
