@@ -91,6 +91,17 @@ impl Admissions {
         writes.extend(kept.map(|(key, value)| (key.clone(), Some(value.clone()))));
         let closed = self.0.keys().filter(|key| HARDENING.iter().any(|prefix| key.starts_with(prefix)));
         writes.extend(closed.map(|key| (key.clone(), Some(String::new()))));
+        if has_same_ca == Some(false) {
+            // Nodes that the backup has never seen keep their labels.
+            for id in self.below(NODES) {
+                let key = format!("{NODES}{id}");
+                if !restored.0.contains_key(&key)
+                    && !restored.0.contains_key(&format!("{SETTINGS}{id}/removed"))
+                {
+                    writes.insert(key.clone(), self.0.get(&key).cloned());
+                }
+            }
+        }
         writes.extend(self.present_roles(restored));
         let mut former_machines: Vec<String> =
             restored.below(MANAGERS).filter(|id| !present.contains(id)).map(str::to_owned).collect();

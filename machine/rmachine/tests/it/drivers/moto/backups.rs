@@ -55,6 +55,7 @@ fn the_bucket_and_the_key_bring_back_a_lost_cluster() {
     assert!(cloud.ok(&format!("{set} 2>&1")).contains("of another cluster"));
     fails(&cloud, NOW, "of another cluster");
     assert_eq!(uploaded(&cloud), saved, "the empty cluster has touched the lost one's backups");
+    cloud.ok(&format!("{DOCKER} node update --label-add disk=ssd c"));
     cloud.ok("rmachine cluster backups keygen other.key");
     let restore = "rmachine cluster restore -f prod s3://backups/prod --key backup.key";
     fails(&cloud, &restore.replace("backup.key", "other.key"), "encrypted for another key");
@@ -68,6 +69,7 @@ fn the_bucket_and_the_key_bring_back_a_lost_cluster() {
     assert!(both.len() == 4 && both.starts_with(&saved), "each cluster keeps its own two: {both:?}");
     fails(&cloud, restore, &format!("{}\n  {}", both[3], saved[1]));
     cloud.eventually("test \"$(rmachine ssh a docker node ls --format {{.Hostname}} | xargs)\" = 'a b c'");
+    cloud.prints(&format!("{DOCKER} node inspect c"), r#""disk": "ssd""#);
     assert_eq!(cloud.ok("rmachine ls -q"), "a\nb\nc");
     cloud.eventually("rmachine status --cluster prod");
 
