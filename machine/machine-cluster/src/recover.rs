@@ -24,7 +24,7 @@ use crate::leave::detach;
 use crate::member::{announce, configure, wait_until_voting};
 use crate::plan::Plan;
 use crate::quorum::observe;
-use crate::{authority, cluster, detached, kubernetes, moved, roles};
+use crate::{authority, cluster, detached, kubernetes, moved, roles, users};
 
 /// For the kv of a machine that was just started.
 const ANSWER: Duration = Duration::from_secs(30);
@@ -83,6 +83,10 @@ pub fn recover(
         let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
         failure.within(&format!("cluster `{name}` is not recovered")).hint(hint)
     })?;
+    // `from` may have been off when a user was removed.
+    machine_control::failure::warn(eventually(context, ANSWER, || users::repeat_removals(context, name)));
+    users::note(context, name, &format!("recover from `{from}`"));
+    users::advise_review(context, name);
     kubernetes::setup::await_restored(context, name);
     eprintln!("hint: a copy of the data is kept in {}", context.store.cluster(name).join(COPY).display());
     eprintln!("hint: add machines with `rmachine create --cluster {name} NAME`");

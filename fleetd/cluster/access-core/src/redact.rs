@@ -20,7 +20,7 @@ pub fn applies(role: Role, path: &str) -> bool {
     }
 }
 
-/// Hides the values of variables, the content of configs, mount and log options, and proxies, at any depth.
+/// Hides the values of variables, the content of configs, mount and log options, the output of health checks, and proxies, at any depth.
 pub fn hide_secrets(document: &mut Value) {
     match document {
         Value::Array(items) => items.iter_mut().for_each(hide_secrets),
@@ -39,7 +39,9 @@ fn hide_field(name: &str, value: &mut Value) {
         }
         // Clients decode it as base64.
         ("Data", Value::String(text)) => text.clear(),
-        ("o" | "HttpProxy" | "HttpsProxy", Value::String(text)) if !text.is_empty() => *text = HIDDEN.into(),
+        ("o" | "Output" | "HttpProxy" | "HttpsProxy", Value::String(text)) if !text.is_empty() => {
+            *text = HIDDEN.into()
+        }
         ("LogConfig" | "LogDriver", Value::Object(fields)) => {
             let options = fields.values_mut().filter_map(Value::as_object_mut).flatten();
             options.for_each(|(_, option)| *option = HIDDEN.into());
@@ -57,6 +59,7 @@ mod tests {
         let mut document = serde_json::json!([{
             "PreviousSpec": { "Env": ["PASSWORD=sesame=1"], "Data": "sesame" },
             "LogConfig": { "Type": "splunk", "Config": { "token": "sesame" } },
+            "Health": { "Log": [{ "Output": "sesame" }] },
             "Options": { "o": "password=sesame" },
         }]);
         hide_secrets(&mut document);

@@ -24,7 +24,6 @@ pub enum Api {
     /// An engine's own port, which has the routes of [`Api::Docker`].
     Engine,
     Kubernetes,
-    NodeMetrics,
     /// Its routes are the names of its requests.
     Kubed,
     Ssh,
@@ -39,7 +38,6 @@ impl Api {
             Self::Peers => &[2380],
             Self::Engine => &[2376],
             Self::Kubernetes => &[6443, 10250],
-            Self::NodeMetrics => &[6446],
             Self::Kubed => &[6445],
             Self::Ssh => &[22],
         }
@@ -141,15 +139,15 @@ pub const ROWS: &[Row] = &[
              /v2/keys/** /v2/members /v2/members/leader /v2/machines /v2/stats/* /v2/auth/enable /v1/clusters/*
          POST /v3/kv/range /v3/watch /v3/election/leader /v3/election/observe /v3/cluster/member/list
               /v3/maintenance/status /v3/maintenance/alarm /v3/auth/authenticate /v3beta/kv/range
-              /v3/lease/grant /v3/lease/revoke /v3/lease/keepalive /v3/lease/timetolive /v3/lease/leases
-              /v3/kv/lease/revoke /v3/kv/lease/timetolive /v3/kv/lease/leases").and_workers(),
+              /v3/lease/grant /v3/lease/revoke /v3/lease/keepalive /v3/lease/timetolive
+              /v3/kv/lease/revoke /v3/kv/lease/timetolive").and_workers(),
     row(Api::Store, Admin, "write the keys that no rule closes; locks and elections",
         "GET /new
          POST /v3/kv/put /v3/kv/deleterange /v3/kv/txn /v3/lock/lock /v3/lock/unlock /v3/election/campaign
               /v3/election/proclaim /v3/election/resign /v2/keys/** /v1/clusters /v1/clusters/*
          PUT /v2/keys/**
          DELETE /v2/keys/** /v1/clusters/*").and_workers(),
-    row(Api::Store, Admin, "snapshots, compaction, changes of members, etcd's users",
+    row(Api::Store, Admin, "snapshots, compaction, the list of leases, changes of members, etcd's users",
         "GET /v2/auth/users /v2/auth/users/* /v2/auth/roles /v2/auth/roles/*
          POST /v3/kv/compaction /v3/maintenance/snapshot /v3/maintenance/defragment /v3/maintenance/hash
               /v3/maintenance/hashkv /v3/maintenance/downgrade /v3/maintenance/transfer-leadership
@@ -157,13 +155,12 @@ pub const ROWS: &[Row] = &[
               /v3/auth/status /v3/auth/enable /v3/auth/disable /v3/auth/user/add /v3/auth/user/get /v3/auth/user/list
               /v3/auth/user/changepw /v3/auth/user/grant /v3/auth/user/revoke /v3/auth/user/delete /v3/auth/role/add
               /v3/auth/role/get /v3/auth/role/list /v3/auth/role/grant /v3/auth/role/revoke /v3/auth/role/delete
-              /v2/members
+              /v3/lease/leases /v3/kv/lease/leases /v2/members
          PUT /v2/members/* /v2/auth/enable /v2/auth/users/* /v2/auth/roles/*
          DELETE /v2/members/* /v2/auth/enable /v2/auth/users/* /v2/auth/roles/*"),
     row(Api::Peers, Admin, "connect as a member", "GET /version /members"),
     no_user(Api::Engine, "the whole Docker API", "GET /_ping").with_creator(true),
     no_user(Api::Kubernetes, "Kubernetes' API server and kubelets, as their administrator", "GET /metrics").with_creator(true),
-    no_user(Api::NodeMetrics, "the metrics that API servers ask for", "GET /apis/metrics.k8s.io/v1beta1/nodes"),
     no_user(Api::Kubed, "a node's certificates, programs and images",
         "SEND certificates programs image imagearchive").and_workers(),
     no_user(Api::Kubed, "Kubernetes' keys", "SEND secrets"),

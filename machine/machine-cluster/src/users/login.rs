@@ -175,7 +175,9 @@ impl Manager {
                 exchange::<AuthorityReply>(at, unchecked, Request::get("/join/authority"), SEARCH_TIMEOUT)?;
             let ca = canonical_pem(&reply.authority).map_err(failed)?;
             if access_core::digest(&der(&ca)?) != digest {
-                return Err(Failure::new("it has another CA than the token names"));
+                return Err(Failure::new(
+                    "it has another CA than the token names; after a rotation, ask for a new token",
+                ));
             }
             Ok(Self { at: at.clone(), id, ca })
         };
@@ -212,7 +214,7 @@ impl Manager {
         login.request = request;
         login.ssh_key = Some(ssh.public.clone());
         let grant: Grant = self.call(None, post("/access/login", &login)).map_err(|failure| {
-            failure.hint("an administrator prints a new token with `rmachine cluster user add`")
+            failure.hint("a login needs the store's majority and a valid token, which an administrator prints with `rmachine cluster user add`")
         })?;
         let directory = context.store.cluster(name);
         context.store.make_dir(&directory)?;

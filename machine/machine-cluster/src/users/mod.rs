@@ -43,8 +43,9 @@ pub fn name(directory: &Path) -> Option<String> {
 /// By name. It needs no quorum.
 pub fn list(context: &Context, cluster: &MachineName) -> Result<Vec<Listed>, Failure> {
     let kv = managers(context, cluster)?;
+    let exchanged = exchange_removals(context, cluster, &kv);
     let users = call(&kv, Request::get("/access/users"))?;
-    failure::warn(remember_removals(context, cluster, &kv));
+    failure::warn(exchanged);
     Ok(users)
 }
 
@@ -81,9 +82,10 @@ pub fn remove(context: &Context, cluster: &MachineName, name: &str) -> Result<()
     access_core::wire::check_name(name).map_err(Failure::new)?;
     let record = cluster::load(context, cluster)?;
     let kv = managers(context, cluster)?;
-    require_majority(context, &record)?;
+    // Counting the members first would delay the removal while one is down.
     let confirmed: BTreeSet<String> =
-        call(&kv, Request::new(Method::DELETE, &format!("/access/users/{name}")))?;
+        call(&kv, Request::new(Method::DELETE, &format!("/access/users/{name}")))
+            .map_err(|failure| require_majority(context, &record).err().unwrap_or(failure))?;
     for (machine, member) in &record.members {
         if joined::fleet_id(context, machine, member).is_some_and(|id| !confirmed.contains(&id)) {
             eprintln!(
@@ -93,7 +95,7 @@ pub fn remove(context: &Context, cluster: &MachineName, name: &str) -> Result<()
         }
     }
     if self::name(&context.store.cluster(cluster)).as_deref() != Some(name) {
-        failure::warn(remember_removals(context, cluster, &kv));
+        failure::warn(exchange_removals(context, cluster, &kv));
     }
     Ok(())
 }
@@ -118,7 +120,7 @@ pub fn note(context: &Context, cluster: &MachineName, action: &str) {
     }
 }
 
-/// After a restore onto new machines, none of which knows who was removed since the backup.
+/// After a restore or a recovery, whose managers may not know who was removed since.
 pub(crate) fn repeat_removals(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
     let ids = remembered(context, cluster)?;
     if ids.is_empty() {
@@ -130,9 +132,22 @@ pub(crate) fn repeat_removals(context: &Context, cluster: &MachineName) -> Resul
         .map_err(|failure| failure.within("removed users may be back; see `rmachine cluster user ls`"))
 }
 
-fn remember_removals(context: &Context, cluster: &MachineName, kv: &Kv) -> Result<(), Failure> {
+/// Only the workstation that removed a user may still know of that.
+pub(crate) fn advise_review(context: &Context, cluster: &MachineName) {
+    if list(context, cluster).is_ok_and(|users| !users.is_empty()) {
+        eprintln!(
+            "warning: a user whom another workstation removed may be back: see `rmachine cluster user ls {cluster}`"
+        );
+    }
+}
+
+/// Afterwards the cluster and this workstation know of the same removals.
+fn exchange_removals(context: &Context, cluster: &MachineName, kv: &Kv) -> Result<(), Failure> {
     let mut ids: BTreeSet<String> = call(kv, Request::get("/access/removed"))?;
     let known = remembered(context, cluster)?;
+    if !known.is_subset(&ids) {
+        call::<Value>(kv, post("/access/removed", &known))?;
+    }
     if ids.is_subset(&known) {
         return Ok(());
     }

@@ -42,8 +42,8 @@ pub(crate) fn run(context: &Context, args: &SshConfig) -> Result<ExitCode, Failu
 fn entry_of(machine: &Machine, program: &Path) -> Result<String, Failure> {
     let user = ssh::endpoint(machine)?.user;
     let known_hosts = machine.place.dir.join("known_hosts");
-    if !machine_store::is_there(&known_hosts)? {
-        // The first connection pins the key of a machine that docker-machine made.
+    if !machine_store::is_there(&known_hosts)? || !machine_store::is_there(&ssh::key_path(machine)?)? {
+        // The first connection pins the key of a machine that docker-machine made, and provides a user's own key.
         ssh::target(machine)?;
     }
     let key = ssh::key_path(machine)?;
@@ -56,7 +56,15 @@ fn entry_of(machine: &Machine, program: &Path) -> Result<String, Failure> {
         program,
         store: &machine.place.store,
     };
-    entry.text()
+    let pinned = machine_store::read(&known_hosts)?;
+    let alias = pinned_address(&String::from_utf8_lossy(&pinned)).map(|it| format!("  HostKeyAlias {it}\n"));
+    Ok(format!("{}{}", entry.text()?, alias.unwrap_or_default()))
+}
+
+/// The host key of another Linux is pinned under its first address, and not for every name.
+fn pinned_address(known_hosts: &str) -> Option<&str> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".:[]".contains(&byte);
+    known_hosts.split_whitespace().next().filter(|names| names.bytes().all(is_allowed))
 }
 
 struct Entry<'a> {

@@ -73,7 +73,7 @@ impl<'a> Holder<'a> {
             Api::Ssh => vec![self.ssh("manager"), self.ssh("worker")],
             Api::Kubed => routes.iter().map(|(_, request)| self.kubed(port, request)).collect(),
             Api::Engine => direct("engine"),
-            Api::Kubernetes | Api::NodeMetrics => direct("kubernetes"),
+            Api::Kubernetes => direct("kubernetes"),
             _ => direct("cluster"),
         };
         if api == Api::Docker && port == 49153 {
@@ -110,6 +110,8 @@ impl<'a> Holder<'a> {
             let body = fs::read_to_string(self.cloud.path(&format!("home/{}/body-{index}", self.name)))
                 .unwrap_or_default();
             let is_admitted = match line.split_once(' ').unwrap() {
+                // etcd's v2 has this status for "Not a file" too.
+                ("403", _) if body.contains(r#""errorCode":102"#) => Some(true),
                 // Kubernetes has got the request, and judged this name.
                 ("401" | "403", _) => Some(body.contains("rmachine:user:")),
                 ("000", "28") if STREAMS.contains(pattern) => Some(true),

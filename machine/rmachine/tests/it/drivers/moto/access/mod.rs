@@ -38,6 +38,9 @@ fn each_credential_opens_its_rows_of_the_table_and_no_others() {
     let removed = Holder::user(&cloud, "removed", "--role admin");
     let former = Holder::machine(&cloud, "x");
     cloud.ok("rmachine rm -y x; rmachine cluster user rm prod removed");
+    cloud.ok(
+        "for path in .rmachine admin; do rmachine -s $path ssh-config a > config; ssh -F config a true; done",
+    );
     let copy = Holder::storage_path(&cloud, "copy");
 
     let mut wrong = unlisted_ports(&cloud);
@@ -60,6 +63,23 @@ fn each_credential_opens_its_rows_of_the_table_and_no_others() {
     wrong.extend(worker.try_routes(Api::Fleet, 49153, &[("GET", "/fleet/v1//join/tokens")], false));
     wrong.extend(worker.try_routes(Api::Fleet, 49153, &[LEAVE], true));
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn a_recovery_from_a_manager_that_was_off_brings_no_user_back() {
+    let Some(cloud) = Cloud::start() else { return };
+    cloud.create_prod("a b c");
+    cloud.ok("rmachine -s eve cluster login $(rmachine cluster user add prod eve --role admin)");
+    cloud.eventually("rmachine -s eve ssh a true");
+    cloud.ok("rmachine ssh a sudo systemctl stop fleet kv");
+    cloud.eventually("rmachine cluster user rm prod eve");
+    cloud.ok("for host in b c; do rmachine ssh $host sudo systemctl stop kv; done");
+    cloud.ok("rmachine ssh a sudo systemctl start kv fleet; rmachine -s eve ssh a true");
+    cloud.ok("rmachine cluster recover -f prod --from a");
+    cloud.prints("! rmachine -s eve cluster user ls prod", "user `eve` was removed");
+    cloud.eventually("! rmachine -s eve ssh a true");
+    cloud.eventually("rmachine cluster audit prod | grep 'recover from'");
 }
 
 fn create_cluster(cloud: &Cloud) {
