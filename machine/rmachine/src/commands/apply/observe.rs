@@ -15,7 +15,6 @@ use machine_control::tasks::each;
 use machine_core::cluster::Cluster;
 use machine_driver::Scope;
 use machine_types::{MachineName, State as Power};
-use scaled_timeout::scaled;
 
 use super::{Run, digests, objects, options};
 use crate::commands::upgrade::comparison::compare;
@@ -41,9 +40,7 @@ pub(super) fn both_sides(run: &Run<'_>, done: &[Step]) -> Result<(Desired, Obser
     }
     let mut observed = named_members(run)?;
     let published = if is_serving(&observed) {
-        eventually(run.context, scaled(ANSWER_TIMEOUT), || {
-            Applied::open(run.context, run.cluster)?.list(MACHINES)
-        })?
+        eventually(run.context, ANSWER_TIMEOUT, || Applied::open(run.context, run.cluster)?.list(MACHINES))?
     } else {
         BTreeMap::new()
     };
@@ -66,7 +63,7 @@ pub(super) fn both_sides(run: &Run<'_>, done: &[Step]) -> Result<(Desired, Obser
     }
     objects::desire(run, &mut desired)?;
     if is_serving(&observed) {
-        observed.objects = eventually(run.context, scaled(ANSWER_TIMEOUT), || objects::observe(run))?;
+        observed.objects = eventually(run.context, ANSWER_TIMEOUT, || objects::observe(run))?;
     }
     Ok((desired, observed))
 }
@@ -101,7 +98,7 @@ pub(super) fn membership(
         Ok(found)
     })?;
     if is_serving(&observed) {
-        eventually(context, scaled(ANSWER_TIMEOUT), || add_nodes(context, &record, &mut observed.machines))?;
+        eventually(context, ANSWER_TIMEOUT, || add_nodes(context, &record, &mut observed.machines))?;
     }
     Ok(observed)
 }
@@ -243,7 +240,7 @@ fn examine(
     }
     if joined::membership_of(run.context, &found.name).is_some() {
         // A machine accepts an administrator's ssh key a moment after the login.
-        eventually(run.context, scaled(ANSWER_TIMEOUT), || machine_control::ssh::shell(&machine).map(drop))?;
+        eventually(run.context, ANSWER_TIMEOUT, || machine_control::ssh::shell(&machine).map(drop))?;
     }
     let comparison =
         compare(run.context, &machine, release).map_err(|failure| run.input.at(place, failure))?;

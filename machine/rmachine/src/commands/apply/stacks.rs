@@ -10,7 +10,6 @@ use apply_core::{Kind, Object, file};
 use machine_cluster::applied::{Applied, STACKS};
 use machine_cluster::kv::eventually;
 use machine_control::failure::Failure;
-use scaled_timeout::scaled;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -155,7 +154,7 @@ fn set_digest(run: &Run<'_>, name: &str, digest: Option<String>) -> Result<(), F
 
 /// Waits for the swarm, whose leader may just have restarted.
 fn manager(run: &Run<'_>) -> Result<Manager, Failure> {
-    eventually(run.context, scaled(ANSWER_TIMEOUT), || {
+    eventually(run.context, ANSWER_TIMEOUT, || {
         let manager = Manager::of(run.context, run.cluster, &[])?;
         manager.list("/services").map(|_| manager)
     })

@@ -13,7 +13,6 @@ use machine_control::failure::{self, Failure};
 use machine_control::machine::Machine;
 use machine_core::quorum::Quorum;
 use machine_types::MachineName;
-use scaled_timeout::scaled;
 use serde_json::{Value, json};
 
 use super::observe::{ANSWER_TIMEOUT, fleet_id};
@@ -134,7 +133,7 @@ fn voters(run: &Run<'_>) -> Result<Quorum, Failure> {
 /// A machine that does not start is down in the next plan, which may do without it.
 fn start(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> {
     failure::warn(power::start_all(run.context, names, run.timeout).map(drop));
-    failure::warn(eventually(run.context, scaled(ANSWER_TIMEOUT), || {
+    failure::warn(eventually(run.context, ANSWER_TIMEOUT, || {
         match voters(run)?.silent().into_iter().find(|name| names.contains(name)) {
             Some(name) => Err(Failure::new(format!("the kv of `{name}` does not answer"))),
             None => Ok(()),
@@ -189,7 +188,7 @@ fn set_role(run: &Run<'_>, name: &MachineName, role: Role) -> Result<(), Failure
 fn set_on_node(run: &Run<'_>, name: &MachineName, field: &str, value: &Value) -> Result<(), Failure> {
     let id = fleet_id(run.context, &cluster::load(run.context, run.cluster)?, name);
     let id = swarm_api::node_id(&id.ok_or_else(|| Failure::new(format!("`{name}` is not a member")))?);
-    eventually(run.context, scaled(ANSWER_TIMEOUT), || {
+    eventually(run.context, ANSWER_TIMEOUT, || {
         Manager::of(run.context, run.cluster, &[])?.set_on_node(&id, field, value.clone())
     })
 }

@@ -9,7 +9,6 @@ use fleet_unit::{Placement, TargetState, UnitName, UnitOptions};
 use machine_cluster::kv::{Kv, eventually};
 use machine_control::failure::Failure;
 use machine_control::tasks::runtime;
-use scaled_timeout::scaled;
 
 use super::input::Input;
 use super::observe::ANSWER_TIMEOUT;
@@ -110,7 +109,7 @@ pub(super) fn failures(run: &Run<'_>, kv: &Kv) -> Result<Vec<String>, Failure> {
 pub(super) fn store(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     let unit = find(run, name).expect("only the file's units are stored");
     let kv = Kv::of(run.context, run.cluster)?;
-    let present = eventually(run.context, scaled(ANSWER_TIMEOUT), || stored(&kv))?;
+    let present = eventually(run.context, ANSWER_TIMEOUT, || stored(&kv))?;
     let is_instance = unit.name.template().is_some();
     if !is_instance && present.get(&unit.name).is_some_and(|(options, _)| needs_update(&kv, unit, options)) {
         fleetctl(run, &["update", &unit.path])?;

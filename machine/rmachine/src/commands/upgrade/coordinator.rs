@@ -57,7 +57,7 @@ impl Coordinator {
 
     /// Refuses a release that failed in this cluster, or lifts that for `--retry`.
     pub(super) fn admit(&self, job: &Job<'_>) -> Result<(), Failure> {
-        let answer = kv::eventually(job.context, job.timeout(), || self.call(&Method::GET, "", &()))?;
+        let answer = repeat(job, job.timeout(), || self.call(&Method::GET, "", &()))?;
         let overview: Overview = serde_json::from_str(&answer).unwrap_or_default();
         match overview.rejection_of(job.release) {
             Some(_) if job.args.retry => {
@@ -77,17 +77,7 @@ impl Coordinator {
     pub(super) fn wait_for(&self, job: &Job<'_>, path: &str) -> Result<(), Failure> {
         let request =
             LockRequest { client_params: LockClient { id: machine_id(job), group: DEFAULT_GROUP.into() } };
-        let mut shown = String::new();
-        kv::eventually(job.context, LOCK_TIMEOUT, || {
-            if !shown.is_empty() {
-                std::thread::sleep(POLL_INTERVAL);
-            }
-            self.call(&Method::POST, path, &request).map(drop).inspect_err(|failure| {
-                if std::mem::replace(&mut shown, failure.message.clone()) != failure.message {
-                    job.printer.step(&format!("waiting: {shown}"));
-                }
-            })
-        })
+        repeat(job, LOCK_TIMEOUT.max(job.timeout()), || self.call(&Method::POST, path, &request)).map(drop)
     }
 
     /// Undoes lock and drain of a machine that will not restart after all.
@@ -123,6 +113,25 @@ impl Coordinator {
         }
         unreachable.filter(|_| !is_too_old).map_or(Ok(String::new()), Err)
     }
+}
+
+/// Repeats a request until it succeeds, and shows each new reason.
+fn repeat(
+    job: &Job<'_>,
+    limit: Duration,
+    request: impl Fn() -> Result<String, Failure>,
+) -> Result<String, Failure> {
+    let mut shown = String::new();
+    kv::eventually(job.context, limit, || {
+        if !shown.is_empty() {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        request().inspect_err(|failure| {
+            if std::mem::replace(&mut shown, failure.message.clone()) != failure.message {
+                job.printer.step(&format!("waiting: {shown}"));
+            }
+        })
+    })
 }
 
 fn machine_id(job: &Job<'_>) -> String {
