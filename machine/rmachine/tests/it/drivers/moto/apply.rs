@@ -235,6 +235,30 @@ machines:
     apply(&cloud, "--prune", "remove machine w with its volumes");
 }
 
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn kubernetes_follows_the_file() {
+    if !["kube-apiserver", "docker-current"].into_iter().all(test_kit::has) {
+        return;
+    }
+    let Some(cloud) = Cloud::start() else { return };
+    super::kubernetes::add_tools(&cloud);
+    let file = format!(
+        "name: prod
+machines: [{{ names: [a], driver: amazonec2, amazonec2-ami: {}, hostos: false }}]
+kubernetes: {{ dir: ../../kubernetes }}",
+        cloud.image()
+    );
+    cloud.ok(&format!("mkdir git; echo '{file}' > git/cluster.yaml"));
+    apply(&cloud, "", "create manager a; add Kubernetes");
+    assert_eq!(cloud.ok("kubectl get nodes -o name"), "node/a");
+    exported_file_changes_nothing(&cloud);
+    cloud.ok("token=$(rmachine cluster user add prod ops --role admin); mv .rmachine first; rmachine cluster login $token");
+    assert_eq!(apply(&cloud, "", ""), "Cluster prod matches git/cluster.yaml.");
+    edit(&cloud, "s/dir:/flag: [kubelet=--max-pods=50], &/");
+    apply(&cloud, "", "update Kubernetes");
+}
+
 /// A workstation with this file in the directory `git`.
 fn start(file: &str) -> Option<Cloud> {
     let cloud = Cloud::start_with("hetzner.py")?;
