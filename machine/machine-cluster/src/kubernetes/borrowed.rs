@@ -8,7 +8,7 @@ use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
 use machine_control::machine::Machine;
 use machine_control::ssh;
-use machine_kubernetes::Installation;
+use machine_kubernetes::{Installation, kubeconfig};
 use machine_types::MachineName;
 use serde_json::Value;
 
@@ -113,8 +113,11 @@ pub(crate) fn follow_rotation(
     let Some(record) = directory.record()? else { return Ok(()) };
     let unread = || Failure::new(format!("could not read Kubernetes' new keys on `{}`", manager.record.name));
     directory.set_secrets(&read(manager).ok_or_else(unread)?.secrets)?;
-    if !record.kubeconfigs.is_empty() {
-        failure::warn(super::kubectl::select(context, cluster));
+    let ca = directory.ca()?;
+    for file in &record.kubeconfigs {
+        failure::warn(
+            kubeconfig::set_ca(file, cluster.as_str(), directory.path(), &ca).map_err(Failure::from),
+        );
     }
     Ok(())
 }

@@ -191,6 +191,21 @@ pub fn remove(file: &Path, cluster: &str, directory: &Path) -> Result<()> {
     })
 }
 
+/// Gives this storage path's entry of a cluster a new CA. The selected context stays.
+pub fn set_ca(file: &Path, cluster: &str, directory: &Path, ca: &str) -> Result<()> {
+    let name = context_name(cluster);
+    if mark(&read(file)?, &name).is_none_or(|mark| Path::new(mark.get("directory").text()) != directory) {
+        return Ok(());
+    }
+    change(file, &|config| {
+        let Some(mut item) = find(config, "clusters", &name).cloned() else { return };
+        let mut server = item.get("cluster").clone();
+        server.set("certificate-authority-data", Node::of(&STANDARD.encode(ca).into()));
+        item.set("cluster", server);
+        replace(config, "clusters", &name, Some(item));
+    })
+}
+
 fn add(config: &mut Node, entry: &Entry<'_>, remote: &Remote, user: Value, mut context: Value) {
     let name = context_name(entry.cluster);
     for (key, value) in [("apiVersion", "v1"), ("kind", "Config")] {

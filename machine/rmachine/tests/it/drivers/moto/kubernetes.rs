@@ -58,7 +58,7 @@ fn machines_beyond_the_number_of_managers_become_workers() {
     let Some(cloud) = Cloud::start() else { return };
     add_tools(&cloud);
     let create = format!("rmachine create -d amazonec2 --amazonec2-ami {} --cluster k", cloud.image());
-    cloud.ok(&format!("{create} --kubernetes --kubernetes-dir ../kubernetes --managers 1 a b"));
+    cloud.ok(&format!("{create} --kubernetes --kubernetes-dir ../kubernetes --managers 2 a c b"));
     cloud.ok(&format!("{create} --managers 0 c"));
     assert_eq!(cloud.ok("kubectl get nodes -o name | xargs"), "node/a node/b node/c");
     cloud.eventually(
@@ -90,7 +90,9 @@ fn a_rotation_ends_old_credentials_and_keeps_pods_and_backups() {
         format!(r#"{get} --cert admin.pem; echo; {get} -H "Authorization: Bearer $(cat token)""#);
     assert_eq!(cloud.ok(&old_credentials), "200\n200");
 
-    cloud.ok("rmachine cluster rotate -f k --timeout 180");
+    cloud.ok("kubectl config set current-context other; rmachine cluster rotate -f k --timeout 300");
+    assert_eq!(cloud.ok("kubectl config current-context"), "other");
+    cloud.ok("kubectl config use-context rmachine-k");
     assert_eq!(cloud.ok(&old_credentials), "401\n401");
     assert_eq!(cloud.ok(container), before);
     let own_token = "kubectl exec idle -- cat /var/run/secrets/kubernetes.io/serviceaccount/token";
