@@ -354,6 +354,8 @@ impl Kv {
         let Request { method, target: path, body, .. } = request;
         let body = Some(String::from_utf8_lossy(&body).into_owned());
         let mut last = RequestError::NoFleet { cluster: self.name.clone() };
+        // It says more than the silence of another member.
+        let mut forbidden = None;
         let mut untried = self.machines.iter().filter_map(|(_, _, fleet)| fleet.as_deref());
         let limit = scaled(limit);
         // A change goes to the next member only when the last request has ended.
@@ -369,7 +371,7 @@ impl Kv {
                     pending.spawn(async move { (fetch(method, &url, body, Some(&tls), limit).await, url) });
                 }
                 let Ok(joined) = tokio::time::timeout(delay, pending.join_next()).await else { continue };
-                let Some(Ok((response, url))) = joined else { return Err(last) };
+                let Some(Ok((response, url))) = joined else { return Err(forbidden.unwrap_or(last)) };
                 match response {
                     Ok((200, _, text)) => {
                         return serde_json::from_str(&text)
@@ -381,6 +383,7 @@ impl Kv {
                         let message = answer["error"]["message"].as_str().unwrap_or(&text);
                         return Err(RequestError::Refused(message.to_owned()));
                     }
+                    Ok((403, _, text)) => forbidden = Some(RequestError::answered(url, 403, &text)),
                     // 405: a fleetd of an older image.
                     Ok((404 | 405, ..)) => return Err(RequestError::Unknown { path: path.clone() }),
                     Ok((status, _, text)) => last = RequestError::answered(url, status, &text),

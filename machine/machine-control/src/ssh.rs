@@ -71,6 +71,12 @@ pub fn key_path(machine: &Machine) -> Result<PathBuf, Failure> {
     Ok(foreign_key(machine)?.unwrap_or_else(|| machine.place.dir.join("id_ed25519")))
 }
 
+/// The same for another program. On a workstation that has logged in to the machine's cluster, that file gets the user's key.
+pub fn current_key_path(machine: &Machine) -> Result<PathBuf, Failure> {
+    joined::login::use_personal_key(machine)?;
+    key_path(machine)
+}
+
 /// docker-machine believes any host key. So does the first connection here, and later ones insist on the same.
 fn pin(name: &MachineName, target: &Target, known_hosts: &Path) -> Result<(), Failure> {
     let runtime = runtime()?;

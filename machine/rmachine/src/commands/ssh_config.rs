@@ -42,11 +42,11 @@ pub(crate) fn run(context: &Context, args: &SshConfig) -> Result<ExitCode, Failu
 fn entry_of(machine: &Machine, program: &Path) -> Result<String, Failure> {
     let user = ssh::endpoint(machine)?.user;
     let known_hosts = machine.place.dir.join("known_hosts");
-    if !machine_store::is_there(&known_hosts)? || !machine_store::is_there(&ssh::key_path(machine)?)? {
-        // The first connection pins the key of a machine that docker-machine made, and provides a user's own key.
+    if !machine_store::is_there(&known_hosts)? {
+        // The first connection pins the key of a machine that docker-machine made.
         ssh::target(machine)?;
     }
-    let key = ssh::key_path(machine)?;
+    let key = ssh::current_key_path(machine)?;
     let has_key = !machine_store::read(&key)?.is_empty();
     let entry = Entry {
         name: machine.record.name.as_str(),
