@@ -27,6 +27,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A server's firmware alone may take minutes.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const FIREWALL_DELAY: Duration = Duration::from_secs(1);
 const BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
 
 struct Kind(&'static str);
@@ -184,7 +185,17 @@ impl Driver for Joined {
 impl Joined {
     /// A machine whose fleetd is down or has another CA counts as running, so that it can be repaired over ssh.
     async fn probe(&self) -> Result<State, DriverError> {
-        let answer = match self.link.fleetd().await {
+        // A provider's firewall may admit this workstation to ssh alone.
+        let has_firewall = self.link.member.origin.as_ref().is_some_and(|origin| origin.server.is_some());
+        let ssh = async {
+            tokio::time::sleep(FIREWALL_DELAY).await;
+            self.link.dial(self.link.member.ssh_port()).await
+        };
+        let answer = tokio::select! {
+            answer = self.link.fleetd() => answer,
+            Ok(stream) = ssh, if has_firewall => Ok(stream),
+        };
+        let answer = match answer {
             Err(LinkError::Closed(_)) => self.link.dial(self.link.member.ssh_port()).await,
             answer => answer,
         };

@@ -73,7 +73,10 @@ impl Link {
     /// A connection to the member's own fleetd, as an administrator. The caller sets a deadline.
     pub(super) async fn fleetd(&self) -> Result<Stream, LinkError> {
         let stream = match self.dial(FLEET_PORT).await {
-            Err(LinkError::Closed(_)) => self.dial(SWARM_PORT).await?,
+            // A firewall may drop that port, so its silence does not mean that the machine is off.
+            Err(closed @ LinkError::Closed(_)) if self.member.origin.is_none() => {
+                self.dial(SWARM_PORT).await.or(Err(closed))?
+            }
             stream => stream?,
         };
         let keys = Store::at(&self.store).map_err(io::Error::other)?.cluster(&self.member.cluster);

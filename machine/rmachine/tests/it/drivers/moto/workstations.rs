@@ -158,6 +158,7 @@ fn a_login_at_another_address_shares_the_firewall_and_restores_a_lost_cluster() 
             "ip address add 198.51.100.{host} dev eth0; ip address del 198.51.100.{}/32 dev eth0",
             host - 1
         ));
+        cloud.ok("rmachine ssh a true");
         cloud.prints("rmachine upgrade -f a", "admitting this workstation's address");
     }
     let sources = cloud.ec2("DescribeSecurityGroups", "cidrIp");
