@@ -22,6 +22,8 @@ use crate::hardening::CLOSED_PREFIXES;
 
 const RECORDS: &str = "/_coreos.com/fleet/join/application/";
 const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
+/// In the cluster's directory: the certificates that this workstation has revoked.
+const REMEMBERED: &str = "revoked-certificates.json";
 /// `status` must not wait long for a member that has just failed.
 const READ_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
 /// How long before an expiry `status` reports it, at most.
@@ -132,7 +134,34 @@ impl<'a> Applications<'a> {
     }
 
     pub fn revoke(&self, issued: &Issued) -> Result<(), Failure> {
-        self.put(format!("{REVOKED}{}", issued.serial), issued)
+        self.put(format!("{REVOKED}{}", issued.serial), issued)?;
+        let mut all = self.remembered()?;
+        all.push(issued.clone());
+        let file = self.context.store.cluster(self.cluster).join(REMEMBERED);
+        Ok(machine_store::write_atomic(&file, serde_json::json!(all).to_string().as_bytes(), 0o600)?)
+    }
+
+    /// After a recovery from a member that may have missed them.
+    pub(crate) fn repeat_revocations(&self) -> Result<(), Failure> {
+        for issued in self.remembered()? {
+            self.put(format!("{REVOKED}{}", issued.serial), &issued)?;
+        }
+        if self.list()?.iter().any(|(_, state)| matches!(state, State::Valid | State::Expiring)) {
+            eprintln!(
+                "warning: a certificate that another workstation revoked may be valid again: see `rmachine cluster cert ls {}`",
+                self.cluster
+            );
+        }
+        Ok(())
+    }
+
+    fn remembered(&self) -> Result<Vec<Issued>, Failure> {
+        let file = self.context.store.cluster(self.cluster).join(REMEMBERED);
+        if !machine_store::is_there(&file)? {
+            return Ok(Vec::new());
+        }
+        serde_json::from_slice(&machine_store::read(&file)?)
+            .map_err(|error| Failure::because(format!("{} is damaged", file.display()), &error))
     }
 
     /// For `status`, which reports a store that does not answer by itself.

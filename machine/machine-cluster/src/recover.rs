@@ -16,6 +16,7 @@ use machine_core::cluster::{Cluster, Entry, Member};
 use machine_types::{MachineName, State};
 use uuid::Uuid;
 
+use crate::applications::Applications;
 use crate::backup::save;
 use crate::daemons::{self, run_as_root};
 use crate::join::Start;
@@ -83,8 +84,12 @@ pub fn recover(
         let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
         failure.within(&format!("cluster `{name}` is not recovered")).hint(hint)
     })?;
-    // `from` may have been off when a user was removed.
+    // `from` may have been off when a user was removed, or a certificate revoked.
     machine_control::failure::warn(eventually(context, ANSWER, || users::repeat_removals(context, name)));
+    let repeated = Applications::new(context, name, from).repeat_revocations();
+    machine_control::failure::warn(
+        repeated.map_err(|it| it.within("revoked certificates may be valid again")),
+    );
     users::note(context, name, &format!("recover from `{from}`"));
     users::advise_review(context, name);
     kubernetes::setup::await_restored(context, name);

@@ -71,12 +71,15 @@ fn a_recovery_from_a_manager_that_was_off_brings_no_user_back() {
     let Some(cloud) = Cloud::start() else { return };
     cloud.create_prod("a b c");
     cloud.ok("rmachine -s eve cluster login $(rmachine cluster user add prod eve --role admin)");
+    cloud.ok("rmachine cluster cert issue prod db --prefix /db/ > /dev/null");
     cloud.eventually("rmachine -s eve ssh a true");
     cloud.ok("rmachine ssh a sudo systemctl stop fleet kv");
     cloud.eventually("rmachine cluster user rm prod eve");
+    cloud.ok("rmachine cluster cert revoke prod db");
     cloud.ok("for host in b c; do rmachine ssh $host sudo systemctl stop kv; done");
     cloud.ok("rmachine ssh a sudo systemctl start kv fleet; rmachine -s eve ssh a true");
     cloud.ok("rmachine cluster recover -f prod --from a");
+    cloud.prints("rmachine cluster cert ls prod", "revoked");
     cloud.prints("! rmachine -s eve cluster user ls prod", "user `eve` was removed");
     cloud.eventually("! rmachine -s eve ssh a true");
     cloud.eventually("rmachine cluster audit prod | grep 'recover from'");
