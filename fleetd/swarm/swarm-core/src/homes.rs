@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use swarm_api::{Task, TaskState, Timestamp};
 
+use crate::placement::Constraint;
 use crate::volumes::Policy;
 use crate::{State, TaskRecord, assignment, render};
 
@@ -95,8 +96,32 @@ pub(crate) fn location<'h>(state: &State, homes: &'h Homes, task: &TaskRecord) -
     if !has_mounts(task) {
         return None;
     }
-    let home = homes.get(&key(task))?;
+    let Some(home) = homes.get(&key(task)) else { return inherited(state, homes, task) };
     home.former.iter().chain([&home.present]).rfind(|it| it.has_data_of(state, task))
+}
+
+/// Where the same slot of a removed service has left a named volume of this task, as when a service is renamed.
+fn inherited<'h>(state: &State, homes: &'h Homes, task: &TaskRecord) -> Option<&'h Location> {
+    if !has_data(state, task) {
+        return None;
+    }
+    let slot = format!(".{}", task.slot);
+    let is_predecessor = |(key, home): &(&String, &Home)| {
+        let mut names = Policy::Return.sources(&task.spec).filter(|source| !source.contains(".Service."));
+        key.ends_with(&slot)
+            && !state.services.contains_key(&home.service_id)
+            && names.any(|name| home.present.volumes.contains_key(name))
+            && state.satisfies(&home.present.machine, &Constraint::all_of(&task.spec))
+    };
+    homes.iter().filter(is_predecessor).max_by_key(|(_, home)| home.since).map(|(_, home)| &home.present)
+}
+
+/// Whether a task of a removed service may still write to these volumes.
+pub(crate) fn is_still_in_use(state: &State, location: &Location) -> bool {
+    let on_node = state.tasks.values().filter(|task| task.machine.as_ref() == Some(&location.machine));
+    on_node
+        .filter(|task| !state.services.contains_key(&task.service_id) && state.occupies_machine(task))
+        .any(|task| Policy::Return.sources(&task.spec).any(|name| location.volumes.contains_key(name)))
 }
 
 /// What to write so that the homes are where the tasks run.

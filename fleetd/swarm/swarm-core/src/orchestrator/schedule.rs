@@ -88,6 +88,9 @@ fn return_to_data(
     if task.desired == TaskState::Running && earlier.iter().any(|task| !task.is_live() && is_there(task)) {
         return waits("is stopping the previous task");
     }
+    if homes::is_still_in_use(state, location) {
+        return waits("is stopping the task of a removed service");
+    }
     let request = Request::of(state, task);
     let Some(obstacle) = candidate.obstacle(&request) else {
         let placed = Placed { machine, generic_resources: candidate.reserve(&request) };

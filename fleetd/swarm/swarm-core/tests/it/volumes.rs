@@ -248,3 +248,18 @@ fn a_replica_outwaits_a_restart_of_the_cluster_and_a_second_replica() {
     world.run(5);
     assert_eq!(world.running("db"), "v1@m0");
 }
+
+#[test]
+fn a_renamed_service_gets_the_volume_once_its_predecessor_has_stopped() {
+    for labels in [json!({}), label("wait")] {
+        let mut world = database(labels.clone());
+        world.disconnect("m0");
+        world.remove("db");
+        world.create("renamed", &[volume("data"), labels]);
+        world.run(2);
+        assert!(notes(&world).ends_with("is stopping the task of a removed service"), "{}", notes(&world));
+        world.connect("m0");
+        world.run(10);
+        assert_eq!(world.running("renamed"), "v1@m0");
+    }
+}
