@@ -1,5 +1,5 @@
 //! Waits until services run as their specs say. As with the stock client there is no time limit: a task may wait
-//! for a node that is still to join.
+//! for a node that is still to join. Unlike it, this ends for tasks that are finished, and for a global service without nodes.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -89,8 +89,21 @@ fn converged(service: &Value, tasks: &[Value], goal: Goal) -> Result<Option<BTre
     }
     let is_up = |task: &&Value| task["Status"]["State"] == "running" && task["DesiredState"] == "running";
     let up: BTreeSet<String> = tasks.iter().filter(is_up).map(|task| text(&task["ID"])).collect();
-    let desired =
-        if mode["Global"].is_object() { count("DesiredTasks").max(1) } else { count("DesiredTasks") };
+    let policy = &service["Spec"]["TaskTemplate"]["RestartPolicy"]["Condition"];
+    let is_done =
+        |task: &&Value| task["Status"]["State"] == "complete" && (policy == "none" || policy == "on-failure");
+    let desired = if mode["Global"].is_object() {
+        if count("DesiredTasks") == 0 && tasks.iter().all(|task| is_done(&task)) {
+            // The leader may have yet to create its tasks, so this state is monitored like a task.
+            return Ok(Some([String::new()].into()));
+        }
+        count("DesiredTasks").max(1)
+    } else {
+        let done: BTreeSet<_> = tasks.iter().filter(is_done).map(|task| task["Slot"].as_u64()).collect();
+        let runs_again =
+            |slot: &Option<u64>| tasks.iter().filter(is_up).any(|task| task["Slot"].as_u64() == *slot);
+        count("DesiredTasks").saturating_sub(done.iter().filter(|slot| !runs_again(slot)).count() as u64)
+    };
     Ok((up.len() as u64 == desired && count("RunningTasks") == desired).then_some(up))
 }
 

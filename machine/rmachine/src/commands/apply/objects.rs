@@ -75,6 +75,10 @@ pub(super) fn problems(run: &Run<'_>) -> Result<Vec<String>, Failure> {
             problems.push(note);
         }
     }
+    // The swarm notices only after a moment that their node is gone.
+    for name in stacks::stranded(run)? {
+        problems.push(format!("service {name} does not run: see `docker service ps {name}`"));
+    }
     Ok(problems)
 }
 

@@ -115,6 +115,25 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
     Ok(objects)
 }
 
+/// The file's services that are bound to their data, and of which nothing runs.
+pub(super) fn stranded(run: &Run<'_>) -> Result<Vec<String>, Failure> {
+    let is_bound = |spec: &Value| {
+        let restarts =
+            spec["TaskTemplate"]["RestartPolicy"]["Condition"].as_str().is_none_or(|it| it == "any");
+        restarts && spec["Labels"]["rmachine.volumes"] == "wait"
+    };
+    if !run.input.stacks.iter().flat_map(|stack| &stack.specs).any(|(_, spec)| is_bound(spec)) {
+        return Ok(Vec::new());
+    }
+    let mut services = manager(run)?.list("/services?status=true")?;
+    services.retain(|service| {
+        let status = &service["ServiceStatus"];
+        let is_down = status["RunningTasks"] == 0 && status["DesiredTasks"] != 0;
+        is_down && is_bound(&service["Spec"]) && run.input.stacks.iter().any(|stack| stack.has(service))
+    });
+    Ok(services.iter().map(|service| name_of(service).to_owned()).collect())
+}
+
 pub(super) fn deploy(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     let stack = find(run, name).expect("only the file's stacks are deployed");
     let manager = begin(run, name)?;

@@ -12,6 +12,9 @@ machines:
 const WORK: &str = "stacks: { shop: { files: compose.yaml, resolve-image: never } }
 units: [web@1.service, web@.service, main.service, { file: job.service, state: loaded }]
 ";
+/// Services that are deployed although nothing of them keeps running.
+const WITHOUT_TASKS: &str = "once: { image: box, command: [busybox, echo], deploy: { restart_policy: { condition: on-failure } } }, \
+    nowhere: { image: box, deploy: { mode: global, placement: { constraints: [node.hostname==z] } } }";
 const COMPOSE: &str = "x-service: &service
   image: box
   command: [busybox, sleep, '${SECONDS_TO_SLEEP:-900}']
@@ -122,13 +125,14 @@ fn what_does_not_run_is_a_problem(cloud: &Cloud) {
     let service = "image: box, command: [busybox, sleep, 1h], stop_grace_period: 0s, volumes: [data:/data], \
                    deploy: { labels: { rmachine.volumes: wait } }";
     cloud.ok(&format!(
-        "echo '{{ volumes: {{ data: {{}} }}, services: {{ db: {{ {service} }} }} }}' > git/db.yaml"
+        "echo '{{ volumes: {{ data: {{}} }}, services: {{ db: {{ {service} }}, {WITHOUT_TASKS} }} }}' > git/db.yaml"
     ));
     edit(cloud, "s/^stacks.*/stacks: { s: { files: db.yaml, resolve-image: never } }/");
     apply(cloud, "", "add stack s");
     cloud.prints("rmachine fleetctl drain a", "s_db.1 stops until it can return to its volume s_data");
     cloud.eventually("rmachine status --cluster prod | grep 'problem: s_db.1: waits for'");
     cloud.prints("! rmachine apply git/cluster.yaml", "note: s_db.1: waits for");
+    cloud.eventually("rmachine apply git/cluster.yaml | grep 'service s_db does not run'");
     cloud.ok("rmachine fleetctl undrain a; sed -i s/sleep/absent/ git/main.service");
     edit(cloud, "s/web@.service,/& main.service,/");
     cloud.ok("! rmachine apply -y git/cluster.yaml");
