@@ -131,7 +131,10 @@ impl Admissions {
         let keep = |key: String| (key.clone(), self.0.get(&key).cloned());
         let mut writes: BTreeMap<_, _> =
             self.below(REPORTS).map(|id| keep(format!("{REPORTS}{id}"))).collect();
-        for id in self.below(ROLES) {
+        // A manager that has left and returned as a worker has no assigned role.
+        let has = |prefix: &str, id: &str| self.0.contains_key(&format!("{prefix}{id}"));
+        let returned = restored.below(MANAGERS).filter(|id| has(NODES, id) && !has(MANAGERS, id));
+        for id in self.below(ROLES).chain(returned) {
             writes.extend([ROLES, MANAGERS].map(|prefix| keep(format!("{prefix}{id}"))));
             let key = format!("{NODES}{id}");
             let node = |keys: &Self| serde_json::from_str::<Value>(keys.0.get(&key)?).ok();

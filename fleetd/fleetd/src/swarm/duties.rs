@@ -168,10 +168,18 @@ impl Node {
     /// A hosted machine that an administrator removes or admits anew has the role of its next certificate.
     pub(crate) async fn reset_role(&self, machine: &str) -> Result<()> {
         let cluster = &self.membership.cluster;
-        let Some(role) = cluster.role(machine).await?.filter(|_| !swarm_node::is_standalone(machine)) else {
+        if swarm_node::is_standalone(machine) {
             return Ok(());
+        }
+        let steps = match cluster.role(machine).await? {
+            Some(role) => roles::reset(core_role(role)),
+            // It may return before the leader has forgotten it. A manager enters itself again when it starts.
+            None if machine != self.machine() && self.membership.api.registry.is_removed(machine).await? => {
+                &[Step::Desire(Role::Worker), Step::Forget]
+            }
+            None => return Ok(()),
         };
-        self.change_node(machine, roles::reset(core_role(role))).await
+        self.change_node(machine, steps).await
     }
 
     /// A hosted worker that was removed and has joined again has its former id.

@@ -178,3 +178,23 @@ fn a_login_at_another_address_shares_the_firewall_and_restores_a_lost_cluster() 
         .eventually("rmachine ssh b 'docker exec $(docker ps -q) busybox grep sesame /run/secrets/password'");
     cloud.eventually("rmachine status --cluster prod");
 }
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_machine_that_joins_again_has_its_new_role_in_the_swarm() {
+    let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
+    cloud.ok(&format!("rmachine {} --hetzner-cluster-network a b", create_at_hetzner(&cloud)));
+    let is = |role: &str| {
+        cloud.eventually(&format!(
+            "rmachine ssh a docker node inspect -f {{{{.Spec.Role}}}}-{{{{.Status.State}}}} b | grep {role}-ready"
+        ));
+    };
+    is("manager");
+    cloud.ok("rmachine cluster backup prod prod.db; rmachine cluster leave -f b; rmachine cluster join prod --role worker b");
+    is("worker");
+    cloud.ok("rmachine cluster restore -f prod prod.db");
+    is("worker");
+    cloud.ok("rmachine cluster leave -f b; rmachine cluster join prod --role manager b");
+    is("manager");
+    cloud.eventually("rmachine status --cluster prod");
+}
