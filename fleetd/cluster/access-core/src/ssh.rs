@@ -40,6 +40,11 @@ pub fn authorized_keys(present: &str, users: &Users, roots: &[String], now: i64)
             text += &format!("expiry-time=\"{date}\" {key} {id} {MARK}{}\n", user.terms.name);
         }
     }
+    // OpenSSH keeps the connections of an expired user. With this comment, a later removal still ends them.
+    for (id, user) in users.present.iter().filter(|(_, it)| it.valid_until <= now && !it.ssh_keys.is_empty())
+    {
+        text.insert_str(0, &format!("# expired: {id} {MARK}{}\n", user.terms.name));
+    }
     text
 }
 
@@ -97,11 +102,12 @@ mod tests {
         let text = authorized_keys("own", &users, &roots, 1);
         assert_eq!(text, format!("own\nexpiry-time=\"19700403\" {KEY} {} {MARK}ops\n", new_id([1; 12])));
         assert_eq!(authorized_keys(&text, &users, &roots, 1), text);
-        assert_eq!(authorized_keys(&text, &users, &roots, 90 * DAY), "own\n");
+        let expired = authorized_keys(&text, &users, &roots, 90 * DAY);
+        assert_eq!(expired, format!("# expired: {} {MARK}ops\nown\n", new_id([1; 12])));
         assert_eq!(authorized_keys(&text, &users, &["rotated".into()], 1), "own\n");
         assert!(!has_removed_user(&text, &users));
         users.remove("ops", false, "ca", 1).unwrap();
-        assert!(has_removed_user(&text, &users));
+        assert!(has_removed_user(&text, &users) && has_removed_user(&expired, &users));
         assert_eq!(authorized_keys(&text, &users, &roots, 1), "own\n");
     }
 

@@ -17,8 +17,16 @@ fn a_removed_administrator_stays_out_and_the_last_one_gets_in() {
     open_connections_end(&ana, &bob);
     let watch =
         format!(r#"{CURL} -m 60 -d '{{"create_request":{{"key":"YQ=="}}}}' https://{MANAGER}:2379/v3/watch"#);
-    let output = ana.add("brief", "--expires 15s").must(&format!("{watch} || echo exit $?"));
+    let brief = ana.add("brief", "--role admin --expires 30s");
+    brief.wait_for(&format!("{SSH} {WORKER} true"), "");
+    brief.must(&format!("({SSH} {WORKER} 'echo in; sleep 999' || touch ended) >shell 2>&1 </dev/null &"));
+    brief.wait_for("grep -x in shell", "in");
+    let output = brief.must(&format!("{watch} || echo exit $?"));
     assert!(output.contains("created") && !output.ends_with("exit 28"), "an expiry ends a watch: {output}");
+    team.worker.wait_for("grep -c '^# expired' ~root/.ssh/authorized_keys", "1");
+    brief.must("test ! -e ended");
+    ana.must("rmachine cluster user rm prod brief");
+    brief.wait_for("test -e ended", "");
 
     team.worker.power_off();
     let output = ana.must("rmachine cluster user rm prod cy 2>&1");
