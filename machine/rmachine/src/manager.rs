@@ -62,6 +62,13 @@ impl Manager {
         self.call(async |engine| engine.json(&Request::get(path)).await)
     }
 
+    /// The services, each with its `ServiceStatus`.
+    pub(crate) fn services_with_status(&self) -> Result<Vec<Value>, Failure> {
+        let mut request = Request::get("/services");
+        request.set("status", "true");
+        self.call(async |engine| engine.json(&request).await)
+    }
+
     /// The names of the volumes whose data is on this machine's own disk.
     pub(crate) fn local_volumes(&self) -> Result<Vec<String>, Failure> {
         let listed: Value = self.call(async |engine| engine.json(&Request::get("/volumes")).await)?;

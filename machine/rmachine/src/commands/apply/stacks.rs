@@ -125,7 +125,7 @@ pub(super) fn stranded(run: &Run<'_>) -> Result<Vec<String>, Failure> {
     if !run.input.stacks.iter().flat_map(|stack| &stack.specs).any(|(_, spec)| is_bound(spec)) {
         return Ok(Vec::new());
     }
-    let mut services = manager(run)?.list("/services?status=true")?;
+    let mut services = manager(run)?.services_with_status()?;
     services.retain(|service| {
         let status = &service["ServiceStatus"];
         let is_down = status["RunningTasks"] == 0 && status["DesiredTasks"] != 0;
