@@ -184,9 +184,11 @@ fn a_login_at_another_address_shares_the_firewall_and_restores_a_lost_cluster() 
 fn a_machine_that_joins_again_has_its_new_role_in_the_swarm() {
     let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
     cloud.ok(&format!("rmachine {} --hetzner-cluster-network a b", create_at_hetzner(&cloud)));
+    let keys = ".rmachine/clusters/prod";
     let is = |role: &str| {
         cloud.eventually(&format!(
-            "rmachine ssh a docker node inspect -f {{{{.Spec.Role}}}}-{{{{.Status.State}}}} b | grep {role}-ready"
+            r#"curl -sk --cert {keys}/cert.pem --key {keys}/key.pem https://$(rmachine ip a):49153/nodes/b |
+               grep '"Role":"{role}"' | grep '"State":"ready"'"#
         ));
     };
     is("manager");
