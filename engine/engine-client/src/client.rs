@@ -102,6 +102,11 @@ pub fn blocking_get(stream: impl Read + Write, host: &str, target: &str, limit: 
     let response = blocking_http::Request::new("GET", host, target).send(stream, &[])?;
     match response.status {
         200 => response.into_bytes(limit),
+        // A relay says why it could not reach the engine.
+        502 => {
+            let reason = error_message(&response.into_bytes(limit).unwrap_or_default());
+            Err(io::Error::other(reason.unwrap_or_else(|| "it answers 502".to_owned())))
+        }
         status => Err(io::Error::other(format!("it answers {status}"))),
     }
 }
