@@ -44,9 +44,8 @@ impl UnitOptions {
 
 #[test]
 fn a_confined_unit_keeps_its_hash_and_fits_no_manager() {
-    for own in
-        ["", "[X-Fleet]\nMachineMetadata=rmachine.role=manager rmachine.role=worker\nMachineMetadata=\n"]
-    {
+    let any_role = "[X-Fleet]\nMachineMetadata=\"rmachine.role=manager\" \"rmachine.role=worker\"\n";
+    for own in ["", any_role, "[X-Fleet]\nMachineMetadata=\n"] {
         let submitted = UnitOptions::parse(&format!("[Service]\nExecStart=/bin/true\n{own}")).unwrap();
         let mut stored = submitted.clone();
         stored.confine();
