@@ -16,8 +16,9 @@ use machine_control::machine::{Machine, known};
 use machine_control::progress;
 use machine_control::tasks::each;
 use machine_core::cluster::Cluster;
+use machine_core::files::{LOGIN_KEY, LOGIN_PUBLIC_KEY};
 use machine_driver::Scope;
-use machine_store::StoreError;
+use machine_store::{StoreError, write_atomic};
 use machine_types::MachineName;
 use machine_workstation::{autostart, socket};
 
@@ -246,11 +247,31 @@ fn remove(
             eprintln!("hint: `{name}` may still exist at its provider; `rmachine gc` tries again");
         }
     }
+    keep_rotated_key(context, name)?;
     super::pxe::revoke_approval(context, name)?;
     socket::forget(context, name);
     context.store.remove(name)?;
     progress::report(&format!("Successfully removed {name}"));
     Ok(left_over)
+}
+
+/// An adopted host outlives its record. If a rotation has replaced its owner's ssh key, no other key may open it.
+fn keep_rotated_key(context: &Context, name: &MachineName) -> Result<(), Failure> {
+    let Ok(machine) = Machine::load(context, name) else { return Ok(()) };
+    let public = std::fs::read_to_string(machine.place.dir.join(LOGIN_PUBLIC_KEY)).unwrap_or_default();
+    let is_generated = public.trim_end().ends_with(&format!(" rmachine {name}"));
+    let source = machine.place.dir.join(LOGIN_KEY);
+    if machine.kind.info().scope != Scope::Daemons || !is_generated || !source.exists() {
+        return Ok(());
+    }
+    let key = std::fs::read(&source)
+        .map_err(|error| Failure::because(format!("could not read {}", source.display()), &error))?;
+    let dir = context.store.root().join("kept-keys");
+    context.store.make_dir(&dir)?;
+    let path = dir.join(format!("{name}-{}", machine.record.id.simple()));
+    write_atomic(&path, &key, 0o600)?;
+    eprintln!("hint: the host of `{name}` may accept no other ssh key than {}", path.display());
+    Ok(())
 }
 
 /// Stops and removes everything of a machine outside its directory.

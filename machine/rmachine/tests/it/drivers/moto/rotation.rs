@@ -76,3 +76,18 @@ fn an_interrupted_rotation_locks_a_copy_out_and_keeps_services_and_backups() {
     run_service("after");
     assert_eq!(open_ports(&cloud, "stolen", "a"), "");
 }
+
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn a_host_that_is_removed_after_a_rotation_can_be_adopted_again() {
+    let Some(cloud) = Cloud::start() else { return };
+    super::moves::start_hosts(&cloud, &[("a", 1)]);
+    let adopt = format!(
+        "rmachine create -d generic --generic-ip-address 10.7.0.1 --generic-ssh-user core --engine-opt cgroup-parent={}",
+        cloud.cgroup()
+    );
+    cloud.ok(&format!("{adopt} --generic-ssh-key key a; rmachine rm -y a; test ! -e .rmachine/kept-keys"));
+    cloud.ok(&format!("{adopt} --generic-ssh-key key --cluster prod a; rmachine cluster rotate -f prod"));
+    cloud.prints("rmachine rm -y a", "kept-keys/a-");
+    cloud.ok(&format!("{adopt} --generic-ssh-key .rmachine/kept-keys/a-* a"));
+}
