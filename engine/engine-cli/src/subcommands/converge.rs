@@ -71,15 +71,21 @@ pub(super) fn wait(
 /// The tasks that have to stay up, once all is as the spec says. `tasks` are those of the present spec.
 fn converged(service: &Value, tasks: &[Value], goal: Goal) -> Result<Option<BTreeSet<String>>, String> {
     let (update, mode) = (&service["UpdateStatus"], &service["Spec"]["Mode"]);
+    let count = |key: &str| service["ServiceStatus"][key].as_u64().unwrap_or(0);
+    let policy = &service["Spec"]["TaskTemplate"]["RestartPolicy"]["Condition"];
+    let is_done =
+        |task: &&Value| task["Status"]["State"] == "complete" && (policy == "none" || policy == "on-failure");
+    let done: BTreeSet<_> = tasks.iter().filter(is_done).map(|task| task["Slot"].as_u64()).collect();
     match update["State"].as_str().unwrap_or_default() {
         "updating" | "rollback_started" => return Ok(None),
+        // A swarm pauses an update whenever a new task ends early, even one that is meant to run once.
+        "paused" if !done.is_empty() && done.len() as u64 == count("DesiredTasks") => {}
         "paused" | "rollback_paused" => return Err(text(&update["Message"])),
         "rollback_completed" if goal == Goal::Spec => {
             return Err("the update failed and was rolled back".into());
         }
         _ => {}
     }
-    let count = |key: &str| service["ServiceStatus"][key].as_u64().unwrap_or(0);
     if let Some(job) = mode.get("ReplicatedJob") {
         let total = job["TotalCompletions"].as_u64().or(job["MaxConcurrent"].as_u64()).unwrap_or(1);
         return Ok((count("CompletedTasks") >= total).then(BTreeSet::new));
@@ -89,9 +95,6 @@ fn converged(service: &Value, tasks: &[Value], goal: Goal) -> Result<Option<BTre
     }
     let is_up = |task: &&Value| task["Status"]["State"] == "running" && task["DesiredState"] == "running";
     let up: BTreeSet<String> = tasks.iter().filter(is_up).map(|task| text(&task["ID"])).collect();
-    let policy = &service["Spec"]["TaskTemplate"]["RestartPolicy"]["Condition"];
-    let is_done =
-        |task: &&Value| task["Status"]["State"] == "complete" && (policy == "none" || policy == "on-failure");
     let desired = if mode["Global"].is_object() {
         if count("DesiredTasks") == 0 && tasks.iter().all(|task| is_done(&task)) {
             // The leader may have yet to create its tasks, so this state is monitored like a task.
@@ -99,7 +102,6 @@ fn converged(service: &Value, tasks: &[Value], goal: Goal) -> Result<Option<BTre
         }
         count("DesiredTasks").max(1)
     } else {
-        let done: BTreeSet<_> = tasks.iter().filter(is_done).map(|task| task["Slot"].as_u64()).collect();
         let runs_again =
             |slot: &Option<u64>| tasks.iter().filter(is_up).any(|task| task["Slot"].as_u64() == *slot);
         count("DesiredTasks").saturating_sub(done.iter().filter(|slot| !runs_again(slot)).count() as u64)
@@ -110,6 +112,18 @@ fn converged(service: &Value, tasks: &[Value], goal: Goal) -> Result<Option<BTre
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_paused_update_has_converged_once_every_replica_has_completed() {
+        let mut service =
+            json!({ "ServiceStatus": { "DesiredTasks": 1 }, "UpdateStatus": { "State": "paused" } });
+        service["Spec"]["TaskTemplate"]["RestartPolicy"]["Condition"] = "none".into();
+        let tasks = |state: &str| [json!({ "Slot": 1, "Status": { "State": state } })];
+        assert_eq!(converged(&service, &tasks("complete"), Goal::Spec), Ok(Some(BTreeSet::new())));
+        assert!(converged(&service, &tasks("failed"), Goal::Spec).is_err());
+        service["ServiceStatus"]["DesiredTasks"] = 2.into();
+        assert!(converged(&service, &tasks("complete"), Goal::Spec).is_err());
+    }
 
     #[test]
     fn only_running_tasks_of_the_present_spec_count() {
