@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::host::JOINED;
 use super::observe::has_record;
-use super::{Run, steps, users};
+use super::{Run, stacks, steps, users};
 use crate::commands::create::{Create, from_file};
 use crate::commands::{set, tools};
 
@@ -36,6 +36,7 @@ pub(super) fn before_plan(run: &Run<'_>, plan: &Plan) -> Result<(), Failure> {
             Step::Add(Kind::Unit, _) | Step::Update(Kind::Unit, _) | Step::Delete(Kind::Unit, _) => {
                 tools::find("fleetctl")?;
             }
+            Step::Update(Kind::Stack, name) if !run.args.prune => stacks::refuse_renaming(run, name)?,
             Step::Add(Kind::User, name) => users::check_network(run, name, are_on_switch)?,
             Step::Update(Kind::User, name) | Step::Delete(Kind::User, name) => users::refuse_own(run, name)?,
             _ => {}

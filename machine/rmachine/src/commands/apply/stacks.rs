@@ -134,6 +134,35 @@ pub(super) fn stranded(run: &Run<'_>) -> Result<Vec<String>, Failure> {
     Ok(services.iter().map(|service| name_of(service).to_owned()).collect())
 }
 
+/// Without `--prune`, a renamed service would start beside its predecessor, on an empty volume or as a second writer.
+pub(super) fn refuse_renaming(run: &Run<'_>, name: &str) -> Result<(), Failure> {
+    let stack = find(run, name).expect("only the file's stacks are deployed");
+    let services = manager(run)?.list("/services")?;
+    let is_new = |spec: &&Value| services.iter().all(|service| service["Spec"]["Name"] != spec["Name"]);
+    let surplus = services.iter().filter(|service| stack_of(service) == Some(name) && !stack.has(service));
+    for old in surplus {
+        for new in stack.specs.iter().map(|(_, spec)| spec).filter(is_new) {
+            if let Some(volume) = volumes_of(new).intersection(&volumes_of(&old["Spec"])).next() {
+                let new = new["Name"].as_str().unwrap_or_default();
+                let old = name_of(old);
+                return Err(Failure::new(format!(
+                    "the new service `{new}` would not get the data in volume `{volume}` while `{old}` exists"
+                ))
+                .hint(format!("`--prune` removes `{old}` first, and keeps the volume")));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The named volumes that a service's spec mounts.
+fn volumes_of(spec: &Value) -> BTreeSet<&str> {
+    let mounts = spec["TaskTemplate"]["ContainerSpec"]["Mounts"].as_array().into_iter().flatten();
+    let sources =
+        mounts.filter(|mount| mount["Type"] == "volume").filter_map(|mount| mount["Source"].as_str());
+    sources.filter(|source| !source.is_empty()).collect()
+}
+
 pub(super) fn deploy(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     let stack = find(run, name).expect("only the file's stacks are deployed");
     let manager = begin(run, name)?;

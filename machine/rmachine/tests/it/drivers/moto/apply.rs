@@ -129,6 +129,11 @@ fn what_does_not_run_is_a_problem(cloud: &Cloud) {
     ));
     edit(cloud, "s/^stacks.*/stacks: { s: { files: db.yaml, resolve-image: never } }/");
     apply(cloud, "", "add stack s");
+    cloud.ok("sed -i 's/busybox, echo/&, again/' git/db.yaml");
+    apply(cloud, "", "update stack s");
+    cloud.ok("sed -i 's/ db:/ pg:/' git/db.yaml");
+    cloud.prints("! rmachine apply -y git/cluster.yaml", "`s_pg` would not get the data");
+    cloud.ok("sed -i 's/ pg:/ db:/' git/db.yaml");
     cloud.prints("rmachine fleetctl drain a", "s_db.1 stops until it can return to its volume s_data");
     cloud.eventually("rmachine status --cluster prod | grep 'problem: s_db.1: waits for'");
     cloud.prints("! rmachine apply git/cluster.yaml", "note: s_db.1: waits for");
