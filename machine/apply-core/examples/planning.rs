@@ -6,19 +6,22 @@ use std::time::Instant;
 use apply_core::{Change, Desired, DesiredMachine, Kind, Object, Observed, ObservedMachine, Role, plan};
 
 const ROUNDS: usize = 51;
-/// Each sample plans this many machines in all, so that both sizes are interrupted equally often.
+/// Each sample plans this many different machines, so that both sizes are interrupted equally often, and neither
+/// finds more of its input in the CPU's cache.
 const MACHINES_PER_SAMPLE: usize = 2000;
 
 fn main() {
-    let mut cases = [100, 1000].map(|count| (count, case(count), Vec::new()));
+    let mut cases = [100, 1000].map(|count| {
+        let clusters: Vec<_> = (0..MACHINES_PER_SAMPLE / count).map(|_| case(count)).collect();
+        (count, clusters, Vec::new())
+    });
     for _ in 0..ROUNDS {
-        for (count, (desired, observed), samples) in &mut cases {
-            let repeats = MACHINES_PER_SAMPLE / *count;
+        for (count, clusters, samples) in &mut cases {
             let start = Instant::now();
-            for _ in 0..repeats {
+            for (desired, observed) in &*clusters {
                 assert!(black_box(plan(desired, observed, true)).steps.len() > *count);
             }
-            samples.push(start.elapsed().as_secs_f64() * 1e6 / repeats as f64);
+            samples.push(start.elapsed().as_secs_f64() * 1e6 / clusters.len() as f64);
         }
     }
     let medians = cases.map(|(count, _, mut samples)| {
