@@ -72,8 +72,8 @@ fn fields(stat: &str) -> Option<[u64; 6]> {
     // The first field here is the third of the file.
     let mut wanted = [26, 27, 28, 45, 46, 47].into_iter().map(|n: usize| all.get(n - 3)?.parse().ok());
     let mut out = [0; 6];
-    for place in &mut out {
-        *place = wanted.next()??;
+    for field in &mut out {
+        *field = wanted.next()??;
     }
     Some(out)
 }

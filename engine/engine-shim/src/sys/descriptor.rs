@@ -2,9 +2,12 @@
 
 use std::ffi::c_long;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 
-use super::{c_string, check, fstat, owned};
+use rustix::fs::{MemfdFlags, OFlags, SealFlags};
+use rustix::pipe::PipeFlags;
+
+use super::{check, fstat};
 
 /// Makes every descriptor from `first` on close at exec.
 pub fn close_on_exec_from(first: u32) -> io::Result<()> {
@@ -21,37 +24,25 @@ pub fn dup_to(fd: BorrowedFd<'_>, number: RawFd) -> io::Result<()> {
 
 /// A pipe: read end, write end.
 pub fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
-    let mut ends = [0; 2];
-    // SAFETY: ends is a valid place for two descriptors.
-    check(c_long::from(unsafe { libc::pipe2(ends.as_mut_ptr(), libc::O_CLOEXEC) }))?;
-    // SAFETY: both were just given to us.
-    Ok(unsafe { (OwnedFd::from_raw_fd(ends[0]), OwnedFd::from_raw_fd(ends[1])) })
+    Ok(rustix::pipe::pipe_with(PipeFlags::CLOEXEC)?)
 }
 
 pub fn set_nonblocking(fd: BorrowedFd<'_>) -> io::Result<()> {
-    // SAFETY: no pointers.
-    let flags = check(c_long::from(unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_GETFL) }))? as i32;
-    // SAFETY: no pointers.
-    check(c_long::from(unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_SETFL, flags | libc::O_NONBLOCK) }))
-        .map(drop)
+    let flags = rustix::fs::fcntl_getfl(fd)?;
+    Ok(rustix::fs::fcntl_setfl(fd, flags | OFlags::NONBLOCK)?)
 }
 
 /// Requests a larger pipe; rejection does not matter.
 pub fn enlarge_pipe(fd: BorrowedFd<'_>, bytes: i32) {
-    // SAFETY: no pointers.
-    unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_SETPIPE_SZ, bytes) };
+    let _ = rustix::pipe::fcntl_setpipe_size(fd, bytes as usize);
 }
 
 pub fn read(fd: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<usize> {
-    // SAFETY: pointer and length belong to `buffer`.
-    check(unsafe { libc::read(fd.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len()) } as c_long)
-        .map(|n| n as usize)
+    Ok(rustix::io::read(fd, buffer)?)
 }
 
 pub fn write(fd: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
-    // SAFETY: pointer and length belong to `bytes`.
-    check(unsafe { libc::write(fd.as_raw_fd(), bytes.as_ptr().cast(), bytes.len()) } as c_long)
-        .map(|n| n as usize)
+    Ok(rustix::io::write(fd, bytes)?)
 }
 
 /// One entry of [`poll`].
@@ -75,10 +66,9 @@ pub fn standard(fd: RawFd) -> BorrowedFd<'static> {
 
 /// Takes ownership of an inherited descriptor.
 pub fn take_inherited(fd: RawFd) -> io::Result<OwnedFd> {
-    fstat(standard(fd))?;
-    // SAFETY: checked to be open; called once, at start, before anything else opens files.
-    let duplicate = unsafe { BorrowedFd::borrow_raw(fd) }.as_fd().try_clone_to_owned()?;
-    Ok(duplicate)
+    let inherited = standard(fd);
+    fstat(inherited)?;
+    inherited.try_clone_to_owned()
 }
 
 /// Closes every descriptor from `first` on, for a process that owns none of them.
@@ -89,17 +79,12 @@ pub fn close_from(first: u32) {
 
 /// A memory file with these contents, which no process can change or shorten.
 pub fn sealed_memory(name: &str, bytes: &[u8]) -> io::Result<OwnedFd> {
-    let name = c_string(name)?;
-    // SAFETY: name outlives the call.
-    let memory = owned(c_long::from(unsafe {
-        libc::memfd_create(name.as_ptr(), libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING)
-    }))?;
+    let memory = rustix::fs::memfd_create(name, MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
     let mut rest = bytes;
     while !rest.is_empty() {
         rest = &rest[write(memory.as_fd(), rest)?..];
     }
-    let seals = libc::F_SEAL_SEAL | libc::F_SEAL_SHRINK | libc::F_SEAL_GROW | libc::F_SEAL_WRITE;
-    // SAFETY: no pointers.
-    check(c_long::from(unsafe { libc::fcntl(memory.as_raw_fd(), libc::F_ADD_SEALS, seals) }))?;
+    let seals = SealFlags::SEAL | SealFlags::SHRINK | SealFlags::GROW | SealFlags::WRITE;
+    rustix::fs::fcntl_add_seals(&memory, seals)?;
     Ok(memory)
 }

@@ -1,7 +1,7 @@
-//! The system calls that neither std nor libc wraps, as safe functions.
+//! The system calls that std does not wrap, as safe functions.
 //!
-//! Thin: one call each, errors as `io::Error`, descriptors owned and always close-on-exec. Policy lives with
-//! the callers. Each file holds one kind of call; here is what they share.
+//! The wrappers are thin: errors are `io::Error`, and descriptors are owned and close-on-exec. Callers decide policy.
+//! A wrapper uses rustix unless rustix has no safe function with the same arguments, result and effect.
 #![allow(unsafe_code, reason = "raw system calls")]
 
 mod command_line;
@@ -20,6 +20,7 @@ use std::ffi::{CStr, CString, OsStr, c_long};
 use std::io;
 use std::os::fd::{BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
+use std::time::UNIX_EPOCH;
 
 pub use command_line::*;
 pub use descriptor::*;
@@ -34,10 +35,7 @@ pub use terminal::*;
 pub(crate) use trace::*;
 
 /// The current directory, for the `*at` calls.
-pub const CWD: BorrowedFd<'static> = {
-    // SAFETY: AT_FDCWD is not a descriptor that could be closed.
-    unsafe { BorrowedFd::borrow_raw(libc::AT_FDCWD) }
-};
+pub const CWD: BorrowedFd<'static> = rustix::fs::CWD;
 
 /// An error from a negative return.
 pub fn check(result: c_long) -> io::Result<c_long> {
@@ -57,10 +55,10 @@ pub fn c_string(text: impl AsRef<OsStr>) -> io::Result<CString> {
 
 /// Nanoseconds since 1970.
 pub fn now() -> i64 {
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: time is a valid place to write.
-    unsafe { libc::clock_gettime(libc::CLOCK_REALTIME, &raw mut time) };
-    time.tv_sec * 1_000_000_000 + time.tv_nsec
+    match UNIX_EPOCH.elapsed() {
+        Ok(elapsed) => elapsed.as_nanos() as i64,
+        Err(before_epoch) => -(before_epoch.duration().as_nanos() as i64),
+    }
 }
 
 /// The kernel's sentence for an error, as Go programs print it.

@@ -1,57 +1,39 @@
 //! Mounts: the new interface by descriptors, and the old call for what that cannot say.
 
-use std::ffi::{CStr, OsStr, c_long, c_ulong};
+use std::ffi::{CStr, OsStr, c_ulong};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-use super::{CWD, c_string, check, fchdir, openat2, owned, setns};
+use rustix::mount::{
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags,
+};
+
+use super::{CWD, check, fchdir, openat2, setns};
 
 pub const MOUNT_ATTR_RDONLY: u64 = 0x1;
 pub const MOUNT_ATTR_NOSUID: u64 = 0x2;
 pub const MOUNT_ATTR_NODEV: u64 = 0x4;
 pub const MOUNT_ATTR_NOEXEC: u64 = 0x8;
 
-const FSCONFIG_SET_FLAG: c_long = 0;
-const FSCONFIG_SET_STRING: c_long = 1;
-const FSCONFIG_CMD_CREATE: c_long = 6;
-
 /// A file system context.
 pub fn fsopen(kind: &str) -> io::Result<OwnedFd> {
-    let kind = c_string(kind)?;
-    // SAFETY: kind outlives the call.
-    owned(unsafe { libc::syscall(libc::SYS_fsopen, kind.as_ptr(), 1) })
+    Ok(rustix::mount::fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?)
 }
 
 pub fn fsconfig_string(fs: &OwnedFd, key: &str, value: impl AsRef<OsStr>) -> io::Result<()> {
-    let (key, value) = (c_string(key)?, c_string(value)?);
-    // SAFETY: both strings outlive the call.
-    check(unsafe {
-        libc::syscall(
-            libc::SYS_fsconfig,
-            fs.as_raw_fd(),
-            FSCONFIG_SET_STRING,
-            key.as_ptr(),
-            value.as_ptr(),
-            0,
-        )
-    })
-    .map(drop)
+    Ok(rustix::mount::fsconfig_set_string(fs, key, value.as_ref())?)
 }
 
 pub fn fsconfig_flag(fs: &OwnedFd, key: &str) -> io::Result<()> {
-    let key = c_string(key)?;
-    // SAFETY: key outlives the call.
-    check(unsafe { libc::syscall(libc::SYS_fsconfig, fs.as_raw_fd(), FSCONFIG_SET_FLAG, key.as_ptr(), 0, 0) })
-        .map(drop)
+    Ok(rustix::mount::fsconfig_set_flag(fs, key)?)
 }
 
 /// Makes the file system described by the context and mounts it nowhere yet.
 pub fn fsmount(fs: &OwnedFd, attributes: u64) -> io::Result<OwnedFd> {
-    // SAFETY: no pointers but null.
-    check(unsafe { libc::syscall(libc::SYS_fsconfig, fs.as_raw_fd(), FSCONFIG_CMD_CREATE, 0, 0, 0) })?;
-    // SAFETY: no pointers.
-    owned(unsafe { libc::syscall(libc::SYS_fsmount, fs.as_raw_fd(), 1, attributes) })
+    rustix::mount::fsconfig_create(fs)?;
+    let attributes = MountAttrFlags::from_bits_retain(attributes as u32);
+    Ok(rustix::mount::fsmount(fs, FsMountFlags::FSMOUNT_CLOEXEC, attributes)?)
 }
 
 /// A detached mount of a new file system with `key=value` or `flag` options.
@@ -82,34 +64,17 @@ pub fn clone_tree_of(namespace: &Path, path: &str) -> io::Result<OwnedFd> {
 
 /// A detached copy of the mount at `path` (of `dir` itself when empty).
 pub fn clone_tree(dir: BorrowedFd<'_>, path: impl AsRef<Path>, recursive: bool) -> io::Result<OwnedFd> {
-    let path = c_string(path.as_ref())?;
-    let mut flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC;
-    if recursive {
-        flags |= libc::AT_RECURSIVE as u32;
-    }
-    if path.is_empty() {
-        flags |= libc::AT_EMPTY_PATH as u32;
-    }
-    // SAFETY: path outlives the call.
-    owned(unsafe { libc::syscall(libc::SYS_open_tree, dir.as_raw_fd(), path.as_ptr(), flags) })
+    let path = path.as_ref();
+    let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+    flags.set(OpenTreeFlags::AT_RECURSIVE, recursive);
+    flags.set(OpenTreeFlags::AT_EMPTY_PATH, path.as_os_str().is_empty());
+    Ok(rustix::mount::open_tree(dir, path, flags)?)
 }
 
 /// Puts a detached mount onto the opened place.
 pub fn attach_mount(mount: BorrowedFd<'_>, target: BorrowedFd<'_>) -> io::Result<()> {
-    let flags = 0x4 | 0x40; // MOVE_MOUNT_F_EMPTY_PATH | MOVE_MOUNT_T_EMPTY_PATH
-    let empty = c"";
-    // SAFETY: both paths are the empty constant.
-    check(unsafe {
-        libc::syscall(
-            libc::SYS_move_mount,
-            mount.as_raw_fd(),
-            empty.as_ptr(),
-            target.as_raw_fd(),
-            empty.as_ptr(),
-            flags,
-        )
-    })
-    .map(drop)
+    let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
+    Ok(rustix::mount::move_mount(mount, c"", target, c"", flags)?)
 }
 
 #[repr(C)]
@@ -147,11 +112,7 @@ pub fn set_mount_attributes(
 
 /// The old mount call, for what the new interface cannot say.
 pub fn mount(source: &CStr, target: &CStr, kind: &CStr, flags: c_ulong, data: &CStr) -> io::Result<()> {
-    // SAFETY: all strings outlive the call.
-    check(c_long::from(unsafe {
-        libc::mount(source.as_ptr(), target.as_ptr(), kind.as_ptr(), flags, data.as_ptr().cast())
-    }))
-    .map(drop)
+    Ok(rustix::mount::mount(source, target, kind, MountFlags::from_bits_retain(flags as u32), data)?)
 }
 
 /// Changes propagation of the whole tree this process sees.
@@ -161,16 +122,12 @@ pub fn set_root_propagation(flags: c_ulong) -> io::Result<()> {
 
 /// Makes the current directory the root and drops the old root.
 pub fn pivot_to_current_directory() -> io::Result<()> {
-    let dot = c".";
-    // SAFETY: constant strings.
-    check(unsafe { libc::syscall(libc::SYS_pivot_root, dot.as_ptr(), dot.as_ptr()) })?;
-    // SAFETY: constant string.
-    check(c_long::from(unsafe { libc::umount2(dot.as_ptr(), libc::MNT_DETACH) }))?;
+    rustix::process::pivot_root(c".", c".")?;
+    detach(c".")?;
     std::env::set_current_dir("/")
 }
 
 /// Takes the mount at `path` out of the tree; it ends with its last user.
 pub fn detach(path: &CStr) -> io::Result<()> {
-    // SAFETY: path outlives the call.
-    check(c_long::from(unsafe { libc::umount2(path.as_ptr(), libc::MNT_DETACH) })).map(drop)
+    Ok(rustix::mount::unmount(path, UnmountFlags::DETACH)?)
 }

@@ -4,7 +4,12 @@ use std::ffi::{CStr, CString, c_long, c_ulong};
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
-use super::{check, owned};
+use rustix::fs::Mode;
+use rustix::io::Errno;
+use rustix::process::{Pid, PidfdFlags, WaitOptions};
+use rustix::thread::ThreadNameSpaceType;
+
+use super::check;
 
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
@@ -35,8 +40,8 @@ struct CloneArgs {
 
 /// Lets this thread run on every CPU that its cpuset has, now or later.
 pub(crate) fn reset_cpu_affinity() -> io::Result<()> {
-    const MOST_CPUS: usize = 8192;
-    let mask = [u8::MAX; MOST_CPUS / 8];
+    const MAX_CPUS: usize = 8192;
+    let mask = [u8::MAX; MAX_CPUS / 8];
     // SAFETY: pointer and length belong to `mask`, which the kernel only reads.
     check(unsafe { libc::syscall(libc::SYS_sched_setaffinity, 0, mask.len(), mask.as_ptr()) }).map(drop)
 }
@@ -65,13 +70,17 @@ pub fn unshare(flags: i32) -> io::Result<()> {
 }
 
 pub fn setns(fd: BorrowedFd<'_>, flags: i32) -> io::Result<()> {
-    // SAFETY: no pointers.
-    check(c_long::from(unsafe { libc::setns(fd.as_raw_fd(), flags) })).map(drop)
+    let types = ThreadNameSpaceType::from_bits_retain(flags.cast_unsigned());
+    Ok(rustix::thread::move_into_thread_name_spaces(fd, types)?)
 }
 
 pub fn pidfd_open(pid: i32) -> io::Result<OwnedFd> {
-    // SAFETY: no pointers.
-    owned(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })
+    Ok(rustix::process::pidfd_open(positive_pid(pid)?, PidfdFlags::empty())?)
+}
+
+/// Converts the ID of a single process. Zero and negative numbers are invalid.
+pub(super) fn positive_pid(pid: i32) -> Result<Pid, Errno> {
+    Pid::from_raw(pid.max(0)).ok_or(Errno::INVAL)
 }
 
 pub fn kill(pid: i32, signal: i32) -> io::Result<()> {
@@ -87,27 +96,23 @@ pub(crate) fn process_group(pid: i32) -> Option<i32> {
 
 /// Reaps one ended child: its pid and wait status, or `None` if none is waiting.
 pub fn reap() -> Option<(i32, i32)> {
-    let mut status = 0;
-    // SAFETY: status is a valid place to write.
-    let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
-    (pid > 0).then_some((pid, status))
+    let (pid, status) = rustix::process::wait(WaitOptions::NOHANG).ok()??;
+    Some((pid.as_raw_pid(), status.as_raw()))
 }
 
 /// Kills a child and reaps it.
 pub(crate) fn kill_and_reap(pid: i32) -> io::Result<()> {
     kill(pid, libc::SIGKILL)?;
-    // SAFETY: no pointers but null.
-    check(c_long::from(unsafe { libc::waitpid(pid, std::ptr::null_mut(), 0) })).map(drop)
+    rustix::process::waitpid(Some(positive_pid(pid)?), WaitOptions::empty())?;
+    Ok(())
 }
 
 pub fn set_hostname(name: &str) -> io::Result<()> {
-    // SAFETY: pointer and length belong to `name`.
-    check(c_long::from(unsafe { libc::sethostname(name.as_ptr().cast(), name.len()) })).map(drop)
+    Ok(rustix::system::sethostname(name.as_bytes())?)
 }
 
 pub fn set_domainname(name: &str) -> io::Result<()> {
-    // SAFETY: pointer and length belong to `name`.
-    check(c_long::from(unsafe { libc::setdomainname(name.as_ptr().cast(), name.len()) })).map(drop)
+    Ok(rustix::system::setdomainname(name.as_bytes())?)
 }
 
 /// `prctl` with one number.
@@ -117,18 +122,17 @@ pub fn prctl(option: i32, argument: c_ulong) -> io::Result<()> {
 }
 
 pub fn set_process_name(name: &CStr) {
-    // SAFETY: name is a C string; the kernel copies at most 16 bytes.
-    unsafe { libc::prctl(libc::PR_SET_NAME, name.as_ptr()) };
+    // This cannot fail: the kernel truncates a long name.
+    let _ = rustix::thread::set_name(name);
 }
 
 pub fn setsid() {
-    // SAFETY: no pointers. Fails only for a group leader, which is as good.
-    unsafe { libc::setsid() };
+    // This fails only for a process group leader, which serves as well.
+    let _ = rustix::process::setsid();
 }
 
 pub fn set_umask(mask: u32) -> u32 {
-    // SAFETY: no pointers.
-    unsafe { libc::umask(mask) }
+    rustix::process::umask(Mode::from_bits_retain(mask)).bits()
 }
 
 /// Executes a program; returns only the reason it could not.

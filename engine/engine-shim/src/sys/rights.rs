@@ -3,6 +3,8 @@
 use std::ffi::c_long;
 use std::io;
 
+use rustix::thread::{CapabilitySet, CapabilitySets};
+
 use super::{c_string, check};
 
 pub fn set_groups(groups: &[u32]) -> io::Result<()> {
@@ -35,19 +37,12 @@ pub fn get_rlimit(resource: u32) -> io::Result<(u64, u64)> {
 
 /// Replaces effective, permitted and inheritable capabilities.
 pub fn set_capabilities(effective: u64, permitted: u64, inheritable: u64) -> io::Result<()> {
-    let header: [u32; 2] = [0x2008_0522, 0];
-    let low = |set: u64| set as u32;
-    let high = |set: u64| (set >> 32) as u32;
-    let data = [
-        low(effective),
-        low(permitted),
-        low(inheritable),
-        high(effective),
-        high(permitted),
-        high(inheritable),
-    ];
-    // SAFETY: both arrays have the layout of version 3 and outlive the call.
-    check(unsafe { libc::syscall(libc::SYS_capset, header.as_ptr(), data.as_ptr()) }).map(drop)
+    let sets = CapabilitySets {
+        effective: CapabilitySet::from_bits_retain(effective),
+        permitted: CapabilitySet::from_bits_retain(permitted),
+        inheritable: CapabilitySet::from_bits_retain(inheritable),
+    };
+    Ok(rustix::thread::set_capabilities(None, sets)?)
 }
 
 /// Loads a classic BPF program as system call filter.
@@ -78,6 +73,5 @@ pub(crate) fn join_session_keyring(name: &str) -> io::Result<()> {
 
 /// Does this process run as user 0?
 pub fn is_root() -> bool {
-    // SAFETY: no pointers.
-    unsafe { libc::geteuid() == 0 }
+    rustix::process::geteuid().is_root()
 }

@@ -3,7 +3,9 @@
 use std::ffi::c_long;
 use std::io;
 
-use super::check;
+use rustix::process::WaitOptions;
+
+use super::{check, process::positive_pid};
 
 /// Becomes the tracer of a process, which is killed if we exit.
 pub(crate) fn trace(pid: i32) -> io::Result<()> {
@@ -31,6 +33,8 @@ pub(crate) fn stop_signal(pid: i32) -> io::Result<Option<i32>> {
 
 /// If `pid` is a dead tracee, lets its parent see that.
 pub(crate) fn release_to_parent(pid: i32) {
-    // SAFETY: no pointers but null.
-    unsafe { libc::waitpid(pid, std::ptr::null_mut(), libc::WNOHANG) };
+    if let Ok(pid) = positive_pid(pid) {
+        // This fails for a process that is not a tracee, which needs no release.
+        let _ = rustix::process::waitpid(Some(pid), WaitOptions::NOHANG);
+    }
 }
