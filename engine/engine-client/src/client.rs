@@ -107,8 +107,17 @@ pub fn blocking_get(stream: impl Read + Write, host: &str, target: &str, limit: 
             let reason = error_message(&response.into_bytes(limit).unwrap_or_default());
             Err(io::Error::other(reason.unwrap_or_else(|| "it answers 502".to_owned())))
         }
-        status => Err(io::Error::other(format!("it answers {status}"))),
+        status => Err(io::Error::other(UnexpectedStatus { status })),
     }
+}
+
+/// The error inside the [`io::Error`] that [`blocking_get`] returns for a status other than 200 and 502.
+#[derive(Debug, thiserror::Error)]
+#[error("it answers {status}")]
+#[non_exhaustive]
+pub struct UnexpectedStatus {
+    /// The HTTP status of the response.
+    pub status: u16,
 }
 
 #[cfg(test)]

@@ -9,6 +9,6 @@ mod client;
 mod request;
 mod response;
 
-pub use client::{Client, Error, blocking_get};
+pub use client::{Client, Error, UnexpectedStatus, blocking_get};
 pub use request::Request;
 pub use response::{ContainerSummary, Event, Messages, error_message};

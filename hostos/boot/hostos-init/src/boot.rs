@@ -459,5 +459,6 @@ fn describe_daemon(unit: &str) -> (Stage, &'static str) {
 
 fn daemon_failure(unit: &str, message: String) -> Failure {
     let (stage, _) = describe_daemon(unit);
-    Failure { stage, message, hint: format!("look at `journalctl -u {unit}` on the machine") }
+    let hint = format!("look at `{}{unit}` on the machine", hostos_api::UNIT_LOG_COMMAND);
+    Failure { stage, message, hint }
 }

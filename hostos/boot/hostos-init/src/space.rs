@@ -62,9 +62,9 @@ fn is_full(free: u64, size: u64) -> bool {
 }
 
 fn warning(free: u64, size: u64, on_disk: bool) -> String {
-    let what = if on_disk { "the state disk" } else { "the memory that holds /var" };
+    let problem = if on_disk { hostos_api::STATE_DISK_FULL } else { "the memory that holds /var is full" };
     format!(
-        "{what} is full: {} of {} MiB are left; remove what is not needed below /var, such as images",
+        "{problem}: {} of {} MiB are left; remove what is not needed below /var, such as images",
         free / MIB,
         size / MIB
     )
