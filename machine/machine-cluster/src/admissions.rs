@@ -33,7 +33,10 @@ const OPS_PER_TXN: usize = 100;
 
 /// The keys about membership, with their values.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Admissions(BTreeMap<String, String>);
+#[serde(transparent)]
+pub(crate) struct Admissions {
+    entries: BTreeMap<String, String>,
+}
 
 /// What a restored store needs to fit the present machines.
 #[derive(Debug, Default, PartialEq)]
@@ -61,7 +64,7 @@ impl Admissions {
             keys.extend(client.range(request).await?.kvs.iter().map(|it| (text(&it.key), text(&it.value))));
         }
         keys.retain(|key, _| !key.starts_with(SETTINGS) || removed_id(key).is_some());
-        Ok(Self(keys))
+        Ok(Self { entries: keys })
     }
 
     /// `self` is the state before the restore, `machines` the ids in rmachine's record, `ca` the cluster's in PEM.
@@ -69,11 +72,11 @@ impl Admissions {
         let present: BTreeSet<&str> =
             self.below(MEMBERS).chain(machines.iter().map(String::as_str)).collect();
         let mut writes = BTreeMap::new();
-        for key in restored.0.keys() {
+        for key in restored.entries.keys() {
             let is_readmitted = removed_id(key).is_some_and(|id| present.contains(id));
             let is_removed = key
                 .strip_prefix(MEMBERS)
-                .is_some_and(|id| self.0.keys().any(|it| removed_id(it) == Some(id)));
+                .is_some_and(|id| self.entries.keys().any(|it| removed_id(it) == Some(id)));
             if is_readmitted || is_removed || key.starts_with(INVITATIONS) || key.starts_with(ONLY_WORKERS) {
                 writes.insert(key.clone(), None);
             }
@@ -81,31 +84,33 @@ impl Admissions {
         // The first line of a certificate has its serial number.
         let has_ca = |roots: &String| ca.lines().nth(1).is_some_and(|line| roots.contains(line));
         // A rotation that was under way in the backup is left to finish again: nodes may have begun to follow it.
-        let has_same_ca = restored.0.get(ROOTS).map(has_ca);
+        let has_same_ca = restored.entries.get(ROOTS).map(has_ca);
         if has_same_ca != Some(true) {
             // Without a record, the managers write a new one.
-            writes.extend([RECORD, ROOTS].map(|key| (key.to_owned(), self.0.get(key).cloned())));
+            writes.extend([RECORD, ROOTS].map(|key| (key.to_owned(), self.entries.get(key).cloned())));
         }
-        let kept =
-            self.0.iter().filter(|(key, _)| [JOIN, SETTINGS, AUDIT].iter().any(|it| key.starts_with(it)));
+        let kept = self
+            .entries
+            .iter()
+            .filter(|(key, _)| [JOIN, SETTINGS, AUDIT].iter().any(|it| key.starts_with(it)));
         writes.extend(kept.map(|(key, value)| (key.clone(), Some(value.clone()))));
-        let closed = self.0.keys().filter(|key| HARDENING.iter().any(|prefix| key.starts_with(prefix)));
+        let closed = self.entries.keys().filter(|key| HARDENING.iter().any(|prefix| key.starts_with(prefix)));
         writes.extend(closed.map(|key| (key.clone(), Some(String::new()))));
         if has_same_ca == Some(false) {
             // Nodes that the backup has never seen keep their labels.
             for id in self.below(NODES) {
                 let key = format!("{NODES}{id}");
-                if !restored.0.contains_key(&key)
-                    && !restored.0.contains_key(&format!("{SETTINGS}{id}/removed"))
+                if !restored.entries.contains_key(&key)
+                    && !restored.entries.contains_key(&format!("{SETTINGS}{id}/removed"))
                 {
-                    writes.insert(key.clone(), self.0.get(&key).cloned());
+                    writes.insert(key.clone(), self.entries.get(&key).cloned());
                 }
             }
         }
         writes.extend(self.present_roles(restored));
         let mut former_machines: Vec<String> =
             restored.below(MANAGERS).filter(|id| !present.contains(id)).map(str::to_owned).collect();
-        if has_same_ca == Some(false) && !self.0.is_empty() {
+        if has_same_ca == Some(false) && !self.entries.is_empty() {
             // The workers of another cluster would count as lost, and keep their names from the new ones.
             let mut others: BTreeSet<&str> = restored.below(MEMBERS).chain(restored.below(NODES)).collect();
             for id in self.below(NODES).chain(restored.below(MANAGERS)) {
@@ -117,27 +122,27 @@ impl Admissions {
             // A new machine may have its address, and would lose its vote in its place.
             writes.extend([MANAGERS, ROLES].map(|prefix| (format!("{prefix}{id}"), None)));
         }
-        if !self.0.is_empty() || has_same_ca == Some(false) {
+        if !self.entries.is_empty() || has_same_ca == Some(false) {
             // A replaced key must not return, and a copy of a cluster must not upload in the original's name.
-            writes.extend([BACKUPS, UPLOADER].map(|key| (key.to_owned(), self.0.get(key).cloned())));
+            writes.extend([BACKUPS, UPLOADER].map(|key| (key.to_owned(), self.entries.get(key).cloned())));
         }
-        writes.retain(|key, value| restored.0.get(key) != value.as_ref());
+        writes.retain(|key, value| restored.entries.get(key) != value.as_ref());
         Corrections { writes, former_machines, has_other_ca: has_same_ca == Some(false) }
     }
 
     /// The writes that keep promotions and demotions since the backup. They keep the nodes' reports too: a worker does not
     /// repeat its own, and without it neither its role nor the CA can change.
     fn present_roles(&self, restored: &Self) -> BTreeMap<String, Option<String>> {
-        let keep = |key: String| (key.clone(), self.0.get(&key).cloned());
+        let keep = |key: String| (key.clone(), self.entries.get(&key).cloned());
         let mut writes: BTreeMap<_, _> =
             self.below(REPORTS).map(|id| keep(format!("{REPORTS}{id}"))).collect();
         // A manager that has left and returned as a worker has no assigned role.
-        let has = |prefix: &str, id: &str| self.0.contains_key(&format!("{prefix}{id}"));
+        let has = |prefix: &str, id: &str| self.entries.contains_key(&format!("{prefix}{id}"));
         let returned = restored.below(MANAGERS).filter(|id| has(NODES, id) && !has(MANAGERS, id));
         for id in self.below(ROLES).chain(returned) {
             writes.extend([ROLES, MANAGERS].map(|prefix| keep(format!("{prefix}{id}"))));
             let key = format!("{NODES}{id}");
-            let node = |keys: &Self| serde_json::from_str::<Value>(keys.0.get(&key)?).ok();
+            let node = |keys: &Self| serde_json::from_str::<Value>(keys.entries.get(&key)?).ok();
             let Some(present) = node(self) else { continue };
             let mut node = node(restored).unwrap_or_else(|| present.clone());
             if let Some(role) = node.pointer_mut("/spec/Role") {
@@ -149,11 +154,11 @@ impl Admissions {
     }
 
     pub(crate) fn record(&self) -> Option<Record> {
-        serde_json::from_str(self.0.get(RECORD)?).ok()
+        serde_json::from_str(self.entries.get(RECORD)?).ok()
     }
 
     fn below(&self, prefix: &'static str) -> impl Iterator<Item = &str> {
-        self.0.keys().filter_map(move |key| key.strip_prefix(prefix))
+        self.entries.keys().filter_map(move |key| key.strip_prefix(prefix))
     }
 }
 
@@ -199,12 +204,12 @@ mod tests {
     const CA: &str = "-----BEGIN CERTIFICATE-----\nOURS\n";
 
     fn keys(pairs: &[(&str, &str, &str)]) -> Admissions {
-        Admissions(
-            pairs
+        Admissions {
+            entries: pairs
                 .iter()
                 .map(|(prefix, rest, value)| (format!("{prefix}{rest}"), (*value).to_owned()))
                 .collect(),
-        )
+        }
     }
 
     #[test]
@@ -230,13 +235,13 @@ mod tests {
             (corrections.former_machines, corrections.has_other_ca),
             (vec!["stolen".to_owned()], false)
         );
-        let mut after = restored.0;
+        let mut after = restored.entries;
         for (key, value) in corrections.writes {
             after.remove(&key);
             after.extend(value.map(|value| (key, value)));
         }
-        let mut expected = before.0;
-        expected.extend(keys(&[(ROOTS, "", "OURS"), (MANAGERS, "a", "10.0.0.1")]).0);
+        let mut expected = before.entries;
+        expected.extend(keys(&[(ROOTS, "", "OURS"), (MANAGERS, "a", "10.0.0.1")]).entries);
         assert_eq!(after, expected);
     }
 

@@ -16,18 +16,20 @@ pub const STACKS: &str = "/_rmachine/apply/stacks/";
 pub const MACHINES: &str = "/_rmachine/apply/machines/";
 
 /// A connection to a cluster's store.
-pub struct Applied(Connection);
+pub struct Applied {
+    connection: Connection,
+}
 
 impl Applied {
     /// It needs a quorum.
     pub fn open(context: &Context, cluster: &MachineName) -> Result<Self, Failure> {
-        Ok(Self(Connection::open(context, cluster, scaled(connection::TIMEOUT))?))
+        Ok(Self { connection: Connection::open(context, cluster, scaled(connection::TIMEOUT))? })
     }
 
     /// The values below a prefix, by the rest of their keys.
     pub fn list(&self, prefix: &str) -> Result<BTreeMap<String, String>, Failure> {
         let key = prefix.to_owned();
-        let stored = self.0.call(async |client| client.get_prefix(key).await)?;
+        let stored = self.connection.call(async |client| client.get_prefix(key).await)?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Ok(stored.kvs.iter().map(|pair| (text(&pair.key[prefix.len()..]), text(&pair.value))).collect())
     }
@@ -36,8 +38,8 @@ impl Applied {
     pub fn set(&self, prefix: &str, name: &str, value: Option<String>) -> Result<(), Failure> {
         let key = format!("{prefix}{name}");
         match value {
-            Some(value) => self.0.call(async |client| client.put(key, value).await).map(drop),
-            None => self.0.call(async |client| client.delete(key).await).map(drop),
+            Some(value) => self.connection.call(async |client| client.put(key, value).await).map(drop),
+            None => self.connection.call(async |client| client.delete(key).await).map(drop),
         }
     }
 

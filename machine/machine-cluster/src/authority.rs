@@ -14,7 +14,7 @@ use std::time::Duration;
 use cluster_core::quorum::is_majority;
 use fleet_join::{Authority, Holder, canonical_pem};
 use machine_control::context::Context;
-use machine_control::failure::Failure;
+use machine_control::failure::{Failure, FailureKind};
 use machine_control::machine::Machine;
 use machine_control::ssh::shell;
 use machine_provision::Shell;
@@ -34,7 +34,7 @@ pub fn reach_manager(context: &Context, cluster: &MachineName) -> Option<Machine
     let kv = Kv::of(context, cluster).ok()?;
     let machines = cluster::machines(context, cluster).ok()?;
     let answers = |name: &MachineName| match kv.status(name) {
-        Err(failure) if failure.message.contains("UnknownIssuer") => {
+        Err(failure) if failure.kind() == FailureKind::UnknownIssuer => {
             copy(context, cluster, &machines).inspect_err(|it| eprintln!("warning: {}", it.message)).is_ok()
         }
         status => status.is_ok(),

@@ -25,7 +25,9 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) fn join(context: &Context, machine: &Machine, printer: &Printer) -> Result<(), Failure> {
     let Some(name) = &machine.record.host_options.cluster else { return Ok(()) };
     let record = cluster::load(context, name)?;
-    if let Some(own) = record.members.get(&machine.record.name).filter(|_| record.is_routed()) {
+    if record.is_routed()
+        && let Some(own) = record.members.get(&machine.record.name)
+    {
         let all: Vec<_> = record.members.values().map(|member| member.address).collect();
         if let Some(warning) = overlay_warning(own.address, &all) {
             printer.notice(Event::Warning(warning.to_owned()));

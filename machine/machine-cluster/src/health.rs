@@ -118,6 +118,7 @@ fn problems_in(health: &Value) -> Vec<String> {
 }
 
 fn expiry(name: &MachineName, error: &str) -> Option<String> {
+    // These are rustls' words, since a broken connection keeps only the text of its cause.
     // An alert is the machine's verdict on our certificate.
     let whose = if error.contains("alert") { "this workstation's certificate" } else { "its certificate" };
     let remedy = format!("if the clocks are right, `rmachine regenerate-certs {name}` issues another");

@@ -34,6 +34,9 @@ const HEDGE_DELAY: Duration = Duration::from_millis(300);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(2);
 
+/// etcd's protocol identifies a learner's refusal only by this text.
+const LEARNER_REFUSAL: &str = kv_api::ErrorKind::NotSupportedForLearner.text();
+
 /// A client for the members of one cluster.
 pub struct Kv {
     name: MachineName,
@@ -55,6 +58,12 @@ pub struct KvStatus {
 }
 
 impl KvStatus {
+    /// Returns the member's errors except the lack of a leader, which concerns the whole cluster.
+    pub fn own_errors(&self) -> impl Iterator<Item = &String> {
+        // etcd's protocol reports these errors only as text.
+        self.errors.iter().filter(|error| !error.contains(kv_api::ErrorKind::NoLeader.text()))
+    }
+
     fn read(answer: &Value) -> Self {
         Self {
             id: id(&answer["header"]["member_id"]),
@@ -399,7 +408,7 @@ impl Kv {
         for (_, at) in self.endpoints() {
             match self.call(at, path, request) {
                 Ok(answer) => return Ok(answer),
-                Err(RequestError::Refused(reason)) if !reason.contains("not supported for learner") => {
+                Err(RequestError::Refused(reason)) if !reason.contains(LEARNER_REFUSAL) => {
                     return Err(RequestError::Refused(reason));
                 }
                 Err(error) => last = error,
@@ -442,8 +451,8 @@ enum RequestError {
         #[source]
         source: serde_json::Error,
     },
-    #[error("{0}")]
-    Unreached(String),
+    #[error(transparent)]
+    Unreached(Box<kv_client::fetch::FetchError>),
     #[error("no machine of cluster `{cluster}` runs")]
     NoneRuns { cluster: MachineName },
     #[error("cluster `{cluster}` has no machine whose fleetd is reached")]
@@ -462,7 +471,7 @@ impl RequestError {
 
 impl From<kv_client::fetch::FetchError> for RequestError {
     fn from(error: kv_client::fetch::FetchError) -> Self {
-        Self::Unreached(chain(&error))
+        Self::Unreached(Box::new(error))
     }
 }
 
@@ -471,7 +480,7 @@ impl From<RequestError> for Failure {
         let failure = Self::new(chain(&error));
         match error {
             RequestError::NoneRuns { .. } => failure.hint("start its machines with `rmachine start`"),
-            _ => failure,
+            other => failure.with_source(other),
         }
     }
 }
@@ -529,4 +538,18 @@ fn member(value: &Value) -> KvMember {
 /// 64-bit numbers are strings in protobuf's JSON.
 pub(crate) fn id(value: &Value) -> u64 {
     value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or(0)
+}
+
+#[test]
+fn an_untrusted_ca_is_recognised_by_the_type_of_the_error() {
+    use machine_control::failure::FailureKind;
+    use tokio_rustls::rustls::{CertificateError, Error};
+
+    let kind_of = |source: std::io::Error| {
+        let error = kv_client::fetch::FetchError::Connect { url: "https://member".into(), source };
+        Failure::from(RequestError::from(error)).within("no status").kind()
+    };
+    let untrusted = Error::InvalidCertificate(CertificateError::UnknownIssuer);
+    assert_eq!(kind_of(std::io::Error::other(untrusted)), FailureKind::UnknownIssuer);
+    assert_eq!(kind_of(std::io::Error::other("UnknownIssuer")), FailureKind::Other);
 }

@@ -41,7 +41,8 @@ pub fn probe(context: &Context, cluster: &Cluster) -> BTreeMap<MachineName, Live
             ));
         }
         // A forwarded port accepts or refuses at once, whatever the machine does.
-        let remote = cluster::endpoint(&machine, KV_PORT).filter(|_| machine.driver.forwards().is_empty());
+        let remote =
+            if machine.driver.forwards().is_empty() { cluster::endpoint(&machine, KV_PORT) } else { None };
         let remote = remote.and_then(|address| address.parse().ok());
         let is_down = machine_control::address::is_displaced(&machine)
             || remote.is_some_and(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_err());

@@ -136,7 +136,7 @@ pub fn decide_with_workers(
     let bootstrapped = cluster.is_bootstrapped();
     let mut listed = Vec::new();
     let mut token = None;
-    if let Some(url) = discovery_url.filter(|_| !bootstrapped) {
+    if !bootstrapped && let Some(url) = discovery_url {
         match discovery::source(context, url)? {
             Source::Token { service, id } => token = Some((service, id)),
             Source::Nodes(entries) => listed = discovery::addresses(&entries)?,

@@ -145,7 +145,10 @@ pub fn run(context: &Context, cluster: Option<&MachineName>) -> Result<ExitCode,
 
 /// Drops the leases of machines that were removed; nothing if any record cannot be read.
 fn free_addresses(context: &Context, dir: &Path) -> Option<()> {
-    let leases = std::fs::read_to_string(dir.join(LEASES)).ok().filter(|_| !listens(dir))?;
+    let leases = std::fs::read_to_string(dir.join(LEASES)).ok()?;
+    if listens(dir) {
+        return None;
+    }
     let mac = |name| Some(machine_core::cluster::mac(Machine::load(context, name).ok()?.place.id, 1));
     let names = context.store.names().ok()?;
     let macs: Vec<String> = names.iter().map(mac).collect::<Option<_>>()?;

@@ -19,17 +19,23 @@ pub const SIGNALS: [Signal; 2] = [Signal::SIGTERM, Signal::SIGHUP];
 const LOCK: &str = "watcher.lock";
 
 /// While it exists, the processes that this thread starts have the [`SIGNALS`] blocked.
-pub struct Shield(SigSet);
+pub struct Shield {
+    previous_mask: SigSet,
+}
 
 impl Shield {
     pub fn raise() -> Self {
-        Self(SigSet::from_iter(SIGNALS).thread_swap_mask(SigmaskHow::SIG_BLOCK).expect("the mask is valid"))
+        Self {
+            previous_mask: SigSet::from_iter(SIGNALS)
+                .thread_swap_mask(SigmaskHow::SIG_BLOCK)
+                .expect("the mask is valid"),
+        }
     }
 }
 
 impl Drop for Shield {
     fn drop(&mut self) {
-        self.0.thread_set_mask().expect("the mask is valid");
+        self.previous_mask.thread_set_mask().expect("the mask is valid");
     }
 }
 

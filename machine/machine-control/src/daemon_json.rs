@@ -44,7 +44,7 @@ fn extract(config: &mut Config, depth: usize) -> Config {
     entries.storage.links = config.storage.links.extract_if(.., |link| link.path == PATH).collect();
     let children = &mut config.ignition.config.merge;
     for mut resource in std::mem::take(children) {
-        let bytes = resource.inline_bytes().filter(|_| depth < MAX_DEPTH);
+        let bytes = if depth < MAX_DEPTH { resource.inline_bytes() } else { None };
         if let Some(mut child) = bytes.and_then(|bytes| config_file::parse(&bytes, Path::new("-"), None).ok())
         {
             let found = extract(&mut child.config, depth + 1);

@@ -19,19 +19,24 @@ const FULL_KIB: u64 = 256 << 10;
 
 /// The problem and the way out, if there is a problem.
 pub fn problem(machine: &Machine, state: State) -> Option<String> {
+    cause_and_remedy(machine, state).map(|(cause, remedy)| format!("{cause}: {remedy}"))
+}
+
+/// Returns the cause of the machine's problem and its remedy separately.
+pub fn cause_and_remedy(machine: &Machine, state: State) -> Option<(String, String)> {
     match state {
-        State::Running if address::has_moved(machine) => Some(format!(
-            "its address has changed: `rmachine env {}` gives it a certificate for the new one",
-            machine.record.name
+        State::Running if address::has_moved(machine) => Some((
+            "its address has changed".to_owned(),
+            format!("`rmachine env {}` gives it a certificate for the new one", machine.record.name),
         )),
         State::Running => full_disk(machine),
         State::Stopped if address::is_displaced(machine) => {
-            Some(format!("another member has its address: {}", how_to_start(machine)))
+            Some(("another member has its address".to_owned(), how_to_start(machine)))
         }
-        State::Stopped => lost_disk(machine).or_else(|| orphan(machine)),
+        State::Stopped => missing_disk(machine).or_else(|| orphan(machine)),
         State::Error if machine.waits_for_space() => {
             let failure = no_space(machine);
-            Some(format!("{}: {}", failure.message, failure.hint))
+            Some((failure.message, failure.hint))
         }
         _ => None,
     }
@@ -76,6 +81,10 @@ fn last_victim(console: &str) -> Option<&str> {
 
 /// For a machine that ran on this workstation and whose disk is not there any more.
 pub fn lost_disk(machine: &Machine) -> Option<String> {
+    missing_disk(machine).map(|(cause, remedy)| format!("{cause}: {remedy}"))
+}
+
+fn missing_disk(machine: &Machine) -> Option<(String, String)> {
     let (name, dir) = (&machine.record.name, &machine.place.dir);
     if dir.join(files::DISK).exists() || !dir.join(files::REPORT).exists() {
         return None;
@@ -86,33 +95,33 @@ pub fn lost_disk(machine: &Machine) -> Option<String> {
         }
         None => format!("put {} back from a backup, or `rmachine rm {name}`", files::DISK),
     };
-    Some(format!("its disk is gone: {advice}"))
+    Some(("its disk is gone".to_owned(), advice))
 }
 
 /// A machine reports that its disk filled up, but not that there is room again: so one that did is queried.
-fn full_disk(machine: &Machine) -> Option<String> {
-    if !fs::read_to_string(machine.place.dir.join(files::REPORT)).ok()?.contains("the state disk is full") {
+fn full_disk(machine: &Machine) -> Option<(String, String)> {
+    if !fs::read_to_string(machine.place.dir.join(files::REPORT)).ok()?.contains(hostos_api::STATE_DISK_FULL)
+    {
         return None;
     }
     let table = output_as_root(machine, "df -Pk /var", TIMEOUT).ok()?;
     let column = |at| table.lines().last()?.split_whitespace().nth(at)?.parse::<u64>().ok();
     (column(3)? < (column(1)? / 20).min(FULL_KIB)).then(|| {
-        format!(
-            "its disk is full: remove images, or `rmachine set {} --disk SIZE --restart`",
-            machine.record.name
-        )
+        let remedy =
+            format!("remove images, or `rmachine set {} --disk SIZE --restart`", machine.record.name);
+        ("its disk is full".to_owned(), remedy)
     })
 }
 
 /// After the store was replaced by a copy, the machine may run on with its deleted disk.
-fn orphan(machine: &Machine) -> Option<String> {
+fn orphan(machine: &Machine) -> Option<(String, String)> {
     /// Of the processes that were started with a disk; read once for a whole list.
     static DELETED: LazyLock<Vec<(i32, PathBuf)>> =
         LazyLock::new(|| workstation_os::deleted_open_files(files::DISK.as_bytes()));
     let disk = machine.place.dir.canonicalize().ok()?.join(files::DISK);
     let is_open = DELETED.iter().any(|(_, file)| *file == disk);
     let remedy = format!("`rmachine start {}` ends that and boots the stored one", machine.record.name);
-    is_open.then(|| format!("it still runs on a disk that was deleted: {remedy}"))
+    is_open.then(|| ("it still runs on a disk that was deleted".to_owned(), remedy))
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use blocking_http::TcpConnection;
+use engine_client::UnexpectedStatus;
 use net_transport::tls::ServerCheck;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -14,31 +15,40 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use scaled_timeout::scaled;
 
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::failure::{Failure, FailureKind, chain};
 use crate::machine::{Machine, READY_LIMIT};
 
 /// How long an engine may refuse connections after its machine is ready.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE: u64 = 4 << 20;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
+/// rustls' texts for the certificate errors that a wrong clock can cause.
+const CLOCK_ERRORS: [&str; 3] = ["NotValidYet", "not valid yet", "CertificateExpired"];
+const CLOCK_HINT: &str =
+    "compare the clocks: `date` here and on the machine; if they agree, `rmachine regenerate-certs NAME`";
 
 /// Asks the engine at `tcp://HOST:PORT` for `path` and returns the body of its answer.
 pub fn get(url: &str, keys: &Path, path: &str, limit: Duration) -> Result<Vec<u8>, Failure> {
-    let failed = |error: &dyn std::error::Error| {
-        let failure = Failure::because(format!("the engine at {url} does not answer over TLS"), error);
-        // A clock that is wrong looks like a certificate that is.
-        if ["NotValidYet", "not valid yet", "CertificateExpired"]
-            .iter()
-            .any(|sign| failure.message.contains(sign))
-        {
-            failure.hint("compare the clocks: `date` here and on the machine; if they agree, `rmachine regenerate-certs NAME`")
-        } else {
-            failure
-        }
-    };
     let address =
         host_and_port(url).ok_or_else(|| Failure::new(format!("`{url}` has no numeric address and port")))?;
-    request(address, client_config(keys)?, path, Instant::now() + limit).map_err(|error| failed(&error))
+    request(address, client_config(keys)?, path, Instant::now() + limit)
+        .map_err(|error| request_failure(url, error))
+}
+
+/// Classifies the error of a request. Certificate errors are matched by rustls' text, because a relay passes on only
+/// that text.
+fn request_failure(url: &str, error: io::Error) -> Failure {
+    let mut failure = Failure::because(format!("the engine at {url} does not answer over TLS"), &error);
+    let cause = chain(&error);
+    if CLOCK_ERRORS.iter().any(|text| cause.contains(text)) {
+        failure = failure.hint(CLOCK_HINT);
+    }
+    let kind = match error.get_ref().and_then(|inner| inner.downcast_ref::<UnexpectedStatus>()) {
+        Some(unexpected) => FailureKind::HttpStatus(unexpected.status),
+        None if cause.to_lowercase().contains("certificate") => FailureKind::Certificate,
+        None => FailureKind::Other,
+    };
+    failure.with_kind(kind).with_source(error)
 }
 
 /// An IPv6 address keeps its brackets.
@@ -65,7 +75,11 @@ pub fn client_config(keys: &Path) -> Result<ClientConfig, Failure> {
     let cert =
         CertificateDer::from_pem_file(keys.join("cert.pem")).map_err(|error| read("cert.pem", error))?;
     let key = PrivateKeyDer::from_pem_file(keys.join("key.pem")).map_err(|error| read("key.pem", error))?;
-    let tls = |error: rustls::Error| Failure::because("the keys do not work for TLS", &error);
+    let tls = |error: rustls::Error| {
+        let is_invalid = matches!(error, rustls::Error::InvalidCertificate(_));
+        let kind = if is_invalid { FailureKind::Certificate } else { FailureKind::Other };
+        Failure::because("the keys do not work for TLS", &error).with_kind(kind)
+    };
     let mut roots = RootCertStore::empty();
     roots.add(ca).map_err(tls)?;
     net_transport::tls::client(ServerCheck::Roots(Arc::new(roots)))

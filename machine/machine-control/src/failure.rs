@@ -1,6 +1,7 @@
 //! How a command fails: what it says and its exit code.
 
 use std::error::Error;
+use std::panic::AssertUnwindSafe;
 use std::process::ExitCode;
 
 use machine_core::driver::{DriverError, ErrorKind};
@@ -16,6 +17,25 @@ pub struct Failure {
     pub code: u8,
     /// The message is docker-machine's own line. Scripts compare it whole, so nothing stands before it.
     verbatim: bool,
+    kind: FailureKind,
+    /// The wrapper keeps `Failure` unwind safe, which is sound because the source is only read.
+    source: Option<AssertUnwindSafe<Box<dyn Error + Send + Sync>>>,
+}
+
+/// The category of a [`Failure`]. Callers decide by the kind, never by the message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FailureKind {
+    /// A call to the machine's driver failed.
+    Driver(ErrorKind),
+    /// The server's certificate is signed by a CA that this workstation does not trust.
+    UnknownIssuer,
+    /// An engine's certificate, or the client's, was rejected for another reason than [`Self::UnknownIssuer`].
+    Certificate,
+    /// An engine responded with this unexpected HTTP status.
+    HttpStatus(u16),
+    /// A failure that has no category of its own.
+    Other,
 }
 
 const MAKE_ROOM: &str = "make room, or keep machines elsewhere with `--storage-path`";
@@ -31,7 +51,15 @@ impl Failure {
     /// With exit code 1 and no hint.
     pub fn new(message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { message, hint: String::new(), evidence: Vec::new(), code: 1, verbatim: false }
+        Self {
+            message,
+            hint: String::new(),
+            evidence: Vec::new(),
+            code: 1,
+            verbatim: false,
+            kind: FailureKind::Other,
+            source: None,
+        }
     }
 
     /// In docker-machine's own words.
@@ -63,6 +91,34 @@ impl Failure {
         self
     }
 
+    /// Sets the category by which callers decide.
+    pub fn with_kind(mut self, kind: FailureKind) -> Self {
+        self.kind = kind;
+        self
+    }
+
+    /// Attaches the underlying error, without changing the message. If that error is a TLS handshake that failed
+    /// because of an untrusted CA, the kind becomes [`FailureKind::UnknownIssuer`].
+    pub fn with_source(mut self, source: impl Error + Send + Sync + 'static) -> Self {
+        if has_unknown_issuer(&source) {
+            self.kind = FailureKind::UnknownIssuer;
+        }
+        let source: Box<dyn Error + Send + Sync> = Box::new(source);
+        self.source = Some(AssertUnwindSafe(source));
+        self
+    }
+
+    /// Returns the category of the failure.
+    pub fn kind(&self) -> FailureKind {
+        self.kind
+    }
+
+    /// Returns the underlying error, if one was attached. The message already includes its text.
+    pub fn source(&self) -> Option<&(dyn Error + Send + Sync + 'static)> {
+        let AssertUnwindSafe(source) = self.source.as_ref()?;
+        Some(source.as_ref())
+    }
+
     /// Several failures as one; the first one's code counts.
     pub fn join(mut failures: Vec<Self>) -> Option<Self> {
         if failures.len() < 2 {
@@ -92,6 +148,17 @@ impl Failure {
             text.push_str(&self.hint);
         }
         text
+    }
+}
+
+fn has_unknown_issuer(error: &(dyn Error + 'static)) -> bool {
+    if let Some(tls) = error.downcast_ref::<rustls::Error>() {
+        return matches!(tls, rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer));
+    }
+    // The `source` of an I/O error skips the error that it wraps.
+    match error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
+        Some(wrapped) => has_unknown_issuer(wrapped),
+        None => error.source().is_some_and(has_unknown_issuer),
     }
 }
 
@@ -128,6 +195,9 @@ impl From<DriverError> for Failure {
         let mut failure = Self::new(chain(&error)).code(code);
         failure.hint = if full { MAKE_ROOM.into() } else { error.hint };
         failure.evidence = error.evidence;
+        failure.kind = FailureKind::Driver(error.kind);
+        failure.source = error.source.map(AssertUnwindSafe);
+        // docker-machine fixes this prefix, and the drivers use the same constant.
         failure.verbatim = error.message.starts_with(machine_driver::flags::INVALID_FLAGS);
         failure
     }
@@ -149,6 +219,7 @@ impl From<StoreError> for Failure {
         } else if matches!(error, StoreError::Busy { .. }) {
             failure.hint = "wait until it is done, and try again".into();
         }
+        let failure = failure.with_source(error);
         if interrupted { failure.code(Self::INTERRUPTED) } else { failure }
     }
 }
@@ -160,7 +231,7 @@ impl From<ArchiveError> for Failure {
             ArchiveError::Damaged(_) | ArchiveError::Content(_) => "export or copy it again",
             ArchiveError::Add { .. } | ArchiveError::Write(_) => "",
         };
-        Self::new(chain(&error)).hint(hint)
+        Self::new(chain(&error)).hint(hint).with_source(error)
     }
 }
 
@@ -171,7 +242,7 @@ impl From<ImageError> for Failure {
         } else {
             "see `rmachine image ls`, or build one with `rmachine image build`"
         };
-        Self::new(chain(&error)).hint(hint)
+        Self::new(chain(&error)).hint(hint).with_source(error)
     }
 }
 

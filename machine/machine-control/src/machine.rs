@@ -18,7 +18,7 @@ use crate::{address, diagnosis, drivers};
 /// The machine that commands mean when no name is given.
 const DEFAULT: &str = "default";
 /// More names than these do not help in a hint.
-const MOST_NAMED: usize = 8;
+const MAX_NAMES_SHOWN: usize = 8;
 /// What a command allows a start, unless it has a flag for it.
 pub const READY_LIMIT: Duration = scaled_timeout::DEFAULT;
 
@@ -64,11 +64,8 @@ impl Machine {
 
     /// The cluster whose switch it is attached to.
     pub fn switch(&self) -> Option<&MachineName> {
-        self.record
-            .host_options
-            .cluster
-            .as_ref()
-            .filter(|_| self.local_network() == Some(LocalNetwork::Switch))
+        let cluster = self.record.host_options.cluster.as_ref()?;
+        if self.local_network() == Some(LocalNetwork::Switch) { Some(cluster) } else { None }
     }
 
     /// Whether ports that its containers publish are forwarded from this workstation.
@@ -181,7 +178,7 @@ pub fn names_or_default(context: &Context, names: &[String]) -> Result<Vec<Machi
         let names: Vec<String> = context.store.names()?.iter().map(ToString::to_string).collect();
         let hint = match names.len() {
             0 => "there is no machine yet; create one with `rmachine create NAME`".to_owned(),
-            1..=MOST_NAMED => format!("name one: {}", names.join(", ")),
+            1..=MAX_NAMES_SHOWN => format!("name one: {}", names.join(", ")),
             _ => "see the names with `rmachine ls`".to_owned(),
         };
         Err(Failure::compat("Error: No machine name(s) specified and no \"default\" machine exists")

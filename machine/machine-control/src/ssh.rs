@@ -126,7 +126,18 @@ pub fn output_as_root(machine: &Machine, command: &str, limit: Duration) -> Resu
     if exit.code() == 0 {
         return Ok(String::from_utf8_lossy(&printed).into_owned());
     }
-    Err(Failure::new(format!("`{command}` failed: {}", String::from_utf8_lossy(&stderr).trim())))
+    let stderr = String::from_utf8_lossy(&stderr).trim().to_owned();
+    let error = CommandError { command: command.to_owned(), stderr };
+    Err(Failure::new(error.to_string()).with_source(error))
+}
+
+/// The [source](Failure::source) of a failure when a command on a machine did not exit with code 0.
+#[derive(Debug, thiserror::Error)]
+#[error("`{command}` failed: {stderr}")]
+#[non_exhaustive]
+pub struct CommandError {
+    pub command: String,
+    pub stderr: String,
 }
 
 pub fn ssh_failure(error: &SshError) -> Failure {

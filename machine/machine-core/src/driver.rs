@@ -26,26 +26,75 @@ use crate::resources::{Change, Resources};
 /// Creates, runs and removes one machine.
 ///
 /// Every method is idempotent: it may be called again after a failure or an interruption.
+///
+/// # Writing a driver
+///
+/// A driver needs only the required methods, which come first:
+///
+/// | purpose | methods |
+/// | --- | --- |
+/// | store the machine | [`Self::name`], [`Self::data`] |
+/// | create it, in this order | [`Self::check`], [`Self::create`], [`Self::start`], [`Self::wait_ready`] |
+/// | operate it | [`Self::stop`], [`Self::kill`], [`Self::remove`], [`Self::state`] |
+/// | connect to it | [`Self::address`], [`Self::ssh`], [`Self::engine_url`], [`Self::certificate_names`] |
+///
+/// For a cloud, implement `machine_cloud::Provider` instead: `machine_cloud::ServerDriver` makes a driver of it.
+///
+/// # Optional methods
+///
+/// Every other method has a default that suits a driver without the feature. These methods form three groups:
+///
+/// - from [`Self::allocate`]: further steps of the life cycle, and details of the machine;
+/// - from [`Self::private_address`]: a cloud's private network and firewall;
+/// - from [`Self::emulation_reason`]: virtual machines on this workstation, such as QEMU's.
+///
+/// The groups are not separate traits because this trait is a released interface. Moving a method would break every
+/// driver that overrides it, and every caller that imports only `Driver`.
 pub trait Driver: Send {
-    /// Name of the driver, as after `-d`.
+    /// Returns the name of the driver, as given after `-d`.
     fn name(&self) -> &'static str;
 
-    /// What `config.json` keeps for this driver. It never holds a secret.
+    /// Returns the driver's part of `config.json`, which must never hold a secret.
     fn data(&self) -> serde_json::Value;
 
-    /// The machine's architecture, at the latest after [`Self::check`]. [`Self::data`] has it under the key `Arch`,
-    /// unless it is amd64.
-    fn arch(&self) -> Arch {
-        Arch::deserialize(&self.data()["Arch"]).unwrap_or_default()
-    }
-
-    /// Why the machine's CPU was emulated at its last start, if it was.
-    fn emulation_reason(&self) -> Option<String> {
-        None
-    }
-
-    /// Whether a create can work at all. Nothing is made yet.
+    /// Checks that the machine can be created, without creating anything.
     fn check(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
+
+    /// Creates the machine's resources; a provider may power the machine on at once. `ignition` is its whole config.
+    fn create(&mut self, session: &Session<'_>, ignition: &[u8]) -> Result<(), DriverError>;
+
+    /// Powers the machine on. Succeeds if it is running already.
+    fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
+
+    /// Waits until the machine reports that it is ready, or that its boot has failed.
+    fn wait_ready(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
+
+    /// Shuts the machine down, and powers it off if that takes too long.
+    fn stop(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
+
+    /// Powers the machine off without a shutdown.
+    fn kill(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
+
+    /// Removes everything outside the machine's directory that `create` and `start` created.
+    fn remove(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
+
+    /// Returns the machine's current state within `limit`. If the provider reports other addresses than the stored
+    /// ones, [`Self::address`] and [`Self::data`] return the new addresses from then on.
+    fn state(&self, place: &MachineDir, limit: Duration) -> Result<State, DriverError>;
+
+    /// Returns the address or host name that a user would pass to `ssh`.
+    fn address(&self) -> Option<String>;
+
+    /// Returns the endpoint of the machine's ssh server.
+    fn ssh(&self) -> Option<SshEndpoint>;
+
+    /// Returns the URL of the machine's engine, whether or not the machine is running.
+    fn engine_url(&self) -> Option<String>;
+
+    /// Returns the names and addresses that the machine's certificate must carry in addition to the machine's name.
+    fn certificate_names(&self) -> Vec<String>;
+
+    // Optional: further steps of the life cycle, and details of the machine.
 
     /// Creates what needs no config, so that the machine's address is known before its certificate is issued.
     /// [`Self::create`] does the same if this was not called.
@@ -53,56 +102,54 @@ pub trait Driver: Send {
         Ok(())
     }
 
-    /// Creates the machine's resources; a provider may power it on at once. `ignition` is its whole config.
-    fn create(&mut self, session: &Session<'_>, ignition: &[u8]) -> Result<(), DriverError>;
-
-    /// Turns it on. Already on is fine.
-    fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
-
-    /// Waits until the machine says that it is ready, or that it never will be.
-    fn wait_ready(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
-
-    /// Shuts it down, and powers it off if that takes too long.
-    fn stop(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
-
-    /// Turns it off as by pulling the plug.
-    fn kill(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
-
-    /// Stops and starts it.
+    /// Stops the machine and starts it again.
     fn restart(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         self.stop(session)?;
         self.start(session)
     }
 
-    /// Fails if [`Self::remove`] is known to, as with the credentials of another account. Changes nothing.
+    /// Fails if [`Self::remove`] is certain to fail, for example with another account's credentials. Changes nothing.
     fn check_removal(&self, _session: &Session<'_>) -> Result<(), DriverError> {
         Ok(())
     }
 
-    /// Removes everything outside the machine's directory that `create` and `start` made.
-    fn remove(&mut self, session: &Session<'_>) -> Result<(), DriverError>;
+    /// Returns the machine's architecture, which is known after [`Self::check`] at the latest. [`Self::data`] stores it
+    /// under the key `Arch`, unless it is amd64.
+    fn arch(&self) -> Arch {
+        Arch::deserialize(&self.data()["Arch"]).unwrap_or_default()
+    }
 
-    /// What it is doing now. Answers within `limit`. If the provider reports other addresses than the stored ones,
-    /// [`Self::address`] and [`Self::data`] have the new ones from then on.
-    fn state(&self, place: &MachineDir, limit: Duration) -> Result<State, DriverError>;
-
-    /// What is known of it now beyond its record, for `inspect`: an object to be merged in.
+    /// Returns an object with current details of the machine, which `inspect` merges into the stored record.
     fn live(&self, _place: &MachineDir) -> serde_json::Value {
         serde_json::Value::Null
     }
 
-    /// Address or name that a user would put after `ssh`.
-    fn address(&self) -> Option<String>;
-
-    /// Its address in the provider's private network, if it has one.
-    fn private_address(&self) -> Option<String> {
+    /// Returns the release that the machine boots, if it boots one of ours.
+    fn image(&self) -> Option<String> {
         None
     }
 
-    /// Opens [`crate::ports::CLUSTER_PORTS`] to every address, if the driver manages a firewall. rmachine itself uses
-    /// [`Self::set_cluster_peers`].
-    fn open_cluster_ports(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
-        Ok(())
+    /// Returns the user to log in as. The machine's config must provide that user.
+    fn login_user(&self) -> &str {
+        "core"
+    }
+
+    /// Whether the machine came with an engine, which rmachine then neither configures nor checks.
+    fn has_own_engine(&self) -> bool {
+        false
+    }
+
+    /// Whether the machine came with an ssh server. If so, rmachine pins the host key at the first connection and logs
+    /// in with the user's key.
+    fn has_own_ssh(&self) -> bool {
+        false
+    }
+
+    // Optional: a cloud's private network and firewall.
+
+    /// Returns the machine's address in the provider's private network, if it has one.
+    fn private_address(&self) -> Option<String> {
+        None
     }
 
     /// Whether [`Self::set_cluster_peers`] has an effect.
@@ -110,9 +157,15 @@ pub trait Driver: Send {
         false
     }
 
-    /// Opens the ports of a cluster to these members and to this workstation, and closes them to all others. Without
-    /// members they are closed to the workstation too.
+    /// Opens the cluster's ports to `members` and to this workstation, and closes them to all other addresses. If
+    /// `members` is empty, the ports are closed to the workstation too.
     fn set_cluster_peers(&self, _session: &Session<'_>, _members: &[IpAddr]) -> Result<(), DriverError> {
+        Ok(())
+    }
+
+    /// Opens [`crate::ports::CLUSTER_PORTS`] to every address, if the driver manages a firewall. rmachine itself uses
+    /// [`Self::set_cluster_peers`].
+    fn open_cluster_ports(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
         Ok(())
     }
 
@@ -122,13 +175,13 @@ pub trait Driver: Send {
         None
     }
 
-    /// What the firewall of [`Self::cluster_network`] admits.
+    /// Returns the rules of the firewall of [`Self::cluster_network`].
     fn firewall_rules(&self, _session: &Session<'_>) -> Result<Rules, DriverError> {
         Err(DriverError::unsupported(self.name(), "firewall for a cluster"))
     }
 
-    /// Adds and removes rules of that firewall, and keeps all others. The caller holds the lock of the cluster's
-    /// firewalls.
+    /// Adds and removes the given rules in the cluster's firewall, and keeps all other rules. The caller holds the lock
+    /// of the cluster's firewalls.
     fn change_firewall(
         &self,
         _session: &Session<'_>,
@@ -138,29 +191,11 @@ pub trait Driver: Send {
         Err(DriverError::unsupported(self.name(), "firewall for a cluster"))
     }
 
-    /// URL of its engine, whether it runs or not.
-    fn engine_url(&self) -> Option<String>;
+    // Optional: virtual machines on this workstation.
 
-    /// Where its ssh server is.
-    fn ssh(&self) -> Option<SshEndpoint>;
-
-    /// User to log in as, whom the machine's config must provide for.
-    fn login_user(&self) -> &str {
-        "core"
-    }
-
-    /// Names and addresses that its certificate must carry, beside its own name.
-    fn certificate_names(&self) -> Vec<String>;
-
-    /// Whether its engine was there before us, so that we neither configure nor check it.
-    fn has_own_engine(&self) -> bool {
-        false
-    }
-
-    /// Whether its ssh server was there before us: its host key is pinned at the first connection, and
-    /// the key to log in with is the user's.
-    fn has_own_ssh(&self) -> bool {
-        false
+    /// Why the machine's CPU was emulated at its last start, if it was.
+    fn emulation_reason(&self) -> Option<String> {
+        None
     }
 
     /// Port forwards from this workstation, if the driver uses any.
@@ -168,7 +203,7 @@ pub trait Driver: Send {
         Vec::new()
     }
 
-    /// Adds a port forward. A host port of 0 lets the driver choose; the result has its choice.
+    /// Adds a port forward and returns it. If the host port is 0, the driver chooses a port.
     fn add_forward(&mut self, _session: &Session<'_>, _forward: Forward) -> Result<Forward, DriverError> {
         Err(DriverError::unsupported(self.name(), "port forwards"))
     }
@@ -178,13 +213,13 @@ pub trait Driver: Send {
         Err(DriverError::unsupported(self.name(), "port forwards"))
     }
 
-    /// Directories of this workstation that the machine sees.
+    /// Returns the directories of this workstation that are shared with the machine.
     fn directories(&self) -> Vec<Directory> {
         Vec::new()
     }
 
-    /// Attaches a directory, at once if the machine runs. The number is the driver's to choose. Its files are
-    /// served by the caller.
+    /// Attaches a directory, at once if the machine is running. The driver chooses the directory's number, and the
+    /// caller serves its files.
     fn add_directory(
         &mut self,
         _session: &Session<'_>,
@@ -193,7 +228,7 @@ pub trait Driver: Send {
         Err(DriverError::unsupported(self.name(), "directories of this workstation"))
     }
 
-    /// Detaches it.
+    /// Detaches the directory with this number.
     fn remove_directory(&mut self, _session: &Session<'_>, _number: u32) -> Result<(), DriverError> {
         Err(DriverError::unsupported(self.name(), "directories of this workstation"))
     }
@@ -203,63 +238,60 @@ pub trait Driver: Send {
     /// [`crate::directory::SERVER_SOCKET`] as its standard input.
     fn set_file_server(&mut self, _command: Vec<OsString>) {}
 
-    /// Whether the machine uses that file server, or will once it is started. One that has ended is started again.
+    /// Returns whether the machine uses the file server of [`Self::set_file_server`], or will at its next start.
+    /// Restarts the file server if it has exited.
     fn ensure_file_server(&mut self, _session: &Session<'_>) -> Result<bool, DriverError> {
         Ok(false)
     }
 
-    /// Lets the next start use another release, and says which it used until now.
+    /// Sets the release for the next start, and returns the previous release.
     fn set_image(&mut self, _session: &Session<'_>, _image: &str) -> Result<String, DriverError> {
         Err(DriverError::unsupported(self.name(), "images"))
     }
 
-    /// Which release it boots, if it boots one of ours.
-    fn image(&self) -> Option<String> {
-        None
-    }
-
-    /// What it is made of now, and from its next start on.
+    /// Returns the machine's current resources, and its resources from the next start on.
     fn resources(&self) -> Result<(Resources, Resources), DriverError> {
-        Err(DriverError::elsewhere(self.name(), "memory or disk that rmachine could change"))
+        Err(DriverError::missing_feature(self.name(), "memory or disk that rmachine could change"))
     }
 
-    /// Lets the next start use other resources, and says which. Nothing is changed if they cannot be.
+    /// Changes the resources for the next start and returns them. An impossible change has no effect.
     fn change_resources(
         &mut self,
         _session: &Session<'_>,
         _change: &Change,
     ) -> Result<Resources, DriverError> {
-        Err(DriverError::elsewhere(self.name(), "memory or disk that rmachine could change"))
+        Err(DriverError::missing_feature(self.name(), "memory or disk that rmachine could change"))
     }
 
-    /// Halts its processors; memory and devices stay. Already halted is fine.
+    /// Halts the machine's CPUs, and keeps its memory and devices. Succeeds if it is paused already.
     fn pause(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
-        Err(DriverError::elsewhere(self.name(), "pause"))
+        Err(DriverError::missing_feature(self.name(), "pause"))
     }
 
-    /// Lets it go on after a pause. Already running is fine.
+    /// Resumes a paused machine. Succeeds if it is running already.
     fn resume(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
-        Err(DriverError::elsewhere(self.name(), "pause"))
+        Err(DriverError::missing_feature(self.name(), "pause"))
     }
 
-    /// Copies its disk, as it is at this moment, into a new file. The machine may run, and runs on.
+    /// Copies a snapshot of the machine's disk into a new file. A running machine keeps running.
     fn copy_disk(&mut self, _session: &Session<'_>, _to: &Path) -> Result<(), DriverError> {
-        Err(DriverError::elsewhere(self.name(), "disk that rmachine could copy"))
+        Err(DriverError::missing_feature(self.name(), "disk that rmachine could copy"))
     }
 
-    /// Puts such a copy in the place of its disk, which becomes the new file `old`. The machine is off.
+    /// Replaces the disk of a stopped machine with a copy from [`Self::copy_disk`]. The previous disk becomes the new
+    /// file `old`.
     fn replace_disk(&mut self, _session: &Session<'_>, _from: &Path, _old: &Path) -> Result<(), DriverError> {
-        Err(DriverError::elsewhere(self.name(), "disk that rmachine could copy"))
+        Err(DriverError::missing_feature(self.name(), "disk that rmachine could copy"))
     }
 
-    /// What `config.json` keeps for the same machine under another name.
+    /// Returns the [`Self::data`] of this machine under another name.
     fn renamed(&self, _name: &MachineName) -> Result<serde_json::Value, DriverError> {
-        Err(DriverError::elsewhere(self.name(), "names that rmachine could change"))
+        Err(DriverError::missing_feature(self.name(), "names that rmachine could change"))
     }
 
-    /// What `config.json` keeps for another machine that is made like this one.
+    /// Returns the [`Self::data`] of a clone of this machine.
     fn copied(&self, _name: &MachineName, _id: Uuid) -> Result<serde_json::Value, DriverError> {
-        Err(DriverError::elsewhere(self.name(), "disk that rmachine could copy"))
+        Err(DriverError::missing_feature(self.name(), "disk that rmachine could copy"))
     }
 }
 
@@ -303,18 +335,20 @@ pub struct Session<'a> {
 
 /// A flag that means: stop, clean up, return [`ErrorKind::Cancelled`].
 #[derive(Clone, Debug, Default)]
-pub struct Cancel(Arc<AtomicBool>);
+pub struct Cancel {
+    cancelled: Arc<AtomicBool>,
+}
 
 impl Cancel {
     /// Sets the flag.
     pub fn cancel(&self) {
-        self.0.store(true, Ordering::SeqCst);
+        self.cancelled.store(true, Ordering::SeqCst);
     }
 
     /// Whether it is set.
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
-        self.0.load(Ordering::SeqCst)
+        self.cancelled.load(Ordering::SeqCst)
     }
 
     /// An error once it is set.

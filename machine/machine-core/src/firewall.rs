@@ -77,19 +77,21 @@ impl fmt::Display for Ports {
 
 /// The network or the single address that a rule admits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Source(IpNet);
+pub struct Source {
+    network: IpNet,
+}
 
 impl Source {
     /// All of IPv4 and all of IPv6.
     pub const ANYWHERE: [Self; 2] = [
-        Self(IpNet::new_assert(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0)),
-        Self(IpNet::new_assert(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 0)),
+        Self { network: IpNet::new_assert(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0) },
+        Self { network: IpNet::new_assert(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 0) },
     ];
 }
 
 impl From<IpAddr> for Source {
     fn from(address: IpAddr) -> Self {
-        Self(address.into())
+        Self { network: address.into() }
     }
 }
 
@@ -98,7 +100,7 @@ impl FromStr for Source {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text.parse::<IpAddr>().map(IpNet::from).or_else(|_| text.parse()) {
-            Ok(network) if network == network.trunc() => Ok(Self(network)),
+            Ok(network) if network == network.trunc() => Ok(Self { network }),
             Ok(network) => {
                 Err(format!("write {} for the network, or {} alone", network.trunc(), network.addr()))
             }
@@ -109,7 +111,7 @@ impl FromStr for Source {
 
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        self.network.fmt(f)
     }
 }
 
@@ -126,8 +128,9 @@ pub fn admitting(ports: &[Ports], sources: &[Source]) -> Rules {
 /// a member.
 #[must_use]
 pub fn clients(rules: &Rules, wanted: Ports) -> BTreeSet<Source> {
-    let covering =
-        rules.iter().filter(|rule| rule.0 == wanted || rule.0.contains(wanted) && !admits_member(rule));
+    let covering = rules.iter().filter(|(ports, source)| {
+        *ports == wanted || ports.contains(wanted) && !admits_member(&(*ports, *source))
+    });
     covering.map(|(_, source)| *source).collect()
 }
 
@@ -145,7 +148,7 @@ pub fn is_partly_open(rules: &Rules, wanted: Ports) -> bool {
     rules.iter().any(|rule| overlaps(rule.0) && !admits_member(rule))
 }
 
-fn admits_member((ports, Source(network)): &(Ports, Source)) -> bool {
+fn admits_member((ports, Source { network }): &(Ports, Source)) -> bool {
     *ports == Ports::all(ports.protocol) && network.prefix_len() == network.max_prefix_len()
 }
 

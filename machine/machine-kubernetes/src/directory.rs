@@ -33,7 +33,9 @@ const ADMIN_USER: &str = "rmachine-admin";
 
 /// The files of one cluster's Kubernetes. They need not exist.
 #[derive(Clone, Debug)]
-pub struct Directory(PathBuf);
+pub struct Directory {
+    path: PathBuf,
+}
 
 /// What `record.json` holds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -60,24 +62,24 @@ impl Directory {
     /// In the directory of a cluster.
     #[must_use]
     pub fn of(cluster: &Path) -> Self {
-        Self(cluster.join("kubernetes"))
+        Self { path: cluster.join("kubernetes") }
     }
 
     /// Where it is.
     #[must_use]
     pub fn path(&self) -> &Path {
-        &self.0
+        &self.path
     }
 
     /// Whether the cluster has Kubernetes, or is about to get it.
     #[must_use]
     pub fn exists(&self) -> bool {
-        self.0.join(RECORD).exists()
+        self.path.join(RECORD).exists()
     }
 
     /// `None` for a cluster without Kubernetes.
     pub fn record(&self) -> Result<Option<Record>> {
-        let path = self.0.join(RECORD);
+        let path = self.path.join(RECORD);
         let bytes = match fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             read => read.map_err(could_not("read", &path))?,
@@ -92,7 +94,7 @@ impl Directory {
 
     /// Changes the record. The caller holds the cluster's lock.
     pub fn update(&self, change: &dyn Fn(&mut Record)) -> Result<()> {
-        let gone = || DriverError::failed(format!("{} was removed meanwhile", self.0.display()));
+        let gone = || DriverError::failed(format!("{} was removed meanwhile", self.path.display()));
         let mut record = self.record()?.ok_or_else(gone)?;
         change(&mut record);
         self.save(&record)
@@ -100,13 +102,12 @@ impl Directory {
 
     /// Creates the files, with new secrets unless some are given. The caller holds the cluster's lock.
     pub fn create(&self, settings: &Settings, secrets: Option<&Secrets>) -> Result<()> {
-        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
-        made.map_err(could_not("create", &self.0))?;
+        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.path);
+        made.map_err(could_not("create", &self.path))?;
         let secrets = match secrets {
             Some(secrets) => secrets.clone(),
-            None => {
-                kube_pki::create_secrets(&settings.cluster).map_err(could_not("create keys in", &self.0))?
-            }
+            None => kube_pki::create_secrets(&settings.cluster)
+                .map_err(could_not("create keys in", &self.path))?,
         };
         self.set_secrets(&secrets)?;
         self.save(&Record {
@@ -130,11 +131,12 @@ impl Directory {
         let mut errors = Vec::new();
         if let Ok(Some(record)) = self.record() {
             let remove =
-                |file: &PathBuf| crate::kubeconfig::remove(file, &record.settings.cluster, &self.0).err();
+                |file: &PathBuf| crate::kubeconfig::remove(file, &record.settings.cluster, &self.path).err();
             errors.extend(record.kubeconfigs.iter().filter_map(remove));
         }
-        let removed = fs::remove_dir_all(&self.0).err().filter(|error| error.kind() != ErrorKind::NotFound);
-        errors.extend(removed.map(could_not("remove", &self.0)));
+        let removed =
+            fs::remove_dir_all(&self.path).err().filter(|error| error.kind() != ErrorKind::NotFound);
+        errors.extend(removed.map(could_not("remove", &self.path)));
         errors
     }
 
@@ -169,20 +171,20 @@ impl Directory {
     /// The administrator's client of the API server at this address, which its certificate need not name.
     pub fn client(&self, address: SocketAddr) -> Result<Client> {
         self.admin(OffsetDateTime::now_utc())?;
-        let (ca, admin) = (self.0.join(CA), self.0.join(ADMIN));
+        let (ca, admin) = (self.path.join(CA), self.path.join(ADMIN));
         let tls = Tls::reloading(Trust::Ca(&ca), Some((&admin, &admin)));
-        let mut tls = tls.map_err(could_not("use the keys in", &self.0))?;
+        let mut tls = tls.map_err(could_not("use the keys in", &self.path))?;
         tls.server_name = Some("localhost".into());
         Ok(Client::new(&format!("https://{address}"), Some(tls), None))
     }
 
     fn secrets(&self) -> Result<Secrets> {
-        serde_json::from_str(&self.read(SECRETS)?).map_err(could_not("read", &self.0.join(SECRETS)))
+        serde_json::from_str(&self.read(SECRETS)?).map_err(could_not("read", &self.path.join(SECRETS)))
     }
 
     fn issue_admin(&self, secrets: &Secrets, now: OffsetDateTime) -> Result<String> {
         let pair = kube_pki::admin(secrets, ADMIN_USER, now);
-        let pair = pair.map_err(could_not("issue a certificate with", &self.0.join(SECRETS)))?;
+        let pair = pair.map_err(could_not("issue a certificate with", &self.path.join(SECRETS)))?;
         let pem = pair.cert + &pair.key;
         self.write(ADMIN, pem.as_bytes())?;
         Ok(pem)
@@ -191,17 +193,18 @@ impl Directory {
     fn save(&self, record: &Record) -> Result<()> {
         self.write(
             RECORD,
-            &serde_json::to_vec_pretty(record).map_err(could_not("write", &self.0.join(RECORD)))?,
+            &serde_json::to_vec_pretty(record).map_err(could_not("write", &self.path.join(RECORD)))?,
         )
     }
 
     fn read(&self, name: &str) -> Result<String> {
-        let path = self.0.join(name);
+        let path = self.path.join(name);
         fs::read_to_string(&path).map_err(could_not("read", &path))
     }
 
     fn write(&self, name: &str, contents: &[u8]) -> Result<()> {
-        machine_store::write_atomic(&self.0.join(name), contents, 0o600).map_err(could_not("update", &self.0))
+        machine_store::write_atomic(&self.path.join(name), contents, 0o600)
+            .map_err(could_not("update", &self.path))
     }
 }
 

@@ -137,8 +137,11 @@ fn judge(nodes: &[Node], pods: &[Pod], now: OffsetDateTime) -> Health {
         health
             .findings
             .extend(of_node(node).map(|(state, reason)| finding(None, name, name, state, &reason)));
-        let network = of_network(node, some_encrypt).filter(|_| node.is_ready());
-        health.findings.extend(network.map(|(state, reason)| finding(None, name, name, state, reason)));
+        if node.is_ready()
+            && let Some((state, reason)) = of_network(node, some_encrypt)
+        {
+            health.findings.push(finding(None, name, name, state, reason));
+        }
     }
     for pod in pods {
         let (namespace, name) = (Some(pod.metadata.namespace.clone()), &pod.metadata.name);
@@ -218,7 +221,8 @@ fn of_container(container: &ContainerStatus) -> Option<(&str, String)> {
         return Some((&exit.reason, ended(exit)));
     }
     let waiting = container.state.waiting.as_ref().filter(|it| !STARTING.contains(&&*it.reason))?;
-    let crash = container.last_state.terminated.as_ref().filter(|_| waiting.reason == "CrashLoopBackOff");
+    let crash =
+        if waiting.reason == "CrashLoopBackOff" { container.last_state.terminated.as_ref() } else { None };
     Some((&waiting.reason, crash.map_or_else(|| format!("container {name}: {}", waiting.message), ended)))
 }
 

@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 /// For the machine to send its request.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const LONGEST_HEAD: u64 = 4096;
 
 /// A port that serves one request, from the client that knows the URL.
@@ -34,7 +34,7 @@ impl Offer {
 
     /// Success shows that the client has its file from here, and not from another host at that address.
     pub(crate) async fn serve(self, path: &Path, stall: &StallTimeout) -> io::Result<()> {
-        let mut client = timeout(PATIENCE, self.client()).await??;
+        let mut client = timeout(TIMEOUT, self.client()).await??;
         let file = tokio::fs::File::open(path).await?;
         let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", file.metadata().await?.len());
         client.write_all(head.as_bytes()).await?;
@@ -68,7 +68,7 @@ mod tests {
             let offer = Offer::open().await.unwrap();
             let url = offer.url(Ipv4Addr::LOCALHOST).unwrap() + suffix;
             let curl = tokio::process::Command::new("curl").args(["-s", "--noproxy", "*", &url]).output();
-            let stall = StallTimeout::new(PATIENCE);
+            let stall = StallTimeout::new(TIMEOUT);
             let (served, received) = tokio::join!(offer.serve(file.path(), &stall), curl);
             assert_eq!(received.unwrap().stdout, expected.as_bytes());
             assert_eq!(served.is_ok(), suffix.is_empty());

@@ -92,7 +92,8 @@ fn bindings(services: &mut dyn Iterator<Item = &Service>) -> Bindings {
             // This node may have none of its pods, but the cluster IP leads to one from everywhere.
             let is_local = service.spec.external_traffic_policy == "Local" && protocol == Protocol::Tcp;
             let (port, only_at) = match service.spec.r#type.as_str() {
-                "LoadBalancer" if has_address => (port.port, service.cluster_ip().filter(|_| is_local)),
+                "LoadBalancer" if has_address && is_local => (port.port, service.cluster_ip()),
+                "LoadBalancer" if has_address => (port.port, None),
                 "NodePort" if port.node_port != 0 => (port.node_port, None),
                 _ => continue,
             };

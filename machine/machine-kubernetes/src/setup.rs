@@ -69,10 +69,10 @@ pub fn survey(managers: &[Manager], version: Version, cancel: &Cancel) -> Result
         Ok::<_, DriverError>((arch, kubed.status().await?, kubed.has_programs(version).await?))
     };
     let all = block_on(cancel, try_join_all(managers.iter().map(one)))?;
-    let lacking = all.iter().filter(|it| !it.2).map(|it| it.0).collect();
+    let lacking = all.iter().filter(|(_, _, has_programs)| !has_programs).map(|(arch, ..)| *arch).collect();
     let unable = managers.iter().zip(&all).filter(|(_, (_, status, _))| !status.can_encrypt);
     let cannot_encrypt = unable.map(|(manager, _)| manager.name.clone()).collect();
-    Ok(Survey { lacking, is_installed: all.iter().any(|it| it.1.installed), cannot_encrypt })
+    Ok(Survey { lacking, is_installed: all.iter().any(|(_, status, _)| status.installed), cannot_encrypt })
 }
 
 fn check(name: &str, facts: &Facts) -> Result<Arch> {
@@ -190,7 +190,9 @@ async fn wait_for_node(
                 .evidence(log)
                 .hint(format!("see `rmachine ssh {name} sudo journalctl -u {unit}`")));
         }
-        session = session.filter(|_| status.is_ok());
+        if status.is_err() {
+            session = None;
+        }
         // A machine that answers slowly needs its CPU for what is awaited.
         sleep((asked.elapsed() * 10).clamp(POLL_INTERVAL, LONGEST_POLL_INTERVAL)).await;
     }

@@ -5,7 +5,7 @@ use machine_core::driver::{Event, Session};
 
 use crate::Shell;
 use crate::install::BIN;
-use crate::shell::quote;
+use crate::shell::{STDERR_PREFIX, quote};
 
 /// Sets the host name, which swarm nodes are known by.
 pub(crate) fn set_name(shell: &Shell, session: &Session<'_>) {
@@ -35,7 +35,7 @@ pub(crate) fn add_clients(shell: &Shell, session: &Session<'_>) {
 
 fn run(shell: &Shell, session: &Session<'_>, script: &str, otherwise: &str) {
     if let Err(error) = shell.root(script) {
-        let cause = error.message.rsplit_once("failed on the host: ").map_or(&*error.message, |it| it.1);
+        let cause = error.message.rsplit_once(STDERR_PREFIX).map_or(&*error.message, |(_, stderr)| stderr);
         session.observer.notice(Event::Warning(format!("{otherwise}: {cause}")));
     }
 }

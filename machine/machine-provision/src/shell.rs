@@ -17,6 +17,8 @@ use crate::login::login_key;
 const CONNECT: Duration = Duration::from_secs(20);
 /// From the last input that a command took.
 const COMMAND: Duration = Duration::from_secs(600);
+/// The words between a failed command and its stderr in an error message.
+pub(crate) const STDERR_PREFIX: &str = "failed on the host: ";
 
 /// A logged-in session.
 pub struct Shell {
@@ -128,7 +130,7 @@ impl Shell {
             return Ok(String::from_utf8_lossy(&output).trim().to_owned());
         }
         let stderr = String::from_utf8_lossy(&errors).trim().to_owned();
-        Err(DriverError::failed(format!("`{command}` failed on the host: {stderr}")))
+        Err(DriverError::failed(format!("`{command}` {STDERR_PREFIX}{stderr}")))
     }
 }
 

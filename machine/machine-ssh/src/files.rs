@@ -26,7 +26,9 @@ const REGULAR: u32 = 0o100_000;
 const SYMLINK: u32 = 0o120_000;
 
 /// The files of a machine.
-pub struct Files(SftpSession);
+pub struct Files {
+    sftp: SftpSession,
+}
 
 /// Why a copy ended early.
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +91,7 @@ impl Session {
         let session = timeout(OPEN_LIMIT, SftpSession::new(channel.into_stream()));
         let session = session.await.map_err(|_| CopyError::Late)?.map_err(CopyError::Start)?;
         session.set_timeout(REQUEST_LIMIT.as_secs());
-        Ok(Files(session))
+        Ok(Files { sftp: session })
     }
 }
 
@@ -101,14 +103,14 @@ impl Files {
         let attributes = FileAttributes { permissions: Some(mode), ..FileAttributes::empty() };
         let flags = OpenFlags::CREATE | OpenFlags::TRUNCATE | OpenFlags::WRITE;
         let mut file =
-            self.0.open_with_flags_and_attributes(&beside, flags, attributes).await.map_err(remote)?;
+            self.sftp.open_with_flags_and_attributes(&beside, flags, attributes).await.map_err(remote)?;
         let io = |error: std::io::Error| remote(SftpError::IO(error.to_string()));
         file.write_all(contents).await.map_err(io)?;
         file.shutdown().await.map_err(io)?;
         // Not every server replaces by a rename; then the old one goes first.
-        if self.0.rename(&beside, path).await.is_err() {
-            self.0.remove_file(path).await.map_err(remote)?;
-            self.0.rename(&beside, path).await.map_err(remote)?;
+        if self.sftp.rename(&beside, path).await.is_err() {
+            self.sftp.remove_file(path).await.map_err(remote)?;
+            self.sftp.rename(&beside, path).await.map_err(remote)?;
         }
         Ok(())
     }
@@ -123,7 +125,7 @@ impl Files {
 
     /// Whether a path on the machine leads to a directory.
     pub async fn is_directory(&self, path: &str) -> bool {
-        self.0.metadata(in_home(path)).await.is_ok_and(|attributes| attributes.is_dir())
+        self.sftp.metadata(in_home(path)).await.is_ok_and(|attributes| attributes.is_dir())
     }
 
     /// Copies a file or directory from the machine, or all that fit a pattern. Into `local` if that is a directory.
@@ -144,7 +146,7 @@ impl Files {
     /// The files that a path with `*`, `?` or `[…]` names, as a shell there would find them.
     async fn matching(&self, path: &str) -> Result<Vec<String>, CopyError> {
         // A file may really be called so.
-        if !path.contains(['*', '?', '[']) || self.0.metadata(path).await.is_ok() {
+        if !path.contains(['*', '?', '[']) || self.sftp.metadata(path).await.is_ok() {
             return Ok(vec![path.to_owned()]);
         }
         let wrong = |why: String| CopyError::Pattern { pattern: path.to_owned(), why };
@@ -160,7 +162,7 @@ impl Files {
                 }
                 let dir = if base.is_empty() { "." } else { base.as_str() };
                 // What is no directory, or may not be read, has nothing that fits.
-                let Ok(entries) = self.0.read_dir(dir).await else { continue };
+                let Ok(entries) = self.sftp.read_dir(dir).await else { continue };
                 let names = entries.map(|entry| entry.file_name()).filter(|name| fits(&pattern, name));
                 next.extend(names.map(|name| format!("{base}{name}/")));
             }
@@ -169,7 +171,7 @@ impl Files {
         let mut files = Vec::new();
         for path in found {
             let path = path.trim_end_matches('/');
-            if self.0.metadata(path).await.is_ok() {
+            if self.sftp.metadata(path).await.is_ok() {
                 files.push(path.to_owned());
             }
         }
@@ -206,17 +208,17 @@ impl Files {
         if depth >= DEPTH {
             return Err(CopyError::Insane(local.display().to_string()));
         }
-        let exists = self.0.metadata(remote).await.is_ok_and(|attributes| attributes.is_dir());
+        let exists = self.sftp.metadata(remote).await.is_ok_and(|attributes| attributes.is_dir());
         let remote_error = |source| CopyError::Remote { path: remote.to_owned(), source };
         let permissions = |mode| FileAttributes { permissions: Some(mode), ..FileAttributes::empty() };
         let mut final_mode = None;
         if !exists {
-            self.0.create_dir(remote).await.map_err(remote_error)?;
+            self.sftp.create_dir(remote).await.map_err(remote_error)?;
             // What the machine gave it is all, less the umask there.
-            let given = self.0.metadata(remote).await.map_err(remote_error)?.permissions.unwrap_or(0o755);
+            let given = self.sftp.metadata(remote).await.map_err(remote_error)?.permissions.unwrap_or(0o755);
             let own = mode & given & 0o777;
             // Before anything is in it. We must be able to write until all is.
-            self.0.set_metadata(remote, permissions(own | 0o700)).await.map_err(remote_error)?;
+            self.sftp.set_metadata(remote, permissions(own | 0o700)).await.map_err(remote_error)?;
             final_mode = Some(own).filter(|own| own | 0o700 != *own);
         }
         for entry in fs::read_dir(local).map_err(local_error)? {
@@ -230,7 +232,7 @@ impl Files {
             }
         }
         match final_mode {
-            Some(mode) => self.0.set_metadata(remote, permissions(mode)).await.map_err(remote_error),
+            Some(mode) => self.sftp.set_metadata(remote, permissions(mode)).await.map_err(remote_error),
             None => Ok(()),
         }
     }
@@ -242,8 +244,11 @@ impl Files {
         let attributes = FileAttributes { permissions: Some(mode), ..FileAttributes::empty() };
         let flags = OpenFlags::CREATE | OpenFlags::TRUNCATE | OpenFlags::WRITE;
         // The mode is for a new file, less the umask there.
-        let mut to =
-            self.0.open_with_flags_and_attributes(remote, flags, attributes).await.map_err(remote_error)?;
+        let mut to = self
+            .sftp
+            .open_with_flags_and_attributes(remote, flags, attributes)
+            .await
+            .map_err(remote_error)?;
         let io = |error: std::io::Error| remote_error(SftpError::IO(error.to_string()));
         copy(&mut from, &mut to).await.map_err(io)?;
         to.shutdown().await.map_err(io)
@@ -258,7 +263,7 @@ impl Files {
         skipped: &mut Vec<String>,
     ) -> Result<(), CopyError> {
         let remote_error = |source| CopyError::Remote { path: remote.to_owned(), source };
-        let attributes = self.0.metadata(remote).await.map_err(remote_error)?;
+        let attributes = self.sftp.metadata(remote).await.map_err(remote_error)?;
         if !attributes.is_dir() {
             return self.download_file(remote, local, attributes.permissions.unwrap_or(0o644)).await;
         }
@@ -277,7 +282,7 @@ impl Files {
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists && local.is_dir() => false,
             Err(error) => return Err(local_error(error)),
         };
-        for entry in self.0.read_dir(remote).await.map_err(remote_error)? {
+        for entry in self.sftp.read_dir(remote).await.map_err(remote_error)? {
             let name = entry.file_name();
             if name == "." || name == ".." {
                 continue;
@@ -302,7 +307,7 @@ impl Files {
         let kind =
             |attributes: FileAttributes| attributes.permissions.map_or(REGULAR, |mode| mode & FILE_TYPE);
         let kind = match kind(listed) {
-            SYMLINK => self.0.metadata(path).await.map_or(SYMLINK, kind),
+            SYMLINK => self.sftp.metadata(path).await.map_or(SYMLINK, kind),
             other => other,
         };
         [REGULAR, DIRECTORY].contains(&kind)
@@ -311,7 +316,7 @@ impl Files {
     async fn download_file(&self, remote: &str, local: &Path, mode: u32) -> Result<(), CopyError> {
         let local_error = |source| CopyError::Local { path: local.display().to_string(), source };
         let mut from = self
-            .0
+            .sftp
             .open(remote)
             .await
             .map_err(|source| CopyError::Remote { path: remote.to_owned(), source })?;

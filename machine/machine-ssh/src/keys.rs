@@ -43,14 +43,16 @@ impl KeyPair {
 
 /// The key that a machine's ssh server must prove to have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostKey(PublicKey);
+pub struct HostKey {
+    key: PublicKey,
+}
 
 impl HostKey {
     /// From a public key line (`ssh-ed25519 AAAA… comment`).
     pub fn from_public(line: &str) -> Result<Self, KeyError> {
         let mut key = PublicKey::from_openssh(line.trim()).map_err(KeyError::Format)?;
         key.set_comment("");
-        Ok(Self(key))
+        Ok(Self { key })
     }
 
     /// From the first entry of a `known_hosts` file. Host names in it are for other programs: the
@@ -63,12 +65,12 @@ impl HostKey {
 
     /// An entry of `known_hosts` for these names.
     pub fn to_known_hosts(&self, names: &[String]) -> Result<String, KeyError> {
-        let key = self.0.to_openssh().map_err(KeyError::Format)?;
+        let key = self.key.to_openssh().map_err(KeyError::Format)?;
         Ok(format!("{} {}\n", names.join(","), key.trim()))
     }
 
     pub(crate) fn matches(&self, presented: &PublicKey) -> bool {
-        self.0.key_data() == presented.key_data()
+        self.key.key_data() == presented.key_data()
     }
 }
 

@@ -167,7 +167,7 @@ impl Image {
                 images.push(((version, came), Self { id, dir: entry.path(), manifest }));
             }
         }
-        images.sort_by(|a, b| a.0.cmp(&b.0));
+        images.sort_by(|(a, _), (b, _)| a.cmp(b));
         Ok(images.into_iter().map(|(_, image)| image).collect())
     }
 

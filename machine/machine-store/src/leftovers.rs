@@ -61,7 +61,7 @@ impl Store {
                 leftovers.push((store.clone(), store.load(&name)?));
             }
         }
-        leftovers.sort_by(|a, b| a.1.name.cmp(&b.1.name));
+        leftovers.sort_by(|(_, a), (_, b)| a.name.cmp(&b.name));
         Ok(leftovers)
     }
 

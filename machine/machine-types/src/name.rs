@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 /// A name that is safe as a directory. docker-machine takes the same, but longer ones too.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct MachineName(String);
+pub struct MachineName {
+    text: String,
+}
 
 /// Why a text is not a valid machine name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,13 +32,14 @@ impl MachineName {
     /// As text.
     #[must_use]
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     /// As a host name and in certificates: no label is empty there, or begins or ends with a `-`.
     #[must_use]
     pub fn host_name(&self) -> String {
-        let labels = self.0.split('.').map(|label| label.trim_matches('-')).filter(|label| !label.is_empty());
+        let labels =
+            self.text.split('.').map(|label| label.trim_matches('-')).filter(|label| !label.is_empty());
         labels.collect::<Vec<_>>().join(".")
     }
 }
@@ -53,7 +56,7 @@ impl FromStr for MachineName {
         }
         let allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
         if text.chars().all(allowed) && text.starts_with(|c: char| c.is_ascii_alphanumeric()) {
-            Ok(Self(text.to_owned()))
+            Ok(Self { text: text.to_owned() })
         } else {
             Err(NameError::Characters(text.to_owned()))
         }
@@ -70,13 +73,13 @@ impl TryFrom<String> for MachineName {
 
 impl From<MachineName> for String {
     fn from(name: MachineName) -> Self {
-        name.0
+        name.text
     }
 }
 
 impl fmt::Display for MachineName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
+        f.pad(&self.text)
     }
 }
 

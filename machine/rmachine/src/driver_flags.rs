@@ -13,15 +13,17 @@ use crate::cli::go_bool;
 /// The parsed command line, from which a driver reads its flags. With `ALL`, the command has the flags of every built-in
 /// driver; otherwise only those that [`adapt`] adds.
 #[derive(Debug)]
-pub(crate) struct DriverFlags<const ALL: bool>(pub(crate) ArgMatches);
+pub(crate) struct DriverFlags<const ALL: bool> {
+    pub(crate) matches: ArgMatches,
+}
 
 impl<const ALL: bool> FromArgMatches for DriverFlags<ALL> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Self(matches.clone()))
+        Ok(Self { matches: matches.clone() })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        self.0.clone_from(matches);
+        self.matches.clone_from(matches);
         Ok(())
     }
 }
@@ -130,7 +132,10 @@ fn is_of_a_driver(flag: &Arg) -> bool {
 /// A flag with a default keeps it, since there it turns the default off.
 fn drop_empty_values(command: Command, line: &mut Vec<OsString>) -> Command {
     command.mut_args(|flag| {
-        let Some(long) = flag.get_long().filter(|_| is_of_a_driver(&flag)) else { return flag };
+        if !is_of_a_driver(&flag) {
+            return flag;
+        }
+        let Some(long) = flag.get_long() else { return flag };
         let long = format!("--{long}");
         let length = line.len();
         if flag.get_action().takes_values() && flag.get_default_values().is_empty() {

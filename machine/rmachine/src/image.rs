@@ -422,7 +422,8 @@ fn supplied(program: Option<&Path>, directory: &str) -> Option<PathBuf> {
     };
     let target = dir.ancestors().skip(1).take(2).filter(is_target).last();
     // A package has `bin/rmachine` and `lib/rmachine/`.
-    let package = dir.parent().filter(|_| dir.ends_with("bin")).map(|prefix| prefix.join("lib/rmachine"));
+    let package =
+        if dir.ends_with("bin") { dir.parent().map(|prefix| prefix.join("lib/rmachine")) } else { None };
     let release = Path::new("image").join(directory);
     let candidates =
         [Some(dir), package.as_deref(), target].into_iter().flatten().map(|dir| dir.join(&release));

@@ -38,7 +38,7 @@ pub(crate) fn report(mut error: clap::Error, command: &mut clap::Command) -> Exi
         // docker-machine prints its help before these, and nothing but these for the others.
         (ErrorKind::MissingRequiredArgument, Some(sentence)) => {
             // That of `create` has the flags of the selected driver.
-            let create = command.find_subcommand_mut("create").filter(|_| sentence == NO_NAME);
+            let create = if sentence == NO_NAME { command.find_subcommand_mut("create") } else { None };
             let help = create.map_or_else(|| usage(error), |create| create.render_help().to_string());
             eprintln!("{}\n\n{sentence}", help.trim_end());
             ExitCode::FAILURE

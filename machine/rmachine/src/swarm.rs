@@ -7,7 +7,7 @@ use machine_cluster::authority::reach_manager;
 use machine_cluster::{cluster, discovery, kv};
 use machine_control::context::Context;
 use machine_control::engine;
-use machine_control::failure::Failure;
+use machine_control::failure::{Failure, FailureKind};
 use machine_control::machine::Machine;
 use machine_control::tasks::runtime;
 use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT};
@@ -29,7 +29,10 @@ pub(crate) fn url(context: &Context, machine: &Machine) -> Option<String> {
         return Some(format!("tcp://{}", cluster::endpoint(machine, FLEET_PORT)?));
     }
     let options = &machine.record.host_options.swarm_options;
-    let engine = machine.driver.engine_url().filter(|_| options.master)?;
+    if !options.master {
+        return None;
+    }
+    let engine = machine.driver.engine_url()?;
     Some(format!("{}:{}", engine.rsplit_once(':')?.0, options.host.rsplit(':').next()?))
 }
 
@@ -62,7 +65,7 @@ pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Fail
     let answer =
         ping().or_else(|failure| reach_manager(context, &cluster.name).map_or(Err(failure), |_| ping()));
     answer.map_err(|failure| {
-        let hint = if failure.message.ends_with("404") {
+        let hint = if failure.kind() == FailureKind::HttpStatus(404) {
             format!("`{name}` runs an earlier release: `rmachine upgrade` the machines of the cluster")
         } else {
             format!("name another manager, or see `rmachine status --cluster {}`", cluster.name)
@@ -142,7 +145,10 @@ fn settings(options: &SwarmOptions) -> Result<Vec<(&str, &str)>, Failure> {
 /// Applies the flags of a machine that has just joined its cluster.
 pub(crate) fn apply_flags(context: &Context, machine: &Machine) -> Result<(), Failure> {
     let (name, options) = (&machine.record.name, &machine.record.host_options.swarm_options);
-    let Some(cluster) = cluster_of(context, machine).filter(|_| options.is_swarm) else { return Ok(()) };
+    if !options.is_swarm {
+        return Ok(());
+    }
+    let Some(cluster) = cluster_of(context, machine) else { return Ok(()) };
     if discovery::is_served(context, &options.discovery) {
         let entry = match options.address.as_str() {
             "" => format!("{}:{ENGINE_PORT}", cluster.members[name].address),

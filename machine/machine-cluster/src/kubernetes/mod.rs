@@ -69,12 +69,8 @@ fn update(context: &Context, cluster: &MachineName, change: &dyn Fn(&mut Record)
 
 /// The cluster whose Kubernetes a machine runs.
 pub fn cluster_of(machine: &Machine) -> Option<&MachineName> {
-    machine
-        .record
-        .host_options
-        .cluster
-        .as_ref()
-        .filter(|_| machine.place.dir.join(files::KUBERNETES).exists())
+    let cluster = machine.record.host_options.cluster.as_ref()?;
+    if machine.place.dir.join(files::KUBERNETES).exists() { Some(cluster) } else { None }
 }
 
 /// The finished machines that have a member of the cluster's kv, and thus Kubernetes' control plane.

@@ -51,7 +51,9 @@ pub fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<
         match manager(&machine) {
             Ok(manager) => {
                 let member = routed.as_ref().and_then(|stored| stored.members.get(&machine.record.name));
-                if let Some(member) = member.filter(|_| current.is_none()) {
+                if current.is_none()
+                    && let Some(member) = member
+                {
                     node_address(context, &machine, Some(PeerAddress::Fixed(member.address)))?;
                 }
                 managers.push(manager);
@@ -78,7 +80,7 @@ pub(crate) fn node_address(
 ) -> Result<Ipv4Addr, Failure> {
     let own = setup::addresses(&manager(machine)?, context.cancel())?;
     let first = chosen.unwrap_or_default().of(machine)?;
-    let private = PeerAddress::Private.of(machine).ok().filter(|_| chosen.is_none());
+    let private = if chosen.is_none() { PeerAddress::Private.of(machine).ok() } else { None };
     [first].into_iter().chain(private).find(|address| own.contains(address)).ok_or_else(|| {
         let name = &machine.record.name;
         Failure::new(format!("Kubernetes cannot use {first} for `{name}`: no interface of the machine has that address"))
@@ -94,9 +96,10 @@ pub fn check_machine(context: &Context, machine: &Machine, hint: &str) -> Result
         setup::check_resources(name.as_str(), next, hint)?;
     }
     // A machine with a boot disk may have updated itself.
-    let Some(id) = machine.driver.image().filter(|_| !machine.record.driver["Boot"].is_string()) else {
+    if machine.record.driver["Boot"].is_string() {
         return Ok(());
-    };
+    }
+    let Some(id) = machine.driver.image() else { return Ok(()) };
     if Image::find(&context.store, &id)?.manifest.features.iter().any(|it| it == IMAGE_FEATURE) {
         return Ok(());
     }

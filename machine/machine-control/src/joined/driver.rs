@@ -19,7 +19,7 @@ use crate::failure::{Failure, chain};
 use crate::machine::Machine;
 use crate::{ssh, tasks};
 
-pub(crate) const KINDS: [&dyn DriverKind; 2] = [&Kind(PXE), &Kind(JOINED)];
+pub(crate) const KINDS: [&dyn DriverKind; 2] = [&Kind { name: PXE }, &Kind { name: JOINED }];
 
 /// In a machine's directory, once its engine has answered: what `uname -m` prints there.
 const ARCHITECTURE: &str = "architecture";
@@ -30,12 +30,14 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const FIREWALL_DELAY: Duration = Duration::from_secs(1);
 const BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
 
-struct Kind(&'static str);
+struct Kind {
+    name: &'static str,
+}
 
 impl DriverKind for Kind {
     fn info(&self) -> DriverInfo {
         DriverInfo {
-            name: self.0,
+            name: self.name,
             summary: "a machine that joined a cluster by itself",
             scope: Scope::Daemons,
             sizing: Sizing::Other("leave it out: such a machine exists already"),
@@ -47,14 +49,14 @@ impl DriverKind for Kind {
     }
 
     fn configure(&self, _request: &CreateRequest<'_>) -> Result<Box<dyn Driver>, DriverError> {
-        Err(creates_nothing(self.0))
+        Err(creates_nothing(self.name))
     }
 
     fn load(&self, place: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {
         let member = serde_json::from_value(data)
             .map_err(|error| DriverError::failed("config.json does not describe a member").source(error))?;
         let link = Link { store: place.store.clone(), member };
-        Ok(Box::new(Joined { name: self.0, place: place.clone(), link }))
+        Ok(Box::new(Joined { name: self.name, place: place.clone(), link }))
     }
 }
 

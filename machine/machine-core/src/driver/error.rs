@@ -63,7 +63,7 @@ impl DriverError {
     }
 
     /// The change must be made at the provider.
-    pub(super) fn elsewhere(driver: &str, what: &str) -> Self {
+    pub(super) fn missing_feature(driver: &str, what: &str) -> Self {
         Self::unsupported(driver, what)
             .hint("do it where the machine was created, at its provider or on the host itself; rmachine continues to use it")
     }

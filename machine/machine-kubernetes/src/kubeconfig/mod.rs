@@ -303,7 +303,9 @@ fn change(file: &Path, edit: &dyn Fn(&mut Node)) -> Result<()> {
 }
 
 /// `FILE.lock` exists while a program changes the file.
-struct Lock(PathBuf);
+struct Lock {
+    path: PathBuf,
+}
 
 impl Lock {
     fn take(file: &Path) -> Result<Self> {
@@ -312,7 +314,7 @@ impl Lock {
         let path = PathBuf::from(path);
         loop {
             match File::create_new(&path) {
-                Ok(_) => return Ok(Self(path)),
+                Ok(_) => return Ok(Self { path }),
                 Err(error) if error.kind() != ErrorKind::AlreadyExists => {
                     return Err(could_not("create", &path)(error));
                 }
@@ -332,6 +334,6 @@ impl Lock {
 impl Drop for Lock {
     fn drop(&mut self) {
         // The next program says which file is in its way.
-        let _ = fs::remove_file(&self.0);
+        let _ = fs::remove_file(&self.path);
     }
 }

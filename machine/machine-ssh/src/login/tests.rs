@@ -12,7 +12,9 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::{Session, Target};
 
-struct Server(PublicKey);
+struct Server {
+    authorized_key: PublicKey,
+}
 
 impl Handler for Server {
     type Error = russh::Error;
@@ -23,7 +25,7 @@ impl Handler for Server {
         offer: VerifiedPublicKey<'_>,
     ) -> Result<Auth, russh::Error> {
         let is_sha1 = *offer.algorithm == (Algorithm::Rsa { hash: None });
-        let is_known = offer.public_key.key_data() == self.0.key_data();
+        let is_known = offer.public_key.key_data() == self.authorized_key.key_data();
         Ok(if is_known && !is_sha1 && user != "root" { Auth::Accept } else { Auth::reject() })
     }
 
@@ -63,7 +65,7 @@ async fn serve(public: PublicKey) -> SocketAddr {
     });
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (config, handler) = (Arc::clone(&config), Server(public.clone()));
+            let (config, handler) = (Arc::clone(&config), Server { authorized_key: public.clone() });
             tokio::spawn(async move {
                 if let Ok(session) = russh::server::run_stream(config, stream, handler).await {
                     let _ = session.await;
@@ -135,18 +137,20 @@ async fn every_kind_of_private_key_logs_in() {
     assert!(matches!(error, SshError::Denied { .. }), "{error}");
 }
 
-struct Agent(Child);
+struct Agent {
+    process: Child,
+}
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }
 
 fn agent(socket: &Path) -> Agent {
     let child = Command::new("ssh-agent").arg("-D").arg("-a").arg(socket).stdout(Stdio::null()).spawn();
-    let agent = Agent(child.expect("ssh-agent runs"));
+    let agent = Agent { process: child.expect("ssh-agent runs") };
     let start = Instant::now();
     while std::os::unix::net::UnixStream::connect(socket).is_err() {
         assert!(start.elapsed() < Duration::from_secs(10), "ssh-agent does not listen");

@@ -69,14 +69,16 @@ pub(super) struct Answer {
 
 /// Connections to an engine.
 #[derive(Clone, Debug)]
-pub(super) struct Engine(Client);
+pub(super) struct Engine {
+    client: Client,
+}
 
 impl Engine {
     fn new(url: &str, keys: &Path) -> Result<Self, Failure> {
         let tls = Tls::from_rustls(Arc::new(client_config(keys)?));
         let remote =
             Remote::at(url.replacen("tcp://", "https://", 1), Some(tls), None, KEPT_CONNECTIONS, LIMIT);
-        Ok(Self(Client::new(remote, LIMIT, usize::MAX)))
+        Ok(Self { client: Client::new(remote, LIMIT, usize::MAX) })
     }
 
     /// What running containers and swarm services publish.
@@ -100,11 +102,11 @@ impl Engine {
     pub(super) async fn answer(&self, answers: &[Answer]) -> Result<(), Error> {
         let mut request = Request::post("/_node/workstation/answers");
         request.set_json(serde_json::to_vec(answers)?);
-        self.0.call(&request).await.map(drop)
+        self.client.call(&request).await.map(drop)
     }
 
     async fn json(&self, request: Request) -> Result<Value, Error> {
-        Ok(serde_json::from_slice(&self.0.call(&request).await?).unwrap_or_default())
+        Ok(serde_json::from_slice(&self.client.call(&request).await?).unwrap_or_default())
     }
 }
 
@@ -136,7 +138,7 @@ async fn listen(url: &str, keys: &Path, changes: &Sender<Change>) -> bool {
         }
     };
     let request = Request::get("/events").with_filters(EVENTS);
-    let Ok(body) = engine.0.stream(&request).await else { return false };
+    let Ok(body) = engine.client.stream(&request).await else { return false };
     let events = Messages::new(body, MAX_EVENT);
     if changes.send(Change::Connected(engine.clone())).await.is_err() {
         return true;
@@ -149,7 +151,7 @@ async fn listen(url: &str, keys: &Path, changes: &Sender<Change>) -> bool {
 }
 
 async fn pass_status(engine: &Engine, changes: &Sender<Change>) {
-    let mut messages = match engine.0.stream(&Request::post("/_node/workstation")).await {
+    let mut messages = match engine.client.stream(&Request::post("/_node/workstation")).await {
         Ok(body) => Messages::new(body, MAX_STATUS),
         // An engine of an earlier release.
         Err(Error::Status(..)) => return std::future::pending().await,

@@ -45,6 +45,9 @@ use crate::autostart;
 /// Ports of a machine that rmachine itself goes through.
 pub const OWN: [u16; 4] = [SSH_PORT, ENGINE_PORT, KV_PORT, FLEET_PORT];
 
+/// The start of the note on a port that needs root. Companions of earlier releases report that cause only by this text.
+pub const NEEDS_ROOT: &str = "only root may open port";
+
 const SOCKET: &str = "ports.sock";
 /// From the start of a companion until it answers.
 const START_LIMIT: Duration = Duration::from_secs(5);

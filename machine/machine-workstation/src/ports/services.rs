@@ -31,8 +31,11 @@ pub(super) async fn follow(
     ports: Sender<Bindings>,
 ) {
     loop {
-        let current = server.borrow_and_update().clone().filter(|_| is_wanted);
+        let current = server.borrow_and_update().clone();
         let following = async {
+            if !is_wanted {
+                return std::future::pending().await;
+            }
             let Some(ApiServer { cluster, address }) = current else { return std::future::pending().await };
             machine_kubernetes::ports::follow(&Directory::of(&cluster), address, &ports).await;
         };

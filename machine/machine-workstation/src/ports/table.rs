@@ -12,7 +12,7 @@ use machine_driver::{PortTable, RunningMachine};
 
 use super::front::{BACKEND, Front, LOCALHOST, probe};
 use super::tunnel::Login;
-use super::{ContainerPort, OWN, here, is_moved};
+use super::{ContainerPort, NEEDS_ROOT, OWN, here, is_moved};
 
 pub(super) const CLOSED: &str = "closed by `rmachine port rm` until the container starts again";
 
@@ -111,8 +111,9 @@ impl Table {
                 Way::Users(forward) => recorded.contains(forward),
                 Way::Closed => false,
             };
-            if let Some(container) =
-                wanted.get(&binding).filter(|_| works && !self.closed.contains(&binding.0))
+            if works
+                && !self.closed.contains(&binding.0)
+                && let Some(container) = wanted.get(&binding)
             {
                 self.published.insert(binding, Opened { container: container.clone(), ..opened });
             } else {
@@ -326,7 +327,7 @@ fn added_by_user(recorded: &[Forward]) -> Vec<Forward> {
 /// Why a port does not have its own number here, from the error of binding it now.
 fn why_not(port: u16, error: Option<io::Error>) -> String {
     match error.map(|error| error.kind()) {
-        Some(ErrorKind::PermissionDenied) => format!("only root may open port {port} here"),
+        Some(ErrorKind::PermissionDenied) => format!("{NEEDS_ROOT} {port} here"),
         Some(_) => format!("another program has port {port} here"),
         None => format!("another program had port {port} here"),
     }

@@ -6,6 +6,9 @@ use super::server::Server;
 use super::shares::Prepared;
 use super::{published, warnings};
 
+/// A part of dockerd's error for too many CPUs. The Docker API identifies this error only by its text.
+const TOO_MANY_CPUS: &str = "CPUs available";
+
 #[derive(Default)]
 pub(super) struct Advice {
     /// For a container that was created. Clients print them.
@@ -24,7 +27,7 @@ impl Advice {
         let devices = warnings::of_devices(&request["HostConfig"]);
         Self {
             warnings: [published::warnings(server, &request), prepared.warnings, devices].concat(),
-            hint: (cpus > 1).then_some(("CPUs available", more)),
+            hint: (cpus > 1).then_some((TOO_MANY_CPUS, more)),
         }
     }
 

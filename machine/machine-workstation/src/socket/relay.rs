@@ -100,7 +100,9 @@ async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request)
         repeat = None;
         server.pool.connect().await.map_err(unavailable)?
     };
-    if let Some(call) = call.filter(|_| server.shares.are_possible()) {
+    if let Some(call) = call
+        && server.shares.are_possible()
+    {
         let prepared = share_binds(server, client, &mut request, call.clone()).await?;
         let unanswered = |error: io::Error| {
             server.pool.reset();

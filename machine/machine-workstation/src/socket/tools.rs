@@ -62,11 +62,11 @@ fn properties(path: &Path, socket: Option<&Path>) -> Result<(), Failure> {
     } else if text != before {
         user_file::write(path, text.as_bytes())?;
     }
-    match users_host.filter(|_| socket.is_some()) {
-        Some(host) => {
+    match users_host {
+        Some(host) if socket.is_some() => {
             Err(Failure::new(format!("testcontainers keeps using {host}, which {} names", path.display())))
         }
-        None => Ok(()),
+        _ => Ok(()),
     }
 }
 

@@ -44,8 +44,12 @@ pub(crate) fn run(context: &Context, args: &Dashboard) -> Result<ExitCode, Failu
     let mut inventory = Inventory::new(context, args.cluster.clone(), runtime.handle().clone());
     let (changes, topology) = watch::channel(inventory.read()?);
     let port = args.port.unwrap_or(0);
-    let bind =
-        Loopback::bind_on(Some(Arc::new(Machines(context.uninterrupted()))), port, topology, args.write);
+    let bind = Loopback::bind_on(
+        Some(Arc::new(Machines { context: context.uninterrupted() })),
+        port,
+        topology,
+        args.write,
+    );
     let server = runtime.block_on(bind).map_err(|error| {
         Failure::because(format!("could not listen on 127.0.0.1:{port}"), &error)
             .hint("choose another `--port`, or leave it out for a free one")

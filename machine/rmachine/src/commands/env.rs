@@ -248,17 +248,17 @@ impl Shell {
     }
 
     fn usage(self, command_line: &str) -> String {
-        let told = |comment: &str, how: String| {
+        let usage_hint = |comment: &str, how: String| {
             format!("{comment} Run this command to configure your shell: \n{comment} {how}\n")
         };
         match self {
-            Self::Sh => told("#", format!("eval $({command_line})")),
-            Self::Fish => told("#", format!("eval ({command_line})")),
-            Self::Cmd => told("REM", format!("\t@FOR /f \"tokens=*\" %i IN ('{command_line}') DO @%i")),
-            Self::Power => told("#", format!("& {command_line} | Invoke-Expression")),
+            Self::Sh => usage_hint("#", format!("eval $({command_line})")),
+            Self::Fish => usage_hint("#", format!("eval ({command_line})")),
+            Self::Cmd => usage_hint("REM", format!("\t@FOR /f \"tokens=*\" %i IN ('{command_line}') DO @%i")),
+            Self::Power => usage_hint("#", format!("& {command_line} | Invoke-Expression")),
             // Its eval joins all lines into one: a `#` would hide what follows.
-            Self::Tcsh => told(":", format!("eval `{command_line}`")),
-            Self::Emacs => told(
+            Self::Tcsh => usage_hint(":", format!("eval `{command_line}`")),
+            Self::Emacs => usage_hint(
                 ";;",
                 format!(
                     "(with-temp-buffer (shell-command \"{command_line}\" (current-buffer)) (eval-buffer))"

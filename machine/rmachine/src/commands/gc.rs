@@ -39,7 +39,9 @@ pub(crate) struct Gc {
 
 pub(crate) fn run(context: &Context, args: &Gc) -> Result<ExitCode, Failure> {
     let failures = match &args.driver {
-        Some(name) => search(context, args, drivers::find(name)?.inventory(&args.driver_flags.0)?.as_ref())?,
+        Some(name) => {
+            search(context, args, drivers::find(name)?.inventory(&args.driver_flags.matches)?.as_ref())?
+        }
         None => retry_removals(context, args)?,
     };
     Failure::join(failures).map_or(Ok(ExitCode::SUCCESS), Err)

@@ -109,7 +109,9 @@ fn open_beside_containers(
     if let Some(inner) = same.filter(|it| it.inner) {
         return open_inner(context, machine, inner, &wanted);
     }
-    if let Some(same) = same.filter(|_| wanted.host_port == 0) {
+    if wanted.host_port == 0
+        && let Some(same) = same
+    {
         wanted.host_port = same.forward.host_port;
     }
     let in_the_way =

@@ -108,17 +108,18 @@ async fn relay(
     let directory = TempDir::new()?;
     let session = connect(from).await?;
     let files = session.files().await.map_err(failed)?;
-    let downloaded = match files.download(source, &directory.0, recursive).await {
+    let downloaded = match files.download(source, &directory.path, recursive).await {
         Err(error) if !matches!(error, CopyError::Skipped(_)) => return Err(failed(error)),
         other => other.map_err(failed),
     };
     session.close().await;
     let session = connect(to).await?;
     let files = session.files().await.map_err(failed)?;
-    let read =
-        |error: std::io::Error| Failure::because(format!("could not read {}", directory.0.display()), &error);
+    let read = |error: std::io::Error| {
+        Failure::because(format!("could not read {}", directory.path.display()), &error)
+    };
     let entries =
-        std::fs::read_dir(&directory.0).map_err(read)?.collect::<Result<Vec<_>, _>>().map_err(read)?;
+        std::fs::read_dir(&directory.path).map_err(read)?.collect::<Result<Vec<_>, _>>().map_err(read)?;
     if entries.len() > 1 && !files.is_directory(target).await {
         return Err(Failure::new(format!(
             "{} files fit `{source}`, and `{target}` is not a directory",
@@ -133,7 +134,9 @@ async fn relay(
 }
 
 /// A directory that only we can read, gone with this value.
-struct TempDir(PathBuf);
+struct TempDir {
+    path: PathBuf,
+}
 
 impl TempDir {
     fn new() -> Result<Self, Failure> {
@@ -143,13 +146,13 @@ impl TempDir {
             .mode(0o700)
             .create(&path)
             .map_err(|error| Failure::because(format!("could not make {}", path.display()), &error))?;
-        Ok(Self(path))
+        Ok(Self { path })
     }
 }
 
 impl Drop for TempDir {
     fn drop(&mut self) {
-        let path: &Path = &self.0;
+        let path: &Path = &self.path;
         if let Err(error) = std::fs::remove_dir_all(path) {
             tracing::warn!(path = %path.display(), %error, "a temporary directory stays");
         }

@@ -160,7 +160,9 @@ fn terminal_size() -> (u32, u32) {
 }
 
 /// The terminal passes every key on while this lives.
-pub(crate) struct RawTerminal(Termios);
+pub(crate) struct RawTerminal {
+    saved: Termios,
+}
 
 impl RawTerminal {
     pub(crate) fn enter() -> nix::Result<Self> {
@@ -169,14 +171,14 @@ impl RawTerminal {
         let mut raw = saved.clone();
         cfmakeraw(&mut raw);
         tcsetattr(&stdin, SetArg::TCSANOW, &raw)?;
-        Ok(Self(saved))
+        Ok(Self { saved })
     }
 }
 
 impl Drop for RawTerminal {
     fn drop(&mut self) {
         // The terminal may be gone; then there is nothing to restore.
-        let _ = tcsetattr(std::io::stdin(), SetArg::TCSANOW, &self.0);
+        let _ = tcsetattr(std::io::stdin(), SetArg::TCSANOW, &self.saved);
     }
 }
 

@@ -106,8 +106,10 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
 fn kernel_of(machine: &Machine, state: State) -> Option<Kernel> {
     if state == State::Running {
         Kernel::of(health::engine_info(machine)["OSVersion"].as_str()?)
+    } else if machine.record.driver["Boot"].is_string() {
+        None
     } else {
-        Kernel::of(&machine.driver.image().filter(|_| !machine.record.driver["Boot"].is_string())?)
+        Kernel::of(&machine.driver.image()?)
     }
 }
 
@@ -211,7 +213,7 @@ pub(super) fn look(context: &Context, name: &MachineName) -> Result<Value, Failu
         } else if !in_fleet && !fleet.is_null() {
             problems.push(format!("the fleet does not see `{machine}`"));
         }
-        let errors = status.iter().flat_map(|status| &status.errors).filter(|it| !it.contains("no leader"));
+        let errors = status.iter().flat_map(|status| status.own_errors());
         problems.extend(errors.map(|error| format!("the kv of `{machine}` reports: {}", error.trim())));
         let release = updates.release(&id, own);
         let kernel = release.as_deref().and_then(Kernel::of);

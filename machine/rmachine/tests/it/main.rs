@@ -19,7 +19,9 @@ use engine::Engine;
 
 const SILENT: &str = "tcp://127.0.0.1:1";
 
-struct Workstation(tempfile::TempDir);
+struct Workstation {
+    dir: tempfile::TempDir,
+}
 
 struct RunOutput {
     code: i32,
@@ -29,7 +31,7 @@ struct RunOutput {
 
 impl Workstation {
     fn new() -> Self {
-        Self(tempfile::tempdir().expect("a directory"))
+        Self { dir: tempfile::tempdir().expect("a directory") }
     }
 
     /// One whose programs start without root's capabilities, which would hide permission errors. They keep the uid, so
@@ -43,7 +45,7 @@ impl Workstation {
     }
 
     fn store(&self) -> &Path {
-        self.0.path()
+        self.dir.path()
     }
 
     fn command(&self, words: &[&str]) -> Command {

@@ -60,7 +60,7 @@ fn creation(
     let create = Create::of_group(&run.input.file, group, names)?;
     let erases_disk = group.settings.iter().any(|it| it.flag.ends_with("-erase") && it.values == ["true"]);
     let may_destroy =
-        erases_disk || create.may_erase_server(kind) || kind.takes_from_owner(&create.driver_flags.0);
+        erases_disk || create.may_erase_server(kind) || kind.takes_from_owner(&create.driver_flags.matches);
     if may_destroy && !run.args.prune {
         return Err(Failure::new(format!(
             "creating `{}` may erase or take over a server that exists",

@@ -190,12 +190,12 @@ impl Create {
     /// first machine.
     pub(crate) fn cluster_name(&self) -> Option<MachineName> {
         let swarm = || {
-            let url = self.swarm.swarm_discovery.as_deref().filter(|_| self.is_swarm())?;
+            let url = self.swarm_discovery()?;
             let id: String =
                 url.rsplit('/').next()?.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
             format!("swarm-{id}").trim_end_matches('-').parse().ok()
         };
-        let first = || self.names.first().filter(|_| self.kubernetes)?.parse().ok();
+        let first = || if self.kubernetes { self.names.first()?.parse().ok() } else { None };
         self.cluster.clone().or_else(swarm).or_else(first)
     }
 
@@ -211,7 +211,7 @@ impl Create {
 
     /// Classic Swarm's discovery URL, where machines of a swarm are listed.
     pub(crate) fn swarm_discovery(&self) -> Option<&str> {
-        self.swarm.swarm_discovery.as_deref().filter(|_| self.is_swarm())
+        if self.is_swarm() { self.swarm.swarm_discovery.as_deref() } else { None }
     }
 
     fn is_swarm(&self) -> bool {

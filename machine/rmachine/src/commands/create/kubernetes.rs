@@ -28,7 +28,8 @@ pub(super) fn request(
     args: &Create,
     names: &[MachineName],
 ) -> Result<Option<Request>, Failure> {
-    let Some(name) = args.cluster_name().filter(|_| args.kubernetes) else {
+    let name = if args.kubernetes { args.cluster_name() } else { None };
+    let Some(name) = name else {
         if args.kubernetes_flags.is_empty() {
             return Ok(None);
         }
@@ -76,7 +77,7 @@ pub(super) fn size(
     if kind.info().sizing != Sizing::CommonFlags || !is_wanted(context, args)? {
         return Ok(size);
     }
-    let flags = &args.driver_flags.0;
+    let flags = &args.driver_flags.matches;
     let is_given =
         |id: &str| flags.value_source(id).is_some_and(|source| source != ValueSource::DefaultValue);
     // Drivers have flags of their own for the same, such as `--qemu-memory`.

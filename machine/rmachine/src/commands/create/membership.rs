@@ -30,7 +30,7 @@ pub(super) fn is_new(context: &Context, args: &Create) -> Result<bool, Failure> 
 
 /// The cluster that a machine joins once it runs, because only then its address is known.
 pub(super) fn to_join_after_boot(args: &Create, machine: &Machine) -> Option<MachineName> {
-    to_join(args, machine).filter(|_| machine.switch().is_none())
+    if machine.switch().is_none() { to_join(args, machine) } else { None }
 }
 
 /// The address with which such a machine joins, if `--discovery` admits it.
@@ -57,7 +57,11 @@ pub(super) fn announce(context: &Context, args: &Create, cluster: &MachineName) 
 
 /// For an engine that is not ours, docker-machine's swarm flags are only recorded.
 fn to_join(args: &Create, machine: &Machine) -> Option<MachineName> {
-    args.cluster_name().filter(|_| args.cluster.is_some() || !machine.driver.has_own_engine())
+    let name = args.cluster_name()?;
+    if args.cluster.is_none() && machine.driver.has_own_engine() {
+        return None;
+    }
+    Some(name)
 }
 
 /// Rejects a machine that the other members of its cluster could not reach.

@@ -151,7 +151,7 @@ pub(super) fn request<'a>(
     let ThisWorkstation { context, args } = workstation;
     Ok(CreateRequest {
         machine: place,
-        flags: &args.driver_flags.0,
+        flags: &args.driver_flags.matches,
         index: args.group().iter().position(|other| other == place.name.as_str()).unwrap_or_default(),
         count: args.group().len(),
         size: super::kubernetes::size(context, kind, args, &place.name)?,

@@ -146,7 +146,7 @@ impl Request for Takeover<'_> {
         let brief = Session { ready_limit: EXISTING_HOST_TIMEOUT, ..*session };
         let shell = wait_for_login(&brief, self.address, &self.user)?;
         shell.check_root()?;
-        if !self.machine.kind.takes_from_owner(&self.args.driver_flags.0) {
+        if !self.machine.kind.takes_from_owner(&self.args.driver_flags.matches) {
             check_unclaimed(&shell, session)?;
         }
         Ok(shell)

@@ -83,7 +83,7 @@ fn relevant_lines(log: &str, unit: &str) -> Vec<String> {
 
 /// The unit in a hint such as "look at `journalctl -u docker.service` on the machine".
 fn unit_to_look_at(hint: &str) -> Option<&str> {
-    let unit = hint.split_once("journalctl -u ")?.1.split(['`', ' ']).next()?;
+    let unit = hint.split_once(hostos_api::UNIT_LOG_COMMAND)?.1.split(['`', ' ']).next()?;
     let allowed = |c: char| c.is_ascii_alphanumeric() || "@._-".contains(c);
     (!unit.is_empty() && unit.chars().all(allowed)).then_some(unit)
 }

@@ -18,7 +18,8 @@ pub(super) fn check(context: &Context, args: &Create, names: &[MachineName]) -> 
             .hint(hint.to_owned())
             .code(Failure::MISUSED))
     };
-    let Some(name) = args.cluster_name().filter(|_| args.cluster.is_some() || args.kubernetes) else {
+    let name = if args.cluster.is_some() || args.kubernetes { args.cluster_name() } else { None };
+    let Some(name) = name else {
         return refuse("needs a cluster", "add `--cluster NAME`");
     };
     if managers > names.len() {

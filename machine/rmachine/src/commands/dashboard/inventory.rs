@@ -78,7 +78,7 @@ impl<'a> Inventory<'a> {
             Some(name) => vec![cluster::load(self.context, name)?],
             None => cluster::all(self.context)?,
         };
-        let shown = clusters.first().filter(|_| clusters.len() == 1);
+        let shown = if clusters.len() == 1 { clusters.first() } else { None };
         self.refresh_entries(shown.map(|it| it.name.clone()))?;
         let entries = self.entries.values().filter(|entry| self.only.is_none() || entry.machine.is_member);
         let machines = entries.map(|entry| (entry.id.clone(), Arc::clone(&entry.machine))).collect();

@@ -11,11 +11,13 @@ use machine_control::machine::Machine;
 use machine_core::driver::Protocol;
 use machine_workstation::ports;
 
-pub(super) struct Machines(pub(super) Context);
+pub(super) struct Machines {
+    pub(super) context: Context,
+}
 
 impl Machines {
     fn access(&self, name: &str) -> Option<PortAccess> {
-        let machine = Machine::load(&self.0, &name.parse().ok()?).ok()?;
+        let machine = Machine::load(&self.context, &name.parse().ok()?).ok()?;
         if machine.kind.hypervisor().is_none() {
             let url: http::Uri = machine.driver.engine_url()?.parse().ok()?;
             return Some(PortAccess::Direct(url.host()?.to_owned()));
@@ -35,8 +37,8 @@ impl Workstation for Machines {
 
     fn kubernetes(&self, cluster: &str) -> Vec<KubernetesProblem> {
         let Ok(name) = cluster.parse() else { return Vec::new() };
-        let Ok(Some(record)) = kubernetes::installed(&self.0, &name) else { return Vec::new() };
-        match kubernetes::status::observe(&self.0, &name, record.settings.network) {
+        let Ok(Some(record)) = kubernetes::installed(&self.context, &name) else { return Vec::new() };
+        match kubernetes::status::observe(&self.context, &name, record.settings.network) {
             Ok(health) => Vec::from_iter(health.findings.into_iter().map(|it| {
                 let status = Status::new(Health::Failed, it.state).because(it.reason);
                 KubernetesProblem { namespace: it.namespace, name: it.name, node: it.node, status }
@@ -53,7 +55,7 @@ impl Workstation for Machines {
     fn power(&self, machine: &str, action: PowerAction) -> Result<(), String> {
         let output = std::env::current_exe().and_then(|program| {
             let mut command = Command::new(program);
-            command.arg("-s").arg(self.0.store.root()).args([action.verb(), machine]);
+            command.arg("-s").arg(self.context.store.root()).args([action.verb(), machine]);
             command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).output()
         });
         let output = output.map_err(|error| format!("rmachine does not run: {error}"))?;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use hostos_api::Arch;
 use ipnet::Ipv4Net;
-use machine_control::failure::Failure;
+use machine_control::failure::{Failure, FailureKind};
 use machine_control::machine::Machine;
 use machine_control::{diagnosis, engine, tasks};
 use machine_store::Store;
@@ -29,8 +29,6 @@ const KVM: &str = "/dev/kvm";
 const STEP_LIMIT: Duration = Duration::from_secs(5);
 /// For everything, including a file system that hangs.
 const LIMIT: Duration = Duration::from_secs(8);
-/// The error of whatever has missed its deadline.
-pub(super) const TIMED_OUT: &str = "no answer in time";
 
 pub(super) struct Facts {
     pub(super) distribution: Distribution,
@@ -50,8 +48,8 @@ pub(super) struct Facts {
     pub(super) first_port: u16,
     pub(super) now: OffsetDateTime,
     pub(super) store: PathBuf,
-    pub(super) stored: Result<Stored, String>,
-    pub(super) machines: Vec<(MachineName, Result<MachineFacts, String>)>,
+    pub(super) stored: Result<Stored, ProbeError>,
+    pub(super) machines: Vec<(MachineName, Result<MachineFacts, ProbeError>)>,
 }
 
 /// The outcome of running a program.
@@ -68,6 +66,24 @@ pub(super) enum Kvm {
     Missing,
     Denied,
     Unusable(String),
+    TimedOut,
+}
+
+/// Why the store, a machine or an engine could not be examined.
+pub(super) enum ProbeError {
+    TimedOut,
+    /// One side of the TLS connection to an engine rejected the other's certificate.
+    Certificate(String),
+    Failed(String),
+}
+
+impl From<Failure> for ProbeError {
+    fn from(failure: Failure) -> Self {
+        match failure.kind() {
+            FailureKind::Certificate | FailureKind::UnknownIssuer => Self::Certificate(failure.message),
+            _ => Self::Failed(failure.message),
+        }
+    }
 }
 
 pub(super) struct Stored {
@@ -87,9 +103,9 @@ pub(super) struct MachineFacts {
     /// The `DOCKER_HOST` values that mean it.
     pub(super) urls: Vec<String>,
     /// With its remedy.
-    pub(super) problem: Option<String>,
+    pub(super) problem: Option<(String, String)>,
     /// Seconds that its clock is ahead of ours, or why its engine does not answer. `None` unless it runs.
-    pub(super) engine: Option<Result<i64, String>>,
+    pub(super) engine: Option<Result<i64, ProbeError>>,
     pub(super) serves_socket: bool,
     pub(super) port_warnings: Vec<String>,
     /// Cause and remedy.
@@ -111,17 +127,16 @@ pub(super) fn gather(store: &Store) -> Facts {
     let (buildx, compose) = (ask("docker", &["buildx", "version"]), ask("docker", &["compose", "version"]));
     let context = ask("docker", &["context", "inspect", "--format", "{{.Name}} {{.Endpoints.docker.Host}}"]);
     let kvm = spawn(deadline, kvm);
-    let timed_out = || TIMED_OUT.to_owned();
     let is_docker_a_snap = spawn(deadline, is_docker_a_snap);
     let own = store.clone();
-    let stored = spawn(deadline, move || stored(&own))().unwrap_or_else(|| Err(timed_out()));
+    let stored = spawn(deadline, move || stored(&own))().unwrap_or(Err(ProbeError::TimedOut));
     let examine = |name: &MachineName| {
         let (store, own) = (store.clone(), name.clone());
-        (name.clone(), spawn(deadline, move || machine(&store, &own).map_err(|failure| failure.message)))
+        (name.clone(), spawn(deadline, move || machine(&store, &own).map_err(ProbeError::from)))
     };
     let machines: Vec<_> = stored.iter().flat_map(|it| &it.names).map(examine).collect();
     let machines: Vec<_> =
-        machines.into_iter().map(|(name, it)| (name, it().unwrap_or_else(|| Err(timed_out())))).collect();
+        machines.into_iter().map(|(name, it)| (name, it().unwrap_or(Err(ProbeError::TimedOut)))).collect();
     let is_used =
         |arch: Arch| machines.iter().flat_map(|(_, it)| it).any(|it| it.is_local && it.arch == arch);
     foreign_qemus.retain(|(arch, _)| is_used(*arch));
@@ -131,7 +146,7 @@ pub(super) fn gather(store: &Store) -> Facts {
         routes: settings::network::routes(),
         qemu: qemu(),
         foreign_qemus: foreign_qemus.into_iter().map(|(arch, answer)| (arch, answer())).collect(),
-        kvm: kvm().unwrap_or_else(|| Kvm::Unusable(timed_out())),
+        kvm: kvm().unwrap_or(Kvm::TimedOut),
         docker: docker(),
         buildx: buildx(),
         compose: compose(),
@@ -203,16 +218,17 @@ fn first_port() -> u16 {
     workstation_os::first_unprivileged_port()
 }
 
-fn stored(store: &Store) -> Result<Stored, String> {
+fn stored(store: &Store) -> Result<Stored, ProbeError> {
     // A store that was never used does not exist yet.
     let dir = store.root().ancestors().find(|dir| dir.exists()).unwrap_or(store.root());
-    let stat = nix::sys::statvfs::statvfs(dir).map_err(|error| io::Error::from(error).to_string())?;
+    let stat = nix::sys::statvfs::statvfs(dir)
+        .map_err(|error| ProbeError::Failed(io::Error::from(error).to_string()))?;
     let authority = fs::read_to_string(store.certs().join("ca.pem")).ok();
     Ok(Stored {
         free_bytes: stat.blocks_available().saturating_mul(stat.fragment_size()),
         is_writable: nix::unistd::access(dir, nix::unistd::AccessFlags::W_OK).is_ok(),
         created: authority.and_then(|pem| Some(machine_pki::Certificate::read(&pem, &pem).ok()?.not_before)),
-        names: store.names().map_err(|error| Failure::from(error).message)?,
+        names: store.names().map_err(Failure::from)?,
     })
 }
 
@@ -225,13 +241,13 @@ fn machine(store: &Store, name: &MachineName) -> Result<MachineFacts, Failure> {
         state,
         is_local: machine.kind.hypervisor().is_some(),
         arch: machine.driver.arch(),
-        emulation_reason: machine.driver.emulation_reason().filter(|_| runs),
-        engine: url.as_ref().filter(|_| runs).map(|url| clock_offset(url, &machine.place.dir)),
+        emulation_reason: if runs { machine.driver.emulation_reason() } else { None },
+        engine: if runs { url.as_ref().map(|url| clock_offset(url, &machine.place.dir)) } else { None },
         urls: url.into_iter().chain([socket::url(&socket)]).collect(),
-        problem: diagnosis::problem(&machine, state),
+        problem: diagnosis::cause_and_remedy(&machine, state),
         serves_socket: runs && UnixStream::connect(&socket).is_ok(),
         port_warnings: if runs { ports::warnings(&machine) } else { Vec::new() },
-        out_of_memory: diagnosis::out_of_memory(&machine).filter(|_| runs),
+        out_of_memory: if runs { diagnosis::out_of_memory(&machine) } else { None },
         subnets: if runs { subnets(&machine).unwrap_or_default() } else { Vec::new() },
     })
 }
@@ -253,11 +269,12 @@ fn subnets(machine: &Machine) -> Option<Vec<(String, Ipv4Net)>> {
 }
 
 /// The engine read its clock at some time during the request, so only a reading outside that span counts.
-fn clock_offset(url: &str, keys: &Path) -> Result<i64, String> {
+fn clock_offset(url: &str, keys: &Path) -> Result<i64, ProbeError> {
     let before = OffsetDateTime::now_utc();
     let start = Instant::now();
-    let reason =
-        |failure: Failure| if start.elapsed() < STEP_LIMIT { failure.message } else { TIMED_OUT.to_owned() };
+    let reason = |failure: Failure| {
+        if start.elapsed() < STEP_LIMIT { ProbeError::from(failure) } else { ProbeError::TimedOut }
+    };
     let info = engine::get(url, keys, "/info", STEP_LIMIT).map_err(reason)?;
     let after = OffsetDateTime::now_utc().max(before);
     let info: Value = serde_json::from_slice(&info).unwrap_or_default();

@@ -6,10 +6,11 @@ mod tests;
 use hostos_api::Arch;
 use machine_core::emulator;
 use machine_types::{MachineName, State};
+use machine_workstation::ports::NEEDS_ROOT;
 use machine_workstation::settings::network::{USER_NETWORK, overlaps};
 use serde::Serialize;
 
-use super::facts::{Answer, Facts, Kvm, MachineFacts, QEMU, TIMED_OUT};
+use super::facts::{Answer, Facts, Kvm, MachineFacts, ProbeError, QEMU};
 
 const QEMU_FOR_CLUSTERS: (u32, u32) = (7, 2);
 /// Seconds; more than the error of a clock that nothing synchronizes for a day.
@@ -119,7 +120,10 @@ fn foreign_qemu(arch: Arch, answer: &Answer) -> Option<Verdict> {
 }
 
 fn emulated_despite_kvm(facts: &Facts) -> impl Iterator<Item = Verdict> {
-    machines(facts).filter(|_| matches!(facts.kvm, Kvm::Works)).filter_map(|(name, found)| {
+    machines(facts).filter_map(move |(name, found)| {
+        if !matches!(facts.kvm, Kvm::Works) {
+            return None;
+        }
         let detail = format!("`{name}` was started emulated: {}", found.emulation_reason.as_ref()?);
         if found.arch != Arch::NATIVE {
             return Some(ok("kvm", detail));
@@ -142,7 +146,7 @@ fn kvm(kvm: &Kvm) -> Verdict {
             "enable VT-x or AMD-V in the firmware; in a virtual machine, enable nested virtualization",
         ),
         Kvm::Denied => ("you may not open /dev/kvm", "run `sudo usermod -aG kvm $USER`, then log in again"),
-        Kvm::Unusable(reason) if reason == TIMED_OUT => return too_busy("kvm", "KVM"),
+        Kvm::TimedOut => return too_busy("kvm", "KVM"),
         Kvm::Unusable(reason) => (
             reason.as_str(),
             "stop other hypervisors, such as VirtualBox; in a virtual machine, enable nested virtualization",
@@ -207,8 +211,8 @@ fn context(facts: &Facts) -> Verdict {
         }
     };
     let Some((name, machine)) = machines(facts).find(|(_, it)| it.urls.iter().any(|own| own == url)) else {
-        if facts.stored.as_ref().is_err_and(|error| error == TIMED_OUT)
-            || facts.machines.iter().any(|(_, found)| found.as_ref().is_err_and(|error| error == TIMED_OUT))
+        if matches!(facts.stored, Err(ProbeError::TimedOut))
+            || facts.machines.iter().any(|(_, found)| matches!(found, Err(ProbeError::TimedOut)))
         {
             return ok("context", format!("{source} points to {url}"));
         }
@@ -238,12 +242,12 @@ fn context(facts: &Facts) -> Verdict {
     }
 }
 
-fn machine(name: &MachineName, found: &Result<MachineFacts, String>) -> Verdict {
+fn machine(name: &MachineName, found: &Result<MachineFacts, ProbeError>) -> Verdict {
     let broken = |detail, remedy: String| verdict(Level::Error, "machine", detail, remedy);
     let found = match found {
         Ok(found) => found,
-        Err(error) if error == TIMED_OUT => return silent(name),
-        Err(error) => {
+        Err(ProbeError::TimedOut) => return silent(name),
+        Err(ProbeError::Certificate(error) | ProbeError::Failed(error)) => {
             return broken(
                 format!("`{name}`: {error}"),
                 format!("see `rmachine status {name}`; `rmachine rm -f {name}` removes it"),
@@ -252,17 +256,14 @@ fn machine(name: &MachineName, found: &Result<MachineFacts, String>) -> Verdict 
     };
     let state = found.state.to_string().to_lowercase();
     match (&found.problem, &found.engine, found.state) {
-        (Some(problem), ..) => {
-            let (cause, remedy) = problem.split_once(": ").unwrap_or((problem, ""));
-            broken(format!("`{name}`: {cause}"), remedy.to_owned())
-        }
-        (_, Some(Err(error)), _) if error == TIMED_OUT => silent(name),
+        (Some((cause, remedy)), ..) => broken(format!("`{name}`: {cause}"), remedy.to_owned()),
+        (_, Some(Err(ProbeError::TimedOut)), _) => silent(name),
         (.., State::Timeout) => silent(name),
-        (_, Some(Err(error)), _) if error.to_lowercase().contains("certificate") => broken(
+        (_, Some(Err(ProbeError::Certificate(error))), _) => broken(
             format!("`{name}`: {error}"),
             format!("check this workstation's date; if it is right, run `rmachine regenerate-certs {name}`"),
         ),
-        (_, Some(Err(error)), _) => broken(
+        (_, Some(Err(ProbeError::Failed(error))), _) => broken(
             format!("`{name}`: {error}"),
             format!("check the way to it, or run `rmachine restart {name}`"),
         ),
@@ -317,7 +318,7 @@ fn ports(facts: &Facts) -> Vec<Verdict> {
     let warnings =
         machines(facts).flat_map(|(name, it)| it.port_warnings.iter().map(move |text| (name, text)));
     let warning = |(name, text): (&MachineName, &String)| {
-        let otherwise = if text.contains("only root") {
+        let otherwise = if text.contains(NEEDS_ROOT) {
             "allow low ports with `sudo sysctl net.ipv4.ip_unprivileged_port_start=0`"
         } else {
             "free this one (`ss -ltnp` names its owner)"
@@ -368,9 +369,12 @@ fn disk(facts: &Facts) -> Verdict {
     let move_it = "or keep machines elsewhere with `--storage-path`";
     let free = match &facts.stored {
         Ok(stored) if stored.is_writable => stored.free_bytes,
-        Err(error) if error == TIMED_OUT => return too_busy("disk", &format!("the file system of {store}")),
+        Err(ProbeError::TimedOut) => return too_busy("disk", &format!("the file system of {store}")),
         other => {
-            let cause = other.as_ref().err().map_or("you may not write to it", String::as_str);
+            let cause = match other {
+                Err(ProbeError::Failed(error)) => error.as_str(),
+                _ => "you may not write to it",
+            };
             return verdict(
                 Level::Error,
                 "disk",

@@ -119,7 +119,7 @@ fn boot(
     eprintln!("an empty machine {mac} runs until Ctrl-C; its console: {}", console.display());
     let shown = || String::from_utf8_lossy(&fs::read(&console).unwrap_or_default()).into_owned();
     loop {
-        let has_ended = !matches!(qemu.0.try_wait(), Ok(None));
+        let has_ended = !matches!(qemu.process.try_wait(), Ok(None));
         // Ctrl-C reaches QEMU too, and perhaps first.
         thread::sleep(POLL_INTERVAL);
         if stop.load(Ordering::SeqCst) || context.cancel().is_cancelled() {
@@ -157,7 +157,9 @@ fn reason(console: &str) -> String {
 }
 
 /// Killed when dropped: it has no disk to harm.
-struct Qemu(Child);
+struct Qemu {
+    process: Child,
+}
 
 impl Qemu {
     fn start(
@@ -169,7 +171,7 @@ impl Qemu {
     ) -> io::Result<Self> {
         let kvm = arch == Arch::NATIVE && kvm_probe::probe(Path::new("/dev/kvm")).usable;
         // An Arm machine has no BIOS, and gets iPXE from the server.
-        let firmware = emulator::firmware(arch).ok().filter(|_| !arch.is_amd64());
+        let firmware = if arch.is_amd64() { None } else { emulator::firmware(arch).ok() };
         let netdev = format!("stream,id=n,server=off,addr.type=unix,addr.path={}", switch::socket(cluster));
         let log = File::create(console)?;
         let machine = format!("{},graphics=off", emulator::machine_type(arch));
@@ -190,12 +192,12 @@ impl Qemu {
             .stdout(log.try_clone()?)
             .stderr(log)
             .spawn()
-            .map(Self)
+            .map(|process| Self { process })
     }
 }
 
 impl Drop for Qemu {
     fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
+        let _ = (self.process.kill(), self.process.wait());
     }
 }

@@ -84,8 +84,9 @@ impl Plan {
         if old != new {
             files.push(File { path, old, new });
         }
-        if let Some(reason) =
-            disruption(&before, &after).filter(|_| !files.is_empty() && runs_containers(machine))
+        if let Some(reason) = disruption(&before, &after)
+            && !files.is_empty()
+            && runs_containers(machine)
         {
             let refusal = Failure::new(format!("running containers would be disrupted: {reason}"));
             or_refuse(answer, refusal.hint("stop them first, or add `--force`"))?;

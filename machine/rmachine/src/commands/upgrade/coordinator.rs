@@ -44,7 +44,8 @@ impl Coordinator {
     /// The machines that have the job's image, if one of them answers within `limit`; otherwise all. An older release
     /// waits for less: 0.3.0 does not wait for swarm tasks.
     pub(super) fn newest(&self, job: &Job<'_>, limit: Duration) -> Self {
-        let cluster = job.machine.record.host_options.cluster.as_ref().filter(|_| !self.endpoints.is_empty());
+        let cluster =
+            if self.endpoints.is_empty() { None } else { job.machine.record.host_options.cluster.as_ref() };
         let mut machines =
             cluster.and_then(|name| cluster::machines(job.context, name).ok()).unwrap_or_default();
         machines.retain(|machine| machine.driver.image().as_ref() == Some(&job.image.id));
@@ -111,7 +112,10 @@ impl Coordinator {
                 Err(error) => unreachable = Some(Failure::new(chain(&error))),
             }
         }
-        unreachable.filter(|_| !is_too_old).map_or(Ok(String::new()), Err)
+        match unreachable {
+            Some(failure) if !is_too_old => Err(failure),
+            _ => Ok(String::new()),
+        }
     }
 }
 

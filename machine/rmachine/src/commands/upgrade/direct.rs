@@ -14,7 +14,7 @@ const FLEET_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn upgrade(job: &mut Job<'_>) -> Result<(), Failure> {
     let (old, new) = (job.machine.driver.image().unwrap_or_default(), &job.image.id);
-    let cluster = job.machine.record.host_options.cluster.as_ref().filter(|_| job.takes_lock);
+    let cluster = if job.takes_lock { job.machine.record.host_options.cluster.as_ref() } else { None };
     let coordinator = Coordinator::of(job.context, cluster)?;
     if old == *new {
         job.printer.step(&format!("has image {new} already"));

@@ -7,7 +7,7 @@ use hostos_api::manifest::MANIFEST_FILE;
 use hostos_api::update::Status;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
-use machine_control::ssh::{output_as_root, run_as_root, ssh_failure, target};
+use machine_control::ssh::{CommandError, output_as_root, run_as_root, ssh_failure, target};
 use machine_control::tasks::runtime;
 use machine_ssh::Session;
 
@@ -90,7 +90,8 @@ fn apply(job: &Job<'_>) -> Result<(), Failure> {
         let _ = run_as_root(&job.machine, &format!("hostos update allow {}", job.release));
     }
     let Err(failure) = output_as_root(&job.machine, &command, STEP_TIMEOUT) else { return Ok(()) };
-    let printed = failure.message.strip_prefix(&format!("`{command}` failed: ")).unwrap_or_default();
+    let error = failure.source().and_then(|source| source.downcast_ref::<CommandError>());
+    let printed = error.map_or("", |error| error.stderr.as_str());
     // Without an error of its own, the restart has cut the connection; the status will show what came of the command.
     printed.split_once("error: ").map_or(Ok(()), |(_, reason)| Err(Failure::new(reason)))
 }

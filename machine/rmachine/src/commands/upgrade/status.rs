@@ -12,25 +12,31 @@ const OVERDUE: u64 = 15;
 
 /// The update state of a cluster.
 #[derive(Default)]
-pub(crate) struct Updates(Overview);
+pub(crate) struct Updates {
+    overview: Overview,
+}
 
 impl Updates {
     /// Empty for a cluster whose release has no updater.
     pub(crate) fn fetch(kv: &Kv) -> Result<Self, Failure> {
         let Some(response) = kv.updates()? else { return Ok(Self::default()) };
         serde_json::from_value(response)
-            .map(Self)
+            .map(|overview| Self { overview })
             .map_err(|error| Failure::because("invalid response", &error))
     }
 
     /// The release that the machine with this id runs.
     pub(crate) fn release(&self, id: &str, machine: Option<&Machine>) -> Option<String> {
-        self.0.machines.get(id).map(|status| status.release.to_string()).or_else(|| machine?.driver.image())
+        self.overview
+            .machines
+            .get(id)
+            .map(|status| status.release.to_string())
+            .or_else(|| machine?.driver.image())
     }
 
     /// The line that the machine itself shows, if it says more than the release.
     pub(crate) fn activity(&self, id: &str) -> Option<String> {
-        let status = self.0.machines.get(id)?;
+        let status = self.overview.machines.get(id)?;
         let has_news =
             status.on_trial || status.pending.is_some() || status.rollback.is_some() || status.note.is_some();
         has_news.then(|| status.to_string())
@@ -38,22 +44,29 @@ impl Updates {
 
     /// Whether the machine with this id holds the restart lock.
     pub(crate) fn is_holder(&self, id: &str) -> bool {
-        self.0.holders.iter().any(|holder| holder.client.id == id)
+        self.overview.holders.iter().any(|holder| holder.client.id == id)
     }
 
     /// Holders of the restart lock, and rejections that no machine shows.
     pub(crate) fn notes(&self) -> Vec<String> {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let holders = self.0.holders.iter().map(|holder| match (&holder.name, now.saturating_sub(holder.since) / 60) {
+        let holders = self.overview.holders.iter().map(|holder| match (&holder.name, now.saturating_sub(holder.since) / 60) {
             (name, ..OVERDUE) => format!("{name} holds the restart lock"),
             (name, minutes) => format!(
                 "{name} has held the restart lock for {minutes} minutes; `sudo hostos update unlock {name}` on a manager releases it"
             ),
         });
-        let is_shown =
-            |rejection| self.0.machines.values().any(|status| status.rollback.as_ref() == Some(rejection));
+        let is_shown = |rejection| {
+            self.overview.machines.values().any(|status| status.rollback.as_ref() == Some(rejection))
+        };
         holders
-            .chain(self.0.rejected.iter().filter(|rejection| !is_shown(*rejection)).map(ToString::to_string))
+            .chain(
+                self.overview
+                    .rejected
+                    .iter()
+                    .filter(|rejection| !is_shown(*rejection))
+                    .map(ToString::to_string),
+            )
             .collect()
     }
 }
