@@ -29,9 +29,9 @@ pub(crate) struct Spawner {
 }
 
 impl Spawner {
-    /// `place` is any directory.
-    pub(crate) fn start(program: &Path, place: &Path) -> io::Result<Self> {
-        let stdout = empty_namespace::create(place).or_else(|error| {
+    /// `mount_point` is any directory.
+    pub(crate) fn start(program: &Path, mount_point: &Path) -> io::Result<Self> {
+        let stdout = empty_namespace::create(mount_point).or_else(|error| {
             tracing::debug!(%error, "containers start from a copy of the host's mounts");
             File::create("/dev/null").map(OwnedFd::from)
         })?;

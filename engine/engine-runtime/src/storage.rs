@@ -23,22 +23,22 @@ enum Root {
 
 /// Mounts the root and its volumes in a mount namespace of their own, which
 /// ends with the returned handle. Blocking: a few milliseconds.
-pub fn mount_root(rootfs: &Rootfs, mounts: &[Mount], place: &Path) -> Result<SafeRoot, RuntimeError> {
-    mount(Root::Layers(rootfs.clone()), mounts, place)
+pub fn mount_root(rootfs: &Rootfs, mounts: &[Mount], mount_point: &Path) -> Result<SafeRoot, RuntimeError> {
+    mount(Root::Layers(rootfs.clone()), mounts, mount_point)
 }
 
 impl Container {
     /// The same for a container that runs: its own root, and these mounts.
-    pub fn mount_storage(&self, mounts: &[Mount], place: &Path) -> Result<SafeRoot, RuntimeError> {
-        mount(Root::Of(self.namespace("mnt")), mounts, place)
+    pub fn mount_storage(&self, mounts: &[Mount], mount_point: &Path) -> Result<SafeRoot, RuntimeError> {
+        mount(Root::Of(self.namespace("mnt")), mounts, mount_point)
     }
 }
 
-fn mount(root: Root, mounts: &[Mount], place: &Path) -> Result<SafeRoot, RuntimeError> {
-    let (mounts, place) = (mounts.to_vec(), place.to_owned());
+fn mount(root: Root, mounts: &[Mount], mount_point: &Path) -> Result<SafeRoot, RuntimeError> {
+    let (mounts, mount_point) = (mounts.to_vec(), mount_point.to_owned());
     let worker = std::thread::Builder::new()
         .name("mount-root".into())
-        .spawn(move || build(&root, &mounts, &place))
+        .spawn(move || build(&root, &mounts, &mount_point))
         .map_err(|source| failed("thread".into(), source))?;
     worker.join().map_err(|_| failed("thread".into(), io::ErrorKind::Other.into()))?
 }
@@ -47,8 +47,8 @@ fn failed(path: std::path::PathBuf, source: io::Error) -> RuntimeError {
     RuntimeError::File { action: "mount the root file system at", path, source }
 }
 
-fn build(root: &Root, mounts: &[Mount], place: &Path) -> Result<SafeRoot, RuntimeError> {
-    let at = |source| failed(place.to_owned(), source);
+fn build(root: &Root, mounts: &[Mount], mount_point: &Path) -> Result<SafeRoot, RuntimeError> {
+    let at = |source| failed(mount_point.to_owned(), source);
     // This thread alone changes its namespace, and ends with this function.
     sys::unshare(libc::CLONE_NEWNS).map_err(at)?;
     sys::set_root_propagation(libc::MS_REC | libc::MS_PRIVATE).map_err(at)?;
@@ -57,7 +57,7 @@ fn build(root: &Root, mounts: &[Mount], place: &Path) -> Result<SafeRoot, Runtim
         Root::Layers(rootfs) => engine_shim::mount_root(rootfs).map_err(refused)?,
         Root::Of(namespace) => sys::clone_tree_of(namespace, "/").map_err(at)?,
     };
-    let target = sys::openat2(sys::CWD, place, libc::O_PATH | libc::O_DIRECTORY, 0, 0).map_err(at)?;
+    let target = sys::openat2(sys::CWD, mount_point, libc::O_PATH | libc::O_DIRECTORY, 0, 0).map_err(at)?;
     sys::attach_mount(tree.as_fd(), target.as_fd()).map_err(at)?;
     let root = SafeRoot::from_fd(tree.try_clone().map_err(at)?);
     let ordered = engine_shim::mount_order(&root, mounts).into_iter().map(|index| &mounts[index]);

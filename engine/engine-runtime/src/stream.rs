@@ -44,15 +44,19 @@ pub struct SessionStream {
 }
 
 #[derive(Debug)]
-pub struct OutputStream(OwnedReadHalf);
+pub struct OutputStream {
+    socket: OwnedReadHalf,
+}
 
 #[derive(Debug)]
-pub struct InputStream(OwnedWriteHalf);
+pub struct InputStream {
+    socket: OwnedWriteHalf,
+}
 
 impl SessionStream {
     pub(crate) fn new(channel: Channel) -> Self {
         let (read, write) = channel.socket.into_split();
-        Self { output: OutputStream(read), input: InputStream(write) }
+        Self { output: OutputStream { socket: read }, input: InputStream { socket: write } }
     }
 }
 
@@ -60,7 +64,7 @@ impl OutputStream {
     /// The next piece. An error when the shim is gone without an exit. Not
     /// cancel-safe: keep the future, or own the stream in a task.
     pub async fn next(&mut self) -> io::Result<Chunk> {
-        let (kind, payload) = read_message(&mut self.0).await?;
+        let (kind, payload) = read_message(&mut self.socket).await?;
         match kind {
             Kind::Stdout => Ok(Chunk::Stdout(payload)),
             Kind::Stderr => Ok(Chunk::Stderr(payload)),
@@ -75,7 +79,7 @@ impl OutputStream {
 impl InputStream {
     pub async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         for piece in bytes.chunks(wire::MAX_PAYLOAD) {
-            self.0.write_all(&wire::message(Kind::Stdin, piece)).await?;
+            self.socket.write_all(&wire::message(Kind::Stdin, piece)).await?;
         }
         Ok(())
     }
@@ -83,6 +87,6 @@ impl InputStream {
     /// No more input. Closes the program's stdin, if it closes with its first
     /// client (`StdinOnce`) or belongs to an exec session.
     pub async fn finish(&mut self) -> io::Result<()> {
-        self.0.write_all(&wire::message(Kind::StdinEof, &[])).await
+        self.socket.write_all(&wire::message(Kind::StdinEof, &[])).await
     }
 }

@@ -40,7 +40,7 @@ pub(crate) struct Inherited {
     pub stdio: Stdio,
     pub joined: Joined,
     /// The state directory, over which the root is mounted in this namespace.
-    pub place: std::path::PathBuf,
+    pub mount_point: std::path::PathBuf,
     /// With the empty namespace, the clone is still in the host's mount namespace, and must mount nothing there.
     pub empty: Option<OwnedFd>,
 }
@@ -53,7 +53,9 @@ pub(crate) struct Stdio {
 }
 
 /// Opened namespaces to enter.
-pub(crate) struct Joined(Vec<(OwnedFd, i32)>);
+pub(crate) struct Joined {
+    namespaces: Vec<(OwnedFd, i32)>,
+}
 
 impl Joined {
     /// Opens what the spec wants joined. The pid namespace is the shim's business.
@@ -72,7 +74,7 @@ impl Joined {
                 joined.push((fd, flag));
             }
         }
-        Ok(Self(joined))
+        Ok(Self { namespaces: joined })
     }
 }
 
@@ -113,11 +115,11 @@ fn set_up_and_exec(
     pod: Option<&PodOptions>,
     inherited: Inherited,
 ) -> Result<std::convert::Infallible, Failure> {
-    let Inherited { socket, stdio, joined, place, empty } = inherited;
+    let Inherited { socket, stdio, joined, mount_point, empty } = inherited;
     if spec.namespaces.user.is_some() {
         become_root_of_user_namespace(&socket)?;
     }
-    for (fd, flag) in &joined.0 {
+    for (fd, flag) in &joined.namespaces {
         sys::setns(fd.as_fd(), *flag).during(|| "joining a namespace".into())?;
     }
     drop(joined);
@@ -129,10 +131,10 @@ fn set_up_and_exec(
         sys::unshare(libc::CLONE_NEWCGROUP).during(|| "new cgroup namespace".into())?;
     }
     if pod.is_some_and(|pod| pod.sandbox) {
-        return pod::run_sandbox(spec, &socket, &place, &warnings);
+        return pod::run_sandbox(spec, &socket, &mount_point, &warnings);
     }
     let umask = sys::set_umask(0);
-    let built = enter_root(spec, &place, empty)?;
+    let built = enter_root(spec, &mount_point, empty)?;
     sys::set_umask(umask);
     let (propagation, recursive) = rootfs::propagation_flags(spec.root_propagation);
     if propagation != libc::MS_PRIVATE {
@@ -216,7 +218,7 @@ impl Ready<'_> {
 }
 
 /// Builds the root in a mount namespace of this process's own, and makes it the root.
-fn enter_root(spec: &Spec, place: &Path, empty: Option<OwnedFd>) -> Result<Built, Failure> {
+fn enter_root(spec: &Spec, mount_point: &Path, empty: Option<OwnedFd>) -> Result<Built, Failure> {
     let sources = Sources::open(spec)?;
     if let Some(empty) = empty {
         let during = || "creating a mount namespace".to_owned();
@@ -232,7 +234,7 @@ fn enter_root(spec: &Spec, place: &Path, empty: Option<OwnedFd>) -> Result<Built
     }
     sys::set_root_propagation(libc::MS_REC | libc::MS_SLAVE)
         .during(|| "making the root mount a slave".into())?;
-    let built = rootfs::build(spec, Base::open(spec, true)?, sources, place)?;
+    let built = rootfs::build(spec, Base::open(spec, true)?, sources, mount_point)?;
     sys::pivot_to_current_directory().during(|| "pivot_root".into())?;
     Ok(built)
 }
@@ -309,6 +311,6 @@ pub(crate) fn await_go(socket: &OwnedFd) -> Result<(), Failure> {
 }
 
 /// Where the root is mounted while it is built.
-pub(crate) fn default_place(state: &Path) -> std::path::PathBuf {
+pub(crate) fn default_mount_point(state: &Path) -> std::path::PathBuf {
     state.to_owned()
 }

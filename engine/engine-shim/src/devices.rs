@@ -71,8 +71,8 @@ pub(crate) fn cover_console(spec: &Spec, root: &SafeRoot, terminal: &OwnedFd) ->
 
 fn bind(dev: &OwnedFd, name: &str, node: &OwnedFd) -> io::Result<()> {
     sys::mknodat(dev.as_fd(), name, libc::S_IFREG | 0o600, 0)?;
-    let place = sys::openat2(dev.as_fd(), name, libc::O_PATH, 0, sys::RESOLVE_NO_SYMLINKS)?;
-    sys::attach_mount(node.as_fd(), place.as_fd())
+    let mount_point = sys::openat2(dev.as_fd(), name, libc::O_PATH, 0, sys::RESOLVE_NO_SYMLINKS)?;
+    sys::attach_mount(node.as_fd(), mount_point.as_fd())
 }
 
 fn unless_present(created: io::Result<()>) -> io::Result<()> {

@@ -18,20 +18,20 @@ use crate::sys;
 
 const NSFS_MAGIC: i64 = 0x6e73_6673;
 
-/// Creates the namespace; `place` is any directory. Fails where containers could not use it.
-pub fn create(place: &Path) -> io::Result<OwnedFd> {
+/// Creates the namespace; `mount_point` is any directory. Fails where containers could not use it.
+pub fn create(mount_point: &Path) -> io::Result<OwnedFd> {
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().spawn_scoped(scope, || move_this_thread(place))?;
+        let thread = std::thread::Builder::new().spawn_scoped(scope, || move_this_thread(mount_point))?;
         thread.join().map_err(|_| io::ErrorKind::Other)?
     })
 }
 
-fn move_this_thread(place: &Path) -> io::Result<OwnedFd> {
+fn move_this_thread(mount_point: &Path) -> io::Result<OwnedFd> {
     sys::unshare(libc::CLONE_NEWNS)?;
     sys::set_root_propagation(libc::MS_REC | libc::MS_PRIVATE)?;
     let namespace = sys::openat2(sys::CWD, "/proc/thread-self/ns/mnt", libc::O_RDONLY, 0, 0)?;
     let root = sys::new_mount("tmpfs", "mode=755,size=4k", HARDENED | sys::MOUNT_ATTR_RDONLY)?;
-    sys::attach_mount(root.as_fd(), SafeRoot::open(place)?.as_fd())?;
+    sys::attach_mount(root.as_fd(), SafeRoot::open(mount_point)?.as_fd())?;
     sys::fchdir(root.as_fd())?;
     sys::pivot_to_current_directory()?;
     // Below a chroot, the pivot has left the mounts above it, and a process that enters would find those.

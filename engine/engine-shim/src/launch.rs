@@ -54,7 +54,7 @@ pub(crate) fn clone_container(
     spec: &Spec,
     pod: Option<&PodOptions>,
     state: &Path,
-    empty: Option<OwnedFd>,
+    mut empty: Option<OwnedFd>,
 ) -> Result<Prepared, Failure> {
     let (ends, stdio) = if spec.process.tty || pod.is_some_and(|pod| pod.sandbox) {
         (Ends::default(), Stdio { stdin: None, stdout: None, stderr: None })
@@ -63,7 +63,9 @@ pub(crate) fn clone_container(
     };
     let (ours, theirs) = sys::packet_pair().during(|| "making a socket".into())?;
     let joined = Joined::open(spec)?;
-    let empty = empty.filter(|_| empty_namespace::suits(spec, pod));
+    if empty.is_some() && !empty_namespace::suits(spec, pod) {
+        empty = None;
+    }
     let mounts = if empty.is_some() { 0 } else { libc::CLONE_NEWNS };
     let pid = {
         let _entered = EnteredPids::enter(&spec.namespaces.pid)?;
@@ -71,8 +73,8 @@ pub(crate) fn clone_container(
     };
     let Some(pid) = pid else {
         drop(ours);
-        let place = child::default_place(state);
-        child::run(spec, pod, Inherited { socket: theirs, stdio, joined, place, empty });
+        let mount_point = child::default_mount_point(state);
+        child::run(spec, pod, Inherited { socket: theirs, stdio, joined, mount_point, empty });
     };
     if let Some(user) = &spec.namespaces.user {
         write_id_maps(pid, user)?;
@@ -149,11 +151,13 @@ fn new_namespaces(spec: &Spec) -> i32 {
 }
 
 /// While held, new children are born into another pid namespace.
-pub(crate) struct EnteredPids(Option<OwnedFd>);
+pub(crate) struct EnteredPids {
+    original: Option<OwnedFd>,
+}
 
 impl EnteredPids {
     pub(crate) fn enter(namespace: &Namespace) -> Result<Self, Failure> {
-        let Namespace::Join(path) = namespace else { return Ok(Self(None)) };
+        let Namespace::Join(path) = namespace else { return Ok(Self { original: None }) };
         let target = sys::openat2(sys::CWD, path, libc::O_RDONLY, 0, 0)
             .during(|| format!("opening namespace {}", path.display()))?;
         Self::enter_fd(&target)
@@ -163,13 +167,13 @@ impl EnteredPids {
         let own = sys::openat2(sys::CWD, "/proc/self/ns/pid", libc::O_RDONLY, 0, 0)
             .during(|| "opening /proc/self/ns/pid".into())?;
         sys::setns(target.as_fd(), libc::CLONE_NEWPID).during(|| "joining the pid namespace".into())?;
-        Ok(Self(Some(own)))
+        Ok(Self { original: Some(own) })
     }
 }
 
 impl Drop for EnteredPids {
     fn drop(&mut self) {
-        if let Some(own) = &self.0 {
+        if let Some(own) = &self.original {
             let _ = sys::setns(own.as_fd(), libc::CLONE_NEWPID);
         }
     }

@@ -66,8 +66,8 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     };
     let (control, empty) = match prepare_process(Path::new(state)) {
         Ok((control, empty)) => (UnixStream::from(control), empty),
-        Err(error) => {
-            eprintln!("error: {}: {}", error.0, error.1);
+        Err((step, error)) => {
+            eprintln!("error: {step}: {error}");
             return ExitCode::FAILURE;
         }
     };

@@ -54,7 +54,9 @@ fn resolve(
             continue;
         }
         base.push(component);
-        if let Some(link) = read_link(&base).filter(|_| *links < MAX_LINKS) {
+        if let Some(link) = read_link(&base)
+            && *links < MAX_LINKS
+        {
             *links += 1;
             base.pop();
             base = resolve(base, &link, read_link, links);

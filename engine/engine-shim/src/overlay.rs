@@ -81,7 +81,7 @@ fn mount_by_numbers(
     let open = |path: &Path| sys::openat2(sys::CWD, path, libc::O_PATH | libc::O_DIRECTORY, 0, 0);
     let name = |fd: &OwnedFd| format!("/proc/self/fd/{}", fd.as_raw_fd());
     let layers = lower.iter().map(|path| open(path)).collect::<io::Result<Vec<_>>>()?;
-    let place = work;
+    let mount_point = work;
     let (upper, work) = (open(upper)?, open(work)?);
     let names: Vec<String> = layers.iter().map(name).collect();
     let lower = names.join(":");
@@ -97,19 +97,19 @@ fn mount_by_numbers(
     if !may_attach {
         return Err(io::ErrorKind::Unsupported.into());
     }
-    mount_the_old_way(&old_options(&lower, &name(&upper), &name(&work), volatile), place)
+    mount_the_old_way(&old_options(&lower, &name(&upper), &name(&work), volatile), mount_point)
 }
 
 /// The old call needs a place, which is left again at once. It must be a real path: a name in `/proc/self/fd` still
 /// leads to the directory beneath the mount.
-fn mount_the_old_way(options: &str, place: &Path) -> io::Result<OwnedFd> {
+fn mount_the_old_way(options: &str, mount_point: &Path) -> io::Result<OwnedFd> {
     let data = sys::c_string(options)?;
     if data.count_bytes() >= 4096 {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "too many layers for this kernel"));
     }
-    let target = sys::c_string(place)?;
+    let target = sys::c_string(mount_point)?;
     sys::mount(c"overlay", &target, c"overlay", 0, &data)?;
-    let tree = sys::clone_tree(sys::CWD, place, false);
+    let tree = sys::clone_tree(sys::CWD, mount_point, false);
     sys::detach(&target)?;
     tree
 }

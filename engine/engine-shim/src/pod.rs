@@ -62,7 +62,7 @@ impl PodOptions {
 pub(crate) fn run_sandbox(
     spec: &Spec,
     socket: &OwnedFd,
-    place: &Path,
+    mount_point: &Path,
     warnings: &[String],
 ) -> Result<Infallible, Failure> {
     sys::set_process_name(c"pause");
@@ -72,7 +72,7 @@ pub(crate) fn run_sandbox(
         let proc = sys::new_mount("proc", "", 0).during(|| "mounting proc".into())?;
         rootfs::set_sysctls(spec, &proc)?;
     }
-    enter_empty_root(spec, place).during(|| "creating the sandbox's root".into())?;
+    enter_empty_root(spec, mount_point).during(|| "creating the sandbox's root".into())?;
     let signals = sys::block_all_signals().during(|| "blocking signals".into())?;
     child::report_prepared(socket, warnings, None)?;
     child::await_go(socket)?;
@@ -94,10 +94,10 @@ pub(crate) fn run_sandbox(
     }
 }
 
-fn enter_empty_root(spec: &Spec, place: &Path) -> std::io::Result<()> {
+fn enter_empty_root(spec: &Spec, mount_point: &Path) -> std::io::Result<()> {
     sys::set_root_propagation(libc::MS_REC | libc::MS_SLAVE)?;
     let root = SafeRoot::from_fd(sys::new_mount("tmpfs", "mode=755,size=4k", rootfs::HARDENED)?);
-    sys::attach_mount(root.as_fd(), SafeRoot::open(place)?.as_fd())?;
+    sys::attach_mount(root.as_fd(), SafeRoot::open(mount_point)?.as_fd())?;
     sys::attach_mount(rootfs::new_shm(spec)?.as_fd(), root.make_directory("dev/shm")?.as_fd())?;
     sys::set_mount_attributes(root.as_fd(), sys::MOUNT_ATTR_RDONLY, 0, false)?;
     sys::fchdir(root.as_fd())?;

@@ -44,8 +44,8 @@ pub(crate) fn set_limits(limits: &[Rlimit]) -> Result<Vec<String>, Failure> {
         if error.raw_os_error() != Some(libc::EPERM) {
             return Err(Failure::io(format!("error setting rlimit {}", limit.name), &error));
         }
-        let (_, most) = sys::get_rlimit(resource).during(|| "getrlimit".into())?;
-        let (soft, hard) = (soft.min(most), hard.min(most));
+        let (_, hard_limit) = sys::get_rlimit(resource).during(|| "getrlimit".into())?;
+        let (soft, hard) = (soft.min(hard_limit), hard.min(hard_limit));
         sys::set_rlimit(resource, soft, hard).during(|| format!("error setting rlimit {}", limit.name))?;
         warnings.push(format!(
             "ulimit {} lowered to {soft}:{hard}: the engine lacks CAP_SYS_RESOURCE to raise it",

@@ -63,8 +63,9 @@ impl Base {
     /// `may_attach`: this process is in a mount namespace of its own, and may use a mount point for a moment.
     pub(crate) fn open(spec: &Spec, may_attach: bool) -> Result<Self, Failure> {
         let tree = open_root(&spec.rootfs, may_attach)?;
-        let shown = crate::cgroup::shown(spec).into_iter().filter(|_| spec.standard_mounts.cgroup);
-        let cgroups = shown.map(|dir| clone_tree(sys::CWD, dir, false)).collect::<io::Result<_>>();
+        let shown = if spec.standard_mounts.cgroup { crate::cgroup::shown(spec) } else { Vec::new() };
+        let cgroups =
+            shown.into_iter().map(|dir| clone_tree(sys::CWD, dir, false)).collect::<io::Result<_>>();
         Ok(Self { tree, cgroups: cgroups.during(mounting_cgroups)? })
     }
 }
@@ -95,13 +96,18 @@ fn open_subpath(mount: &Mount) -> Result<OwnedFd, Failure> {
         .during(|| format!("error mounting \"{}\" to rootfs at \"{}\"", shown.display(), mount.target))
 }
 
-/// Builds the root on top of `place` (a directory of the shim's own) and makes
+/// Builds the root on top of `mount_point` (a directory of the shim's own) and makes
 /// it the current directory, ready for the pivot.
-pub(crate) fn build(spec: &Spec, base: Base, mut sources: Sources, place: &Path) -> Result<Built, Failure> {
+pub(crate) fn build(
+    spec: &Spec,
+    base: Base,
+    mut sources: Sources,
+    mount_point: &Path,
+) -> Result<Built, Failure> {
     let Base { tree, cgroups } = base;
-    let place = sys::openat2(sys::CWD, place, libc::O_PATH | libc::O_DIRECTORY, 0, 0)
-        .during(|| format!("opening {}", place.display()))?;
-    attach_mount(tree.as_fd(), place.as_fd()).during(|| "attaching the root file system".into())?;
+    let mount_point = sys::openat2(sys::CWD, mount_point, libc::O_PATH | libc::O_DIRECTORY, 0, 0)
+        .during(|| format!("opening {}", mount_point.display()))?;
+    attach_mount(tree.as_fd(), mount_point.as_fd()).during(|| "attaching the root file system".into())?;
     sys::fchdir(tree.as_fd()).during(|| "entering the root file system".into())?;
     let root = SafeRoot::from_fd(tree);
     let proc = mount_proc(&root)?;
@@ -246,8 +252,8 @@ fn mount_cgroups(
     for (dir, tree) in spec.cgroup.v1.iter().chain(&spec.cgroup.v2).zip(trees) {
         let Some(name) = hierarchy_name(dir, &spec.cgroup.path) else { continue };
         sys::mkdirat(tmpfs.as_fd(), &name, 0o755).during(during)?;
-        let place = sys::openat2(tmpfs.as_fd(), name.as_str(), libc::O_PATH, 0, 0).during(during)?;
-        attach_mount(own(tree)?.as_fd(), place.as_fd()).during(during)?;
+        let mount_point = sys::openat2(tmpfs.as_fd(), name.as_str(), libc::O_PATH, 0, 0).during(during)?;
+        attach_mount(own(tree)?.as_fd(), mount_point.as_fd()).during(during)?;
         for part in name.split(',').filter(|part| *part != name) {
             let _ = sys::symlinkat(&name, tmpfs.as_fd(), part);
         }
@@ -288,7 +294,7 @@ fn mount_dev_children(spec: &Spec, dev: &OwnedFd, shared_shm: Option<OwnedFd>) -
         attach_mount(tree.as_fd(), shm.as_fd()).during(|| "mounting /dev/shm".into())?;
     }
     if !replaced("/dev/mqueue") {
-        let place = child("mqueue")?;
+        let mount_point = child("mqueue")?;
         let mqueue = if spec.standard_mounts.host_mqueue {
             clone_tree(sys::CWD, "/dev/mqueue", false)
         } else {
@@ -296,7 +302,7 @@ fn mount_dev_children(spec: &Spec, dev: &OwnedFd, shared_shm: Option<OwnedFd>) -
         };
         // A kernel without mqueue, or a host that never mounted it: go without.
         if let Ok(mqueue) = mqueue {
-            attach_mount(mqueue.as_fd(), place.as_fd()).during(|| "mounting /dev/mqueue".into())?;
+            attach_mount(mqueue.as_fd(), mount_point.as_fd()).during(|| "mounting /dev/mqueue".into())?;
         }
     }
     Ok(())

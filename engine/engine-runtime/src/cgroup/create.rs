@@ -51,7 +51,7 @@ pub(super) fn create(spec: &Cgroup, resources: &Resources) -> Result<(), Runtime
             let _ = fs::write(dir.with_file_name("cgroup.clone_children"), "1");
         }
     }
-    let unified = spec.v2.as_ref().filter(|_| v2);
+    let unified = if v2 { spec.v2.as_ref() } else { None };
     if let Some(dir) = unified {
         enable_controllers(dir, &spec.path, &CONTROLLERS);
     }

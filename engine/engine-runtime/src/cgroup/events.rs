@@ -7,19 +7,24 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 /// An event file of cgroup v2, if the host has it.
-pub struct EventFile(Option<AsyncFd<File>>);
+pub struct EventFile {
+    file: Option<AsyncFd<File>>,
+}
 
 impl EventFile {
     #[expect(unsafe_code, reason = "tokio asks for a promise about the descriptor")]
     pub(super) fn open(directory: Option<&Path>, name: &str) -> Self {
         let file = directory.and_then(|directory| File::open(directory.join(name)).ok());
         // SAFETY: the file is owned by the result and closed after it.
-        Self(file.and_then(|file| unsafe { AsyncFd::register_with_interest(file, Interest::PRIORITY) }.ok()))
+        Self {
+            file: file
+                .and_then(|file| unsafe { AsyncFd::register_with_interest(file, Interest::PRIORITY) }.ok()),
+        }
     }
 
     /// Waits until it may have changed since the last call. Returns at once the first time, and always without the file.
     pub async fn changed(&self) {
-        if let Some(file) = &self.0
+        if let Some(file) = &self.file
             && let Ok(mut readiness) = file.ready(Interest::PRIORITY).await
         {
             readiness.clear_ready();

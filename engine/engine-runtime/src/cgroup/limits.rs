@@ -37,8 +37,8 @@ fn memory(dir: PathBuf, v2: bool, resources: &Resources) -> Result<()> {
         Some(both) if v2 && both != -1 => limit.map(|limit| (both - limit).max(0)),
         both => both,
     };
-    let swap = swap
-        .filter(|_| dir.join(if v2 { "memory.swap.max" } else { "memory.memsw.limit_in_bytes" }).exists());
+    let swap_file = if v2 { "memory.swap.max" } else { "memory.memsw.limit_in_bytes" };
+    let swap = if swap.is_some() && dir.join(swap_file).exists() { swap } else { None };
     let controller = MemController::new(dir, v2);
     let set_limit = || limit.map_or(Ok(()), |bytes| controller.set_limit(bytes));
     // On v1 a limit above the old one for memory and swap fails until that is raised.
@@ -48,7 +48,9 @@ fn memory(dir: PathBuf, v2: bool, resources: &Resources) -> Result<()> {
     if let Some(bytes) = positive(resources.memory_reservation) {
         controller.set_soft_limit(bytes.cast_signed())?;
     }
-    if let Some(percent) = resources.memory_swappiness.filter(|_| !v2) {
+    if let Some(percent) = resources.memory_swappiness
+        && !v2
+    {
         controller.set_swappiness(percent)?;
     }
     if resources.oom_kill_disable && !v2 { controller.disable_oom_killer() } else { Ok(()) }

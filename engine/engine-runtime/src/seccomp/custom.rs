@@ -47,7 +47,10 @@ impl Profile {
         let private = calls.split_off(&FIRST_PRIVATE);
         // Calls newer than an allow list do not exist, so that a C library falls back to older ones.
         let permissive = matches!(default_action, Action::Allow | Action::Log | Action::Trace);
-        let unknown = calls.keys().next_back().filter(|_| !permissive).map_or(X32, |last| last + 1);
+        let unknown = match calls.keys().next_back() {
+            Some(last) if !permissive => last + 1,
+            _ => X32,
+        };
         let argument_bits = if abi == Abi::Arm { u32::MAX.into() } else { u64::MAX };
         let mut section = vec![op(LOAD, 0, 0, NUMBER)];
         section.extend(decide(private, default, argument_bits));

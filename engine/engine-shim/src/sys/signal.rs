@@ -52,7 +52,9 @@ pub fn ignore_signal(signal: i32) {
 }
 
 /// A set of signals.
-pub struct SignalSet(libc::sigset_t);
+pub struct SignalSet {
+    raw: libc::sigset_t,
+}
 
 /// Blocks every signal, to be taken by [`wait_signal`].
 pub fn block_all_signals() -> io::Result<SignalSet> {
@@ -61,13 +63,13 @@ pub fn block_all_signals() -> io::Result<SignalSet> {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigfillset(&raw mut set);
         check(c_long::from(libc::sigprocmask(libc::SIG_SETMASK, &raw const set, std::ptr::null_mut())))?;
-        Ok(SignalSet(set))
+        Ok(SignalSet { raw: set })
     }
 }
 
 /// The next blocked signal.
 pub fn wait_signal(set: &SignalSet) -> Option<i32> {
     // SAFETY: the set is valid, no details are requested.
-    let signal = unsafe { libc::sigwaitinfo(&raw const set.0, std::ptr::null_mut()) };
+    let signal = unsafe { libc::sigwaitinfo(&raw const set.raw, std::ptr::null_mut()) };
     (signal > 0).then_some(signal)
 }

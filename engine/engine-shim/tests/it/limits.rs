@@ -77,13 +77,13 @@ async fn ulimits_are_set_or_lowered_with_a_warning() {
     let limit = |name: &str, soft, hard| Rlimit { name: name.into(), soft, hard };
     spec.process.rlimits = vec![limit("nofile", 100, 200), limit("core", 0, 0)];
     assert_eq!(rig.run(spec).await.unwrap().out(), "100\n200\n0\n");
-    let most = engine_shim::sys::get_rlimit(libc::RLIMIT_NOFILE).unwrap().1;
+    let hard_limit = engine_shim::sys::get_rlimit(libc::RLIMIT_NOFILE).unwrap().1;
     let mut spec = rig.shell("ulimit -Hn");
     spec.process.rlimits = vec![limit("nofile", 1 << 19, 1 << 19)];
     let container = rig.prepare(&mut spec).await.unwrap();
     let warned = container.warnings().iter().any(|warning| warning.contains("CAP_SYS_RESOURCE"));
     let got: u64 = rig.run_prepared(container).await.unwrap().out().trim().parse().unwrap();
-    assert!(got == 1 << 19 || (warned && got == most), "{got}");
+    assert!(got == 1 << 19 || (warned && got == hard_limit), "{got}");
 }
 
 #[tokio::test]

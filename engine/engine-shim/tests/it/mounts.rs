@@ -99,7 +99,10 @@ async fn many_layers_mount_and_the_topmost_wins() {
 
 #[tokio::test]
 async fn many_layers_mount_with_the_call_of_older_kernels() {
-    let Some(rig) = rig().filter(|_| test_kit::own_mounts()) else { return };
+    let Some(rig) = rig() else { return };
+    if !test_kit::own_mounts() {
+        return;
+    }
     std::fs::write(rig.path("release"), "6.1.0\n").unwrap();
     let release = sys::c_string(rig.path("release")).unwrap();
     sys::mount(&release, c"/proc/sys/kernel/osrelease", c"", libc::MS_BIND, c"").unwrap();

@@ -8,7 +8,7 @@ use test_kit::Wait;
 
 use crate::rig::{Rig, rig};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn prepare(rig: &Rig, mut spec: Spec, options: &PodOptions) -> Container {
     spec.cgroup = rig.runtime.make_cgroup(&spec.id, &Resources::default()).unwrap().spec();
@@ -101,7 +101,7 @@ async fn an_exec_session_ends_with_its_children_when_it_is_killed_or_its_client_
             container.signal(Some(id), libc::SIGKILL).await.unwrap();
         }
         let _kept = (id == "killed").then_some(stream);
-        Wait::up_to(PATIENCE)
+        Wait::up_to(TIMEOUT)
             .until_async("its processes end", async || container.pids().unwrap().len() == 2)
             .await;
     }
@@ -110,7 +110,10 @@ async fn an_exec_session_ends_with_its_children_when_it_is_killed_or_its_client_
 
 #[tokio::test]
 async fn the_first_container_with_net_admin_loads_the_legacy_tables() {
-    let Some(rig) = rig().filter(|_| test_kit::own_mounts()) else { return };
+    let Some(rig) = rig() else { return };
+    if !test_kit::own_mounts() {
+        return;
+    }
     engine_shim::sys::mount(c"tmpfs", c"/sbin", c"tmpfs", 0, c"").unwrap();
     std::fs::write("/sbin/modprobe", "#!/bin/sh\necho \"$*\" >>/sbin/calls\n").unwrap();
     std::fs::set_permissions("/sbin/modprobe", std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
