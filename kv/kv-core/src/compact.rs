@@ -37,11 +37,11 @@ impl State {
         }
     }
 
-    /// Removes up to `most` obsolete versions; answers whether there may be more.
+    /// Removes up to `max_versions` obsolete versions; answers whether there may be more.
     ///
     /// # Errors
     /// When the storage fails.
-    pub fn sweep(&mut self, most: usize) -> io::Result<bool> {
+    pub fn sweep(&mut self, max_versions: usize) -> io::Result<bool> {
         let end = layout::obsolete(At { main: self.view.compacted + 1, sub: 0 });
         let view = self.view.clone();
         let mut swept = 0;
@@ -59,7 +59,7 @@ impl State {
                     continue;
                 }
             }
-            if swept == most {
+            if swept == max_versions {
                 self.sweep_from = kept.unwrap_or(key);
                 return Ok(true);
             }

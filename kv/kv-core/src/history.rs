@@ -73,7 +73,7 @@ impl View {
         self.changes_within(first, enough, usize::MAX)
     }
 
-    /// As [`View::changes`], but it also ends with the revision that reaches `most_bytes`.
+    /// As [`View::changes`], but it also ends with the revision that reaches `max_bytes`.
     ///
     /// # Errors
     /// When the storage fails.
@@ -81,7 +81,7 @@ impl View {
         &self,
         first: i64,
         enough: usize,
-        most_bytes: usize,
+        max_bytes: usize,
     ) -> io::Result<(Vec<Change>, i64)> {
         let start = layout::record(At { main: first, sub: 0 });
         let end = layout::record(At { main: self.revision + 1, sub: 0 });
@@ -90,7 +90,7 @@ impl View {
         for entry in self.scan(&start, &end)? {
             let (key, bytes) = entry?;
             let at = layout::parse_stamp(&key)?;
-            let is_enough = found.len() >= enough || found_bytes >= most_bytes;
+            let is_enough = found.len() >= enough || found_bytes >= max_bytes;
             if is_enough && found.last().is_some_and(|last| last.revision() < at.main) {
                 return Ok((found, at.main));
             }
@@ -101,7 +101,7 @@ impl View {
     }
 
     /// All changes of these v3 keys from revision `first` on, found through the index, so that the changes of other
-    /// keys cost nothing. `None` if the keys have more than `most` kept versions, or the changes more than `most_bytes`.
+    /// keys cost nothing. `None` if the keys have more than `max_versions` kept versions, or the changes more than `max_bytes`.
     /// `first` must not be below [`View::compacted`].
     ///
     /// # Errors
@@ -110,13 +110,13 @@ impl View {
         &self,
         keys: &KeyRange,
         first: i64,
-        most: usize,
-        most_bytes: usize,
+        max_versions: usize,
+        max_bytes: usize,
     ) -> io::Result<Option<Vec<Change>>> {
         let mut versions = Vec::new();
         for (start, end) in [bounds(Space::V3, keys), old_bounds(Space::V3, keys)] {
             for entry in self.scan(&start, &end)? {
-                if versions.len() == most {
+                if versions.len() == max_versions {
                     return Ok(None);
                 }
                 versions.push(Generation::decode(&entry?.1)?.at);
@@ -128,7 +128,7 @@ impl View {
         for at in versions {
             let record = self.record(at)?;
             found_bytes += record.key.len() + record.value.len();
-            if found_bytes > most_bytes {
+            if found_bytes > max_bytes {
                 return Ok(None);
             }
             found.push(Change::new(record));

@@ -203,7 +203,9 @@ impl Obsolete {
 }
 
 /// Encodes the pairs of one write, up to four, into one allocation.
-pub(crate) struct Block(BytesMut);
+pub(crate) struct Block {
+    buffer: BytesMut,
+}
 
 impl Block {
     /// With room for a write of this key and value, which `replaces` a version or not.
@@ -211,39 +213,39 @@ impl Block {
         let (stamp, index) = (1 + At::SIZE, 4 + key.len() + At::SIZE + Generation::SIZE);
         let record = stamp + Record::HEAD + key.len() + value.len();
         let superseded = if replaces { index + stamp + 2 + At::SIZE + key.len() } else { 0 };
-        Self(BytesMut::with_capacity(index + record + superseded))
+        Self { buffer: BytesMut::with_capacity(index + record + superseded) }
     }
 
     pub(crate) fn current(&mut self, space: Space, key: &[u8], generation: Generation) -> (Bytes, Bytes) {
-        self.0.put_slice(&[CURRENT, space as u8]);
-        self.0.put_slice(key);
+        self.buffer.put_slice(&[CURRENT, space as u8]);
+        self.buffer.put_slice(key);
         self.pair(|out| generation.put(out))
     }
 
     pub(crate) fn old(&mut self, space: Space, key: &[u8], generation: Generation) -> (Bytes, Bytes) {
-        put_old_start(&mut self.0, space, key);
-        self.0.put_slice(&KEY_END);
-        generation.at.put(&mut self.0);
+        put_old_start(&mut self.buffer, space, key);
+        self.buffer.put_slice(&KEY_END);
+        generation.at.put(&mut self.buffer);
         self.pair(|out| generation.put(out))
     }
 
     pub(crate) fn obsolete(&mut self, at: At, obsolete: &Obsolete) -> (Bytes, Bytes) {
-        self.0.put_u8(OBSOLETE);
-        at.put(&mut self.0);
+        self.buffer.put_u8(OBSOLETE);
+        at.put(&mut self.buffer);
         self.pair(|out| obsolete.put(out))
     }
 
     pub(crate) fn record(&mut self, record: &Record) -> (Bytes, Bytes) {
-        self.0.put_u8(RECORD);
-        record.generation.at.put(&mut self.0);
+        self.buffer.put_u8(RECORD);
+        record.generation.at.put(&mut self.buffer);
         self.pair(|out| record.put(out))
     }
 
     /// The key that was just written, and a value.
     fn pair(&mut self, put_value: impl FnOnce(&mut BytesMut)) -> (Bytes, Bytes) {
-        let key = self.0.split().freeze();
-        put_value(&mut self.0);
-        (key, self.0.split().freeze())
+        let key = self.buffer.split().freeze();
+        put_value(&mut self.buffer);
+        (key, self.buffer.split().freeze())
     }
 }
 

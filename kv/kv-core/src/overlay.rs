@@ -50,39 +50,41 @@ pub trait Backend: Send + Sync {
 
 /// A base in memory, for tests and simulations.
 #[derive(Debug, Clone, Default)]
-pub struct Memory(Arc<BTreeMap<Bytes, Bytes>>);
+pub struct Memory {
+    records: Arc<BTreeMap<Bytes, Bytes>>,
+}
 
 impl Memory {
     /// A new base with these changes stored.
     #[must_use]
     pub fn with(&self, changes: &Overlay) -> Self {
-        let mut map = (*self.0).clone();
+        let mut map = (*self.records).clone();
         for (key, value) in changes {
             match value {
                 Some(value) => map.insert(key.clone(), value.clone()),
                 None => map.remove(key),
             };
         }
-        Self(Arc::new(map))
+        Self { records: Arc::new(map) }
     }
 }
 
 impl FromIterator<(Bytes, Bytes)> for Memory {
     fn from_iter<T: IntoIterator<Item = (Bytes, Bytes)>>(pairs: T) -> Self {
-        Self(Arc::new(pairs.into_iter().collect()))
+        Self { records: Arc::new(pairs.into_iter().collect()) }
     }
 }
 
 impl Backend for Memory {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        Ok(self.0.get(key).cloned())
+        Ok(self.records.get(key).cloned())
     }
 
     fn scan(&self, start: &[u8], end: &[u8]) -> io::Result<Pairs<'_>> {
         if start >= end {
             return Ok(Box::new(std::iter::empty()));
         }
-        let range = self.0.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end)));
+        let range = self.records.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end)));
         Ok(Box::new(range.map(|(k, v)| Ok((k.clone(), v.clone())))))
     }
 }
@@ -141,6 +143,6 @@ mod tests {
         let merged = Merged::new(changes.clone().into_iter(), base.scan(b"", b"~").expect("memory"));
         let pairs: Vec<_> = merged.map(|pair| pair.expect("memory")).collect();
         assert_eq!(pairs, [("b", "two"), ("c", "3"), ("d", "4")].map(|(k, v)| (bytes(k), bytes(v))));
-        assert_eq!(base.with(&changes).0.len(), 3);
+        assert_eq!(base.with(&changes).records.len(), 3);
     }
 }

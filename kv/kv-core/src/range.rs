@@ -199,8 +199,7 @@ fn filters(request: &RangeRequest) -> bool {
 }
 
 fn wanted(request: &RangeRequest, generation: &Generation) -> bool {
-    let within =
-        |value: i64, least: i64, most: i64| (least == 0 || value >= least) && (most == 0 || value <= most);
+    let within = |value: i64, min: i64, max: i64| (min == 0 || value >= min) && (max == 0 || value <= max);
     within(generation.at.main, request.min_mod_revision, request.max_mod_revision)
         && within(generation.created, request.min_create_revision, request.max_create_revision)
 }

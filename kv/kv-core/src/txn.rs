@@ -28,18 +28,21 @@ const PAIR_BYTES: usize = 96;
 
 /// What a transaction has read so far.
 #[derive(Default)]
-struct Budget(usize);
+struct Budget {
+    used_bytes: usize,
+}
 
 impl Budget {
     fn check(&self) -> Result<(), OpError> {
-        if self.0 > MAX_READ_BYTES { Err(ErrorKind::RequestTooLarge.into()) } else { Ok(()) }
+        if self.used_bytes > MAX_READ_BYTES { Err(ErrorKind::RequestTooLarge.into()) } else { Ok(()) }
     }
 
     fn range(&mut self, view: &View, request: &RangeRequest) -> Result<RangeResponse, OpError> {
         self.check()?;
         let reply = view.range(request)?;
-        self.0 += reply.count as usize * VISIT_BYTES;
-        self.0 += reply.kvs.iter().map(|pair| PAIR_BYTES + pair.key.len() + pair.value.len()).sum::<usize>();
+        self.used_bytes += reply.count as usize * VISIT_BYTES;
+        self.used_bytes +=
+            reply.kvs.iter().map(|pair| PAIR_BYTES + pair.key.len() + pair.value.len()).sum::<usize>();
         Ok(reply)
     }
 }
@@ -188,7 +191,7 @@ fn holds(view: &View, compare: &Compare, budget: &mut Budget) -> Result<bool, Op
         found.push(generation);
         Ok(())
     })?;
-    budget.0 += found.len() * VISIT_BYTES;
+    budget.used_bytes += found.len() * VISIT_BYTES;
     if found.is_empty() {
         return Ok(compare.target() != CompareTarget::Value && matches(compare, &ABSENT, &Bytes::new()));
     }
@@ -197,7 +200,7 @@ fn holds(view: &View, compare: &Compare, budget: &mut Budget) -> Result<bool, Op
             CompareTarget::Value => view.record(generation.at)?.value,
             _ => Bytes::new(),
         };
-        budget.0 += value.len();
+        budget.used_bytes += value.len();
         if !matches(compare, &generation, &value) {
             return Ok(false);
         }

@@ -128,8 +128,11 @@ fn set(state: &mut State, path: &str, request: &V2Request, now_ms: i64) -> Resul
         return Err(KeyError::new(102, path).into());
     }
     make_parents(state, path)?;
-    let kept = before.as_ref().filter(|_| request.refresh).map(|(node, _)| node.value.clone());
-    let new = New { dir: request.dir, value: kept.unwrap_or_else(|| value_of(request)) };
+    let value = match &before {
+        Some((node, _)) if request.refresh => node.value.clone(),
+        _ => value_of(request),
+    };
+    let new = New { dir: request.dir, value };
     let operation = if request.refresh { Operation::Refresh } else { Operation::Set };
     let node =
         put_new(state, path, new, expiry(request, now_ms), before.as_ref().map(|(_, g)| *g), operation);

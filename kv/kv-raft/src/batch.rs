@@ -225,7 +225,7 @@ impl Queue {
 
 /// Performs an operation on the whole cluster.
 pub(crate) async fn propose(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
-    let batcher = &node.0.proposals;
+    let batcher = &node.inner.proposals;
     let (reply, alone) = {
         let mut queue = batcher.lock();
         queue.check_room(1)?;
@@ -251,8 +251,8 @@ pub(crate) async fn propose(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
 
 /// Forwards an operation that this member has no room for, once another member leads. It bypasses the queue, which
 /// would put it into this member's log if that won an election meanwhile.
-pub(crate) async fn propose_elsewhere(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
-    let deadline = Instant::now() + node.0.options.request_timeout;
+pub(crate) async fn propose_via_peer(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
+    let deadline = Instant::now() + node.inner.options.request_timeout;
     while node.others_have_room() && Instant::now() < deadline {
         if let Some(leader) = node.leader().filter(|leader| *leader != node.id()) {
             match write_there(node, leader, &batch(node, vec![op.clone()])).await {
@@ -289,31 +289,33 @@ impl Node {
 }
 
 fn batch(node: &Node, ops: Vec<Op>) -> Batch {
-    Batch { time_ms: (node.0.options.clock)(), ops }
+    Batch { time_ms: (node.inner.options.clock)(), ops }
 }
 
 /// Sends what was queued, for as long as the member runs.
 pub(crate) async fn run(node: Node) {
-    struct Close<'n>(&'n Node);
+    struct Close<'n> {
+        node: &'n Node,
+    }
     impl Drop for Close<'_> {
         fn drop(&mut self) {
-            self.0.0.proposals.close();
+            self.node.inner.proposals.close();
         }
     }
-    let close = Close(&node);
-    let batcher = &node.0.proposals;
+    let close = Close { node: &node };
+    let batcher = &node.inner.proposals;
     let mut forwarded = JoinSet::new();
     let mut checked_at = Instant::now();
     loop {
         batcher.wait().await;
         if checked_at.elapsed() >= POLL_INTERVAL {
             checked_at = Instant::now();
-            batcher.give_up_after(node.0.options.request_timeout);
+            batcher.give_up_after(node.inner.options.request_timeout);
         }
         while forwarded.try_join_next().is_some() {}
         let refused = std::mem::take(&mut batcher.lock().refused);
         for (number, batch) in refused {
-            forwarded.spawn(forward(close.0.clone(), number, batch));
+            forwarded.spawn(forward(close.node.clone(), number, batch));
         }
         if batcher.lock().has_room() {
             batcher.gather().await;
@@ -336,7 +338,7 @@ async fn send(node: &Node, number: u64, batch: Batch) {
     let completion = Completion { node: node.clone(), number, done: false };
     let callback = Callback::new(move |result| completion.take(result, batch));
     // Should the core be gone, it drops the callback.
-    let _ = node.0.raft.client_write_ff(proposal, Some(callback)).await;
+    let _ = node.inner.raft.client_write_ff(proposal, Some(callback)).await;
 }
 
 /// Makes sure that an entry ends, one way or another.
@@ -349,7 +351,7 @@ struct Completion {
 impl Completion {
     fn with(mut self, answers: Result<Vec<Reply>, ErrorKind>) {
         self.done = true;
-        self.node.0.proposals.complete(self.number, answers);
+        self.node.inner.proposals.complete(self.number, answers);
     }
 
     fn take(mut self, result: ClientWriteResult<TypeConfig>, batch: Batch) {
@@ -358,7 +360,7 @@ impl Completion {
             // Refused before it was appended: try the other leader.
             Err(ClientWriteError::ForwardToLeader(_)) => {
                 self.done = true;
-                self.node.0.proposals.refuse(self.number, batch);
+                self.node.inner.proposals.refuse(self.number, batch);
             }
             Err(_) => self.with(Err(ErrorKind::TimeoutDueToLeaderFail)),
         }
@@ -368,7 +370,7 @@ impl Completion {
 impl Drop for Completion {
     fn drop(&mut self) {
         if !self.done {
-            self.node.0.proposals.complete(self.number, Err(ErrorKind::Stopped));
+            self.node.inner.proposals.complete(self.number, Err(ErrorKind::Stopped));
         }
     }
 }
@@ -381,10 +383,10 @@ async fn forward(node: Node, number: u64, batch: Batch) {
 }
 
 async fn write(node: &Node, mut batch: Batch) -> Result<Vec<Reply>, ErrorKind> {
-    let deadline = Instant::now() + node.0.options.request_timeout;
+    let deadline = Instant::now() + node.inner.options.request_timeout;
     loop {
         match node.leader() {
-            Some(leader) if leader == node.0.id => match write_here(node, &batch).await {
+            Some(leader) if leader == node.inner.id => match write_here(node, &batch).await {
                 Err(ErrorKind::NotLeader) => {}
                 done => return done,
             },
@@ -398,7 +400,7 @@ async fn write(node: &Node, mut batch: Batch) -> Result<Vec<Reply>, ErrorKind> {
             return Err(ErrorKind::Timeout);
         }
         sleep(RETRY_DELAY).await;
-        batch.time_ms = (node.0.options.clock)();
+        batch.time_ms = (node.inner.options.clock)();
     }
 }
 
@@ -406,8 +408,8 @@ async fn write_here(node: &Node, batch: &Batch) -> Result<Vec<Reply>, ErrorKind>
     let (sender, receiver) = oneshot::channel();
     let callback = Callback::new(move |result: ClientWriteResult<TypeConfig>| drop(sender.send(result)));
     let proposal = Proposal(batch.encode_to_vec().into());
-    node.0.raft.client_write_ff(proposal, Some(callback)).await.map_err(|_| ErrorKind::Stopped)?;
-    match tokio::time::timeout(node.0.options.request_timeout, receiver).await {
+    node.inner.raft.client_write_ff(proposal, Some(callback)).await.map_err(|_| ErrorKind::Stopped)?;
+    match tokio::time::timeout(node.inner.options.request_timeout, receiver).await {
         Ok(Ok(Ok(response))) => Ok(response.data.0),
         Ok(Ok(Err(ClientWriteError::ForwardToLeader(_)))) => Err(ErrorKind::NotLeader),
         Ok(Ok(Err(_))) => Err(ErrorKind::TimeoutDueToLeaderFail),
@@ -451,11 +453,11 @@ pub(crate) async fn answer(node: &Node, payload: Bytes) -> Result<Bytes, String>
         }
     }
     let waiting: Vec<_> = {
-        let mut queue = node.0.proposals.lock();
+        let mut queue = node.inner.proposals.lock();
         queue.check_room(ops.len()).map_err(|kind| kind.name().to_owned())?;
         let waiting = ops.into_iter().map(|op| op.map(|op| queue.add(op))).collect();
         if queue.has_room() {
-            node.0.proposals.more.notify_one();
+            node.inner.proposals.more.notify_one();
         }
         waiting
     };

@@ -47,11 +47,11 @@ impl Node {
     pub fn has_leader(&self) -> bool {
         let silence = match self.leader() {
             None => None,
-            Some(leader) if leader == self.0.id => self.unconfirmed(),
-            Some(_) => self.0.contact.last().map(|at| at.elapsed()),
+            Some(leader) if leader == self.inner.id => self.unconfirmed(),
+            Some(_) => self.inner.contact.last().map(|at| at.elapsed()),
         };
         // A follower stands for election after one to one and a half of its timeouts.
-        silence.is_some_and(|silence| silence < self.0.options.election * 3 / 2)
+        silence.is_some_and(|silence| silence < self.inner.options.election * 3 / 2)
     }
 
     /// Whether this member leads and no other can by now: a quorum has listened to it so lately that none of them
@@ -59,15 +59,15 @@ impl Node {
     /// lives does only behind a firewall.)
     #[must_use]
     pub fn surely_leads(&self) -> bool {
-        self.is_leader() && self.unconfirmed().is_some_and(|silence| silence < self.0.options.election)
+        self.is_leader() && self.unconfirmed().is_some_and(|silence| silence < self.inner.options.election)
     }
 
     /// Whether this member leads a cluster without other members.
     #[must_use]
     pub fn leads_alone(&self) -> bool {
-        let metrics = self.0.raft.server_metrics();
+        let metrics = self.inner.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        metrics.state.is_leader() && metrics.membership_config.nodes().map(|(id, _)| *id).eq([self.0.id])
+        metrics.state.is_leader() && metrics.membership_config.nodes().map(|(id, _)| *id).eq([self.inner.id])
     }
 
     /// A clock that stands still while this leader has lost its quorum. No lease can be renewed then, so none should
@@ -80,8 +80,8 @@ impl Node {
 
     /// Brings the lapse up to date, and returns it. A leader does so before each heartbeat.
     pub(crate) fn count_lapse(&self, now: Instant) -> Duration {
-        let overdue = self.unconfirmed().unwrap_or_default().saturating_sub(self.0.options.election);
-        let mut lapse = self.0.contact.lapse.lock().unwrap_or_else(PoisonError::into_inner);
+        let overdue = self.unconfirmed().unwrap_or_default().saturating_sub(self.inner.options.election);
+        let mut lapse = self.inner.contact.lapse.lock().unwrap_or_else(PoisonError::into_inner);
         let uncounted = lapse.counted_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
         lapse.total += overdue.min(uncounted);
         lapse.counted_at = lapse.counted_at.max(Some(now));
@@ -90,10 +90,10 @@ impl Node {
 
     /// How long ago this leader said what a quorum of the voters has answered last.
     fn unconfirmed(&self) -> Option<Duration> {
-        let metrics = self.0.raft.metrics();
+        let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let mut voters = metrics.membership_config.voter_ids();
-        if voters.next() == Some(self.0.id) && voters.next().is_none() {
+        if voters.next() == Some(self.inner.id) && voters.next().is_none() {
             return Some(Duration::ZERO);
         }
         metrics.last_quorum_acked.map(|at| at.into_inner().elapsed())
@@ -104,15 +104,15 @@ impl Node {
     #[must_use]
     pub fn out_of_touch(&self) -> Vec<u64> {
         let listed = self.view().members().unwrap_or_default();
-        let metrics = self.0.raft.metrics();
+        let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let answered = |id: &u64| {
             let heartbeats = metrics.heartbeat.as_ref()?;
             let at = heartbeats.get(id)?.as_ref()?;
-            Some(at.elapsed() < self.0.options.election)
+            Some(at.elapsed() < self.inner.options.election)
         };
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-        let silent = voters.iter().filter(|id| **id != self.0.id && answered(id) != Some(true)).copied();
+        let silent = voters.iter().filter(|id| **id != self.inner.id && answered(id) != Some(true)).copied();
         let to_come = listed.iter().filter(|member| !member.is_learner && !voters.contains(&member.id));
         silent.chain(to_come.map(|member| member.id)).collect()
     }

@@ -25,8 +25,8 @@ pub(crate) const KEPT_BYTES: u64 = 128 << 20;
 const ROOM_TO_STORE: u64 = 2 << 20;
 
 pub(crate) async fn run(node: Node) {
-    let options = &node.0.options;
-    let machine = &node.0.machine;
+    let options = &node.inner.options;
+    let machine = &node.inner.machine;
     let mut schedule = Schedule::new(Instant::now());
     let mut pace = Pace::new(&node);
     loop {
@@ -67,9 +67,9 @@ pub(crate) async fn run(node: Node) {
             Err(_) => return,
         }
 
-        let (bytes, oldest_kept) = node.0.log.tail(options.kept_bytes);
+        let (bytes, oldest_kept) = node.inner.log.tail(options.kept_bytes);
         let size = LogSize { bytes, oldest_kept, state_bytes: node.live_bytes().unsigned_abs() };
-        let upto = schedule.next_purge(options, size, |upto| node.0.transfers.need(upto));
+        let upto = schedule.next_purge(options, size, |upto| node.inner.transfers.need(upto));
         if let Some(upto) = upto
             && !purge(&node, upto).await
         {
@@ -79,23 +79,23 @@ pub(crate) async fn run(node: Node) {
 }
 
 fn applied(node: &Node) -> u64 {
-    *node.0.machine.0.applied.borrow()
+    *node.inner.machine.shared.applied.borrow()
 }
 
 fn backlog(node: &Node) -> Backlog {
     let applied = applied(node);
-    let records = node.0.machine.live().state.unsealed();
-    Backlog { applied, records, bytes: node.0.machine.unstored_bytes() }
+    let records = node.inner.machine.live().state.unsealed();
+    Backlog { applied, records, bytes: node.inner.machine.unstored_bytes() }
 }
 
 fn record_sweep(node: &Node, duration: Duration) {
-    let unix_seconds = (node.0.options.clock)().unsigned_abs() / 1000;
+    let unix_seconds = (node.inner.options.clock)().unsigned_abs() / 1000;
     node.statistics().sweeps.add(duration);
     node.statistics().last_sweep.store(unix_seconds, Ordering::Relaxed);
 }
 
 pub(crate) fn has_room_to_store(node: &Node) -> bool {
-    node.free_bytes() >= ROOM_TO_STORE + node.0.machine.unstored_bytes()
+    node.free_bytes() >= ROOM_TO_STORE + node.inner.machine.unstored_bytes()
 }
 
 /// Stores the state; answers the index that is safe then.
@@ -103,7 +103,7 @@ pub(crate) async fn store(node: &Node) -> io::Result<u64> {
     let node = node.clone();
     // In a task of its own, so that a failure stops the member even if the caller gives up.
     let stored = tokio::spawn(async move {
-        let machine = node.0.machine.clone();
+        let machine = node.inner.machine.clone();
         stop_if_fatal(&node, tokio::task::spawn_blocking(move || machine.store()).await?).await
     });
     Ok(stored.await??.map_or(0, |id| id.index))
@@ -122,17 +122,17 @@ pub(crate) async fn stop_if_fatal<T>(node: &Node, result: io::Result<T>) -> io::
 /// Whether the log's first entry is purged. The cluster may have begun with the data of a snapshot, which is in no entry:
 /// a new member must get a whole state, and gets one when the log does not reach back to the beginning.
 pub(crate) fn starts_later(node: &Node) -> bool {
-    node.0.log.range().start > 1
+    node.inner.log.range().start > 1
 }
 
 /// Purges the log up to this index, which is stored; answers whether the member still runs.
 async fn purge(node: &Node, upto: u64) -> bool {
-    let trigger = node.0.raft.trigger();
+    let trigger = node.inner.raft.trigger();
     trigger.snapshot().await.is_ok() && trigger.purge_log(upto).await.is_ok()
 }
 
 /// The storage failed: nothing this member says can be trusted any more.
 async fn stop(node: &Node, error: &io::Error) {
     tracing::error!(%error, "could not store the state, stopping");
-    let _ = node.0.raft.shutdown().await;
+    let _ = node.inner.raft.shutdown().await;
 }

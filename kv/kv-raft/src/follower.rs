@@ -20,17 +20,19 @@ use crate::{
 
 /// A leader, and up to where this member has reported its log as synced. A leader never takes an entry back.
 #[derive(Default)]
-pub(crate) struct Acknowledged(Mutex<Option<(Vote, Option<LogId>)>>);
+pub(crate) struct Acknowledged {
+    latest: Mutex<Option<(Vote, Option<LogId>)>>,
+}
 
 impl Acknowledged {
     fn covers(&self, vote: Vote, last: Option<LogId>) -> bool {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         known.is_some_and(|(leader, synced)| leader == vote && last <= synced)
     }
 
     fn add(&self, vote: Vote, last: Option<LogId>) {
         if !self.covers(vote, last) {
-            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((vote, last));
+            *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Some((vote, last));
         }
     }
 }
@@ -46,27 +48,27 @@ impl Node {
         let answer = tokio::select! {
             // The core must get the request in either case: it renews the leader's lease, and commits entries.
             biased;
-            answer = self.0.raft.append_entries(request) => answer.map_err(io::Error::other)?,
-            true = self.still_follows(vote), if self.0.acknowledged.covers(vote, last) => {
+            answer = self.inner.raft.append_entries(request) => answer.map_err(io::Error::other)?,
+            true = self.still_follows(vote), if self.inner.acknowledged.covers(vote, last) => {
                 AppendEntriesResponse::Success
             }
         };
         if matches!(answer, AppendEntriesResponse::Success) {
-            self.0.acknowledged.add(vote, last);
+            self.inner.acknowledged.add(vote, last);
         }
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            self.0.contact.heard();
-            self.0.space.leader_reported(trailer);
+            self.inner.contact.heard();
+            self.inner.space.leader_reported(trailer);
         }
-        let mut trailer = self.0.space.trailer();
-        trailer.extend(self.0.one_way.trailer());
+        let mut trailer = self.inner.space.trailer();
+        trailer.extend(self.inner.one_way.trailer());
         encode_with_trailer(&answer, &trailer)
     }
 
     /// Whether the core has this vote, after it has handled everything that was sent to it before.
     async fn still_follows(&self, vote: Vote) -> bool {
         let (sender, follows) = oneshot::channel();
-        let request = self.0.raft.external_request(move |state| {
+        let request = self.inner.raft.external_request(move |state| {
             // The append may have been answered first.
             let _ = sender.send(*state.vote_ref() == vote);
         });

@@ -11,7 +11,9 @@ use crate::Node;
 
 /// When an unfinished write began.
 #[derive(Default)]
-pub(crate) struct CurrentWrite(Mutex<Option<Instant>>);
+pub(crate) struct CurrentWrite {
+    started: Mutex<Option<Instant>>,
+}
 
 impl CurrentWrite {
     pub(crate) fn begin(&self) {
@@ -23,22 +25,24 @@ impl CurrentWrite {
     }
 
     fn began(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.started.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The next entry to commit, and when it was first seen waiting.
 #[derive(Default)]
-pub(crate) struct PendingEntry(Mutex<Option<(u64, Instant)>>);
+pub(crate) struct PendingEntry {
+    entry: Mutex<Option<(u64, Instant)>>,
+}
 
 impl Node {
     /// How long a write of the log or the state has been waiting, if that is longer than a request may take.
     #[must_use]
     pub fn disk_hung_for(&self) -> Option<Duration> {
-        let writes = [&self.0.log_writes.current, &self.0.machine.0.current_store];
+        let writes = [&self.inner.log_writes.current, &self.inner.machine.shared.current_store];
         let waited = writes.iter().filter_map(|write| *write.began()).min()?.elapsed();
         // A write also waits for room, which has an alarm of its own.
-        (waited > self.0.options.request_timeout && !self.is_disk_full()).then_some(waited)
+        (waited > self.inner.options.request_timeout && !self.is_disk_full()).then_some(waited)
     }
 
     /// The same for an entry of this leader that no quorum stores. It counts from the first call that saw the entry.
@@ -49,9 +53,11 @@ impl Node {
             && self.has_leader()
             && status.applied_index < status.last_index
             && !self.lacks_space();
-        let mut pending = self.0.pending.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.inner.pending.entry.lock().unwrap_or_else(PoisonError::into_inner);
         let same = pending.filter(|(index, _)| *index == status.applied_index);
         *pending = is_waiting.then(|| same.unwrap_or_else(|| (status.applied_index, Instant::now())));
-        pending.map(|(_, since)| since.elapsed()).filter(|waited| *waited > self.0.options.request_timeout)
+        pending
+            .map(|(_, since)| since.elapsed())
+            .filter(|waited| *waited > self.inner.options.request_timeout)
     }
 }

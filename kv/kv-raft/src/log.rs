@@ -80,7 +80,7 @@ struct Cache {
     vote: Option<Vote>,
     committed: Option<LogId>,
     /// Number of the last entry known to be safe, plus one; only those may leave the cache.
-    safe: u64,
+    synced_index: u64,
     committed_changed: bool,
 }
 
@@ -95,7 +95,7 @@ impl Cache {
             ..Self::default()
         };
         let range = reader.range();
-        cache.safe = range.end.saturating_sub(1);
+        cache.synced_index = range.end.saturating_sub(1);
         cache.last = if range.is_empty() {
             cache.purged
         } else {
@@ -143,7 +143,9 @@ struct Shared {
 
 /// The log of one member. Clones are handles to the same.
 #[derive(Clone)]
-pub struct LogStore(Arc<Shared>);
+pub struct LogStore {
+    shared: Arc<Shared>,
+}
 
 impl LogStore {
     /// Takes over an opened WAL.
@@ -157,7 +159,7 @@ impl LogStore {
             Mode::Thread => {
                 let (sender, jobs) = mpsc::sync_channel(FRAME_RECORDS);
                 let log = Self::new(cache, reader, Writer::Queue(sender));
-                let shared = Arc::downgrade(&log.0);
+                let shared = Arc::downgrade(&log.shared);
                 thread::Builder::new().name("wal".into()).spawn(move || write_all(wal, &jobs, &shared))?;
                 Ok(log)
             }
@@ -175,7 +177,7 @@ impl LogStore {
     ) -> io::Result<(Self, AbortHandle)> {
         let (sender, mut jobs) = tokio::sync::mpsc::unbounded_channel();
         let log = Self::new(Cache::read(&wal)?, wal.reader(), Writer::Simulated(sender));
-        let shared = Arc::downgrade(&log.0);
+        let shared = Arc::downgrade(&log.shared);
         let writer = tokio::spawn(async move {
             while let Some(first) = jobs.recv().await {
                 let frame = Frame::begin(first, || jobs.try_recv().ok(), &shared);
@@ -187,7 +189,7 @@ impl LogStore {
     }
 
     fn new(cache: Cache, reader: Reader, writer: Writer) -> Self {
-        Self(Arc::new(Shared { writes: Arc::default(), cache: Mutex::new(cache), reader, writer }))
+        Self { shared: Arc::new(Shared { writes: Arc::default(), cache: Mutex::new(cache), reader, writer }) }
     }
 
     /// Whether nothing was ever written: no entry, no vote.
@@ -199,26 +201,26 @@ impl LogStore {
 
     /// What is on the disk.
     pub(crate) fn reader(&self) -> Reader {
-        self.0.reader.clone()
+        self.shared.reader.clone()
     }
 
     pub(crate) fn writes(&self) -> Arc<Writes> {
-        self.0.writes.clone()
+        self.shared.writes.clone()
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.0.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn submit(&self, job: Job) -> io::Result<()> {
-        self.0.writes.queued.fetch_add(entry_bytes(&job.records), Ordering::Relaxed);
-        match &self.0.writer {
+        self.shared.writes.queued.fetch_add(entry_bytes(&job.records), Ordering::Relaxed);
+        match &self.shared.writer {
             Writer::Queue(queue) => queue.send(job).map_err(|_| io::ErrorKind::BrokenPipe.into()),
             Writer::Simulated(queue) => queue.send(job).map_err(|_| io::ErrorKind::BrokenPipe.into()),
             Writer::Inline(wal) => {
                 let mut wal = wal.lock().unwrap_or_else(PoisonError::into_inner);
                 let result = wal.write(&job.records);
-                settle(&self.0, &job.records, &result);
+                settle(&self.shared, &job.records, &result);
                 complete(job.done, &result);
                 Ok(())
             }
@@ -337,13 +339,13 @@ fn settle(shared: &Shared, records: &[Record], result: &Result<(), WalError>) {
     let mut cache = shared.cache.lock().unwrap_or_else(PoisonError::into_inner);
     for record in records {
         match record {
-            Record::Entry(number, _) => cache.safe = *number,
-            Record::TruncateAfter(number) => cache.safe = cache.safe.min(*number),
+            Record::Entry(number, _) => cache.synced_index = *number,
+            Record::TruncateAfter(number) => cache.synced_index = cache.synced_index.min(*number),
             Record::Purge(_) | Record::Slot(..) => {}
         }
     }
     while cache.bytes > CACHED_BYTES
-        && cache.entries.first_key_value().is_some_and(|(index, _)| *index < cache.safe)
+        && cache.entries.first_key_value().is_some_and(|(index, _)| *index < cache.synced_index)
     {
         if let Some((_, (_, size))) = cache.entries.pop_first() {
             cache.bytes -= size;
@@ -377,7 +379,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(start) => start + 1,
             Bound::Unbounded => 0,
         };
-        let stored = self.0.reader.range();
+        let stored = self.shared.reader.range();
         let (first, next) = {
             let cache = self.cache();
             let oldest = if stored.is_empty() { u64::MAX } else { stored.start.saturating_sub(1) };
@@ -420,7 +422,7 @@ impl LogStore {
         if let Some((entry, _)) = self.cache().entries.get(&index) {
             return Ok(entry.clone());
         }
-        decode(&self.0.reader.read(index + 1).map_err(failed)?)
+        decode(&self.shared.reader.read(index + 1).map_err(failed)?)
     }
 }
 

@@ -79,7 +79,9 @@ pub(crate) struct Shared {
 
 /// The state machine. Clones are handles to the same.
 #[derive(Clone)]
-pub struct Machine(pub(crate) Arc<Shared>);
+pub struct Machine {
+    pub(crate) shared: Arc<Shared>,
+}
 
 impl Machine {
     /// Goes on from what is stored.
@@ -91,35 +93,37 @@ impl Machine {
         let view = live.state.view().clone();
         let next = live.applied.map_or(0, |id| id.index + 1);
         let (applied, _) = watch::channel(next);
-        Ok(Self(Arc::new(Shared {
-            live: Mutex::new(live),
-            store,
-            revision: AtomicI64::new(view.revision()),
-            compacted: AtomicI64::new(view.compacted()),
-            live_bytes: AtomicI64::new(view.live_bytes()),
-            view: RwLock::new(Some(view)),
-            was_read: AtomicBool::new(false),
-            applied,
-            stored: AtomicU64::new(next),
-            unstored_bytes: AtomicU64::new(0),
-            statistics: Statistics::default(),
-            storing: Mutex::new(()),
-            stores: Timing::default(),
-            current_store: CurrentWrite::default(),
-            counts: Applied::default(),
-            tuning: Mutex::default(),
-        })))
+        Ok(Self {
+            shared: Arc::new(Shared {
+                live: Mutex::new(live),
+                store,
+                revision: AtomicI64::new(view.revision()),
+                compacted: AtomicI64::new(view.compacted()),
+                live_bytes: AtomicI64::new(view.live_bytes()),
+                view: RwLock::new(Some(view)),
+                was_read: AtomicBool::new(false),
+                applied,
+                stored: AtomicU64::new(next),
+                unstored_bytes: AtomicU64::new(0),
+                statistics: Statistics::default(),
+                storing: Mutex::new(()),
+                stores: Timing::default(),
+                current_store: CurrentWrite::default(),
+                counts: Applied::default(),
+                tuning: Mutex::default(),
+            }),
+        })
     }
 
     pub(crate) fn live(&self) -> MutexGuard<'_, Live> {
-        self.0.live.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.live.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The state after the entries applied so far.
     #[must_use]
     pub fn view(&self) -> View {
-        self.0.was_read.store(true, Ordering::Relaxed);
-        if let Some(view) = &*self.0.view.read().unwrap_or_else(PoisonError::into_inner) {
+        self.shared.was_read.store(true, Ordering::Relaxed);
+        if let Some(view) = &*self.shared.view.read().unwrap_or_else(PoisonError::into_inner) {
             return view.clone();
         }
         let live = self.live();
@@ -129,28 +133,28 @@ impl Machine {
     }
 
     fn published(&self) -> RwLockWriteGuard<'_, Option<View>> {
-        self.0.view.write().unwrap_or_else(PoisonError::into_inner)
+        self.shared.view.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn publish(&self, live: &Live) {
         let view = live.state.view();
-        let was_read = self.0.was_read.swap(false, Ordering::Relaxed);
+        let was_read = self.shared.was_read.swap(false, Ordering::Relaxed);
         let before = std::mem::replace(&mut *self.published(), was_read.then(|| view.clone()));
         drop(before);
-        self.0.revision.store(view.revision(), Ordering::Release);
-        self.0.compacted.store(view.compacted(), Ordering::Release);
-        self.0.live_bytes.store(view.live_bytes(), Ordering::Release);
-        self.0.unstored_bytes.store(live.state.unstored_bytes() as u64, Ordering::Release);
+        self.shared.revision.store(view.revision(), Ordering::Release);
+        self.shared.compacted.store(view.compacted(), Ordering::Release);
+        self.shared.live_bytes.store(view.live_bytes(), Ordering::Release);
+        self.shared.unstored_bytes.store(live.state.unstored_bytes() as u64, Ordering::Release);
         let applied = live.applied.map_or(0, |id| id.index + 1);
-        self.0.applied.send_replace(applied);
+        self.shared.applied.send_replace(applied);
     }
 
     pub(crate) fn unstored_bytes(&self) -> u64 {
-        self.0.unstored_bytes.load(Ordering::Acquire)
+        self.shared.unstored_bytes.load(Ordering::Acquire)
     }
 
     pub(crate) fn storing(&self) -> MutexGuard<'_, ()> {
-        self.0.storing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.storing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stores the state durably; answers the position that is safe then. After `StorageFull` it may be tried again.
@@ -161,11 +165,11 @@ impl Machine {
     pub(crate) fn store_holding(&self, storing: &MutexGuard<'_, ()>) -> io::Result<Option<LogId>> {
         let (changes, _, applied) = self.seal(storing)?;
         let started = Instant::now();
-        self.0.current_store.begin();
-        let base = self.0.store.store(&changes);
-        self.0.current_store.end();
+        self.shared.current_store.begin();
+        let base = self.shared.store.store(&changes);
+        self.shared.current_store.end();
         let base = base?;
-        self.0.stores.add(started.elapsed());
+        self.shared.stores.add(started.elapsed());
         self.stored(base, applied);
         Ok(applied)
     }
@@ -187,7 +191,7 @@ impl Machine {
     pub(crate) fn stored(&self, base: Arc<dyn Backend>, applied: Option<LogId>) {
         let mut live = self.live();
         live.state.stored(base);
-        self.0.stored.store(applied.map_or(0, |id| id.index + 1), Ordering::Release);
+        self.shared.stored.store(applied.map_or(0, |id| id.index + 1), Ordering::Release);
         self.publish(&live);
     }
 
@@ -219,12 +223,12 @@ impl Machine {
     }
 
     /// Removes some compacted history; answers whether there may be more.
-    pub(crate) fn sweep(&self, most: usize) -> io::Result<bool> {
+    pub(crate) fn sweep(&self, max_versions: usize) -> io::Result<bool> {
         let mut live = self.live();
         let (started, before) = (Instant::now(), live.state.swept());
-        let more = live.state.sweep(most)?;
-        self.0.statistics.sweep_steps.add(started.elapsed());
-        self.0.statistics.swept.fetch_add(live.state.swept() - before, Ordering::Relaxed);
+        let more = live.state.sweep(max_versions)?;
+        self.shared.statistics.sweep_steps.add(started.elapsed());
+        self.shared.statistics.swept.fetch_add(live.state.swept() - before, Ordering::Relaxed);
         self.publish(&live);
         Ok(more)
     }
@@ -245,7 +249,7 @@ impl Machine {
             Image::Collected(collected) => return Ok(collected),
             Image::View(view) => view,
         };
-        let mut incoming = self.0.store.begin()?;
+        let mut incoming = self.shared.store.begin()?;
         image::each_piece(&view, &mut |piece| incoming.add(image::pairs(piece)?))?;
         incoming.finish()
     }
@@ -338,7 +342,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                     let replies = match &entry.payload {
                         EntryPayload::Blank => Replies::default(),
                         EntryPayload::Normal(proposal) => {
-                            live.apply(&proposal.0, Some(&self.0), responder.is_some())?
+                            live.apply(&proposal.0, Some(&self.shared), responder.is_some())?
                         }
                         EntryPayload::Membership(membership) => {
                             live.membership = Membership::new(Some(entry.log_id), membership.clone());
@@ -355,7 +359,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             }
             let (took, expected) = (started.elapsed(), self.tuning().slow_apply);
             if took > expected {
-                self.0.statistics.slow_applies.fetch_add(1, Ordering::Relaxed);
+                self.shared.statistics.slow_applies.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!(?took, ?expected, "apply request took too long");
             }
             for (responder, replies) in answers {
@@ -373,9 +377,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let collected = self.collect(snapshot)?;
         let _one_at_a_time = self.storing();
         let mut live = self.live();
-        self.0.store.replace(collected)?;
-        *live = load(&*self.0.store)?;
-        self.0.stored.store(live.applied.map_or(0, |id| id.index + 1), Ordering::Release);
+        self.shared.store.replace(collected)?;
+        *live = load(&*self.shared.store)?;
+        self.shared.stored.store(live.applied.map_or(0, |id| id.index + 1), Ordering::Release);
         self.publish(&live);
         Ok(())
     }

@@ -147,7 +147,9 @@ pub(crate) struct Inner {
 
 /// A member. Clones are handles to the same.
 #[derive(Clone)]
-pub struct Node(pub(crate) Arc<Inner>);
+pub struct Node {
+    pub(crate) inner: Arc<Inner>,
+}
 
 impl Node {
     /// Starts a member on its log and state. It waits for others to call, or for [`Node::bootstrap`].
@@ -183,29 +185,31 @@ impl Node {
             .set(Box::new(move |id| server.borrow_watched().membership_config.get_node(&id).cloned()));
         let (reads, readers) = mpsc::channel(16 << 10);
         let tasks = Mutex::new(JoinSet::new());
-        let node = Self(Arc::new(Inner {
-            id,
-            raft,
-            machine,
-            transport,
-            options,
-            proposals: Batcher::default(),
-            reads,
-            log: on_disk,
-            contact: Contact::default(),
-            acknowledged: Acknowledged::default(),
-            succession: tokio::sync::Mutex::default(),
-            log_writes,
-            pending: PendingEntry::default(),
-            one_way,
-            started: Instant::now(),
-            has_recovered,
-            space,
-            transfers,
-            tasks,
-        }));
+        let node = Self {
+            inner: Arc::new(Inner {
+                id,
+                raft,
+                machine,
+                transport,
+                options,
+                proposals: Batcher::default(),
+                reads,
+                log: on_disk,
+                contact: Contact::default(),
+                acknowledged: Acknowledged::default(),
+                succession: tokio::sync::Mutex::default(),
+                log_writes,
+                pending: PendingEntry::default(),
+                one_way,
+                started: Instant::now(),
+                has_recovered,
+                space,
+                transfers,
+                tasks,
+            }),
+        };
         {
-            let mut tasks = node.0.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut tasks = node.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner);
             tasks.spawn(batch::run(node.clone()));
             tasks.spawn(read::run(node.clone(), readers));
             tasks.spawn(flush::run(node.clone()));
@@ -220,18 +224,18 @@ impl Node {
 
     /// The only voter needs no other vote, so it does not wait for an election timeout.
     async fn lead_if_alone(&self) -> Result<(), Fatal<TypeConfig>> {
-        let id = self.0.id;
-        let alone = self.0.raft.with_raft_state(move |state| {
+        let id = self.inner.id;
+        let alone = self.inner.raft.with_raft_state(move |state| {
             let membership = state.membership_state.effective();
             membership.voter_ids().eq([id])
         });
-        if alone.await? { self.0.raft.trigger().elect(false).await } else { Ok(()) }
+        if alone.await? { self.inner.raft.trigger().elect(false).await } else { Ok(()) }
     }
 
     /// This member's id.
     #[must_use]
     pub fn id(&self) -> u64 {
-        self.0.id
+        self.inner.id
     }
 
     /// Bootstraps a cluster of these voters. All initial members say the same; those that have a log already go on with it.
@@ -239,7 +243,7 @@ impl Node {
     /// # Errors
     /// When the member stopped.
     pub async fn bootstrap(&self, members: BTreeMap<u64, Peer>) -> io::Result<()> {
-        match self.0.raft.initialize(members).await {
+        match self.inner.raft.initialize(members).await {
             Ok(()) => self.lead_if_alone().await.map_err(io::Error::other),
             Err(error) => match error.api_error() {
                 Some(InitializeError::NotAllowed(_)) => Ok(()),
@@ -264,7 +268,7 @@ impl Node {
         kv_core::check_op(&op)?;
         match self.admit(&op).await {
             Ok(_admitted) => batch::propose(self, op).await,
-            Err(ErrorKind::NoSpace) => Box::pin(batch::propose_elsewhere(self, op)).await,
+            Err(ErrorKind::NoSpace) => Box::pin(batch::propose_via_peer(self, op)).await,
             Err(kind) => Err(kind),
         }
     }
@@ -279,22 +283,22 @@ impl Node {
         if self.is_stalled() && *applied.borrow() <= index {
             return Err(ErrorKind::Unhealthy);
         }
-        let limit = self.0.options.request_timeout;
+        let limit = self.inner.options.request_timeout;
         // What it waited for is let go here: it must not be held while taking the state's lock, as for a view.
         let reached = tokio::time::timeout(limit, applied.wait_for(|next| *next > index)).await;
         let reached = reached.is_ok_and(|moved| moved.is_ok());
         if !reached {
             return Err(ErrorKind::Timeout);
         }
-        self.0.has_recovered.store(true, Ordering::Release);
+        self.inner.has_recovered.store(true, Ordering::Release);
         Ok(self.view())
     }
 
     /// A view that may be behind the cluster. A crash makes a member forget that its last entries were committed, so just
     /// after a start this waits to catch up, rather than go back in time.
     pub async fn serializable(&self) -> View {
-        let deadline = self.0.started + self.0.options.election * RECOVERY;
-        if !self.0.has_recovered.load(Ordering::Acquire)
+        let deadline = self.inner.started + self.inner.options.election * RECOVERY;
+        if !self.inner.has_recovered.load(Ordering::Acquire)
             && Instant::now() < deadline
             && let Ok(Ok(view)) = tokio::time::timeout_at(deadline, self.linearizable()).await
         {
@@ -306,14 +310,14 @@ impl Node {
 
     pub(crate) async fn read_index(&self) -> Result<u64, ErrorKind> {
         let (sender, receiver) = oneshot::channel();
-        self.0.reads.try_send(sender).map_err(|_| ErrorKind::TooManyRequests)?;
+        self.inner.reads.try_send(sender).map_err(|_| ErrorKind::TooManyRequests)?;
         receiver.await.unwrap_or(Err(ErrorKind::Stopped))
     }
 
     /// The state as this member knows it, perhaps behind.
     #[must_use]
     pub fn view(&self) -> View {
-        self.0.machine.view()
+        self.inner.machine.view()
     }
 
     /// The state for a backup; may read the disk. Without a leader it includes the rest of the log: a member learns only
@@ -325,7 +329,7 @@ impl Node {
         if self.has_leader() {
             return Ok(self.view());
         }
-        let whole = self.0.machine.view_after(&self.0.log);
+        let whole = self.inner.machine.view_after(&self.inner.log);
         // A leader that has appeared meanwhile may have replaced entries.
         if self.has_leader() { Ok(self.view()) } else { whole }
     }
@@ -333,64 +337,64 @@ impl Node {
     /// The revision of [`Node::view`], for less than a view costs.
     #[must_use]
     pub fn revision(&self) -> i64 {
-        self.0.machine.0.revision.load(Ordering::Acquire)
+        self.inner.machine.shared.revision.load(Ordering::Acquire)
     }
 
     /// From where on [`Node::view`] has history, for less than a view costs.
     #[must_use]
     pub fn compacted(&self) -> i64 {
-        self.0.machine.0.compacted.load(Ordering::Acquire)
+        self.inner.machine.shared.compacted.load(Ordering::Acquire)
     }
 
     /// What [`Node::view`] counts against the quota, for less than a view costs.
     #[must_use]
     pub fn live_bytes(&self) -> i64 {
-        self.0.machine.0.live_bytes.load(Ordering::Acquire)
+        self.inner.machine.shared.live_bytes.load(Ordering::Acquire)
     }
 
     /// Moves each time the view has moved; the value is the number of entries applied.
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<u64> {
-        self.0.machine.0.applied.subscribe()
+        self.inner.machine.shared.applied.subscribe()
     }
 
     /// Bytes the state takes on disk.
     #[must_use]
     pub fn stored_bytes(&self) -> u64 {
-        self.0.machine.0.store.size()
+        self.inner.machine.shared.store.size()
     }
 
     /// Bytes that can still be stored.
     #[must_use]
     pub fn free_bytes(&self) -> u64 {
-        self.0.machine.0.store.free()
+        self.inner.machine.shared.store.free()
     }
 
     /// How long writes of the log took, each with its sync; and storing the state.
     #[must_use]
     pub fn disk(&self) -> (&Timing, &Timing) {
-        (&self.0.log_writes.timing, &self.0.machine.0.stores)
+        (&self.inner.log_writes.timing, &self.inner.machine.shared.stores)
     }
 
     /// What was applied since the member started.
     #[must_use]
     pub fn counts(&self) -> &Applied {
-        &self.0.machine.0.counts
+        &self.inner.machine.shared.counts
     }
 
     /// What this member knows of the cluster now.
     #[must_use]
     pub fn status(&self) -> Status {
-        let metrics = self.0.raft.metrics();
+        let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let matched = metrics.replication.iter().flatten();
         Status {
-            id: self.0.id,
+            id: self.inner.id,
             term: metrics.current_term,
             leader: metrics.current_leader,
             last_index: metrics.last_log_index.map_or(0, |index| index + 1),
-            applied_index: *self.0.machine.0.applied.borrow(),
-            is_voter: metrics.membership_config.voter_ids().any(|id| id == self.0.id),
+            applied_index: *self.inner.machine.shared.applied.borrow(),
+            is_voter: metrics.membership_config.voter_ids().any(|id| id == self.inner.id),
             matched: matched.filter_map(|(id, at)| Some((*id, at.as_ref()?.index + 1))).collect(),
         }
     }
@@ -398,30 +402,30 @@ impl Node {
     /// The term this member knows of.
     #[must_use]
     pub fn term(&self) -> u64 {
-        self.0.raft.metrics().borrow_watched().current_term
+        self.inner.raft.metrics().borrow_watched().current_term
     }
 
     /// Who leads, as far as this member knows.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
-        self.0.raft.metrics().borrow_watched().current_leader
+        self.inner.raft.metrics().borrow_watched().current_leader
     }
 
     /// Whether this member leads, as far as it knows.
     #[must_use]
     pub fn is_leader(&self) -> bool {
-        self.leader() == Some(self.0.id)
+        self.leader() == Some(self.inner.id)
     }
 
     /// Whether this member has a vote.
     #[must_use]
     pub fn votes(&self) -> bool {
-        self.0.raft.metrics().borrow_watched().membership_config.voter_ids().any(|id| id == self.0.id)
+        self.inner.raft.metrics().borrow_watched().membership_config.voter_ids().any(|id| id == self.inner.id)
     }
 
     /// Waits until a member leads who is not `last`; none when the member stopped.
     pub async fn next_leader(&self, last: Option<u64>) -> Option<u64> {
-        let mut metrics = self.0.raft.server_metrics();
+        let mut metrics = self.inner.raft.server_metrics();
         loop {
             let leader = metrics.borrow_watched().current_leader;
             if leader.is_some() && leader != last {
@@ -439,14 +443,14 @@ impl Node {
         if !self.is_leader() {
             return Err(ErrorKind::NotLeader);
         }
-        if !self.0.raft.voter_ids().any(|id| id == to) {
+        if !self.inner.raft.voter_ids().any(|id| id == to) {
             return Err(ErrorKind::BadLeaderTransferee);
         }
-        if to == self.0.id {
+        if to == self.inner.id {
             return Ok(());
         }
-        self.0.raft.trigger().transfer_leader(to).await.map_err(|_| ErrorKind::Stopped)?;
-        let limit = self.0.options.election * 4;
+        self.inner.raft.trigger().transfer_leader(to).await.map_err(|_| ErrorKind::Stopped)?;
+        let limit = self.inner.options.election * 4;
         let moved = async {
             while self.leader() != Some(to) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -462,20 +466,20 @@ impl Node {
     pub async fn call_member(&self, to: Option<u64>, kind: Kind, payload: Bytes) -> Result<Bytes, ErrorKind> {
         let to = to.or_else(|| self.leader()).ok_or(ErrorKind::NoLeader)?;
         let peer = self.peer(to).ok_or(ErrorKind::NoLeader)?;
-        let limit = self.0.options.request_timeout;
+        let limit = self.inner.options.request_timeout;
         let suspect_if_slow = async {
-            tokio::time::sleep(self.0.options.election / 2).await;
-            self.0.one_way.suspected.notify_one();
+            tokio::time::sleep(self.inner.options.election / 2).await;
+            self.inner.one_way.suspected.notify_one();
             std::future::pending().await
         };
         let answer: io::Result<Bytes> = tokio::select! {
             never = suspect_if_slow => never,
-            answer = self.0.transport.call(to, &peer, kind, payload, limit) => answer,
+            answer = self.inner.transport.call(to, &peer, kind, payload, limit) => answer,
             // A leader whose machine is gone says nothing; its successor can be asked at once.
             () = self.deposed(to) => return Err(ErrorKind::TimeoutDueToLeaderFail),
         };
         if answer.is_err() {
-            self.0.one_way.suspected.notify_one();
+            self.inner.one_way.suspected.notify_one();
         }
         answer.map_err(|error| match error.kind() {
             // Nothing was sent: there is no such leader any more.
@@ -493,7 +497,7 @@ impl Node {
 
     /// Returns when a member that leads now does so no more; never for one that does not lead.
     pub(crate) async fn deposed(&self, id: u64) {
-        let mut metrics = self.0.raft.server_metrics();
+        let mut metrics = self.inner.raft.server_metrics();
         let leads = |leader: Option<u64>| leader == Some(id);
         if !leads(metrics.borrow_watched().current_leader) {
             return std::future::pending().await;
@@ -508,11 +512,11 @@ impl Node {
     /// Whether the log's membership has this member.
     #[must_use]
     pub fn replicates_to(&self, id: u64) -> bool {
-        self.0.raft.metrics().borrow_watched().membership_config.get_node(&id).is_some()
+        self.inner.raft.metrics().borrow_watched().membership_config.get_node(&id).is_some()
     }
 
     pub(crate) fn peer(&self, id: u64) -> Option<Peer> {
-        let metrics = self.0.raft.metrics();
+        let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.get_node(&id).cloned()
     }
@@ -522,7 +526,7 @@ impl Node {
     /// # Errors
     /// A message for the caller: the name of an error, or what went wrong.
     pub async fn answer(&self, kind: Kind, payload: Bytes) -> Result<Bytes, String> {
-        let raft = &self.0.raft;
+        let raft = &self.inner.raft;
         match kind {
             Kind::Append => self.append(&payload).await.map_err(|error| error.to_string()),
             Kind::Vote => reply(raft.vote(decode_call(&payload)?).await),
@@ -540,10 +544,10 @@ impl Node {
     /// When the storage fails.
     pub fn begin_image(&self) -> io::Result<Box<dyn Incoming>> {
         if self.free_bytes() < space::MIN_FREE {
-            self.0.space.set_stalled(true);
+            self.inner.space.set_stalled(true);
             return Err(io::ErrorKind::StorageFull.into());
         }
-        self.0.machine.0.store.begin()
+        self.inner.machine.shared.store.begin()
     }
 
     /// Puts a received state in place.
@@ -554,11 +558,11 @@ impl Node {
         let (vote, meta): (Vote, Meta) = decode_call(&head)?;
         let file = if let Collected::File(path) = &collected { Some(path.clone()) } else { None };
         let snapshot = Snapshot { meta, snapshot: Image::Collected(collected) };
-        self.0.space.set_stalled(false);
+        self.inner.space.set_stalled(false);
         let node = self.clone();
         // In a task of its own, which cleans up even if the caller gives up.
         let installing = tokio::spawn(async move {
-            let answer = reply(node.0.raft.install_full_snapshot(vote, snapshot).await);
+            let answer = reply(node.inner.raft.install_full_snapshot(vote, snapshot).await);
             // It still has this name if it was not needed, or came from a former leader.
             if let Some(file) = file {
                 let removed = tokio::task::spawn_blocking(move || std::fs::remove_file(file)).await;
@@ -576,9 +580,9 @@ impl Node {
     /// Returns when the member stopped by itself: its disk failed, or it met a bug. The process must end then.
     pub async fn stopped(&self) -> String {
         // Ends with the core. What else it reports changes with every write, and would wake who waits here each time.
-        let mut core = self.0.raft.server_metrics();
+        let mut core = self.inner.raft.server_metrics();
         while core.changed().await.is_ok() {}
-        match &self.0.raft.metrics().borrow_watched().running_state {
+        match &self.inner.raft.metrics().borrow_watched().running_state {
             Err(fatal) => fatal.to_string(),
             Ok(()) => "the log's core is gone".to_owned(),
         }
@@ -586,19 +590,19 @@ impl Node {
 
     /// Ends everything at once, storing nothing: as if the process was killed.
     pub async fn kill(&self) {
-        let mut tasks = std::mem::take(&mut *self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         tasks.shutdown().await;
-        let _ = self.0.raft.shutdown().await;
+        let _ = self.inner.raft.shutdown().await;
     }
 
     /// Ends everything, after storing the state.
     pub async fn shut_down(&self) {
-        let _ = self.0.raft.shutdown().await;
-        let mut tasks = std::mem::take(&mut *self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let _ = self.inner.raft.shutdown().await;
+        let mut tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         tasks.shutdown().await;
         if !flush::has_room_to_store(self) {
             tracing::warn!("the disk is full: the state is not stored on the way out; the log still has it");
-        } else if let Err(error) = self.0.machine.store() {
+        } else if let Err(error) = self.inner.machine.store() {
             tracing::warn!(%error, "could not store the state on the way out; the log still has it");
         }
     }

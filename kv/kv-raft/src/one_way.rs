@@ -44,7 +44,7 @@ impl OneWay {
 }
 
 pub(crate) async fn run(node: Node) {
-    let state = &node.0.one_way;
+    let state = &node.inner.one_way;
     loop {
         tokio::select! {
             biased;
@@ -75,12 +75,12 @@ async fn hand_over(node: &Node, to: u64) {
     if let Err(error) = node.move_leader(to).await {
         // The successor cannot call this member to report that it leads.
         tracing::debug!(%error, "the new leader is not known");
-        sleep(node.0.options.election * PAUSE).await;
+        sleep(node.inner.options.election * PAUSE).await;
     }
 }
 
 async fn examine(node: &Node, leader: u64) {
-    let election = node.0.options.election;
+    let election = node.inner.options.election;
     for _ in 0..PROBES {
         let (has_answered, ()) = tokio::join!(answers(node.clone(), leader), sleep(election));
         if has_answered || !node.has_leader() {
@@ -89,14 +89,14 @@ async fn examine(node: &Node, leader: u64) {
     }
     if node.votes() && !node.is_disk_full() && reaches_quorum_without(node, leader).await {
         tracing::warn!(leader = format!("{leader:x}"), "the leader is heard, but cannot be reached");
-        node.0.one_way.is_asking.store(true, Ordering::Relaxed);
+        node.inner.one_way.is_asking.store(true, Ordering::Relaxed);
         sleep(election).await;
     }
 }
 
 /// Otherwise the fault may be this member's own, and it could win no election.
 async fn reaches_quorum_without(node: &Node, leader: u64) -> bool {
-    let voters: Vec<u64> = node.0.raft.voter_ids().collect();
+    let voters: Vec<u64> = node.inner.raft.voter_ids().collect();
     let others = voters.iter().filter(|id| ![leader, node.id()].contains(id));
     let probes: JoinSet<bool> = others.map(|id| answers(node.clone(), *id)).collect();
     let reached = probes.join_all().await.into_iter().filter(|has_answered| *has_answered).count();
@@ -106,7 +106,8 @@ async fn reaches_quorum_without(node: &Node, leader: u64) -> bool {
 /// Proposes nothing, which a member answers without its disk or a quorum.
 async fn answers(node: Node, id: u64) -> bool {
     let Some(peer) = node.peer(id) else { return false };
-    match node.0.transport.call(id, &peer, Kind::Propose, Bytes::new(), node.0.options.election).await {
+    match node.inner.transport.call(id, &peer, Kind::Propose, Bytes::new(), node.inner.options.election).await
+    {
         Ok(_) => true,
         Err(error) => error.to_string().parse::<ErrorKind>().is_ok(),
     }

@@ -10,13 +10,15 @@ use tokio::{
 use crate::Node;
 
 /// Spaces the turns of a task whose work comes with applied entries. A new leader applies one too.
-pub struct Pace(watch::Receiver<u64>);
+pub struct Pace {
+    applied: watch::Receiver<u64>,
+}
 
 impl Pace {
     /// For a task of this member.
     #[must_use]
     pub fn new(node: &Node) -> Self {
-        Self(node.applied())
+        Self { applied: node.applied() }
     }
 
     /// Sleeps for `pause`. A task that `is_idle` first waits for an entry that was applied since its last turn began.
@@ -27,9 +29,9 @@ impl Pace {
     /// The same for a task that is idle for no longer than `limit`.
     pub async fn next_turn_within(&mut self, pause: Duration, limit: Duration) {
         if limit > pause {
-            let _ = timeout(limit.saturating_sub(pause), self.0.changed()).await;
+            let _ = timeout(limit.saturating_sub(pause), self.applied.changed()).await;
         }
         sleep(pause).await;
-        self.0.mark_unchanged();
+        self.applied.mark_unchanged();
     }
 }

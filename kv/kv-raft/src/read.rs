@@ -33,12 +33,12 @@ pub(crate) async fn run(node: Node, mut readers: mpsc::Receiver<Reader>) {
 }
 
 async fn round(node: &Node) -> Result<u64, ErrorKind> {
-    let deadline = Instant::now() + node.0.options.request_timeout;
+    let deadline = Instant::now() + node.inner.options.request_timeout;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let attempt = async {
             match node.leader() {
-                Some(leader) if leader == node.0.id => here(node).await,
+                Some(leader) if leader == node.inner.id => here(node).await,
                 Some(leader) => there(node, leader).await,
                 None => None,
             }
@@ -56,12 +56,13 @@ async fn round(node: &Node) -> Result<u64, ErrorKind> {
 
 /// The index to wait for, if this member leads.
 async fn here(node: &Node) -> Option<u64> {
-    if !node.0.options.confirm_reads {
-        return Some(node.0.machine.0.applied.borrow().saturating_sub(1));
+    if !node.inner.options.confirm_reads {
+        return Some(node.inner.machine.shared.applied.borrow().saturating_sub(1));
     }
     // Its heartbeat may have to wait for the answer to an earlier one.
-    let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(node.0.options.election * 2);
-    match node.0.raft.get_read_log_id(option).await {
+    let option =
+        LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(node.inner.options.election * 2);
+    match node.inner.raft.get_read_log_id(option).await {
         Ok((id, _)) => Some(id.index()),
         Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => None,
         Err(error) => {

@@ -18,10 +18,11 @@ const NEARBY: u64 = 1000;
 
 /// Stores the state and cuts the log, unless more than `bytes` are spare. Answers how many are spare then.
 pub(crate) async fn for_write(node: &Node, bytes: u64) -> u64 {
-    let _alone = node.0.space.reclaiming.lock().await;
+    let _alone = node.inner.space.reclaiming.lock().await;
     if node.spare_bytes() <= bytes {
         cut_log(node).await;
-        let is_stored = node.0.machine.0.stored.load(Ordering::Acquire) == *node.0.machine.0.applied.borrow();
+        let is_stored = node.inner.machine.shared.stored.load(Ordering::Acquire)
+            == *node.inner.machine.shared.applied.borrow();
         if !is_stored && flush::has_room_to_store(node) && flush::store(node).await.is_ok() {
             cut_log(node).await;
         }
@@ -30,17 +31,17 @@ pub(crate) async fn for_write(node: &Node, bytes: u64) -> u64 {
 }
 
 async fn cut_log(node: &Node) {
-    let stored = node.0.machine.0.stored.load(Ordering::Acquire);
+    let stored = node.inner.machine.shared.stored.load(Ordering::Acquire);
     let away = node.out_of_touch();
     let nearby =
         node.status().matched.into_iter().filter(|(id, at)| !away.contains(id) && at + NEARBY >= stored);
     // Counted from 1, as the WAL does.
     let upto = nearby.map(|(_, at)| at).fold(stored, u64::min);
-    if upto < node.0.log.range().start {
+    if upto < node.inner.log.range().start {
         return;
     }
     // The core purges no further than its last snapshot, which is made in the background.
-    let (trigger, wait) = (node.0.raft.trigger(), node.0.raft.wait(Some(PURGE_TIMEOUT)));
+    let (trigger, wait) = (node.inner.raft.trigger(), node.inner.raft.wait(Some(PURGE_TIMEOUT)));
     if trigger.snapshot().await.is_ok()
         && wait.metrics(|now| now.snapshot.is_some_and(|id| id.index + 1 >= upto), "snapshot").await.is_ok()
         && trigger.purge_log(upto - 1).await.is_ok()
@@ -62,10 +63,10 @@ impl Node {
 }
 
 async fn defragment(node: Node) -> io::Result<()> {
-    let _alone = node.0.space.reclaiming.lock().await;
+    let _alone = node.inner.space.reclaiming.lock().await;
     let has_room_to_copy = || node.free_bytes() > node.live_bytes().unsigned_abs() * 2 + MIN_FREE;
     let is_tight = node.is_disk_full() || !has_room_to_copy();
-    let (machine, before) = (node.0.machine.clone(), node.stored_bytes());
+    let (machine, before) = (node.inner.machine.clone(), node.stored_bytes());
     let step = machine.tuning().sweep_step.max(1);
     let swept = spawn_blocking(move || {
         while machine.sweep(step)? {}
@@ -75,7 +76,7 @@ async fn defragment(node: Node) -> io::Result<()> {
     if is_tight {
         cut_log(&node).await;
     }
-    let (machine, copies) = (node.0.machine.clone(), has_room_to_copy());
+    let (machine, copies) = (node.inner.machine.clone(), has_room_to_copy());
     let done = spawn_blocking(move || Ok(copies && machine.rewrite()? || machine.shrink()?)).await?;
     if is_tight {
         cut_log(&node).await;
@@ -98,7 +99,7 @@ impl Machine {
             return Ok(false);
         };
         // Which file has the name is not certain after an error, so even a full disk is fatal here.
-        let base = self.0.store.replace(copy).map_err(io::Error::other)?;
+        let base = self.shared.store.replace(copy).map_err(io::Error::other)?;
         self.stored(base, applied);
         Ok(true)
     }
@@ -108,7 +109,7 @@ impl Machine {
         let storing = self.storing();
         self.store_holding(&storing)?;
         let deadline = Instant::now() + READERS_TIMEOUT;
-        while !self.0.store.shrink()? {
+        while !self.shared.store.shrink()? {
             if Instant::now() >= deadline {
                 return Ok(false);
             }

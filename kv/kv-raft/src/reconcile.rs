@@ -80,12 +80,12 @@ pub(crate) async fn run(node: Node) {
             .map(|m| (m.id, Wanted { peer: Peer { name: m.name, urls: m.peer_ur_ls }, votes: !m.is_learner }))
             .collect();
         let actual = actual(&node);
-        let step = step(node.0.id, &wanted, &actual);
+        let step = step(node.inner.id, &wanted, &actual);
         // A member that is to vote may still be catching up.
         is_idle = step.is_none() && wanted.iter().all(|(id, it)| !it.votes || actual.voters.contains(id));
         if let Some(step) = step {
             tracing::info!(?step, "changing the membership");
-            let limit = node.0.options.request_timeout;
+            let limit = node.inner.options.request_timeout;
             if let Ok(Err(error)) = tokio::time::timeout(limit, take(&node, step)).await {
                 tracing::debug!(error, "membership not changed, trying again");
             }
@@ -95,7 +95,7 @@ pub(crate) async fn run(node: Node) {
 
 fn actual(node: &Node) -> Actual {
     let matched = node.status().matched;
-    let metrics = node.0.raft.metrics();
+    let metrics = node.inner.raft.metrics();
     let metrics = metrics.borrow_watched();
     let membership = &metrics.membership_config;
     Actual {
@@ -116,12 +116,12 @@ async fn take(node: &Node, step: Step) -> Result<(), String> {
         Step::HandOver => {
             let status = node.status();
             let furthest =
-                status.matched.iter().filter(|(id, _)| **id != node.0.id).max_by_key(|(_, at)| **at);
+                status.matched.iter().filter(|(id, _)| **id != node.inner.id).max_by_key(|(_, at)| **at);
             let (to, _) = furthest.ok_or("no member to transfer leadership to")?;
             return node.move_leader(*to).await.map_err(|kind| kind.to_string());
         }
     };
-    let done = node.0.raft.change_membership(change, false).await;
+    let done = node.inner.raft.change_membership(change, false).await;
     done.map(drop).map_err(|error| error.to_string())
 }
 

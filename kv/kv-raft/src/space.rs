@@ -139,11 +139,14 @@ fn ids(trailer: &[u8]) -> impl Iterator<Item = u64> + '_ {
 }
 
 /// An operation's claim on the disk, until it is answered.
-pub(crate) struct Admitted<'s>(&'s AtomicU64, u64);
+pub(crate) struct Admitted<'s> {
+    total: &'s AtomicU64,
+    bytes: u64,
+}
 
 impl Drop for Admitted<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(self.1, Ordering::Relaxed);
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -151,14 +154,14 @@ impl Node {
     /// Whether this member's disk is nearly full.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
-        self.0.space.full.load(Ordering::Relaxed)
+        self.inner.space.full.load(Ordering::Relaxed)
     }
 
     /// The members whose disks are nearly full, as far as this one knows.
     #[must_use]
     pub fn full_members(&self) -> Vec<u64> {
-        let mut full = self.0.space.full_members();
-        full.retain(|id| *id == self.0.id || self.replicates_to(*id));
+        let mut full = self.inner.space.full_members();
+        full.retain(|id| *id == self.inner.id || self.replicates_to(*id));
         full
     }
 
@@ -166,33 +169,34 @@ impl Node {
     #[must_use]
     pub fn lacks_space(&self) -> bool {
         self.is_disk_full()
-            || self.0.space.others().values().any(|report| report.full) && self.voters_with_room().is_none()
+            || self.inner.space.others().values().any(|report| report.full)
+                && self.voters_with_room().is_none()
     }
 
     /// Whether this member falls behind because it cannot store the leader's entries.
     #[must_use]
     pub fn is_stalled(&self) -> bool {
-        self.0.space.stalled.load(Ordering::Relaxed) && self.is_disk_full() && !self.is_leader()
+        self.inner.space.stalled.load(Ordering::Relaxed) && self.is_disk_full() && !self.is_leader()
     }
 
     /// Takes writes again as soon as there is any room, without waiting for a margin.
     pub fn recheck_disk(&self) {
         if self.spare_bytes() > 0 {
-            self.0.space.set_full(false);
+            self.inner.space.set_full(false);
         }
     }
 
     /// The voters that answer and have room, unless full disks keep them from being a quorum.
     fn voters_with_room(&self) -> Option<Vec<u64>> {
         let voters: Vec<u64> =
-            self.0.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect();
-        let full = self.0.space.full_members();
-        let others = self.0.space.others();
+            self.inner.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect();
+        let full = self.inner.space.full_members();
+        let others = self.inner.space.others();
         let is_away = |id: &u64| {
             others
                 .get(id)
                 .and_then(|report| report.failing)
-                .is_some_and(|at| at.elapsed() > self.0.options.election)
+                .is_some_and(|at| at.elapsed() > self.inner.options.election)
         };
         let good: Vec<u64> = voters.iter().copied().filter(|id| !full.contains(id) && !is_away(id)).collect();
         (is_quorum(good.len(), voters.len()) || !voters.iter().any(|id| full.contains(id))).then_some(good)
@@ -215,33 +219,33 @@ impl Node {
 
     /// Free bytes beyond those that are kept back.
     pub(crate) fn spare_bytes(&self) -> u64 {
-        if self.0.log.is_short_of_room() {
+        if self.inner.log.is_short_of_room() {
             return 0;
         }
         let for_deletions = (self.live_bytes().unsigned_abs() / DATA_SHARE).min(MAX_DATA_SHARE);
-        let kept_back = MIN_FREE + for_deletions + self.0.machine.unstored_bytes() * (COPIES - 1);
+        let kept_back = MIN_FREE + for_deletions + self.inner.machine.unstored_bytes() * (COPIES - 1);
         self.free_bytes().saturating_sub(kept_back)
     }
 
     fn log_can_hold(&self, bytes: u64) -> bool {
-        let needed = bytes + self.0.log_writes.queued.load(Ordering::Relaxed) + LOG_MARGIN;
-        let room = self.0.log.room();
-        needed <= room || !self.0.log.is_short_of_room() && needed - room <= self.free_bytes()
+        let needed = bytes + self.inner.log_writes.queued.load(Ordering::Relaxed) + LOG_MARGIN;
+        let room = self.inner.log.room();
+        needed <= room || !self.inner.log.is_short_of_room() && needed - room <= self.free_bytes()
     }
 
     /// Whether this follower can take so many bytes of entries.
     pub(crate) fn can_append(&self, bytes: usize) -> bool {
-        let is_behind = self.is_disk_full() && self.0.machine.unstored_bytes() > MAX_UNSTORED;
+        let is_behind = self.is_disk_full() && self.inner.machine.unstored_bytes() > MAX_UNSTORED;
         let can = !is_behind && self.log_can_hold(bytes as u64);
-        self.0.space.set_stalled(!can);
+        self.inner.space.set_stalled(!can);
         can
     }
 
     /// Lets an operation pass that the disks have room for, or that adds no data.
     pub(crate) async fn admit(&self, op: &Op) -> Result<Admitted<'_>, ErrorKind> {
         let size = op.encoded_len() as u64;
-        let admitted = &self.0.space.admitted;
-        let deadline = Instant::now() + self.0.options.request_timeout / 2;
+        let admitted = &self.inner.space.admitted;
+        let deadline = Instant::now() + self.inner.options.request_timeout / 2;
         loop {
             let refuses = self.lacks_space();
             let spare = self.spare_bytes();
@@ -251,7 +255,7 @@ impl Node {
             }
             if fits || !self.view().would_grow(op) {
                 admitted.fetch_add(size, Ordering::Relaxed);
-                return Ok(Admitted(admitted, size));
+                return Ok(Admitted { total: admitted, bytes: size });
             }
             if refuses || Instant::now() >= deadline {
                 return Err(ErrorKind::NoSpace);
@@ -261,7 +265,7 @@ impl Node {
                 sleep(Duration::from_millis(10)).await;
             } else if reclaim::for_write(self, size * COPIES).await <= size * COPIES {
                 if self.spare_bytes() <= LARGE_WRITE * COPIES {
-                    self.0.space.set_full(true);
+                    self.inner.space.set_full(true);
                 }
                 return Err(ErrorKind::NoSpace);
             }
@@ -278,15 +282,15 @@ pub(crate) async fn run(node: Node) {
         let limit = if spare >= IDLE_SPARE { IDLE_INTERVAL } else { pause };
         tokio::select! {
             () = pace.next_turn_within(pause, limit) => {}
-            () = node.0.space.filled.notified() => sleep(POLL_INTERVAL).await,
+            () = node.inner.space.filled.notified() => sleep(POLL_INTERVAL).await,
         }
         spare = node.spare_bytes();
         let is_due = if node.is_disk_full() { Instant::now() >= next_reclaim } else { spare == 0 };
         if spare >= RESUME {
-            node.0.space.set_full(false);
+            node.inner.space.set_full(false);
         } else if is_due {
             if reclaim::for_write(&node, RESUME).await == 0 {
-                node.0.space.set_full(true);
+                node.inner.space.set_full(true);
             }
             next_reclaim = Instant::now() + RECLAIM_INTERVAL;
         }
@@ -295,7 +299,7 @@ pub(crate) async fn run(node: Node) {
         {
             tracing::warn!(to = format!("{successor:x}"), "the disk is nearly full, transferring leadership");
             if node.move_leader(successor).await.is_err() {
-                next_handover = Instant::now() + node.0.options.election * 5;
+                next_handover = Instant::now() + node.inner.options.election * 5;
             }
         }
     }

@@ -101,7 +101,7 @@ impl Node {
     /// What this member did since it started.
     #[must_use]
     pub fn statistics(&self) -> &Statistics {
-        &self.0.machine.0.statistics
+        &self.inner.machine.shared.statistics
     }
 
     /// Counts a transaction that was answered from a view.
@@ -112,6 +112,6 @@ impl Node {
     /// Bytes of entries that were written to the log since this member started.
     #[must_use]
     pub fn log_bytes(&self) -> u64 {
-        self.0.log_writes.bytes.load(Ordering::Relaxed)
+        self.inner.log_writes.bytes.load(Ordering::Relaxed)
     }
 }

@@ -27,7 +27,7 @@ impl Node {
             return;
         }
         // Its other connections close as well.
-        let Ok(_alone) = self.0.succession.try_lock() else { return };
+        let Ok(_alone) = self.inner.succession.try_lock() else { return };
         if self.is_gone(id).await {
             tracing::info!(leader = format!("{id:x}"), "the leader's process is gone");
             self.stand_in_turn(id).await;
@@ -37,8 +37,8 @@ impl Node {
     async fn is_gone(&self, id: u64) -> bool {
         let Some(peer) = self.peer(id) else { return false };
         for _ in 0..PROBES {
-            let limit = self.0.options.heartbeat;
-            let request = self.0.transport.call(id, &peer, Kind::ReadIndex, Bytes::new(), limit);
+            let limit = self.inner.options.heartbeat;
+            let request = self.inner.transport.call(id, &peer, Kind::ReadIndex, Bytes::new(), limit);
             match timeout(limit, request).await {
                 Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => return true,
                 // Its process has restarted already: it leads no more.
@@ -56,21 +56,21 @@ impl Node {
     /// some may notice later that the leader is gone.
     async fn stand_in_turn(&self, gone: u64) {
         let (vote, voters) = {
-            let metrics = self.0.raft.metrics();
+            let metrics = self.inner.raft.metrics();
             let metrics = metrics.borrow_watched();
             (metrics.vote, metrics.membership_config.voter_ids().filter(|id| *id != gone).collect::<Vec<_>>())
         };
         // Handing over to another member is how the log's core learns that a leader's lease is void.
         let void = TransferLeaderRequest::new(vote, gone, None);
-        if self.0.raft.handle_transfer_leader(void).await.is_err() {
+        if self.inner.raft.handle_transfer_leader(void).await.is_err() {
             return;
         }
-        let turn = self.0.options.heartbeat / 2;
-        let before = voters.iter().filter(|id| **id < self.0.id).count() as u32;
+        let turn = self.inner.options.heartbeat / 2;
+        let before = voters.iter().filter(|id| **id < self.inner.id).count() as u32;
         sleep(PROBE_INTERVAL + turn * before).await;
-        let rounds = self.0.options.election.as_millis() / turn.as_millis().max(1);
+        let rounds = self.inner.options.election.as_millis() / turn.as_millis().max(1);
         for _ in 0..rounds as usize / voters.len().max(1) {
-            if self.leader() != Some(gone) || self.0.raft.trigger().elect(true).await.is_err() {
+            if self.leader() != Some(gone) || self.inner.raft.trigger().elect(true).await.is_err() {
                 return;
             }
             sleep(turn * voters.len() as u32).await;

@@ -22,16 +22,16 @@ const RETRY: Range<f64> = 0.3..0.75;
 const LOST: Range<f64> = 3.0..4.0;
 
 pub(crate) async fn run(node: Node) {
-    let mut metrics = node.0.raft.server_metrics();
+    let mut metrics = node.inner.raft.server_metrics();
     let Ok(mut election) = ElectionTimer::start(&node).await else { return };
     loop {
         let leads = metrics.borrow_watched().state.is_leader();
         let is_running = tokio::select! {
             biased;
             changed = metrics.changed() => changed.is_ok() && election.refresh().await.is_ok(),
-            () = sleep(node.0.options.heartbeat), if leads && !node.leads_alone() => {
+            () = sleep(node.inner.options.heartbeat), if leads && !node.leads_alone() => {
                 node.count_lapse(Instant::now());
-                node.0.raft.trigger().heartbeat().await.is_ok()
+                node.inner.raft.trigger().heartbeat().await.is_ok()
             }
             () = sleep_until(election.due), if !leads => election.expire().await.is_ok(),
         };
@@ -54,7 +54,7 @@ struct ElectionTimer<'n> {
 
 impl<'n> ElectionTimer<'n> {
     async fn start(node: &'n Node) -> Result<Self, Fatal<TypeConfig>> {
-        let vote = node.0.raft.with_raft_state(|state| *state.vote_ref()).await?;
+        let vote = node.inner.raft.with_raft_state(|state| *state.vote_ref()).await?;
         let started = Instant::now();
         Ok(Self {
             node,
@@ -69,7 +69,8 @@ impl<'n> ElectionTimer<'n> {
     /// Postpones the election if the member has voted, or heard from its leader.
     async fn refresh(&mut self) -> Result<(), Fatal<TypeConfig>> {
         // The core answers after it has synced a new vote, so that time does not count.
-        let state = self.node.0.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified()));
+        let state =
+            self.node.inner.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified()));
         let (vote, renewed) = state.await?;
         let heard = renewed.map(|at| Instant::now() - at.elapsed());
         if vote != self.vote {
@@ -95,7 +96,7 @@ impl<'n> ElectionTimer<'n> {
 
     /// Stands for election, unless that is postponed.
     async fn expire(&mut self) -> Result<(), Fatal<TypeConfig>> {
-        let options = &self.node.0.options;
+        let options = &self.node.inner.options;
         // If this process was not running, heartbeats may be waiting, or the leader was paused with it.
         self.is_extended = !self.is_extended && self.due.elapsed() > options.heartbeat;
         if self.is_extended {
@@ -107,14 +108,14 @@ impl<'n> ElectionTimer<'n> {
             return Ok(());
         }
         self.due = Instant::now() + draw(self.node, RETRY);
-        self.node.0.raft.trigger().elect(self.uses_pre_vote()).await
+        self.node.inner.raft.trigger().elect(self.uses_pre_vote()).await
     }
 
     fn uses_pre_vote(&self) -> bool {
-        self.node.0.machine.tuning().pre_vote
+        self.node.inner.machine.tuning().pre_vote
     }
 }
 
 fn draw(node: &Node, elections: Range<f64>) -> Duration {
-    node.0.options.election.mul_f64(rand::random_range(elections))
+    node.inner.options.election.mul_f64(rand::random_range(elections))
 }

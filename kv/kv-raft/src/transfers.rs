@@ -13,7 +13,9 @@ const AFTER_ARRIVAL: Duration = Duration::from_secs(2);
 
 /// The last index of each snapshot, and when it arrived.
 #[derive(Default)]
-pub(crate) struct Transfers(Mutex<Vec<(u64, Option<Instant>)>>);
+pub(crate) struct Transfers {
+    snapshots: Mutex<Vec<(u64, Option<Instant>)>>,
+}
 
 /// One on its way. Dropped before it has arrived, it needs no entries any more.
 pub(crate) struct Transfer<'a> {
@@ -33,7 +35,7 @@ impl Transfers {
     }
 
     fn current(&self) -> MutexGuard<'_, Vec<(u64, Option<Instant>)>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|(_, arrived)| arrived.is_none_or(|at| at.elapsed() < AFTER_ARRIVAL));
         all
     }

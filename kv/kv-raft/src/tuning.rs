@@ -41,13 +41,13 @@ impl Default for Tuning {
 impl Node {
     /// Takes effect at once.
     pub fn tune(&self, tuning: Tuning) {
-        *self.0.machine.tuning() = tuning;
-        self.0.raft.runtime_config().pre_vote(tuning.pre_vote);
+        *self.inner.machine.tuning() = tuning;
+        self.inner.raft.runtime_config().pre_vote(tuning.pre_vote);
     }
 }
 
 impl Machine {
     pub(crate) fn tuning(&self) -> MutexGuard<'_, Tuning> {
-        self.0.tuning.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.tuning.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

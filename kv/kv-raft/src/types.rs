@@ -35,11 +35,13 @@ impl openraft::RaftTypeConfig for TypeConfig {
 }
 
 /// Takes the outcome of a write where it comes about, instead of sending it to a waiting task.
-pub struct Callback<T>(Box<dyn FnOnce(T) + Send>);
+pub struct Callback<T> {
+    function: Box<dyn FnOnce(T) + Send>,
+}
 
 impl<T> Callback<T> {
     pub(crate) fn new(take: impl FnOnce(T) + Send + 'static) -> Self {
-        Self(Box::new(take))
+        Self { function: Box::new(take) }
     }
 }
 
@@ -47,7 +49,7 @@ impl<T: openraft::OptionalSend + 'static> openraft::raft::responder::Responder<T
     for Callback<T>
 {
     fn on_complete(self, result: T) {
-        (self.0)(result);
+        (self.function)(result);
     }
 }
 

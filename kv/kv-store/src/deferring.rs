@@ -162,19 +162,22 @@ mod tests {
 
     /// Has room for so many more writes.
     #[derive(Debug, Clone)]
-    struct Small(Arc<InMemoryBackend>, Arc<AtomicI64>);
+    struct Small {
+        backend: Arc<InMemoryBackend>,
+        writes_left: Arc<AtomicI64>,
+    }
 
     impl StorageBackend for Small {
         fn len(&self) -> io::Result<u64> {
-            self.0.len()
+            self.backend.len()
         }
 
         fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-            if out.is_empty() { Ok(()) } else { self.0.read(offset, out) }
+            if out.is_empty() { Ok(()) } else { self.backend.read(offset, out) }
         }
 
         fn set_len(&self, length: u64) -> io::Result<()> {
-            self.0.set_len(length)
+            self.backend.set_len(length)
         }
 
         fn sync_data(&self) -> io::Result<()> {
@@ -182,10 +185,10 @@ mod tests {
         }
 
         fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-            if self.1.fetch_sub(1, Ordering::Relaxed) <= 0 {
+            if self.writes_left.fetch_sub(1, Ordering::Relaxed) <= 0 {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            self.0.write(offset, data)
+            self.backend.write(offset, data)
         }
     }
 
@@ -215,17 +218,17 @@ mod tests {
     #[test]
     fn a_commit_on_a_full_disk_is_read_at_once_and_durable_when_there_is_room() {
         for room in 0..3 {
-            let disk = Small(Arc::default(), Arc::new(i64::MAX.into()));
+            let disk = Small { backend: Arc::default(), writes_left: Arc::new(i64::MAX.into()) };
             let file = Deferring::new(disk.clone());
             let database = open(file.clone());
             put(&database, 1);
-            disk.1.store(room, Ordering::Relaxed);
+            disk.writes_left.store(room, Ordering::Relaxed);
             (2..=3).for_each(|key| put(&database, key));
             assert_eq!(file.catch_up().expect_err("no room").kind(), io::ErrorKind::StorageFull);
             assert!((1..=3).all(|key| has(&database, key)));
             let crashed = after_crash(&disk);
             assert!(has(&crashed, 1) && !has(&crashed, 3));
-            disk.1.store(i64::MAX, Ordering::Relaxed);
+            disk.writes_left.store(i64::MAX, Ordering::Relaxed);
             file.catch_up().expect("room");
             let crashed = after_crash(&disk);
             assert!((1..=3).all(|key| has(&crashed, key)));

@@ -18,7 +18,9 @@ const MAX_COLLECTED: usize = 4 << 20;
 const MAX_RUN: u64 = 256 << 10;
 
 #[derive(Debug)]
-pub(crate) struct Gathering(Mutex<Collector>);
+pub(crate) struct Gathering {
+    collector: Mutex<Collector>,
+}
 
 #[derive(Debug)]
 struct Collector {
@@ -31,11 +33,11 @@ struct Collector {
 impl Gathering {
     pub(crate) fn create(path: &Path) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
-        Ok(Self(Mutex::new(Collector { file, data: Vec::new(), writes: BTreeMap::new() })))
+        Ok(Self { collector: Mutex::new(Collector { file, data: Vec::new(), writes: BTreeMap::new() }) })
     }
 
     fn lock(&self) -> MutexGuard<'_, Collector> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.collector.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn flushed(&self) -> io::Result<MutexGuard<'_, Collector>> {

@@ -26,15 +26,17 @@ pub enum Collected {
 }
 
 #[derive(Default)]
-pub(crate) struct InMemory(Vec<Pair>);
+pub(crate) struct InMemory {
+    pairs: Vec<Pair>,
+}
 
 impl Incoming for InMemory {
     fn add(&mut self, pairs: Vec<Pair>) -> io::Result<()> {
-        self.0.extend(pairs);
+        self.pairs.extend(pairs);
         Ok(())
     }
 
     fn finish(self: Box<Self>) -> io::Result<Collected> {
-        Ok(Collected::Memory(self.0))
+        Ok(Collected::Memory(self.pairs))
     }
 }

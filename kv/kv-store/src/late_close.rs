@@ -7,17 +7,19 @@ use std::{fs::File, os::unix::fs::MetadataExt as _, thread};
 const LARGE: u64 = 256 << 20;
 
 #[derive(Debug)]
-pub(crate) struct LateClose(Option<File>);
+pub(crate) struct LateClose {
+    file: Option<File>,
+}
 
 impl LateClose {
     pub(crate) fn new(file: File) -> Self {
-        Self(Some(file))
+        Self { file: Some(file) }
     }
 }
 
 impl Drop for LateClose {
     fn drop(&mut self) {
-        let Some(file) = self.0.take() else { return };
+        let Some(file) = self.file.take() else { return };
         if file.metadata().is_ok_and(|file| file.nlink() == 0 && file.len() >= LARGE) {
             // Without a thread it is closed here.
             let _ = thread::Builder::new().spawn(move || drop(file));

@@ -65,15 +65,17 @@ pub trait Store: Send + Sync + 'static {
 
 /// A store in memory. Clones share; what was stored survives as long as one of them.
 #[derive(Clone, Default)]
-pub struct MemoryStore(Arc<Mutex<Memory>>);
+pub struct MemoryStore {
+    memory: Arc<Mutex<Memory>>,
+}
 
 impl Store for MemoryStore {
     fn current(&self) -> io::Result<Arc<dyn Backend>> {
-        Ok(Arc::new(self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()))
+        Ok(Arc::new(self.memory.lock().unwrap_or_else(PoisonError::into_inner).clone()))
     }
 
     fn store(&self, changes: &Overlay) -> io::Result<Arc<dyn Backend>> {
-        let mut memory = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut memory = self.memory.lock().unwrap_or_else(PoisonError::into_inner);
         *memory = memory.with(changes);
         Ok(Arc::new(memory.clone()))
     }
@@ -85,7 +87,7 @@ impl Store for MemoryStore {
     fn replace(&self, collected: Collected) -> io::Result<Arc<dyn Backend>> {
         let Collected::Memory(pairs) = collected else { return Err(io::ErrorKind::InvalidInput.into()) };
         let memory: Memory = pairs.into_iter().collect();
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = memory.clone();
+        *self.memory.lock().unwrap_or_else(PoisonError::into_inner) = memory.clone();
         Ok(Arc::new(memory))
     }
 

@@ -148,14 +148,14 @@ pub(crate) fn failed(error: impl Into<redb::Error>) -> io::Error {
 fn write<B: AsRef<[u8]>>(
     database: &Database,
     pairs: impl Iterator<Item = (B, Option<B>)>,
-    safe: bool,
+    durable: bool,
 ) -> io::Result<()> {
     let mut transaction = database.begin_write().map_err(failed)?;
     transaction
-        .set_durability(if safe { Durability::Immediate } else { Durability::None })
+        .set_durability(if durable { Durability::Immediate } else { Durability::None })
         .map_err(failed)?;
     // Opening after a crash then need not walk the whole file.
-    transaction.set_quick_repair(safe);
+    transaction.set_quick_repair(durable);
     merge(&mut transaction.open_table(TABLE).map_err(failed)?, pairs).map_err(failed)?;
     transaction.commit().map_err(failed)
 }
@@ -243,10 +243,10 @@ struct IncomingFile {
 }
 
 impl IncomingFile {
-    fn write_batch(&mut self, safe: bool) -> io::Result<()> {
+    fn write_batch(&mut self, durable: bool) -> io::Result<()> {
         let Some(database) = &self.database else { return Err(io::ErrorKind::InvalidInput.into()) };
         self.batch_bytes = 0;
-        write(database, self.batch.drain(..).map(|(key, value)| (key, Some(value))), safe)
+        write(database, self.batch.drain(..).map(|(key, value)| (key, Some(value))), durable)
     }
 
     fn await_sync(&mut self) -> io::Result<()> {

@@ -72,7 +72,9 @@ pub trait DiskFile: Send + Sync {
 }
 
 /// A directory of the file system.
-pub struct RealDisk(PathBuf);
+pub struct RealDisk {
+    dir: PathBuf,
+}
 
 impl RealDisk {
     /// Makes the directory when it is not there.
@@ -90,28 +92,28 @@ impl RealDisk {
                 File::open(listing)?.sync_all()?;
             }
         }
-        Ok(Self(dir.to_owned()))
+        Ok(Self { dir: dir.to_owned() })
     }
 }
 
 impl Disk for RealDisk {
     fn list(&self) -> io::Result<Vec<String>> {
         let names =
-            std::fs::read_dir(&self.0)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+            std::fs::read_dir(&self.dir)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
         names.collect()
     }
 
     fn open(&self, name: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
-        let path = self.0.join(name);
+        let path = self.dir.join(name);
         Ok(Arc::new(OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)?))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        std::fs::remove_file(self.0.join(name))
+        std::fs::remove_file(self.dir.join(name))
     }
 
     fn sync(&self) -> io::Result<()> {
-        File::open(&self.0)?.sync_all()
+        File::open(&self.dir)?.sync_all()
     }
 }
 

@@ -51,11 +51,13 @@ impl Index {
 
 /// Reads entries, while the writer goes on.
 #[derive(Clone, Default)]
-pub struct Reader(pub(crate) Arc<Mutex<Index>>);
+pub struct Reader {
+    pub(crate) index: Arc<Mutex<Index>>,
+}
 
 impl Reader {
     pub(crate) fn lock(&self) -> MutexGuard<'_, Index> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The numbers of the entries there are.
@@ -77,14 +79,14 @@ impl Reader {
         self.lock().is_short_of_room
     }
 
-    /// The bytes of all entries, and the number of the oldest of the newest that take no more than `most` together.
+    /// The bytes of all entries, and the number of the oldest of the newest that take no more than `max_bytes` together.
     #[must_use]
-    pub fn tail(&self, most: u64) -> (u64, u64) {
+    pub fn tail(&self, max_bytes: u64) -> (u64, u64) {
         let index = self.lock();
         let (mut bytes, mut first) = (0, index.next());
         for entry in index.entries.iter().rev() {
             bytes += u64::from(entry.length);
-            if bytes <= most {
+            if bytes <= max_bytes {
                 first -= 1;
             }
         }

@@ -35,11 +35,11 @@ pub struct Faults {
 
 #[derive(Default, Clone)]
 struct Content {
-    safe: Vec<u8>,
+    durable: Vec<u8>,
     now: Vec<u8>,
     /// Offset and bytes of writes since the last sync.
     pending: Vec<(u64, Vec<u8>)>,
-    name_is_safe: bool,
+    name_is_durable: bool,
 }
 
 #[derive(Default)]
@@ -52,11 +52,13 @@ struct Inner {
 
 /// The disk. Clones are the same disk.
 #[derive(Clone, Default)]
-pub struct SimDisk(Arc<Mutex<Inner>>);
+pub struct SimDisk {
+    inner: Arc<Mutex<Inner>>,
+}
 
 impl SimDisk {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lets things go wrong from now on.
@@ -76,23 +78,23 @@ impl SimDisk {
         for (name, content) in std::mem::take(&mut inner.removed) {
             inner.files.insert(name, content);
         }
-        inner.files.retain(|_, content| content.name_is_safe || unsynced != Unsynced::Lost);
+        inner.files.retain(|_, content| content.name_is_durable || unsynced != Unsynced::Lost);
         for content in inner.files.values_mut() {
             match unsynced {
-                Unsynced::Lost => content.now = content.safe.clone(),
+                Unsynced::Lost => content.now = content.durable.clone(),
                 Unsynced::Kept => {}
                 Unsynced::Torn(bytes) => content.tear(bytes),
             }
-            content.safe = content.now.clone();
+            content.durable = content.now.clone();
             content.pending.clear();
-            content.name_is_safe = true;
+            content.name_is_durable = true;
         }
         inner.faults = Faults::default();
     }
 
     /// The names of files are not safe any more, as if the process had ended before it synced the directory.
     pub fn forget_names(&self) {
-        self.lock().files.values_mut().for_each(|content| content.name_is_safe = false);
+        self.lock().files.values_mut().for_each(|content| content.name_is_durable = false);
     }
 
     /// Flips bits of a byte of a file, counted over what was written.
@@ -101,7 +103,7 @@ impl SimDisk {
             && let Some(byte) = content.now.get_mut(offset)
         {
             *byte ^= mask;
-            content.safe = content.now.clone();
+            content.durable = content.now.clone();
         }
     }
 
@@ -116,7 +118,7 @@ impl SimDisk {
     pub fn copy(&self) -> Self {
         let inner = self.lock();
         let copy = Inner { files: inner.files.clone(), ..Inner::default() };
-        Self(Arc::new(Mutex::new(copy)))
+        Self { inner: Arc::new(Mutex::new(copy)) }
     }
 }
 
@@ -126,7 +128,7 @@ impl Content {
         let from = (offset as usize + bytes).min(self.now.len());
         let to = (offset as usize + written.len()).min(self.now.len());
         for at in from.min(to)..to {
-            self.now[at] = self.safe.get(at).copied().unwrap_or(0);
+            self.now[at] = self.durable.get(at).copied().unwrap_or(0);
         }
     }
 }
@@ -158,7 +160,7 @@ impl Disk for SimDisk {
     fn sync(&self) -> io::Result<()> {
         let mut inner = self.lock();
         inner.removed.clear();
-        inner.files.values_mut().for_each(|content| content.name_is_safe = true);
+        inner.files.values_mut().for_each(|content| content.name_is_durable = true);
         Ok(())
     }
 }
@@ -240,7 +242,7 @@ impl DiskFile for SimFile {
             }
             *syncs += 1;
             if !faults.sync_lies {
-                content.safe = content.now.clone();
+                content.durable = content.now.clone();
                 content.pending.clear();
             }
             Ok(())

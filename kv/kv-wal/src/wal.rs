@@ -40,17 +40,19 @@ impl Default for Options {
 
 /// The newest value of each slot.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Slots([Option<Bytes>; 8]);
+pub struct Slots {
+    values: [Option<Bytes>; 8],
+}
 
 impl Slots {
     /// The newest value, if there ever was one.
     #[must_use]
     pub fn get(&self, slot: u8) -> Option<&Bytes> {
-        self.0[usize::from(slot)].as_ref()
+        self.values[usize::from(slot)].as_ref()
     }
 
     pub(crate) fn set(&mut self, slot: u8, value: Bytes) {
-        self.0[usize::from(slot)] = Some(value);
+        self.values[usize::from(slot)] = Some(value);
     }
 }
 
@@ -229,13 +231,13 @@ impl Wal {
         for record in records {
             match record {
                 Record::Entry(number, _) => {
-                    let place = placed.next().expect("one per entry");
-                    debug_assert_eq!(place.index, *number);
+                    let position = placed.next().expect("one per entry");
+                    debug_assert_eq!(position.index, *number);
                     let location = Location {
                         file: segment.file.clone(),
                         segment: segment.number,
-                        offset: self.end + place.offset as u64,
-                        length: place.length as u32,
+                        offset: self.end + position.offset as u64,
+                        length: position.length as u32,
                     };
                     if index.entries.is_empty() {
                         index.first = *number;

@@ -16,11 +16,13 @@ use super::*;
 use crate::Memory;
 
 /// A state with the users `root`, who may do everything, and `ann`, who may write `a` and read `a` and `b`.
-struct Guarded(State);
+struct Guarded {
+    state: State,
+}
 
 impl Guarded {
     fn new() -> Self {
-        let mut this = Self(State::open(Arc::new(Memory::default())).expect("empty"));
+        let mut this = Self { state: State::open(Arc::new(Memory::default())).expect("empty") };
         for name in ["root", "ann"] {
             let hashed_password = "hash".to_owned();
             let user = AuthUserAddRequest { name: name.into(), hashed_password, ..Default::default() };
@@ -39,7 +41,7 @@ impl Guarded {
 
     /// Performs an operation for a user known now; anonymously if the name is empty.
     fn apply_as(&mut self, user: &str, op: Kind) -> Result<Answer, ErrorKind> {
-        let auth_revision = self.0.view().auth().revision;
+        let auth_revision = self.state.view().auth().revision;
         self.apply_at(user, auth_revision, op)
     }
 
@@ -51,7 +53,7 @@ impl Guarded {
                 Kind::Asked(Box::new(Asked { user: user.into(), auth_revision, op }))
             }
         };
-        match self.0.apply(Op { op: Some(op) }, 1000).expect("memory does not fail").reply {
+        match self.state.apply(Op { op: Some(op) }, 1000).expect("memory does not fail").reply {
             Some(Answer::Error(name)) => Err(name.parse().expect("a known error")),
             reply => Ok(reply.expect("always answered")),
         }
@@ -68,7 +70,7 @@ impl Guarded {
     }
 
     fn log_in(&mut self, id: &'static str, user: &str, ends_ms: i64) -> Result<Answer, ErrorKind> {
-        let auth_revision = self.0.view().auth().revision;
+        let auth_revision = self.state.view().auth().revision;
         self.change("", Change::LogIn(Token { id: id.into(), user: user.into(), ends_ms, auth_revision }))
     }
 }
@@ -127,7 +129,7 @@ fn a_lease_is_ended_by_who_may_write_its_keys_and_by_time() {
 #[test]
 fn who_was_looked_at_before_a_change_is_looked_at_again() {
     let mut state = Guarded::new();
-    let before = state.0.view().auth().revision;
+    let before = state.state.view().auth().revision;
     state.grant("root", "c", Type::Read).expect("root may");
     assert_eq!(state.apply_at("ann", before, Kind::Put(put("a"))), Err(ErrorKind::AuthOldRevision));
     let token = Token { id: "t".into(), user: "ann".into(), ends_ms: 9999, auth_revision: before };
@@ -142,7 +144,7 @@ fn tokens_end_with_their_time_their_user_and_with_auth() {
         state.log_in(id, user, ends).expect("auth is on");
     }
     let held = |state: &Guarded| {
-        let there = |id: &&&str| state.0.view().token(id.as_bytes()).expect("memory").is_some();
+        let there = |id: &&&str| state.state.view().token(id.as_bytes()).expect("memory").is_some();
         ["1", "2", "3", "4"].iter().filter(there).copied().collect::<String>()
     };
     assert_eq!(held(&state), "134", "a new one sweeps those behind it");
@@ -158,9 +160,9 @@ fn root_stays_while_auth_is_on_and_users_outlast_a_restart() {
     let mut state = Guarded::new();
     let delete = || Change::UserDelete(AuthUserDeleteRequest { name: "root".into() });
     assert_eq!(state.change("root", delete()), Err(ErrorKind::InvalidAuthMgmt));
-    let again = Memory::default().with(&state.0.seal());
+    let again = Memory::default().with(&state.state.seal());
     let again = State::open(Arc::new(again)).expect("own state");
-    assert_eq!(again.view().auth(), state.0.view().auth());
+    assert_eq!(again.view().auth(), state.state.view().auth());
     assert_eq!(again.view().users().expect("memory").len(), 2);
     state.change("root", Change::Disable(AuthDisableRequest {})).expect("root may");
     assert!(state.change("", delete()).is_ok());

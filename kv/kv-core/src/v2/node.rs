@@ -173,8 +173,8 @@ impl Node {
             dir: self.dir,
             expiration: expires.then(|| rfc3339(self.expires_ms)),
             ttl: Some(left).filter(|left| expires && *left > 0),
-            modified_index: Some(self.modified).filter(|_| !is_root),
-            created_index: Some(self.created).filter(|_| !is_root),
+            modified_index: if is_root { None } else { Some(self.modified) },
+            created_index: if is_root { None } else { Some(self.created) },
         }
     }
 }

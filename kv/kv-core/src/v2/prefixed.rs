@@ -31,7 +31,9 @@ use crate::{Change, Space, View};
 
 /// A tree in v3 keys.
 #[derive(Debug, Clone)]
-pub struct Prefixed(String);
+pub struct Prefixed {
+    prefix: String,
+}
 
 /// A change that is ready to be proposed.
 pub struct Plan {
@@ -61,7 +63,7 @@ impl Prefixed {
     /// The tree below this prefix.
     #[must_use]
     pub fn new(prefix: &str) -> Self {
-        Self(prefix.to_owned())
+        Self { prefix: prefix.to_owned() }
     }
 
     /// As [`super::get`].
@@ -155,23 +157,28 @@ impl Prefixed {
     }
 
     fn action_key(&self) -> String {
-        format!("{}/act", self.0)
+        format!("{}/act", self.prefix)
     }
 
     fn key(&self, path: &str, dir: bool) -> String {
-        format!("{}/{:03}/k//1{path}{}", self.0, path.matches('/').count() + 1, if dir { "/" } else { "" })
+        format!(
+            "{}/{:03}/k//1{path}{}",
+            self.prefix,
+            path.matches('/').count() + 1,
+            if dir { "/" } else { "" }
+        )
     }
 
     /// What the keys of all nodes that lie `depth` levels below a directory begin with.
     fn level(&self, dir: &str, depth: usize) -> String {
         let dir = dir.trim_end_matches('/');
-        format!("{}/{:03}/k//1{dir}/", self.0, dir.matches('/').count() + 1 + depth)
+        format!("{}/{:03}/k//1{dir}/", self.prefix, dir.matches('/').count() + 1 + depth)
     }
 
     /// `None` for a key that is not of the tree.
     fn node(&self, pair: &KeyValue) -> Option<Node> {
         let key = str::from_utf8(&pair.key).ok()?;
-        let path = key.strip_prefix(&self.0)?.split_once("/k//1")?.1;
+        let path = key.strip_prefix(&self.prefix)?.split_once("/k//1")?.1;
         let (path, dir) = (clean(path), path.ends_with('/'));
         let (created, modified) = (pair.create_revision - 1, pair.mod_revision - 1);
         (self.key(&path, dir) == key).then(|| Node {
