@@ -42,7 +42,9 @@ pub enum CertRulesError {
 
 /// All rules of a member. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct CertRules(Arc<[Rule]>);
+pub struct CertRules {
+    rules: Arc<[Rule]>,
+}
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -105,18 +107,18 @@ impl CertRules {
                 }
             }
         }
-        Ok(Self(rules.into()))
+        Ok(Self { rules: rules.into() })
     }
 
     /// What these rules, and its own prefix, forbid the holder of a certificate.
     pub fn restrict(&self, certificate: &CertificateDer<'_>) -> Option<Restrictions> {
         let application = net_tls::Application::of(certificate).map(|it| Arc::new(Scope::new(it.prefix)));
-        if self.0.is_empty() && application.is_none() {
+        if self.rules.is_empty() && application.is_none() {
             return None;
         }
         let units = organizational_units(certificate);
         let name = common_name(certificate);
-        let rules = self.0.iter().filter(|rule| units.contains(&rule.organizational_unit));
+        let rules = self.rules.iter().filter(|rule| units.contains(&rule.organizational_unit));
         let own = application.iter().map(|scope| scope.restriction());
         let keys: Arc<[Restriction]> = own.chain(rules.map(|rule| rule.of(name.as_deref()))).collect();
         (!keys.is_empty()).then_some(Restrictions { keys, application })

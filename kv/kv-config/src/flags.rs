@@ -397,11 +397,8 @@ impl Flags {
 /// The names of all flags that can be set in the environment or a file.
 fn known(command: &clap::Command) -> BTreeSet<String> {
     let flags = command.get_arguments().filter_map(|arg| arg.get_long().map(str::to_owned));
-    let elsewhere = ["version", "help", "config-file"];
-    flags
-        .chain(ignored::names().map(str::to_owned))
-        .filter(|name| !elsewhere.contains(&name.as_str()))
-        .collect()
+    let exempt = ["version", "help", "config-file"];
+    flags.chain(ignored::names().map(str::to_owned)).filter(|name| !exempt.contains(&name.as_str())).collect()
 }
 
 /// Reads the command line of a proxy. As in Go, a switch may have a value, and of a repeated flag the last counts.

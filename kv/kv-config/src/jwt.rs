@@ -249,14 +249,17 @@ mod ecdsa {
 
     pub(super) fn plain(der: &[u8], half: usize) -> Option<Vec<u8>> {
         let number = |rest: &[u8]| -> Option<(Vec<u8>, usize)> {
-            let length = usize::from(*rest.get(1).filter(|_| rest.first() == Some(&INTEGER))?);
+            if rest.first() != Some(&INTEGER) {
+                return None;
+            }
+            let length = usize::from(*rest.get(1)?);
             let bytes = rest.get(2..2 + length)?;
             let bytes = &bytes[bytes.iter().take_while(|byte| **byte == 0).count()..];
             let mut padded = vec![0; half.checked_sub(bytes.len())?];
             padded.extend(bytes);
             Some((padded, 2 + length))
         };
-        let body = der.get(2..).filter(|_| der[0] == SEQUENCE)?;
+        let [SEQUENCE, _, body @ ..] = der else { return None };
         let (mut both, next) = number(body)?;
         both.extend(number(&body[next..])?.0);
         Some(both)

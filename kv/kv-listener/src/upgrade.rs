@@ -7,16 +7,18 @@ use futures_util::future::BoxFuture;
 
 /// An extension of the requests that ask for an upgrade.
 #[derive(Clone, Default)]
-pub struct Upgrade(Arc<Mutex<Option<BoxFuture<'static, ()>>>>);
+pub struct Upgrade {
+    handler: Arc<Mutex<Option<BoxFuture<'static, ()>>>>,
+}
 
 impl Upgrade {
     /// Runs `session` once the response has been sent.
     pub fn then(&self, session: impl Future<Output = ()> + Send + 'static) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::pin(session));
+        *self.handler.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::pin(session));
     }
 
     pub(super) async fn run(self) {
-        let session = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let session = self.handler.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(session) = session {
             session.await;
         }

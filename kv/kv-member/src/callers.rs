@@ -55,7 +55,7 @@ impl Credentials {
     pub fn user(name: &str) -> Self {
         Self {
             token: None,
-            name: Some(CommonName(name.into())).filter(|_| !name.is_empty()),
+            name: if name.is_empty() { None } else { Some(CommonName(name.into())) },
             restrictions: None,
             cluster_user: None,
         }

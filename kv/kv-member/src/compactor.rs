@@ -26,7 +26,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         _ => Duration::from_secs(30),
     };
     let mut turned = Instant::now();
-    let mut marks = Marks(VecDeque::from([(turned, core.node.view().revision())]));
+    let mut marks = Marks { revisions: VecDeque::from([(turned, core.node.view().revision())]) };
     let mut full_at = turned;
     let mut pace = kv_raft::Pace::new(&core.node);
     loop {
@@ -58,15 +58,17 @@ pub(crate) async fn run(core: Arc<Core>) {
 
 /// When which revision was the newest. Followers keep them too: otherwise a cluster whose leader changes more often
 /// than the retention period would never compact.
-struct Marks(VecDeque<(Instant, i64)>);
+struct Marks {
+    revisions: VecDeque<(Instant, i64)>,
+}
 
 impl Marks {
     /// Adds one, and returns the newest revision that is at least `period` old, or 0.
     fn add(&mut self, now: Instant, revision: i64, period: Duration) -> i64 {
-        self.0.push_back((now, revision));
-        let old = self.0.partition_point(|(at, _)| now - *at >= period);
-        self.0.drain(..old.saturating_sub(1));
-        if old == 0 { 0 } else { self.0[0].1 }
+        self.revisions.push_back((now, revision));
+        let old = self.revisions.partition_point(|(at, _)| now - *at >= period);
+        self.revisions.drain(..old.saturating_sub(1));
+        if old == 0 { 0 } else { self.revisions[0].1 }
     }
 }
 
@@ -94,11 +96,11 @@ mod tests {
 
     #[test]
     fn an_old_mark_stays_until_a_newer_one_is_old_enough() {
-        let (start, mut marks) = (Instant::now(), Marks(VecDeque::new()));
+        let (start, mut marks) = (Instant::now(), Marks { revisions: VecDeque::new() });
         let targets = [(0, 5), (4, 6), (10, 7), (12, 8), (14, 9), (99, 10)].map(|(second, revision)| {
             marks.add(start + Duration::from_secs(second), revision, Duration::from_secs(10))
         });
         assert_eq!(targets, [0, 0, 5, 5, 6, 9]);
-        assert_eq!(marks.0.len(), 2);
+        assert_eq!(marks.revisions.len(), 2);
     }
 }

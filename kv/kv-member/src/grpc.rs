@@ -48,7 +48,7 @@ pub struct Services {
 
 impl Services {
     pub fn new(core: &Arc<Core>) -> Self {
-        let kv = KvServer::new(kv::Kv(core.clone()))
+        let kv = KvServer::new(kv::Kv { core: core.clone() })
             .max_decoding_message_size(core.config.max_request_bytes + OVERHEAD)
             .max_encoding_message_size(usize::MAX);
         Self { core: core.clone(), routes: routes(core), kv }
@@ -130,12 +130,12 @@ impl Services {
 
 fn routes(core: &Arc<Core>) -> Routes {
     Routes::new(WatchServer::new(watch::Watches::new(core.clone())).max_encoding_message_size(usize::MAX))
-        .add_service(LeaseServer::new(lease::Leases(core.clone())))
+        .add_service(LeaseServer::new(lease::Leases { core: core.clone() }))
         .add_service(ClusterServer::new(cluster::Members(core.clone())))
-        .add_service(MaintenanceServer::new(maintenance::Maintenance(core.clone())))
-        .add_service(AuthServer::new(auth::Users(core.clone())))
-        .add_service(LockServer::new(concurrency::Concurrency(core.clone())))
-        .add_service(ElectionServer::new(concurrency::Concurrency(core.clone())))
+        .add_service(MaintenanceServer::new(maintenance::Maintenance { core: core.clone() }))
+        .add_service(AuthServer::new(auth::Users { core: core.clone() }))
+        .add_service(LockServer::new(concurrency::Concurrency { core: core.clone() }))
+        .add_service(ElectionServer::new(concurrency::Concurrency { core: core.clone() }))
         .add_service(HealthServer::new(health::Health))
 }
 

@@ -66,7 +66,9 @@ pub(crate) enum HubRequest {
 
 /// The way to the hub.
 #[derive(Clone)]
-pub(crate) struct HubHandle(pub(crate) mpsc::Sender<HubRequest>);
+pub(crate) struct HubHandle {
+    pub(crate) requests: mpsc::Sender<HubRequest>,
+}
 
 struct Watch {
     stream: u64,
@@ -88,7 +90,7 @@ impl Watch {
     /// Sends a response whole, or nothing of it.
     fn notify(&self, response: WatchResponse) -> Result<(), TrySendError<()>> {
         let pieces = match self.fragment {
-            Some(most) => fragments(response, most),
+            Some(max_bytes) => fragments(response, max_bytes),
             None => vec![response],
         };
         if pieces.len() == 1 || pieces.len() > self.out.max_capacity() {
@@ -140,10 +142,12 @@ struct Hub {
     /// How often a quiet watch gets the progress notification it requested.
     progress_every: Duration,
     /// Responses larger than this are cut, for those who asked for that.
-    most_bytes: usize,
+    max_bytes: usize,
     sent: u64,
     /// Time spent on the history of new watches, since no request was waiting.
     resuming: Duration,
+    /// Whether the last read of history for a lagging watch failed. A lasting failure is logged only once.
+    history_read_failed: bool,
 }
 
 /// Runs as long as the member does.
@@ -151,15 +155,14 @@ pub(crate) async fn run(
     node: Node,
     cluster_id: u64,
     progress_every: Duration,
-    most_bytes: usize,
+    max_bytes: usize,
     metrics: Arc<Metrics>,
     mut requests: mpsc::Receiver<HubRequest>,
 ) {
     let mut applied = node.applied();
     let mut feed_at = Instant::now();
     let next = node.revision() + 1;
-    let mut hub =
-        Hub { next, cluster_id, member_id: node.id(), progress_every, most_bytes, ..Hub::default() };
+    let mut hub = Hub { next, cluster_id, member_id: node.id(), progress_every, max_bytes, ..Hub::default() };
     let mut progress = interval((progress_every / 4).min(Duration::from_secs(1)));
     progress.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     // Nothing has happened since a tick that found nothing to do.
@@ -362,7 +365,7 @@ impl Hub {
             deletes: !filtered(FilterType::Nodelete),
             prev_kv: request.prev_kv,
             progress: request.progress_notify,
-            fragment: request.fragment.then_some(self.most_bytes),
+            fragment: request.fragment.then_some(self.max_bytes),
             next,
             out,
             notified_at: Instant::now(),
@@ -450,15 +453,24 @@ impl Hub {
         }
         // A client resumes after its last event, which for quiet keys may be long ago.
         let is_far_behind = self.next - watch.next > PIECE as i64;
-        let own = is_far_behind
-            .then(|| view.changes_of(&watch.keys, watch.next, FEW_VERSIONS, PIECE_BYTES).ok().flatten())
-            .flatten()
-            .map(|changes| Piece { first: watch.next, changes, next: view.revision() + 1 });
+        // After an error, the general read below is tried, and logs its own failure.
+        let own = if is_far_behind {
+            view.changes_of(&watch.keys, watch.next, FEW_VERSIONS, PIECE_BYTES).ok().flatten()
+        } else {
+            None
+        };
+        let own = own.map(|changes| Piece { first: watch.next, changes, next: view.revision() + 1 });
         // Any other piece serves all watches that begin within it, and they all continue at its end.
         if own.is_none() && last.as_ref().is_none_or(|piece| !(piece.first..piece.next).contains(&watch.next))
         {
-            let read = view.changes_within(watch.next, PIECE, PIECE_BYTES).ok();
-            *last = read.map(|(changes, next)| Piece { first: watch.next, changes, next });
+            let read = view.changes_within(watch.next, PIECE, PIECE_BYTES);
+            if let Err(error) = &read
+                && !self.history_read_failed
+            {
+                tracing::error!(%error, revision = watch.next, "could not read history for a lagging watch");
+            }
+            self.history_read_failed = read.is_err();
+            *last = read.ok().map(|(changes, next)| Piece { first: watch.next, changes, next });
         }
         let Some(piece) = own.as_ref().or(last.as_ref()) else { return };
         let next = piece.next;

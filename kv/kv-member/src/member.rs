@@ -55,17 +55,17 @@ impl Core {
         tasks: &mut JoinSet<()>,
     ) -> Arc<Self> {
         let (requests, hub_requests) = mpsc::channel(1024);
-        let most_bytes = config.max_request_bytes + grpc::OVERHEAD;
+        let max_bytes = config.max_request_bytes + grpc::OVERHEAD;
         let metrics = Arc::new(Metrics::new(config.tuning.metrics == "extensive"));
         let (every, reported) = (config.progress_every, metrics.clone());
-        tasks.spawn(hub::run(node.clone(), cluster_id, every, most_bytes, reported, hub_requests));
+        tasks.spawn(hub::run(node.clone(), cluster_id, every, max_bytes, reported, hub_requests));
         let core = Arc::new(Self {
             directories: Directories::of(&config),
             config,
             cluster_id,
             node,
             lessor: lessor.clone(),
-            hub: HubHandle(requests),
+            hub: HubHandle { requests },
             metrics,
             tracer,
             peers,

@@ -90,11 +90,13 @@ impl Default for Metrics {
 }
 
 /// A proposal on its way: it is pending until this is dropped.
-pub(crate) struct Pending<'m>(&'m AtomicU64);
+pub(crate) struct Pending<'m> {
+    gauge: &'m AtomicU64,
+}
 
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.gauge.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -108,7 +110,7 @@ impl Metrics {
 
     pub(crate) fn proposing(&self) -> Pending<'_> {
         self.pending.fetch_add(1, Ordering::Relaxed);
-        Pending(&self.pending)
+        Pending { gauge: &self.pending }
     }
 
     pub(crate) fn proposed(&self, took: Duration) {
@@ -140,17 +142,19 @@ impl Metrics {
 
 /// A page of metrics as Prometheus reads it.
 #[derive(Default)]
-struct Page(String);
+struct Page {
+    text: String,
+}
 
 impl Page {
     fn family(&mut self, name: &str, kind: &str, help: &str) {
-        let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
+        let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
     fn line(&mut self, name: &str, labels: &str, value: impl Display) {
         let _ = match labels {
-            "" => writeln!(self.0, "{name} {value}"),
-            labels => writeln!(self.0, "{name}{{{labels}}} {value}"),
+            "" => writeln!(self.text, "{name} {value}"),
+            labels => writeln!(self.text, "{name}{{{labels}}} {value}"),
         };
     }
 
@@ -179,7 +183,7 @@ impl Page {
 
     #[cfg(test)]
     fn text(&self) -> &str {
-        &self.0
+        &self.text
     }
 }
 
@@ -193,14 +197,14 @@ pub fn text(core: &Core) -> String {
     core.peers.render(core.node.id(), &mut page);
     core.metrics.calls.render(&mut page);
     process::render(&mut page);
-    page.0
+    page.text
 }
 
 /// The page of a process that is not a member.
 pub fn of_process() -> String {
     let mut page = Page::default();
     process::render(&mut page);
-    page.0
+    page.text
 }
 
 fn server(core: &Core, page: &mut Page) {

@@ -32,7 +32,7 @@ use crate::{
 use hints::Hints;
 use line::{Lines, Parties};
 
-/// What a member answers to the calls of one that was removed.
+/// The reply to calls from a removed member. The peer protocol has no code for it, so this text must not change.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 const MAX_MESSAGE: usize = 256 << 20;
 /// A connection on which nothing was answered for so long, though it was asked, is given up: after a cut, TCP itself
@@ -187,13 +187,34 @@ impl Wire {
                 self.forget(&url);
                 let never = kv_client::never_sent(&status);
                 let kind = if never { io::ErrorKind::NotConnected } else { io::ErrorKind::Other };
-                Err(io::Error::new(kind, status.message().to_owned()))
+                Err(call_error(kind, status.message()))
             }
             Err(_) => {
                 self.timed_out(&url);
                 Err(io::ErrorKind::TimedOut.into())
             }
         }
+    }
+}
+
+/// A peer rejected a call because this member was removed from the cluster.
+#[derive(Debug)]
+struct RemovedError;
+
+impl std::fmt::Display for RemovedError {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str(REMOVED)
+    }
+}
+
+impl std::error::Error for RemovedError {}
+
+/// Classifies the message with which a call to a peer failed.
+fn call_error(kind: io::ErrorKind, message: &str) -> io::Error {
+    if message == REMOVED {
+        io::Error::new(kind, RemovedError)
+    } else {
+        io::Error::new(kind, message.to_owned())
     }
 }
 
@@ -232,7 +253,7 @@ impl Transport for Wire {
             });
             let answer = answer.inspect_err(|error| {
                 self.hints.reload();
-                if error.to_string().contains(REMOVED) {
+                if error.get_ref().is_some_and(|source| source.is::<RemovedError>()) {
                     self.removed.notify_one();
                 }
                 if traffic.not_sent() {

@@ -63,11 +63,13 @@ impl Default for Stats {
 }
 
 /// A watcher that waits until this is dropped.
-pub struct Waits<'s>(&'s AtomicU64);
+pub struct Waits<'s> {
+    gauge: &'s AtomicU64,
+}
 
 impl Drop for Waits<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.gauge.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -84,7 +86,7 @@ impl Stats {
 
     pub fn waits(&self) -> Waits<'_> {
         self.watchers.fetch_add(1, Ordering::Relaxed);
-        Waits(&self.watchers)
+        Waits { gauge: &self.watchers }
     }
 
     /// Another leader was seen.

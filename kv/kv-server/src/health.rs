@@ -112,12 +112,17 @@ async fn health(core: &Core, method: &Method, query: &str) -> Response<Body> {
     let raised = alarms(core);
     let reason = if let Some(raised) = raised.iter().find(|raised| !has("exclude", kind(raised))) {
         Some(format!("ALARM {}", kind(raised)))
-    } else if let Some(problem) = core.disk_problem().filter(|_| !has("exclude", "NOSPACE")) {
+    } else if let Some(problem) = core.disk_problem()
+        && !has("exclude", "NOSPACE")
+    {
         Some(format!("ALARM NOSPACE: {problem}"))
-    } else if let Some(problem) = certificate_problem(&core.config).filter(|_| !has("exclude", "CERTIFICATE"))
+    } else if let Some(problem) = certificate_problem(&core.config)
+        && !has("exclude", "CERTIFICATE")
     {
         Some(format!("CERTIFICATE: {problem}"))
-    } else if let Some(problem) = core.sync_problem().filter(|_| !serializable) {
+    } else if let Some(problem) = core.sync_problem()
+        && !serializable
+    {
         Some(format!("DISK: {problem}"))
     } else if !serializable && !core.node.has_leader() {
         Some("RAFT NO LEADER".to_owned())

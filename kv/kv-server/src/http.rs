@@ -77,8 +77,13 @@ pub(crate) async fn listen(core: &Arc<Core>, tasks: &mut JoinSet<()>) -> Result<
     kv_listener::listen_all(&config.listen_client, &tls, &port, tasks).await?;
     let http = ClientPort { serves: Serves::Http, ..port };
     kv_listener::listen_all(&config.listen_client_http, &tls, &http, tasks).await?;
-    kv_listener::listen_all(&config.listen_metrics, &config.client_tls, &MetricsPort(core.clone()), tasks)
-        .await
+    kv_listener::listen_all(
+        &config.listen_metrics,
+        &config.client_tls,
+        &MetricsPort { core: core.clone() },
+        tasks,
+    )
+    .await
 }
 
 impl Handler for ClientPort {
@@ -147,10 +152,12 @@ async fn plain_or_api(
     is_tls: bool,
 ) -> Response<Body> {
     let path = request.uri().path().to_owned();
-    if let Some(there) = elsewhere(&path) {
+    if let Some(there) = canonical_path(&path) {
         return moved(&there, request.method());
     }
-    if let Some(gateway) = gateway.filter(|_| ["/v3/", "/v3beta/"].iter().any(|at| path.starts_with(at))) {
+    if let Some(gateway) = gateway
+        && ["/v3/", "/v3beta/"].iter().any(|at| path.starts_with(at))
+    {
         return gateway.answer(request).await;
     }
     if let Some(scope) = Restrictions::application_of(&request)
@@ -170,8 +177,8 @@ async fn plain_or_api(
     }
     let user = request.extensions().get::<ClusterUser>().cloned();
     let method = request.method().clone();
-    let most = core.config.max_request_bytes.saturating_mul(2);
-    let request = match kv_v2::BufferedRequest::read(request, most, is_tls).await {
+    let max_bytes = core.config.max_request_bytes.saturating_mul(2);
+    let request = match kv_v2::BufferedRequest::read(request, max_bytes, is_tls).await {
         Ok(request) => request,
         Err(error) => return error,
     };
@@ -190,7 +197,9 @@ async fn plain_or_api(
 
 /// A port for metrics and health only.
 #[derive(Clone)]
-pub(crate) struct MetricsPort(pub(crate) Arc<Core>);
+pub(crate) struct MetricsPort {
+    pub(crate) core: Arc<Core>,
+}
 
 impl Handler for MetricsPort {
     /// Probes still get an answer when clients have used up their share.
@@ -199,7 +208,7 @@ impl Handler for MetricsPort {
     }
 
     fn handle(&self, request: Request<Incoming>) -> Answer {
-        let core = self.0.clone();
+        let core = self.core.clone();
         Box::pin(async move {
             let query = request.uri().query().unwrap_or("").to_owned();
             plain(&core, request.method(), request.uri().path(), &query).await.unwrap_or_else(not_found)
@@ -283,7 +292,7 @@ impl Handler for PeerPort {
 }
 
 /// The one form of a path, if it is not in it: no empty, `.` or `..` parts; a slash at the end stays.
-fn elsewhere(path: &str) -> Option<String> {
+fn canonical_path(path: &str) -> Option<String> {
     let mut clean = kv_core::v2::clean(path);
     if path.ends_with('/') && clean != "/" {
         clean.push('/');

@@ -13,5 +13,5 @@ mod restore;
 mod server;
 mod signals;
 
-pub use server::{REMOVED, Server, ServerError, notify_ready};
+pub use server::{REMOVED, Server, ServerError, StopReason, notify_ready};
 pub use signals::terminated;

@@ -106,7 +106,7 @@ pub struct Server {
     core: Arc<Core>,
     tasks: Mutex<JoinSet<()>>,
     /// Why the others do not let this member take part, if they do not.
-    refused: watch::Receiver<Option<String>>,
+    refused: watch::Receiver<Option<StopReason>>,
     _lock: std::fs::File,
 }
 
@@ -119,11 +119,31 @@ struct Entry {
     answering: Arc<OnceLock<(Node, Arc<Lessor>)>>,
 }
 
+/// The reason why a member cannot continue.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StopReason {
+    /// The member was removed from the cluster, which is not a failure.
+    Removed,
+    /// The member failed with this message.
+    Failed(String),
+}
+
+impl StopReason {
+    /// Returns the message for the log.
+    pub fn message(&self) -> &str {
+        match self {
+            Self::Removed => REMOVED,
+            Self::Failed(message) => message,
+        }
+    }
+}
+
 /// Members that `--force-new-cluster` has left behind never find that in their log, and may still be a quorum.
-async fn stop_if_removed(wire: Arc<Wire>, node: Node, stop: watch::Sender<Option<String>>) {
+async fn stop_if_removed(wire: Arc<Wire>, node: Node, stop: watch::Sender<Option<StopReason>>) {
     wire.refused_as_removed().await;
     if !node.view().was_removed(node.id()).unwrap_or(false) {
-        stop.send_replace(Some(REMOVED.to_owned()));
+        stop.send_replace(Some(StopReason::Removed));
     }
 }
 
@@ -256,7 +276,7 @@ impl Server {
                     entry.begin().await
                 };
                 if let Err(error) = outcome.await {
-                    refuse.send_replace(Some(error.to_string()));
+                    refuse.send_replace(Some(StopReason::Failed(error.to_string())));
                 }
             });
         }
@@ -283,8 +303,13 @@ impl Server {
         Ok(())
     }
 
-    /// Returns when the member cannot go on: its disk failed, it met a bug, or it was removed.
+    /// Waits until the member cannot continue, and returns the reason as a message.
     pub async fn stopped(&self) -> String {
+        self.stop_reason().await.message().to_owned()
+    }
+
+    /// Waits until the member cannot continue: its disk failed, it hit a bug, or it was removed.
+    pub async fn stop_reason(&self) -> StopReason {
         let removed = async {
             let id = self.core.node.id();
             let mut pace = kv_raft::Pace::new(&self.core.node);
@@ -298,7 +323,7 @@ impl Server {
             }
             // Let the others learn that we know.
             tokio::time::sleep(Duration::from_secs(1)).await;
-            REMOVED.to_owned()
+            StopReason::Removed
         };
         let mut refused = self.refused.clone();
         let refused = async {
@@ -308,7 +333,7 @@ impl Server {
             }
         };
         tokio::select! {
-            reason = self.core.node.stopped() => reason,
+            reason = self.core.node.stopped() => StopReason::Failed(reason),
             reason = removed => reason,
             reason = refused => reason,
         }

@@ -35,7 +35,7 @@ pub(super) struct Visitor {
 impl Visitor {
     /// Finds out who a request is from; no client needs to say so while this is not enabled.
     pub(super) async fn of(core: &Core, request: &BufferedRequest) -> Option<Self> {
-        let store = stored(&core.node.view()).0;
+        let store = current_store(core);
         if !store.enabled {
             return None;
         }
@@ -44,7 +44,7 @@ impl Visitor {
                 let user = store.user(&name).ok().cloned();
                 let hash = user.as_ref().map(|user| user.password.clone()).unwrap_or_default();
                 let right = tokio::task::spawn_blocking(move || bcrypt::verify(password, &hash)).await;
-                let user = user.filter(|_| right.is_ok_and(|right| right.unwrap_or(false)));
+                let user = if matches!(right, Ok(Ok(true))) { user } else { None };
                 let is_unknown = user.is_none();
                 (user, is_unknown)
             }
@@ -66,6 +66,11 @@ impl Visitor {
     }
 }
 
+fn current_store(core: &Core) -> AuthStore {
+    let (store, _) = stored(&core.node.view());
+    store
+}
+
 /// The record as it is stored, read and in its bytes.
 fn stored(view: &View) -> (AuthStore, Vec<u8>) {
     let bytes = view.v2_auth().unwrap_or_default();
@@ -78,22 +83,22 @@ pub(super) async fn answer(core: &Arc<Core>, below: &str, request: &BufferedRequ
     let answered = match (&parts[..], &request.method) {
         (["enable"], method) => enable(core, method).await,
         (["users"], &Method::GET) => {
-            let users = stored(&core.node.view()).0.all_users();
+            let users = current_store(core).all_users();
             Ok(json_reply(StatusCode::OK, &BTreeMap::from([("users", users)])))
         }
         (["roles"], &Method::GET) => {
-            let roles = stored(&core.node.view()).0.all_roles();
+            let roles = current_store(core).all_roles();
             Ok(json_reply(StatusCode::OK, &BTreeMap::from([("roles", roles)])))
         }
         (["users", name], method) => user(core, &named(name), method, &request.body).await,
         (["roles", name], method) => role(core, &named(name), method, &request.body).await,
         (["users" | "roles", ..], _) if parts.len() > 2 => {
-            Err(AuthError(StatusCode::BAD_REQUEST, "Invalid path".to_owned()))
+            Err(AuthError { status: StatusCode::BAD_REQUEST, message: "Invalid path".to_owned() })
         }
         (["users" | "roles"], _) => Ok(no_such_method()),
         _ => Ok(super::no_page()),
     };
-    answered.unwrap_or_else(|AuthError(status, message)| {
+    answered.unwrap_or_else(|AuthError { status, message }| {
         json_reply(status, &BTreeMap::from([("message", message)]))
     })
 }
@@ -114,7 +119,7 @@ fn nothing() -> Response<Body> {
 async fn enable(core: &Core, method: &Method) -> Result<Response<Body>, AuthError> {
     match *method {
         Method::GET => {
-            let enabled = stored(&core.node.view()).0.enabled;
+            let enabled = current_store(core).enabled;
             Ok(json_reply(StatusCode::OK, &BTreeMap::from([("enabled", enabled)])))
         }
         Method::PUT => change(core, AuthStore::enable).await.map(|()| nothing()),
@@ -126,7 +131,7 @@ async fn enable(core: &Core, method: &Method) -> Result<Response<Body>, AuthErro
 async fn user(core: &Core, name: &str, method: &Method, body: &str) -> Result<Response<Body>, AuthError> {
     match *method {
         Method::GET => {
-            let store = stored(&core.node.view()).0;
+            let store = current_store(core);
             let user = store.user(name)?;
             Ok(json_reply(StatusCode::OK, &store.detailed(user)))
         }
@@ -134,7 +139,7 @@ async fn user(core: &Core, name: &str, method: &Method, body: &str) -> Result<Re
             let mut wanted: UserChange = read(body)?;
             if wanted.user != name {
                 let text = "User JSON name does not match the name in the URL".to_owned();
-                return Err(AuthError(StatusCode::BAD_REQUEST, text));
+                return Err(AuthError { status: StatusCode::BAD_REQUEST, message: text });
             }
             if !wanted.password.is_empty() {
                 let (password, cost) = (std::mem::take(&mut wanted.password), core.config.bcrypt_cost);
@@ -151,12 +156,12 @@ async fn user(core: &Core, name: &str, method: &Method, body: &str) -> Result<Re
 
 async fn role(core: &Core, name: &str, method: &Method, body: &str) -> Result<Response<Body>, AuthError> {
     match *method {
-        Method::GET => Ok(json_reply(StatusCode::OK, &stored(&core.node.view()).0.role(name)?)),
+        Method::GET => Ok(json_reply(StatusCode::OK, &current_store(core).role(name)?)),
         Method::PUT => {
             let wanted: RoleChange = read(body)?;
             if wanted.role != name {
                 let text = "Role JSON name does not match the name in the URL".to_owned();
-                return Err(AuthError(StatusCode::BAD_REQUEST, text));
+                return Err(AuthError { status: StatusCode::BAD_REQUEST, message: text });
             }
             let (role, new) = change(core, |store| store.put_role(wanted.clone())).await?;
             Ok(json_reply(created(new), &role))
@@ -171,12 +176,15 @@ fn created(new: bool) -> StatusCode {
 }
 
 fn read<T: DeserializeOwned>(body: &str) -> Result<T, AuthError> {
-    let wrong = |_| AuthError(StatusCode::BAD_REQUEST, "Invalid JSON in request body.".to_owned());
+    let wrong = |_| AuthError {
+        status: StatusCode::BAD_REQUEST,
+        message: "Invalid JSON in request body.".to_owned(),
+    };
     serde_json::from_str(body).map_err(wrong)
 }
 
 fn failed() -> AuthError {
-    AuthError(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error".to_owned())
+    AuthError { status: StatusCode::INTERNAL_SERVER_ERROR, message: "Internal Server Error".to_owned() }
 }
 
 /// Changes the record as it is when the change arrives, or makes the change anew.

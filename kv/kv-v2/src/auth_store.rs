@@ -13,10 +13,13 @@ const GUEST: &str = "guest";
 
 /// Why a change is refused: etcd's status and sentence.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct AuthError(pub(super) StatusCode, pub(super) String);
+pub(super) struct AuthError {
+    pub(super) status: StatusCode,
+    pub(super) message: String,
+}
 
 fn refuse<T>(status: StatusCode, text: String) -> Result<T, AuthError> {
-    Err(AuthError(status, format!("auth: {text}")))
+    Err(AuthError { status, message: format!("auth: {text}") })
 }
 
 /// All users of API v2.
@@ -167,7 +170,7 @@ impl AuthStore {
         let changes_roles = !granted.is_empty() || !revoke.is_empty();
         if has_roles && changes_roles {
             let text = "User JSON contains both roles and grant/revoke".to_owned();
-            return Err(AuthError(StatusCode::BAD_REQUEST, text));
+            return Err(AuthError { status: StatusCode::BAD_REQUEST, message: text });
         }
         let Some(before) = self.users.get(&name).cloned() else {
             if changes_roles {
@@ -235,7 +238,7 @@ impl AuthStore {
         }
         if !permissions.kv.is_empty() {
             let text = "Role JSON contains both permissions and grant/revoke".to_owned();
-            return Err(AuthError(StatusCode::BAD_REQUEST, text));
+            return Err(AuthError { status: StatusCode::BAD_REQUEST, message: text });
         }
         let Some(before) = self.roles.get(&name).cloned() else {
             return refuse(StatusCode::NOT_FOUND, format!("Role {name} doesn't exist."));
@@ -325,7 +328,7 @@ mod tests {
     #[test]
     fn users_get_what_their_roles_grant() {
         let mut store = AuthStore::default();
-        assert_eq!(store.enable().expect_err("no root").0, StatusCode::CONFLICT);
+        assert_eq!(store.enable().expect_err("no root").status, StatusCode::CONFLICT);
         store.put_user(user(r#"{"user": "root", "password": "a"}"#)).expect("made");
         let (made, new) = store.put_user(user(r#"{"user": "ann", "password": "b"}"#)).expect("made");
         assert!(new && made.roles.is_none());
@@ -334,7 +337,7 @@ mod tests {
         let grant = r#"{"user": "ann", "grant": ["r"]}"#;
         store.put_user(user(grant)).expect("granted");
         let twice = store.put_user(user(grant)).expect_err("twice");
-        assert!(twice.1.contains("duplicate role r"), "{}", twice.1);
+        assert!(twice.message.contains("duplicate role r"), "{}", twice.message);
         store.enable().expect("there is a root");
 
         let ann = store.user("ann").expect("there").clone();

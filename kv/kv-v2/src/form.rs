@@ -14,7 +14,9 @@ fn invalid(name: &str) -> String {
 }
 
 /// A request's form: query and body, the body's last.
-pub(super) struct Form(Vec<(String, String)>);
+pub(super) struct Form {
+    fields: Vec<(String, String)>,
+}
 
 impl Form {
     pub(super) fn of(request: &BufferedRequest) -> Self {
@@ -26,11 +28,11 @@ impl Form {
         if is_form {
             all.extend(fields(&request.body));
         }
-        Self(all)
+        Self { fields: all }
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().rev().find(|(field, _)| field == name).map(|(_, value)| value.as_str())
+        self.fields.iter().rev().find(|(field, _)| field == name).map(|(_, value)| value.as_str())
     }
 
     pub(super) fn flag(&self, name: &str) -> Result<Option<bool>, KeyError> {

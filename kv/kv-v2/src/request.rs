@@ -22,10 +22,14 @@ pub struct BufferedRequest {
 }
 
 impl BufferedRequest {
-    /// Reads a body of up to `most` bytes. The error is the reply for a larger one.
-    pub async fn read(request: Request<Incoming>, most: usize, is_tls: bool) -> Result<Self, Response<Body>> {
+    /// Reads a body of up to `max_bytes` bytes. The error is the reply for a larger one.
+    pub async fn read(
+        request: Request<Incoming>,
+        max_bytes: usize,
+        is_tls: bool,
+    ) -> Result<Self, Response<Body>> {
         let (parts, body) = request.into_parts();
-        let body = Limited::new(body, most).collect().await.map_err(|_| too_large())?;
+        let body = Limited::new(body, max_bytes).collect().await.map_err(|_| too_large())?;
         Ok(Self {
             method: parts.method,
             path: parts.uri.path().to_owned(),

@@ -10,7 +10,7 @@ use std::{ffi::OsString, process::ExitCode};
 use clap::CommandFactory as _;
 use kv_config::{flags, role};
 use kv_proxy::{grpc_proxy, tcp_gateway, v2_proxy};
-use kv_server::{REMOVED, terminated};
+use kv_server::{StopReason, terminated};
 
 pub use kv_config::{CertRules, CertRulesError, Config, ConfigError, Jwt, JwtError, ProtocolError, TlsFiles};
 pub use kv_server::{Server, ServerError};
@@ -98,10 +98,10 @@ async fn live(config: Config) -> ExitCode {
             Ok(()) => tracing::info!("terminated, handing over"),
             Err(error) => return complain(&error),
         },
-        reason = server.stopped() => {
-            tracing::error!(reason, "this member cannot continue");
+        reason = server.stop_reason() => {
+            tracing::error!(reason = reason.message(), "this member cannot continue");
             // As etcd: a service manager must not restart a member that was removed.
-            return if reason == REMOVED { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+            return if reason == StopReason::Removed { ExitCode::SUCCESS } else { ExitCode::FAILURE };
         }
     }
     server.shut_down().await;

@@ -83,7 +83,7 @@ pub(crate) fn start(flags: &Flags) -> Result<(), LoggingError> {
     let is_terminal = matches!(outputs[..], [Output::Stderr]) && io::stderr().is_terminal();
     let colours = is_terminal && std::env::var_os("NO_COLOR").is_none();
     let writer =
-        tracing_subscriber::fmt::layer().with_writer(Mutex::new(Outputs(outputs))).with_ansi(colours);
+        tracing_subscriber::fmt::layer().with_writer(Mutex::new(Outputs { outputs })).with_ansi(colours);
     let is_json = match &flags.log_format {
         Some(format) => format == "json",
         None => flags.logger.as_deref() == Some("zap"),
@@ -192,12 +192,14 @@ impl Write for Output {
     }
 }
 
-struct Outputs(Vec<Output>);
+struct Outputs {
+    outputs: Vec<Output>,
+}
 
 impl Write for Outputs {
     /// One that fails does not keep the line from the others.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        for output in &mut self.0 {
+        for output in &mut self.outputs {
             let _ = output.write(line);
         }
         Ok(line.len())

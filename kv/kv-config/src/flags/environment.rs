@@ -11,7 +11,9 @@ const PREFIX: &str = "ETCD_";
 
 /// The variables that are set to something, by name.
 #[derive(Debug, Default, Clone)]
-pub(super) struct Environment(BTreeMap<String, String>);
+pub(super) struct Environment {
+    variables: BTreeMap<String, String>,
+}
 
 impl Environment {
     /// What this process was given.
@@ -22,11 +24,11 @@ impl Environment {
 
     pub(super) fn new(variables: impl IntoIterator<Item = (String, String)>) -> Self {
         let ours = |(name, value): &(String, String)| name.starts_with(PREFIX) && !value.is_empty();
-        Self(variables.into_iter().filter(ours).collect())
+        Self { variables: variables.into_iter().filter(ours).collect() }
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
+        self.variables.get(name).map(String::as_str)
     }
 
     /// The flags that the variables stand for, given the `known` flags and those of the command line; and the
@@ -42,7 +44,7 @@ impl Environment {
         };
         let given: BTreeSet<String> = args.iter().filter_map(name).collect();
         let (mut flags, mut unknown) = (Vec::new(), Vec::new());
-        for (variable, value) in &self.0 {
+        for (variable, value) in &self.variables {
             let flag = flag(variable);
             if given.contains(&flag) {
                 return Err(Misuse::shadowed(variable));

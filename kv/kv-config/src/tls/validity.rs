@@ -16,8 +16,8 @@ pub fn certificate_problem(config: &Config) -> Option<String> {
 
 fn problem(files: &TlsFiles) -> Option<String> {
     // A self-signed certificate is not checked by anyone.
-    let own = files.cert.iter().filter(|_| files.self_signed.is_none());
-    let mut own = own.chain(files.client.as_ref().map(|(cert, _)| cert));
+    let own = if files.self_signed.is_none() { files.cert.as_ref() } else { None };
+    let mut own = own.into_iter().chain(files.client.as_ref().map(|(cert, _)| cert));
     own.find_map(|path| invalid(path, 1)).or_else(|| invalid(files.ca.as_ref()?, usize::MAX))
 }
 

@@ -31,7 +31,9 @@ use crate::{
 /// How often a password is looked at again because users or roles changed meanwhile.
 const TRIES: usize = 5;
 
-pub(crate) struct Users(pub(crate) Arc<Core>);
+pub(crate) struct Users {
+    pub(crate) core: Arc<Core>,
+}
 
 impl Users {
     /// Makes a change for who asks for it; answers the header of the reply.
@@ -40,19 +42,19 @@ impl Users {
         credentials: &Credentials,
         change: Change,
     ) -> Result<Option<ResponseHeader>, Status> {
-        self.0.propose_as(credentials, op::Op::Auth(AuthChange { change: Some(change) })).await?;
-        Ok(self.0.header_now())
+        self.core.propose_as(credentials, op::Op::Auth(AuthChange { change: Some(change) })).await?;
+        Ok(self.core.header_now())
     }
 
     /// The state, for who may do everything.
     async fn view(&self, credentials: &Credentials) -> Result<View, Status> {
-        let view = self.0.view(false).await?;
-        self.0.authorize(&view, credentials, |rights| rights.everything()).await?;
+        let view = self.core.view(false).await?;
+        self.core.authorize(&view, credentials, |rights| rights.everything()).await?;
         Ok(view)
     }
 
     async fn hash(&self, password: String) -> Result<String, Status> {
-        let cost = self.0.config.bcrypt_cost;
+        let cost = self.core.config.bcrypt_cost;
         let hash = tokio::task::spawn_blocking(move || bcrypt::hash(password, cost)).await;
         hash.ok().and_then(Result::ok).ok_or_else(|| Status::internal("could not hash the password"))
     }
@@ -85,7 +87,7 @@ impl auth_server::Auth for Users {
         request: Request<AuthStatusRequest>,
     ) -> Result<Response<AuthStatusResponse>, Status> {
         let auth = self.view(&Credentials::by(&request)).await?.auth();
-        let header = self.0.header_now();
+        let header = self.core.header_now();
         Ok(Response::new(AuthStatusResponse { header, enabled: auth.enabled, auth_revision: auth.revision }))
     }
 
@@ -95,7 +97,7 @@ impl auth_server::Auth for Users {
     ) -> Result<Response<AuthenticateResponse>, Status> {
         let AuthenticateRequest { name, password } = request.into_inner();
         for _ in 0..TRIES {
-            let view = self.0.view(false).await?;
+            let view = self.core.view(false).await?;
             let auth = view.auth();
             if !auth.enabled {
                 return Err(ErrorKind::AuthNotEnabled.into());
@@ -107,16 +109,16 @@ impl auth_server::Auth for Users {
             if !right.await.is_ok_and(|right| right.unwrap_or(false)) {
                 return Err(ErrorKind::AuthFailed.into());
             }
-            if let Some(jwt) = &self.0.config.jwt {
+            if let Some(jwt) = &self.core.config.jwt {
                 let token = jwt
                     .make(&name, auth.revision, now_ms())
                     .ok_or_else(|| Status::unknown("auth: token signing attempted with verify-only key"))?;
-                return Ok(Response::new(AuthenticateResponse { header: self.0.header_now(), token }));
+                return Ok(Response::new(AuthenticateResponse { header: self.core.header_now(), token }));
             }
-            match self.0.log_in(name.clone(), auth.revision).await {
+            match self.core.log_in(name.clone(), auth.revision).await {
                 Err(ErrorKind::AuthOldRevision) => {}
                 token => {
-                    let (header, token) = (self.0.header_now(), token?);
+                    let (header, token) = (self.core.header_now(), token?);
                     return Ok(Response::new(AuthenticateResponse { header, token }));
                 }
             }
@@ -130,7 +132,7 @@ impl auth_server::Auth for Users {
     ) -> Result<Response<AuthUserListResponse>, Status> {
         let users = self.view(&Credentials::by(&request)).await?.users().map_err(storage)?;
         let users = users.iter().map(|user| String::from_utf8_lossy(&user.name).into_owned()).collect();
-        Ok(Response::new(AuthUserListResponse { header: self.0.header_now(), users }))
+        Ok(Response::new(AuthUserListResponse { header: self.core.header_now(), users }))
     }
 
     async fn role_list(
@@ -139,7 +141,7 @@ impl auth_server::Auth for Users {
     ) -> Result<Response<AuthRoleListResponse>, Status> {
         let roles = self.view(&Credentials::by(&request)).await?.roles().map_err(storage)?;
         let roles = roles.iter().map(|role| String::from_utf8_lossy(&role.name).into_owned()).collect();
-        Ok(Response::new(AuthRoleListResponse { header: self.0.header_now(), roles }))
+        Ok(Response::new(AuthRoleListResponse { header: self.core.header_now(), roles }))
     }
 
     async fn user_add(
@@ -161,14 +163,14 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthUserGetRequest>,
     ) -> Result<Response<AuthUserGetResponse>, Status> {
-        let (credentials, view) = (Credentials::by(&request), self.0.view(false).await?);
+        let (credentials, view) = (Credentials::by(&request), self.core.view(false).await?);
         let name = request.into_inner().name;
         // Users may read their own record.
-        if self.0.caller(&credentials).await?.name != name {
-            self.0.authorize(&view, &credentials, |rights| rights.everything()).await?;
+        if self.core.caller(&credentials).await?.name != name {
+            self.core.authorize(&view, &credentials, |rights| rights.everything()).await?;
         }
         let roles = view.user(&name).map_err(storage)?.ok_or(ErrorKind::UserNotFound)?.roles;
-        Ok(Response::new(AuthUserGetResponse { header: self.0.header_now(), roles }))
+        Ok(Response::new(AuthUserGetResponse { header: self.core.header_now(), roles }))
     }
 
     async fn user_delete(
@@ -221,15 +223,15 @@ impl auth_server::Auth for Users {
         &self,
         request: Request<AuthRoleGetRequest>,
     ) -> Result<Response<AuthRoleGetResponse>, Status> {
-        let (credentials, view) = (Credentials::by(&request), self.0.view(false).await?);
+        let (credentials, view) = (Credentials::by(&request), self.core.view(false).await?);
         let name = request.into_inner().role;
         // Users may read the roles they have.
-        let caller = view.user(&self.0.caller(&credentials).await?.name).map_err(storage)?;
+        let caller = view.user(&self.core.caller(&credentials).await?.name).map_err(storage)?;
         if !caller.is_some_and(|user| user.roles.contains(&name)) {
-            self.0.authorize(&view, &credentials, |rights| rights.everything()).await?;
+            self.core.authorize(&view, &credentials, |rights| rights.everything()).await?;
         }
         let perm = view.role(&name).map_err(storage)?.ok_or(ErrorKind::RoleNotFound)?.key_permission;
-        Ok(Response::new(AuthRoleGetResponse { header: self.0.header_now(), perm }))
+        Ok(Response::new(AuthRoleGetResponse { header: self.core.header_now(), perm }))
     }
 
     async fn role_delete(

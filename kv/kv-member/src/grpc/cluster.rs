@@ -30,25 +30,29 @@ const HEARD_WITHIN: Duration = Duration::from_secs(1);
 pub struct Members(pub Arc<Core>);
 
 impl Members {
+    fn core(&self) -> &Arc<Core> {
+        &self.0
+    }
+
     /// etcd's replies about the cluster carry no revision.
     fn header(&self) -> Option<ResponseHeader> {
-        Some(self.0.header(0))
+        Some(self.core().header(0))
     }
 
     fn list(&self) -> Result<Vec<Member>, Status> {
-        self.0.node.view().members().map_err(storage)
+        self.core().node.view().members().map_err(storage)
     }
 
     /// The members after a change that was made through this member, which may not have heard of it yet.
     async fn list_after(&self) -> Result<Vec<Member>, Status> {
         // Without a quorum it hears nothing more: what it knows is an answer, too.
-        let _ = tokio::time::timeout(HEARD_WITHIN, self.0.view(false)).await;
+        let _ = tokio::time::timeout(HEARD_WITHIN, self.core().view(false)).await;
         self.list()
     }
 
     /// Whether a quorum of the voters that would be there has started. A member has when it has published its name.
     fn check_removal(&self, after: &[Member], removing: &Member) -> Result<(), Status> {
-        if !self.0.config.strict_reconfig {
+        if !self.core().config.strict_reconfig {
             return Ok(());
         }
         let voters: Vec<&Member> = after.iter().filter(|member| !member.is_learner).collect();
@@ -65,7 +69,7 @@ impl Members {
     /// Whether the cluster can afford one more voter, which has not started yet: those that have must stay a quorum, and
     /// the leader must be in touch with all. (One started member may become two: so a cluster grows, or is restored.)
     async fn check_addition(&self, before: &[Member]) -> Result<(), Status> {
-        if !self.0.config.strict_reconfig {
+        if !self.core().config.strict_reconfig {
             return Ok(());
         }
         let voters: Vec<&Member> = before.iter().filter(|member| !member.is_learner).collect();
@@ -75,7 +79,7 @@ impl Members {
             return Err(ErrorKind::MemberNotEnoughStarted.into());
         }
         // A new leader has yet to hear from the others.
-        let deadline = Instant::now() + self.0.config.election * 2;
+        let deadline = Instant::now() + self.core().config.election * 2;
         loop {
             let away = self.away().await?;
             let missing = voters.iter().filter(|member| away.contains(&member.id)).collect::<Vec<_>>();
@@ -91,9 +95,9 @@ impl Members {
 
     /// Whom the leader is not in touch with.
     async fn away(&self) -> Result<Vec<u64>, Status> {
-        let node = &self.0.node;
+        let node = &self.core().node;
         if node.is_leader() {
-            return Ok(away(node, &self.0.peers));
+            return Ok(away(node, &self.core().peers));
         }
         let reported = node.call_member(None, Kind::Membership, Bytes::new()).await?;
         let ids = reported.chunks_exact(8).filter_map(|id| id.try_into().ok());
@@ -103,7 +107,7 @@ impl Members {
     /// Whether the voters that would be left and that the leader is in touch with are a quorum. To remove who is away
     /// takes nothing from it.
     async fn check_quorum_without(&self, id: u64, voters: &[Member]) -> Result<(), Status> {
-        if !self.0.config.strict_reconfig {
+        if !self.core().config.strict_reconfig {
             return Ok(());
         }
         let gone = self.away().await?;
@@ -165,26 +169,27 @@ impl cluster_server::Cluster for Members {
         &self,
         request: Request<MemberAddRequest>,
     ) -> Result<Response<MemberAddResponse>, Status> {
-        self.0.root(&Credentials::by(&request)).await?;
+        self.core().root(&Credentials::by(&request)).await?;
         let MemberAddRequest { peer_ur_ls, is_learner } = request.into_inner();
         check_urls(&peer_ur_ls)?;
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         let nonce = now.as_nanos() as u64 ^ rand::random::<u64>();
-        let id = kv_bootstrap::member_id(&peer_ur_ls, &self.0.config.token, Some(nonce));
+        let id = kv_bootstrap::member_id(&peer_ur_ls, &self.core().config.token, Some(nonce));
         let member = Member { id, peer_ur_ls, is_learner, ..Default::default() };
         let before = self.list()?;
         if before.iter().any(|other| other.peer_ur_ls.iter().any(|url| member.peer_ur_ls.contains(url))) {
             return Err(ErrorKind::PeerUrlExist.into());
         }
         if is_learner
-            && before.iter().filter(|other| other.is_learner).count() >= self.0.config.tuning.max_learners
+            && before.iter().filter(|other| other.is_learner).count()
+                >= self.core().config.tuning.max_learners
         {
             return Err(ErrorKind::TooManyLearners.into());
         }
         if !is_learner {
             self.check_addition(&before).await?;
         }
-        self.0.propose(op::Op::MemberSet(member.clone())).await?;
+        self.core().propose(op::Op::MemberSet(member.clone())).await?;
         Ok(Response::new(MemberAddResponse {
             header: self.header(),
             member: Some(member),
@@ -196,7 +201,7 @@ impl cluster_server::Cluster for Members {
         &self,
         request: Request<MemberRemoveRequest>,
     ) -> Result<Response<MemberRemoveResponse>, Status> {
-        self.0.root(&Credentials::by(&request)).await?;
+        self.core().root(&Credentials::by(&request)).await?;
         let id = request.into_inner().id;
         let before = self.list()?;
         let gone = before.iter().find(|member| member.id == id).cloned().ok_or(ErrorKind::MemberNotFound)?;
@@ -206,9 +211,9 @@ impl cluster_server::Cluster for Members {
             let voters: Vec<Member> = before.into_iter().filter(|member| !member.is_learner).collect();
             self.check_quorum_without(id, &voters).await?;
         }
-        self.0.propose(op::Op::MemberRemove(id)).await?;
+        self.core().propose(op::Op::MemberRemove(id)).await?;
         // The caller may stop the member next, and the change of voters may still need its vote.
-        let (node, deadline) = (&self.0.node, Instant::now() + self.0.config.election * 3);
+        let (node, deadline) = (&self.core().node, Instant::now() + self.core().config.election * 3);
         while id != node.id() && node.replicates_to(id) && Instant::now() < deadline {
             sleep(RETRY_DELAY).await;
         }
@@ -219,11 +224,11 @@ impl cluster_server::Cluster for Members {
         &self,
         request: Request<MemberUpdateRequest>,
     ) -> Result<Response<MemberUpdateResponse>, Status> {
-        self.0.root(&Credentials::by(&request)).await?;
+        self.core().root(&Credentials::by(&request)).await?;
         let request = request.into_inner();
-        self.0.node.view().member(request.id).map_err(storage)?.ok_or(ErrorKind::MemberNotFound)?;
+        self.core().node.view().member(request.id).map_err(storage)?.ok_or(ErrorKind::MemberNotFound)?;
         check_urls(&request.peer_ur_ls)?;
-        self.0.propose(op::Op::MemberUpdate(request)).await?;
+        self.core().propose(op::Op::MemberUpdate(request)).await?;
         Ok(Response::new(MemberUpdateResponse { header: self.header(), members: self.list_after().await? }))
     }
 
@@ -233,7 +238,7 @@ impl cluster_server::Cluster for Members {
     ) -> Result<Response<MemberListResponse>, Status> {
         // Clients look for the members before they log in.
         if request.into_inner().linearizable {
-            self.0.view(false).await?;
+            self.core().view(false).await?;
         }
         Ok(Response::new(MemberListResponse { header: self.header(), members: self.list()? }))
     }
@@ -242,24 +247,24 @@ impl cluster_server::Cluster for Members {
         &self,
         request: Request<MemberPromoteRequest>,
     ) -> Result<Response<MemberPromoteResponse>, Status> {
-        self.0.root(&Credentials::by(&request)).await?;
+        self.core().root(&Credentials::by(&request)).await?;
         let id = request.into_inner().id;
-        let member = self.0.node.view().member(id).map_err(storage)?.ok_or(ErrorKind::MemberNotFound)?;
+        let member = self.core().node.view().member(id).map_err(storage)?.ok_or(ErrorKind::MemberNotFound)?;
         if !member.is_learner {
             return Err(ErrorKind::MemberNotLearner.into());
         }
-        if self.0.node.is_leader() {
-            if !is_ready(&self.0.node, id) {
+        if self.core().node.is_leader() {
+            if !is_ready(&self.core().node, id) {
                 return Err(ErrorKind::MemberLearnerNotReady.into());
             }
         } else {
-            self.0
+            self.core()
                 .node
                 .call_member(None, Kind::Membership, Bytes::copy_from_slice(&id.to_be_bytes()))
                 .await?;
         }
-        self.0.propose(op::Op::MemberPromote(id)).await?;
-        self.0.metrics.promotions.fetch_add(1, Ordering::Relaxed);
+        self.core().propose(op::Op::MemberPromote(id)).await?;
+        self.core().metrics.promotions.fetch_add(1, Ordering::Relaxed);
         Ok(Response::new(MemberPromoteResponse { header: self.header(), members: self.list_after().await? }))
     }
 }

@@ -61,11 +61,13 @@ struct Acquired {
 }
 
 #[derive(Clone)]
-pub(crate) struct Concurrency(pub(crate) Arc<Core>);
+pub(crate) struct Concurrency {
+    pub(crate) core: Arc<Core>,
+}
 
 impl Concurrency {
     async fn txn(&self, credentials: &Credentials, request: TxnRequest) -> Result<TxnResponse, Status> {
-        match self.0.propose_as(credentials, op::Op::Txn(request)).await {
+        match self.core.propose_as(credentials, op::Op::Txn(request)).await {
             Ok(reply::Reply::Txn(reply)) => Ok(reply),
             Ok(_) => Err(ErrorKind::Corrupt.into()),
             Err(status) => Err(client_error(status)),
@@ -76,9 +78,9 @@ impl Concurrency {
         if lease != 0 {
             return Ok(lease);
         }
-        self.0.require_authenticated(credentials).await?;
+        self.core.require_authenticated(credentials).await?;
         let id = credentials.new_lease_id();
-        self.0.propose(op::Op::LeaseGrant(LeaseGrantRequest { id, ttl: OWN_LEASE })).await?;
+        self.core.propose(op::Op::LeaseGrant(LeaseGrantRequest { id, ttl: OWN_LEASE })).await?;
         Ok(id)
     }
 
@@ -126,7 +128,7 @@ impl Concurrency {
         lease: i64,
         value: Bytes,
     ) -> Result<QueueEntry, Status> {
-        let user = self.0.caller(credentials).await?.name;
+        let user = self.core.caller(credentials).await?.name;
         let lease = self.lease(credentials, lease).await?;
         let key = Bytes::from([name, format!("/{lease:x}").as_bytes()].concat());
         let put = PutRequest { key: key.clone(), value, lease, ..Default::default() };
@@ -159,21 +161,21 @@ impl Concurrency {
                 found.map_err(refused)?.kvs.first().is_some_and(|pair| pair.create_revision == *rev),
             )
         };
-        let mut applied = self.0.node.applied();
+        let mut applied = self.core.node.applied();
         loop {
-            let view = self.0.node.view();
+            let view = self.core.node.view();
             if view.revision() >= *rev {
                 if !is_there(&view)? {
                     return Err(ErrorKind::LeaseNotFound.into());
                 }
                 if oldest(&view, name)?.is_some_and(|pair| pair.key == *key) {
                     // Nothing of this may be stale: another member may know that the lease has ended.
-                    let view = self.0.view(false).await?;
+                    let view = self.core.view(false).await?;
                     if !is_there(&view)? {
                         return Err(ErrorKind::LeaseNotFound.into());
                     }
                     let leader = LeaderKey { name: name.clone(), key: key.clone(), rev: *rev, lease: *lease };
-                    let (enqueued, got) = (self.0.header(*enqueued), self.0.header(view.revision()));
+                    let (enqueued, got) = (self.core.header(*enqueued), self.core.header(view.revision()));
                     return Ok(Acquired { leader, enqueued, got });
                 }
             }
@@ -200,7 +202,7 @@ impl Concurrency {
             ..created(key, 0)
         }];
         if !queue_entry.is_new {
-            let view = self.0.view(false).await?;
+            let view = self.core.view(false).await?;
             let Some(owner) = oldest(&view, name)?.filter(|owner| owner.key != *key) else { return Ok(()) };
             compare.push(created(&owner.key, owner.create_revision));
         }
@@ -285,10 +287,10 @@ impl lock_server::Lock for Concurrency {
     async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
         let credentials = Credentials::by(&request);
         let key = request.into_inner().key;
-        self.0
+        self.core
             .propose_as(&credentials, op::Op::DeleteRange(DeleteRangeRequest { key, ..Default::default() }))
             .await?;
-        Ok(Response::new(UnlockResponse { header: self.0.header_now() }))
+        Ok(Response::new(UnlockResponse { header: self.core.header_now() }))
     }
 }
 
@@ -312,16 +314,16 @@ impl election_server::Election for Concurrency {
         let ProclaimRequest { leader, value } = request.into_inner();
         let leader = leader.ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
         self.proclaim_value(&credentials, &leader.key, leader.rev, leader.lease, value).await?;
-        Ok(Response::new(ProclaimResponse { header: self.0.header_now() }))
+        Ok(Response::new(ProclaimResponse { header: self.core.header_now() }))
     }
 
     async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
         let credentials = Credentials::by(&request);
         let name = request.into_inner().name;
-        let view = self.0.view(false).await?;
-        self.0.authorize(&view, &credentials, |rights| rights.range(&first(&name))).await?;
+        let view = self.core.view(false).await?;
+        self.core.authorize(&view, &credentials, |rights| rights.range(&first(&name))).await?;
         let pair = oldest(&view, &name)?.ok_or(ErrorKind::ElectionNoLeader)?;
-        Ok(Response::new(LeaderResponse { header: Some(self.0.header(view.revision())), kv: Some(pair) }))
+        Ok(Response::new(LeaderResponse { header: Some(self.core.header(view.revision())), kv: Some(pair) }))
     }
 
     type ObserveStream = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
@@ -332,20 +334,22 @@ impl election_server::Election for Concurrency {
     ) -> Result<Response<Self::ObserveStream>, Status> {
         let credentials = Credentials::by(&request);
         let name = request.into_inner().name;
-        self.0.authorize(&self.0.node.view(), &credentials, |rights| rights.range(&first(&name))).await?;
+        self.core
+            .authorize(&self.core.node.view(), &credentials, |rights| rights.range(&first(&name)))
+            .await?;
         let (sender, receiver) = mpsc::channel(16);
         let this = self.clone();
         tokio::spawn(async move {
-            let mut applied = this.0.node.applied();
+            let mut applied = this.core.node.applied();
             let mut reported = 0;
             while !sender.is_closed() {
-                let view = this.0.node.view();
+                let view = this.core.node.view();
                 if let Ok(Some(pair)) = oldest(&view, &name)
                     && pair.mod_revision != reported
                 {
                     reported = pair.mod_revision;
                     let response =
-                        LeaderResponse { header: Some(this.0.header(view.revision())), kv: Some(pair) };
+                        LeaderResponse { header: Some(this.core.header(view.revision())), kv: Some(pair) };
                     if sender.send(Ok(response)).await.is_err() {
                         return;
                     }
@@ -369,6 +373,6 @@ impl election_server::Election for Concurrency {
             failure: Vec::new(),
         };
         self.txn(&credentials, request).await?;
-        Ok(Response::new(ResignResponse { header: self.0.header_now() }))
+        Ok(Response::new(ResignResponse { header: self.core.header_now() }))
     }
 }

@@ -116,7 +116,9 @@ pub(crate) async fn watch_leader(core: Arc<Core>) {
     loop {
         pace.next_turn(core.config.election.max(Duration::from_millis(10)), core.node.leads_alone()).await;
         let problem = core.sync_problem();
-        if let Some(problem) = problem.as_ref().filter(|_| !is_reported) {
+        if let Some(problem) = &problem
+            && !is_reported
+        {
             tracing::error!("{problem}");
         }
         is_reported = problem.is_some();

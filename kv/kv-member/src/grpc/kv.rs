@@ -21,15 +21,17 @@ use tonic::{Request, Response, Status};
 use super::refused;
 use crate::{Core, callers::Credentials, corruption};
 
-pub(crate) struct Kv(pub(crate) Arc<Core>);
+pub(crate) struct Kv {
+    pub(crate) core: Arc<Core>,
+}
 
 impl Kv {
     fn header(&self, revision: Option<ResponseHeader>) -> Option<ResponseHeader> {
-        Some(self.0.header(revision.unwrap_or_default().revision))
+        Some(self.core.header(revision.unwrap_or_default().revision))
     }
 
     fn check_size(&self, request: &impl Message) -> Result<(), ErrorKind> {
-        if request.encoded_len() > self.0.config.max_request_bytes {
+        if request.encoded_len() > self.core.config.max_request_bytes {
             Err(ErrorKind::RequestTooLarge)
         } else {
             Ok(())
@@ -51,28 +53,28 @@ fn is_small_txn(view: &View, request: &TxnRequest) -> bool {
 #[tonic::async_trait]
 impl kv_server::Kv for Kv {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        corruption::check(&self.0)?;
+        corruption::check(&self.core)?;
         let credentials = Credentials::by(&request);
         let request = request.into_inner();
-        if !request.serializable && self.0.is_learner() {
+        if !request.serializable && self.core.is_learner() {
             return Err(ErrorKind::NotSupportedForLearner.into());
         }
         check_range(&request)?;
-        let view = self.0.view(request.serializable).await?;
-        self.0.authorize(&view, &credentials, |rights| rights.range(&request)).await?;
+        let view = self.core.view(request.serializable).await?;
+        self.core.authorize(&view, &credentials, |rights| rights.range(&request)).await?;
         let mut reply = read(view.is_small_range(&request), || view.range(&request))?;
-        self.0.node.statistics().ranges.fetch_add(1, Ordering::Relaxed);
-        reply.header = Some(self.0.header(view.revision()));
+        self.core.node.statistics().ranges.fetch_add(1, Ordering::Relaxed);
+        reply.header = Some(self.core.header(view.revision()));
         Ok(Response::new(reply))
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        corruption::check(&self.0)?;
+        corruption::check(&self.core)?;
         let credentials = Credentials::by(&request);
         let request = request.into_inner();
         check_put(&request)?;
         self.check_size(&request)?;
-        match self.0.propose_as(&credentials, op::Op::Put(request)).await? {
+        match self.core.propose_as(&credentials, op::Op::Put(request)).await? {
             reply::Reply::Put(mut reply) => {
                 reply.header = self.header(reply.header);
                 Ok(Response::new(reply))
@@ -85,11 +87,11 @@ impl kv_server::Kv for Kv {
         &self,
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
-        corruption::check(&self.0)?;
+        corruption::check(&self.core)?;
         let credentials = Credentials::by(&request);
         let request = request.into_inner();
         check_delete(&request)?;
-        match self.0.propose_as(&credentials, op::Op::DeleteRange(request)).await? {
+        match self.core.propose_as(&credentials, op::Op::DeleteRange(request)).await? {
             reply::Reply::DeleteRange(mut reply) => {
                 reply.header = self.header(reply.header);
                 Ok(Response::new(reply))
@@ -99,24 +101,24 @@ impl kv_server::Kv for Kv {
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        corruption::check(&self.0)?;
+        corruption::check(&self.core)?;
         let credentials = Credentials::by(&request);
         let request = request.into_inner();
         if txn_depth(&request) > MAX_TXN_DEPTH {
             let text = format!("etcdserver: txn request is nested too deeply (the limit is {MAX_TXN_DEPTH})");
             return Err(Status::invalid_argument(text));
         }
-        check_txn(&request, self.0.config.max_txn_ops)?;
+        check_txn(&request, self.core.config.max_txn_ops)?;
         if View::only_reads(&request) {
-            let view = self.0.view(all_ranges(&request, |range| range.serializable)).await?;
-            self.0.authorize(&view, &credentials, |rights| rights.txn(&request)).await?;
+            let view = self.core.view(all_ranges(&request, |range| range.serializable)).await?;
+            self.core.authorize(&view, &credentials, |rights| rights.txn(&request)).await?;
             let mut reply = read(is_small_txn(&view, &request), || view.read_txn(&request))?;
-            self.0.node.count_read_txn(&reply);
+            self.core.node.count_read_txn(&reply);
             reply.header = self.header(reply.header);
             return Ok(Response::new(reply));
         }
         self.check_size(&request)?;
-        match self.0.propose_as(&credentials, op::Op::Txn(request)).await? {
+        match self.core.propose_as(&credentials, op::Op::Txn(request)).await? {
             reply::Reply::Txn(mut reply) => {
                 reply.header = self.header(reply.header);
                 Ok(Response::new(reply))
@@ -129,13 +131,13 @@ impl kv_server::Kv for Kv {
         &self,
         request: Request<CompactionRequest>,
     ) -> Result<Response<CompactionResponse>, Status> {
-        corruption::check(&self.0)?;
+        corruption::check(&self.core)?;
         let credentials = Credentials::by(&request);
         // Compaction affects all clients.
         credentials.unrestricted()?;
-        self.0.require_authenticated(&credentials).await?;
+        self.core.require_authenticated(&credentials).await?;
         let request = request.into_inner();
-        match self.0.propose(op::Op::Compact(request)).await? {
+        match self.core.propose(op::Op::Compact(request)).await? {
             reply::Reply::Compact(mut reply) => {
                 reply.header = self.header(reply.header);
                 Ok(Response::new(reply))

@@ -18,7 +18,9 @@ use tonic::{Request, Response, Status, Streaming};
 use super::storage;
 use crate::{Core, callers::Credentials};
 
-pub(crate) struct Leases(pub(crate) Arc<Core>);
+pub(crate) struct Leases {
+    pub(crate) core: Arc<Core>,
+}
 
 #[tonic::async_trait]
 impl lease_server::Lease for Leases {
@@ -27,19 +29,19 @@ impl lease_server::Lease for Leases {
         request: Request<LeaseGrantRequest>,
     ) -> Result<Response<LeaseGrantResponse>, Status> {
         let credentials = Credentials::by(&request);
-        self.0.require_authenticated(&credentials).await?;
+        self.core.require_authenticated(&credentials).await?;
         let mut request = request.into_inner();
         credentials.check_lease(request.id)?;
         if request.id == 0 {
             request.id = credentials.new_lease_id();
         }
         // As etcd: no lease shorter than one and a half elections.
-        let least = (self.0.config.election.as_millis() * 3 / 2).div_ceil(1000) as i64;
-        request.ttl = request.ttl.max(least);
-        match self.0.propose(op::Op::LeaseGrant(request)).await? {
+        let min_ttl = (self.core.config.election.as_millis() * 3 / 2).div_ceil(1000) as i64;
+        request.ttl = request.ttl.max(min_ttl);
+        match self.core.propose(op::Op::LeaseGrant(request)).await? {
             reply::Reply::LeaseGrant(mut reply) => {
-                self.0.lessor.granted(reply.id, reply.ttl);
-                reply.header = self.0.header_now();
+                self.core.lessor.granted(reply.id, reply.ttl);
+                reply.header = self.core.header_now();
                 Ok(Response::new(reply))
             }
             _ => Err(ErrorKind::Corrupt.into()),
@@ -50,8 +52,8 @@ impl lease_server::Lease for Leases {
         &self,
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
-        self.0.propose_as(&Credentials::by(&request), op::Op::LeaseRevoke(request.into_inner())).await?;
-        Ok(Response::new(LeaseRevokeResponse { header: self.0.header_now() }))
+        self.core.propose_as(&Credentials::by(&request), op::Op::LeaseRevoke(request.into_inner())).await?;
+        Ok(Response::new(LeaseRevokeResponse { header: self.core.header_now() }))
     }
 
     type LeaseKeepAliveStream = Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
@@ -60,7 +62,7 @@ impl lease_server::Lease for Leases {
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let (core, credentials) = (self.0.clone(), Credentials::by(&request));
+        let (core, credentials) = (self.core.clone(), Credentials::by(&request));
         let replies = request.into_inner().then(move |request| {
             let (core, credentials) = (core.clone(), credentials.clone());
             async move {
@@ -83,16 +85,16 @@ impl lease_server::Lease for Leases {
         let credentials = Credentials::by(&request);
         let LeaseTimeToLiveRequest { id, keys } = request.into_inner();
         credentials.check_lease(id)?;
-        let view = self.0.view(false).await?;
-        let header = Some(self.0.header(view.revision()));
+        let view = self.core.view(false).await?;
+        let header = Some(self.core.header(view.revision()));
         let Some(lease) = view.lease(id).map_err(storage)? else {
             return Ok(Response::new(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }));
         };
         // Any client may query a lease's time to live, as with etcd.
         if keys {
-            self.0.authorize(&view, &credentials, |rights| rights.lease_keys(id)).await?;
+            self.core.authorize(&view, &credentials, |rights| rights.lease_keys(id)).await?;
         }
-        let ttl = self.0.lessor.time_to_live(id).await?;
+        let ttl = self.core.lessor.time_to_live(id).await?;
         let keys = if keys { view.lease_keys(id).map_err(storage)? } else { Vec::new() };
         Ok(Response::new(LeaseTimeToLiveResponse { header, id, ttl, granted_ttl: lease.ttl, keys }))
     }
@@ -101,12 +103,12 @@ impl lease_server::Lease for Leases {
         &self,
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
-        let view = self.0.view(false).await?;
+        let view = self.core.view(false).await?;
         let leases = view.leases().map_err(storage)?;
         let see = |rights: &Rights<'_>| leases.iter().try_for_each(|lease| rights.lease_keys(lease.id));
-        self.0.authorize_if_strict(&view, &Credentials::by(&request), see).await?;
-        let leases = self.0.lessor.by_end(&leases);
+        self.core.authorize_if_strict(&view, &Credentials::by(&request), see).await?;
+        let leases = self.core.lessor.by_end(&leases);
         let leases = leases.into_iter().map(|id| LeaseStatus { id }).collect();
-        Ok(Response::new(LeaseLeasesResponse { header: Some(self.0.header(view.revision())), leases }))
+        Ok(Response::new(LeaseLeasesResponse { header: Some(self.core.header(view.revision())), leases }))
     }
 }

@@ -22,7 +22,9 @@ use tonic::{Request, Response, Status};
 use super::{refused, storage};
 use crate::{Core, callers::Credentials};
 
-pub(crate) struct Maintenance(pub(crate) Arc<Core>);
+pub(crate) struct Maintenance {
+    pub(crate) core: Arc<Core>,
+}
 
 #[tonic::async_trait]
 impl maintenance_server::Maintenance for Maintenance {
@@ -31,22 +33,25 @@ impl maintenance_server::Maintenance for Maintenance {
         let request = request.into_inner();
         if request.action() == AlarmAction::Get {
             // This is how `endpoint health` notices: etcd lists alarms through its log.
-            if let Some(problem) = self.0.sync_problem() {
+            if let Some(problem) = self.core.sync_problem() {
                 return Err(Status::deadline_exceeded(problem));
             }
             // Monitoring asks without a token, and also a member that is behind for its full disk.
-            let view = self.0.view(self.0.node.is_stalled()).await?;
-            let mut alarms = self.0.alarms(&view).map_err(storage)?;
+            let view = self.core.view(self.core.node.is_stalled()).await?;
+            let mut alarms = self.core.alarms(&view).map_err(storage)?;
             alarms.retain(|raised| request.alarm() == AlarmType::None || raised.alarm == request.alarm);
-            return Ok(Response::new(AlarmResponse { header: Some(self.0.header(view.revision())), alarms }));
+            return Ok(Response::new(AlarmResponse {
+                header: Some(self.core.header(view.revision())),
+                alarms,
+            }));
         }
-        self.0.root(&credentials).await?;
+        self.core.root(&credentials).await?;
         if request.action() == AlarmAction::Deactivate {
-            self.0.node.recheck_disk();
+            self.core.node.recheck_disk();
         }
-        match self.0.propose(op::Op::Alarm(request)).await? {
+        match self.core.propose(op::Op::Alarm(request)).await? {
             reply::Reply::Alarm(mut reply) => {
-                reply.header = self.0.header_now();
+                reply.header = self.core.header_now();
                 Ok(Response::new(reply))
             }
             _ => Err(ErrorKind::Corrupt.into()),
@@ -54,25 +59,25 @@ impl maintenance_server::Maintenance for Maintenance {
     }
 
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        let status = self.0.node.status();
-        let view = self.0.node.view();
+        let status = self.core.node.status();
+        let view = self.core.node.view();
         let mut errors: Vec<String> = Vec::new();
-        let leader = status.leader.filter(|_| self.0.node.has_leader());
+        let leader = if self.core.node.has_leader() { status.leader } else { None };
         if leader.is_none() {
             errors.push(ErrorKind::NoLeader.text().to_owned());
         }
-        for alarm in self.0.alarms(&view).map_err(storage)? {
+        for alarm in self.core.alarms(&view).map_err(storage)? {
             let kind = if alarm.alarm() == AlarmType::Nospace { "NOSPACE" } else { "CORRUPT" };
             errors.push(format!("memberID:{} alarm:{kind} ", alarm.member_id));
         }
-        errors.extend(self.0.disk_problem().into_iter().chain(self.0.quota_problem(&view)));
-        errors.extend(self.0.sync_problem());
-        errors.extend(kv_config::tls::certificate_problem(&self.0.config));
+        errors.extend(self.core.disk_problem().into_iter().chain(self.core.quota_problem(&view)));
+        errors.extend(self.core.sync_problem());
+        errors.extend(kv_config::tls::certificate_problem(&self.core.config));
         let learner = view.member(status.id).map_err(storage)?.is_some_and(|member| member.is_learner);
         Ok(Response::new(StatusResponse {
-            header: Some(self.0.header(view.revision())),
+            header: Some(self.core.header(view.revision())),
             version: ETCD_VERSION.to_owned(),
-            db_size: self.0.node.stored_bytes() as i64,
+            db_size: self.core.node.stored_bytes() as i64,
             db_size_in_use: view.live_bytes(),
             leader: leader.unwrap_or(0),
             raft_index: status.last_index,
@@ -87,8 +92,8 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
-        self.0.root(&Credentials::by(&request)).await?;
-        self.0.defragment().await.map_err(|error| match error.kind() {
+        self.core.root(&Credentials::by(&request)).await?;
+        self.core.defragment().await.map_err(|error| match error.kind() {
             io::ErrorKind::StorageFull => Status::resource_exhausted(
                 "could not defragment: the disk is full; free a few megabytes on it",
             ),
@@ -98,20 +103,20 @@ impl maintenance_server::Maintenance for Maintenance {
     }
 
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
-        self.0.root(&Credentials::by(&request)).await?;
-        let view = self.0.node.view();
-        let _timed = self.0.metrics.hashes.begin();
+        self.core.root(&Credentials::by(&request)).await?;
+        let view = self.core.node.view();
+        let _timed = self.core.metrics.hashes.begin();
         let (hash, _) = tokio::task::block_in_place(|| view.hash(0)).map_err(refused)?;
-        Ok(Response::new(HashResponse { header: Some(self.0.header(view.revision())), hash }))
+        Ok(Response::new(HashResponse { header: Some(self.core.header(view.revision())), hash }))
     }
 
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
-        self.0.root(&Credentials::by(&request)).await?;
-        let view = self.0.node.view();
+        self.core.root(&Credentials::by(&request)).await?;
+        let view = self.core.node.view();
         let requested = request.into_inner().revision;
-        let _timed = self.0.metrics.revision_hashes.begin();
+        let _timed = self.core.metrics.revision_hashes.begin();
         let (hash, hash_revision) = tokio::task::block_in_place(|| view.hash(requested)).map_err(refused)?;
-        let header = Some(self.0.header(view.revision()));
+        let header = Some(self.core.header(view.revision()));
         Ok(Response::new(HashKvResponse { header, hash, compact_revision: view.compacted(), hash_revision }))
     }
 
@@ -121,12 +126,12 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
-        self.0.root(&Credentials::by(&request)).await?;
-        super::guard::catch_up_for_backup(&self.0).await?;
-        let view = tokio::task::block_in_place(|| self.0.node.view_for_backup()).map_err(storage)?;
-        let header = Some(self.0.header(view.revision()));
+        self.core.root(&Credentials::by(&request)).await?;
+        super::guard::catch_up_for_backup(&self.core).await?;
+        let view = tokio::task::block_in_place(|| self.core.node.view_for_backup()).map_err(storage)?;
+        let header = Some(self.core.header(view.revision()));
         let (sender, receiver) = mpsc::channel(4);
-        let metrics = self.0.metrics.clone();
+        let metrics = self.core.metrics.clone();
         tokio::task::spawn_blocking(move || {
             let _timed = metrics.snapshots.begin();
             let send = |blob: Bytes, remaining_bytes: u64| {
@@ -146,8 +151,8 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<MoveLeaderRequest>,
     ) -> Result<Response<MoveLeaderResponse>, Status> {
-        self.0.root(&Credentials::by(&request)).await?;
-        self.0.node.move_leader(request.into_inner().target_id).await?;
+        self.core.root(&Credentials::by(&request)).await?;
+        self.core.node.move_leader(request.into_inner().target_id).await?;
         Ok(Response::new(MoveLeaderResponse { header: None }))
     }
 

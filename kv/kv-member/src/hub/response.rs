@@ -27,9 +27,9 @@ pub(super) fn events(changes: &[&Change], prev_kv: bool, view: &View, before: &m
     changes.iter().map(with_previous).collect()
 }
 
-/// The response in pieces smaller than `most`, as far as single events are; all but the last say that more follows.
-pub(super) fn fragments(response: WatchResponse, most: usize) -> Vec<WatchResponse> {
-    if response.encoded_len() < most || response.events.len() < 2 {
+/// The response in pieces smaller than `max_bytes`, as far as single events are; all but the last say that more follows.
+pub(super) fn fragments(response: WatchResponse, max_bytes: usize) -> Vec<WatchResponse> {
+    if response.encoded_len() < max_bytes || response.events.len() < 2 {
         return vec![response];
     }
     let WatchResponse { events, .. } = response;
@@ -41,7 +41,7 @@ pub(super) fn fragments(response: WatchResponse, most: usize) -> Vec<WatchRespon
         let length = event.encoded_len();
         // Its tag and length come before it.
         let length = length + prost::length_delimiter_len(length) + 1;
-        if !piece.events.is_empty() && size + length >= most {
+        if !piece.events.is_empty() && size + length >= max_bytes {
             pieces.push(std::mem::replace(&mut piece, head.clone()));
             size = overhead;
         }

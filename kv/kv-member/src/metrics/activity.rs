@@ -30,12 +30,15 @@ impl Default for Activity {
 }
 
 /// It runs until this is dropped.
-pub(crate) struct Running<'a>(&'a Activity, Instant);
+pub(crate) struct Running<'a> {
+    activity: &'a Activity,
+    started: Instant,
+}
 
 impl Activity {
     pub(crate) fn begin(&self) -> Running<'_> {
         self.running.fetch_add(1, Ordering::Relaxed);
-        Running(self, Instant::now())
+        Running { activity: self, started: Instant::now() }
     }
 
     pub(super) fn running(&self) -> u64 {
@@ -45,25 +48,27 @@ impl Activity {
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        self.0.running.fetch_sub(1, Ordering::Relaxed);
-        self.0.took.add(self.1.elapsed());
+        self.activity.running.fetch_sub(1, Ordering::Relaxed);
+        self.activity.took.add(self.started.elapsed());
     }
 }
 
 /// The checks of `/livez` and `/readyz` by name and endpoint: the last result, and how often it was bad and good.
 #[derive(Default)]
-pub struct Checks(Mutex<BTreeMap<(&'static str, &'static str), (bool, [u64; 2])>>);
+pub struct Checks {
+    results: Mutex<BTreeMap<(&'static str, &'static str), (bool, [u64; 2])>>,
+}
 
 impl Checks {
     pub fn count(&self, endpoint: &'static str, name: &'static str, good: bool) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.results.lock().unwrap_or_else(PoisonError::into_inner);
         let (last, counts) = all.entry((name, endpoint)).or_default();
         *last = good;
         counts[usize::from(good)] += 1;
     }
 
     pub(super) fn render(&self, page: &mut Page) {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.results.lock().unwrap_or_else(PoisonError::into_inner);
         let family = "etcd_server_healthcheck";
         page.family(family, "gauge", "The last result of each health check.");
         for ((name, endpoint), (last, _)) in all.iter() {
@@ -81,11 +86,13 @@ impl Checks {
 
 /// Requests to the keys of the first API, by method: the durations of those that succeeded, and failures by status.
 #[derive(Default)]
-pub struct HttpRequests(Mutex<BTreeMap<String, (Timing, BTreeMap<u16, u64>)>>);
+pub struct HttpRequests {
+    by_method: Mutex<BTreeMap<String, (Timing, BTreeMap<u16, u64>)>>,
+}
 
 impl HttpRequests {
     pub fn count(&self, method: &Method, status: StatusCode, took: Duration) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.by_method.lock().unwrap_or_else(PoisonError::into_inner);
         let (succeeded, failed) = all.entry(format!("method=\"{method}\"")).or_default();
         if status.is_success() {
             succeeded.add(took)
@@ -95,7 +102,7 @@ impl HttpRequests {
     }
 
     pub(super) fn render(&self, page: &mut Page) {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.by_method.lock().unwrap_or_else(PoisonError::into_inner);
         let family = "etcd_http_received_total";
         page.family(family, "counter", "Requests to the keys of the first API.");
         for (method, (succeeded, failed)) in all.iter() {

@@ -116,7 +116,7 @@ impl Calls {
         let method = self.methods.get(path)?.clone();
         method.started.fetch_add(1, Ordering::Relaxed);
         self.count_version(headers, method.streams);
-        Some(Call(method, self.is_timed.then(Instant::now), None))
+        Some(Call { method, started: self.is_timed.then(Instant::now), span: None })
     }
 
     fn count_version(&self, headers: &HeaderMap, streams: bool) {
@@ -192,16 +192,20 @@ impl Calls {
 
 /// A call on its way, its start if it is timed, and its span if it is traced.
 #[derive(Clone)]
-pub(crate) struct Call(Arc<Method>, Option<Instant>, Option<Arc<Span>>);
+pub(crate) struct Call {
+    method: Arc<Method>,
+    started: Option<Instant>,
+    span: Option<Arc<Span>>,
+}
 
 impl Call {
     pub(crate) fn traced(self, span: Option<Span>) -> Self {
-        Self(self.0, self.1, span.map(Arc::new))
+        Self { method: self.method, started: self.started, span: span.map(Arc::new) }
     }
 
     /// Whether it is more than a question and its answer.
     pub(crate) fn streams(&self) -> bool {
-        self.0.streams
+        self.method.streams
     }
 
     /// What the client sends, counted as it is read.
@@ -225,11 +229,11 @@ impl Call {
     }
 
     fn count_end(&self, code: usize) {
-        self.0.handled[code].fetch_add(1, Ordering::Relaxed);
-        if let Some(started) = self.1 {
-            self.0.durations.add(started.elapsed());
+        self.method.handled[code].fetch_add(1, Ordering::Relaxed);
+        if let Some(started) = self.started {
+            self.method.durations.add(started.elapsed());
         }
-        if let Some(span) = &self.2 {
+        if let Some(span) = &self.span {
             span.set_status(code);
         }
     }
@@ -261,7 +265,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Counted<B> {
         if let Some(Ok(frame)) = &frame {
             if let Some(data) = frame.data_ref() {
                 let messages = this.messages.feed(data);
-                let (method, bytes) = (&this.call.0, &this.call.0.bytes);
+                let (method, bytes) = (&this.call.method, &this.call.method.bytes);
                 let (seen, all) = match this.way {
                     Direction::In => (&method.received, &bytes.received),
                     Direction::Out { .. } => (&method.sent, &bytes.sent),

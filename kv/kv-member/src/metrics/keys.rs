@@ -14,7 +14,9 @@ use kv_core::View;
 const SHARE: u32 = 50;
 
 #[derive(Default)]
-pub(super) struct Count(Mutex<Option<Counted>>);
+pub(super) struct Count {
+    cached: Mutex<Option<Counted>>,
+}
 
 struct Counted {
     keys: i64,
@@ -26,7 +28,7 @@ struct Counted {
 impl Count {
     /// The number of keys, exact unless it was counted a moment ago and took long.
     pub(super) fn of(&self, view: &View) -> i64 {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(last) = &*last
             && (last.revision == view.revision() || last.at.elapsed() < last.took * SHARE)
         {

@@ -59,14 +59,14 @@ struct Latency {
     current: f64,
     sum: f64,
     squares: f64,
-    least: f64,
-    most: f64,
+    min: f64,
+    max: f64,
 }
 
 impl Latency {
     fn add(&mut self, millis: f64) {
-        self.least = if self.count == 0 { millis } else { self.least.min(millis) };
-        self.most = self.most.max(millis);
+        self.min = if self.count == 0 { millis } else { self.min.min(millis) };
+        self.max = self.max.max(millis);
         self.count += 1;
         self.current = millis;
         self.sum += millis;
@@ -78,7 +78,7 @@ impl Latency {
         let average = self.sum / count;
         let deviation = (self.squares / count - average * average).max(0.0).sqrt();
         json!({"current": self.current, "average": average, "standardDeviation": deviation,
-               "minimum": self.least, "maximum": self.most})
+               "minimum": self.min, "maximum": self.max})
     }
 }
 
@@ -294,7 +294,8 @@ mod tests {
     fn a_member_that_calls_but_cannot_be_called_is_logged_once() {
         let traffic = Traffic::new();
         traffic.received(1);
-        assert_eq!((0..100).filter(|_| traffic.not_sent()).count(), 1);
+        let warnings: usize = (0..100).map(|_| usize::from(traffic.not_sent())).sum();
+        assert_eq!(warnings, 1);
     }
 
     #[test]

@@ -28,7 +28,7 @@ use tokio::{
     sync::oneshot,
 };
 
-use super::{MAX_MESSAGE, PeerService};
+use super::{MAX_MESSAGE, PeerService, call_error};
 
 /// Lines kept to one member.
 const MAX_IDLE: usize = 8;
@@ -38,6 +38,9 @@ const MAX_OPENING: usize = 4;
 const IDLE: Duration = Duration::from_secs(30);
 /// The other side waits longer, so that it does not close what is about to be used.
 pub(super) const SILENCE: Duration = Duration::from_secs(90);
+
+/// The size of a frame's header: a 32-bit length and a one-byte tag.
+const HEADER_BYTES: usize = 5;
 
 const GOOD: u8 = 0;
 const REFUSED: u8 = 1;
@@ -110,7 +113,7 @@ impl Lines {
                 self.keep(url, parties.to, line);
                 return Ok(Err(String::from_utf8_lossy(&answer).into_owned()));
             }
-            _ => return Err(io::Error::other(String::from_utf8_lossy(&answer).into_owned())),
+            _ => return Err(call_error(io::ErrorKind::Other, &String::from_utf8_lossy(&answer))),
         }
         Ok(Ok(answer))
     }
@@ -187,7 +190,7 @@ impl Line {
 
 async fn write(wire: &mut (impl AsyncWrite + Unpin), mark: u8, payload: &[u8]) -> io::Result<()> {
     let length = u32::try_from(payload.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
-    let mut frame = BytesMut::with_capacity(5 + payload.len());
+    let mut frame = BytesMut::with_capacity(HEADER_BYTES + payload.len());
     frame.put_u32(length);
     frame.put_u8(mark);
     frame.put_slice(payload);
@@ -213,8 +216,8 @@ async fn read(
     buffer: &mut BytesMut,
     timeout: Option<Duration>,
 ) -> io::Result<Option<(u8, Bytes)>> {
-    while buffer.len() < 5 {
-        let timeout = timeout.filter(|_| !buffer.is_empty());
+    while buffer.len() < HEADER_BYTES {
+        let timeout = if buffer.is_empty() { None } else { timeout };
         if fill(wire, buffer, timeout).await? == 0 {
             return if buffer.is_empty() { Ok(None) } else { Err(io::ErrorKind::UnexpectedEof.into()) };
         }

@@ -26,7 +26,7 @@ pub(super) fn disk(flags: &StorageFlags, dir: &Path) -> io::Result<Arc<dyn Disk>
     let mut disk: Arc<dyn Disk> = Arc::new(RealDisk::new(dir)?);
     if flags.unsafe_no_fsync {
         tracing::warn!("--unsafe-no-fsync: a power cut loses acknowledged writes, and may damage the log");
-        disk = Arc::new(Unsynced(disk));
+        disk = Arc::new(Unsynced { inner: disk });
     }
     if let Some(max_files) = flags.max_wals {
         disk = Arc::new(Retaining { disk, dir: dir.into(), max_files });

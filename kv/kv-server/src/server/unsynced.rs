@@ -4,19 +4,21 @@ use std::{io, sync::Arc};
 
 use kv_wal::{Disk, DiskFile};
 
-pub(super) struct Unsynced<T: ?Sized>(pub(super) Arc<T>);
+pub(super) struct Unsynced<T: ?Sized> {
+    pub(super) inner: Arc<T>,
+}
 
 impl Disk for Unsynced<dyn Disk> {
     fn list(&self) -> io::Result<Vec<String>> {
-        self.0.list()
+        self.inner.list()
     }
 
     fn open(&self, name: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(Unsynced(self.0.open(name, create)?)))
+        Ok(Arc::new(Unsynced { inner: self.inner.open(name, create)? }))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.0.remove(name)
+        self.inner.remove(name)
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -26,23 +28,23 @@ impl Disk for Unsynced<dyn Disk> {
 
 impl DiskFile for Unsynced<dyn DiskFile> {
     fn len(&self) -> io::Result<u64> {
-        self.0.len()
+        self.inner.len()
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.0.read_at(buffer, offset)
+        self.inner.read_at(buffer, offset)
     }
 
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
-        self.0.write_at(data, offset)
+        self.inner.write_at(data, offset)
     }
 
     fn allocate(&self, length: u64) -> io::Result<()> {
-        self.0.allocate(length)
+        self.inner.allocate(length)
     }
 
     fn truncate(&self, length: u64) -> io::Result<()> {
-        self.0.truncate(length)
+        self.inner.truncate(length)
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -29,7 +29,9 @@ const CALLS: &str = include_str!("calls.txt");
 
 /// Messages by their descriptors.
 #[derive(Clone)]
-struct Dynamic(MessageDescriptor);
+struct Dynamic {
+    descriptor: MessageDescriptor,
+}
 
 impl Codec for Dynamic {
     type Encode = DynamicMessage;
@@ -60,7 +62,7 @@ impl Decoder for Dynamic {
     type Error = Status;
 
     fn decode(&mut self, input: &mut DecodeBuf<'_>) -> Result<Option<DynamicMessage>, Status> {
-        let decoded = DynamicMessage::decode(self.0.clone(), input);
+        let decoded = DynamicMessage::decode(self.descriptor.clone(), input);
         decoded.map(Some).map_err(|error| Status::internal(error.to_string()))
     }
 }
@@ -132,7 +134,7 @@ impl Caller {
         let method = self.method(method);
         let mut grpc = self.grpc().await;
         let request = Request::new(message(&method.input(), text));
-        let codec = Dynamic(method.output());
+        let codec = Dynamic { descriptor: method.output() };
         let answer = tokio::time::timeout(Duration::from_secs(20), grpc.unary(request, path(&method), codec));
         match answer.await {
             Ok(Ok(reply)) => show(&reply.into_inner(), &self.layout),
@@ -153,10 +155,10 @@ impl Caller {
         let (requests, receiver) = mpsc::channel(16);
         requests.send(message(&method.input(), text)).await.expect("room");
         let (out, shown) = mpsc::channel(256);
-        let (codec, path) = (Dynamic(method.output()), path(&method));
+        let (codec, path) = (Dynamic { descriptor: method.output() }, path(&method));
         let layout = self.layout.clone();
         // A method that takes one message gets the end of the stream after it.
-        let requests = Some(requests).filter(|_| method.is_client_streaming());
+        let requests = method.is_client_streaming().then_some(requests);
         tokio::spawn(async move {
             let request = Request::new(ReceiverStream::new(receiver));
             let mut replies = match grpc.streaming(request, path, codec).await {

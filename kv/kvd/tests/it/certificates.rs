@@ -30,7 +30,9 @@ const SCRIPT: &str = r"set -e
     ca='openssl ca -config config -cert ca.crt -keyfile ca.key'
     $ca -revoke revoked.crt; $ca -gencrl -crldays 1 -out crl";
 
-struct Files(tempfile::TempDir);
+struct Files {
+    dir: tempfile::TempDir,
+}
 
 impl Files {
     fn new() -> Option<Self> {
@@ -38,16 +40,16 @@ impl Files {
             let dir = tempfile::tempdir().expect("temporary directory");
             let output = Command::new("sh").args(["-c", SCRIPT]).current_dir(&dir).output().expect("sh");
             assert!(output.status.success(), "{output:?}");
-            Self(dir)
+            Self { dir }
         })
     }
 
     fn path(&self, name: &str) -> String {
-        self.0.path().join(name).display().to_string()
+        self.dir.path().join(name).display().to_string()
     }
 
     fn member(&self, cert: &str, key: &str) -> Member {
-        let mut layout = Layout::new(cert, &self.0.path().join("data"));
+        let mut layout = Layout::new(cert, &self.dir.path().join("data"));
         layout.client = layout.client.replace("http", "https");
         let flags = [("cert", cert), ("key", key), ("trusted-ca", "ca.crt"), ("client-crl", "crl")]
             .map(|(flag, file)| format!("--{flag}-file={}", self.path(file)));
@@ -80,7 +82,7 @@ fn an_expired_certificate_is_unhealthy_until_it_is_replaced() {
     let Some(files) = Files::new() else { return };
     let script = "openssl req -new -key server.key -subj /CN=server -addext subjectAltName=IP:127.0.0.1 |
         openssl x509 -req -CA ca.crt -CAkey ca.key -copy_extensions copy -days -1 -out own.crt";
-    assert!(Command::new("sh").args(["-c", script]).current_dir(&files.0).status().expect("sh").success());
+    assert!(Command::new("sh").args(["-c", script]).current_dir(&files.dir).status().expect("sh").success());
     let member = files.member("own.crt", "server.key");
     let flags = ["-k", "--cert", &files.path("good.crt"), "--key", &files.path("good.key")];
     for path in ["/health", "/readyz"] {
@@ -139,7 +141,7 @@ fn a_peer_must_come_from_an_address_of_its_certificate_if_that_is_requested() {
     let Some(files) = Files::new() else { return };
     let [cert, key, ca] = ["server.crt", "server.key", "ca.crt"].map(|name| files.path(name));
     for (name, flag) in [("strict", Some("--peer-skip-client-san-verification=false")), ("default", None)] {
-        let mut layout = Layout::new(name, files.0.path());
+        let mut layout = Layout::new(name, files.dir.path());
         layout.peer = layout.peer.replace("http", "https");
         let mut flags =
             vec!["--peer-cert-file", &cert, "--peer-key-file", &key, "--peer-trusted-ca-file", &ca];
@@ -159,7 +161,7 @@ fn a_member_whose_certificate_is_refused_says_so() {
     let Some(files) = Files::new() else { return };
     let [cert, key, ca, log] = ["server.crt", "server.key", "ca.crt", "log"].map(|name| files.path(name));
     let [a, b] = ["a", "b"]
-        .map(|name| Layout::new(name, files.0.path()))
+        .map(|name| Layout::new(name, files.dir.path()))
         .map(|it| Layout { peer: it.peer.replace("http", "https"), ..it });
     let cluster = format!("--initial-cluster=a={},b={}", a.peer, b.peer);
     let flags = [&cluster, "--peer-cert-file", &cert, "--peer-key-file", &key, "--peer-trusted-ca-file", &ca];

@@ -31,8 +31,8 @@ fn recorded(name: &str) -> PathBuf {
 /// How many lines etcd answered to each line of a script, so that a test can wait for them. Zero while answers are
 /// being recorded, and for lines that are not compared.
 pub(crate) fn answer_lengths(name: &str) -> impl Iterator<Item = usize> {
-    let text =
-        std::fs::read_to_string(recorded(name)).ok().filter(|_| std::env::var_os("KV_RECORD").is_none());
+    let is_recording = std::env::var_os("KV_RECORD").is_some();
+    let text = if is_recording { None } else { std::fs::read_to_string(recorded(name)).ok() };
     let length = |block: String| if block.starts_with("~ ") { 0 } else { block.lines().count() - 1 };
     blocks(&text.unwrap_or_default()).into_iter().map(length).chain(std::iter::repeat(0))
 }

@@ -55,11 +55,13 @@ pub(crate) fn alone(layout: &Layout, more: &[&str]) -> Member {
     member
 }
 
-pub(crate) struct Running(pub(crate) Child);
+pub(crate) struct Running {
+    pub(crate) child: Child,
+}
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
+        let _ = (self.child.kill(), self.child.wait());
     }
 }
 
@@ -94,7 +96,7 @@ fn a_mirror_has_what_was_there_and_what_comes() {
         assert_eq!(from.text(&["put", key, "before"]), "OK\n");
     }
     let mut command = from.command(&["make-mirror", "--prefix=a/", "--dest-prefix=c/", &to.endpoint]);
-    let _mirror = Running(command.stdout(Stdio::null()).spawn().expect("it runs"));
+    let _mirror = Running { child: command.stdout(Stdio::null()).spawn().expect("it runs") };
     let there = || to.text(&["get", "", "--prefix"]);
     let limit = Duration::from_secs(20);
     eventually("it has what was there", limit, || equal!(there(), "c/1\nbefore\nc/2\nbefore\n"));
@@ -131,8 +133,9 @@ fn a_mirror_waits_for_its_destination() {
     assert_eq!(from.text(&["put", "k", "v"]), "OK\n");
     let log = dir.path().join("mirror.log");
     let mut command = from.command(&["make-mirror", &to.endpoint]);
-    let _mirror =
-        Running(command.stderr(std::fs::File::create(&log).expect("a log")).spawn().expect("it runs"));
+    let _mirror = Running {
+        child: command.stderr(std::fs::File::create(&log).expect("a log")).spawn().expect("it runs"),
+    };
     let limit = Duration::from_secs(30);
     eventually("a write fails", limit, || log.metadata().is_ok_and(|log| log.len() > 0));
     let _destination = alone(&layouts[1], &[]);

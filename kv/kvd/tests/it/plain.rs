@@ -192,7 +192,10 @@ fn parse(text: &str) -> Answer {
     if chunked {
         while let Some((size, rest)) = body.split_once("\r\n") {
             let size = usize::from_str_radix(size.trim(), 16).unwrap_or(0);
-            let Some(piece) = rest.get(..size).filter(|_| size > 0) else { break };
+            if size == 0 {
+                break;
+            }
+            let Some(piece) = rest.get(..size) else { break };
             whole.push_str(piece);
             body = rest.get(size + 2..).unwrap_or("");
         }

@@ -79,12 +79,15 @@ async fn history(url: &str, end: i64) -> (Writes, u32) {
 }
 
 /// A small generator: which order, which pause.
-struct Rng(u64);
+struct Rng {
+    state: u64,
+}
 
 impl Rng {
     fn roll(&mut self, below: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % below
+        self.state =
+            self.state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.state >> 33) % below
     }
 }
 
@@ -116,7 +119,7 @@ async fn cut_again_and_again(layouts: &[Layout], disks: &mut [Disk]) {
         writers.spawn(write(one, number, epoch, records.clone()));
     }
     let wanted: Option<usize> = std::env::var("KV_POWER_CUTS").ok().and_then(|cuts| cuts.parse().ok());
-    let mut rng = Rng(u64::from(std::process::id()));
+    let mut rng = Rng { state: u64::from(std::process::id()) };
     let (mut cuts, began) = (0, Instant::now());
     while wanted.map_or(began.elapsed() < Duration::from_secs(20), |wanted| cuts < wanted) {
         under_load(&records, UNDER_LOAD + rng.roll(30) as usize).await;

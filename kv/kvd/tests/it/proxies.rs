@@ -101,7 +101,8 @@ fn a_namespace_hides_all_other_keys_as_etcds_does() {
             "--advertise-client-url",
             &proxy,
         ]);
-        let _proxy = Running(command.current_dir(dir.path()).stderr(Stdio::null()).spawn().expect("starts"));
+        let _proxy =
+            Running { child: command.current_dir(dir.path()).stderr(Stdio::null()).spawn().expect("starts") };
         eventually("it lists itself", TIMEOUT, || text(&proxy, &["member", "list"]).contains(&proxy));
         text(&member.client, &["put", "outside", "x"]);
         text(&proxy, &["put", "a", "1"]);
@@ -133,7 +134,9 @@ fn a_grpc_proxy_limits_messages_and_follows_the_members() {
     command.args(["grpc-proxy", "start", "--endpoints", &members[0].client, "--listen-addr", &proxy]);
     command.args(["--max-send-bytes=1000", "--max-recv-bytes=2000", "--endpoints-auto-sync-interval=100ms"]);
     command.args(["--experimental-serializable-ordering=true", "--enable-pprof=false"]);
-    let _proxy = Running(command.stderr(std::fs::File::create(&log).expect("made")).spawn().expect("starts"));
+    let _proxy = Running {
+        child: command.stderr(std::fs::File::create(&log).expect("made")).spawn().expect("starts"),
+    };
     eventually("it knows all members", TIMEOUT, || {
         let log = std::fs::read_to_string(&log).unwrap_or_default();
         members.iter().all(|member| log.contains(&member.client))
