@@ -99,7 +99,10 @@ pub(crate) async fn compare_writes(plan: &Plan) -> Result<Vec<Row>, CompareError
         drop(servers);
         let _ = std::fs::remove_dir_all(&plan.dir);
     }
-    for (program, is_ours) in both.into_iter().filter(|_| plan.keys > 0) {
+    if plan.keys == 0 {
+        return Ok(table.rows());
+    }
+    for (program, is_ours) in both {
         catch_up(plan, program, is_ours, &plan.dir, &mut table).await?;
         let _ = std::fs::remove_dir_all(&plan.dir);
     }

@@ -144,7 +144,7 @@ impl ApiServer {
     async fn connect(&self) -> Result<Session, AnyError> {
         let pool = Pool::new(1);
         pool.put(Connection::open(self.target.open(HTTP1, REQUEST_TIMEOUT).await?).await?);
-        Ok(Session(pool))
+        Ok(Session { pool })
     }
 }
 
@@ -156,7 +156,9 @@ impl Drop for ApiServer {
 }
 
 /// One connection for all requests of a client: a handshake for each would hide the store.
-struct Session(Pool);
+struct Session {
+    pool: Pool,
+}
 
 impl Session {
     async fn request(&self, method: Method, path: &str, json: String) -> Result<Bytes, AnyError> {
@@ -165,13 +167,13 @@ impl Session {
         let exchange = async {
             let mut connection = loop {
                 // Its task may not have finished the last response yet.
-                match self.0.take() {
+                match self.pool.take() {
                     Some(connection) => break connection,
                     None => tokio::time::sleep(Duration::from_millis(1)).await,
                 }
             };
             let response = connection.send(request).await?;
-            self.0.put(connection);
+            self.pool.put(connection);
             Ok::<_, AnyError>((response.status(), body::read(response.into_body(), MAX_RESPONSE).await?))
         };
         let (status, text) = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await??;

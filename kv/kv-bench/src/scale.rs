@@ -15,7 +15,9 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// The figures of each step by its name.
 #[derive(Default)]
-pub(crate) struct Steps(Map<String, Value>);
+pub(crate) struct Steps {
+    results: Map<String, Value>,
+}
 
 impl Steps {
     /// Runs `work` while `writer` puts one key after another. Records how long it took, how the puts fared, and the
@@ -61,10 +63,10 @@ impl Steps {
     /// Also shows the figures at once, since a later step may fail.
     pub(crate) fn add(&mut self, name: &str, figures: Value) {
         eprintln!("{name}: {figures}");
-        self.0.insert(name.to_owned(), figures);
+        self.results.insert(name.to_owned(), figures);
     }
 
     pub(crate) fn into_json(self) -> Value {
-        self.0.into()
+        self.results.into()
     }
 }

@@ -175,7 +175,7 @@ impl Servers {
     /// Memory of the largest member: resident, and its own share, in MiB.
     pub(crate) fn memory(&self) -> (f64, f64) {
         let all = self.members.iter().filter_map(|member| member.memory("Rss:").zip(member.memory("Pss:")));
-        all.fold((0.0, 0.0), |most, one| if one.0 > most.0 { one } else { most })
+        all.fold((0.0, 0.0), |largest, one| if one.0 > largest.0 { one } else { largest })
     }
 
     /// The most that a member has resident beside the pages of files, in MiB.

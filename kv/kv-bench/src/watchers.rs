@@ -102,7 +102,7 @@ async fn follow(
     let mut responses = WatchClient::new(client.channel()).watch(requests).await?.into_inner();
     let mut versions = vec![0; watches];
     while let Some(response) = responses.message().await? {
-        let seen = versions.get_mut(response.watch_id as usize).filter(|_| !response.canceled);
+        let seen = if response.canceled { None } else { versions.get_mut(response.watch_id as usize) };
         let seen = seen.ok_or_else(|| format!("a watch was canceled: {}", response.cancel_reason))?;
         for pair in response.events.iter().filter_map(|event| event.kv.as_ref()) {
             *seen += 1;

@@ -51,7 +51,7 @@ fn client_tls(tls: &TlsFiles) -> Result<Option<Tls>, ConfigError> {
         None if tls.cert.is_some() => Trust::System,
         None => return Ok(None),
     };
-    let own = tls.cert.as_deref().zip(tls.key.as_deref()).filter(|_| tls.self_signed.is_none());
+    let own = if tls.self_signed.is_none() { tls.cert.as_deref().zip(tls.key.as_deref()) } else { None };
     let identity = tls.client.as_ref().map(|(cert, key)| (cert.as_path(), key.as_path())).or(own);
     Ok(Some(Tls::reloading(trust, identity)?.for_peers()))
 }

@@ -51,7 +51,9 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Yieldin
 }
 
 /// A stream without vectored writes. With them h2 flushes after each payload of 256 bytes, rather than copy it.
-pub(crate) struct Unvectored<S>(pub(crate) S);
+pub(crate) struct Unvectored<S> {
+    pub(crate) stream: S,
+}
 
 impl<S: AsyncRead + Unpin> AsyncRead for Unvectored<S> {
     fn poll_read(
@@ -59,7 +61,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Unvectored<S> {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, into)
+        Pin::new(&mut self.stream).poll_read(context, into)
     }
 }
 
@@ -69,14 +71,14 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Unvectored<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
+        Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
+        Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

@@ -139,7 +139,7 @@ impl Service<Uri> for Connector {
             target
                 .open(b"h2", deadline)
                 .await
-                .map(|wire| TokioIo::new(Unvectored(wire)))
+                .map(|wire| TokioIo::new(Unvectored { stream: wire }))
                 .map_err(|source| Unreachable { endpoint: name, source })
         })
     }

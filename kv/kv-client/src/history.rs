@@ -11,23 +11,25 @@ use std::{
 use kv_api::mvccpb::{Event, KeyValue, event::EventType};
 
 /// The hash of each pair in a range, by the hash of its key.
-pub(crate) struct Content(HashMap<u64, u64>);
+pub(crate) struct Content {
+    hashes: HashMap<u64, u64>,
+}
 
 impl Content {
     pub(crate) fn of(pairs: &[KeyValue]) -> Self {
-        Self(pairs.iter().map(hashes).collect())
+        Self { hashes: pairs.iter().map(hashes).collect() }
     }
 
     pub(crate) fn apply(&mut self, event: &Event) {
         let Some((key, pair)) = event.kv.as_ref().map(hashes) else { return };
         match event.r#type() {
-            EventType::Put => self.0.insert(key, pair),
-            EventType::Delete => self.0.remove(&key),
+            EventType::Put => self.hashes.insert(key, pair),
+            EventType::Delete => self.hashes.remove(&key),
         };
     }
 
     pub(crate) fn digest(&self) -> u64 {
-        self.0.values().fold(0, |sum, pair| sum.wrapping_add(*pair))
+        self.hashes.values().fold(0, |sum, pair| sum.wrapping_add(*pair))
     }
 }
 

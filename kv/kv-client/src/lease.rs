@@ -73,7 +73,7 @@ impl Client {
     /// that answers. Never returns if none does.
     ///
     /// One broken link silences both the caller's own member and the leader: a lease would not outlast their timeouts.
-    async fn renew_elsewhere(&self, id: i64, limit: Duration) -> (i64, Renewals) {
+    async fn renew_at_other_members(&self, id: i64, limit: Duration) -> (i64, Renewals) {
         let current = self.current().0;
         let count = self.endpoints().len();
         let spacing = limit / (count as u32 + 1);
@@ -232,7 +232,7 @@ async fn renew_before(
             biased;
             Ok(answer) = &mut first => return Some((first_sent, answer)),
             outcome = tokio::time::timeout(limit, client.renew(id, None)) => outcome,
-            answer = client.renew_elsewhere(id, limit) => Ok(Ok(answer)),
+            answer = client.renew_at_other_members(id, limit) => Ok(Ok(answer)),
         };
     }
 }

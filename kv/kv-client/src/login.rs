@@ -17,7 +17,9 @@ pub(crate) const STALE_TOKEN: [ErrorKind; 3] =
 
 /// Shared by the channels of one client.
 #[derive(Clone, Default)]
-pub(crate) struct Login(Arc<Mutex<Secrets>>);
+pub(crate) struct Login {
+    secrets: Arc<Mutex<Secrets>>,
+}
 
 #[derive(Default)]
 struct Secrets {
@@ -37,7 +39,7 @@ impl Login {
     }
 
     fn secrets(&self) -> MutexGuard<'_, Secrets> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.secrets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -358,7 +358,8 @@ impl Stream {
             Ok(response)
         } else if response.compact_revision > 0 {
             Err(WatchError::Compacted(response.compact_revision).into())
-        } else if response.cancel_reason.contains("no leader") {
+        } else if response.cancel_reason.contains(ErrorKind::NoLeader.text()) {
+            // etcd's protocol gives the reason only as text.
             Err(Error::Etcd(ErrorKind::NoLeader))
         } else {
             Err(WatchError::Canceled(response.cancel_reason).into())

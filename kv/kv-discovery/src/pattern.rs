@@ -5,7 +5,7 @@
 #[error("`{0}`: a range is written [FIRST:LAST], with FIRST not above LAST and at most 4096 in all")]
 pub struct PatternError(pub String);
 
-const MOST: usize = 4096;
+const MAX_ADDRESSES: usize = 4096;
 
 /// Writes an address out, if it holds ranges.
 ///
@@ -20,7 +20,7 @@ pub fn expand(pattern: &str) -> Result<Vec<String>, PatternError> {
         let inside = &rest[open + 1..close];
         let numbers = inside.split_once(':').and_then(|(first, last)| {
             let (first, last) = (first.parse::<u32>().ok()?, last.parse::<u32>().ok()?);
-            (first <= last && (last - first) as usize <= MOST).then_some(first..=last)
+            (first <= last && (last - first) as usize <= MAX_ADDRESSES).then_some(first..=last)
         });
         // A bracketed IPv6 address is no range.
         let choices: Vec<String> = match numbers {
@@ -28,7 +28,7 @@ pub fn expand(pattern: &str) -> Result<Vec<String>, PatternError> {
             None if inside.parse::<std::net::Ipv6Addr>().is_ok() => vec![format!("[{inside}]")],
             None => return Err(bad()),
         };
-        if done.len() * choices.len() > MOST {
+        if done.len() * choices.len() > MAX_ADDRESSES {
             return Err(bad());
         }
         let before = &rest[..open];

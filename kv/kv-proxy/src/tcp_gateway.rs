@@ -99,9 +99,9 @@ async fn endpoints(args: &Args) -> io::Result<Vec<String>> {
     let Some(domain) = &args.discovery_srv else { return Ok(args.endpoints.clone()) };
     let urls =
         kv_client::resolve::client_urls(domain, &args.discovery_srv_name, args.insecure_discovery).await?;
-    match args.trusted_ca_file.as_deref().filter(|_| !args.insecure_discovery) {
-        Some(ca) => trusted(urls, ca).await,
-        None => Ok(urls),
+    match args.trusted_ca_file.as_deref() {
+        Some(ca) if !args.insecure_discovery => trusted(urls, ca).await,
+        _ => Ok(urls),
     }
 }
 

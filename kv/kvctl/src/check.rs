@@ -168,14 +168,14 @@ impl Writes<'_> {
         drop(todo);
         let began = Instant::now();
         let shows = std::io::stderr().is_terminal();
-        let (every, most, end) = match pace {
+        let (every, max_requests, end) = match pace {
             Pace::PerSecond(rate, time) => (Duration::from_secs(1) / rate, u64::MAX, Some(began + time)),
             Pace::AsFastAsPossible(keys) => (Duration::from_nanos(1), keys, None),
         };
         // Late ticks are made up for, so that there are as many as there should be.
         let mut ticks = interval(every);
         let mut shown = 0;
-        for number in 0..most {
+        for number in 0..max_requests {
             if let Some(end) = end {
                 ticks.tick().await;
                 if Instant::now() >= end {

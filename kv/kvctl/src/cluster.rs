@@ -115,8 +115,10 @@ pub(crate) async fn member(
 fn say_environment(name: &str, added: &Member, all: &[Member]) {
     let named = |member: &Member| {
         let name = if member.id == added.id { name.to_owned() } else { member.name.clone() };
-        let urls = member.peer_ur_ls.iter().filter(|_| !name.is_empty());
-        urls.map(|url| format!("{name}={url}")).collect::<Vec<_>>()
+        if name.is_empty() {
+            return Vec::new();
+        }
+        member.peer_ur_ls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>()
     };
     let all: Vec<String> = all.iter().flat_map(named).collect();
     say!("\nETCD_NAME={name:?}\nETCD_INITIAL_CLUSTER={:?}", all.join(","));
@@ -434,12 +436,12 @@ pub(crate) async fn alarm(
     out: Output,
     command: flags::Alarm,
 ) -> Result<ExitCode, CliError> {
-    let (action, extra) = match command {
-        flags::Alarm::Disarm { args } => (AlarmAction::Deactivate, ("disarm", args)),
-        flags::Alarm::List { args } => (AlarmAction::Get, ("list", args)),
+    let (action, verb, extra_args) = match command {
+        flags::Alarm::Disarm { args } => (AlarmAction::Deactivate, "disarm", args),
+        flags::Alarm::List { args } => (AlarmAction::Get, "list", args),
     };
-    if !extra.1.is_empty() {
-        return Err(CliError::arguments(format!("alarm {} command accepts no arguments", extra.0)));
+    if !extra_args.is_empty() {
+        return Err(CliError::arguments(format!("alarm {verb} command accepts no arguments")));
     }
     let request = AlarmRequest { action: action.into(), ..Default::default() };
     let mut maintenance = MaintenanceClient::new(session.client.reach().await?);

@@ -75,6 +75,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
             if !hint.is_empty() {
                 eprintln!("hint: {hint}");
             }
+            // hyper exposes this failure only as text.
             if plain && [&text, &hint].iter().any(|message| message.contains("connection error")) {
                 eprintln!(
                     "hint: a server that wants TLS hangs up; `--cacert`, `--cert` and `--key` name the files"

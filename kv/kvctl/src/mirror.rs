@@ -79,7 +79,7 @@ pub(crate) async fn make_mirror(session: &Session, command: MakeMirror) -> Resul
         names: Names::of(&command),
         from: session.client.clone(),
         to,
-        most: command.max_txn_ops as usize,
+        max_txn_ops: command.max_txn_ops as usize,
         copied: Arc::default(),
     };
     let copied = mirror.copied.clone();
@@ -158,7 +158,7 @@ struct Mirror {
     from: Client,
     to: Client,
     /// In one transaction.
-    most: usize,
+    max_txn_ops: usize,
     copied: Arc<AtomicU64>,
 }
 
@@ -196,7 +196,10 @@ impl Mirror {
             for pair in &page.kvs {
                 self.write(vec![op::put(self.names.there(&pair.key), pair.value.clone())]).await?;
             }
-            let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(revision) };
+            if !page.more {
+                return Ok(revision);
+            }
+            let Some(last) = page.kvs.last() else { return Ok(revision) };
             // The next key after the last one.
             let mut next = BytesMut::from(&last.key[..]);
             next.put_u8(0);
@@ -225,7 +228,7 @@ impl Mirror {
             for event in watch.next().await.map_err(ended)?.events {
                 let kind = event.r#type();
                 let pair = event.kv.unwrap_or_default();
-                if pair.mod_revision != revision || ops.len() >= self.most {
+                if pair.mod_revision != revision || ops.len() >= self.max_txn_ops {
                     self.write(std::mem::take(&mut ops)).await?;
                 }
                 revision = pair.mod_revision;

@@ -142,7 +142,7 @@ fn status(file: &Path, out: Output) -> Result<ExitCode, CliError> {
             Ok(())
         })?;
     }
-    let hash = hash.0;
+    let hash = hash.crc;
     let cells = [format!("{hash:x}"), revision.to_string(), keys.to_string(), cluster::size(length as i64)];
     match out.format {
         Format::Table => table(&["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE"], &[cells.to_vec()]),
@@ -166,7 +166,9 @@ fn status(file: &Path, out: Output) -> Result<ExitCode, CliError> {
 
 /// CRC-32C, by which etcdctl identifies snapshots.
 #[derive(Default)]
-struct Checksum(u32);
+struct Checksum {
+    crc: u32,
+}
 
 impl Checksum {
     const TABLE: [u32; 256] = {
@@ -186,6 +188,6 @@ impl Checksum {
 
     fn add(&mut self, bytes: &[u8]) {
         let next = |sum: u32, byte: &u8| sum >> 8 ^ Self::TABLE[usize::from(sum as u8 ^ byte)];
-        self.0 = !bytes.iter().fold(!self.0, next);
+        self.crc = !bytes.iter().fold(!self.crc, next);
     }
 }

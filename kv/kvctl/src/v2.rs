@@ -159,10 +159,10 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(CliError { code, text, json }) => {
-            match json.filter(|_| format == Format::Json) {
-                Some(json) => eprintln!("{json}"),
-                None if text.is_empty() => {}
-                None => eprintln!("Error:  {text}"),
+            match json {
+                Some(json) if format == Format::Json => eprintln!("{json}"),
+                _ if text.is_empty() => {}
+                _ => eprintln!("Error:  {text}"),
             }
             ExitCode::from(code)
         }

@@ -73,8 +73,10 @@ async fn interactive(session: &Session, out: Output) -> Result<ExitCode, CliErro
 /// A key that is not given may be in the environment.
 fn with_environment(mut command: flags::Watch) -> Result<flags::Watch, CliError> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    let from_environment: Vec<OsString> =
-        variable(KEY).into_iter().chain(variable(RANGE_END).filter(|_| variable(KEY).is_some())).collect();
+    let from_environment: Vec<OsString> = match variable(KEY) {
+        Some(key) => std::iter::once(key).chain(variable(RANGE_END)).collect(),
+        None => Vec::new(),
+    };
     if command.args.is_empty() {
         command.args = from_environment;
     } else if !from_environment.is_empty() {

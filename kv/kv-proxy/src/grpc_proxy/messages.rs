@@ -63,7 +63,10 @@ pub(super) fn response(body: Body, edit: Option<Edit>) -> Body {
 /// The body with each message edited; trailers pass unchanged.
 fn edited(body: Body, edit: Option<Edit>) -> Body {
     // An error is headers alone, and must stay so.
-    let Some(edit) = edit.filter(|_| !http_body::Body::is_end_stream(&body)) else { return body };
+    if http_body::Body::is_end_stream(&body) {
+        return body;
+    }
+    let Some(edit) = edit else { return body };
     let mut pending = BytesMut::new();
     Body::new(StreamBody::new(BodyStream::new(body).map(move |frame| match frame?.into_data() {
         Ok(data) => {

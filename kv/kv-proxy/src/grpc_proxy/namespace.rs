@@ -11,11 +11,13 @@ use prost::Message;
 use super::messages::{Edit, edit};
 
 #[derive(Clone)]
-pub(super) struct Namespace(Bytes);
+pub(super) struct Namespace {
+    prefix: Bytes,
+}
 
 impl Namespace {
     pub(super) fn new(prefix: &str) -> Option<Self> {
-        (!prefix.is_empty()).then(|| Self(prefix.to_owned().into()))
+        (!prefix.is_empty()).then(|| Self { prefix: prefix.to_owned().into() })
     }
 
     /// The edits of a method's requests and responses.
@@ -65,7 +67,7 @@ impl Namespace {
     }
 
     fn prefixed(&self, key: &[u8]) -> Bytes {
-        [&self.0, key].concat().into()
+        [&self.prefix, key].concat().into()
     }
 
     /// An empty key stays empty, for the member to reject.
@@ -78,7 +80,7 @@ impl Namespace {
     fn add_to_range(&self, key: &mut Bytes, end: &mut Bytes) {
         *key = self.prefixed(key);
         // "To the end of all keys" ends with the namespace.
-        if end[..] == [0] { *end = prefix_end(&self.0) } else { self.add(end) }
+        if end[..] == [0] { *end = prefix_end(&self.prefix) } else { self.add(end) }
     }
 
     fn add_to_txn(&self, txn: &mut pb::TxnRequest) {
@@ -109,8 +111,8 @@ impl Namespace {
     }
 
     fn strip(&self, key: &mut Bytes) {
-        if key.starts_with(&self.0) {
-            key.advance(self.0.len());
+        if key.starts_with(&self.prefix) {
+            key.advance(self.prefix.len());
         }
     }
 
@@ -137,7 +139,7 @@ impl Namespace {
 
     /// Leases are shared, so one may hold keys of other namespaces.
     fn strip_lease(&self, lease: &mut pb::LeaseTimeToLiveResponse) {
-        lease.keys.retain(|key| key.starts_with(&self.0));
+        lease.keys.retain(|key| key.starts_with(&self.prefix));
         lease.keys.iter_mut().for_each(|key| self.strip(key));
     }
 }

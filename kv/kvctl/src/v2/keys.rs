@@ -176,11 +176,13 @@ fn path(key: &str) -> String {
 
 /// What a write is to do, as fields of its form.
 #[derive(Default)]
-struct Fields(Vec<(&'static str, String)>);
+struct Fields {
+    pairs: Vec<(&'static str, String)>,
+}
 
 impl Fields {
     fn with(mut self, name: &'static str, value: impl ToString) -> Self {
-        self.0.push((name, value.to_string()));
+        self.pairs.push((name, value.to_string()));
         self
     }
 
@@ -201,8 +203,9 @@ impl Fields {
 }
 
 pub(super) async fn perform(client: &Client, format: Format, command: Command) -> Outcome {
-    let put =
-        async |key: &str, fields: Fields| client.call(Method::PUT, &path(key), Body::Form(fields.0)).await;
+    let put = async |key: &str, fields: Fields| {
+        client.call(Method::PUT, &path(key), Body::Form(fields.pairs)).await
+    };
     let dir = async |key: Option<String>, ttl, exists: Option<bool>| {
         let key = needed(key)?;
         let fields = Fields::default().with("dir", true).number("ttl", ttl);
@@ -247,7 +250,7 @@ pub(super) async fn perform(client: &Client, format: Format, command: Command) -
             let (key, value) = pair(args)?;
             let fields = Fields::default().with("value", value).number("ttl", ttl);
             let answer = match in_order {
-                true => client.call(Method::POST, &path(&key), Body::Form(fields.0)).await?,
+                true => client.call(Method::POST, &path(&key), Body::Form(fields.pairs)).await?,
                 false => put(&key, fields.with("prevExist", false)).await?,
             };
             print_change(format, &answer, false)
@@ -304,11 +307,11 @@ pub(super) async fn perform(client: &Client, format: Format, command: Command) -
 }
 
 async fn read(client: &Client, key: &str, fields: Fields) -> Result<Answer, CliError> {
-    client.call(Method::GET, &format!("{}?{}", path(key), form(&fields.0)), Body::Nothing).await
+    client.call(Method::GET, &format!("{}?{}", path(key), form(&fields.pairs)), Body::Nothing).await
 }
 
 async fn remove(client: &Client, format: Format, key: &str, fields: Fields) -> Outcome {
-    let path = format!("{}?{}", path(key), form(&fields.0));
+    let path = format!("{}?{}", path(key), form(&fields.pairs));
     let answer = client.call(Method::DELETE, &path, Body::Nothing).await?;
     let is_dir = answer.json()["node"]["dir"] == true;
     print_change(format, &answer, is_dir)
@@ -331,7 +334,7 @@ impl<'c> Watch<'c> {
     async fn next(&mut self) -> Result<(Answer, Value), CliError> {
         loop {
             let fields = Fields::default().with("wait", true).flag("recursive", self.recursive);
-            let fields = form(&fields.number("waitIndex", self.next).0);
+            let fields = form(&fields.number("waitIndex", self.next).pairs);
             let answer = self.client.wait(&format!("{}?{fields}", self.path)).await?;
             // A poll without news ends after a while.
             if answer.text.trim().is_empty() {
