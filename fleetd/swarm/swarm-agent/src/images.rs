@@ -23,7 +23,9 @@ type LastPull = tokio::sync::Mutex<Option<(Instant, Outcome)>>;
 
 /// The pulls in progress, by image and credentials.
 #[derive(Default)]
-pub(crate) struct Images(Mutex<BTreeMap<(String, String), Weak<LastPull>>>);
+pub(crate) struct Images {
+    pulls: Mutex<BTreeMap<(String, String), Weak<LastPull>>>,
+}
 
 impl Images {
     /// Succeeds if the image is there afterwards, even when the pull failed: it may have been built locally.
@@ -37,7 +39,7 @@ impl Images {
     }
 
     fn shared(&self, image: &str, auth: &str) -> Arc<LastPull> {
-        let mut pulls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pulls = self.pulls.lock().unwrap_or_else(PoisonError::into_inner);
         pulls.retain(|_, pull| pull.strong_count() > 0);
         let slot = pulls.entry((image.to_owned(), auth.to_owned())).or_default();
         let pull = slot.upgrade().unwrap_or_default();
@@ -66,8 +68,12 @@ async fn ensure(engine: &Engine, image: &str, auth: &str) -> Outcome {
 
 /// Says so if a container did not start because its image is for another architecture. The leader then tries other nodes.
 pub(crate) async fn platform_mismatch(engine: &Engine, image: &str, error: &str) -> Option<String> {
+    /// The text of `ENOEXEC`, as Docker's API reports it.
+    const EXEC_FORMAT_ERROR: &str = "exec format error";
     // A script without `#!` causes the same error, on every node.
-    error.contains("exec format error").then_some(())?;
+    if !error.contains(EXEC_FORMAT_ERROR) {
+        return None;
+    }
     let found = engine.call(Request::get(format!("/images/{image}/json"))).await.ok()?;
     let found: serde_json::Value = serde_json::from_slice(&found).ok()?;
     let (theirs, own) = (found["Architecture"].as_str()?, image_architecture(std::env::consts::ARCH));

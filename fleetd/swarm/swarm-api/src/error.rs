@@ -2,6 +2,10 @@
 
 use std::fmt::Display;
 
+/// Part of the error for removing a network that a task still uses. Docker's API has no error kinds, so clients
+/// recognise the error by this text.
+pub const IN_USE_BY_TASK: &str = "in use by task";
+
 /// An HTTP status and the `message` of the body.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]

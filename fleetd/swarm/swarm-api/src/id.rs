@@ -30,5 +30,8 @@ pub fn node_id(machine: &str) -> String {
     const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = (1 << 88) + 0x13b;
     let hash = || machine.bytes().fold(BASIS, |hash, byte| (hash ^ u128::from(byte)).wrapping_mul(PRIME));
-    format_id(u128::from_str_radix(machine, 16).ok().filter(|_| machine.len() == 32).unwrap_or_else(hash))
+    match u128::from_str_radix(machine, 16) {
+        Ok(number) if machine.len() == 32 => format_id(number),
+        _ => format_id(hash()),
+    }
 }

@@ -23,7 +23,7 @@ mod timestamp;
 
 pub use container::*;
 pub use decode::decode;
-pub use error::ApiError;
+pub use error::{ApiError, IN_USE_BY_TASK};
 pub use id::{Version, format_id, node_id};
 pub use network::*;
 pub use node::*;

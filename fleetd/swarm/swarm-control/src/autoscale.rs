@@ -51,7 +51,7 @@ impl Control {
         let tasks = tasks.map(|task| Replica {
             id: task.id.clone(),
             name: format!("{}.{}", task.service_name, task.slot),
-            machine: task.machine.clone().filter(|_| state.status(task).state == TaskState::Running),
+            machine: if state.status(task).state == TaskState::Running { task.machine.clone() } else { None },
         });
         let update = render::update_status(state, service).map(|status| status.state);
         let updating = matches!(update, Some(UpdateState::Updating | UpdateState::RollbackStarted));

@@ -33,7 +33,9 @@ pub struct Leader {
     ownership: Ownership,
     orchestrator: Orchestrator,
     /// When the term began. Waits count from there, so a step of the wall clock does not affect them.
-    epoch: (Timestamp, Instant),
+    epoch: Timestamp,
+    /// The time of `epoch` on the monotonic clock.
+    epoch_instant: Instant,
     /// Why the last pass failed.
     last_error: String,
     mirror: watch::Receiver<Mirror>,
@@ -68,14 +70,16 @@ struct Batch {
 
 impl Leader {
     /// For the winner of an election. No machine is given up during `patience`.
-    pub fn new(control: Control, ownership: Ownership, patience: Duration) -> Self {
-        let epoch = (now(), Instant::now());
+    pub fn new(control: Control, ownership: Ownership, grace_period: Duration) -> Self {
+        let epoch = now();
+        let epoch_instant = Instant::now();
         Self {
             mirror: control.mirror.subscribe(),
             control,
             ownership,
-            orchestrator: Orchestrator::new(epoch.0 + nanos(patience)),
+            orchestrator: Orchestrator::new(epoch + nanos(grace_period)),
             epoch,
+            epoch_instant,
             last_error: String::new(),
             written: None,
             fleet: Fleet::default(),
@@ -138,7 +142,7 @@ impl Leader {
 
     fn plan(&mut self) -> (Vec<Batch>, i64) {
         let (began, date) = (Instant::now(), now());
-        let now = self.epoch.0 + nanos(began - self.epoch.1);
+        let now = self.epoch + nanos(began - self.epoch_instant);
         let mirror = self.mirror.borrow_and_update();
         let ledger = mirror.ledger().with(Holder::Units, &self.fleet.reserved);
         let fleet =

@@ -90,7 +90,9 @@ impl Control {
     }
 
     pub(crate) fn with_problem(&self, machine: &str, mut node: Node) -> Node {
-        if let Some(problem) = self.problem(machine).filter(|_| node.status.state == NodeState::Ready) {
+        if let Some(problem) = self.problem(machine)
+            && node.status.state == NodeState::Ready
+        {
             node.status.message = problem;
         }
         node

@@ -30,8 +30,9 @@ impl PublicKeys {
 
     /// The keys to publish and to withdraw, by machine.
     pub(crate) fn changes(&self, state: &State) -> Vec<(&str, Option<&String>)> {
-        let desired =
-            |machine: &String| self.announced.get(machine).filter(|_| state.nodes.contains_key(machine));
+        let desired = |machine: &String| {
+            if state.nodes.contains_key(machine) { self.announced.get(machine) } else { None }
+        };
         let new = self.announced.keys().filter(|machine| !self.published.contains_key(*machine));
         let outdated = self.published.keys().chain(new).filter(|it| desired(it) != self.published.get(*it));
         outdated.map(|machine| (machine.as_str(), desired(machine))).collect()

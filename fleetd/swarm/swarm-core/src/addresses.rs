@@ -10,7 +10,9 @@ use swarm_api::mesh::Network;
 use crate::State;
 
 /// The addresses in use, by network id.
-pub(crate) struct Addresses<'a>(BTreeMap<&'a str, BTreeSet<Ipv4Addr>>);
+pub(crate) struct Addresses<'a> {
+    used: BTreeMap<&'a str, BTreeSet<Ipv4Addr>>,
+}
 
 impl<'a> Addresses<'a> {
     /// Those of endpoints and virtual IPs. An endpoint is always stored before the task or grant that has it.
@@ -22,12 +24,12 @@ impl<'a> Addresses<'a> {
         for (network, address) in endpoints.chain(vips) {
             used.entry(network.as_str()).or_default().insert(address);
         }
-        Self(used)
+        Self { used }
     }
 
     /// The next address after the highest in use, so that caches have time to forget a released one.
     pub(crate) fn allocate(&mut self, network: &'a Network) -> Result<Ipv4Addr, String> {
-        let used = self.0.entry(&network.id).or_default();
+        let used = self.used.entry(&network.id).or_default();
         let address = network.spec.ipam.config.first().and_then(|config| {
             let range: Ipv4Net = config.ip_range.parse().or_else(|_| config.subnet.parse()).ok()?;
             let (first, last) = (range.network(), range.broadcast());
@@ -48,7 +50,7 @@ impl<'a> Addresses<'a> {
                 "invalid address {address}: it is reserved or outside the subnet of network {name}"
             ));
         }
-        let was_free = self.0.entry(&network.id).or_default().insert(address);
+        let was_free = self.used.entry(&network.id).or_default().insert(address);
         was_free
             .then_some(address)
             .ok_or_else(|| format!("Address already in use: {address} in network {name}"))

@@ -11,7 +11,7 @@ use crate::{State, TaskRecord, defaults};
 
 /// The assignment of a task that has a machine.
 pub(crate) fn of(state: &State, task: &TaskRecord) -> Assignment {
-    let service = state.services.get(&task.service_id).filter(|_| task.is_live());
+    let service = if task.is_live() { state.services.get(&task.service_id) } else { None };
     let default_log_driver = || state.cluster.as_ref()?.spec.task_defaults.log_driver.clone();
     let interface = |network: &NetworkAttachmentConfig| Interface {
         network_id: network.target.clone(),

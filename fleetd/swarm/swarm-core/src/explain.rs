@@ -84,7 +84,9 @@ impl<'a> Report<'a> {
             self.add_obstacles("  ", &Request::of(self.state, task), task.bound_machine());
         }
         self.lines.extend(self.hold_up(task, earlier).map(|reason| format!("  {reason}")));
-        if let Some(previous) = earlier.last().filter(|_| reached < TaskState::Running) {
+        if let Some(previous) = earlier.last()
+            && reached < TaskState::Running
+        {
             self.lines.push(format!("  previous task: {}", self.condition(previous)));
         }
     }
@@ -108,7 +110,7 @@ impl<'a> Report<'a> {
 
     fn condition(&self, task: &TaskRecord) -> String {
         let status = self.state.status(task);
-        let place = match &task.machine {
+        let location = match &task.machine {
             Some(machine) if self.state.is_down(machine) => {
                 format!(" on {}, which is down", self.host(machine))
             }
@@ -118,7 +120,7 @@ impl<'a> Report<'a> {
             Some(machine) => format!(" on {}", self.host(machine)),
             None => String::new(),
         };
-        format!("{}{place}{}{}", status.state, if status.err.is_empty() { "" } else { ": " }, status.err)
+        format!("{}{location}{}{}", status.state, if status.err.is_empty() { "" } else { ": " }, status.err)
     }
 
     fn hold_up(&self, task: &TaskRecord, earlier: &[&TaskRecord]) -> Option<String> {

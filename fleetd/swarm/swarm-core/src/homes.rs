@@ -189,8 +189,9 @@ fn left_behind(state: &State, homes: &Homes, task: &TaskRecord) -> Option<String
     let machine = task.machine.as_ref()?;
     let home = homes.get(&key(task))?;
     let locations = home.former.iter().chain([&home.present]);
-    let elsewhere = locations.filter(|it| it.machine != *machine && it.has_data_of(state, task));
-    let parts: Vec<_> = elsewhere.map(|it| format!("on {} ({})", it.hostname, it.volume_list())).collect();
+    let other_locations = locations.filter(|it| it.machine != *machine && it.has_data_of(state, task));
+    let parts: Vec<_> =
+        other_locations.map(|it| format!("on {} ({})", it.hostname, it.volume_list())).collect();
     (!parts.is_empty()).then(|| format!("data stayed {}", parts.join(" and ")))
 }
 
@@ -240,8 +241,8 @@ pub fn report(state: &State, homes: &Homes) -> Report {
         } else {
             "moves without"
         };
-        let sentence = format!("{} {fate} its {}", key(task), location.volume_list());
-        report.drains.entry(location.machine.clone()).or_default().push(sentence);
+        let message = format!("{} {fate} its {}", key(task), location.volume_list());
+        report.drains.entry(location.machine.clone()).or_default().push(message);
     }
     report
 }

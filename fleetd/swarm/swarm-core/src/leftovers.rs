@@ -10,7 +10,9 @@ use swarm_api::TaskState;
 use crate::{Mode, ServiceRecord, State, TaskRecord};
 
 /// By service name in lower case.
-pub(crate) struct Leftovers<'a>(BTreeMap<String, Vec<&'a TaskRecord>>);
+pub(crate) struct Leftovers<'a> {
+    by_name: BTreeMap<String, Vec<&'a TaskRecord>>,
+}
 
 impl<'a> Leftovers<'a> {
     pub(crate) fn of(state: &'a State) -> Self {
@@ -22,13 +24,13 @@ impl<'a> Leftovers<'a> {
                 by_name.entry(task.service_name.to_ascii_lowercase()).or_default().push(task);
             }
         }
-        Self(by_name)
+        Self { by_name }
     }
 
     /// One that a task of this service must wait for. Replicas that were given up hold up new slots only.
     pub(crate) fn ahead_of(&self, service: &ServiceRecord, is_new_slot: bool) -> Option<&'a TaskRecord> {
         let own_count = is_new_slot && matches!(service.mode(), Mode::Replicated(_));
-        let tasks = self.0.get(&service.spec.name.to_ascii_lowercase())?;
+        let tasks = self.by_name.get(&service.spec.name.to_ascii_lowercase())?;
         tasks.iter().copied().find(|task| own_count || task.service_id != service.id)
     }
 }

@@ -183,8 +183,8 @@ pub fn node(state: &State, machine: &str, node: &NodeRecord) -> Node {
         Some(_) => (NodeState::Ready, ""),
     };
     let mut presence = presence.cloned().unwrap_or_default();
-    if let Some(cluster) =
-        state.cluster.as_ref().filter(|_| presence.description.tls_info.trust_root.is_empty())
+    if let Some(cluster) = state.cluster.as_ref()
+        && presence.description.tls_info.trust_root.is_empty()
     {
         presence.description.tls_info = cluster.tls_info.clone();
     }

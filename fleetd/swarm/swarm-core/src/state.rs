@@ -129,10 +129,10 @@ impl State {
     /// A node's availability, which a drain through fleet overrides.
     pub fn availability(&self, machine: &str) -> Availability {
         let is_draining = self.health.get(machine).is_some_and(|health| health.draining);
-        self.nodes
-            .get(machine)
-            .filter(|_| !is_draining)
-            .map_or(Availability::Drain, |node| node.spec.availability)
+        if is_draining {
+            return Availability::Drain;
+        }
+        self.nodes.get(machine).map_or(Availability::Drain, |node| node.spec.availability)
     }
 
     /// Whether a task may have a running container on a machine that is in contact.

@@ -171,7 +171,10 @@ pub(crate) fn ambiguous<'a>(
 
 /// Fails if a container has this name.
 pub(crate) fn check_name_is_free(lists: &Answers<Containers>, name: &str) -> Result {
-    for (engine, containers) in lists.iter().filter(|_| !name.is_empty()) {
+    if name.is_empty() {
+        return Ok(());
+    }
+    for (engine, containers) in lists {
         let Some(holder) = containers.iter().find(|container| container.name() == name) else { continue };
         let advice = if engine.is_up() {
             "You have to remove (or rename) that container to be able to reuse that name.".to_owned()

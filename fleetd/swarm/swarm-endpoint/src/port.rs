@@ -59,15 +59,17 @@ fn purpose(line: &str) -> Purpose {
 
 /// Answers one request with an error in Docker's format.
 pub async fn reject(client: Stream, error: ApiError) {
-    crate::serve_with(Arc::new(Rejection(error)), client).await;
+    crate::serve_with(Arc::new(Rejection { error }), client).await;
 }
 
-struct Rejection(ApiError);
+struct Rejection {
+    error: ApiError,
+}
 
 impl Handler for Rejection {
     async fn handle(&self, exchange: &mut Exchange) -> io::Result<()> {
         exchange.last = true;
-        api::reply_error(exchange, &self.0).await
+        api::reply_error(exchange, &self.error).await
     }
 }
 
@@ -86,19 +88,20 @@ pub async fn open_tunnel(node: Stream) -> Result<Stream, ApiError> {
 
 /// Connects a manager, whose rights the caller has checked, to the engine.
 pub async fn serve_tunnel(manager: Stream, engine: &Path) {
-    crate::serve_with(Arc::new(Tunnel(engine.into())), manager).await;
+    crate::serve_with(Arc::new(Tunnel { engine_socket: engine.into() }), manager).await;
 }
 
-struct Tunnel(Box<Path>);
+struct Tunnel {
+    engine_socket: Box<Path>,
+}
 
 impl Handler for Tunnel {
     async fn handle(&self, exchange: &mut Exchange) -> io::Result<()> {
-        let engine = match UnixStream::connect(&self.0).await {
+        let engine = match UnixStream::connect(&self.engine_socket).await {
             Ok(engine) => engine,
             Err(error) => {
-                return Rejection(client::broken(format!("its engine is down: {error}")))
-                    .handle(exchange)
-                    .await;
+                let error = client::broken(format!("its engine is down: {error}"));
+                return Rejection { error }.handle(exchange).await;
             }
         };
         let (reader, writer, _) = exchange.hijack("application/octet-stream", "").await?.into_parts();

@@ -98,7 +98,8 @@ impl Collector {
         let (mut log, _permit) = loop {
             let permit = self.reads.acquire().await;
             match self.open(&source, &tail).await {
-                Ok(Some(log)) => break (log, permit.ok().filter(|_| !self.follow)),
+                Ok(Some(log)) if self.follow => break (log, None),
+                Ok(Some(log)) => break (log, permit.ok()),
                 Ok(None) if self.follow => tail.clear(),
                 other => return other.map(drop),
             }

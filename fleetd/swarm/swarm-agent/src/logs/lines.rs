@@ -47,7 +47,7 @@ impl Format {
         if !self.details {
             return line.to_vec();
         }
-        let blank = line.iter().position(|byte| *byte == b' ').filter(|_| self.timestamps);
+        let blank = if self.timestamps { line.iter().position(|byte| *byte == b' ') } else { None };
         let (timestamp, rest) = line.split_at(blank.map_or(0, |blank| blank + 1));
         let separator = if rest.starts_with(b" ") { "" } else { "," };
         [timestamp, context.as_bytes(), separator.as_bytes(), rest].concat()

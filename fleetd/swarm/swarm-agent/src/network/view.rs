@@ -64,12 +64,13 @@ impl View<'_> {
         }
         let service = |frontend: &mesh::Frontend| {
             let here = frontend.networks.get(&network.id)?;
+            let ports = if network.spec.ingress { frontend.ports.as_slice() } else { &[] };
             Some(Service {
                 id: frontend.service_id.clone(),
                 name: frontend.name.clone(),
                 aliases: here.aliases.clone(),
                 virtual_ip: here.vip,
-                ports: frontend.ports.iter().filter(|_| network.spec.ingress).filter_map(port).collect(),
+                ports: ports.iter().filter_map(port).collect(),
                 backends: backends.remove(&frontend.service_id).unwrap_or_default(),
             })
         };
@@ -124,5 +125,9 @@ pub(super) fn attach_requests(mesh: &Mesh, attachments: &Attachments) -> AttachR
 fn find<'a>(mesh: &'a Mesh, text: &str) -> Option<&'a mesh::Network> {
     let mut by_id = mesh.networks.values().filter(|network| network.id.starts_with(text));
     let by_name = mesh.networks.values().find(|network| network.spec.name == text);
-    by_name.or_else(|| by_id.next().filter(|_| by_id.next().is_none()))
+    by_name.or_else(|| {
+        let first = by_id.next();
+        let is_ambiguous = by_id.next().is_some();
+        if is_ambiguous { None } else { first }
+    })
 }

@@ -8,7 +8,9 @@ use swarm_api::{ApiError, Labels};
 use crate::Result;
 
 #[derive(Default)]
-pub(super) struct Filters(BTreeMap<String, Vec<String>>);
+pub(super) struct Filters {
+    by_key: BTreeMap<String, Vec<String>>,
+}
 
 impl Filters {
     pub(super) fn parse(text: &str, known: &[&str]) -> Result<Self> {
@@ -19,17 +21,17 @@ impl Filters {
         let filters = parse_filters(text).ok_or_else(invalid)?;
         match filters.keys().find(|key| !known.contains(&key.as_str())) {
             Some(key) => Err(ApiError::bad_request(format!("Invalid filter '{key}'"))),
-            None => Ok(Self(filters)),
+            None => Ok(Self { by_key: filters }),
         }
     }
 
     pub(super) fn values(&self, key: &str) -> &[String] {
-        self.0.get(key).map_or(&[], Vec::as_slice)
+        self.by_key.get(key).map_or(&[], Vec::as_slice)
     }
 
     /// Replaces the values of a key, such as names by ids.
     pub(super) fn resolve(&mut self, key: &str, resolve: impl Fn(&str) -> Result<String>) -> Result<()> {
-        for value in self.0.get_mut(key).into_iter().flatten() {
+        for value in self.by_key.get_mut(key).into_iter().flatten() {
             *value = resolve(value)?;
         }
         Ok(())

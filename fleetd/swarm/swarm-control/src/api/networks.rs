@@ -133,8 +133,9 @@ fn services(state: &State, network: &Network) -> BTreeMap<String, Value> {
     let mut services = BTreeMap::new();
     for frontend in state.services.values().filter_map(|service| render::frontend(service)) {
         let Some(attachment) = frontend.networks.get(&network.id) else { continue };
-        let ports = frontend.ports.iter().filter(|_| network.spec.ingress);
+        let ports = if network.spec.ingress { frontend.ports.as_slice() } else { &[] };
         let ports: Vec<_> = ports
+            .iter()
             .map(|port| format!("Target: {}, Publish: {}", port.target_port, port.published_port))
             .collect();
         let ready =

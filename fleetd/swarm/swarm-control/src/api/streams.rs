@@ -63,7 +63,9 @@ fn sources(state: &State, id: &str) -> Option<Vec<LogSource>> {
     let tasks = state.tasks.values().filter(|task| task.id == id || task.service_id == id);
     let sources = tasks.filter_map(|task| {
         let status = state.status(task);
-        status.container_status.as_ref().filter(|_| status.state >= TaskState::Starting)?;
+        if status.container_status.is_none() || status.state < TaskState::Starting {
+            return None;
+        }
         let machine = task.machine.clone().filter(|machine| state.nodes.contains_key(machine))?;
         Some(LogSource {
             task: task.id.clone(),

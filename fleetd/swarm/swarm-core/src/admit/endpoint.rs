@@ -98,13 +98,8 @@ fn virtual_ips(state: &State, service: &ServiceRecord, needs_ingress: bool) -> R
     let attached =
         networks_of(&service.spec).iter().filter_map(|attachment| state.networks.get(&attachment.target));
     let mut vips = Vec::new();
-    for network in state
-        .ingress()
-        .filter(|_| needs_ingress)
-        .into_iter()
-        .chain(attached)
-        .filter(|network| is_overlay(network))
-    {
+    let ingress = if needs_ingress { state.ingress() } else { None };
+    for network in ingress.into_iter().chain(attached).filter(|network| is_overlay(network)) {
         let addr = match service.endpoint.virtual_ips.iter().find(|vip| vip.network_id == network.id) {
             Some(vip) => vip.addr.clone(),
             None => with_prefix(network, addresses.allocate(network).map_err(ApiError::precondition)?),

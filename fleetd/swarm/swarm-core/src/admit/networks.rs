@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use engine_node_api::encryption::{MARK, OPTION};
 use ipnet::Ipv4Net;
 use swarm_api::mesh::Network;
-use swarm_api::{ApiError, IpamConfig, NetworkSpec, Swarm, Timestamp};
+use swarm_api::{ApiError, IN_USE_BY_TASK, IpamConfig, NetworkSpec, Swarm, Timestamp};
 
 use super::{Result, check_dns_name, require};
 use crate::addresses::{is_overlay, subnets};
@@ -100,7 +100,7 @@ pub fn check_unused(state: &State, network: &Network) -> Result<()> {
         network.spec.attachable && request.network_id == *id && !state.is_down(machine)
     });
     match tasks.chain(attached.map(|(_, request)| &request.container_id)).next() {
-        Some(user) => Err(ApiError::precondition(format!("network {id} is in use by task {user}"))),
+        Some(user) => Err(ApiError::precondition(format!("network {id} is {IN_USE_BY_TASK} {user}"))),
         None => Ok(()),
     }
 }
@@ -114,11 +114,11 @@ fn check_name(state: &State, spec: &NetworkSpec) -> Result<()> {
     if state.networks.values().any(|other| other.spec.name.eq_ignore_ascii_case(name)) {
         return Err(ApiError::new(409, format!("network with name {name} already exists")));
     }
-    match state.ingress().filter(|_| spec.ingress) {
-        Some(ingress) => {
+    match state.ingress() {
+        Some(ingress) if spec.ingress => {
             Err(ApiError::exists(format!("ingress network ({}) is already present", ingress.id)))
         }
-        None => Ok(()),
+        _ => Ok(()),
     }
 }
 

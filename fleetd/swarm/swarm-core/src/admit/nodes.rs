@@ -10,8 +10,10 @@ use crate::{Change, NodeHealth, State};
 pub fn check_role(state: &State, machine: &str, role: NodeRole) -> Result<()> {
     let managers = state.nodes.iter().filter(|(_, node)| node.spec.role == NodeRole::Manager);
     let managers: Vec<&str> = managers.map(|(manager, _)| manager.as_str()).collect();
-    let objection = roles::objection_to_demotion(machine, &managers).filter(|_| role == NodeRole::Worker);
-    objection.map_or(Ok(()), |message| Err(ApiError::precondition(message)))
+    match roles::objection_to_demotion(machine, &managers) {
+        Some(message) if role == NodeRole::Worker => Err(ApiError::precondition(message)),
+        _ => Ok(()),
+    }
 }
 
 /// Only workers are removed, and without `force` only those that are down.

@@ -66,8 +66,9 @@ impl<'a> Draft<'a> {
 
 fn changes(state: &State, task: TaskRecord) -> Vec<Change> {
     let order = |task: &TaskRecord| (task.machine.is_some(), task.desired.min(TaskState::Shutdown));
-    let is_news = state.tasks.get(&task.id).is_none_or(|stored| order(stored) != order(&task));
-    let assignment = task.machine.clone().filter(|_| is_news).map(|machine| {
+    let has_changed = state.tasks.get(&task.id).is_none_or(|stored| order(stored) != order(&task));
+    let machine_to_notify = if has_changed { task.machine.clone() } else { None };
+    let assignment = machine_to_notify.map(|machine| {
         Change::Assignment((machine, task.id.clone()), Some(Box::new(assignment::of(state, &task))))
     });
     assignment.into_iter().chain([Change::Task(task.id.clone(), Some(Box::new(task)))]).collect()
@@ -95,7 +96,7 @@ pub(super) fn create<'t>(
 ) -> &'t mut TaskRecord {
     let (host_ports, ingress_ports): (Vec<_>, Vec<_>) =
         ports_of(&service.spec).iter().cloned().partition(|port| port.publish_mode == PublishMode::Host);
-    let ingress = pass.state.ingress().filter(|_| !ingress_ports.is_empty());
+    let ingress = if ingress_ports.is_empty() { None } else { pass.state.ingress() };
     let ingress =
         ingress.map(|network| NetworkAttachmentConfig { target: network.id.clone(), ..Default::default() });
     let index = tasks.len();

@@ -131,7 +131,10 @@ fn failure_over_limit<'t>(
     let failed: Vec<_> = slots.values().flatten().filter(has_failed).collect();
     let ratio = failed.len() as f64 / progress.slots.max(1) as f64;
     let is_over = config.failure_action != FailureAction::Continue && ratio > config.max_failure_ratio.0;
-    failed.last().filter(|_| is_over).map(|task| task.id.as_str())
+    if !is_over {
+        return None;
+    }
+    failed.last().map(|task| task.id.as_str())
 }
 
 fn give_up(

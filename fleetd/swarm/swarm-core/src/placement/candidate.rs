@@ -35,8 +35,9 @@ impl Reservation {
         let mut sums = Reservations::new();
         for task in tasks {
             let own = Self::of(&task.spec);
-            if let Some(machine) =
-                task.machine.as_ref().filter(|_| own != Self::default() && state.occupies_machine(task))
+            if let Some(machine) = task.machine.as_ref()
+                && own != Self::default()
+                && state.occupies_machine(task)
             {
                 let sum = sums.entry(machine.clone()).or_default();
                 *sum = sum.plus(own);

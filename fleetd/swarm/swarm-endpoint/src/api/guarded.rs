@@ -48,7 +48,7 @@ impl Endpoint {
         engine: PathBuf,
     ) -> BoxFuture<'static, ()> {
         let inner = Arc::new(Guarded { endpoint: self, guard, engine: Some(engine) });
-        Box::pin(crate::serve_with(Arc::new(Tunnel(inner)), client))
+        Box::pin(crate::serve_with(Arc::new(Tunnel { inner }), client))
     }
 
     /// The names of the volumes that mount a device, a share or a directory of their host, on the machines that are up.
@@ -87,12 +87,14 @@ impl Handler for Guarded {
     }
 }
 
-struct Tunnel(Arc<Guarded>);
+struct Tunnel {
+    inner: Arc<Guarded>,
+}
 
 impl Handler for Tunnel {
     async fn handle(&self, exchange: &mut Exchange) -> io::Result<()> {
         let (reader, writer, _) = exchange.hijack("application/octet-stream", "").await?.into_parts();
-        crate::serve_with(Arc::clone(&self.0), Box::new(tokio::io::join(reader, writer))).await;
+        crate::serve_with(Arc::clone(&self.inner), Box::new(tokio::io::join(reader, writer))).await;
         Ok(())
     }
 }

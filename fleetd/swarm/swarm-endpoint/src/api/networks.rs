@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::Value;
-use swarm_api::ApiError;
+use swarm_api::{ApiError, IN_USE_BY_TASK};
 
 use super::call::field;
 use super::{Call, split_action, survey};
@@ -104,7 +104,7 @@ pub(super) async fn remove(mut call: Call<'_>, name: &str) -> Result {
     let (primary, deadline) = (call.engines.primary().await?, Instant::now() + RELEASE_TIMEOUT);
     let is_empty = network["Containers"].as_object().is_none_or(serde_json::Map::is_empty);
     while let Err(error) = primary.query(&call.request).await {
-        if !is_empty || !error.message.contains("in use by task") || Instant::now() > deadline {
+        if !is_empty || !error.message.contains(IN_USE_BY_TASK) || Instant::now() > deadline {
             return Err(error);
         }
         tokio::time::sleep(RETRY_DELAY).await;

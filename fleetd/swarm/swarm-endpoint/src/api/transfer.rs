@@ -136,10 +136,10 @@ async fn begin(engine: &Engine, request: &Request, body: Body) -> Result<Message
 
 /// Reads to the end, and returns the messages that are not about the progress of a layer.
 async fn finish(engine: &Engine, mut messages: Messages) -> Result<Vec<Value>> {
-    const MOST: usize = 1000;
+    const MAX_RESULTS: usize = 1000;
     let mut results = Vec::new();
     while let Some(message) = next(engine, &mut messages).await? {
-        if message["id"].is_null() && message["progress"].is_null() && results.len() < MOST {
+        if message["id"].is_null() && message["progress"].is_null() && results.len() < MAX_RESULTS {
             results.push(message);
         }
     }
