@@ -29,11 +29,13 @@ pub type Cache<T> = watch::Receiver<Snapshot<T>>;
 
 /// The objects of a collection at one moment.
 #[derive(Debug, Clone)]
-pub struct Snapshot<T>(Option<Arc<BTreeMap<String, Arc<T>>>>);
+pub struct Snapshot<T> {
+    objects: Option<Arc<BTreeMap<String, Arc<T>>>>,
+}
 
 impl<T> Default for Snapshot<T> {
     fn default() -> Self {
-        Self(None)
+        Self { objects: None }
     }
 }
 
@@ -43,7 +45,7 @@ impl<T: Object> FromIterator<T> for Snapshot<T> {
         for object in objects {
             by_key.insert(object.metadata().key(), Arc::new(object));
         }
-        Self(Some(Arc::new(by_key)))
+        Self { objects: Some(Arc::new(by_key)) }
     }
 }
 
@@ -51,18 +53,18 @@ impl<T> Snapshot<T> {
     /// False until the first list has arrived. The snapshot is empty until then, which proves nothing.
     #[must_use]
     pub fn is_synced(&self) -> bool {
-        self.0.is_some()
+        self.objects.is_some()
     }
 
     /// In the order of their keys.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
-        self.0.iter().flat_map(|objects| objects.values()).map(|object| &**object)
+        self.objects.iter().flat_map(|objects| objects.values()).map(|object| &**object)
     }
 
     /// By `namespace/name`, or by the name alone for a kind without namespaces.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&T> {
-        self.0.as_ref()?.get(key).map(|object| &**object)
+        self.objects.as_ref()?.get(key).map(|object| &**object)
     }
 }
 
@@ -119,7 +121,7 @@ impl<T: Object> Store for Typed<T> {
 
     fn end_list(&mut self) {
         let new: Snapshot<T> = std::mem::take(&mut self.listed).into_iter().collect();
-        self.sender.send_if_modified(|old| std::mem::replace(old, new).0 != old.0);
+        self.sender.send_if_modified(|old| std::mem::replace(old, new).objects != old.objects);
     }
 
     fn change(&mut self, object: Value, is_deleted: bool) {
@@ -129,7 +131,7 @@ impl<T: Object> Store for Typed<T> {
             if !is_deleted && snapshot.get(&key) == Some(&object) {
                 return false;
             }
-            let objects = Arc::make_mut(snapshot.0.get_or_insert_default());
+            let objects = Arc::make_mut(snapshot.objects.get_or_insert_default());
             if is_deleted {
                 return objects.remove(&key).is_some();
             }

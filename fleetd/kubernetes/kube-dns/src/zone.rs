@@ -171,7 +171,7 @@ impl Zone {
             match target {
                 Some(target) if self.is_ours(&target) => name = target,
                 target => {
-                    answer.unresolved = target.filter(|_| [A, AAAA].contains(&kind));
+                    answer.unresolved = if [A, AAAA].contains(&kind) { target } else { None };
                     return Some(answer);
                 }
             }

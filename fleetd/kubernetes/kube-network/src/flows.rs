@@ -13,7 +13,9 @@ use crate::services::{Frontend, Proxy};
 
 /// For each UDP frontend, the endpoints that flows may stay with.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct UdpTargets(BTreeMap<Frontend, Vec<SocketAddrV4>>);
+pub(crate) struct UdpTargets {
+    by_frontend: BTreeMap<Frontend, Vec<SocketAddrV4>>,
+}
 
 impl UdpTargets {
     pub(crate) fn of(proxy: &Proxy) -> Self {
@@ -21,7 +23,7 @@ impl UdpTargets {
         for port in proxy.ports.iter().filter(|port| port.protocol == Protocol::Udp) {
             all.extend(port.frontends.iter().map(|(frontend, _)| (*frontend, port.serving.clone())));
         }
-        Self(all)
+        Self { by_frontend: all }
     }
 
     /// `before` has the frontends that were removed; `is_local` recognises the node's addresses.
@@ -35,8 +37,12 @@ impl UdpTargets {
             return false;
         };
         let leads_there = |targets: &Self| {
-            let at = |address| targets.0.get(&Frontend { address, port: called.port() });
-            let on_node = || at(None).filter(|_| !called.ip().is_loopback() && is_local(flow.called.ip()));
+            let at = |address| targets.by_frontend.get(&Frontend { address, port: called.port() });
+            let on_node = || {
+                let serving = at(None)?;
+                let is_node_address = !called.ip().is_loopback() && is_local(flow.called.ip());
+                if is_node_address { Some(serving) } else { None }
+            };
             at(Some(*called.ip())).or_else(on_node).map(|serving| serving.contains(&server))
         };
         match leads_there(self) {
@@ -53,7 +59,9 @@ mod tests {
     #[test]
     fn flows_follow_their_service_and_others_are_left_alone() {
         let frontends = [Some([10, 96, 0, 10].into()), None].map(|address| Frontend { address, port: 53 });
-        let now = UdpTargets(frontends.map(|it| (it, vec!["10.244.0.2:53".parse().unwrap()])).into());
+        let now = UdpTargets {
+            by_frontend: frontends.map(|it| (it, vec!["10.244.0.2:53".parse().unwrap()])).into(),
+        };
         let is_stale = |now: &UdpTargets, before: &UdpTargets, called: &str, server: &str| {
             let [client, called, server] = ["10.244.0.9:999", called, server].map(|it| it.parse().unwrap());
             now.is_stale(before, &Connection { client, called, server }, &|ip| {

@@ -29,21 +29,23 @@ pub(crate) struct Check {
 
 /// The listeners, which end when this is dropped.
 #[derive(Default)]
-pub(crate) struct Servers(BTreeMap<u16, (watch::Sender<String>, JoinSet<()>)>);
+pub(crate) struct Servers {
+    by_port: BTreeMap<u16, (watch::Sender<String>, JoinSet<()>)>,
+}
 
 impl Servers {
     pub(crate) fn update(&mut self, checks: Checks) {
-        self.0.retain(|port, _| checks.contains_key(port));
+        self.by_port.retain(|port, _| checks.contains_key(port));
         for (port, check) in checks {
             let response = check.response();
-            if let Some((sender, _)) = self.0.get(&port) {
+            if let Some((sender, _)) = self.by_port.get(&port) {
                 sender.send_replace(response);
                 continue;
             }
             let (sender, receiver) = watch::channel(response);
             let mut task = JoinSet::new();
             task.spawn(serve(port, receiver));
-            self.0.insert(port, (sender, task));
+            self.by_port.insert(port, (sender, task));
         }
     }
 }

@@ -22,7 +22,10 @@ const NODES: &str = "nodes";
 
 /// The range of this node's bridge. Plugins may ignore a node's range, so with them it means nothing.
 pub(crate) fn own_range(settings: &Settings, nodes: &Snapshot<Node>) -> Option<Subnet> {
-    nodes.get(&settings.node_name).filter(|_| !settings.cni)?.spec.pod_cidr.parse().ok()
+    if settings.cni {
+        return None;
+    }
+    nodes.get(&settings.node_name)?.spec.pod_cidr.parse().ok()
 }
 
 /// All IPv4 addresses of all nodes.

@@ -13,17 +13,19 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The desired annotations. Those that were not set yet stay as an earlier process left them.
 #[derive(Clone, Default)]
-pub(crate) struct Report(watch::Sender<BTreeMap<&'static str, String>>);
+pub(crate) struct Report {
+    annotations: watch::Sender<BTreeMap<&'static str, String>>,
+}
 
 impl Report {
     /// An empty value removes the annotation. Returns whether the value is new.
     pub(crate) fn set(&self, name: &'static str, value: &str) -> bool {
-        self.0.send_if_modified(|all| all.insert(name, value.to_owned()).as_deref() != Some(value))
+        self.annotations.send_if_modified(|all| all.insert(name, value.to_owned()).as_deref() != Some(value))
     }
 
     /// Never returns.
     pub(crate) async fn publish(&self, kubelet: &Client, name: &str, mut nodes: Cache<Node>) {
-        let (mut desired, mut is_failing) = (self.0.subscribe(), false);
+        let (mut desired, mut is_failing) = (self.annotations.subscribe(), false);
         loop {
             let mut changes = Map::new();
             if let Some(node) = nodes.borrow_and_update().get(name) {

@@ -49,7 +49,9 @@ pub(crate) fn table(settings: &Settings, proxy: &Proxy) -> Table {
                 Some(ip) => addresses.insert(Member::AddressAndPort(ip, port.protocol, frontend.port), chain),
                 None => node_ports.insert(Member::Port(port.protocol, frontend.port), chain),
             };
-            cluster_ips.extend(frontend.address.filter(|_| kind == Kind::ClusterIp).map(Member::Address));
+            if kind == Kind::ClusterIp {
+                cluster_ips.extend(frontend.address.map(Member::Address));
+            }
         }
         // An endpoint that was written by hand names no node, and may be here all the same.
         let may_be_here = |target: &&Target| {

@@ -100,7 +100,9 @@ impl Subject {
 }
 
 /// A CA with its key.
-pub struct Ca(Issuer<'static, KeyPair>);
+pub struct Ca {
+    issuer: Issuer<'static, KeyPair>,
+}
 
 impl Ca {
     /// From PEM.
@@ -110,7 +112,7 @@ impl Ca {
     pub fn load(cert: &str, key: &str) -> Result<Self, PkiError> {
         fleet_join::Authority::load(cert, key)?;
         let issuer = Issuer::from_ca_cert_pem(cert, KeyPair::from_pem(key).map_err(PkiError::ReadKey)?);
-        issuer.map(Self).map_err(|error| PkiError::ReadCertificate(error.to_string()))
+        issuer.map(|issuer| Self { issuer }).map_err(|error| PkiError::ReadCertificate(error.to_string()))
     }
 
     /// A certificate with a new key.
@@ -140,7 +142,7 @@ impl Ca {
             ExtendedKeyUsagePurpose::ServerAuth
         }];
         params.use_authority_key_identifier_extension = true;
-        Ok(params.signed_by(&request.public_key, &self.0).map_err(PkiError::Sign)?.pem())
+        Ok(params.signed_by(&request.public_key, &self.issuer).map_err(PkiError::Sign)?.pem())
     }
 }
 

@@ -118,7 +118,9 @@ impl Forwarder {
             if *self.route.borrow() != current {
                 continue;
             }
-            if let Some(server) = found.filter(|_| found != current) {
+            if let Some(server) = found
+                && found != current
+            {
                 tracing::info!(%server, "API server chosen");
                 self.route.send_replace(found);
             }

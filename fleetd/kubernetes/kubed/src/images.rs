@@ -150,10 +150,15 @@ pub(crate) async fn find(name: &str) -> Result<Option<Tagged>> {
     let Some(mut tagged) = inspect(name).await?.and_then(|image| describe(name, &image)) else {
         return Ok(None);
     };
-    let times = files::read(&record(&tagged.id))?.filter(|_| !tagged.is_in_registry).unwrap_or_default();
+    let times = files::read(&record(&tagged.id))?.unwrap_or_default();
+    if tagged.is_in_registry {
+        return Ok(Some(tagged));
+    }
     let mut times = times.split(' ').filter_map(|time| time.parse::<i64>().ok());
     // Unless the user has tagged it since.
-    if let Some(original) = times.next().filter(|_| times.next().is_none_or(|copied| copied == tagged.time)) {
+    if let Some(original) = times.next()
+        && times.next().is_none_or(|copied| copied == tagged.time)
+    {
         tagged.time = original;
     }
     Ok(Some(tagged))

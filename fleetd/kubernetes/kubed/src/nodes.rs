@@ -47,7 +47,7 @@ impl Nodes {
                 tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             };
-            let settings = store.0.keys().settings();
+            let settings = store.registry.keys().settings();
             tokio::select! {
                 () = tokio::time::sleep(IDLE_INTERVAL) => {}
                 Ok(()) = self.cache.changed() => {}
@@ -60,7 +60,7 @@ impl Nodes {
 
     /// Returns the revision that it has read, unless there is more to do soon.
     async fn pass(&self, store: &Store) -> Result<Option<i64>> {
-        let (kv, keys) = (store.client(), store.0.keys());
+        let (kv, keys) = (store.client(), store.registry.keys());
         let ours = kv.get_prefix(PREFIX).await?;
         let settings = kv.get_prefix(keys.settings()).await?.kvs;
         let is_set = |key: Key| settings.iter().any(|pair| keys.parse(&pair.key).as_ref() == Some(&key));

@@ -13,7 +13,7 @@ use crate::peer::{self, Connection, Reply, Request};
 
 /// Four times the largest program.
 const LARGEST_FILE: u64 = 512 << 20;
-const MOST_LIBRARIES: usize = 32;
+const MAX_LIBRARIES: usize = 32;
 
 /// The words that start a program: through the loader that came with it, if the host lacks its own.
 pub(crate) fn command(program: Program, version: Version) -> Result<Vec<String>> {
@@ -76,7 +76,7 @@ pub(crate) async fn fetch(version: Version, programs: &[Program], managers: &[Ip
     let (Reply::Files(list), mut connection) = peer::call(managers, &request).await? else {
         bail!("a manager sent something else than programs");
     };
-    ensure!(list.len() <= MOST_LIBRARIES + programs.len(), "a manager sends {} files", list.len());
+    ensure!(list.len() <= MAX_LIBRARIES + programs.len(), "a manager sends {} files", list.len());
     let directory = layout::programs(version);
     for (name, size) in list {
         ensure!(

@@ -38,7 +38,9 @@ const JOIN_UNIT: [&str; 2] = [
 ];
 
 #[derive(Clone)]
-pub(crate) struct Store(pub(crate) Registry);
+pub(crate) struct Store {
+    pub(crate) registry: Registry,
+}
 
 impl Store {
     pub(crate) fn of(member: &Member) -> Result<Self> {
@@ -47,11 +49,11 @@ impl Store {
         let config =
             Config { request_timeout: TIMEOUT, ..Config::new(member.endpoints.clone()).with_tls(tls) };
         let client = Client::new(config).context("cannot use `etcd_servers` of fleet.conf")?;
-        Ok(Self(Registry::new(client, fleet_registry::DEFAULT_PREFIX)))
+        Ok(Self { registry: Registry::new(client, fleet_registry::DEFAULT_PREFIX) })
     }
 
     pub(crate) fn client(&self) -> &Client {
-        self.0.client()
+        self.registry.client()
     }
 
     pub(crate) async fn view(&self) -> Result<View> {
@@ -108,7 +110,7 @@ impl Store {
     /// Writes the settings unless they have changed since `view`, and submits the unit by which other machines join.
     pub(crate) async fn publish(&self, cluster: &Cluster, view: &View) -> Result<()> {
         let unit = StoredUnit { options: UnitOptions::parse(JOIN_UNIT[1])?, target: TargetState::Launched };
-        self.0
+        self.registry
             .put_unit(&JOIN_UNIT[0].parse()?, &unit)
             .await
             .context("could not submit the unit that joins")?;
@@ -177,9 +179,9 @@ impl Store {
             if holder == id {
                 return Ok(());
             }
-            let is_member = self.0.members().await?.iter().any(|member| member.machine_id == holder);
+            let is_member = self.registry.members().await?.iter().any(|member| member.machine_id == holder);
             ensure!(
-                !self.0.is_alive(&holder).await? && (is_manager || !is_member),
+                !self.registry.is_alive(&holder).await? && (is_manager || !is_member),
                 "machine {holder} is the node `{name}`; if it is gone, run `fleetctl remove --force {holder}`"
             );
         }

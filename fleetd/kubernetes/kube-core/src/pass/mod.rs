@@ -135,7 +135,9 @@ impl Pass {
         self.save(|running| running.managers.clone_from(&view.managers))?;
         let votes = self.node.is_manager && view.managers.contains(&self.address);
         let unreported = self.node.data_time.filter(|time| view.data.get(&self.address) != Some(time));
-        if let Some(time) = unreported.filter(|_| votes) {
+        if let Some(time) = unreported
+            && votes
+        {
             self.attempt(Step::ReportData(time))?;
         }
         Ok(())

@@ -40,8 +40,9 @@ impl Pass {
         self.end_turn()?;
         let waiting = blocked.or(self.upgrade_clients(desired)?);
         // Without an API server they would only fail.
-        let Some(version) = self.node.running.kubelet.filter(|_| self.node.reaches_api) else {
-            return Ok(waiting.or_else(|| Some("no API server is ready".into())));
+        let version = match self.node.running.kubelet {
+            Some(version) if self.node.reaches_api => version,
+            _ => return Ok(waiting.or_else(|| Some("no API server is ready".into()))),
         };
         // A worker that was promoted during an upgrade has only the kubelet of the older version.
         let missing = self.node.missing(version);
@@ -55,7 +56,10 @@ impl Pass {
 
     /// Moves kubelet, controllers and scheduler to the desired version, or returns what they wait for.
     fn upgrade_clients(&self, desired: Version) -> Rule<Option<String>> {
-        let Some(view) = self.view_for_upgrade(desired).filter(|_| self.former != Some(desired)) else {
+        if self.former == Some(desired) {
+            return Ok(None);
+        }
+        let Some(view) = self.view_for_upgrade(desired) else {
             return Ok(None);
         };
         if let Err(reason) = rollout::check_api_servers(desired, &view.api_servers) {
@@ -74,7 +78,7 @@ impl Pass {
 
     /// The view, if this node is able to go to the desired version.
     fn view_for_upgrade(&self, desired: Version) -> Option<&View> {
-        self.view().filter(|_| self.node.missing(desired).is_empty())
+        if self.node.missing(desired).is_empty() { self.view() } else { None }
     }
 
     fn run_api_server(&self, desired: Version) -> Rule<Server> {

@@ -20,7 +20,9 @@ const KINDS: [(&str, &str, &str); 7] = [
 ];
 
 #[derive(Clone, Default)]
-pub(crate) struct ApiServer(Arc<Mutex<BTreeMap<&'static str, Collection>>>);
+pub(crate) struct ApiServer {
+    collections: Arc<Mutex<BTreeMap<&'static str, Collection>>>,
+}
 
 #[derive(Default)]
 struct Collection {
@@ -48,11 +50,11 @@ impl ApiServer {
     }
 
     pub(crate) fn objects(&self, kind: &'static str) -> Vec<Value> {
-        self.0.lock().unwrap().entry(kind).or_default().objects.clone()
+        self.collections.lock().unwrap().entry(kind).or_default().objects.clone()
     }
 
     fn change(&self, kind: &'static str, edit: impl FnOnce(&mut Vec<Value>)) {
-        let mut all = self.0.lock().unwrap();
+        let mut all = self.collections.lock().unwrap();
         let Collection { objects: old, events, watchers, .. } = all.entry(kind).or_default();
         let mut objects = old.clone();
         edit(&mut objects);
@@ -78,11 +80,11 @@ impl ApiServer {
 
     /// The present watches of a kind get no more events, and end when the result is dropped.
     pub(crate) fn stall(&self, kind: &'static str) -> Vec<TcpStream> {
-        std::mem::take(&mut self.0.lock().unwrap().entry(kind).or_default().watchers)
+        std::mem::take(&mut self.collections.lock().unwrap().entry(kind).or_default().watchers)
     }
 
     pub(crate) fn forbid(&self, kind: &'static str, is_forbidden: bool) {
-        self.0.lock().unwrap().entry(kind).or_default().is_forbidden = is_forbidden;
+        self.collections.lock().unwrap().entry(kind).or_default().is_forbidden = is_forbidden;
     }
 
     fn annotate(&self, name: &str, patch: &Value) {
@@ -103,7 +105,9 @@ impl ApiServer {
         let target = head.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let parameter = |name: &str| query.split('&').find_map(|pair| pair.strip_prefix(name));
-        if let Some(name) = path.strip_prefix("/api/v1/nodes/").filter(|_| head[0].starts_with("PATCH")) {
+        if let Some(name) = path.strip_prefix("/api/v1/nodes/")
+            && head[0].starts_with("PATCH")
+        {
             let patch = serde_json::Deserializer::from_reader(reader).into_iter::<Value>().next();
             self.annotate(name, &patch.transpose()?.unwrap_or_default());
             return write!(stream, "{HEAD}{{}}");
@@ -111,7 +115,7 @@ impl ApiServer {
         let Some(&(kind, version, _)) = KINDS.iter().find(|it| path.ends_with(it.2)) else {
             return stream.write_all(b"HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n");
         };
-        let mut all = self.0.lock().unwrap();
+        let mut all = self.collections.lock().unwrap();
         let Collection { objects, events, watchers, is_forbidden } = all.entry(kind).or_default();
         if *is_forbidden {
             return stream.write_all(b"HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n");

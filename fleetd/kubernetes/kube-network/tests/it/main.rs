@@ -35,9 +35,10 @@ fn services_work_behind_closed_host_firewalls() {
 
 #[test]
 fn kube_proxy_passes_the_same_checks() {
-    let Some(mut rig) = Rig::new().filter(|_| test_kit::has("kube-proxy") && test_kit::has("nft")) else {
+    let Some(mut rig) = Rig::new() else { return };
+    if !test_kit::has("kube-proxy") || !test_kit::has("nft") {
         return;
-    };
+    }
     // Ours provides the routes, and never hears of a Service.
     rig.start("10.97.0.0/16");
     let server = api_server::ApiServer::default();
@@ -100,7 +101,10 @@ fn pods_reach_each_other_with_their_own_addresses_and_strangers_do_not() {
 
 #[test]
 fn rules_outlive_the_process_and_return_after_a_flush() {
-    let Some(mut rig) = Rig::new().filter(|_| test_kit::has("nft")) else { return };
+    let Some(mut rig) = Rig::new() else { return };
+    if !test_kit::has("nft") {
+        return;
+    }
     rig.start("10.96.0.0/16");
     rig.publish(&[Service::new("web", 1, &[endpoint(&rig.pods[3], "c")])]);
     let works = |rig: &Rig| rig.pods[0].answers("10.96.0.1:80");

@@ -68,7 +68,10 @@ fn packets_pass_as_the_model_says_directly_and_through_services() {
 
 #[test]
 fn an_isolated_pod_stays_closed_through_restarts_and_answers_only_its_node() {
-    let Some(mut rig) = Rig::new().filter(|_| test_kit::has("nft")) else { return };
+    let Some(mut rig) = Rig::new() else { return };
+    if !test_kit::has("nft") {
+        return;
+    }
     let server = ApiServer::default();
     rig.start_agents(&server, false);
     // The API has no address for it, so each process must find that in the engine's files.

@@ -110,8 +110,11 @@ async fn authenticate(store: &Store, certificate: &[u8]) -> Result<Caller> {
         bail!("only the certificate of a machine is accepted");
     };
     let serial = Issued::of(certificate).context("the certificate is unreadable")?.serial;
-    let is_revoked = store.0.revoked().await?.0.iter().any(|revoked| revoked.serial == serial);
-    ensure!(!is_revoked && !store.0.is_removed(&id).await?, "machine {id} was removed from the cluster");
+    let is_revoked = store.registry.revoked().await?.0.iter().any(|revoked| revoked.serial == serial);
+    ensure!(
+        !is_revoked && !store.registry.is_removed(&id).await?,
+        "machine {id} was removed from the cluster"
+    );
     // A demoted manager's former certificate is still valid.
     let assigned = swarm_node::cluster::Cluster(store.client().clone()).role(&id).await?;
     let is_manager = role == MemberRole::Manager && assigned != Some(MemberRole::Worker);
