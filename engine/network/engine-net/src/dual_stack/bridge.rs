@@ -23,8 +23,10 @@ pub fn ensure(network: &Network) -> Result<(), NetError> {
     }
     let index = route::index_of_name(name).ok_or_else(|| NetError::NoBridge(name.clone()))?;
     set_up_ipv6(network)?;
-    for pool in network.pools().filter(|_| !network.foreign_bridge) {
-        if let Some(gateway) = pool.gateway {
+    for pool in network.pools() {
+        if !network.foreign_bridge
+            && let Some(gateway) = pool.gateway
+        {
             let address = route::add_address(index, gateway, pool.subnet.prefix());
             route::unless_there(socket.batch(&mut [address]))?;
         }

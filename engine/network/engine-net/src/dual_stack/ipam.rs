@@ -18,10 +18,10 @@ pub struct Source {
 impl Source {
     /// Its subnets in order, the first 65,536 of them; none if the size does not fit.
     pub fn subnets(self) -> impl Iterator<Item = Subnet> {
-        const MOST: u128 = 1 << 16;
+        const MAX_SUBNETS: u128 = 1 << 16;
         let piece = Subnet::new(self.base.address(), self.size);
         let fits = self.size >= self.base.prefix() && piece.prefix() == self.size;
-        let count = if fits { (self.base.size() / piece.size()).min(MOST) } else { 0 };
+        let count = if fits { (self.base.size() / piece.size()).min(MAX_SUBNETS) } else { 0 };
         let addresses = (0..count).filter_map(move |n| self.base.nth(n * piece.size()));
         addresses.map(move |address| Subnet::new(address, self.size))
     }

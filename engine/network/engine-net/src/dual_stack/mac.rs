@@ -11,7 +11,7 @@ use crate::dual_stack::Subnet;
 #[must_use]
 pub fn address_by_mac(subnet: Subnet, mac: &str) -> Option<IpAddr> {
     let number = parse_mac(mac)?.into_iter().fold(0, |number, byte| number << 8 | u128::from(byte));
-    subnet.nth(number).filter(|_| subnet.is_ipv6() && subnet.prefix() <= 80)
+    if subnet.is_ipv6() && subnet.prefix() <= 80 { subnet.nth(number) } else { None }
 }
 
 /// [`mac_of`] as the kernel takes it.

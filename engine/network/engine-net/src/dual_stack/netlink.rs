@@ -174,7 +174,7 @@ impl Socket {
         let mut missing = messages.len();
         while missing > 0 {
             let answers = self.receive().map_err(|error| failed(0, error))?;
-            for answer in Answers(&answers) {
+            for answer in Answers::new(&answers) {
                 let index = answer.sequence.wrapping_sub(first) as usize;
                 if answer.kind != ERROR || index >= messages.len() {
                     continue;
@@ -206,7 +206,7 @@ impl Socket {
             let answers = self.receive().map_err(|error| failed(0, error))?;
             let mut refusal = None;
             let mut finished = false;
-            for answer in Answers(&answers) {
+            for answer in Answers::new(&answers) {
                 let index = answer.sequence.wrapping_sub(first) as usize;
                 if answer.kind != ERROR || index >= messages.len() {
                     continue;
@@ -240,7 +240,7 @@ impl Socket {
         self.send(&bytes).map_err(failed)?;
         loop {
             let answers = self.receive().map_err(failed)?;
-            for answer in Answers(&answers).filter(|answer| answer.sequence == sequence) {
+            for answer in Answers::new(&answers).filter(|answer| answer.sequence == sequence) {
                 match answer.kind {
                     DONE => return Ok(()),
                     ERROR => {
@@ -308,17 +308,25 @@ pub(crate) struct Answer<'a> {
 }
 
 /// The messages in a received buffer.
-pub(crate) struct Answers<'a>(pub(crate) &'a [u8]);
+pub(crate) struct Answers<'a> {
+    rest: &'a [u8],
+}
+
+impl<'a> Answers<'a> {
+    fn new(bytes: &'a [u8]) -> Self {
+        Self { rest: bytes }
+    }
+}
 
 impl<'a> Iterator for Answers<'a> {
     type Item = Answer<'a>;
 
     fn next(&mut self) -> Option<Answer<'a>> {
-        let bytes = self.0;
+        let bytes = self.rest;
         let head = bytes.get(..HEADER)?;
         let length = u32::from_ne_bytes([head[0], head[1], head[2], head[3]]) as usize;
         let body = bytes.get(HEADER..length)?;
-        self.0 = bytes.get(length.next_multiple_of(4)..).unwrap_or(&[]);
+        self.rest = bytes.get(length.next_multiple_of(4)..).unwrap_or(&[]);
         Some(Answer {
             kind: u16::from_ne_bytes([head[4], head[5]]),
             sequence: u32::from_ne_bytes([head[8], head[9], head[10], head[11]]),
@@ -356,7 +364,7 @@ mod tests {
             inner.big(3, 7);
         });
         let bytes = message.finish(5, true).to_vec();
-        let answer = Answers(&bytes).next().unwrap();
+        let answer = Answers::new(&bytes).next().unwrap();
         assert_eq!((answer.kind, answer.sequence), (16, 5));
         let all: Vec<_> = attributes(answer.body).collect();
         assert_eq!(all[0], (1, b"abc\0".as_slice()));
@@ -365,8 +373,8 @@ mod tests {
 
     #[test]
     fn a_truncated_answer_ends_the_walk() {
-        assert!(Answers(&[1, 2, 3]).next().is_none());
-        assert!(Answers(&[0xff; 16]).next().is_none());
+        assert!(Answers::new(&[1, 2, 3]).next().is_none());
+        assert!(Answers::new(&[0xff; 16]).next().is_none());
         assert_eq!(attributes(&[9, 0, 1, 0, 1]).count(), 0);
     }
 }

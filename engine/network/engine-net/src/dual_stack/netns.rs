@@ -182,8 +182,16 @@ impl Netns {
         let local = endpoint.link_local.iter().filter(|a| a.is_ipv4() || endpoint.address6.is_some());
         batch.extend(local.map(|a| route::add_address(index, *a, if a.is_ipv4() { 16 } else { 64 })));
         batch.push(route::set_up(&endpoint.interface));
-        batch.extend(endpoint.gateway.filter(|_| routes.ipv4).map(|by| route::add_default_route(by.into())));
-        batch.extend(endpoint.gateway6.filter(|_| routes.ipv6).map(|by| route::add_default_route(by.into())));
+        if routes.ipv4
+            && let Some(gateway) = endpoint.gateway
+        {
+            batch.push(route::add_default_route(gateway.into()));
+        }
+        if routes.ipv6
+            && let Some(gateway) = endpoint.gateway6
+        {
+            batch.push(route::add_default_route(gateway.into()));
+        }
         inside.batch(&mut batch)?;
         if let Some(address) = endpoint.address6 {
             readiness::wait_for_ipv6(&mut inside, index, address)?;

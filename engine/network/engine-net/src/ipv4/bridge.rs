@@ -27,7 +27,7 @@ pub fn addresses(name: &str) -> Result<Vec<(Ipv4Addr, u8)>, NetError> {
 /// IPv4 subnets this host routes somewhere, which a new network must not cover.
 pub fn used_subnets() -> Result<Vec<Subnet>, NetError> {
     let all = bridge::used_subnets().map_err(NetError::narrow)?;
-    Ok(all.into_iter().filter(|subnet| !subnet.is_ipv6()).map(Subnet).collect())
+    Ok(all.into_iter().filter(|subnet| !subnet.is_ipv6()).map(|inner| Subnet { inner }).collect())
 }
 
 /// `--ip-forward`

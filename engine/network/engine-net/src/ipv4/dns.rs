@@ -21,33 +21,38 @@ pub trait Names: Send + Sync + 'static {
 
 /// A running resolver; dropping it ends it.
 #[derive(Debug)]
-pub struct DnsServer(dual_stack::DnsServer);
+pub struct DnsServer {
+    inner: dual_stack::DnsServer,
+}
 
 impl DnsServer {
     /// Serves 127.0.0.11:53 of the namespace from here. Needs a tokio runtime.
     pub fn start(namespace: &Netns, names: Arc<dyn Names>) -> io::Result<Self> {
-        dual_stack::DnsServer::start(&namespace.0, Arc::new(Widened(names))).map(Self)
+        dual_stack::DnsServer::start(&namespace.inner, Arc::new(Widened { names }))
+            .map(|inner| Self { inner })
     }
 
     /// Are both sockets still served?
     #[must_use]
     pub fn is_serving(&self) -> bool {
-        self.0.is_serving()
+        self.inner.is_serving()
     }
 }
 
-struct Widened(Arc<dyn Names>);
+struct Widened {
+    names: Arc<dyn Names>,
+}
 
 impl dual_stack::Names for Widened {
     fn addresses(&self, name: &str) -> Option<Vec<IpAddr>> {
-        Some(self.0.addresses(name)?.into_iter().map(IpAddr::V4).collect())
+        Some(self.names.addresses(name)?.into_iter().map(IpAddr::V4).collect())
     }
 
     fn name_of(&self, address: IpAddr) -> Reverse {
-        v4(address).map_or(Reverse::Foreign, |address| self.0.name_of(address))
+        v4(address).map_or(Reverse::Foreign, |address| self.names.name_of(address))
     }
 
     fn upstreams(&self) -> Vec<IpAddr> {
-        self.0.upstreams()
+        self.names.upstreams()
     }
 }

@@ -64,7 +64,7 @@ impl NetError {
             Wide::BadMac(text) => Self::BadMac(text),
             Wide::NoFreePool { .. } => Self::NoFreePool,
             Wide::PoolOverlaps => Self::PoolOverlaps,
-            Wide::PoolExhausted { subnet } => Self::PoolExhausted(Subnet(subnet)),
+            Wide::PoolExhausted { subnet } => Self::PoolExhausted(Subnet { inner: subnet }),
             Wide::AddressTaken(address) => Self::AddressTaken(known_v4(address)),
             Wide::AddressOutside { address } => Self::AddressOutside { address: known_v4(address) },
             Wide::PortAllocated { ip, port } => Self::PortAllocated { ip, port },

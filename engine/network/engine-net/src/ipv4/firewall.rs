@@ -13,7 +13,9 @@ pub struct Rules {
 
 /// Keeps the kernel's tables as they were last applied.
 #[derive(Debug, Default)]
-pub struct Firewall(dual_stack::Firewall);
+pub struct Firewall {
+    inner: dual_stack::Firewall,
+}
 
 impl Firewall {
     #[must_use]
@@ -28,21 +30,21 @@ impl Firewall {
             ports: rules.ports.iter().map(PublishedPort::widen).collect(),
             links: rules.links.clone(),
         };
-        self.0.apply(&rules).map_err(NetError::narrow)
+        self.inner.apply(&rules).map_err(NetError::narrow)
     }
 
     /// Are all our rules still there? Another program may have flushed them.
     pub fn intact(&self) -> Result<bool, NetError> {
-        self.0.intact().map_err(NetError::narrow)
+        self.inner.intact().map_err(NetError::narrow)
     }
 
     /// Puts the tables back if they are not what was applied last. True if they were not.
     pub fn heal(&self) -> Result<bool, NetError> {
-        self.0.heal().map_err(NetError::narrow)
+        self.inner.heal().map_err(NetError::narrow)
     }
 
     /// Removes the tables, users' chains included.
     pub fn remove(&self) -> Result<(), NetError> {
-        self.0.remove().map_err(NetError::narrow)
+        self.inner.remove().map_err(NetError::narrow)
     }
 }

@@ -12,13 +12,13 @@ use crate::model::Pool;
 /// Docker's defaults: 172.17 to 172.31 as /16, then 192.168.0.0/16 in /20s.
 #[must_use]
 pub fn default_pools() -> Vec<Subnet> {
-    ipam::default_sources().into_iter().flat_map(Source::subnets).map(Subnet).collect()
+    ipam::default_sources().into_iter().flat_map(Source::subnets).map(|inner| Subnet { inner }).collect()
 }
 
 /// Splits `--default-address-pool base=…,size=…` into its subnets.
 #[must_use]
 pub fn split_pool(base: Subnet, size: u8) -> Vec<Subnet> {
-    Source { base: base.0, size }.subnets().map(Subnet).collect()
+    Source { base: base.inner, size }.subnets().map(|inner| Subnet { inner }).collect()
 }
 
 /// The first of `pools` that overlaps nothing in `used` (networks and the host's own routes).
@@ -31,14 +31,14 @@ impl Pool {
     /// A pool with its first address as gateway, unless one is given.
     #[must_use]
     pub fn new(subnet: Subnet, gateway: Option<Ipv4Addr>, range: Option<Subnet>) -> Self {
-        let wide = model::Pool::new(subnet.0, gateway.map(Into::into), range.map(|range| range.0));
+        let wide = model::Pool::new(subnet.inner, gateway.map(Into::into), range.map(|range| range.inner));
         Self { subnet, gateway: wide.gateway.map(known_v4), range, ..Self::default() }
     }
 
     /// Gives `owner` an address: the wanted one, or the next that is free after [`Pool::last`].
     pub fn allocate(&mut self, owner: &str, wanted: Option<Ipv4Addr>) -> Result<Ipv4Addr, NetError> {
         let mut wide = self.widen();
-        let range = self.range.unwrap_or(self.subnet).0;
+        let range = self.range.unwrap_or(self.subnet).inner;
         wide.free_from = self.last.and_then(|last| range.offset_of(last.into())).map_or(0, |at| at + 1);
         let found = wide.allocate(owner, wanted.map(Into::into)).or_else(|_| {
             wide.free_from = 0;

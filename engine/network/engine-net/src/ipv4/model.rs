@@ -103,9 +103,9 @@ impl Pool {
     /// Without the owners of its addresses, which no operation reads.
     pub(super) fn widen(&self) -> wide::Pool {
         wide::Pool {
-            subnet: self.subnet.0,
+            subnet: self.subnet.inner,
             gateway: self.gateway.map(IpAddr::V4),
-            range: self.range.map(|range| range.0),
+            range: self.range.map(|range| range.inner),
             auxiliary: self.auxiliary.iter().map(|(name, a)| (name.clone(), IpAddr::V4(*a))).collect(),
             taken: Arc::new(self.taken.keys().map(|a| (IpAddr::V4(*a), String::new())).collect()),
             free_from: 0,

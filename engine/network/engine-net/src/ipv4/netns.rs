@@ -10,17 +10,19 @@ use crate::{NetError, dual_stack};
 
 /// An open namespace.
 #[derive(Debug)]
-pub struct Netns(pub(super) dual_stack::Netns);
+pub struct Netns {
+    pub(super) inner: dual_stack::Netns,
+}
 
 impl Netns {
     /// Makes a new namespace, loopback up, pinned at `path`.
     pub fn create(path: &Path) -> Result<Self, NetError> {
-        dual_stack::Netns::create(path).map(Self).map_err(NetError::narrow)
+        dual_stack::Netns::create(path).map(|inner| Self { inner }).map_err(NetError::narrow)
     }
 
     /// A namespace that exists: a pinned one, or `/proc/PID/ns/net`.
     pub fn open(path: &Path) -> Result<Self, NetError> {
-        dual_stack::Netns::open(path).map(Self).map_err(NetError::narrow)
+        dual_stack::Netns::open(path).map(|inner| Self { inner }).map_err(NetError::narrow)
     }
 
     /// Unpins the namespace; its interfaces go with its last user.
@@ -30,7 +32,7 @@ impl Netns {
 
     #[must_use]
     pub fn path(&self) -> &Path {
-        self.0.path()
+        self.inner.path()
     }
 
     /// Gives the container its interface in a network.
@@ -41,31 +43,31 @@ impl Netns {
         default_route: bool,
     ) -> Result<(), NetError> {
         let routes = DefaultRoutes { ipv4: default_route, ipv6: false };
-        self.0.connect(&endpoint.widen(), &network.widen(), routes).map_err(NetError::narrow)
+        self.inner.connect(&endpoint.widen(), &network.widen(), routes).map_err(NetError::narrow)
     }
 
     /// Takes the interface of a network away.
     pub fn disconnect(&self, endpoint: &Endpoint) -> Result<(), NetError> {
-        self.0.disconnect(&endpoint.widen()).map_err(NetError::narrow)
+        self.inner.disconnect(&endpoint.widen()).map_err(NetError::narrow)
     }
 
     /// Makes `gateway` the default route, replacing another; `None` removes it.
     pub fn set_default_route(&self, gateway: Option<Ipv4Addr>) -> Result<(), NetError> {
-        self.0.set_default_route(false, gateway.map(Into::into)).map_err(NetError::narrow)
+        self.inner.set_default_route(false, gateway.map(Into::into)).map_err(NetError::narrow)
     }
 
     /// The first free `ethN`.
     pub fn free_interface(&self) -> Result<String, NetError> {
-        self.0.free_interface().map_err(NetError::narrow)
+        self.inner.free_interface().map_err(NetError::narrow)
     }
 
     /// Sockets bound inside: UDP and TCP at the same address.
     pub fn bind_dns(&self, address: (Ipv4Addr, u16)) -> io::Result<(UdpSocket, TcpListener)> {
-        self.0.bind_dns(address)
+        self.inner.bind_dns(address)
     }
 
     /// Runs `work` on a thread inside the namespace and waits for it.
     pub fn run<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
-        self.0.run(work)
+        self.inner.run(work)
     }
 }

@@ -8,7 +8,9 @@ use crate::{NetError, dual_stack};
 
 /// The ports that are reserved.
 #[derive(Debug, Default)]
-pub struct Ports(dual_stack::Ports);
+pub struct Ports {
+    inner: dual_stack::Ports,
+}
 
 impl Ports {
     #[must_use]
@@ -24,8 +26,8 @@ impl Ports {
         range: Option<RangeInclusive<u16>>,
     ) -> Result<u16, NetError> {
         let overlaps = |other: &IpAddr| ip.is_unspecified() || other.is_unspecified();
-        self.0.reserve(protocol, &[ip], range).map_err(|error| match NetError::narrow(error) {
-            NetError::PortInUse { port, .. } if self.0.addresses(protocol, port).iter().any(overlaps) => {
+        self.inner.reserve(protocol, &[ip], range).map_err(|error| match NetError::narrow(error) {
+            NetError::PortInUse { port, .. } if self.inner.addresses(protocol, port).iter().any(overlaps) => {
                 NetError::PortAllocated { ip, port }
             }
             other => other,
@@ -34,6 +36,6 @@ impl Ports {
 
     /// Frees a port; one that is not reserved is no error.
     pub fn release(&self, protocol: Protocol, ip: IpAddr, port: u16) {
-        self.0.release(protocol, ip, port);
+        self.inner.release(protocol, ip, port);
     }
 }

@@ -13,39 +13,41 @@ pub use crate::dual_stack::subnet::SubnetError;
 /// A network address and its prefix length. Host bits are always clear.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Subnet(pub(super) dual_stack::Subnet);
+pub struct Subnet {
+    pub(super) inner: dual_stack::Subnet,
+}
 
 impl Subnet {
     /// Clears the host bits; a prefix above 32 counts as 32.
     #[must_use]
     pub fn new(address: Ipv4Addr, prefix: u8) -> Self {
-        Self(dual_stack::Subnet::new(address, prefix))
+        Self { inner: dual_stack::Subnet::new(address, prefix) }
     }
 
     /// The subnet and the very address written: `10.1.0.5/16` → (10.1.0.0/16, 10.1.0.5).
     pub fn parse_with_address(text: &str) -> Result<(Self, Ipv4Addr), SubnetError> {
         let (subnet, address) = dual_stack::Subnet::parse_with_address(text)?;
-        Ok((Self(subnet), v4(address).ok_or_else(|| SubnetError(text.to_owned()))?))
+        Ok((Self { inner: subnet }, v4(address).ok_or_else(|| SubnetError(text.to_owned()))?))
     }
 
     #[must_use]
     pub fn address(self) -> Ipv4Addr {
-        known_v4(self.0.address())
+        known_v4(self.inner.address())
     }
 
     #[must_use]
     pub fn prefix(self) -> u8 {
-        self.0.prefix()
+        self.inner.prefix()
     }
 
     #[must_use]
     pub fn netmask(self) -> Ipv4Addr {
-        known_v4(self.0.netmask())
+        known_v4(self.inner.netmask())
     }
 
     #[must_use]
     pub fn broadcast(self) -> Ipv4Addr {
-        known_v4(self.0.last())
+        known_v4(self.inner.last())
     }
 
     /// Number of addresses, network and broadcast included.
@@ -56,18 +58,18 @@ impl Subnet {
 
     #[must_use]
     pub fn contains(self, address: Ipv4Addr) -> bool {
-        self.0.contains(address.into())
+        self.inner.contains(address.into())
     }
 
     #[must_use]
     pub fn overlaps(self, other: Self) -> bool {
-        self.0.overlaps(other.0)
+        self.inner.overlaps(other.inner)
     }
 
     /// The address `offset` places after the network address.
     #[must_use]
     pub fn nth(self, offset: u64) -> Option<Ipv4Addr> {
-        self.0.nth(offset.into()).map(known_v4)
+        self.inner.nth(offset.into()).map(known_v4)
     }
 }
 
@@ -95,6 +97,6 @@ impl From<Subnet> for String {
 
 impl fmt::Display for Subnet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        self.inner.fmt(f)
     }
 }

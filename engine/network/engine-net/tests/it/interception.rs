@@ -17,8 +17,11 @@ async fn the_host_and_its_containers_do_but_no_neighbour() {
     let [server, local, bypass] = [3, 15, 53].map(|last| Ipv4Addr::new(10, 200, 2, last));
     rig::run("ip", &["link", "add", "own0", "up", "type", "veth", "peer", "name", "own1"]);
     rig::run("ip", &["addr", "add", "10.200.2.15/24", "dev", "own0"]);
-    let _server =
-        DnsServer::intercept(Interception { server, local, bypass }, Arc::new(Fixed(Vec::new()))).unwrap();
+    let _server = DnsServer::intercept(
+        Interception { server, local, bypass },
+        Arc::new(Fixed { upstreams: Vec::new() }),
+    )
+    .unwrap();
     let listed = Command::new("ss").args(["-Hltn", "src", "10.200.2.15"]).output().unwrap().stdout;
     let listener = String::from_utf8(listed).unwrap().split_whitespace().nth(3).unwrap().parse().unwrap();
 

@@ -252,7 +252,9 @@ async fn a_flushed_firewall_comes_back_and_the_users_chain_is_theirs() {
 }
 
 /// With these upstream servers.
-struct Fixed(Vec<IpAddr>);
+struct Fixed {
+    upstreams: Vec<IpAddr>,
+}
 
 impl Names for Fixed {
     fn addresses(&self, name: &str) -> Option<Vec<IpAddr>> {
@@ -264,7 +266,7 @@ impl Names for Fixed {
     }
 
     fn upstreams(&self) -> Vec<IpAddr> {
-        self.0.clone()
+        self.upstreams.clone()
     }
 }
 
@@ -272,7 +274,7 @@ impl Names for Fixed {
 async fn names_resolve_inside_even_without_a_firewall() {
     let Some(rig) = rig() else { return };
     let one = rig.container("one");
-    let server = DnsServer::start(&one.namespace, Arc::new(Fixed(Vec::new()))).unwrap();
+    let server = DnsServer::start(&one.namespace, Arc::new(Fixed { upstreams: Vec::new() })).unwrap();
     let namespace = one.namespace.clone();
     let answer = tokio::task::spawn_blocking(move || {
         namespace.run(|| {
@@ -305,7 +307,7 @@ async fn a_link_local_server_of_the_host_gets_the_other_questions() {
     let upstream = tokio::net::UdpSocket::bind("[::]:53").await.unwrap();
     let one = rig.container("one");
     let servers = engine_net::dual_stack::files::Resolver::parse(text).servers;
-    let _server = DnsServer::start(&one.namespace, Arc::new(Fixed(servers))).unwrap();
+    let _server = DnsServer::start(&one.namespace, Arc::new(Fixed { upstreams: servers })).unwrap();
     let client = one.namespace.run(|| std::net::UdpSocket::bind("127.0.0.1:0")).unwrap();
     let query = b"\x00\x07\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00\x03far\x00\x00\x01\x00\x01";
     client.send_to(query, "127.0.0.11:53").unwrap();

@@ -94,7 +94,10 @@ pub fn reverse_address(name: &str) -> Option<IpAddr> {
         let mut number = 0;
         let mut count = 0;
         for digit in digits.split('.').rev() {
-            let value = u128::from_str_radix(digit, 16).ok().filter(|_| digit.len() == 1)?;
+            if digit.len() != 1 {
+                return None;
+            }
+            let value = u128::from_str_radix(digit, 16).ok()?;
             number = number << 4 | value;
             count += 1;
         }

@@ -13,7 +13,9 @@ const TOTAL: usize = BUSY + 256 * GUARANTEED;
 
 /// Counts pending queries, or connections, by the client's address.
 #[derive(Clone, Default)]
-pub(super) struct Quota(Arc<Mutex<Usage>>);
+pub(super) struct Quota {
+    usage: Arc<Mutex<Usage>>,
+}
 
 #[derive(Default)]
 struct Usage {
@@ -45,7 +47,7 @@ impl Quota {
     }
 
     fn lock(&self) -> MutexGuard<'_, Usage> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -235,7 +235,7 @@ enum End {
 }
 
 /// Where a family's header has the address, and how long that is.
-fn place_of(family: Family, end: End) -> (u32, u32) {
+fn address_field(family: Family, end: End) -> (u32, u32) {
     match (family, end) {
         (Family::Ip6, End::Source) => (8, 16),
         (Family::Ip6, End::Destination) => (24, 16),
@@ -246,7 +246,7 @@ fn place_of(family: Family, end: End) -> (u32, u32) {
 
 /// Loads an address; the number of words it takes.
 fn load_end(list: &mut Message, family: Family, end: End, register: u32) -> u32 {
-    let (offset, length) = place_of(family, end);
+    let (offset, length) = address_field(family, end);
     load(list, register, NETWORK_HEADER, offset, length);
     length / 4
 }
@@ -298,7 +298,7 @@ fn redirect(list: &mut Message, family: Family, map: Set) {
     meta(list, META_PROTOCOL, word);
     load(list, word + 1, TRANSPORT_HEADER, 2, 2);
     look_up(list, map.name(), Some(WORDS));
-    let (_, length) = place_of(family, End::Destination);
+    let (_, length) = address_field(family, End::Destination);
     expression(list, "nat", |data| {
         // Kind: destination; family; address and port registers.
         data.big(1, 1).big(2, u32::from(family.number())).big(3, WORDS).big(5, WORDS + length / 4);

@@ -71,7 +71,10 @@ fn rules_of(table: &Table, chain: &Chain, family: Family) -> Vec<(Option<usize>,
         chain.rules.iter().flat_map(|rule| rule.variants.iter().map(|it| (Some(rule.line), it.clone())));
     let mut rules: Vec<_> = own.collect();
     let is_used = chain.drops || !rules.is_empty();
-    match chain.hook.filter(|_| table.name == "filter") {
+    if table.name != "filter" {
+        return rules;
+    }
+    match chain.hook {
         Some(INPUT) if is_used && family == Family::Ip => {
             let is_query = [is_redirected(), equals(Field::Original(12), &53u16.to_be_bytes())];
             let added = [vec![accept_udp(67, 68)], accept_bridges(INPUT_NAME, &is_query)].concat();

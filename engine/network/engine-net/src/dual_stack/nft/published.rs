@@ -110,8 +110,10 @@ impl Published {
             let (f, s, found) = self.elements.range(from..).next()?;
             let (address, port) = found.value.split_at_checked(found.value.len().checked_sub(4)?)?;
             let port = u16::from_be_bytes([port[0], port[1]]);
-            let is_it = (*f, *s) == (family, set) && found.key == key;
-            address_of(address).filter(|_| is_it).map(|address| SocketAddr::new(address, port))
+            if (*f, *s) != (family, set) || found.key != key {
+                return None;
+            }
+            address_of(address).map(|address| SocketAddr::new(address, port))
         })
     }
 

@@ -186,16 +186,17 @@ fn change_members(
     except: &Members<'_>,
 ) -> Vec<Message> {
     /// A list has a length of 16 bits, and a chain's name up to 256 bytes.
-    const MOST: usize = 200;
+    const MAX_PER_MESSAGE: usize = 200;
     let adds = kind == NEW_ELEMENTS;
     let differing: Vec<_> =
         members.iter().filter(|(member, chain)| except.get(*member) != Some(*chain)).collect();
     let mut messages = Vec::new();
-    for part in differing.chunks(MOST) {
+    for part in differing.chunks(MAX_PER_MESSAGE) {
         let mut message = about(table, kind, if adds { CREATE } else { 0 }, set, "change the firewall's set");
         message.nest(3, |list| {
             for (member, chain) in part {
-                list.nest(1, |element| member.encode(chain.filter(|_| adds), element));
+                let chain = if adds { **chain } else { None };
+                list.nest(1, |element| member.encode(chain, element));
             }
         });
         messages.push(message);

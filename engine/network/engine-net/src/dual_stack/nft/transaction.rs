@@ -292,10 +292,10 @@ pub(super) fn change_set(
     name: &str,
     elements: &[impl Borrow<Element>],
 ) -> Vec<Message> {
-    const MOST: usize = 500;
+    const MAX_PER_MESSAGE: usize = 500;
     let flags = if kind == NEW_ELEMENTS { CREATE } else { 0 };
     let mut messages = Vec::new();
-    for part in elements.chunks(MOST) {
+    for part in elements.chunks(MAX_PER_MESSAGE) {
         let mut message = about_in(table, kind, flags, family, name, "change the firewall's set");
         message.nest(3, |list| {
             for element in part {

@@ -79,8 +79,11 @@ impl Tunnel {
         let mut list =
             Message::new(libc::RTM_GETNEIGH, DUMP, &header(libc::AF_INET, 0, 0, 0), "list neighbours");
         socket.dump(&mut list, |_, body| {
-            let own = body.get(12..).filter(|_| body[4..8] == index.to_ne_bytes());
-            let found = own.and_then(|rest| attributes(rest).find(|(kind, _)| *kind == libc::NDA_DST));
+            let Some(rest) = body.get(12..) else { return };
+            if body[4..8] != index.to_ne_bytes() {
+                return;
+            }
+            let found = attributes(rest).find(|(kind, _)| *kind == libc::NDA_DST);
             if let Some(IpAddr::V4(address)) = found.and_then(|(_, value)| route::address_of(value)) {
                 peers.insert(address, None);
             }

@@ -188,8 +188,8 @@ fn change_message(target: Target, change: &Change, port: u16) -> Message {
 }
 
 /// Sets a peer's endpoint and the addresses that it may use, which are of the same family, or removes it.
-fn peer_message(target: Target, key: &Key, place: Option<(SocketAddr, Subnet)>) -> Message {
-    let (flags, purpose) = match place {
+fn peer_message(target: Target, key: &Key, addresses: Option<(SocketAddr, Subnet)>) -> Message {
+    let (flags, purpose) = match addresses {
         None => (REMOVE_PEER, "remove a WireGuard peer".to_owned()),
         Some((endpoint, _)) => (REPLACE_ALLOWED_IPS, format!("add the WireGuard peer {}", endpoint.ip())),
     };
@@ -197,7 +197,7 @@ fn peer_message(target: Target, key: &Key, place: Option<(SocketAddr, Subnet)>) 
     message.nest(DEVICE_PEERS, |peers| {
         peers.nest(0, |peer| {
             peer.attribute(PEER_PUBLIC_KEY, key).attribute(PEER_FLAGS, &flags.to_ne_bytes());
-            if let Some((endpoint, allowed)) = place {
+            if let Some((endpoint, allowed)) = addresses {
                 describe_peer(peer, endpoint, allowed);
             }
         });

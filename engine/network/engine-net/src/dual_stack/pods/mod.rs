@@ -214,7 +214,9 @@ impl PodNetwork {
     pub fn detach(&self, id: &str) -> Result<(), PodError> {
         let Some(attachment) = self.lock().attachments.get(id).cloned() else { return Ok(()) };
         if let Some(call) = &attachment.cni {
-            call.delete(id, Some(attachment.namespace.as_path()).filter(|_| attachment.has_namespace()))?;
+            let namespace =
+                if attachment.has_namespace() { Some(attachment.namespace.as_path()) } else { None };
+            call.delete(id, namespace)?;
         }
         let mut state = self.lock();
         let State { node, attachments, bridge } = &mut *state;

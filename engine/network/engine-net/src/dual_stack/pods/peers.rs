@@ -92,7 +92,7 @@ impl Routes {
         }
         self.applied = None;
         let needs_tunnel = ways.iter().any(|(_, way)| matches!(way, Way::Tunnel(_)));
-        let tunnel = set_tunnel(&mut socket, uplink, own.filter(|_| needs_tunnel));
+        let tunnel = set_tunnel(&mut socket, uplink, if needs_tunnel { own } else { None });
         let mut batch = Vec::new();
         // A tunnel that was deleted took its routes along.
         for &range in
@@ -108,7 +108,9 @@ impl Routes {
         for part in batch.chunks_mut(100) {
             result = result.and(socket.batch(part).map_err(NetError::from));
         }
-        self.applied = wanted.filter(|_| result.is_ok());
+        if result.is_ok() {
+            self.applied = wanted;
+        }
         result
     }
 }
@@ -125,7 +127,11 @@ fn our_routes(socket: &mut Socket) -> Result<Vec<Subnet>, NetError> {
     header[0] = libc::AF_INET as u8;
     socket.dump(&mut Message::new(libc::RTM_GETROUTE, DUMP, &header, "list routes"), |_, body| {
         let target = attribute(body, 12, libc::RTA_DST).and_then(route::address_of);
-        found.extend(target.filter(|_| body[5] == POD_ROUTES).map(|address| Subnet::new(address, body[1])));
+        if let Some(address) = target
+            && body[5] == POD_ROUTES
+        {
+            found.push(Subnet::new(address, body[1]));
+        }
     })?;
     Ok(found)
 }
