@@ -132,8 +132,10 @@ impl Links {
         let messages: Vec<_> = request.try_collect().await.map_err(failed)?;
         drop(one);
         Ok(messages.iter().find_map(|message| {
-            let usable = !message.header.flags.contains(AddressHeaderFlags::Tentative);
-            message.attributes.iter().filter(|_| usable).find_map(|attribute| match attribute {
+            if message.header.flags.contains(AddressHeaderFlags::Tentative) {
+                return None;
+            }
+            message.attributes.iter().find_map(|attribute| match attribute {
                 AddressAttribute::Address(IpAddr::V6(address)) if global(IpAddr::V6(*address)) => {
                     Some((*address, message.header.prefix_len))
                 }

@@ -17,8 +17,11 @@ pub(crate) fn pci_address(interface: &Path) -> Option<String> {
 
 /// Domain, bus, slot and function.
 fn split_address(address: &str) -> Option<[u32; 4]> {
+    if address.len() < "0000:00:00.0".len() {
+        return None;
+    }
     let parts = address.split([':', '.']).map(|part| u32::from_str_radix(part, 16).ok());
-    parts.collect::<Option<Vec<_>>>()?.try_into().ok().filter(|_| address.len() >= 12)
+    parts.collect::<Option<Vec<_>>>()?.try_into().ok()
 }
 
 /// The names of an interface by the firmware's index, its slot, its path and its permanent address. `sys` is `/sys`.

@@ -13,7 +13,9 @@ const DEFAULT_PER_SOURCE: usize = 128;
 pub(crate) type Startup = Arc<IpAddr>;
 
 #[derive(Default)]
-pub(crate) struct Startups(Vec<Weak<IpAddr>>);
+pub(crate) struct Startups {
+    clients: Vec<Weak<IpAddr>>,
+}
 
 impl Startups {
     /// The error is the keyword whose limit is reached. `chance` is a random number below 100.
@@ -23,14 +25,14 @@ impl Startups {
         settings: &Settings,
         chance: usize,
     ) -> Result<Startup, &'static str> {
-        self.0.retain(|startup| startup.strong_count() > 0);
+        self.clients.retain(|startup| startup.strong_count() > 0);
         let numbers = settings.word("MaxStartups").unwrap_or_default().split(':').flat_map(str::parse);
         let (start, rate, full) = match numbers.collect::<Vec<usize>>()[..] {
             [start, rate, full] => (start, rate.min(100), full),
             [full] => (full, 100, full),
             _ => (DEFAULT_TOTAL, 100, DEFAULT_TOTAL),
         };
-        let count = self.0.len();
+        let count = self.clients.len();
         if count >= full || count >= start && chance < rate + (100 - rate) * (count - start) / (full - start)
         {
             return Err("MaxStartups");
@@ -39,11 +41,13 @@ impl Startups {
             Some(_) => settings.number("PerSourceMaxStartups").unwrap_or(usize::MAX),
             None => DEFAULT_PER_SOURCE,
         };
-        if self.0.iter().filter_map(Weak::upgrade).filter(|other| **other == client).count() >= per_source {
+        if self.clients.iter().filter_map(Weak::upgrade).filter(|other| **other == client).count()
+            >= per_source
+        {
             return Err("PerSourceMaxStartups");
         }
         let startup = Arc::new(client);
-        self.0.push(Arc::downgrade(&startup));
+        self.clients.push(Arc::downgrade(&startup));
         Ok(startup)
     }
 }

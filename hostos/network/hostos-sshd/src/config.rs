@@ -39,7 +39,10 @@ impl Watched {
             }
             self.last_read = config.clone();
         }
-        let current = valid.filter(|_| config.error.is_some()).unwrap_or_else(|| Arc::new(config));
+        let current = match valid {
+            Some(valid) if config.error.is_some() => valid,
+            _ => Arc::new(config),
+        };
         Arc::clone(self.in_force.insert(current))
     }
 }

@@ -24,9 +24,12 @@ pub(crate) async fn open(
         }
         return Ok(listeners);
     }
+    if !given.is_empty() {
+        return Ok(listeners);
+    }
     let mut failure = None;
     // IPv6 first, since its wildcard serves both families.
-    for address in configured.iter().rev().filter(|_| given.is_empty()) {
+    for address in configured.iter().rev() {
         let serves = |bound: SocketAddr| {
             covers(bound, *address) || bound == SocketAddr::new(usual[0].ip(), address.port())
         };
@@ -41,7 +44,10 @@ pub(crate) async fn open(
             }
         }
     }
-    failure.filter(|_| listeners.is_empty()).map_or(Ok(listeners), Err)
+    match failure {
+        Some(error) if listeners.is_empty() => Err(error),
+        _ => Ok(listeners),
+    }
 }
 
 /// Whether a configured address stands for `address`.

@@ -32,7 +32,9 @@ pub(crate) enum ListenAddress {
 
 /// Everything that a client has listening on this machine. Closed when dropped.
 #[derive(Default)]
-pub(crate) struct Listeners(HashMap<ListenAddress, Vec<AbortHandle>>);
+pub(crate) struct Listeners {
+    tasks: HashMap<ListenAddress, Vec<AbortHandle>>,
+}
 
 impl Listeners {
     /// Opens a port, any free one for 0, and returns its number. `gateway` is the value of `GatewayPorts`.
@@ -49,7 +51,7 @@ impl Listeners {
         if wanted != 0 && wanted < FIRST_FREE_PORT && account.uid != 0 {
             return Err(denied());
         }
-        if self.0.len() >= LISTENERS {
+        if self.tasks.len() >= LISTENERS {
             return Err(io::Error::other("too many forwarded ports"));
         }
         let hosts: [IpAddr; 2] = match (gateway, address.parse()) {
@@ -69,7 +71,7 @@ impl Listeners {
         let tasks = [Some(first), second].into_iter().flatten().map(|listener| {
             tokio::spawn(serve_port(listener, address.to_owned(), port.into(), client.clone())).abort_handle()
         });
-        self.0.insert(ListenAddress::Port(address.to_owned(), port.into()), tasks.collect());
+        self.tasks.insert(ListenAddress::Port(address.to_owned(), port.into()), tasks.collect());
         Ok(port.into())
     }
 
@@ -80,7 +82,7 @@ impl Listeners {
         path: &str,
         client: &Handle,
     ) -> io::Result<()> {
-        if self.0.len() >= LISTENERS {
+        if self.tasks.len() >= LISTENERS {
             return Err(io::Error::other("too many forwarded sockets"));
         }
         let wanted = path.to_owned();
@@ -92,13 +94,13 @@ impl Listeners {
         listener.set_nonblocking(true)?;
         let listener = UnixListener::from_std(listener)?;
         let task = tokio::spawn(serve_socket(listener, path.to_owned(), client.clone())).abort_handle();
-        self.0.insert(ListenAddress::Socket(path.to_owned()), vec![task]);
+        self.tasks.insert(ListenAddress::Socket(path.to_owned()), vec![task]);
         Ok(())
     }
 
     /// Whether there was such a listener.
-    pub(crate) fn close(&mut self, place: &ListenAddress) -> bool {
-        let tasks = self.0.remove(place);
+    pub(crate) fn close(&mut self, address: &ListenAddress) -> bool {
+        let tasks = self.tasks.remove(address);
         tasks.iter().flatten().for_each(AbortHandle::abort);
         tasks.is_some()
     }
@@ -106,7 +108,7 @@ impl Listeners {
 
 impl Drop for Listeners {
     fn drop(&mut self) {
-        self.0.values().flatten().for_each(AbortHandle::abort);
+        self.tasks.values().flatten().for_each(AbortHandle::abort);
     }
 }
 

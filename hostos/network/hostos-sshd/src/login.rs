@@ -131,7 +131,7 @@ impl Login {
             Direction::Local => (self.key.may_open(host, port), "PermitOpen"),
             Direction::Remote => (self.key.may_listen(host, port), "PermitListen"),
         };
-        let permits = |place: &String| place == "any" || rights::permits(place, direction, host, port);
+        let permits = |pattern: &String| pattern == "any" || rights::permits(pattern, direction, host, port);
         by_key
             && self.may_forward("AllowTcpForwarding", direction)
             && self.settings.first(keyword).is_none_or(|places| places.iter().any(permits))

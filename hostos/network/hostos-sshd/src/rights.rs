@@ -82,7 +82,7 @@ impl Rights {
         let invalid =
             || OptionError::Value { name: name.clone(), value: value.unwrap_or_default().to_owned() };
         let text = || value.and_then(unquoted).ok_or_else(invalid);
-        let place = || text().and_then(|text| HostPortPattern::read(&text).ok_or_else(invalid));
+        let pattern = || text().and_then(|text| HostPortPattern::read(&text).ok_or_else(invalid));
         match name.as_str() {
             "restrict" => {
                 self.terminal = false;
@@ -97,8 +97,8 @@ impl Rights {
             "no-agent-forwarding" => self.agent = false,
             "no-touch-required" => self.needs_touch = false,
             "command" => self.command = Some(text()?),
-            "permitopen" => self.open.get_or_insert_default().push(place()?),
-            "permitlisten" => self.listen.get_or_insert_default().push(place()?),
+            "permitopen" => self.open.get_or_insert_default().push(pattern()?),
+            "permitlisten" => self.listen.get_or_insert_default().push(pattern()?),
             "from" if !matches_address(&text()?, peer) => return Err(OptionError::From(peer)),
             "expiry-time" if time(&text()?).ok_or_else(invalid)? <= now => return Err(OptionError::Expired),
             // Neither X11, tunnels nor `~/.ssh/rc` exist here, and OpenSSH ignores `environment` by default.
@@ -125,17 +125,17 @@ impl Rights {
 
 /// Whether one argument of `PermitOpen` or `PermitListen` allows this place. A port alone is allowed on any host.
 pub(crate) fn permits(text: &str, direction: Direction, host: &str, port: u32) -> bool {
-    let Some(mut place) = HostPortPattern::read(text) else { return false };
-    if matches!(direction, Direction::Remote) && (!text.contains(':') || is_like(&place.host, host)) {
-        place.host = "*".into();
+    let Some(mut pattern) = HostPortPattern::read(text) else { return false };
+    if matches!(direction, Direction::Remote) && (!text.contains(':') || is_like(&pattern.host, host)) {
+        pattern.host = "*".into();
     }
-    allows(Some(&[place]), host, port)
+    allows(Some(&[pattern]), host, port)
 }
 
-fn allows(places: Option<&[HostPortPattern]>, host: &str, port: u32) -> bool {
-    let Some(places) = places else { return true };
-    places.iter().any(|place| {
-        place.port.is_none_or(|allowed| allowed == port) && (place.host == "*" || place.host == host)
+fn allows(patterns: Option<&[HostPortPattern]>, host: &str, port: u32) -> bool {
+    let Some(patterns) = patterns else { return true };
+    patterns.iter().any(|pattern| {
+        pattern.port.is_none_or(|allowed| allowed == port) && (pattern.host == "*" || pattern.host == host)
     })
 }
 

@@ -55,7 +55,8 @@ pub(crate) async fn serve(options: Options) -> Result<(), ServeError> {
     connection_limit::raise_descriptor_limit();
     let key = host_key::load_or_make(&options.host_key)?;
     let mut config = Watched::new(&options.config);
-    let addresses = config.current().listen().filter(|_| options.listen.is_empty());
+    let configured = config.current().listen();
+    let addresses = if options.listen.is_empty() { configured } else { None };
     let open = listen::open(&options.listen, addresses.as_deref().unwrap_or_default()).await?;
     let (limit, state) = (Limit::new("ssh", CONNECTIONS), Mutex::new((config, Startups::default())));
     let server = Arc::new(Server { options: Arc::new(options), key, addresses, limit, state });
@@ -154,19 +155,21 @@ async fn converse(stream: TcpStream, admitted: Admitted, server: Arc<Server>) {
 }
 
 /// Ends a connection when dropped. The session is a task of its own, which dropping its handle does not end.
-struct Closer(std::net::TcpStream);
+struct Closer {
+    stream: std::net::TcpStream,
+}
 
 impl Closer {
     fn of(stream: TcpStream) -> io::Result<(TcpStream, Self)> {
         let stream = stream.into_std()?;
-        Ok((TcpStream::from_std(stream.try_clone()?)?, Self(stream)))
+        Ok((TcpStream::from_std(stream.try_clone()?)?, Self { stream }))
     }
 }
 
 impl Drop for Closer {
     fn drop(&mut self) {
         // It may have ended already.
-        let _ = self.0.shutdown(Shutdown::Both);
+        let _ = self.stream.shutdown(Shutdown::Both);
     }
 }
 

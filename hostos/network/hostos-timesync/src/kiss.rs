@@ -10,7 +10,9 @@ const MAX_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// What servers have requested.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Kisses(BTreeMap<SocketAddr, RateLimit>);
+pub(crate) struct Kisses {
+    limits: BTreeMap<SocketAddr, RateLimit>,
+}
 
 #[derive(Clone, Copy, Debug)]
 enum RateLimit {
@@ -23,7 +25,7 @@ enum RateLimit {
 impl Kisses {
     /// Whether the server may be queried now; if so, it counts as queried.
     pub(crate) fn may_query(&mut self, server: SocketAddr, now: Instant) -> bool {
-        match self.0.get_mut(&server) {
+        match self.limits.get_mut(&server) {
             None => true,
             Some(RateLimit::Never) => false,
             Some(RateLimit::Interval { length, last }) => {
@@ -38,7 +40,7 @@ impl Kisses {
 
     /// Takes note of the code that a server sent instead of a time. Others than the three mean nothing here.
     pub(crate) fn note(&mut self, server: SocketAddr, code: [u8; 4], now: Instant) {
-        let limit = match (&code, self.0.get(&server)) {
+        let limit = match (&code, self.limits.get(&server)) {
             (b"DENY" | b"RSTR", _) => RateLimit::Never,
             (b"RATE", Some(RateLimit::Interval { length, .. })) => {
                 RateLimit::Interval { length: (*length * 2).min(MAX_INTERVAL), last: now }
@@ -46,7 +48,7 @@ impl Kisses {
             (b"RATE", None) => RateLimit::Interval { length: FIRST_INTERVAL, last: now },
             _ => return,
         };
-        self.0.insert(server, limit);
+        self.limits.insert(server, limit);
     }
 }
 

@@ -147,7 +147,9 @@ impl Request {
             packet.add(option::REQUESTED_ADDRESS, &address.octets());
         }
         // RFC 2131 4.3.2: a client that renews names the server by writing to it.
-        if let Some(server) = self.server.filter(|_| !self.renewing()) {
+        if let Some(server) = self.server
+            && !self.renewing()
+        {
             packet.add(option::SERVER, &server.octets());
         }
         if let Some(name) = &self.name {

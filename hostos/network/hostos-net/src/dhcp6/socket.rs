@@ -19,13 +19,15 @@ const SERVERS: Ipv6Addr = Ipv6Addr::new(0xFF02, 0, 0, 0, 0, 0, 1, 2);
 
 /// It opens with the first request.
 #[derive(Default)]
-pub(crate) struct Socket(Option<UdpSocket>);
+pub(crate) struct Socket {
+    udp: Option<UdpSocket>,
+}
 
 impl Socket {
     pub(crate) fn send(&mut self, link: &Link, packet: &[u8]) -> io::Result<()> {
-        let udp = match &self.0 {
+        let udp = match &self.udp {
             Some(udp) => udp,
-            None => self.0.insert(open(link)?),
+            None => self.udp.insert(open(link)?),
         };
         let to = SockaddrIn6::from(SocketAddrV6::new(SERVERS, SERVER_PORT, 0, link.index));
         sendto(udp.as_raw_fd(), packet, &to, MsgFlags::empty())?;
@@ -34,7 +36,7 @@ impl Socket {
 
     /// The next packet, or an empty one after an error. Never returns while the socket is closed.
     pub(crate) async fn receive(&self) -> Vec<u8> {
-        let Some(udp) = &self.0 else { return std::future::pending().await };
+        let Some(udp) = &self.udp else { return std::future::pending().await };
         let mut packet = vec![0; 2048];
         let length = udp.recv(&mut packet).await.unwrap_or(0);
         packet.truncate(length);
@@ -42,7 +44,7 @@ impl Socket {
     }
 
     pub(crate) fn close(&mut self) {
-        self.0 = None;
+        self.udp = None;
     }
 }
 

@@ -221,7 +221,9 @@ impl NetworkFile {
             warnings.push(Warning { line: 1, message: message.to_owned() });
         }
         let has_addresses = file.dhcp4 || !file.addresses.is_empty() || !file.routes.is_empty();
-        if let Some((_, controller)) = stacking.controller.as_ref().filter(|_| has_addresses) {
+        if let Some((_, controller)) = stacking.controller.as_ref()
+            && has_addresses
+        {
             let message = format!("a port gets no addresses or routes; give them to {controller}");
             warnings.push(Warning { line: 1, message });
             (file.dhcp4, file.addresses, file.routes) = (false, Vec::new(), Vec::new());

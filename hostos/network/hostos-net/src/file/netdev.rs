@@ -167,13 +167,20 @@ impl NetDev {
                     Some(matching::mac(&setting.value).ok_or_else(|| setting.bad("a hardware address"))?);
             }
             (_, key) => {
-                let known = OPTIONS.iter().find(|it| (it.0, it.1) == (section, key));
-                let known = known.filter(|_| section.eq_ignore_ascii_case(&self.kind));
+                if !section.eq_ignore_ascii_case(&self.kind) {
+                    return Err(setting.unknown(section));
+                }
+                let known = OPTIONS
+                    .iter()
+                    .find(|&&(known_section, known_key, ..)| known_section == section && known_key == key);
                 let &(_, _, number, value) = known.ok_or_else(|| setting.unknown(section))?;
                 let bytes = encode(value, setting)?;
                 let is_added = matches!(value, Value::Addresses) && !bytes.is_empty();
-                let old = self.options.remove(&number).filter(|_| is_added).unwrap_or_default();
-                self.options.insert(number, [old, bytes].concat());
+                if is_added {
+                    self.options.entry(number).or_default().extend(bytes);
+                } else {
+                    self.options.insert(number, bytes);
+                }
             }
         }
         Ok(())
@@ -190,9 +197,9 @@ fn encode(value: Value, setting: &Setting) -> Result<Vec<u8>, String> {
                 bytes,
             )
         }
-        Value::Number(most, bytes) => {
-            let number = text.parse::<u32>().ok().filter(|number| *number <= most);
-            (number.ok_or_else(|| setting.bad(&format!("a number up to {most}")))?, bytes)
+        Value::Number(max, bytes) => {
+            let number = text.parse::<u32>().ok().filter(|number| *number <= max);
+            (number.ok_or_else(|| setting.bad(&format!("a number up to {max}")))?, bytes)
         }
         Value::Flag(bytes) => (u32::from(setting.boolean()?), bytes),
         Value::Span(unit) => match unit_file::parse_span(text, Duration::from_secs(1)) {

@@ -142,8 +142,8 @@ impl Builder<'_> {
         let (mut is_changed, configuration) = (false, self.configuration);
         for netdev in configuration.netdevs.iter().filter(|netdev| netdev.kind == "vlan") {
             let Some(parent) = self.parent_of(&netdev.name).cloned() else { continue };
-            if let Some((file, _)) =
-                configuration.declared(&parent).filter(|_| self.named(&netdev.name).is_none())
+            if let Some((file, _)) = configuration.declared(&parent)
+                && self.named(&netdev.name).is_none()
             {
                 // A VLAN's MTU cannot exceed its parent's.
                 let result = self.links.reshape(&parent.link, file.mac.as_deref(), file.mtu).await;

@@ -39,11 +39,13 @@ const SERVER: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
-        self.0.store(true, Ordering::SeqCst);
+        self.ended.store(true, Ordering::SeqCst);
     }
 }
 
-struct EndOnDrop(Arc<AtomicBool>);
+struct EndOnDrop {
+    ended: Arc<AtomicBool>,
+}
 
 /// Runs `test` in a new network namespace whose `veth0` leads to a neighbour. False where that cannot be.
 pub(crate) fn with_neighbour(test: impl FnOnce(&Neighbour) + Send + 'static) -> bool {
@@ -56,7 +58,7 @@ pub(crate) fn with_neighbour(test: impl FnOnce(&Neighbour) + Send + 'static) -> 
     let theirs = neighbour.clone();
     // Namespaces belong to threads: each end has one.
     std::thread::spawn(move || {
-        let _end = EndOnDrop(theirs.ended.clone());
+        let _end = EndOnDrop { ended: theirs.ended.clone() };
         if unshare(CloneFlags::CLONE_NEWNET).is_err() {
             return must_run::skip("no network namespace can be made");
         }

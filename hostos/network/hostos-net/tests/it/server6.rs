@@ -9,7 +9,9 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn6, bind, set
 /// What it grants.
 pub(crate) const GIVEN: &str = "fd00:77::4242";
 
-pub(crate) struct Server(UdpSocket);
+pub(crate) struct Server {
+    socket: UdpSocket,
+}
 
 impl Server {
     pub(crate) fn open(link: &str) -> Self {
@@ -22,13 +24,13 @@ impl Server {
         let index = nix::net::if_::if_nametoindex(link).expect("it is there");
         let socket = UdpSocket::from(fd);
         socket.join_multicast_v6(&"ff02::1:2".parse().expect("an address"), index).expect("joined");
-        Self(socket)
+        Self { socket }
     }
 
     /// Answers what has come.
     pub(crate) fn serve(&self) {
         let mut packet = [0; 2048];
-        while let Ok((length, from)) = self.0.recv_from(&mut packet) {
+        while let Ok((length, from)) = self.socket.recv_from(&mut packet) {
             self.answer(&packet[..length], from);
         }
     }
@@ -51,6 +53,6 @@ impl Server {
         group.extend([0, 0, 14, 16, 0, 0, 14, 16]);
         put(3, &group);
         put(23, &"fd00:77::54".parse::<Ipv6Addr>().expect("an address").octets());
-        let _ = self.0.send_to(&answer, to);
+        let _ = self.socket.send_to(&answer, to);
     }
 }

@@ -11,7 +11,9 @@ use hostos_timesync::{Clock, QueryError, follow, packet, query, set_once};
 
 /// A clock that shows what it is set to, and goes on from there.
 #[derive(Clone)]
-struct FakeClock(Arc<Mutex<FakeState>>);
+struct FakeClock {
+    state: Arc<Mutex<FakeState>>,
+}
 
 struct FakeState {
     base: SystemTime,
@@ -23,30 +25,30 @@ struct FakeState {
 impl FakeClock {
     fn at(seconds: u64) -> Self {
         let base = UNIX_EPOCH + Duration::from_secs(seconds);
-        Self(Arc::new(Mutex::new(FakeState { base, since: Instant::now(), steps: 0, slews: 0 })))
+        Self { state: Arc::new(Mutex::new(FakeState { base, since: Instant::now(), steps: 0, slews: 0 })) }
     }
 
     fn counts(&self) -> (u32, u32) {
-        let state = self.0.lock().expect("no panic");
+        let state = self.state.lock().expect("no panic");
         (state.steps, state.slews)
     }
 }
 
 impl Clock for FakeClock {
     fn now(&self) -> SystemTime {
-        let state = self.0.lock().expect("no panic");
+        let state = self.state.lock().expect("no panic");
         state.base + state.since.elapsed()
     }
 
     fn step(&mut self, by: Duration, back: bool) -> io::Result<()> {
-        let mut state = self.0.lock().expect("no panic");
+        let mut state = self.state.lock().expect("no panic");
         state.steps += 1;
         state.base = if back { state.base - by } else { state.base + by };
         Ok(())
     }
 
     fn slew(&mut self, _: Duration, _: bool) -> io::Result<()> {
-        self.0.lock().expect("no panic").slews += 1;
+        self.state.lock().expect("no panic").slews += 1;
         Ok(())
     }
 }
