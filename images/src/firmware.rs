@@ -21,7 +21,9 @@ const MICROCODE: [(&str, &str); 2] = [
 pub(crate) const ALIGNMENT: usize = 16;
 
 /// Unpacked packages of firmware.
-pub(crate) struct Firmware(Vec<Unpacked>);
+pub(crate) struct Firmware {
+    packages: Vec<Unpacked>,
+}
 
 impl Firmware {
     pub(crate) fn fetch(
@@ -36,7 +38,7 @@ impl Firmware {
                 found => packages.push(found?),
             }
         }
-        Ok(Self(packages))
+        Ok(Self { packages })
     }
 
     /// The files that the modules name, by that name. Debian does not distribute all of them.
@@ -65,7 +67,7 @@ impl Firmware {
     }
 
     fn find(&self, name: &str) -> Option<PathBuf> {
-        self.0.iter().find_map(|package| find_in(package, name))
+        self.packages.iter().find_map(|package| find_in(package, name))
     }
 
     /// Adds the notices of the packages that provide microcode or one of `files`.
@@ -75,7 +77,7 @@ impl Firmware {
         files: &BTreeMap<String, Vec<u8>>,
         suite: &str,
     ) -> io::Result<()> {
-        for package in &self.0 {
+        for package in &self.packages {
             let names = files.keys().map(String::as_str).chain(MICROCODE.map(|(dir, _)| dir));
             let provided = names.filter(|name| find_in(package, name).is_some());
             let paths: Vec<String> = provided.map(|name| format!("usr/lib/firmware/{name}")).collect();
@@ -121,7 +123,8 @@ mod tests {
             fs::write(dir.join(name), text).unwrap();
         }
         std::os::unix::fs::symlink("1.2.fw", dir.join("nic/latest.fw")).unwrap();
-        let firmware = Firmware(vec![Unpacked { dir: package.path().to_owned(), fields: String::new() }]);
+        let firmware =
+            Firmware { packages: vec![Unpacked { dir: package.path().to_owned(), fields: String::new() }] };
         let module = Module { firmware: vec!["nic/latest.fw".into(), "absent".into()], ..Module::default() };
         assert_eq!(
             firmware.files_of(&[module]).unwrap(),

@@ -80,7 +80,9 @@ pub enum VerifyError {
 }
 
 /// Signs what a release consists of.
-pub struct Signer(SigningKey);
+pub struct Signer {
+    key: SigningKey,
+}
 
 impl Signer {
     /// With the key in this file; it is made if there is none.
@@ -88,13 +90,13 @@ impl Signer {
     /// # Errors
     /// The file cannot be read or written, or holds something else.
     pub fn at(path: &Path) -> Result<Self, SignError> {
-        load_or_make(path).map(Self)
+        load_or_make(path).map(|key| Self { key })
     }
 
     /// A signature over these bytes, in base64.
     #[must_use]
     pub fn sign(&self, bytes: &[u8]) -> String {
-        signature(&self.0, bytes)
+        signature(&self.key, bytes)
     }
 
     /// What others check it with, in PEM.
@@ -102,7 +104,7 @@ impl Signer {
     /// # Errors
     /// The key does not encode.
     pub fn public_pem(&self) -> Result<String, SignError> {
-        public_pem(&self.0)
+        public_pem(&self.key)
     }
 
     /// The same on one line, without its frame.

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 /// The kernel's limit.
-const MOST_LINKS: usize = 40;
+const MAX_LINKS: usize = 40;
 
 /// The links through which this executable was started, in their order. `own` is the first argument.
 pub(crate) fn links(own: &Path) -> Vec<PathBuf> {
@@ -15,7 +15,7 @@ pub(crate) fn links(own: &Path) -> Vec<PathBuf> {
     let mut paths = executed_path().into_iter().chain([own.to_owned()]);
     let first = paths.find(|path| path.canonicalize().is_ok_and(|real| real == executable));
     let follow = |link: &PathBuf| Some(link.parent()?.join(link.read_link().ok()?));
-    std::iter::successors(first, follow).take(MOST_LINKS).collect()
+    std::iter::successors(first, follow).take(MAX_LINKS).collect()
 }
 
 fn executed_path() -> Option<PathBuf> {

@@ -73,11 +73,11 @@ pub(super) fn add_glibc(notices: &mut Notices, arch: Arch, package: Option<Contr
     // Minimal installations have no documentation.
     let copyright =
         package.map(|package| package.copyright_below(Path::new("/"))).filter(|path| path.exists());
-    let elsewhere = Path::new("/usr/share/licenses/glibc");
+    let licence_dir = Path::new("/usr/share/licenses/glibc");
     if let Some(copyright) = copyright {
         files.extend(debian::with_common_licences(&copyright)?);
-    } else if elsewhere.exists() {
-        files.extend(texts::find(elsewhere)?);
+    } else if licence_dir.exists() {
+        files.extend(texts::find(licence_dir)?);
     }
     notices.add(component, files)
 }
