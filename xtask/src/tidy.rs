@@ -3,6 +3,7 @@
 mod crates;
 mod dependencies;
 mod features;
+mod idioms;
 mod layout;
 mod links;
 mod renames;
@@ -28,6 +29,7 @@ pub(crate) fn run() -> Result<()> {
         features::check()?,
         layout::check(&workspace.ours),
         sources::check(&files),
+        idioms::check(&files),
         renames::check(&files),
         links::check(&files, &|path| cargo::root().join(path).exists()),
     ]
