@@ -126,7 +126,7 @@ fn unit_of(line: &str, fstab: &Path) -> Result<(Generated, Vec<String>), String>
     if link_in.is_empty() && !options.has("noauto") {
         link_in.push(directory(target, if options.has("nofail") { "wants" } else { "requires" }));
     }
-    let ignored = options.0.iter().filter(|option| {
+    let ignored = options.list.iter().filter(|option| {
         ["x-systemd.automount", "x-systemd.growfs", "x-systemd.makefs"]
             .iter()
             .any(|known| option.starts_with(known))
@@ -135,19 +135,21 @@ fn unit_of(line: &str, fstab: &Path) -> Result<(Generated, Vec<String>), String>
     Ok((Generated { name: format!("{}.{suffix}", escape_path(path)), text, link_in }, ignored))
 }
 
-struct Options<'a>(Vec<&'a str>);
+struct Options<'a> {
+    list: Vec<&'a str>,
+}
 
 impl<'a> Options<'a> {
     fn parse(text: &'a str) -> Self {
-        Self(text.split(',').map(str::trim).filter(|option| !option.is_empty()).collect())
+        Self { list: text.split(',').map(str::trim).filter(|option| !option.is_empty()).collect() }
     }
 
     fn has(&self, option: &str) -> bool {
-        self.0.contains(&option)
+        self.list.contains(&option)
     }
 
     fn values<'s>(&'s self, option: &'s str) -> impl Iterator<Item = &'a str> + 's {
-        self.0.iter().filter_map(move |known| known.strip_prefix(option))
+        self.list.iter().filter_map(move |known| known.strip_prefix(option))
     }
 }
 

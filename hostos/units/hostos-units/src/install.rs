@@ -77,8 +77,8 @@ pub(crate) fn enable_files(
     let (mut names, mut outside) = (Vec::new(), Vec::new());
     for unit in units {
         let path = Path::new(unit);
-        let file =
-            path.file_name().filter(|_| path.is_absolute()).and_then(|name| name.to_str()?.parse().ok());
+        let file_name = if path.is_absolute() { path.file_name() } else { None };
+        let file = file_name.and_then(|name| name.to_str()?.parse().ok());
         let Some(name): Option<UnitName> = file else {
             names.push(units_core::parse_name(unit)?);
             continue;
@@ -259,11 +259,13 @@ pub(crate) fn state(
 /// The `.wants` and `.requires` directories. Finding them lists every unit file, so it is done once for many units, and
 /// only when one needs them.
 #[derive(Debug, Default)]
-pub(crate) struct LinkDirectories(OnceCell<Vec<PathBuf>>);
+pub(crate) struct LinkDirectories {
+    paths: OnceCell<Vec<PathBuf>>,
+}
 
 impl LinkDirectories {
     fn have_link(&self, options: &Options, base: &Path, name: &UnitName) -> bool {
-        let all = self.0.get_or_init(|| {
+        let all = self.paths.get_or_init(|| {
             let bases = [&options.persistent_dir, &options.transient_dir];
             let entries = bases.into_iter().flat_map(fs::read_dir).flatten().flatten();
             let holds_links =

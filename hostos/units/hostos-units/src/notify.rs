@@ -10,7 +10,7 @@ use nix::sys::socket::{
 };
 
 /// A longer message is cut.
-const LONGEST: usize = 128 * 1024;
+const MAX_MESSAGE_BYTES: usize = 128 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct NotifySocket {
@@ -41,7 +41,7 @@ impl NotifySocket {
     /// The same for a message that need not be text.
     pub(crate) fn receive_bytes(&self) -> Option<(i32, Vec<u8>)> {
         let peek = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_PEEK | MsgFlags::MSG_TRUNC;
-        let mut buffer = vec![0; recv(self.fd.as_raw_fd(), &mut [], peek).ok()?.min(LONGEST)];
+        let mut buffer = vec![0; recv(self.fd.as_raw_fd(), &mut [], peek).ok()?.min(MAX_MESSAGE_BYTES)];
         let mut space = nix::cmsg_space!(nix::libc::ucred, [std::os::fd::RawFd; 16]);
         let mut slices = [io::IoSliceMut::new(&mut buffer)];
         let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_CMSG_CLOEXEC;

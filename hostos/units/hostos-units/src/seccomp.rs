@@ -29,9 +29,9 @@ pub(crate) fn compile(confinement: &Confinement) -> Result<Vec<BpfProgram>, Back
         (sockets(confinement.families.as_ref())?, libc::EAFNOSUPPORT),
     ];
     for (rules, errno) in refused {
-        if !rules.0.is_empty() {
+        if !rules.by_syscall.is_empty() {
             let action = SeccompAction::Errno(errno.unsigned_abs());
-            filters.push(program(rules.0, SeccompAction::Allow, action)?);
+            filters.push(program(rules.by_syscall, SeccompAction::Allow, action)?);
         }
     }
     if let Some(calls) = &confinement.calls {
@@ -65,12 +65,14 @@ pub(crate) fn install(filters: &[BpfProgram]) -> io::Result<()> {
 
 /// Rules by the number of their call; a call without rules matches always.
 #[derive(Default)]
-struct Rules(BTreeMap<i64, Vec<SeccompRule>>);
+struct Rules {
+    by_syscall: BTreeMap<i64, Vec<SeccompRule>>,
+}
 
 impl Rules {
     fn always(&mut self, name: &str) {
         if let Some(Named::Numbers(numbers)) = resolve(name) {
-            self.0.extend(numbers.into_iter().map(|number| (number, Vec::new())));
+            self.by_syscall.extend(numbers.into_iter().map(|number| (number, Vec::new())));
         }
     }
 
@@ -84,7 +86,7 @@ impl Rules {
                 SeccompCondition::new(*place, SeccompCmpArgLen::Dword, comparison.clone(), value)
             });
             let rule = SeccompRule::new(conditions.collect::<Result<_, _>>()?)?;
-            match self.0.entry(number) {
+            match self.by_syscall.entry(number) {
                 Entry::Vacant(entry) => drop(entry.insert(vec![rule])),
                 // Without rules it matches always already.
                 Entry::Occupied(entry) if entry.get().is_empty() => {}
@@ -174,7 +176,7 @@ fn unsupported(confinement: &Confinement) -> Rules {
     }
     if confinement.no_suid_sgid {
         rules.always("openat2");
-        rules.0.insert(FCHMODAT2, Vec::new());
+        rules.by_syscall.insert(FCHMODAT2, Vec::new());
     }
     rules
 }

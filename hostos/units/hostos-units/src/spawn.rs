@@ -307,7 +307,8 @@ impl Plan {
         unsafe { libc::execve(program.as_ptr(), argv.as_ptr(), environment.as_ptr()) };
         let error = io::Error::last_os_error();
         let path = std::path::Path::new(program.to_str().unwrap_or_default());
-        let reason = missing_loader::explain(path).filter(|_| error.kind() == io::ErrorKind::NotFound);
+        let reason =
+            if error.kind() == io::ErrorKind::NotFound { missing_loader::explain(path) } else { None };
         let line = format!(
             "Failed to execute {}: {}\n",
             path.display(),

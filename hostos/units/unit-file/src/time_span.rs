@@ -88,8 +88,9 @@ impl<'a> Number<'a> {
         let digits =
             |text: &'a str| text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
         let (whole, behind) = digits(rest.strip_prefix('+').unwrap_or(rest));
-        let Some(behind) = behind.strip_prefix('.').filter(|_| !whole.is_empty() || rest.starts_with('.'))
-        else {
+        let may_have_fraction = !whole.is_empty() || rest.starts_with('.');
+        let after_point = if may_have_fraction { behind.strip_prefix('.') } else { None };
+        let Some(behind) = after_point else {
             *rest = behind;
             return Some(Self { whole: whole.parse().ok()?, fraction: "" });
         };

@@ -5,11 +5,13 @@ use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
 /// The rules of a time zone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Zone(TimeZone);
+pub struct Zone {
+    rules: TimeZone,
+}
 
 impl Zone {
     /// Coordinated Universal Time.
-    pub const UTC: Self = Self(TimeZone::UTC);
+    pub const UTC: Self = Self { rules: TimeZone::UTC };
 
     /// The zone in a file such as `/etc/localtime`. As for libc, anything else means UTC.
     #[must_use]
@@ -22,14 +24,14 @@ impl Zone {
     pub fn named(name: &str) -> Option<Self> {
         // The first lookup lists the whole database, so most words should not get that far.
         let zone = name.starts_with(|c: char| c.is_ascii_uppercase()).then(|| TimeZone::get(name))?;
-        zone.ok().filter(|zone| zone.iana_name() == Some(name)).map(Self)
+        zone.ok().filter(|zone| zone.iana_name() == Some(name)).map(|rules| Self { rules })
     }
 
     /// The zone that a value of `TZ` means: a name, or a POSIX rule such as `JST-9`.
     #[must_use]
     pub fn from_variable(value: &str) -> Option<Self> {
         let value = value.trim_start_matches(':');
-        Self::named(value).or_else(|| TimeZone::posix(value).ok().map(Self))
+        Self::named(value).or_else(|| TimeZone::posix(value).ok().map(|rules| Self { rules }))
     }
 
     /// A time in the format of strftime(3); empty if it is out of range.
@@ -37,19 +39,19 @@ impl Zone {
     pub fn format(&self, format: &str, time: u64) -> String {
         let time = i64::try_from(time).ok().and_then(|time| Timestamp::from_microsecond(time).ok());
         let text =
-            time.and_then(|time| jiff::fmt::strtime::format(format, &time.to_zoned(self.0.clone())).ok());
+            time.and_then(|time| jiff::fmt::strtime::format(format, &time.to_zoned(self.rules.clone())).ok());
         text.unwrap_or_default()
     }
 
     /// What clocks in this zone show at `time`, counted as if it were UTC.
     pub(crate) fn clock_at(&self, time: i64) -> Option<i64> {
-        Some(time + micros(self.0.to_offset(Timestamp::from_microsecond(time).ok()?)))
+        Some(time + micros(self.rules.to_offset(Timestamp::from_microsecond(time).ok()?)))
     }
 
     /// When clocks show `clock`, in order: never if daylight saving skips it, twice if it is repeated.
     pub(crate) fn times_of(&self, clock: i64) -> Vec<i64> {
         let Ok(shown) = Timestamp::from_microsecond(clock) else { return Vec::new() };
-        match self.0.to_ambiguous_timestamp(Offset::UTC.to_datetime(shown)).offset() {
+        match self.rules.to_ambiguous_timestamp(Offset::UTC.to_datetime(shown)).offset() {
             AmbiguousOffset::Unambiguous { offset } => vec![clock - micros(offset)],
             AmbiguousOffset::Fold { before, after } => vec![clock - micros(before), clock - micros(after)],
             AmbiguousOffset::Gap { .. } => Vec::new(),

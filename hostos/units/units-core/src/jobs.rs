@@ -81,7 +81,7 @@ impl<H: Host> Units<H> {
             }
         }
         self.last_job += 1;
-        let job = JobId(self.last_job);
+        let job = JobId { number: self.last_job };
         self.jobs.insert(job, Job { unit: id, kind, running: false });
         self.unit_mut(id).job = Some(job);
         self.run_queue.push_back(job);
@@ -181,7 +181,7 @@ impl<H: Host> Units<H> {
         }
         if kind != JobKind::Stop {
             // `BindsTo=` is not enforced while either unit has a job, and a job can end without a change of state.
-            self.bound_queue.extend(self.units[unit.0 as usize].related(Relation::BoundBy).chain([unit]));
+            self.bound_queue.extend(self.units[unit.index()].related(Relation::BoundBy).chain([unit]));
         }
         self.wake_neighbours(unit);
     }
@@ -211,7 +211,7 @@ impl<H: Host> Units<H> {
         self.host.perform(Effect::ReportJob(
             id,
             &JobState {
-                job: id.0,
+                job: id.number,
                 unit: name.clone(),
                 kind: kind.name().into(),
                 state: String::new(),
@@ -308,7 +308,7 @@ impl<H: Host> Units<H> {
     /// States of all queued jobs.
     pub fn job_states(&self) -> Vec<JobState> {
         let state = |(id, job): (&JobId, &Job)| JobState {
-            job: id.0,
+            job: id.number,
             unit: self.unit(job.unit).name.to_string(),
             kind: job.kind.name().into(),
             state: if job.running { "running" } else { "waiting" }.into(),

@@ -317,7 +317,7 @@ impl<H: Host> Units<H> {
         }
         // Names that were aliases may be units of their own now, and the other way round.
         let units = &self.units;
-        self.names.retain(|name, id| units[id.0 as usize].name == *name);
+        self.names.retain(|name, id| units[id.index()].name == *name);
         self.load_queue.extend(self.names.values());
         self.drain_load_queue();
         // The order that a job waited for may be gone.

@@ -38,7 +38,7 @@ impl<H: Host> Units<H> {
             if let Some(job) = self.enqueue(unit, kind, request.mode)? {
                 let unit = self.unit(unit).name.to_string();
                 let state = JobState {
-                    job: job.0,
+                    job: job.number,
                     unit,
                     kind: kind.name().into(),
                     state: "waiting".into(),
@@ -150,7 +150,9 @@ impl<H: Host> Units<H> {
 
     /// A unit's file was removed; the unit is forgotten once nothing needs it.
     pub fn file_removed(&mut self, name: &UnitName) {
-        if let Some(id) = self.names.get(name).copied().filter(|_| !name.is_template()) {
+        if !name.is_template()
+            && let Some(id) = self.names.get(name).copied()
+        {
             self.reload_one(name);
             self.removed.push(id);
         }

@@ -98,7 +98,7 @@ impl<H: Host> Units<H> {
         put("InvocationID", state.invocation);
         put("Documentation", unit.config.documentation.join(" "));
         put("LoadError", unit.load_error.clone());
-        put("Job", unit.job.map_or_else(String::new, |job| job.0.to_string()));
+        put("Job", unit.job.map_or_else(String::new, |job| job.number.to_string()));
         put("ConditionResult", yes_no(unit.condition_result.unwrap_or(false)));
         put("CanStart", yes_no(unit.load == LoadState::Loaded && !unit.config.refuse_manual_start));
         put("CanStop", yes_no(!unit.config.refuse_manual_stop));

@@ -26,7 +26,7 @@ const CONTAINERS: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// No unit keeps a machine from going down for longer, whatever it states.
-const LONGEST: Duration = Duration::from_secs(30 * 60);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Debug)]
 pub(crate) struct Shutdown {
@@ -218,7 +218,7 @@ impl<H: Host> Units<H> {
     /// stops only now). Nothing if there is nothing more to wait for.
     fn stated_end(&self, left: &[UnitId], now: Moment) -> Option<Moment> {
         let shutdown = self.shutdown.as_ref().filter(|shutdown| shutdown.has_explicit_timeout)?;
-        let end = shutdown.began.after(LONGEST);
+        let end = shutdown.began.after(SHUTDOWN_TIMEOUT);
         let needs = |id: &UnitId| {
             let Detail::Service(service) = &self.unit(*id).detail else {
                 return self.deadlines.get(Timeout::Work(*id));

@@ -46,7 +46,7 @@ impl<H: Host> Units<H> {
     pub(crate) fn socket_start(&mut self, id: UnitId) -> Result<(), StartError> {
         self.new_invocation(id);
         let config = self.socket(id).config.clone();
-        if let Err(message) = self.host.open_sockets(id, &self.units[id.0 as usize].name, &config) {
+        if let Err(message) = self.host.open_sockets(id, &self.units[id.index()].name, &config) {
             self.log_unit(id, 3, &message);
             self.set_state(id, ActiveState::Failed, "failed");
             return Err(StartError::Ends(JobResult::Failed));
@@ -60,8 +60,8 @@ impl<H: Host> Units<H> {
         let config = self.socket(id).config.clone();
         let files =
             config.listen.iter().filter_map(Listen::path).chain(config.links.iter().map(PathBuf::as_path));
-        self.host
-            .perform(Effect::CloseSockets(id, &files.filter(|_| config.remove_on_stop).collect::<Vec<_>>()));
+        let to_remove: Vec<_> = if config.remove_on_stop { files.collect() } else { Vec::new() };
+        self.host.perform(Effect::CloseSockets(id, &to_remove));
         self.set_state(id, ActiveState::Inactive, "dead");
     }
 

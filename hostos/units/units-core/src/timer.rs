@@ -128,7 +128,7 @@ impl<H: Host> Units<H> {
         let timer = self.timer_mut(id);
         if timer.config.persistent && timer.last > wall.saturating_add(micros(SMALL_CORRECTION)) {
             timer.last = wall;
-            self.host.perform(Effect::StampTimer(&self.units[id.0 as usize].name));
+            self.host.perform(Effect::StampTimer(&self.units[id.index()].name));
         }
     }
 
@@ -200,7 +200,7 @@ impl<H: Host> Units<H> {
         timer.has_elapsed = true;
         timer.next = None;
         if persistent {
-            self.host.perform(Effect::StampTimer(&self.units[id.0 as usize].name));
+            self.host.perform(Effect::StampTimer(&self.units[id.index()].name));
         }
         let triggered: Vec<_> = self.unit(id).related(Relation::Triggers).collect();
         self.set_state(id, ActiveState::Active, "running");

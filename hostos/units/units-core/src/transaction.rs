@@ -60,7 +60,7 @@ impl<'a> Transaction<'a> {
         kind: JobKind,
         mode: JobMode,
     ) -> Result<Self, WireError> {
-        let refuses = !units[anchor.0 as usize].config.allow_isolate;
+        let refuses = !units[anchor.index()].config.allow_isolate;
         if mode == JobMode::Isolate && refuses {
             return Err(refuse(
                 ErrorKind::NotApplicable,
@@ -85,7 +85,7 @@ impl<'a> Transaction<'a> {
     }
 
     fn unit(&self, id: UnitId) -> &'a Unit {
-        &self.units[id.0 as usize]
+        &self.units[id.index()]
     }
 
     /// What a request comes down to in the unit's present state; nothing if it has no effect.

@@ -146,11 +146,11 @@ impl<H: Host> Units<H> {
     }
 
     pub(crate) fn unit(&self, id: UnitId) -> &Unit {
-        &self.units[id.0 as usize]
+        &self.units[id.index()]
     }
 
     pub(crate) fn unit_mut(&mut self, id: UnitId) -> &mut Unit {
-        &mut self.units[id.0 as usize]
+        &mut self.units[id.index()]
     }
 
     pub(crate) fn new_invocation(&mut self, id: UnitId) {
@@ -163,7 +163,7 @@ impl<H: Host> Units<H> {
     }
 
     pub(crate) fn log_unit(&mut self, id: UnitId, priority: u8, message: &str) {
-        self.host.perform(Effect::Log { priority, unit: self.units[id.0 as usize].name.as_str(), message });
+        self.host.perform(Effect::Log { priority, unit: self.units[id.index()].name.as_str(), message });
     }
 
     /// Writes a message about no unit to the journal.

@@ -26,7 +26,7 @@ pub(crate) enum WorkResult {
 impl<H: Host> Units<H> {
     /// Starts the task; `end_work` follows within the limit. False if there is no process.
     pub(crate) fn start_work(&mut self, id: UnitId, limit: Option<Duration>, task: Task) -> bool {
-        let spawned = self.host.spawn(Program::Task(&self.units[id.0 as usize].name, task));
+        let spawned = self.host.spawn(Program::Task(&self.units[id.index()].name, task));
         let Ok(pid) = spawned.inspect_err(|message| self.log_unit(id, 3, message)) else { return false };
         self.pids.insert(pid, id);
         if let Some(work) = self.work_mut(id) {

@@ -43,7 +43,7 @@ pub(crate) struct Entry {
 /// Bytes before a body.
 pub(crate) const PREFIX: usize = 8;
 /// No body is longer.
-pub(crate) const LONGEST: usize = 1 << 20;
+pub(crate) const MAX_RECORD_BYTES: usize = 1 << 20;
 
 impl Entry {
     /// Adds the record to the buffer.
@@ -66,7 +66,7 @@ impl Entry {
             buffer.extend_from_slice(&u16::try_from(text.len()).unwrap_or(0).to_le_bytes());
             buffer.extend_from_slice(text.as_bytes());
         }
-        let message = cut(&self.message, LONGEST - 4096);
+        let message = cut(&self.message, MAX_RECORD_BYTES - 4096);
         buffer.extend_from_slice(&u32::try_from(message.len()).unwrap_or(0).to_le_bytes());
         buffer.extend_from_slice(message.as_bytes());
         super::native::encode(&self.fields, buffer);
@@ -90,8 +90,10 @@ impl Entry {
     pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, usize)> {
         let length = usize::try_from(u32::from_le_bytes(bytes.get(..4)?.try_into().ok()?)).ok()?;
         let sum = u32::from_le_bytes(bytes.get(4..8)?.try_into().ok()?);
-        let body =
-            bytes.get(PREFIX..PREFIX.checked_add(length)?).filter(|_| (1..=LONGEST).contains(&length))?;
+        if !(1..=MAX_RECORD_BYTES).contains(&length) {
+            return None;
+        }
+        let body = bytes.get(PREFIX..PREFIX.checked_add(length)?)?;
         if crc32fast::hash(body) != sum {
             return None;
         }
@@ -126,8 +128,8 @@ impl Entry {
 }
 
 /// The text, cut at a character boundary.
-fn cut(text: &str, longest: usize) -> &str {
-    let mut end = text.len().min(longest);
+fn cut(text: &str, max_bytes: usize) -> &str {
+    let mut end = text.len().min(max_bytes);
     while !text.is_char_boundary(end) {
         end -= 1;
     }

@@ -23,9 +23,9 @@ impl Retention {
         let mut freed = 0;
         for (index, (file, path)) in all.iter().enumerate().take(all.len().saturating_sub(1)) {
             let age = file.modified()?.elapsed().unwrap_or_default();
-            let is_excess = self.bytes.is_some_and(|most| total - freed > most)
-                || self.age.is_some_and(|most| age > most)
-                || self.files.is_some_and(|most| all.len() - index > most);
+            let is_excess = self.bytes.is_some_and(|limit| total - freed > limit)
+                || self.age.is_some_and(|limit| age > limit)
+                || self.files.is_some_and(|limit| all.len() - index > limit);
             if !is_excess {
                 break;
             }

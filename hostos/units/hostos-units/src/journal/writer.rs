@@ -152,7 +152,9 @@ impl Writer {
     }
 
     pub(crate) fn sync(&mut self) {
-        if let Some(file) = self.file.as_ref().filter(|_| self.dirty) {
+        if self.dirty
+            && let Some(file) = &self.file
+        {
             // The kernel reports a failing disk. A line of ours would only ask for another sync.
             let _ = file.sync_data();
         }

@@ -9,7 +9,9 @@ use crate::journal::{Stored, Transport};
 static MACHINE_ID: LazyLock<String> =
     LazyLock::new(|| std::fs::read_to_string("/etc/machine-id").unwrap_or_default().trim().into());
 
-pub(super) struct Fields<'a>(Vec<(&'a str, String)>);
+pub(super) struct Fields<'a> {
+    pairs: Vec<(&'a str, String)>,
+}
 
 impl<'a> Fields<'a> {
     /// The record's address, and the `wanted` fields; none means all.
@@ -35,17 +37,17 @@ impl<'a> Fields<'a> {
         let is_address = |name: &str| name.starts_with("__") || name == "_BOOT_ID";
         fields
             .retain(|(name, _)| wanted.is_empty() || is_address(name) || wanted.iter().any(|it| it == name));
-        Self(fields)
+        Self { pairs: fields }
     }
 
     pub(super) fn json(self) -> Value {
-        self.0.into_iter().collect()
+        self.pairs.into_iter().collect()
     }
 
     /// A value with a control character is written with its length.
     pub(super) fn export(self) -> Vec<u8> {
         let mut out = Vec::new();
-        for (name, value) in self.0 {
+        for (name, value) in self.pairs {
             out.extend(name.as_bytes());
             if value.contains(|c: char| c.is_control() && c != '\t') {
                 out.push(b'\n');

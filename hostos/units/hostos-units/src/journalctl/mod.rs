@@ -149,8 +149,11 @@ fn parse(args: &[OsString]) -> Result<Option<Call>, String> {
         match name.as_str() {
             "-h" | "--help" => return Ok(None),
             "-u" | "--unit" => {
-                let name =
-                    UnitName::from_operator(&text).ok().filter(|_| !unit_file::glob::is_pattern(&text));
+                let name = if unit_file::glob::is_pattern(&text) {
+                    None
+                } else {
+                    UnitName::from_operator(&text).ok()
+                };
                 call.filter.units.push(name.map_or(text, |name| name.to_string()));
             }
             "-t" | "--identifier" => call.filter.identifiers.push(text),

@@ -23,9 +23,12 @@ impl Call {
             reader.seek(start);
         }
         let starts_near_end = self.follow && !has_start && self.filter.since.is_none();
-        let lines = self.lines.filter(|_| !self.no_tail).or((starts_near_end && !self.no_tail).then_some(10));
+        let lines = if self.no_tail { None } else { self.lines.or(starts_near_end.then_some(10)) };
         // Behind a cursor, a number of lines means the first ones.
-        let limit = lines.filter(|_| has_start && !self.follow).unwrap_or(usize::MAX);
+        let limit = match lines {
+            Some(count) if has_start && !self.follow => count,
+            _ => usize::MAX,
+        };
         let last = self.print(out, limit, |visit| match lines {
             _ if self.reverse => reader.read_backwards(&self.filter, lines.unwrap_or(usize::MAX), visit),
             Some(count) if !has_start => reader.tail(&self.filter, count).into_iter().for_each(visit),
@@ -42,9 +45,11 @@ impl Call {
         }
         // `-n 0` asks where the journal ends.
         let end = || Some(Reader::new(&self.dir).tail(&self.filter, 1).pop()?.cursor());
-        let end = (lines == Some(0) && !has_start).then(end).flatten();
+        let end = if lines == Some(0) && !has_start { end() } else { None };
         self.save(end.as_ref())?;
-        if let Some(cursor) = last.or(end).filter(|_| self.show_cursor) {
+        if self.show_cursor
+            && let Some(cursor) = last.or(end)
+        {
             writeln!(out, "-- cursor: {cursor}")?;
         }
         out.flush()
@@ -59,7 +64,8 @@ impl Call {
         read: impl FnOnce(&mut dyn FnMut(Stored)),
     ) -> io::Result<Option<Cursor>> {
         let signals = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP];
-        let deferred: SigSet = signals.into_iter().filter(|_| self.cursor_file.is_some()).collect();
+        let deferred: SigSet =
+            if self.cursor_file.is_some() { signals.into_iter().collect() } else { SigSet::empty() };
         deferred.thread_block()?;
         let host = crate::host::host_name();
         let mut written = Ok(None);

@@ -191,6 +191,10 @@ fn file_name(unit: &str) -> String {
 }
 
 fn absolute(unit: &str) -> String {
-    let path = std::path::absolute(unit).ok().filter(|_| unit.contains('/'));
-    path.map_or_else(|| unit.to_owned(), |path| path.display().to_string())
+    if unit.contains('/')
+        && let Ok(path) = std::path::absolute(unit)
+    {
+        return path.display().to_string();
+    }
+    unit.to_owned()
 }

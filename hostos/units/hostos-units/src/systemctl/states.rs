@@ -14,8 +14,10 @@ impl Call {
 
     pub(super) fn is_active(&self) -> Result<u8, ClientError> {
         let states = self.states_of(&self.units)?;
-        for state in states.iter().filter(|_| !self.quiet) {
-            out(&format!("{}\n", state.active));
+        if !self.quiet {
+            for state in &states {
+                out(&format!("{}\n", state.active));
+            }
         }
         let active = states.iter().any(|state| matches!(state.active.as_str(), "active" | "reloading"));
         Ok(match active {
@@ -28,8 +30,10 @@ impl Call {
     pub(super) fn is_failed(&self) -> Result<u8, ClientError> {
         let states =
             if self.units.is_empty() { self.connect()?.list()? } else { self.states_of(&self.units)? };
-        for state in states.iter().filter(|_| !self.quiet && !self.units.is_empty()) {
-            out(&format!("{}\n", state.active));
+        if !self.quiet && !self.units.is_empty() {
+            for state in &states {
+                out(&format!("{}\n", state.active));
+            }
         }
         Ok(u8::from(!states.iter().any(|state| state.active == "failed")))
     }

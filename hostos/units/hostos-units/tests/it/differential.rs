@@ -52,7 +52,7 @@ fn play(case: &Case, world: &World) -> Vec<String> {
         fs::write(path, text).expect("write");
     }
     world.systemctl(&["daemon-reload"]);
-    let seen = case.play(&mut Live(world));
+    let seen = case.play(&mut Live { world });
     clean(case, world);
     seen
 }
@@ -75,15 +75,17 @@ fn clean(case: &Case, world: &World) {
 }
 
 /// A running supervisor, with real files and time.
-struct Live<'a>(&'a World);
+struct Live<'a> {
+    world: &'a World,
+}
 
 impl Subject for Live<'_> {
     fn systemctl(&mut self, arguments: &[&str]) -> i32 {
-        self.0.systemctl(arguments).0
+        self.world.systemctl(arguments).0
     }
 
     fn property(&mut self, unit: &str, key: &str) -> String {
-        self.0.property(unit, key)
+        self.world.property(unit, key)
     }
 
     fn sleep(&mut self, span: Duration) {

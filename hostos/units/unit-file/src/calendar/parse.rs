@@ -93,7 +93,8 @@ impl Reader<'_> {
             if self.rest.starts_with(['.', '-']) {
                 // A single dash is how ranges were written once.
                 let range = self.rest.strip_prefix("..").or_else(|| self.rest.strip_prefix('-'));
-                self.rest = range.filter(|_| !in_range).ok_or("a range of weekdays has two ends")?;
+                let second_end = if in_range { None } else { range };
+                self.rest = second_end.ok_or("a range of weekdays has two ends")?;
                 from = Some(day);
             } else if let Some(rest) = self.rest.strip_prefix(',') {
                 self.rest = rest;

@@ -25,7 +25,9 @@ fn answer(expression: &str) -> String {
     let Ok(calendar) = expression.parse::<Calendar>() else { return "!".to_owned() };
     let mut moments: Vec<String> = Vec::new();
     let mut at = AFTER;
-    while let Some(next) = calendar.next_after(at).filter(|_| moments.len() < 3) {
+    while moments.len() < 3
+        && let Some(next) = calendar.next_after(at)
+    {
         moments.push(written(next));
         at = next;
     }

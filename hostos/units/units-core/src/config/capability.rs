@@ -27,7 +27,10 @@ pub(crate) fn parse_set(section: &Section<'_>, key: &str) -> Option<u64> {
 /// systemd requires the prefix and ignores case.
 pub(super) fn bit(name: &str) -> Option<u64> {
     let has_prefix = name.get(..4)?.eq_ignore_ascii_case("CAP_");
-    capability_names::number(name).filter(|_| has_prefix).map(|number| 1 << number)
+    if !has_prefix {
+        return None;
+    }
+    capability_names::number(name).map(|number| 1 << number)
 }
 
 #[cfg(test)]

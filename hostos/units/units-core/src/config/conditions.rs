@@ -105,5 +105,8 @@ pub(crate) fn first_failed(
         return Some(failed);
     }
     let any_trigger_holds = all().filter(|c| c.trigger).any(holds);
-    all().find(|condition| condition.trigger).filter(|_| !any_trigger_holds)
+    if any_trigger_holds {
+        return None;
+    }
+    all().find(|condition| condition.trigger)
 }

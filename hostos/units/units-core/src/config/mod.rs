@@ -78,7 +78,7 @@ impl<'a> Section<'a> {
     }
 
     pub(crate) fn warn(&self, key: &str, value: &str) {
-        self.note(key, value, &format!("could not read {key}={value}, ignoring"));
+        self.note(key, value, &format!("{} {key}={value}, ignoring", units_api::INVALID_SETTING_PREFIX));
     }
 
     /// A warning about a value (or a word of it), with the place where it stands.

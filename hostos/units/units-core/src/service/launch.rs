@@ -52,10 +52,14 @@ impl Launch<'_> {
         if service.config.notify_access != NotifyAccess::None {
             set("NOTIFY_SOCKET", self.options.notify_socket.display().to_string());
         }
-        if let Some(watchdog) = service.config.watchdog.filter(|_| step == Step::Start) {
+        if step == Step::Start
+            && let Some(watchdog) = service.config.watchdog
+        {
             set("WATCHDOG_USEC", watchdog.as_micros().to_string());
         }
-        if let Some(pid) = service.main_pid.filter(|_| step != Step::Start) {
+        if step != Step::Start
+            && let Some(pid) = service.main_pid
+        {
             set("MAINPID", pid.to_string());
         }
         if matches!(step, Step::Stop | Step::StopPost) {
@@ -96,7 +100,7 @@ impl<H: Host> Units<H> {
     }
 
     fn launch(&mut self, id: UnitId, step: Step, index: usize) -> Option<i32> {
-        let unit = &self.units[id.0 as usize];
+        let unit = &self.units[id.index()];
         let Detail::Service(service) = &unit.detail else { return None };
         let launch = Launch {
             id,
@@ -129,7 +133,7 @@ impl<H: Host> Units<H> {
             return;
         }
         let slices = self.slice_limits(id);
-        let unit = &mut self.units[id.0 as usize];
+        let unit = &mut self.units[id.index()];
         let Detail::Service(service) = &mut unit.detail else { return };
         if let Some(path) = self.host.create_cgroup(id, &unit.name, &service.config, &slices) {
             service.oom_kills = self.host.cgroup(&path).oom_kills;
@@ -159,7 +163,7 @@ impl<H: Host> Units<H> {
 
     /// Removes what a service that has ended leaves behind.
     pub(crate) fn clean_up_service(&mut self, id: UnitId) {
-        let unit = &mut self.units[id.0 as usize];
+        let unit = &mut self.units[id.index()];
         let Detail::Service(service) = &unit.detail else { return };
         let restarts = service.state == ServiceState::AutoRestart;
         self.host.perform(Effect::CleanUp { name: &unit.name, config: &service.config, restarts });

@@ -108,7 +108,7 @@ impl<H: Host> Units<H> {
             (false, false) => &[signal, libc::SIGCONT],
         };
         let known: Vec<i32> = service.main_pid.into_iter().chain(service.control_pid).collect();
-        let foreign = service.main_pid.filter(|_| service.main_is_foreign);
+        let foreign = if service.main_is_foreign { service.main_pid } else { None };
         let mut wait = false;
         for pid in &known {
             wait |= self.send(*pid, signals) && (foreign != Some(*pid) || self.is_alive(*pid));
