@@ -115,7 +115,9 @@ impl<'a> Line<'a> {
                 }
                 None => self.flags.push((flag.get_id().to_string(), String::new())),
             }
-        } else if let Some(command) = self.command.find_subcommand(word).filter(|_| self.given.is_empty()) {
+        } else if self.given.is_empty()
+            && let Some(command) = self.command.find_subcommand(word)
+        {
             self.command = command;
             self.commands.push(command.get_name());
         } else if !word.starts_with('-') || self.argument().is_some_and(Arg::is_allow_hyphen_values_set) {
@@ -145,9 +147,9 @@ impl<'a> Line<'a> {
     fn argument(&self) -> Option<&'a Arg> {
         let mut before = self.given.len();
         self.command.get_positionals().filter(|arg| self.is_plain || !arg.is_last_set()).find(|arg| {
-            let most = arg.get_num_args().map_or(1, |range| range.max_values());
-            let is_next = before < most;
-            before = before.saturating_sub(most);
+            let capacity = arg.get_num_args().map_or(1, |range| range.max_values());
+            let is_next = before < capacity;
+            before = before.saturating_sub(capacity);
             is_next
         })
     }

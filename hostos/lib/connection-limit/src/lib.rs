@@ -56,7 +56,7 @@ pub enum Full {
 #[derive(Debug)]
 #[must_use = "dropping it frees the connection's place"]
 pub struct Permit {
-    _place: OwnedSemaphorePermit,
+    _slot: OwnedSemaphorePermit,
 }
 
 /// The limit of one listener, or of several: clones share their count.
@@ -65,7 +65,7 @@ pub struct Limit {
     listener: &'static str,
     max: usize,
     privileged: bool,
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     explained: Arc<Semaphore>,
     last_warning: Arc<Mutex<Option<Instant>>>,
 }
@@ -78,7 +78,7 @@ impl Limit {
             listener,
             max,
             privileged: false,
-            places: Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS))),
+            slots: Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS))),
             explained: Arc::new(Semaphore::new(MAX_EXPLAINED)),
             last_warning: Arc::default(),
         }
@@ -98,18 +98,18 @@ impl Limit {
         let descriptor = socket.as_fd().as_raw_fd().unsigned_abs().into();
         let admitted = match getrlimit(Resource::Nofile).current {
             Some(files) if is_reserved(descriptor, files, self.privileged) => Err(Full::Descriptors(files)),
-            _ => Arc::clone(&self.places).try_acquire_owned().map_err(|_| Full::Connections(self.max)),
+            _ => Arc::clone(&self.slots).try_acquire_owned().map_err(|_| Full::Connections(self.max)),
         };
-        admitted.map(|_place| Permit { _place }).inspect_err(|full| self.warn(full))
+        admitted.map(|_slot| Permit { _slot }).inspect_err(|full| self.warn(full))
     }
 
     /// Closes the socket, after sending the reason in the client's protocol: HTTP/1, HTTP/2 or TLS.
     pub fn refuse(&self, socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, full: Full) {
-        if let Ok(place) = Arc::clone(&self.explained).try_acquire_owned() {
+        if let Ok(slot) = Arc::clone(&self.explained).try_acquire_owned() {
             // It ends by itself within a second.
             tokio::spawn(async move {
                 refusal::send(socket, full).await;
-                drop(place);
+                drop(slot);
             });
         }
     }

@@ -106,9 +106,10 @@ pub(crate) fn call(name: &str, values: &[Value]) -> Result<Value, TemplateError>
             _ => return Err(wrong()),
         },
         "truncate" => match values {
-            [text, most] => {
-                let most = most.as_u64().and_then(|n| usize::try_from(n).ok()).unwrap_or(usize::MAX);
-                print(text).chars().take(most).collect::<String>().into()
+            [text, max_chars] => {
+                let max_chars =
+                    max_chars.as_u64().and_then(|n| usize::try_from(n).ok()).unwrap_or(usize::MAX);
+                print(text).chars().take(max_chars).collect::<String>().into()
             }
             _ => return Err(wrong()),
         },

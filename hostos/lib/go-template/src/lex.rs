@@ -40,7 +40,8 @@ pub(crate) fn lex(template: &str) -> Result<Vec<Piece>, TemplateError> {
     while let Some(start) = rest.find("{{") {
         let mut text = &rest[..start];
         let mut body = &rest[start + 2..];
-        let end = find_end(body).ok_or_else(|| TemplateError::Parse("an action is not closed".into()))?;
+        let end =
+            find_end(body).ok_or_else(|| TemplateError::Parse(TemplateError::UNCLOSED_ACTION.into()))?;
         rest = &body[end + 2..];
         body = &body[..end];
         if trim_next {

@@ -17,7 +17,9 @@ pub use render::Missing;
 
 /// A template ready to be filled.
 #[derive(Debug, Clone)]
-pub struct Template(Vec<parse::Node>);
+pub struct Template {
+    nodes: Vec<parse::Node>,
+}
 
 /// Why a template cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,10 +32,15 @@ pub enum TemplateError {
     Fill(String),
 }
 
+impl TemplateError {
+    /// The reason in [`Self::Parse`] for a `{{` without its `}}`. The Docker client reports this case in Go's words.
+    pub const UNCLOSED_ACTION: &'static str = "an action is not closed";
+}
+
 impl Template {
     /// Reads a template.
     pub fn parse(text: &str) -> Result<Self, TemplateError> {
-        parse::parse(&lex::lex(text)?).map(Self)
+        parse::parse(&lex::lex(text)?).map(|nodes| Self { nodes })
     }
 
     /// Fills it with a value.
@@ -49,7 +56,7 @@ impl Template {
         missing: Missing,
         methods: &serde_json::Value,
     ) -> Result<String, TemplateError> {
-        render::render(&self.0, value, missing, methods)
+        render::render(&self.nodes, value, missing, methods)
     }
 }
 

@@ -129,9 +129,9 @@ impl Parser<'_> {
 }
 
 /// `[$a[, $b] :=] a | f x`, the last being `f x a`.
-fn pipeline(words: &[Word], most: usize) -> Result<Pipeline, TemplateError> {
+fn pipeline(words: &[Word], max_variables: usize) -> Result<Pipeline, TemplateError> {
     let (variables, assigns, words) = declaration(words)?;
-    if variables.len() > most {
+    if variables.len() > max_variables {
         return Err(TemplateError::Parse("too many variables are declared".into()));
     }
     let mut at = 0;

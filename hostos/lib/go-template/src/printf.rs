@@ -36,7 +36,7 @@ pub(crate) fn printf(format: &str, values: &[Value]) -> Result<String, TemplateE
         }
         let value =
             values.next().ok_or_else(|| TemplateError::Fill(format!("printf has no value for %{verb}")))?;
-        out.push_str(&layout.place(&shown(verb, value, layout.precision)?));
+        out.push_str(&layout.pad(&shown(verb, value, layout.precision)?));
     }
     Ok(out)
 }
@@ -62,7 +62,7 @@ fn layout(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Layout {
 }
 
 impl Layout {
-    fn place(&self, text: &str) -> String {
+    fn pad(&self, text: &str) -> String {
         let width = self.width;
         match (self.left, self.zeros) {
             (true, _) => format!("{text:<width$}"),
@@ -74,7 +74,7 @@ impl Layout {
 
 fn shown(verb: char, value: &Value, precision: Option<usize>) -> Result<String, TemplateError> {
     let cut = |text: String| match precision {
-        Some(most) => text.chars().take(most).collect(),
+        Some(max_chars) => text.chars().take(max_chars).collect(),
         None => text,
     };
     Ok(match verb {

@@ -77,8 +77,8 @@ fn what_is_not_known_is_refused_by_name() {
         ("{{slice .Name 3}}", "out of range"),
         ("{{range .Name}}{{end}}", "iterate"),
     ] {
-        let said = fill(template, &json!({"Name": "w1"}));
-        assert!(said.starts_with("error") && said.contains(part), "{template}: {said}");
+        let output = fill(template, &json!({"Name": "w1"}));
+        assert!(output.starts_with("error") && output.contains(part), "{template}: {output}");
     }
     let strict = Template::parse("{{.Nope}}").expect("it parses").fill(&json!({}), Missing::Error);
     assert!(strict.expect_err("no such field").to_string().contains("Nope"));

@@ -96,7 +96,8 @@ impl Sources {
         for (index, path) in self.files.iter().enumerate() {
             let bytes = pem::contents(path).unwrap_or_default();
             let replaces_public = !self.public && index == 0;
-            own.extend(certificates(bundle::appended(&bytes).filter(|_| !replaces_public).unwrap_or(&bytes)));
+            let appended = if replaces_public { None } else { bundle::appended(&bytes) };
+            own.extend(certificates(appended.unwrap_or(&bytes)));
         }
         own.retain(|certificate| seen.insert(certificate.to_vec()));
         roots.add_parsable_certificates(own.iter().cloned());

@@ -51,7 +51,8 @@ pub(crate) fn parse<'a>(context: &'a Context<'a>, words: &[&'a str]) -> Result<V
         draft.negated = word == "!";
         draft.option =
             if draft.negated { draft.words.pop_front().ok_or("nothing follows `!`")? } else { word };
-        if let Some((option, value)) = draft.option.split_once('=').filter(|it| it.0.starts_with("--")) {
+        if let Some((option, value)) = draft.option.split_once('=').filter(|(name, _)| name.starts_with("--"))
+        {
             draft.option = option;
             draft.words.push_front(value);
         }
@@ -116,7 +117,7 @@ impl<'a> Draft<'a> {
                 if number != 0 || negated {
                     self.basic.insert(0, vec![Step::equals(PROTOCOL, &[number], negated)]);
                 }
-                self.protocol = Some(number).filter(|_| !negated);
+                self.protocol = if negated { None } else { Some(number) };
             }
             "-s" | "--source" | "--src" => self.addresses(true)?,
             "-d" | "--destination" | "--dst" => self.addresses(false)?,
@@ -129,8 +130,9 @@ impl<'a> Draft<'a> {
 
     fn addresses(&mut self, source: bool) -> Result<(), String> {
         let (field, ipv6, negated) = (self.address_field(source), self.context.ipv6, self.negated());
-        let step =
-            |text: &str| values::subnet(text, ipv6).map(|it| Step::masked(field, &it.1, &it.0, negated));
+        let step = |text: &str| {
+            values::subnet(text, ipv6).map(|(address, mask)| Step::masked(field, &mask, &address, negated))
+        };
         let steps: Vec<Step> = self.value(|list| list.split(',').map(step).collect())?;
         if negated && steps.len() > 1 {
             return Err("a list of addresses cannot be negated".into());

@@ -17,17 +17,19 @@ pub struct Exported {
 
 /// `:PORT/PATH` on an instance's own loopback. It has no host, so it cannot make a machine call another.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint(String);
+pub struct Endpoint {
+    text: String,
+}
 
 impl Endpoint {
     /// As it was written.
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     /// Port and path, with `%i` replaced; `None` if that gives no port.
     pub fn of_instance(&self, instance: &str) -> Option<(u16, String)> {
-        let text = self.0.strip_prefix(':')?.replace("%i", instance);
+        let text = self.text.strip_prefix(':')?.replace("%i", instance);
         let (port, path) = text.split_once('/').unwrap_or((&text, "metrics"));
         Some((port.parse().ok().filter(|port| *port > 0)?, format!("/{path}")))
     }
@@ -37,7 +39,7 @@ impl FromStr for Endpoint {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        let endpoint = Self(text.to_owned());
+        let endpoint = Self { text: text.to_owned() };
         let is_valid =
             endpoint.of_instance("1").is_some() && text.bytes().all(|byte| byte.is_ascii_graphic());
         is_valid
@@ -48,17 +50,19 @@ impl FromStr for Endpoint {
 
 /// `name` or `name{label="value",...}`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Selector(String);
+pub struct Selector {
+    text: String,
+}
 
 impl Selector {
     /// As it was written.
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     /// Adds up the matching series of a page; `None` if it has none.
     pub fn find_in(&self, page: &str) -> Option<Exported> {
-        let wanted = Line::parse(&self.0)?;
+        let wanted = Line::parse(&self.text)?;
         let lines = page.lines().map(str::trim).filter(|line| line.starts_with(wanted.name));
         let value = lines
             .filter_map(Line::parse)
@@ -77,7 +81,7 @@ impl FromStr for Selector {
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
         match Line::parse(text) {
-            Some(Line { rest: "", .. }) => Ok(Self(text.to_owned())),
+            Some(Line { rest: "", .. }) => Ok(Self { text: text.to_owned() }),
             _ => Err(ParseError::new(text, r#"a metric such as jobs or http_requests_total{code="200"}"#)),
         }
     }

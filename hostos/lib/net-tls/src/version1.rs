@@ -16,14 +16,16 @@ use rustls::{
 use x509_parser::{certificate::X509Certificate, parse_x509_certificate, parse_x509_crl, x509::X509Version};
 
 /// A certificate of version 1.
-pub(crate) struct Version1<'c>(X509Certificate<'c>);
+pub(crate) struct Version1<'c> {
+    certificate: X509Certificate<'c>,
+}
 
 impl<'c> Version1<'c> {
     /// Nothing for any other certificate.
     pub(crate) fn parse(der: &'c [u8]) -> Option<Self> {
         let (rest, parsed) = parse_x509_certificate(der).ok()?;
         (rest.is_empty() && parsed.version() == X509Version::V1 && parsed.extensions().is_empty())
-            .then_some(Self(parsed))
+            .then_some(Self { certificate: parsed })
     }
 
     /// Checks that a trusted CA signed it, and that it is valid now and not revoked.
@@ -38,9 +40,9 @@ impl<'c> Version1<'c> {
             Err(CertificateError::UnknownIssuer)
         } else if revoked.iter().any(|list| self.is_revoked_by(list)) {
             Err(CertificateError::Revoked)
-        } else if now < self.0.validity().not_before.timestamp() {
+        } else if now < self.certificate.validity().not_before.timestamp() {
             Err(CertificateError::NotValidYet)
-        } else if now > self.0.validity().not_after.timestamp() {
+        } else if now > self.certificate.validity().not_after.timestamp() {
             Err(CertificateError::Expired)
         } else {
             Ok(())
@@ -54,7 +56,9 @@ impl<'c> Version1<'c> {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let mut schemes = algorithms().mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-        if schemes.any(|(_, candidates)| has_signed(&self.0, candidates, message, signed.signature())) {
+        if schemes
+            .any(|(_, candidates)| has_signed(&self.certificate, candidates, message, signed.signature()))
+        {
             Ok(HandshakeSignatureValid::assertion())
         } else {
             Err(CertificateError::BadSignature.into())
@@ -67,20 +71,25 @@ impl<'c> Version1<'c> {
         message: &[u8],
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature_with_raw_key(message, &self.0.public_key().raw.into(), signed, &algorithms())
+        verify_tls13_signature_with_raw_key(
+            message,
+            &self.certificate.public_key().raw.into(),
+            signed,
+            &algorithms(),
+        )
     }
 
     /// Name constraints are not evaluated here, so a CA that has any does not count.
     fn is_issued_by(&self, ca: &[u8]) -> bool {
         parse_x509_certificate(ca).is_ok_and(|(_, ca)| {
-            ca.subject().as_raw() == self.0.issuer().as_raw()
+            ca.subject().as_raw() == self.certificate.issuer().as_raw()
                 && (ca.is_ca() || ca.version() == X509Version::V1)
                 && matches!(ca.name_constraints(), Ok(None))
                 && has_signed(
                     &ca,
                     algorithms().all,
-                    self.0.tbs_certificate.as_ref(),
-                    &self.0.signature_value.data,
+                    self.certificate.tbs_certificate.as_ref(),
+                    &self.certificate.signature_value.data,
                 )
         })
     }
@@ -88,8 +97,8 @@ impl<'c> Version1<'c> {
     /// A list that cannot be read revokes everything.
     fn is_revoked_by(&self, list: &[u8]) -> bool {
         let Ok((_, list)) = parse_x509_crl(list) else { return true };
-        list.issuer().as_raw() == self.0.issuer().as_raw()
-            && list.iter_revoked_certificates().any(|entry| *entry.serial() == self.0.serial)
+        list.issuer().as_raw() == self.certificate.issuer().as_raw()
+            && list.iter_revoked_certificates().any(|entry| *entry.serial() == self.certificate.serial)
     }
 }
 

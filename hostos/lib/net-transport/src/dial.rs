@@ -27,12 +27,14 @@ pub type Dialing = Pin<Box<dyn Future<Output = io::Result<Box<dyn Wire>>> + Send
 
 /// Opens a connection to a host and a port.
 #[derive(Clone)]
-pub struct Dialer(Arc<dyn Fn(String, u16) -> Dialing + Send + Sync>);
+pub struct Dialer {
+    dial: Arc<dyn Fn(String, u16) -> Dialing + Send + Sync>,
+}
 
 impl Dialer {
     /// By this function.
     pub fn new(dial: impl Fn(String, u16) -> Dialing + Send + Sync + 'static) -> Self {
-        Self(Arc::new(dial))
+        Self { dial: Arc::new(dial) }
     }
 }
 
@@ -75,7 +77,7 @@ impl Target {
                 // etcd's sockets are files named HOST:PORT.
                 let file = path.rsplit('/').next().unwrap_or(path);
                 let host = file.rsplit_once(':').map_or("localhost", |(host, _)| host);
-                let tls = tls.filter(|_| scheme == "unixs").map(|tls| handshake(tls, host));
+                let tls = if scheme == "unixs" { tls.map(|tls| handshake(tls, host)) } else { None };
                 return Ok(Self {
                     address: Address::Unix(path.into()),
                     tls: tls.transpose()?,
@@ -114,7 +116,7 @@ impl Target {
             match &self.address {
                 Address::Unix(path) => self.secure(UnixStream::connect(path).await?, protocol).await,
                 Address::Tcp { host, port, dialer: Some(dialer) } => {
-                    self.secure((dialer.0)(host.clone(), *port).await?, protocol).await
+                    self.secure((dialer.dial)(host.clone(), *port).await?, protocol).await
                 }
                 Address::Tcp { host, port, dialer: None } => {
                     self.secure(tcp(host, *port).await?, protocol).await

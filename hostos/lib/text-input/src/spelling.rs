@@ -8,10 +8,13 @@
 /// ```
 #[must_use]
 pub fn nearest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let most = (word.chars().count() / 4).clamp(1, 3);
+    let max_errors = (word.chars().count() / 4).clamp(1, 3);
     let word = word.to_ascii_lowercase();
     let errors = candidates.map(|known| (typing_errors(&word, &known.to_ascii_lowercase()), known));
-    errors.filter(|(errors, _)| *errors <= most).min_by_key(|(errors, _)| *errors).map(|(_, known)| known)
+    errors
+        .filter(|(errors, _)| *errors <= max_errors)
+        .min_by_key(|(errors, _)| *errors)
+        .map(|(_, known)| known)
 }
 
 /// Characters to insert, to remove, to replace, or to swap with their neighbour, to make one word of the other.
