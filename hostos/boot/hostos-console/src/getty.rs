@@ -49,7 +49,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     let line = *names.first().context("no terminal is named")?;
     let is_screen = line.strip_prefix("tty").is_some_and(|number| number.parse::<u8>().is_ok());
     let term = names.get(1).copied().unwrap_or(if is_screen { "linux" } else { "vt220" });
-    let speed = speeds.first().filter(|_| !options.keep_baud);
+    let speed = if options.keep_baud { None } else { speeds.first() };
     let speed =
         speed.map(|text| console::speed(text).context("the speed must be 9600 to 115200")).transpose()?;
     let mut terminal = Terminal::take(&Path::new("/dev").join(line), speed)

@@ -19,7 +19,9 @@ use nix::sys::termios::{BaudRate, FlushArg, LocalFlags, SetArg, tcflush, tcgetat
 /// The longest line that the kernel keeps for a terminal.
 const LINE: usize = 4096;
 
-pub(crate) struct Terminal(File);
+pub(crate) struct Terminal {
+    file: File,
+}
 
 impl Terminal {
     /// Makes it the controlling terminal. No process of an earlier user can read a password from it afterwards.
@@ -39,36 +41,36 @@ impl Terminal {
         let file = control(path)?;
         fcntl(&file, FcntlArg::F_SETFL(OFlag::empty()))?;
         console::reset(&file, speed)?;
-        Ok(Self(file))
+        Ok(Self { file })
     }
 
     pub(crate) fn print(&mut self, text: &str) -> io::Result<()> {
-        self.0.write_all(text.as_bytes())
+        self.file.write_all(text.as_bytes())
     }
 
     /// Reads a line; `None` after Ctrl-D. Ctrl-C has no effect from now on, so that it cannot cut a delay short.
     pub(crate) fn ask(&mut self, prompt: &str, echo: bool) -> io::Result<Option<Vec<u8>>> {
-        let mut modes = tcgetattr(&self.0)?;
+        let mut modes = tcgetattr(&self.file)?;
         modes.local_flags.remove(LocalFlags::ISIG);
         modes.local_flags.insert(LocalFlags::ECHONL);
         modes.local_flags.set(LocalFlags::ECHO, echo);
-        tcsetattr(&self.0, SetArg::TCSANOW, &modes)?;
+        tcsetattr(&self.file, SetArg::TCSANOW, &modes)?;
         self.print(prompt)?;
         let mut line = [0; LINE];
-        let length = self.0.read(&mut line)?;
+        let length = self.file.read(&mut line)?;
         Ok(line[..length].strip_suffix(b"\n").map(<[u8]>::to_vec))
     }
 
     /// Drops what was typed ahead.
     pub(crate) fn discard_input(&self) -> io::Result<()> {
-        Ok(tcflush(&self.0, FlushArg::TCIFLUSH)?)
+        Ok(tcflush(&self.file, FlushArg::TCIFLUSH)?)
     }
 
     /// Gives it to a user, with the usual modes.
     pub(crate) fn hand_over(self, uid: u32, gid: u32) -> io::Result<File> {
-        console::reset(&self.0, None)?;
-        fchown(&self.0, Some(uid), Some(gid))?;
-        Ok(self.0)
+        console::reset(&self.file, None)?;
+        fchown(&self.file, Some(uid), Some(gid))?;
+        Ok(self.file)
     }
 }
 

@@ -93,8 +93,8 @@ pub(crate) fn make_mount_point(target: &Path) -> io::Result<()> {
     // A link of the image's root may lead to where nothing is yet.
     if let Some(Component::Normal(first)) = target.components().nth(1) {
         let first = Path::new("/").join(first);
-        if let Ok(elsewhere) = fs::read_link(&first) {
-            fs::create_dir_all(Path::new("/").join(elsewhere))?;
+        if let Ok(link_target) = fs::read_link(&first) {
+            fs::create_dir_all(Path::new("/").join(link_target))?;
         }
     }
     fs::create_dir_all(target)

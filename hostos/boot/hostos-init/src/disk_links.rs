@@ -103,7 +103,9 @@ fn block_device(event: &[u8]) -> Option<String> {
 
 /// The links that each device claims.
 #[derive(Default)]
-struct Links(BTreeMap<String, Vec<String>>);
+struct Links {
+    by_device: BTreeMap<String, Vec<String>>,
+}
 
 impl Links {
     /// Of two devices that claim a link, the first by name has it.
@@ -111,13 +113,14 @@ impl Links {
         let mut affected = BTreeSet::new();
         for name in changed {
             let links = block_devices::links_of(&Path::new("/dev").join(name));
-            affected.extend(self.0.remove(name).into_iter().flatten().chain(links.clone()));
+            affected.extend(self.by_device.remove(name).into_iter().flatten().chain(links.clone()));
             if !links.is_empty() {
-                self.0.insert(name.clone(), links);
+                self.by_device.insert(name.clone(), links);
             }
         }
         let results = affected.iter().map(|link| {
-            let owner = self.0.iter().find(|(_, links)| links.contains(link)).map(|(name, _)| name.as_str());
+            let owner =
+                self.by_device.iter().find(|(_, links)| links.contains(link)).map(|(name, _)| name.as_str());
             point(&Path::new("/dev/disk").join(link), owner)
         });
         // One name that is too long does not cost the others their links.

@@ -15,17 +15,17 @@ const INIT_CGROUP: &str = "/sys/fs/cgroup/init.scope";
 
 /// Mounts what stage 1 left to do.
 pub(crate) fn mount_all() -> Result<(), MountError> {
-    let safe = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-    let inert = safe | MsFlags::MS_NOEXEC;
-    mount_virtual("tmpfs", "/run", safe, "mode=0755,size=25%")?;
-    mount_virtual("tmpfs", "/tmp", safe, "mode=1777,size=50%")?;
+    let restricted = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
+    let inert = restricted | MsFlags::MS_NOEXEC;
+    mount_virtual("tmpfs", "/run", restricted, "mode=0755,size=25%")?;
+    mount_virtual("tmpfs", "/tmp", restricted, "mode=1777,size=50%")?;
     mount_virtual(
         "devpts",
         "/dev/pts",
         MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC,
         "mode=0620,gid=5,ptmxmode=0666",
     )?;
-    mount_virtual("tmpfs", "/dev/shm", safe, "mode=1777,size=50%")?;
+    mount_virtual("tmpfs", "/dev/shm", restricted, "mode=1777,size=50%")?;
     mount_virtual("mqueue", "/dev/mqueue", inert, "")?;
     mount_virtual("cgroup2", CGROUP, inert, "nsdelegate,memory_recursiveprot")?;
     make_links();

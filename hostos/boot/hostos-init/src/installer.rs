@@ -12,7 +12,7 @@ use crate::system::COMMAND_LINE;
 const HOST_KEY: &str = "/etc/ssh/ssh_host_ed25519_key.pub";
 const LOGIN_KEYS: &str = "/root/.ssh/authorized_keys.d/ignition";
 /// More would not fit into an answer.
-const MOST_CARDS: usize = 16;
+const MAX_CARDS: usize = 16;
 /// Between two answers, so that a flood of requests leaves the CPU to the installation.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -66,7 +66,7 @@ fn answer(socket: &UdpSocket, announcement: &mut Announcement) -> io::Result<()>
     }
     let mut cards = cards::all();
     cards.sort_by_key(|card| (!cards::faces(card, *peer.ip()), card.addresses.is_empty()));
-    announcement.macs = cards.into_iter().take(MOST_CARDS).map(|card| card.mac).collect();
+    announcement.macs = cards.into_iter().take(MAX_CARDS).map(|card| card.mac).collect();
     let datagram = announcement.to_datagram().ok_or_else(|| io::Error::other("the answer is too long"))?;
     socket.send_to(&datagram, peer).map(drop)
 }

@@ -31,11 +31,13 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// The engine's interfaces, which lead to containers only, and the label of a floating address.
 const INTERNAL: [&str; 5] = ["docker", "br-", "veth", "kube", "lo:"];
-const MOST_ADDRESSES: usize = 12;
+const MAX_ADDRESSES: usize = 12;
 
 /// For each console, whether its login runs.
 #[derive(Clone)]
-pub(crate) struct Logins(Vec<(&'static Console, watch::Sender<bool>)>);
+pub(crate) struct Logins {
+    consoles: Vec<(&'static Console, watch::Sender<bool>)>,
+}
 
 impl Logins {
     /// Leaves out a console whose unit is masked: another program may want to read from it.
@@ -47,7 +49,13 @@ impl Logins {
         let is_wanted = |console: &&Console| {
             !is_masked(unit(console)) && !is_masked(unit(console).replace(console.name(), ""))
         };
-        Self(console::all().iter().filter(is_wanted).map(|it| (it, watch::Sender::new(false))).collect())
+        Self {
+            consoles: console::all()
+                .iter()
+                .filter(is_wanted)
+                .map(|it| (it, watch::Sender::new(false)))
+                .collect(),
+        }
     }
 
     /// Takes note of a change of any unit.
@@ -56,7 +64,7 @@ impl Logins {
             return;
         }
         let runs = !matches!(state.active.as_str(), "inactive" | "failed");
-        for (_, running) in self.0.iter().filter(|(console, _)| unit(console) == state.name) {
+        for (_, running) in self.consoles.iter().filter(|(console, _)| unit(console) == state.name) {
             running.send_if_modified(|known| std::mem::replace(known, runs) != runs);
         }
     }
@@ -64,7 +72,7 @@ impl Logins {
     /// Serves all consoles for as long as the machine runs.
     pub(crate) async fn serve(&self, remote: Remote) {
         let mut consoles = JoinSet::new();
-        for (console, running) in &self.0 {
+        for (console, running) in &self.consoles {
             consoles.spawn(serve(console, running.subscribe(), remote.clone()));
         }
         while let Some(ended) = consoles.join_next().await {
@@ -77,7 +85,7 @@ impl Logins {
     /// Shows name, addresses and host key on each console that is not in use.
     pub(crate) async fn greet(&self) {
         let text = banner().await;
-        for (console, _) in self.0.iter().filter(|(_, running)| !*running.borrow()) {
+        for (console, _) in self.consoles.iter().filter(|(_, running)| !*running.borrow()) {
             let terminal = console::open(&Path::new("/dev").join(console.name()));
             let _ = terminal.and_then(|mut it| it.write_all(format!("{text}{INVITATION}\n").as_bytes()));
         }
@@ -154,7 +162,7 @@ fn describe(head: &str, mut addresses: Vec<(String, IpAddr)>, key: &str) -> Stri
     addresses.sort();
     let mut lines: Vec<_> = addresses
         .iter()
-        .take(MOST_ADDRESSES)
+        .take(MAX_ADDRESSES)
         .map(|(interface, address)| format!("{interface}: {address}"))
         .collect();
     if lines.is_empty() {

@@ -84,8 +84,8 @@ pub(crate) fn mount_state(reporter: &Reporter) -> Result<State, StateError> {
     let state = match state_disk::mount(Path::new("/var"), reporter)? {
         Some(disk) => State::Disk(disk),
         None => {
-            let safe = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-            mount_virtual("tmpfs", "/var", safe, "mode=0755,size=80%")?;
+            let restricted = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
+            mount_virtual("tmpfs", "/var", restricted, "mode=0755,size=80%")?;
             State::Memory
         }
     };

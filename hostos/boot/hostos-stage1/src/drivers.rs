@@ -115,7 +115,10 @@ fn without_driver() -> Vec<String> {
         // Of the devices on an MMC bus only the event has one.
         let event = fs::read_to_string(device.join("uevent")).ok()?;
         let value = |key: &str| event.lines().find_map(|line| line.strip_prefix(key));
-        value("MODALIAS=").filter(|_| value("DRIVER=").is_none()).map(str::to_owned)
+        if value("DRIVER=").is_some() {
+            return None;
+        }
+        value("MODALIAS=").map(str::to_owned)
     };
     let cpu = fs::read_to_string(CPU).ok().map(|alias| alias.trim().to_owned());
     devices.filter_map(|device| alias(device.path())).chain(cpu).collect()

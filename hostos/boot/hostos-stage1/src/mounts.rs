@@ -43,8 +43,8 @@ pub fn mount_at(
 
 /// The three filesystems that everything else needs: /dev, /proc and /sys.
 pub fn mount_basics() -> Result<(), MountError> {
-    let safe = MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC | MsFlags::MS_NODEV;
+    let restricted = MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC | MsFlags::MS_NODEV;
     mount_virtual("devtmpfs", "/dev", MsFlags::MS_NOSUID, "mode=0755")?;
-    mount_virtual("proc", "/proc", safe, "")?;
-    mount_virtual("sysfs", "/sys", safe, "")
+    mount_virtual("proc", "/proc", restricted, "")?;
+    mount_virtual("sysfs", "/sys", restricted, "")
 }

@@ -8,19 +8,21 @@ const SHORTEST: Duration = Duration::from_millis(100);
 
 /// A duration such as `5m`, or `never`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Delay(Option<Duration>);
+pub struct Delay {
+    duration: Option<Duration>,
+}
 
 impl Delay {
     /// `None` if the machine never sleeps.
     #[must_use]
     pub fn duration(self) -> Option<Duration> {
-        self.0
+        self.duration
     }
 }
 
 impl Default for Delay {
     fn default() -> Self {
-        Self(Some(Duration::from_secs(300)))
+        Self { duration: Some(Duration::from_secs(300)) }
     }
 }
 
@@ -30,10 +32,10 @@ impl FromStr for Delay {
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
         if text == "never" {
-            return Ok(Self(None));
+            return Ok(Self { duration: None });
         }
         match go_duration::parse(text) {
-            Ok(duration) if duration >= SHORTEST => Ok(Self(Some(duration))),
+            Ok(duration) if duration >= SHORTEST => Ok(Self { duration: Some(duration) }),
             _ => Err(format!(
                 "expected `never`, or a duration of at least {}, such as 90s, 10m or 2h",
                 go_duration::format(SHORTEST)
@@ -44,7 +46,7 @@ impl FromStr for Delay {
 
 impl fmt::Display for Delay {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0.map_or_else(|| "never".to_owned(), go_duration::format))
+        formatter.write_str(&self.duration.map_or_else(|| "never".to_owned(), go_duration::format))
     }
 }
 

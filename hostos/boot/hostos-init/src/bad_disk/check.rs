@@ -153,14 +153,16 @@ pub(super) fn is_marked(device: &Path) -> bool {
     const ERROR_COUNT: usize = 1024 + 0x194;
     const HAS_ERRORS: u8 = 2;
     #[repr(align(4096))]
-    struct Block([u8; 4096]);
+    struct Block {
+        bytes: [u8; 4096],
+    }
 
-    let mut block = Block([0; 4096]);
+    let mut block = Block { bytes: [0; 4096] };
     let disk = File::options().read(true).custom_flags(libc::O_DIRECT).open(device);
-    if disk.and_then(|disk| disk.read_exact_at(&mut block.0, 0)).is_err() {
+    if disk.and_then(|disk| disk.read_exact_at(&mut block.bytes, 0)).is_err() {
         return false;
     }
-    block.0[STATE] & HAS_ERRORS != 0 || block.0[ERROR_COUNT..][..4] != [0; 4]
+    block.bytes[STATE] & HAS_ERRORS != 0 || block.bytes[ERROR_COUNT..][..4] != [0; 4]
 }
 
 #[test]

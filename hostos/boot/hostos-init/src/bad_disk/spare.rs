@@ -51,7 +51,7 @@ impl Spare {
         let rules = Recorder::default();
         sshd::Config::read(&rules, sshd::PATH);
         sudoers::Policy::read(&rules);
-        for path in rules.0.take().iter().map(String::as_str).chain([JOURNAL]) {
+        for path in rules.paths.take().iter().map(String::as_str).chain([JOURNAL]) {
             new.add_resolved(Path::new(path), self)?;
         }
         new.add(Path::new("/var/run"), self)?;
@@ -120,9 +120,9 @@ impl Spare {
             return Err("there is no copy of /etc".into());
         }
         let staging = Path::new(STAGING);
-        let safe = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
+        let restricted = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
         fs::create_dir_all(staging)?;
-        mount_virtual("tmpfs", STAGING, safe, "mode=0755")?;
+        mount_virtual("tmpfs", STAGING, restricted, "mode=0755")?;
         self.write(staging)?;
         let mounts = fs::read("/proc/self/mounts")?;
         for path in other_disks(&String::from_utf8_lossy(&mounts)) {
@@ -134,7 +134,7 @@ impl Spare {
                 tracing::warn!(path = %path.display(), "a mount is hidden until the restart");
             }
         }
-        mount_at(None, staging, None, safe | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY, None)?;
+        mount_at(None, staging, None, restricted | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY, None)?;
         for path in ["/var", "/etc"].map(Path::new) {
             mount_at(Some(&below(staging, path)), path, None, MsFlags::MS_BIND | MsFlags::MS_REC, None)?;
         }
@@ -168,11 +168,13 @@ impl Spare {
 
 /// Notes the files that sshd and sudo read, since a restriction may be included from outside /etc.
 #[derive(Default)]
-struct Recorder(RefCell<Vec<String>>);
+struct Recorder {
+    paths: RefCell<Vec<String>>,
+}
 
 impl Files for Recorder {
     fn read(&self, path: &str) -> io::Result<String> {
-        self.0.borrow_mut().push(path.to_owned());
+        self.paths.borrow_mut().push(path.to_owned());
         Disk.read(path)
     }
 

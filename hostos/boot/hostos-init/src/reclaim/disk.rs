@@ -18,9 +18,10 @@ static WATCHER: Mutex<Option<(PathBuf, Watcher)>> = Mutex::new(None);
 
 /// Begins to watch the filesystem on `device`, if this is a machine of QEMU.
 pub(crate) fn watch(device: &Path) {
-    let Some(name) = device.file_name().filter(|_| Path::new(crate::config::FIRMWARE).exists()) else {
+    if !Path::new(crate::config::FIRMWARE).exists() {
         return;
-    };
+    }
+    let Some(name) = device.file_name() else { return };
     let counter = Path::new("/sys/fs/ext4").join(name).join("session_write_kbytes");
     *watcher() = Sample::read(&counter).map(|base| (counter, Watcher { base, pending: false }));
 }
