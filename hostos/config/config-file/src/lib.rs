@@ -24,14 +24,16 @@ pub fn parse(source: &[u8], path: &Path, files_dir: Option<&Path>) -> Result<Par
 #[must_use]
 pub fn files_of(path: &Path, files_dir: Option<&Path>) -> Box<dyn Files> {
     let is_stream = path == Path::new("-") || path == Path::new("/dev/stdin") || path.starts_with("/dev/fd");
-    let own = path.parent().filter(|_| !is_stream && path.is_file());
+    let own = if !is_stream && path.is_file() { path.parent() } else { None };
     match files_dir.or(own) {
-        Some(directory) => Box::new(Directory(Path::new(".").join(directory))),
+        Some(directory) => Box::new(Directory { root: Path::new(".").join(directory) }),
         None => Box::new(NoFiles),
     }
 }
 
-struct Directory(PathBuf);
+struct Directory {
+    root: PathBuf,
+}
 
 impl Directory {
     /// As in Butane, an absolute path starts at the directory too.
@@ -39,7 +41,7 @@ impl Directory {
         let within = |directory: &Path, error: io::Error| {
             io::Error::new(error.kind(), format!("{error}, in {}", directory.display()))
         };
-        let root = self.0.canonicalize().map_err(|error| within(&self.0, error))?;
+        let root = self.root.canonicalize().map_err(|error| within(&self.root, error))?;
         let resolved =
             root.join(path.trim_start_matches('/')).canonicalize().map_err(|error| within(&root, error))?;
         if resolved.starts_with(&root) {

@@ -152,17 +152,17 @@ impl Merge for Ignition {
 
 impl Merge for Storage {
     fn merged(&self, child: &Self) -> Self {
-        let elsewhere = |list: NodeList| move |path: &str| child.declares(path, list);
+        let in_other_list = |list: NodeList| move |path: &str| child.declares(path, list);
         Self {
             directories: keyed_without(
                 &self.directories,
                 &child.directories,
-                elsewhere(NodeList::Directories),
+                in_other_list(NodeList::Directories),
             ),
             disks: keyed(&self.disks, &child.disks),
-            files: keyed_without(&self.files, &child.files, elsewhere(NodeList::Files)),
+            files: keyed_without(&self.files, &child.files, in_other_list(NodeList::Files)),
             filesystems: keyed(&self.filesystems, &child.filesystems),
-            links: keyed_without(&self.links, &child.links, elsewhere(NodeList::Links)),
+            links: keyed_without(&self.links, &child.links, in_other_list(NodeList::Links)),
             luks: keyed(&self.luks, &child.luks),
             raid: keyed(&self.raid, &child.raid),
         }

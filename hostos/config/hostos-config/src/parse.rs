@@ -29,7 +29,7 @@ pub fn parse(source: &[u8], name: &str) -> Result<(Config, Vec<Diagnostic>), Rej
     let minor = version::minor_of(&tree).map_err(reject)?;
     let (mut config, mut diagnostics) = decode::decode::<Config>(&tree, minor).map_err(reject)?;
     let found = validate::check(&config, minor);
-    diagnostics.extend(found.into_iter().map(|diagnostic| place(diagnostic, &tree)));
+    diagnostics.extend(found.into_iter().map(|diagnostic| with_position(diagnostic, &tree)));
     let diagnostics: Vec<_> = diagnostics.into_iter().map(|diagnostic| diagnostic.in_file(name)).collect();
     if diagnostics.iter().any(Diagnostic::is_error) {
         return Err(Rejected::new(diagnostics));
@@ -44,7 +44,7 @@ pub fn parse(source: &[u8], name: &str) -> Result<(Config, Vec<Diagnostic>), Rej
 }
 
 /// Gives a diagnostic the place of its path, or of the nearest value above.
-fn place(diagnostic: Diagnostic, tree: &Spanned) -> Diagnostic {
+fn with_position(diagnostic: Diagnostic, tree: &Spanned) -> Diagnostic {
     let at = position(tree, &diagnostic.path);
     diagnostic.at(at)
 }

@@ -78,7 +78,7 @@ impl Input {
         let (bytes, name) = read(&self.file)?;
         let files = config_file::files_of(&self.file, self.files_dir.as_deref());
         let parsed = hostos_translate::parse(&bytes, &name, &*files).map_err(rejected)?;
-        parsed.warnings.iter().chain(&parsed.ineffective()).for_each(say);
+        parsed.warnings.iter().chain(&parsed.ineffective()).for_each(print_diagnostic);
         for refused in unsupported(&parsed.config) {
             let refused = parsed.locate(refused);
             let message = format!("valid, but machines of this release refuse it: {}", refused.message);
@@ -92,7 +92,7 @@ impl Input {
         let (bytes, name) = read(&self.file)?;
         let files = config_file::files_of(&self.file, self.files_dir.as_deref());
         let loaded = load_with(&bytes, &name, &*files).map_err(not_loaded)?;
-        loaded.warnings.iter().for_each(say);
+        loaded.warnings.iter().for_each(print_diagnostic);
         Ok((loaded, name))
     }
 }
@@ -184,7 +184,7 @@ fn read(file: &Path) -> Result<(Vec<u8>, String), Failed> {
 }
 
 fn rejected(rejected: Rejected) -> Failed {
-    rejected.diagnostics.iter().for_each(say);
+    rejected.diagnostics.iter().for_each(print_diagnostic);
     Failed
 }
 
@@ -195,7 +195,7 @@ fn not_loaded(error: LoadError) -> Failed {
     }
 }
 
-fn say(diagnostic: &Diagnostic) {
+fn print_diagnostic(diagnostic: &Diagnostic) {
     let kind = if diagnostic.is_error() { "error" } else { "warning" };
     eprintln!("{kind}: {diagnostic}");
     if !diagnostic.hint.is_empty() {

@@ -91,8 +91,10 @@ fn hand_over(opened_path: &OpenedPath, old: (u32, u32), new: (u32, u32)) -> io::
         }
     }
     let Some(access) = opened_path.access()? else { return Ok(()) };
-    let uid = if access.uid == old.0 { new.0 } else { access.uid };
-    let gid = if access.gid == old.1 { new.1 } else { access.gid };
+    let (old_uid, old_gid) = old;
+    let (new_uid, new_gid) = new;
+    let uid = if access.uid == old_uid { new_uid } else { access.uid };
+    let gid = if access.gid == old_gid { new_gid } else { access.gid };
     if (uid, gid) == (access.uid, access.gid) { Ok(()) } else { opened_path.own(uid, gid) }
 }
 

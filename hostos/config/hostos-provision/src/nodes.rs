@@ -144,20 +144,21 @@ impl Writer<'_> {
         let overwrite = file.overwrite == Some(true);
         let kind = opened_path.kind().map_err(&failed)?;
         let fresh = Access { uid: 0, gid: 0, mode: FILE_MODE };
-        let there = match kind {
+        let existing = match kind {
             Some(Kind::File) => Some(opened_path.read().map_err(&failed)?),
             None => None,
             Some(_) if overwrite => None,
             Some(kind) => return Err(NodeError::Exists { path: path.clone(), what: noun(kind) }),
         };
-        let same = match &there {
-            Some(there) => contents.base.is_some() && contents.is(there).map_err(&failed)?,
+        let same = match &existing {
+            Some(existing) => contents.base.is_some() && contents.is(existing).map_err(&failed)?,
             None => false,
         };
-        if there.is_some() && contents.base.is_some() && !overwrite && !same {
+        if existing.is_some() && contents.base.is_some() && !overwrite && !same {
             return Err(NodeError::Exists { path: path.clone(), what: "another file" });
         }
-        let old = if there.is_some() && !overwrite { current(&opened_path).map_err(&failed)? } else { fresh };
+        let old =
+            if existing.is_some() && !overwrite { current(&opened_path).map_err(&failed)? } else { fresh };
         let access = self.access(path, &file.user, &file.group, file.mode, old)?;
         if same {
             return opened_path.set_access(access).map_err(&failed);
@@ -165,7 +166,8 @@ impl Writer<'_> {
         if overwrite && matches!(kind, Some(Kind::Directory)) {
             opened_path.remove().map_err(&failed)?;
         }
-        let parts = parts(contents, there.filter(|_| !overwrite).as_deref());
+        let parts = parts(contents, if overwrite { None } else { existing.as_deref() });
+        drop(existing);
         opened_path
             .write(access, |file| {
                 parts.iter().try_for_each(|part| io::copy(&mut part.reader(), file).map(|_| ()))

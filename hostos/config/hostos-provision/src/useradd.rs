@@ -215,7 +215,7 @@ pub fn userdel(args: Vec<OsString>) -> ExitCode {
         call.target.change(|root, accounts| {
             let user = accounts.user(&name).ok_or((NO_SUCH_NAME, format!("user '{name}' does not exist")))?;
             let must_be_idle = !call.force && root.path() == Path::new("/");
-            if let Some(pid) = process_of(user.uid).filter(|_| must_be_idle) {
+            if must_be_idle && let Some(pid) = process_of(user.uid) {
                 return Err((IN_USE, format!("user {name} is currently used by process {pid}")));
             }
             let absent = PasswdUser { name, should_exist: Some(false), ..PasswdUser::default() };

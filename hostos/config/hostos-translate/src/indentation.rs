@@ -10,7 +10,9 @@ pub(crate) fn repair(text: &str, error: &Diagnostic) -> Option<String> {
         (usize::try_from(error.line).ok()?.checked_sub(1)?, usize::try_from(error.column).ok()?);
     let start: usize = text.split_inclusive('\n').take(line).map(str::len).sum();
     let (before, rest) = text.split_at(start);
-    match error.message.strip_prefix("invalid YAML: invalid indentation")? {
+    // The YAML parser's errors have no kind, so only their text identifies them.
+    let parser_text = error.message.strip_prefix(crate::yaml::SYNTAX_ERROR_PREFIX)?;
+    match parser_text.strip_prefix("invalid indentation")? {
         "" | " in flow construct" => Some(format!("{before}        {rest}")),
         " in quoted scalar" => {
             let (quote, _) = rest.char_indices().nth(column.checked_sub(1)?)?;

@@ -165,7 +165,10 @@ fn subnet(out: &mut Output, link: &mut Link, node: &Node) -> Result<()> {
 /// The address at `key`, with the `netmask` next to it as a prefix length.
 fn with_prefix(node: &Node, key: &str) -> Result<String> {
     let address = word(node.require(key)?)?;
-    let Some(mask) = node.get("netmask").filter(|_| !address.contains('/')) else {
+    if address.contains('/') {
+        return Ok(address.into());
+    }
+    let Some(mask) = node.get("netmask") else {
         return Ok(address.into());
     };
     let bits = mask.text()?.parse().ok().map(|mask| match mask {

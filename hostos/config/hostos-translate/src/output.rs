@@ -36,7 +36,7 @@ impl Output {
 
     pub(crate) fn set(&mut self, path: &str, value: impl Into<Value>, origin: &Place) {
         *self.slot(path) = value.into();
-        self.origins.0.insert(path.into(), origin.clone());
+        self.origins.by_path.insert(path.into(), origin.clone());
     }
 
     /// Sets a value unless it is set already.
@@ -53,7 +53,7 @@ impl Output {
         let path = format!("{list}.{}", items.len());
         items.push(value.into());
         *slot = items.into();
-        self.origins.0.insert(path.clone(), origin.clone());
+        self.origins.by_path.insert(path.clone(), origin.clone());
         path
     }
 
@@ -121,14 +121,16 @@ impl Output {
 
 /// Places in the original, by the paths of the translation.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Origins(BTreeMap<String, Place>);
+pub(crate) struct Origins {
+    by_path: BTreeMap<String, Place>,
+}
 
 impl Origins {
     /// Moves a diagnostic to the origin of its path, or of the nearest value above it.
     pub(crate) fn locate(&self, diagnostic: Diagnostic) -> Diagnostic {
         let mut path = diagnostic.path.as_str();
         let Place { line, column, path } = loop {
-            match (self.0.get(path), path.rsplit_once('.')) {
+            match (self.by_path.get(path), path.rsplit_once('.')) {
                 (Some(place), _) => break place.clone(),
                 (None, Some((parent, step))) if step.parse::<usize>().is_err() => path = parent,
                 // An item that a merged config added.

@@ -89,6 +89,9 @@ fn parse_strictly(text: &str) -> Result<Node> {
     Ok(root)
 }
 
+/// Precedes the YAML parser's own text in the message of a syntax error.
+pub(crate) const SYNTAX_ERROR_PREFIX: &str = "invalid YAML: ";
+
 struct Reader<'t> {
     parser: Parser<std::str::Chars<'t>>,
     /// Each with its expanded size.
@@ -100,7 +103,9 @@ impl Reader<'_> {
     fn next(&mut self) -> Result<(Event, Place)> {
         match self.parser.next_token() {
             Ok((event, marker)) => Ok((event, Place::of(&marker))),
-            Err(error) => Err(Place::of(error.marker()).error(format!("invalid YAML: {}", error.info()))),
+            Err(error) => {
+                Err(Place::of(error.marker()).error(format!("{SYNTAX_ERROR_PREFIX}{}", error.info())))
+            }
         }
     }
 
@@ -293,7 +298,10 @@ impl Node {
         let text = text.replace('_', "");
         let prefixes = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8)];
         let prefixed = prefixes.iter().find_map(|(prefix, radix)| Some((text.strip_prefix(prefix)?, *radix)));
-        let (digits, radix) = prefixed.filter(|_| text != "0").unwrap_or((&text, 10));
+        let (digits, radix) = match prefixed {
+            Some(prefixed) if text != "0" => prefixed,
+            _ => (text.as_str(), 10),
+        };
         i64::from_str_radix(digits, radix).map_err(|_| self.mismatch("an integer"))
     }
 

@@ -24,10 +24,10 @@ pub(super) fn is_harmless(word: &str) -> bool {
         (name, matches!(value, Value::Fixed(_)) || NOT_RESTRICTING.split(' ').any(|it| it == name))
     });
     let similar = known.chain(STRUCTURE.map(|name| (name, false))).filter_map(|(name, harmless)| {
-        let most = (name.len() / 4).min(3);
-        let is_near = name.len().abs_diff(lower.len()) <= most;
+        let max_edits = (name.len() / 4).min(3);
+        let is_near = name.len().abs_diff(lower.len()) <= max_edits;
         let edits = is_near.then(|| distance(lower.as_bytes(), name.to_lowercase().as_bytes()))?;
-        (edits <= most).then_some((edits, harmless))
+        (edits <= max_edits).then_some((edits, harmless))
     });
     if let Some((_, harmless)) = similar.min() {
         return harmless;

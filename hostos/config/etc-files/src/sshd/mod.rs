@@ -76,7 +76,7 @@ impl Config {
     #[must_use]
     pub fn global(&self) -> Settings {
         let applies = |directive: &&Directive| directive.criteria.as_ref().is_none_or(Vec::is_empty);
-        Settings(self.directives.iter().filter(applies).cloned().collect())
+        Settings { directives: self.directives.iter().filter(applies).cloned().collect() }
     }
 
     /// The settings for this client.
@@ -93,8 +93,8 @@ impl Config {
         let applies = |it: &&Directive| it.criteria.as_ref().is_some_and(|all| all.iter().all(holds));
         let matched: Vec<&Directive> = self.directives.iter().filter(applies).collect();
         let is_replaced = |directive: &Directive| matched.iter().any(|it| it.keyword == directive.keyword);
-        let global = self.global().0.into_iter().filter(|directive| !is_replaced(directive));
-        Settings(global.chain(matched.iter().copied().cloned()).collect())
+        let global = self.global().directives.into_iter().filter(|directive| !is_replaced(directive));
+        Settings { directives: global.chain(matched.iter().copied().cloned()).collect() }
     }
 
     /// Where to listen; `None` if the files leave that open.
@@ -128,18 +128,23 @@ impl Config {
 /// The directives that apply, by their keywords as the manual spells them. Values are valid, and choices such as `yes`
 /// are in lower case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settings(Vec<Directive>);
+pub struct Settings {
+    directives: Vec<Directive>,
+}
 
 impl Settings {
     /// The arguments of the first line with this keyword.
     #[must_use]
     pub fn first(&self, keyword: &str) -> Option<&[String]> {
-        self.0.iter().find(|directive| directive.keyword == keyword).map(|it| it.arguments.as_slice())
+        self.directives
+            .iter()
+            .find(|directive| directive.keyword == keyword)
+            .map(|it| it.arguments.as_slice())
     }
 
     /// The arguments of all lines with this keyword.
     pub fn all<'a>(&'a self, keyword: &'a str) -> impl Iterator<Item = &'a str> {
-        let lines = self.0.iter().filter(move |directive| directive.keyword == keyword);
+        let lines = self.directives.iter().filter(move |directive| directive.keyword == keyword);
         lines.flat_map(|directive| &directive.arguments).map(String::as_str)
     }
 

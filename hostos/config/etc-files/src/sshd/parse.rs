@@ -144,7 +144,7 @@ impl Parser<'_> {
         };
         let directive = Directive { keyword, arguments, criteria: criteria.clone() };
         if let Some((_, usual, _)) = keywords::ALGORITHMS.iter().find(|row| row.0 == keyword)
-            && Settings(vec![directive.clone()]).algorithms(keyword).is_empty()
+            && (Settings { directives: vec![directive.clone()] }).algorithms(keyword).is_empty()
         {
             return Err(format!(
                 "{keyword} leaves none of the server's algorithms, such as {}",

@@ -2,7 +2,7 @@
 
 use unit_file::UnitFile;
 
-use super::{exists, is_listed, missing, table, text};
+use super::{exists, is_listed, table, text, why_missing};
 use crate::diagnostic::Diagnostic;
 use crate::types::Config;
 
@@ -17,11 +17,11 @@ const EMPTY_DIRECTORIES: &str =
 const COMMANDS: [&str; 7] =
     ["ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost", "ExecReload", "ExecStop", "ExecStopPost"];
 
-pub(super) fn check(config: &Config) -> Vec<Diagnostic> {
+pub(super) fn check(config: &Config, is_whole: bool) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for (at, name, text) in unit_texts(config) {
         let Ok(unit) = UnitFile::parse(&text) else { continue };
-        let mut reasons = [programs(config, &unit), requirements(config, &unit)].concat();
+        let mut reasons = [programs(config, &unit), requirements(config, &unit, is_whole)].concat();
         reasons.extend(unit.last("Mount", "What").and_then(|device| foreign_partition(config, device)));
         reasons.sort();
         reasons.dedup();
@@ -88,7 +88,9 @@ fn absence(config: &Config, program: &str) -> Option<&'static str> {
         table::MISSING_PROGRAMS.iter().find(|(names, _)| is_listed(names, name)).map(|(_, reason)| *reason);
     if !program.contains('/') {
         // Any other name may be installed into the PATH by then.
-        return known.filter(|_| !config.to_json().contains(&format!("bin/{name}")));
+        let reason = known?;
+        let is_installed = config.to_json().contains(&format!("bin/{name}"));
+        return if is_installed { None } else { Some(reason) };
     }
     let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
     let is_absent = is_listed(DIRECTORIES, directory) && !PROGRAMS.split_whitespace().any(|it| it == name)
@@ -97,11 +99,15 @@ fn absence(config: &Config, program: &str) -> Option<&'static str> {
         .then_some(known.unwrap_or("the image has no such program; put a static build into /opt/bin"))
 }
 
-fn requirements(config: &Config, unit: &UnitFile) -> Vec<String> {
+fn requirements(config: &Config, unit: &UnitFile, is_whole: bool) -> Vec<String> {
     let required = ["Requires", "Requisite", "BindsTo"].into_iter().flat_map(|key| unit.names("Unit", key));
     // Mount and swap units appear with what is mounted.
     let absent = required.filter(|name| !is_listed("*%* *.mount *.swap", name) && !exists(config, name));
-    absent.map(|name| format!("requires {name}, so `systemctl start` fails: {}", missing(&name))).collect()
+    let reasons = absent.filter_map(|name| {
+        let reason = why_missing(&name, is_whole)?;
+        Some(format!("requires {name}, so `systemctl start` fails: {reason}"))
+    });
+    reasons.collect()
 }
 
 fn foreign_partition(config: &Config, device: &str) -> Option<String> {

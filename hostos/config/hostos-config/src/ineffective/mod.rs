@@ -15,9 +15,6 @@ use crate::types::{Config, File, Resource, Unit};
 /// Of configs within configs. The machine examines deeper ones.
 const MAX_DEPTH: usize = 2;
 
-const UNKNOWN_UNIT: &str = "neither the machine nor the config has a unit";
-const NOT_ENABLED: &str = "these rules protect nothing until the config enables";
-
 /// [`ineffective_entries`], and the lines without effect in those of `sshd_config`, `sudoers` and `tmpfiles.d` that
 /// the config holds inline, also in the configs that it merges. It also names the programs, units and
 /// partitions that the config needs and no machine has. `name` is what the warnings call the config.
@@ -39,18 +36,8 @@ pub fn ineffective(config: &Config, name: &str) -> Vec<Diagnostic> {
         let message = format!("{} has no effect: {}", file.path, unsupported_netdev(file)?);
         Some(Diagnostic::warning(format!("$.storage.files.{index}"), message).in_file(name))
     });
-    // A config that has to be fetched may bring any unit.
-    let is_certain = |warning: &Diagnostic| {
-        is_whole || ![UNKNOWN_UNIT, NOT_ENABLED].iter().any(|it| warning.message.contains(it))
-    };
-    let missing = missing::check(config).into_iter().map(|warning| warning.in_file(name));
-    ineffective_entries(config, name)
-        .into_iter()
-        .chain(missing)
-        .filter(is_certain)
-        .chain(lines)
-        .chain(netdevs)
-        .collect()
+    let missing = missing::check(config, is_whole).into_iter().map(|warning| warning.in_file(name));
+    entry_warnings(config, name, is_whole).into_iter().chain(missing).chain(lines).chain(netdevs).collect()
 }
 
 fn unsupported_netdev(file: &File) -> Option<String> {
@@ -77,10 +64,8 @@ pub(crate) fn is_enabled(config: &Config, unit: &str) -> bool {
 
 fn with_children(config: &Config, is_whole: &mut bool, depth: usize) -> Config {
     let mut child = |resource: &Resource| {
-        let parsed = resource
-            .inline_bytes()
-            .filter(|_| depth < MAX_DEPTH)
-            .and_then(|bytes| crate::parse(&bytes, "").ok());
+        let bytes = if depth < MAX_DEPTH { resource.inline_bytes() } else { None };
+        let parsed = bytes.and_then(|bytes| crate::parse(&bytes, "").ok());
         *is_whole &= parsed.is_some();
         parsed.map_or_else(Config::default, |(child, _)| with_children(&child, is_whole, depth + 1))
     };
@@ -94,6 +79,12 @@ fn with_children(config: &Config, is_whole: &mut bool, depth: usize) -> Config {
 /// A warning for each file, unit and password that has no effect as a whole.
 #[must_use]
 pub fn ineffective_entries(config: &Config, name: &str) -> Vec<Diagnostic> {
+    entry_warnings(config, name, true)
+}
+
+/// Implements [`ineffective_entries`]. `is_whole` is false if a part of the config has yet to be fetched. That part may
+/// add or enable any unit, so unknown units and firewall rules that are not enabled get no warning.
+fn entry_warnings(config: &Config, name: &str, is_whole: bool) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     let mut warn = |at: String, what: &str, reason: &str| {
         found.push(Diagnostic::warning(at, format!("{what} has no effect: {reason}")).in_file(name));
@@ -104,14 +95,17 @@ pub fn ineffective_entries(config: &Config, name: &str) -> Vec<Diagnostic> {
     let links =
         storage.links.iter().enumerate().filter(|(_, link)| link.target.as_deref() != Some("/dev/null"));
     for (list, index, path) in files.chain(links.map(|(index, link)| ("links", index, &link.path))) {
-        if let Some(reason) = reason_for_path(config, path) {
+        if let Some(reason) = reason_for_path(config, path, is_whole) {
             warn(format!("$.storage.{list}.{index}"), path, &reason);
         }
     }
     for (index, unit) in config.systemd.units.iter().enumerate() {
-        if let Some(what) = use_of(unit).filter(|_| !exists(config, &unit.name)) {
+        if let Some(what) = use_of(unit)
+            && !exists(config, &unit.name)
+            && let Some(reason) = why_missing(&unit.name, is_whole)
+        {
             let what = format!("{what} `{}`", unit.name);
-            warn(format!("$.systemd.units.{index}"), &what, &missing(&unit.name));
+            warn(format!("$.systemd.units.{index}"), &what, &reason);
         }
     }
     let users = config.passwd.users.iter().map(|user| (&user.name, &user.password_hash));
@@ -143,11 +137,11 @@ fn is_supported(hash: &str) -> bool {
         && hash.chars().all(|c| c.is_ascii_alphanumeric() || "$./+=,-".contains(c))
 }
 
-fn reason_for_path(config: &Config, path: &str) -> Option<String> {
+fn reason_for_path(config: &Config, path: &str, is_whole: bool) -> Option<String> {
     let listed = table::PATHS.iter().find(|(patterns, _)| is_listed(patterns, path));
     let reason = match firewall_unit(path) {
-        Some(unit) if is_enabled(config, unit) => return None,
-        Some(unit) => Some(format!("{NOT_ENABLED} {unit}")),
+        Some(unit) if !is_whole || is_enabled(config, unit) => return None,
+        Some(unit) => Some(format!("these rules protect nothing until the config enables {unit}")),
         None => listed.map(|(_, reason)| (*reason).to_owned()),
     };
     if let Some(reason) = reason {
@@ -168,7 +162,7 @@ fn reason_for_path(config: &Config, path: &str) -> Option<String> {
         }
         _ => return None,
     };
-    (!exists(config, unit)).then(|| missing(unit))
+    if exists(config, unit) { None } else { why_missing(unit, is_whole) }
 }
 
 fn is_listed(patterns: &str, text: &str) -> bool {
@@ -184,13 +178,21 @@ fn use_of(unit: &Unit) -> Option<&'static str> {
     }
 }
 
-fn missing(unit: &str) -> String {
+/// Explains why a unit is missing. Returns `None` if a part of the config that has yet to be fetched may add the unit.
+fn why_missing(unit: &str, is_whole: bool) -> Option<String> {
     let known = table::MISSING_UNITS.iter().find(|(patterns, _)| is_listed(patterns, unit));
-    known.map_or(format!("{UNKNOWN_UNIT} {unit}"), |(_, it)| (*it).to_owned())
+    match known {
+        Some((_, reason)) => Some((*reason).to_owned()),
+        None if is_whole => Some(format!("neither the machine nor the config has a unit {unit}")),
+        None => None,
+    }
 }
 
 fn exists(config: &Config, unit: &str) -> bool {
-    let template = unit.split_once('@').zip(unit.rsplit_once('.')).map(|(a, b)| format!("{}@.{}", a.0, b.1));
+    let template = unit
+        .split_once('@')
+        .zip(unit.rsplit_once('.'))
+        .map(|((prefix, _), (_, suffix))| format!("{prefix}@.{suffix}"));
     let paths = config.storage.files.iter().map(|file| &file.path);
     let paths = paths.chain(config.storage.links.iter().map(|link| &link.path));
     let written = paths.filter_map(|path| Some(path.split_once("/systemd/system/")?.1));

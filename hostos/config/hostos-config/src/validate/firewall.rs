@@ -9,9 +9,10 @@ pub(super) fn check(findings: &mut Findings, config: &Config) {
         let Some(unit) = firewall_unit(&file.path).filter(|unit| is_enabled(config, unit)) else { continue };
         // The config may load the file in its own way, and parts of the file may come from elsewhere.
         let is_replaced = config.systemd.units.iter().any(|it| it.name == unit && it.contents.is_some());
-        let Some(text) = text(file).filter(|_| !is_replaced && file.contents.source.is_some()) else {
+        if is_replaced || file.contents.source.is_none() {
             continue;
-        };
+        }
+        let Some(text) = text(file) else { continue };
         if let Err(error) = iptables_rules::parse(&text, unit.starts_with("ip6"), &|name| name.to_owned()) {
             let hint = "docs/guides/host-network.md lists the supported matches and targets";
             findings.error_with(format!("$.storage.files.{index}"), format!("{}:{error}", file.path), hint);

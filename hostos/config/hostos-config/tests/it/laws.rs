@@ -31,10 +31,10 @@ fn resource() -> impl Strategy<Value = Resource> {
 /// A list whose keys differ, as in a valid config.
 fn unique<T: std::fmt::Debug + Clone>(
     item: impl Strategy<Value = T>,
-    most: usize,
+    max_items: usize,
     key: fn(&T) -> String,
 ) -> impl Strategy<Value = Vec<T>> {
-    vec(item, 0..=most).prop_map(move |items| {
+    vec(item, 0..=max_items).prop_map(move |items| {
         let mut seen = std::collections::BTreeSet::new();
         items.into_iter().filter(|item| seen.insert(key(item))).collect()
     })

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use hostos_config::PasswdGroup;
 
+use super::table::column;
 use super::{AccountError, Accounts, check_field, check_id, check_name, next_id};
 
 impl Accounts {
@@ -20,10 +21,10 @@ impl Accounts {
         }
         if self.group_id(name).is_some() {
             if let Some(gid) = gid {
-                self.group.set(name, 2, gid.to_string());
+                self.group.set(name, column::GID, gid.to_string());
             }
             if let Some(hash) = &wanted.password_hash {
-                self.gshadow.set(name, 1, locked_if_empty(hash));
+                self.gshadow.set(name, column::PASSWORD, locked_if_empty(hash));
             }
             return Ok(());
         }
@@ -38,9 +39,9 @@ impl Accounts {
 
     /// Follows a group to its new number, for the users whose primary group it is.
     pub(crate) fn move_members(&mut self, old: u32, new: u32) {
-        let members = self.passwd.lines().filter(|line| line.number(3) == Some(old));
+        let members = self.passwd.lines().filter(|line| line.number(column::PRIMARY_GID) == Some(old));
         for name in members.map(|line| line.name().to_owned()).collect::<Vec<_>>() {
-            self.passwd.set(&name, 3, new.to_string());
+            self.passwd.set(&name, column::PRIMARY_GID, new.to_string());
         }
     }
 
@@ -52,7 +53,7 @@ impl Accounts {
 
     fn remove_group(&mut self, name: &str) -> Result<(), AccountError> {
         let Some(gid) = self.group_id(name) else { return Ok(()) };
-        if let Some(user) = self.passwd.lines().find(|line| line.number(3) == Some(gid)) {
+        if let Some(user) = self.passwd.lines().find(|line| line.number(column::PRIMARY_GID) == Some(gid)) {
             return Err(AccountError::GroupInUse { group: name.into(), user: user.name().into() });
         }
         self.group.remove(name);
@@ -61,7 +62,7 @@ impl Accounts {
     }
 
     fn refuse_taken_gid(&self, name: &str, gid: u32) -> Result<(), AccountError> {
-        match self.group.lines().find(|line| line.number(2) == Some(gid) && line.name() != name) {
+        match self.group.lines().find(|line| line.number(column::GID) == Some(gid) && line.name() != name) {
             Some(other) => {
                 Err(AccountError::IdTaken { name: name.into(), id: gid, other: other.name().into() })
             }
@@ -75,7 +76,7 @@ impl Accounts {
     }
 
     pub(super) fn gids(&self) -> BTreeSet<u32> {
-        self.group.lines().filter_map(|line| line.number(2)).collect()
+        self.group.lines().filter_map(|line| line.number(column::GID)).collect()
     }
 
     /// The number of a group given by name or number.

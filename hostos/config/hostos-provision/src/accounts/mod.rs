@@ -11,7 +11,7 @@ mod users;
 use std::io;
 
 pub(crate) use defaults::Defaults;
-use table::Table;
+use table::{Table, column};
 pub(crate) use users::NewHome;
 
 use crate::root::{Access, Root};
@@ -140,15 +140,15 @@ impl Accounts {
         let line = self.passwd.line(name)?;
         Some(User {
             name: name.into(),
-            uid: line.number(2)?,
-            gid: line.number(3)?,
-            home: line.field(5).into(),
+            uid: line.number(column::UID)?,
+            gid: line.number(column::PRIMARY_GID)?,
+            home: line.field(column::HOME).into(),
         })
     }
 
     /// The number of the group of that name.
     pub(crate) fn group_id(&self, name: &str) -> Option<u32> {
-        self.group.line(name)?.number(2)
+        self.group.line(name)?.number(column::GID)
     }
 }
 
@@ -189,7 +189,8 @@ fn next_id(
     }
     let highest = taken.range(range.clone()).next_back().copied();
     match highest {
-        None => Some(*range.start()).filter(|_| !range.is_empty()),
+        None if range.is_empty() => None,
+        None => Some(*range.start()),
         Some(highest) if highest < *range.end() => Some(highest + 1),
         Some(_) => range.clone().find(|id| !taken.contains(id)),
     }

@@ -1,5 +1,27 @@
 //! One of the four account files: lines of fields between colons. Lines that are none are kept as they are.
 
+/// The positions of the fields in a line. The name is always at position 0.
+pub(super) mod column {
+    /// The user's id in `passwd`.
+    pub(crate) const UID: usize = 2;
+    /// The id of the user's primary group in `passwd`.
+    pub(crate) const PRIMARY_GID: usize = 3;
+    /// The user's full name in `passwd`.
+    pub(crate) const GECOS: usize = 4;
+    /// The home directory in `passwd`.
+    pub(crate) const HOME: usize = 5;
+    /// The login shell in `passwd`.
+    pub(crate) const SHELL: usize = 6;
+    /// The password hash in `shadow` and `gshadow`.
+    pub(crate) const PASSWORD: usize = 1;
+    /// The day of the last password change in `shadow`.
+    pub(crate) const LAST_CHANGE: usize = 2;
+    /// The group's id in `group`.
+    pub(crate) const GID: usize = 2;
+    /// The list of members in `group` and `gshadow`.
+    pub(crate) const MEMBERS: usize = 3;
+}
+
 /// The lines of a file, in their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Table {

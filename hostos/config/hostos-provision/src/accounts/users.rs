@@ -2,6 +2,7 @@
 
 use hostos_config::PasswdUser;
 
+use super::table::column;
 use super::{AccountError, Accounts, check_field, check_id, check_name, next_id};
 
 /// A home directory that a new or changed user needs.
@@ -104,8 +105,8 @@ impl Accounts {
     fn is_unused_group(&self, name: &str, gid: u32) -> bool {
         const DAEMONS: [&str; 2] = ["etcd", "fleet"];
         DAEMONS.contains(&name)
-            && self.group.line(name).is_some_and(|line| line.field(3).is_empty())
-            && !self.passwd.lines().any(|line| line.number(3) == Some(gid))
+            && self.group.line(name).is_some_and(|line| line.field(column::MEMBERS).is_empty())
+            && !self.passwd.lines().any(|line| line.number(column::PRIMARY_GID) == Some(gid))
     }
 
     fn make_own_group(&mut self, name: &str, uid: u32, system: bool) -> Result<u32, AccountError> {
@@ -116,7 +117,7 @@ impl Accounts {
 
     fn free_wanted_uid(&self, name: &str, uid: i64) -> Result<u32, AccountError> {
         let uid = check_id(name, uid)?;
-        match self.passwd.lines().find(|line| line.number(2) == Some(uid) && line.name() != name) {
+        match self.passwd.lines().find(|line| line.number(column::UID) == Some(uid) && line.name() != name) {
             Some(other) => {
                 Err(AccountError::IdTaken { name: name.into(), id: uid, other: other.name().into() })
             }
@@ -127,7 +128,7 @@ impl Accounts {
     /// A free number; for a user with a group of its own name, one that is free there too.
     fn free_uid(&self, name: &str, system: bool) -> Result<u32, AccountError> {
         let range = if system { &self.defaults.system_uids } else { &self.defaults.uids };
-        let taken = self.passwd.lines().filter_map(|line| line.number(2)).collect();
+        let taken = self.passwd.lines().filter_map(|line| line.number(column::UID)).collect();
         next_id(range, system, &taken).ok_or_else(|| AccountError::NoIdLeft(name.into()))
     }
 
@@ -136,25 +137,25 @@ impl Accounts {
         let before = self.user(name);
         if let Some(uid) = wanted.uid {
             let uid = self.free_wanted_uid(name, uid)?;
-            self.passwd.set(name, 2, uid.to_string());
+            self.passwd.set(name, column::UID, uid.to_string());
         }
         if let Some(group) = &wanted.primary_group {
             let gid = self.known_group(name, group)?;
-            self.passwd.set(name, 3, gid.to_string());
+            self.passwd.set(name, column::PRIMARY_GID, gid.to_string());
         }
         if let Some(gecos) = &wanted.gecos {
-            self.passwd.set(name, 4, gecos.clone());
+            self.passwd.set(name, column::GECOS, gecos.clone());
         }
         if let Some(shell) = &wanted.shell {
-            self.passwd.set(name, 6, shell.clone());
+            self.passwd.set(name, column::SHELL, shell.clone());
         }
         if wanted.password_hash.is_some() {
             let hash = password(wanted.password_hash.as_deref());
             match self.shadow.line(name) {
-                Some(line) if line.field(1) == hash => {}
+                Some(line) if line.field(column::PASSWORD) == hash => {}
                 Some(_) => {
-                    self.shadow.set(name, 1, hash);
-                    self.shadow.set(name, 2, self.today.to_string());
+                    self.shadow.set(name, column::PASSWORD, hash);
+                    self.shadow.set(name, column::LAST_CHANGE, self.today.to_string());
                 }
                 None => self.add_shadow(wanted, wanted.system.unwrap_or_default()),
             }
@@ -169,7 +170,7 @@ impl Accounts {
                 homes.push(NewHome::Own { user: name.clone(), old: (before.uid, before.gid) });
             }
             if let Some(home) = wanted.home_dir.as_ref().filter(|home| **home != before.home) {
-                self.passwd.set(name, 5, home.clone());
+                self.passwd.set(name, column::HOME, home.clone());
                 homes.push(NewHome::Move { from: before.home.clone(), user: name.clone() });
             }
         }
@@ -179,25 +180,25 @@ impl Accounts {
     }
 
     pub(crate) fn password_hash(&self, name: &str) -> &str {
-        self.shadow.line(name).map_or("*", |line| line.field(1))
+        self.shadow.line(name).map_or("*", |line| line.field(column::PASSWORD))
     }
 
     pub(crate) fn leave_groups(&mut self, name: &str) {
-        self.group.remove_from_lists(3, name);
-        self.gshadow.remove_from_lists(3, name);
+        self.group.remove_from_lists(column::MEMBERS, name);
+        self.gshadow.remove_from_lists(column::MEMBERS, name);
     }
 
     pub(crate) fn join_groups(&mut self, name: &str, groups: &[String]) {
         let names: Vec<String> = groups.iter().filter_map(|group| self.group_name(group)).collect();
         for group in names {
-            self.group.add_to_list(&group, 3, name);
-            self.gshadow.add_to_list(&group, 3, name);
+            self.group.add_to_list(&group, column::MEMBERS, name);
+            self.gshadow.add_to_list(&group, column::MEMBERS, name);
         }
     }
 
     pub(crate) fn group_name(&self, group: &str) -> Option<String> {
         let named = self.group.line(group);
-        let numbered = || self.group.lines().find(|line| line.field(2) == group);
+        let numbered = || self.group.lines().find(|line| line.field(column::GID) == group);
         named.or_else(numbered).map(|line| line.name().to_owned())
     }
 
@@ -207,16 +208,15 @@ impl Accounts {
         self.passwd.remove(name);
         self.shadow.remove(name);
         self.leave_groups(name);
-        let used = self.passwd.lines().any(|line| line.number(3) == Some(user.gid));
-        let own = self
-            .group
-            .line(name)
-            .is_some_and(|line| line.number(2) == Some(user.gid) && line.field(3).is_empty());
+        let used = self.passwd.lines().any(|line| line.number(column::PRIMARY_GID) == Some(user.gid));
+        let own = self.group.line(name).is_some_and(|line| {
+            line.number(column::GID) == Some(user.gid) && line.field(column::MEMBERS).is_empty()
+        });
         if own && !used {
             self.group.remove(name);
             self.gshadow.remove(name);
         }
-        let shared = self.passwd.lines().any(|line| line.field(5) == user.home);
+        let shared = self.passwd.lines().any(|line| line.field(column::HOME) == user.home);
         (!shared).then_some(NewHome::Remove { home: user.home, uid: user.uid })
     }
 }

@@ -11,24 +11,26 @@ const IN_MEMORY: usize = 256 * 1024;
 
 /// Verified bytes.
 #[derive(Clone, Debug)]
-pub(crate) struct Content(Kept);
+pub(crate) struct Content {
+    storage: Storage,
+}
 
 #[derive(Clone, Debug)]
-enum Kept {
+enum Storage {
     Memory(Arc<Vec<u8>>),
     File(Arc<File>, u64),
 }
 
 impl From<Vec<u8>> for Content {
     fn from(bytes: Vec<u8>) -> Self {
-        Self(Kept::Memory(Arc::new(bytes)))
+        Self { storage: Storage::Memory(Arc::new(bytes)) }
     }
 }
 
 impl Content {
     /// Reads it from its begin.
     pub(crate) fn reader(&self) -> Reader<'_> {
-        Reader { content: &self.0, at: 0 }
+        Reader { content: &self.storage, at: 0 }
     }
 
     /// All of it in memory.
@@ -41,20 +43,20 @@ impl Content {
 
 /// Reads content from its begin.
 pub(crate) struct Reader<'c> {
-    content: &'c Kept,
+    content: &'c Storage,
     at: u64,
 }
 
 impl Read for Reader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = match self.content {
-            Kept::Memory(bytes) => {
+            Storage::Memory(bytes) => {
                 let rest = bytes.get(usize::try_from(self.at).unwrap_or(usize::MAX)..).unwrap_or_default();
                 let length = rest.len().min(buffer.len());
                 buffer[..length].copy_from_slice(&rest[..length]);
                 length
             }
-            Kept::File(file, length) => {
+            Storage::File(file, length) => {
                 let room = buffer.len().min(usize::try_from(length - self.at).unwrap_or(usize::MAX));
                 file.read_at(&mut buffer[..room], self.at)?
             }
@@ -79,7 +81,7 @@ impl Spool {
 
     pub(super) fn finish(self) -> Content {
         match self.file {
-            Some((file, length)) => Content(Kept::File(Arc::new(file), length)),
+            Some((file, length)) => Content { storage: Storage::File(Arc::new(file), length) },
             None => Content::from(self.memory),
         }
     }
@@ -120,7 +122,7 @@ mod tests {
             spool.write_all(part).expect("it takes it");
         }
         let content = spool.finish();
-        assert!(matches!(content.0, Kept::File(..)));
+        assert!(matches!(content.storage, Storage::File(..)));
         assert_eq!(content.bytes().expect("it reads"), bytes);
         assert_eq!(content.bytes().expect("it reads again"), bytes);
     }

@@ -171,7 +171,7 @@ impl Request<'_> {
             (Some(proxy), "https") => self.tunnel(proxy, address, deadline)?,
             (Some(proxy), _) => self.connect(proxy, proxy, deadline)?,
         };
-        let through = proxy.as_ref().filter(|_| address.scheme == "http");
+        let through = if address.scheme == "http" { proxy.as_ref() } else { None };
         let mut response = get_request(address, through, headers)
             .send(stream, &[])
             .map_err(|source| failed(address, source))?;

@@ -55,7 +55,7 @@ impl io::Seek for Buffered {
 fn volume_id(marks: &Marks<'_>) -> Result<u32, FilesystemError> {
     let Some(uuid) = marks.uuid.filter(|uuid| !uuid.is_empty()) else { return Ok(rand::random()) };
     let digits = uuid.replace('-', "");
-    let id = u32::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 8);
+    let id = if digits.len() == 8 { u32::from_str_radix(&digits, 16).ok() } else { None };
     id.ok_or_else(|| FilesystemError::BadUuid { uuid: uuid.into(), format: "vfat" })
 }
 

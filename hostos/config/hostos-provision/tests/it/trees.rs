@@ -66,7 +66,8 @@ fn a_second_run_changes_nothing() {
 
 #[test]
 fn the_reference_leaves_what_is_written_down() {
-    let reference = reference().filter(|_| geteuid().is_root() && Path::new("/usr/bin/busybox").exists());
+    let can_run = geteuid().is_root() && Path::new("/usr/bin/busybox").exists();
+    let reference = if can_run { reference() } else { None };
     let Some(reference) = reference else {
         must_run::skip("needs root, and `apt-get install ignition busybox-static`");
         return;

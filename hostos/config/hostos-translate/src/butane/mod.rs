@@ -22,7 +22,9 @@ pub(crate) fn translate(root: &Node, includes: &Includes<'_>) -> Result<Output> 
     for (filesystem, origin) in std::mem::take(&mut translator.mounts) {
         mount_units::add(&mut translator.out, &filesystem, &origin)?;
     }
-    if let Some(trees) = root.get("storage").and_then(|storage| storage.get("trees")).filter(|_| minor >= 1) {
+    if minor >= 1
+        && let Some(trees) = root.get("storage").and_then(|storage| storage.get("trees"))
+    {
         trees.items()?.try_for_each(|tree| translator.tree(tree))?;
     }
     Ok(translator.out)
@@ -35,14 +37,15 @@ fn version(root: &Node) -> Result<(&str, u32)> {
     let required = |key| root.require(key).map_err(|error| hint(error, header));
     let (variant_node, version_node) = (required("variant")?, required("version")?);
     let (variant, version) = (variant_node.text()?, version_node.text()?);
-    let known: Vec<_> = VERSIONS.iter().filter(|known| known.0 == variant).collect();
-    let (Some(oldest), Some(newest)) = (known.first(), known.last()) else {
+    let known: Vec<_> = VERSIONS.iter().filter(|(name, ..)| *name == variant).collect();
+    let (Some((_, oldest, _)), Some((_, newest, _))) = (known.first(), known.last()) else {
         let error = variant_node.at.error(format!("the variant `{variant}` is not supported"));
         return Err(hint(error, "use `fcos` or `flatcar`"));
     };
-    known.iter().find(|known| known.1 == version).map(|known| (variant, known.2)).ok_or_else(|| {
+    let found = known.iter().find(|(_, number, _)| *number == version);
+    found.map(|(_, _, minor)| (variant, *minor)).ok_or_else(|| {
         let error = version_node.at.error(format!("version {version} of `{variant}` is not supported"));
-        hint(error, format!("use a stable version from {} to {}", oldest.1, newest.1))
+        hint(error, format!("use a stable version from {oldest} to {newest}"))
     })
 }
 
@@ -150,7 +153,7 @@ impl Translator<'_> {
                 "write it like 0644",
             ));
         }
-        let as_octal = i64::from_str_radix(text, 8).ok().filter(|_| !text.starts_with('0'));
+        let as_octal = if text.starts_with('0') { None } else { i64::from_str_radix(text, 8).ok() };
         if as_octal.is_some_and(|octal| is_usual_mode(octal & 0o777)) && !is_usual_mode(mode) {
             let warning = node.at.warning(format!("the mode {text} is decimal, and means 0{mode:o}"));
             self.out.warnings.push(hint(warning, format!("write 0{text}")));
@@ -159,8 +162,8 @@ impl Translator<'_> {
     }
 
     fn too_new(&mut self, key: &str, node: &Node, since: u32) {
-        let first = VERSIONS.iter().find(|known| known.0 == self.variant && known.2 >= since);
-        let advice = first.map(|first| format!("set `version: {}` or later", first.1));
+        let first = VERSIONS.iter().find(|(variant, _, minor)| *variant == self.variant && *minor >= since);
+        let advice = first.map(|(_, version, _)| format!("set `version: {version}` or later"));
         let warning = node.at.warning(format!("`{key}` has no effect in this version of `{}`", self.variant));
         self.out.warnings.push(hint(warning, advice.unwrap_or_default()));
     }

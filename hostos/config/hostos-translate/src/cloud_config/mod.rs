@@ -82,7 +82,8 @@ fn host_name(out: &mut Output, root: &Node) -> Result<()> {
     let fqdn = root.get("fqdn");
     let prefer_fqdn = flag(root, "prefer_fqdn_over_hostname")?;
     let hosts = root.get("manage_etc_hosts").filter(|node| node.boolean().ok() != Some(false));
-    let Some(node) = fqdn.filter(|_| prefer_fqdn).or(root.get("hostname")).or(fqdn) else {
+    let preferred = if prefer_fqdn { fqdn } else { None };
+    let Some(node) = preferred.or(root.get("hostname")).or(fqdn) else {
         out.warnings
             .extend(hosts.map(|it| it.at.warning("`manage_etc_hosts` has no effect without `hostname`")));
         return Ok(());

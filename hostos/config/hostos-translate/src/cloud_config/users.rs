@@ -53,7 +53,9 @@ pub(super) fn add(out: &mut Output, root: &Node) -> Result<()> {
     if let Some(keys) = root.get("ssh_authorized_keys") {
         authorize(out, default_user, keys)?;
     }
-    if let Some(origin) = root.get("users").or(root.get("user")).filter(|_| !sudoers.is_empty()) {
+    if let Some(origin) = root.get("users").or(root.get("user"))
+        && !sudoers.is_empty()
+    {
         out.add_file("/etc/sudoers.d/90-cloud-config-users", 0o440, sudoers.as_bytes(), &origin.at);
     }
     adopt_own_groups(out, &root.at);
