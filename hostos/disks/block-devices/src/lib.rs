@@ -26,7 +26,7 @@ pub fn find(name: &str) -> Option<PathBuf> {
     let found = block_devices().into_iter().find(|device| answers_to(device, by, &wanted));
     // A link that another program created. One for a label or a UUID may be out of date.
     let is_content = matches!(by, "label" | "uuid" | "partlabel" | "partuuid");
-    found.or_else(|| fs::canonicalize(name).ok().filter(|_| !is_content))
+    if is_content { found } else { found.or_else(|| fs::canonicalize(name).ok()) }
 }
 
 /// Whether a name stands for a device that has to be looked for, and not for a file or a remote directory.

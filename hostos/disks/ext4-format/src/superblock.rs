@@ -30,7 +30,7 @@ pub(crate) fn write_all<D: Device>(
 }
 
 fn superblock(geometry: &Geometry, options: &Options, group: u64) -> [u8; 1024] {
-    let mut sb = Fields([0; 1024]);
+    let mut sb = Fields { buffer: [0; 1024] };
     let inodes = geometry.inodes_per_group * geometry.groups;
     sb.u32(0x00, inodes as u32);
     sb.u32(0x04, geometry.blocks as u32);
@@ -70,20 +70,22 @@ fn superblock(geometry: &Geometry, options: &Options, group: u64) -> [u8; 1024] 
     sb.u16(0x15E, 32);
     sb.u32(0x160, 1);
     sb.u8(0x175, 1);
-    let sum = crc32c::update(!0, &sb.0[..0x3FC]);
+    let sum = crc32c::update(!0, &sb.buffer[..0x3FC]);
     sb.u32(0x3FC, sum);
-    sb.0
+    sb.buffer
 }
 
-struct Fields([u8; 1024]);
+struct Fields {
+    buffer: [u8; 1024],
+}
 
 impl Fields {
     fn bytes(&mut self, at: usize, value: &[u8]) {
-        self.0[at..at + value.len()].copy_from_slice(value);
+        self.buffer[at..at + value.len()].copy_from_slice(value);
     }
 
     fn u8(&mut self, at: usize, value: u8) {
-        self.0[at] = value;
+        self.buffer[at] = value;
     }
 
     fn u16(&mut self, at: usize, value: u16) {

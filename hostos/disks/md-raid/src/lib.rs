@@ -27,7 +27,9 @@ const LONGEST_NAME: usize = 28;
 
 /// An array to create.
 #[derive(Clone, Debug)]
-pub struct Array(Superblock);
+pub struct Array {
+    superblock: Superblock,
+}
 
 impl Array {
     /// Checks the description of an array. `level` is as mdadm names it, and `members` includes the spares.
@@ -53,24 +55,28 @@ impl Array {
         if !(1..=LONGEST_NAME).contains(&name.len()) || !name.bytes().all(is_plain) || name.starts_with('.') {
             return invalid(format!("its name must be 1 to {LONGEST_NAME} letters, digits, `-`, `_` or `.`"));
         }
-        Ok(Self(Superblock {
-            uuid: Uuid::new_v4(),
-            name: name.to_owned(),
-            level: number,
-            active: active as u32,
-        }))
+        Ok(Self {
+            superblock: Superblock {
+                uuid: Uuid::new_v4(),
+                name: name.to_owned(),
+                level: number,
+                active: active as u32,
+            },
+        })
     }
 
     /// Starts the array as `/dev/md/NAME`, and returns its line for [`CONFIG`]. Members that form this array already
     /// keep their data; otherwise all are overwritten.
     pub fn create(&self, members: &[PathBuf]) -> io::Result<String> {
         let found: Vec<_> = members.iter().filter_map(|member| Superblock::read(member)).collect();
-        let same = found.iter().find(|found| Superblock { uuid: self.0.uuid, ..(*found).clone() } == self.0);
+        let same = found
+            .iter()
+            .find(|found| Superblock { uuid: self.superblock.uuid, ..(*found).clone() } == self.superblock);
         let uuid = match same {
             Some(existing) => existing.uuid,
-            None => self.write(members).map(|()| self.0.uuid)?,
+            None => self.write(members).map(|()| self.superblock.uuid)?,
         };
-        let link = Path::new("/dev/md").join(&self.0.name);
+        let link = Path::new("/dev/md").join(&self.superblock.name);
         start(&link, &members_of(uuid))?;
         let hex = uuid.simple().to_string();
         let words = [&hex[..8], &hex[8..16], &hex[16..24], &hex[24..]];
@@ -93,7 +99,7 @@ impl Array {
         for (index, file) in files.iter().enumerate() {
             // With the first chunk of data, so that no old signature shows in a member or in the array.
             let mut head = vec![0; ((DATA_OFFSET + u64::from(CHUNK)) * SECTOR) as usize];
-            let superblock = self.0.encode(&sizes, index, now);
+            let superblock = self.superblock.encode(&sizes, index, now);
             head[OFFSET..OFFSET + superblock.len()].copy_from_slice(&superblock);
             file.write_all_at(&head, 0)
                 .and_then(|()| file.sync_all())
@@ -136,9 +142,10 @@ fn parse_config(text: &str) -> (Vec<(PathBuf, Uuid)>, Vec<String>) {
         let path = line.split_whitespace().nth(1).filter(|path| path.starts_with("/dev/md"));
         let uuid =
             line.split_whitespace().filter_map(|word| word.split_once('=')).find_map(|(key, value)| {
-                Uuid::try_parse(&value.replace([':', '-'], ""))
-                    .ok()
-                    .filter(|_| key.eq_ignore_ascii_case("uuid"))
+                if !key.eq_ignore_ascii_case("uuid") {
+                    return None;
+                }
+                Uuid::try_parse(&value.replace([':', '-'], "")).ok()
             });
         match path.zip(uuid) {
             Some((path, uuid)) => arrays.push((path.into(), uuid)),

@@ -76,8 +76,9 @@ impl Superblock {
             put(at, &value.to_le_bytes());
         }
         // The offset of the resync at 208 stays 0, so that the kernel synchronises all of a new array.
-        let places = [(80, used), (128, DATA_OFFSET), (136, sizes[index]), (144, OFFSET as u64 / SECTOR)];
-        for (at, value) in places.into_iter().chain([(64, seconds), (192, seconds)]) {
+        let sector_fields =
+            [(80, used), (128, DATA_OFFSET), (136, sizes[index]), (144, OFFSET as u64 / SECTOR)];
+        for (at, value) in sector_fields.into_iter().chain([(64, seconds), (192, seconds)]) {
             put(at, &value.to_le_bytes());
         }
         put(16, self.uuid.as_bytes());
