@@ -146,15 +146,18 @@ impl Volume {
         path: &[&str],
         bytes: &[u8],
     ) -> Result<bool, DiskError> {
-        let (mut cluster, mut size, mut sector, mut at) = (0, 0, (0, Vec::new()), 0);
+        let mut cluster = 0;
+        let mut size = 0;
+        let mut sector = Vec::new();
+        let mut sector_offset = 0;
+        let mut at = 0;
         for name in path {
             // The directories of a boot disk fit in one sector.
-            let offset = if cluster == 0 { self.region(3) } else { self.offset_of(cluster) };
-            sector = (offset, medium.read_at(512, offset)?);
-            let found =
-                sector.1.chunks(ENTRY).position(|entry| entry.starts_with(short_name(name).as_bytes()));
+            sector_offset = if cluster == 0 { self.region(3) } else { self.offset_of(cluster) };
+            sector = medium.read_at(512, sector_offset)?;
+            let found = sector.chunks(ENTRY).position(|entry| entry.starts_with(short_name(name).as_bytes()));
             at = found.ok_or(DiskError::NotInstalled)? * ENTRY;
-            let entry = &sector.1[at..];
+            let entry = &sector[at..];
             cluster = u16::from_le_bytes([entry[26], entry[27]]).into();
             size = u32::from_le_bytes([entry[28], entry[29], entry[30], entry[31]]) as usize;
         }
@@ -168,11 +171,13 @@ impl Volume {
         let first = plan.allocate(bytes.len() as u64)?;
         medium.write_at(bytes, self.offset_of(first.into()))?;
         plan.write_tables(medium)?;
-        put(&mut sector.1, at + 26, &first.to_le_bytes());
-        put(&mut sector.1, at + 28, &(bytes.len() as u32).to_le_bytes());
-        medium.commit(&sector.1, sector.0)?;
+        put(&mut sector, at + 26, &first.to_le_bytes());
+        put(&mut sector, at + 28, &(bytes.len() as u32).to_le_bytes());
+        medium.commit(&sector, sector_offset)?;
         // Ends at the end of the chain, which is beyond the table, or at a cluster that is free already.
-        while let Some(next) = plan.table.get_mut(cluster as usize).filter(|_| cluster >= FIRST_CLUSTER) {
+        while cluster >= FIRST_CLUSTER
+            && let Some(next) = plan.table.get_mut(cluster as usize)
+        {
             if *next != 0 && self.offset_of(cluster) < self.extent.end() {
                 medium.write_at(&vec![0; self.cluster_size() as usize], self.offset_of(cluster))?;
             }

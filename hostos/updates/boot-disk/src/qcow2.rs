@@ -91,9 +91,9 @@ mod tests {
     fn qemu_img(words: &[&str], path: &Path) -> Option<String> {
         match Command::new("qemu-img").args(words).arg(path).output() {
             Ok(output) => {
-                let said = String::from_utf8_lossy(&output.stdout).into_owned();
-                assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
-                Some(said)
+                let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+                assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
+                Some(stdout)
             }
             Err(error) => {
                 must_run::skip(format_args!("qemu-img does not run: {error}"));
@@ -113,8 +113,8 @@ mod tests {
                     disk.write_at(b"x", offset).expect("written");
                 }
                 std::fs::write(&path, disk.into_qcow2().expect("an image")).expect("written");
-                let Some(said) = qemu_img(&["check"], &path) else { return };
-                assert!(said.contains("No errors"), "{size}: {said}");
+                let Some(stdout) = qemu_img(&["check"], &path) else { return };
+                assert!(stdout.contains("No errors"), "{size}: {stdout}");
                 let info = qemu_img(&["info", "--output=json"], &path).expect("it ran before");
                 let virtual_size = format!("\"virtual-size\": {}", size.next_multiple_of(512));
                 assert!(info.contains(&virtual_size), "{info}");

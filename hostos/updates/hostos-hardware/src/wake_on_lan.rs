@@ -38,8 +38,8 @@ fn call(interface: &str, mut settings: Settings) -> io::Result<Settings> {
     let socket = UnixDatagram::unbound()?;
     // SAFETY: the structure consists of integers and a raw pointer, for which zero is valid.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
-    for (place, byte) in request.ifr_name[..libc::IFNAMSIZ - 1].iter_mut().zip(interface.bytes()) {
-        *place = byte as libc::c_char;
+    for (slot, byte) in request.ifr_name[..libc::IFNAMSIZ - 1].iter_mut().zip(interface.bytes()) {
+        *slot = byte as libc::c_char;
     }
     request.ifr_ifru.ifru_data = (&raw mut settings).cast();
     // SAFETY: both structures have the kernel's layout and outlive the call.

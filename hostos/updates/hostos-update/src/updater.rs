@@ -278,6 +278,7 @@ impl<'a> Updater<'a> {
     }
 }
 
+/// The reason of a manual rollback. Do not reword it: it is stored on disk, where the release in the other slot compares it too.
 const BY_HAND: &str = "requested with `hostos update rollback`";
 
 /// Waits until no other command writes to a boot disk.

@@ -272,8 +272,8 @@ mod tests {
         serve_at_most(200_000, files)
     }
 
-    /// Each connection breaks after `most` bytes.
-    fn serve_at_most(most: usize, files: BTreeMap<String, Vec<u8>>) -> Server {
+    /// Each connection breaks after `max_bytes` bytes.
+    fn serve_at_most(max_bytes: usize, files: BTreeMap<String, Vec<u8>>) -> Server {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let url = format!("http://{}/1.2.3/", listener.local_addr().expect("an address"));
         let ranges = Arc::new(Mutex::new(Vec::new()));
@@ -310,7 +310,7 @@ mod tests {
                 let rest = &body[from.unwrap_or(0)..];
                 let head =
                     format!("HTTP/1.1 {status}content-length: {}\r\nconnection: close\r\n\r\n", rest.len());
-                let sent = &rest[..rest.len().min(most)];
+                let sent = &rest[..rest.len().min(max_bytes)];
                 let _ = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(sent));
             }
         });

@@ -15,7 +15,9 @@ pub struct KeyError;
 
 /// Who signs releases.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PublicKey([u8; 32]);
+pub struct PublicKey {
+    bytes: [u8; 32],
+}
 
 impl PublicKey {
     /// Reads a public key in PEM, or its base64 part alone.
@@ -25,7 +27,7 @@ impl PublicKey {
     pub fn parse(text: &str) -> Result<Self, KeyError> {
         let der = pem_content(text).ok_or(KeyError)?;
         let key = der.strip_prefix(&DER_HEAD[..]).ok_or(KeyError)?;
-        Ok(Self(key.try_into().map_err(|_| KeyError)?))
+        Ok(Self { bytes: key.try_into().map_err(|_| KeyError)? })
     }
 
     /// Reads one or more public keys in PEM.
@@ -52,7 +54,7 @@ impl PublicKey {
     #[must_use]
     pub fn signed(&self, message: &[u8], signature: &str) -> bool {
         STANDARD.decode(signature.trim()).is_ok_and(|signature| {
-            UnparsedPublicKey::new(&ED25519, self.0).verify(message, &signature).is_ok()
+            UnparsedPublicKey::new(&ED25519, self.bytes).verify(message, &signature).is_ok()
         })
     }
 }

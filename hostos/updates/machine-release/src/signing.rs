@@ -17,7 +17,9 @@ pub struct SigningKeyError;
 
 /// Signs releases and channels.
 #[derive(Debug)]
-pub struct SigningKey(Ed25519KeyPair);
+pub struct SigningKey {
+    pair: Ed25519KeyPair,
+}
 
 impl SigningKey {
     /// The PEM text of a new key.
@@ -32,19 +34,21 @@ impl SigningKey {
     /// Reads PKCS#8 in PEM.
     pub fn parse(text: &str) -> Result<Self, SigningKeyError> {
         let der = pem_content(text).ok_or(SigningKeyError)?;
-        Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der).map(Self).map_err(|_| SigningKeyError)
+        Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der)
+            .map(|pair| Self { pair })
+            .map_err(|_| SigningKeyError)
     }
 
     /// Its public half, in PEM.
     #[must_use]
     pub fn public_pem(&self) -> String {
-        pem("PUBLIC KEY", &[&DER_HEAD[..], self.0.public_key().as_ref()].concat())
+        pem("PUBLIC KEY", &[&DER_HEAD[..], self.pair.public_key().as_ref()].concat())
     }
 
     /// The signature of `message`: one line of base64.
     #[must_use]
     pub fn sign(&self, message: &[u8]) -> String {
-        STANDARD.encode(self.0.sign(message)) + "\n"
+        STANDARD.encode(self.pair.sign(message)) + "\n"
     }
 }
 
