@@ -48,8 +48,9 @@ pub(crate) fn regex(source: &[u8], encoding: Encoding, ignore_case: bool) -> Res
 
 /// Takes such an escape from the text behind a backslash.
 fn take(rest: &mut &[u8]) -> Option<u8> {
-    let number = |start: usize, radix: u32, most: usize| {
-        let digits = rest[start..].iter().take(most).map_while(|digit| char::from(*digit).to_digit(radix));
+    let number = |start: usize, radix: u32, max_digits: usize| {
+        let digits =
+            rest[start..].iter().take(max_digits).map_while(|digit| char::from(*digit).to_digit(radix));
         let (value, count) = digits.fold((0, 0), |(value, count), digit| (value * radix + digit, count + 1));
         (count > 0).then_some((value as u8, start + count))
     };

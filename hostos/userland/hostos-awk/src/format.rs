@@ -73,8 +73,9 @@ pub(crate) fn printf(
             b'c' => character(next_value()?, encoding),
             b's' => {
                 let text = to_text(next_value()?, conversion_format);
-                let length = precision
-                    .map_or(text.len(), |most| encoding.chars(&text).take(most).map(<[u8]>::len).sum());
+                let length = precision.map_or(text.len(), |max_chars| {
+                    encoding.chars(&text).take(max_chars).map(<[u8]>::len).sum()
+                });
                 text[..length].to_vec()
             }
             b'd' | b'i' | b'o' | b'u' | b'x' | b'X' | b'e' | b'E' | b'f' | b'F' | b'g' | b'G' => {

@@ -91,7 +91,8 @@ impl Streams {
             let (file, child) = opened.map_err(write_error(name))?;
             self.outputs.insert(name.clone(), (BufWriter::new(file), child));
         }
-        self.outputs[name].0.write_all(bytes).map_err(write_error(name))
+        let (writer, ..) = &mut self.outputs[name];
+        writer.write_all(bytes).map_err(write_error(name))
     }
 
     /// Opens the file or starts the command, unless that has been done.

@@ -8,7 +8,9 @@ use url::Url;
 const MAX_COOKIES: usize = 150;
 
 #[derive(Debug, Default)]
-pub(crate) struct Jar(Vec<Cookie>);
+pub(crate) struct Jar {
+    cookies: Vec<Cookie>,
+}
 
 #[derive(Debug)]
 struct Cookie {
@@ -45,16 +47,21 @@ impl Jar {
         let end = attribute("expires").and_then(|it| httpdate::parse_http_date(&it.replace('-', " ")).ok());
         let age = attribute("max-age").and_then(|it| it.parse::<i64>().ok());
         let is_live = age.map_or(end.is_none_or(|end| end > SystemTime::now()), |age| age > 0);
-        self.0.retain(|it| (&it.name, &it.domain, &it.path) != (&cookie.name, &cookie.domain, &cookie.path));
-        if is_live && self.0.len() < MAX_COOKIES {
-            self.0.insert(0, cookie);
-            self.0.sort_by_key(|it| std::cmp::Reverse(it.path.len()));
+        self.cookies
+            .retain(|it| (&it.name, &it.domain, &it.path) != (&cookie.name, &cookie.domain, &cookie.path));
+        if is_live && self.cookies.len() < MAX_COOKIES {
+            self.cookies.insert(0, cookie);
+            self.cookies.sort_by_key(|it| std::cmp::Reverse(it.path.len()));
         }
     }
 
     /// Each as `NAME=VALUE`.
     pub(crate) fn for_url(&self, url: &Url) -> Vec<String> {
-        self.0.iter().filter(|it| it.is_for(url)).map(|it| format!("{}={}", it.name, it.value)).collect()
+        self.cookies
+            .iter()
+            .filter(|it| it.is_for(url))
+            .map(|it| format!("{}={}", it.name, it.value))
+            .collect()
     }
 }
 

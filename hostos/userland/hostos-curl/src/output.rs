@@ -90,7 +90,10 @@ impl Output {
 
     /// Removes the file, unless it still holds what it held before.
     pub(crate) fn remove(&self) -> io::Result<()> {
-        self.regular_file().filter(|_| self.was_written).map_or(Ok(()), fs::remove_file)
+        if !self.was_written {
+            return Ok(());
+        }
+        self.regular_file().map_or(Ok(()), fs::remove_file)
     }
 
     /// `/dev/stdout` may lead to one, but is not the transfer's own.

@@ -97,7 +97,8 @@ impl ProxyOptions {
         let get = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         match &self.variables {
             Some(all) => all.iter().rfind(|(known, _)| known == name).map(|(_, value)| value.clone()),
-            None => get(name).or_else(|| get(&name.to_uppercase()).filter(|_| name != "http_proxy")),
+            None if name == "http_proxy" => get(name),
+            None => get(name).or_else(|| get(&name.to_uppercase())),
         }
     }
 }

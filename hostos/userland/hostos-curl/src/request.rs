@@ -78,8 +78,10 @@ impl Request {
         if wanted.head {
             request.method = "HEAD".to_owned();
         }
-        request.is_post =
-            wanted.method.as_ref().filter(|_| options.is_wget).unwrap_or(&request.method) == "POST";
+        request.is_post = match &wanted.method {
+            Some(method) if options.is_wget => method == "POST",
+            _ => request.method == "POST",
+        };
         if let Some(method) = &wanted.method {
             request.method.clone_from(method);
         }
@@ -177,8 +179,8 @@ impl Request {
         self.headers.iter().any(|(other, _)| other.eq_ignore_ascii_case(name))
     }
 
-    /// What a redirect of this kind makes of it; `elsewhere` says that it leads to another host.
-    pub(crate) fn redirect(&mut self, status: u16, elsewhere: bool) {
+    /// What a redirect of this kind makes of it; `is_other_origin` says that it leads to another host.
+    pub(crate) fn redirect(&mut self, status: u16, is_other_origin: bool) {
         self.target = None;
         let becomes_get = match status {
             303 => self.method != "HEAD",
@@ -192,7 +194,7 @@ impl Request {
             self.body = None;
             self.headers.retain(|(name, _)| !name.eq_ignore_ascii_case("content-type"));
         }
-        if elsewhere {
+        if is_other_origin {
             self.headers.retain(|(name, _)| {
                 !name.eq_ignore_ascii_case("authorization") && !name.eq_ignore_ascii_case("cookie")
             });

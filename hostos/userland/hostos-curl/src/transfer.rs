@@ -64,7 +64,7 @@ pub(crate) async fn one(
     let parsed = parse(text)?;
     let mut url = parsed.clone();
     let mut request = Request::new(options, index, &mut url)?;
-    request.target = written_target(text, &parsed, &url).filter(|_| !options.is_wget);
+    request.target = if options.is_wget { None } else { written_target(text, &parsed, &url) };
     let mut output = Output::new(&options.output, index, &url)?;
     if output.offset > 0 {
         request.set("Range", &format!("bytes={}-", output.offset));
@@ -149,7 +149,7 @@ async fn follow(
 ) -> Result<(), TransferError> {
     (stats.redirects, stats.header_bytes) = (0, 0);
     loop {
-        let for_redirects = options.request.proto_redir.as_deref().filter(|_| stats.redirects > 0);
+        let for_redirects = if stats.redirects > 0 { options.request.proto_redir.as_deref() } else { None };
         if !allows(options.request.proto.as_deref(), url.scheme()) || !allows(for_redirects, url.scheme()) {
             return Err(CurlError::Protocol(url.scheme().to_owned()).into());
         }
@@ -165,11 +165,11 @@ async fn follow(
         let is_complete = output.offset > 0 && status == 416;
         let fails = status >= 400 && options.output.fail && !is_complete;
         heads(options, &response, output)?;
-        if let Some(next) = next.filter(|_| follows) {
+        if follows && let Some(next) = next {
             stats.redirects += 1;
-            let most = options.request.max_redirs;
-            if u32::try_from(most).is_ok_and(|most| stats.redirects > most) {
-                return Err(CurlError::Redirects(most.unsigned_abs()).into());
+            let max_redirects = options.request.max_redirs;
+            if u32::try_from(max_redirects).is_ok_and(|max_redirects| stats.redirects > max_redirects) {
+                return Err(CurlError::Redirects(max_redirects.unsigned_abs()).into());
             }
             if !matches!(next.scheme(), "http" | "https") {
                 return Err(CurlError::Protocol(next.scheme().to_owned()).into());
@@ -191,7 +191,7 @@ async fn follow(
             return Err(CurlError::Status(status).into());
         }
         let modified = last_modified(&response);
-        output.modified = modified.filter(|_| options.output.remote_time);
+        output.modified = if options.output.remote_time { modified } else { None };
         // The server may have ignored the condition.
         if status == 200
             && let Some(TimeCondition::NewerThan(time)) = options.request.time_cond

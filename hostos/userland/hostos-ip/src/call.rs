@@ -59,7 +59,9 @@ pub(crate) struct Call {
     pub(crate) change: Option<(Verb, Vec<String>)>,
 }
 
-const MAIN_TABLE: u32 = 254;
+const DEFAULT_TABLE: u32 = 253;
+pub(crate) const MAIN_TABLE: u32 = 254;
+pub(crate) const LOCAL_TABLE: u32 = 255;
 const USAGE: &str =
     "Usage: ip [ -4 | -6 ] [ -s ] [ -o | -br | -j ] { addr | link | route | neigh } [ show ] [ dev NAME ]
        ip link { add | set | delete } ...
@@ -184,8 +186,8 @@ impl Call {
                     self.table = match value()?.as_str() {
                         "all" | "0" => 0,
                         "main" => MAIN_TABLE,
-                        "local" => 255,
-                        "default" => 253,
+                        "local" => LOCAL_TABLE,
+                        "default" => DEFAULT_TABLE,
                         number => number.parse().map_err(|_| {
                             IpError::Usage(format!(
                                 "argument \"{number}\" is wrong: table id value is invalid"

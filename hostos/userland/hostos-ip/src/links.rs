@@ -238,8 +238,8 @@ impl Link {
         let other = self.peer.filter(|index| *index != self.index || self.peer_namespace.is_some());
         LinkJson {
             ifindex: Some(self.index),
-            link_index: other.filter(|_| self.peer_namespace.is_some()),
-            link: other.filter(|_| self.peer_namespace.is_none()).map(|index| name_of(links, index)),
+            link_index: if self.peer_namespace.is_some() { other } else { None },
+            link: if self.peer_namespace.is_none() { other.map(|index| name_of(links, index)) } else { None },
             ifname: self.name.clone(),
             flags: display::flags(self.flags),
             mtu: self.mtu,
@@ -254,7 +254,7 @@ impl Link {
                 .then(|| display::hardware(&self.hardware, self.layer)),
             broadcast: (with_hardware && !self.broadcast.is_empty())
                 .then(|| display::hardware(&self.broadcast, self.layer)),
-            link_netnsid: self.peer_namespace.filter(|_| with_hardware),
+            link_netnsid: if with_hardware { self.peer_namespace } else { None },
             stats64: self.statistics.as_ref().map(statistics::json),
             altnames: self.alternative_names.clone(),
         }

@@ -12,7 +12,7 @@ use rtnetlink::{Handle, RouteMessageBuilder};
 use serde::Serialize;
 
 use crate::IpError;
-use crate::call::{Call, Family, Form};
+use crate::call::{Call, Family, Form, LOCAL_TABLE, MAIN_TABLE};
 use crate::display;
 use crate::links::{Link, name_of};
 
@@ -152,8 +152,8 @@ fn read(message: &RouteMessage, links: &[Link], call: &Call) -> Route {
         ..Route::default()
     };
     let number = table(message);
-    if call.table == 0 && number != 254 {
-        route.table = Some(if number == 255 { "local".to_owned() } else { number.to_string() });
+    if call.table == 0 && number != MAIN_TABLE {
+        route.table = Some(if number == LOCAL_TABLE { "local".to_owned() } else { number.to_string() });
     }
     for attribute in &message.attributes {
         match attribute {

@@ -109,6 +109,6 @@ fn line(reader: &mut dyn BufRead, keeps_newline: bool) -> io::Result<Option<Valu
     if reader.read_until(b'\n', &mut line)? == 0 {
         return Ok(None);
     }
-    let line = line.strip_suffix(b"\n").filter(|_| !keeps_newline).unwrap_or(&line);
+    let line = if keeps_newline { line.as_slice() } else { line.strip_suffix(b"\n").unwrap_or(&line) };
     Ok(Some(Value::from(&*String::from_utf8_lossy(line))))
 }

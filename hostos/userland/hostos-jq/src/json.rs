@@ -21,7 +21,7 @@ pub(crate) fn read(source: &mut dyn BufRead) -> io::Result<Option<Value>> {
     if source.fill_buf()?.starts_with(b"\xEF\xBB\xBF") {
         source.consume(3);
     }
-    let mut reader = Reader(source);
+    let mut reader = Reader { source };
     reader.peek()?.map(|_| reader.value(0)).transpose()
 }
 
@@ -29,7 +29,9 @@ fn invalid(problem: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("parse error: {problem}"))
 }
 
-struct Reader<'a>(&'a mut dyn BufRead);
+struct Reader<'a> {
+    source: &'a mut dyn BufRead,
+}
 
 impl Reader<'_> {
     fn value(&mut self, depth: usize) -> io::Result<Value> {
@@ -94,15 +96,15 @@ impl Reader<'_> {
 
     fn accept(&mut self, byte: u8) -> io::Result<bool> {
         let is_next = self.peek()? == Some(byte);
-        self.0.consume(is_next.into());
+        self.source.consume(is_next.into());
         Ok(is_next)
     }
 
     /// The next byte that is not white space.
     fn peek(&mut self) -> io::Result<Option<u8>> {
         loop {
-            match self.0.fill_buf()?.first().copied() {
-                Some(byte) if byte.is_ascii_whitespace() => self.0.consume(1),
+            match self.source.fill_buf()?.first().copied() {
+                Some(byte) if byte.is_ascii_whitespace() => self.source.consume(1),
                 next => return Ok(next),
             }
         }
@@ -111,11 +113,11 @@ impl Reader<'_> {
     fn take_while(&mut self, mut goes_on: impl FnMut(u8) -> bool) -> io::Result<Vec<u8>> {
         let mut taken = Vec::new();
         loop {
-            let buffer = self.0.fill_buf()?;
+            let buffer = self.source.fill_buf()?;
             let end = buffer.iter().position(|byte| !goes_on(*byte));
             let length = end.unwrap_or(buffer.len());
             taken.extend_from_slice(&buffer[..length]);
-            self.0.consume(length);
+            self.source.consume(length);
             if end.is_some() || length == 0 {
                 return Ok(taken);
             }

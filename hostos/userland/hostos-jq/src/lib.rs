@@ -154,7 +154,8 @@ impl Call {
                 return Ok(INVALID_FILTER);
             }
         };
-        let files = self.operands.iter().filter(|_| !self.args && !self.jsonargs).map(PathBuf::from);
+        let file_names: &[String] = if self.args || self.jsonargs { &[] } else { &self.operands };
+        let files = file_names.iter().map(PathBuf::from);
         input::open(files.collect(), self.raw_input, self.slurp);
         let context = Ctx::<Data>::new(&filter.lut, Vars::new(variables.into_values()));
         let style = self.style();
@@ -206,8 +207,8 @@ impl Call {
             }
         }
         let convert = if self.jsonargs { parsed } else { text };
-        let operands = self.operands.iter().filter(|_| self.args || self.jsonargs);
-        let positional = operands.map(|word| convert(word)).collect::<io::Result<Value>>()?;
+        let operands: &[String] = if self.args || self.jsonargs { &self.operands } else { &[] };
+        let positional = operands.iter().map(|word| convert(word)).collect::<io::Result<Value>>()?;
         let all = Value::object([("positional", positional), ("named", named.clone().into())]);
         named.insert("ARGS".into(), all);
         named.insert("ENV".into(), functions::environment());

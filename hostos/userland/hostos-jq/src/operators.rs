@@ -6,7 +6,7 @@ use std::rc::Rc;
 use crate::value::{Map, Outcome, Value};
 
 /// Bytes of a string that `*` repeats.
-const LONGEST: f64 = (1 << 30) as f64;
+const MAX_STRING_BYTES: f64 = (1 << 30) as f64;
 
 fn undefined(a: &Value, b: &Value, done: &str) -> Outcome {
     Err(a.error(&format!("and {} cannot be {done}", b.describe())))
@@ -54,7 +54,7 @@ impl Mul for Value {
         match (&self, &other) {
             (Self::Number(a, _), Self::Number(b, _)) => Ok((a * b).into()),
             (Self::String(text), Self::Number(count, _)) | (Self::Number(count, _), Self::String(text)) => {
-                if count * text.len() as f64 > LONGEST {
+                if count * text.len() as f64 > MAX_STRING_BYTES {
                     return undefined(&self, &other, "multiplied: the result is longer than 1 GiB");
                 }
                 Ok(if *count > 0.0 { text.repeat((*count as usize).max(1)).into() } else { Self::Null })

@@ -4,8 +4,8 @@ const NAMED: [(u8, u8); 6] = [(b'a', 7), (b'f', 12), (b'n', b'\n'), (b'r', b'\r'
 
 /// Takes such an escape from the text behind a backslash.
 pub(crate) fn take(rest: &mut &[u8]) -> Option<u8> {
-    let number = |digits: &[u8], radix: u32, most: usize| {
-        let digits = digits.iter().take(most).map_while(|digit| char::from(*digit).to_digit(radix));
+    let number = |digits: &[u8], radix: u32, max_digits: usize| {
+        let digits = digits.iter().take(max_digits).map_while(|digit| char::from(*digit).to_digit(radix));
         let (value, count) = digits.fold((0, 0), |(value, count), digit| (value * radix + digit, count + 1));
         (count > 0).then_some((value as u8, count + 1))
     };

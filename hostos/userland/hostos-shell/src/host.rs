@@ -80,11 +80,9 @@ impl Host for Shell {
             -2 => self.counters.started,
             _ => seconds,
         };
-        sys::time::format(
-            format,
-            seconds,
-            self.variable("TZ").filter(|_| self.state.variables.has("TZ", Attribute::Exported)),
-        )
+        let zone =
+            if self.state.variables.has("TZ", Attribute::Exported) { self.variable("TZ") } else { None };
+        sys::time::format(format, seconds, zone)
     }
 
     fn warn(&self, message: &str) {

@@ -35,8 +35,11 @@ impl KnownHost {
                     Some(rest) => (&mut known.revoked, rest),
                     None => (&mut known.keys, line),
                 };
-                let key = line.split_whitespace().nth(2).filter(|_| is_about(line, &known.name));
-                list.extend(key.and_then(|key| parse_public_key_base64(key).ok()));
+                if let Some(key) = line.split_whitespace().nth(2)
+                    && is_about(line, &known.name)
+                {
+                    list.extend(parse_public_key_base64(key).ok());
+                }
             }
         }
         Ok(known)

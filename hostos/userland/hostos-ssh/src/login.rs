@@ -95,7 +95,11 @@ pub(crate) async fn connect(
 
 async fn with_files(handle: &mut Handle<Client>, settings: &Settings) -> Result<bool> {
     let is_given = !settings.is("identityfile", "");
-    for file in settings.all("identityfile").chain(USUAL_KEYS.into_iter().filter(|_| !is_given)) {
+    let mut files: Vec<&str> = settings.all("identityfile").collect();
+    if !is_given {
+        files.extend(USUAL_KEYS);
+    }
+    for file in files {
         let path = crate::expand(file)?;
         match read_key(&path, settings.is("batchmode", "yes").then_some("")) {
             Ok(key) => {

@@ -92,7 +92,9 @@ pub(crate) struct Call {
 
 /// Keywords in lower case, with their values.
 #[derive(Default)]
-pub(crate) struct Settings(Vec<(String, String)>);
+pub(crate) struct Settings {
+    entries: Vec<(String, String)>,
+}
 
 impl Settings {
     pub(crate) fn read(call: &Call) -> Result<Self> {
@@ -133,7 +135,7 @@ impl Settings {
 
     fn add(&mut self, keyword: &str, values: impl IntoIterator<Item = impl Into<String>>) {
         let values = values.into_iter().map(Into::into).filter(|value: &String| !value.is_empty());
-        self.0.extend(values.map(|value| (keyword.to_owned(), value)));
+        self.entries.extend(values.map(|value| (keyword.to_owned(), value)));
     }
 
     fn parse(&mut self, text: &str, host: &str, source: &str) -> Result<()> {
@@ -164,7 +166,7 @@ impl Settings {
     }
 
     pub(crate) fn all(&self, keyword: &'static str) -> impl Iterator<Item = &str> {
-        self.0.iter().filter(move |(known, _)| known == keyword).map(|(_, value)| value.as_str())
+        self.entries.iter().filter(move |(known, _)| known == keyword).map(|(_, value)| value.as_str())
     }
 
     /// Empty if it is not set.

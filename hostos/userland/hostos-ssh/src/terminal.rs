@@ -7,12 +7,16 @@ use std::os::fd::{AsFd, OwnedFd};
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 
 /// Changed settings, which are restored when this is dropped.
-pub(crate) struct Mode(OwnedFd, Termios);
+pub(crate) struct Mode {
+    terminal: OwnedFd,
+    original_settings: Termios,
+}
 
 impl Mode {
     pub(crate) fn change(terminal: impl AsFd, change: fn(&mut Termios)) -> io::Result<Self> {
         let mut settings = tcgetattr(&terminal)?;
-        let mode = Self(terminal.as_fd().try_clone_to_owned()?, settings.clone());
+        let mode =
+            Self { terminal: terminal.as_fd().try_clone_to_owned()?, original_settings: settings.clone() };
         change(&mut settings);
         tcsetattr(terminal, SetArg::TCSADRAIN, &settings)?;
         Ok(mode)
@@ -22,7 +26,7 @@ impl Mode {
 impl Drop for Mode {
     fn drop(&mut self) {
         // It fails only if the terminal is gone.
-        let _ = tcsetattr(&self.0, SetArg::TCSADRAIN, &self.1);
+        let _ = tcsetattr(&self.terminal, SetArg::TCSADRAIN, &self.original_settings);
     }
 }
 

@@ -52,7 +52,9 @@ impl Names {
 }
 
 #[derive(Default)]
-pub(crate) struct Ids(Vec<(String, u32)>);
+pub(crate) struct Ids {
+    entries: Vec<(String, u32)>,
+}
 
 impl Ids {
     fn read(file: &str) -> Self {
@@ -60,14 +62,14 @@ impl Ids {
             let mut fields = line.split(':');
             Some((fields.next()?.to_owned(), fields.nth(1)?.parse().ok()?))
         };
-        Self(fs::read_to_string(file).unwrap_or_default().lines().filter_map(entry).collect())
+        Self { entries: fs::read_to_string(file).unwrap_or_default().lines().filter_map(entry).collect() }
     }
 
     pub(crate) fn id(&self, wanted: &str) -> Option<u32> {
-        self.0.iter().find(|(name, _)| name == wanted).map(|(_, id)| *id)
+        self.entries.iter().find(|(name, _)| name == wanted).map(|(_, id)| *id)
     }
 
     pub(crate) fn name(&self, wanted: u32) -> Option<&str> {
-        self.0.iter().find(|(_, id)| *id == wanted).map(|(name, _)| name.as_str())
+        self.entries.iter().find(|(_, id)| *id == wanted).map(|(name, _)| name.as_str())
     }
 }

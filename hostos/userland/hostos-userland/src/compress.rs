@@ -190,7 +190,7 @@ fn with_levels(args: Vec<OsString>) -> Vec<OsString> {
     for word in args {
         has_ended |= word == "--";
         let letters =
-            word.to_str().and_then(|word| word.strip_prefix('-')).filter(|_| !has_ended).unwrap_or("");
+            if has_ended { "" } else { word.to_str().and_then(|word| word.strip_prefix('-')).unwrap_or("") };
         // Behind these comes a value.
         let (flags, rest) = letters.split_at(letters.find(['-', 'T', 'o']).unwrap_or(letters.len()));
         let (level, flags): (String, String) = flags.chars().partition(char::is_ascii_digit);

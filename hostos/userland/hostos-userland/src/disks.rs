@@ -176,8 +176,8 @@ pub(crate) fn lsblk(args: Vec<OsString>) -> ExitCode {
     let usual = if call.fs { FILESYSTEMS } else { USUAL };
     let has_usual = call.output.first().is_none_or(|first| first.starts_with('+'));
     let given = call.output.iter().map(|name| name.trim_start_matches('+'));
-    let columns: Vec<_> =
-        usual.iter().copied().filter(|_| has_usual).chain(given).map(str::to_uppercase).collect();
+    let defaults: &[&str] = if has_usual { usual } else { &[] };
+    let columns: Vec<_> = defaults.iter().copied().chain(given).map(str::to_uppercase).collect();
     let sort = call.sort.as_deref().map(str::to_uppercase);
     if let Some(unknown) =
         columns.iter().chain(&sort).find(|it| Device::default().column(it, &call).is_none())

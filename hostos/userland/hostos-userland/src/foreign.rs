@@ -129,7 +129,7 @@ fn df(args: Vec<OsString>) -> ExitCode {
     let words = args.into_iter().flat_map(|word| {
         has_ended |= word == "--";
         let letters =
-            word.to_str().and_then(|word| word.strip_prefix('-')).filter(|_| !has_ended).unwrap_or("");
+            if has_ended { "" } else { word.to_str().and_then(|word| word.strip_prefix('-')).unwrap_or("") };
         // Behind these comes a value.
         let (flags, rest) = letters.split_at(letters.find(['-', 'B', 't', 'x']).unwrap_or(letters.len()));
         match format!("-{}{rest}", flags.replace('m', "")) {

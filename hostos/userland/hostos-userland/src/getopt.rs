@@ -63,8 +63,10 @@ pub(crate) fn run(mut args: Vec<OsString>) -> ExitCode {
         };
         scan.all();
         let is_quiet = call.quiet || short.trim_start_matches(['+', '-']).starts_with(':');
-        for error in scan.errors.iter().filter(|_| !is_quiet) {
-            eprintln!("{}: {error}", call.name.as_deref().unwrap_or("getopt"));
+        if !is_quiet {
+            for error in &scan.errors {
+                eprintln!("{}: {error}", call.name.as_deref().unwrap_or("getopt"));
+            }
         }
         if !call.quiet_output {
             println!("{}", scan.out);
@@ -131,8 +133,11 @@ impl<'a> Scan<'a> {
     fn letters(&mut self, text: &'a str) {
         let mut letters = text.chars();
         while let Some(letter) = letters.next() {
-            let declared =
-                self.short.trim_start_matches(['+', '-']).split_once(letter).filter(|_| letter != ':');
+            let declared = if letter == ':' {
+                None
+            } else {
+                self.short.trim_start_matches(['+', '-']).split_once(letter)
+            };
             let Some((_, colons)) = declared else {
                 self.errors.push(format!("invalid option -- '{letter}'"));
                 continue;

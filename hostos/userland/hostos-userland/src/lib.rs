@@ -231,7 +231,9 @@ fn named(path: &std::path::Path, error: &std::io::Error) -> std::io::Error {
 /// Why a program does not run, in a shell's words and with its code.
 fn not_started(by: &str, program: &str, error: &std::io::Error) -> ExitCode {
     if error.kind() == std::io::ErrorKind::NotFound {
-        if let Some(reason) = missing_loader::explain(program.as_ref()).filter(|_| program.contains('/')) {
+        if program.contains('/')
+            && let Some(reason) = missing_loader::explain(program.as_ref())
+        {
             eprintln!("{by}: {program}: {reason}");
             return ExitCode::from(127);
         }

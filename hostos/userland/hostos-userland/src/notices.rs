@@ -107,16 +107,16 @@ pub(crate) fn logger(args: Vec<OsString>) -> ExitCode {
     };
     let tag = call.tag.clone().or_else(|| std::env::var("USER").ok()).unwrap_or_else(|| "root".into());
     let id = if call.id { format!("[{}]", std::process::id()) } else { String::new() };
-    let say = |line: &str| -> io::Result<()> {
+    let log_line = |line: &str| -> io::Result<()> {
         if call.stderr {
             eprintln!("{tag}{id}: {line}");
         }
         UnixDatagram::unbound()?.send_to(format!("<{number}>{tag}{id}: {line}").as_bytes(), LOG).map(drop)
     };
     let message = match (&call.file, call.text.is_empty()) {
-        (Some(file), _) => std::fs::read_to_string(file).and_then(|text| text.lines().try_for_each(say)),
-        (None, true) => io::stdin().lock().lines().try_for_each(|line| say(&line?)),
-        (None, false) => say(&call.text.join(" ")),
+        (Some(file), _) => std::fs::read_to_string(file).and_then(|text| text.lines().try_for_each(log_line)),
+        (None, true) => io::stdin().lock().lines().try_for_each(|line| log_line(&line?)),
+        (None, false) => log_line(&call.text.join(" ")),
     };
     match message {
         Ok(()) => ExitCode::SUCCESS,

@@ -19,7 +19,7 @@ For keys, certificates and ciphers, run OpenSSL in a container.
 ";
 
 /// Bytes that `rand` yields and `base64` reads.
-const LONGEST: usize = 256 << 20;
+const MAX_BYTES: usize = 256 << 20;
 
 /// The name as an option and in the output, and the algorithm; ring has no MD5.
 type Digest = (&'static str, &'static str, Option<hmac::Algorithm>);
@@ -145,9 +145,12 @@ pub(crate) fn hash(
 
 fn random(_: &str, call: &Call) -> io::Result<Vec<u8>> {
     let count = call.operands.first().and_then(|count| count.parse().ok());
-    let count = count.filter(|count| (1..=LONGEST).contains(count) && call.operands.len() == 1);
+    let count = count.filter(|count| (1..=MAX_BYTES).contains(count) && call.operands.len() == 1);
     let mut bytes =
-        vec![0; count.ok_or_else(|| io::Error::other(format!("rand takes one number from 1 to {LONGEST}")))?];
+        vec![
+            0;
+            count.ok_or_else(|| io::Error::other(format!("rand takes one number from 1 to {MAX_BYTES}")))?
+        ];
     SystemRandom::new().fill(&mut bytes).map_err(|_| io::Error::other("the kernel gave no random bytes"))?;
     Ok(match (call.get("hex"), call.get("base64")) {
         (Some(_), _) => (hex::encode(bytes) + "\n").into_bytes(),
@@ -161,7 +164,7 @@ fn base64(command: &str, call: &Call) -> io::Result<Vec<u8>> {
         return Err(io::Error::other(HELP));
     }
     let mut bytes = Vec::new();
-    if open(call.get("in"))?.take(LONGEST as u64 + 1).read_to_end(&mut bytes)? > LONGEST {
+    if open(call.get("in"))?.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes)? > MAX_BYTES {
         return Err(io::Error::other("the input is longer than 256 MiB; use the program base64"));
     }
     if call.get("d").is_some() {

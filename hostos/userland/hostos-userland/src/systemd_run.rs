@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
-use units_api::{Client, Method, SOCKET, TRANSIENT_KEY, UnitState};
+use units_api::{Client, INVALID_SETTING_PREFIX, Method, SOCKET, TRANSIENT_KEY, UnitState};
 
 /// Run a command as a service of its own
 #[derive(Debug, Parser)]
@@ -125,7 +125,7 @@ fn start(mut call: Call) -> Result<u8> {
         let timer = format!("{}.timer", unit.trim_end_matches(".service"));
         submit(&mut client, &timer, &text).inspect_err(|_| remove(&mut client, &unit))?;
         start_unit(&mut client, &timer, true)?;
-        call.say(&format!("Running timer as unit: {timer}\nWill run service as unit: {unit}"));
+        call.report(&format!("Running timer as unit: {timer}\nWill run service as unit: {unit}"));
         return Ok(0);
     }
     if call.wait || call.pipe {
@@ -133,15 +133,15 @@ fn start(mut call: Call) -> Result<u8> {
     }
     start_unit(&mut client, &unit, !call.no_block)?;
     if call.scope {
-        call.say(&format!("Running scope as unit: {unit}"));
+        call.report(&format!("Running scope as unit: {unit}"));
         return Err(scope::execute(&call));
     }
-    call.say(&format!("Running as unit: {unit}"));
+    call.report(&format!("Running as unit: {unit}"));
     Ok(0)
 }
 
 impl Call {
-    fn say(&self, text: &str) {
+    fn report(&self, text: &str) {
         if !self.quiet {
             eprintln!("{text}");
         }
@@ -177,7 +177,7 @@ fn submit(client: &mut Client, unit: &str, text: &str) -> Result<()> {
     client.submit(unit, text).map_err(Error::other)?;
     for warning in state(client, unit)?.warnings {
         let message = warning.split_once(": ").map_or(warning.as_str(), |(_, message)| message);
-        if message.starts_with("could not read") {
+        if message.starts_with(INVALID_SETTING_PREFIX) {
             remove(client, unit);
             return Err(Error::other(message.trim_end_matches(", ignoring").to_owned()));
         }
@@ -213,7 +213,7 @@ fn run_to_the_end(call: &Call, client: &mut Client, unit: &str, text: &str) -> R
     if now.exit_code.is_empty() {
         started?;
     }
-    call.say(&format!("Running as unit: {unit}"));
+    call.report(&format!("Running as unit: {unit}"));
     while !is_down(&now) {
         match events.next_event() {
             Ok(event) if event.name != unit => {}
@@ -227,7 +227,7 @@ fn run_to_the_end(call: &Call, client: &mut Client, unit: &str, text: &str) -> R
             "killed" | "dumped" => unit_file::signal_name(now.exit_status).replace("SIG", ""),
             _ => now.exit_status.to_string(),
         };
-        call.say(&format!(
+        call.report(&format!(
             "Finished with result: {}\nMain processes terminated with: code={}/status={status}\nService runtime: {runtime}",
             now.result, now.exit_code
         ));

@@ -131,7 +131,10 @@ impl Call {
         let mut path = self.directory.clone().unwrap_or_else(|| ".".into());
         fs::create_dir_all(&path)?;
         let inside = path.canonicalize()?;
-        for part in parts.iter().filter(|_| !self.junk_paths) {
+        if self.junk_paths {
+            parts.clear();
+        }
+        for part in &parts {
             path.push(part);
             match path.canonicalize() {
                 Ok(real) if real.starts_with(&inside) => {}
@@ -141,7 +144,9 @@ impl Call {
         }
         let mode = member.unix_mode().map(|mode| mode & 0o777).filter(|mode| *mode != 0);
         let Some(file) = file else {
-            if let Some(mode) = mode.filter(|_| !self.junk_paths && !parts.is_empty()) {
+            if !parts.is_empty()
+                && let Some(mode) = mode
+            {
                 // Its members are still to be written.
                 fs::set_permissions(&path, Permissions::from_mode(mode | 0o700))?;
             }

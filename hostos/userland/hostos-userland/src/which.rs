@@ -32,8 +32,10 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
         if found.is_empty() {
             code = ExitCode::FAILURE;
         }
-        for place in found.iter().filter(|_| !silent).take(if all { usize::MAX } else { 1 }) {
-            println!("{}", place.display());
+        if !silent {
+            for program in found.iter().take(if all { usize::MAX } else { 1 }) {
+                println!("{}", program.display());
+            }
         }
     }
     code

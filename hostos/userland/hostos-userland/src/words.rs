@@ -49,7 +49,9 @@ pub(crate) fn separate(
             }
         };
         while let [letter, rest @ ..] = letters {
-            if let Some(option) = number_option.filter(|_| letter.is_ascii_digit()) {
+            if letter.is_ascii_digit()
+                && let Some(option) = number_option
+            {
                 let (digits, rest) =
                     letters.split_at(letters.iter().take_while(|it| it.is_ascii_digit()).count());
                 words.push(format!("{option}={}", digits.escape_ascii()).into());

@@ -53,9 +53,9 @@ impl Encoding {
 
     /// Appends the character with this code.
     pub fn push(self, code: u32, out: &mut Vec<u8>) {
-        match char::from_u32(code).filter(|_| self == Self::Utf8) {
-            Some(c) => out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
-            None => out.push(code as u8),
+        match char::from_u32(code) {
+            Some(c) if self == Self::Utf8 => out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
+            _ => out.push(code as u8),
         }
     }
 

@@ -119,7 +119,7 @@ impl Regex {
 
     /// As [`Self::find_at`], with the groups.
     pub fn captures_at(&self, text: &[u8], from: usize) -> Result<Option<Captures>, SearchError> {
-        Ok(self.find_at(text, from)?.map(|_| Captures(self.scratch.borrow().best.clone())))
+        Ok(self.find_at(text, from)?.map(|_| Captures { offsets: self.scratch.borrow().best.clone() }))
     }
 
     /// The matches that a global substitution replaces: they do not overlap, and no empty one directly follows another
@@ -150,17 +150,19 @@ impl Regex {
 
 /// Where a match and its groups are in the text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Captures(Vec<usize>);
+pub struct Captures {
+    offsets: Vec<usize>,
+}
 
 impl Captures {
     /// The match itself, which is also group 0.
     pub fn whole(&self) -> Range<usize> {
-        self.0[0]..self.0[1]
+        self.offsets[0]..self.offsets[1]
     }
 
     /// None for a group that took no part in the match.
     pub fn get(&self, group: usize) -> Option<Range<usize>> {
-        search::group(&self.0, group)
+        search::group(&self.offsets, group)
     }
 }
 

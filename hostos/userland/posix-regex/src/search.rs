@@ -74,7 +74,7 @@ pub(crate) fn search(
     let mut search = Search { program, scratch, text, goal };
     let mut start = from;
     while start <= text.len() {
-        if let Some(bytes) = program.first_bytes.as_ref().filter(|_| !is_anchored) {
+        if !is_anchored && let Some(bytes) = &program.first_bytes {
             let Some(skipped) = text[start..].iter().position(|byte| bytes[usize::from(*byte)]) else {
                 break;
             };

@@ -69,7 +69,7 @@ fn push_multibyte(code: u32, out: &mut Bytes) {
     out.extend((0..following).rev().map(|index| 0x80 | ((code >> (6 * index)) as u8 & 0x3f)));
 }
 
-fn digits(text: &mut &[u8], radix: u32, most: usize) -> Option<u32> {
-    let count = text.iter().take(most).take_while(|&&byte| char::from(byte).is_digit(radix)).count();
+fn digits(text: &mut &[u8], radix: u32, max_digits: usize) -> Option<u32> {
+    let count = text.iter().take(max_digits).take_while(|&&byte| char::from(byte).is_digit(radix)).count();
     u32::from_str_radix(str::from_utf8(text.split_off(..count)?).ok()?, radix).ok()
 }

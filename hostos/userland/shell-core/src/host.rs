@@ -44,7 +44,7 @@ impl State {
 
     /// The text of an alias, if aliases are being expanded.
     pub fn alias(&self, name: &[u8]) -> Option<&Bytes> {
-        self.aliases.get(name).filter(|_| self.options.is_on(Flag::ExpandAliases))
+        if self.options.is_on(Flag::ExpandAliases) { self.aliases.get(name) } else { None }
     }
 
     pub(crate) fn separators(&self) -> &[u8] {

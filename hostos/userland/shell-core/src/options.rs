@@ -169,7 +169,9 @@ pub fn name_of_letter(letter: u8) -> Option<&'static str> {
 /// Which options are on.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
-pub struct Options(u64);
+pub struct Options {
+    bits: u64,
+}
 
 impl Default for Options {
     fn default() -> Self {
@@ -183,14 +185,14 @@ impl Default for Options {
             Flag::PromptVars,
             Flag::SourcePath,
         ];
-        Self(on.into_iter().map(|flag| 1 << flag as u8).sum())
+        Self { bits: on.into_iter().map(|flag| 1 << flag as u8).sum() }
     }
 }
 
 impl Options {
     /// Whether the option is set.
     pub fn is_on(self, flag: Flag) -> bool {
-        self.0 & (1 << flag as u8) != 0
+        self.bits & (1 << flag as u8) != 0
     }
 
     /// Changes an option, and those that it implies.
@@ -198,7 +200,7 @@ impl Options {
         if self.is_on(flag) == on {
             return;
         }
-        self.0 ^= 1 << flag as u8;
+        self.bits ^= 1 << flag as u8;
         if flag == Flag::Posix {
             self.set(Flag::ExpandAliases, on || self.is_on(Flag::Interactive));
             self.set(Flag::InheritErrExit, on || self.is_on(Flag::InheritErrExit));

@@ -161,14 +161,18 @@ impl<'a> Interpreter<'a> {
             );
         }
         cells.resize(function.parameters.len(), Cell::default());
-        let caller = (self.frame, self.parameter_names, self.line);
-        (self.frame, self.parameter_names) = (self.locals.len(), &function.parameters);
+        let caller_frame = self.frame;
+        let caller_parameters = self.parameter_names;
+        let caller_line = self.line;
+        self.frame = self.locals.len();
+        self.parameter_names = &function.parameters;
         self.locals.append(&mut cells);
         let flow = self.execute(&function.body);
         self.locals.truncate(self.frame);
-        (self.frame, self.parameter_names) = (caller.0, caller.1);
+        self.frame = caller_frame;
+        self.parameter_names = caller_parameters;
         let value = if let Flow::Return(value) = flow? { value } else { Value::Unset };
-        self.line = caller.2;
+        self.line = caller_line;
         Ok(value)
     }
 }

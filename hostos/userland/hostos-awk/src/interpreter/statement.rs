@@ -49,7 +49,7 @@ impl<'a> Interpreter<'a> {
             }
             Statement::Loop { condition, tests_first, body, step } => {
                 let mut tests = *tests_first;
-                while condition.as_ref().filter(|_| tests).map_or(Ok(true), |it| self.is_true(it))? {
+                while !tests || condition.as_ref().map_or(Ok(true), |it| self.is_true(it))? {
                     if let Some(flow) = self.execute(body)?.ends_loop() {
                         return Ok(flow);
                     }

@@ -101,7 +101,9 @@ impl<'a> Interpreter<'a> {
         let (new, count) = replace(&regex, &text, (!is_global).then_some(0), |found, out| {
             expand_sub(&replacement, &text[found.whole()], out);
         })?;
-        if let Some(place) = place.filter(|_| count > 0) {
+        if count > 0
+            && let Some(place) = place
+        {
             self.store(&place, Value::text(new))?;
         }
         Ok(Value::count(count))

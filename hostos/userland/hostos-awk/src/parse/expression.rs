@@ -92,11 +92,11 @@ impl Parser<'_> {
         if self.eat("[") { self.enclosed("]") } else { Ok(Vec::new()) }
     }
 
-    /// An expression whose operators bind at least as tightly as `least`.
-    pub(super) fn binary(&mut self, least: u8) -> Result<Expression> {
+    /// An expression whose operators bind at least as tightly as `min_arguments`.
+    pub(super) fn binary(&mut self, min_arguments: u8) -> Result<Expression> {
         self.nested(|this| {
             let mut left = this.unary()?;
-            while this.next_level().is_some_and(|level| level >= least) {
+            while this.next_level().is_some_and(|level| level >= min_arguments) {
                 left = this.extend(left)?;
             }
             Ok(left)
@@ -242,9 +242,9 @@ impl Parser<'_> {
         if let Some(index) = self.function_names.get_index_of(name) {
             return Ok(Expression::Call(index, arguments));
         }
-        let (_, builtin, least, most) =
+        let (_, builtin, min_arguments, max_arguments) =
             builtins::find(name).ok_or_else(|| format!("function `{name}` is not defined"))?;
-        if !(least..=most).contains(&arguments.len()) {
+        if !(min_arguments..=max_arguments).contains(&arguments.len()) {
             return Err(format!("{} is not a valid number of arguments for `{name}`", arguments.len()));
         }
         if let (Builtin::Sub { .. }, Some(subject)) = (builtin, arguments.get(2))

@@ -213,12 +213,15 @@ impl Parser<'_> {
 
     /// Whether parentheses hold all values of a `print`, as in `print (a, b)` but not in `print (a) (b)`.
     fn is_at_enclosed_list(&self) -> bool {
+        if !self.is_at("(") {
+            return false;
+        }
         let mut depth = 0;
         let closing = (0..self.rest.len()).position(|ahead| {
             depth += i32::from(self.symbol(ahead) == "(") - i32::from(self.symbol(ahead) == ")");
             depth <= 0
         });
-        let following = closing.filter(|_| self.is_at("(")).and_then(|at| self.rest.get(at + 1));
+        let following = closing.and_then(|at| self.rest.get(at + 1));
         matches!(following, Some((Token::Symbol(";" | "\n" | "}" | ")" | ">" | ">>" | "|") | Token::End, _)))
     }
 }

@@ -6,7 +6,7 @@ use futures_util::TryStreamExt as _;
 use rtnetlink::Handle;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
 
-use super::{SCOPES, Verb, Words, family, invalid, missing, prefix, unsupported};
+use super::{SCOPE_GLOBAL, SCOPE_HOST, SCOPES, Verb, Words, family, invalid, missing, prefix, unsupported};
 use crate::IpError;
 use crate::call::Family;
 
@@ -58,7 +58,8 @@ fn parse(words: &mut Words<'_>) -> Result<(AddressMessage, IpAddr), IpError> {
     let (other, bits) = peer.unwrap_or((address, own_bits));
     message.header.family = family(address.is_ipv6());
     message.header.prefix_len = bits;
-    message.header.scope = scope.unwrap_or(if address.is_loopback() { 254 } else { 0 }).into();
+    message.header.scope =
+        scope.unwrap_or(if address.is_loopback() { SCOPE_HOST } else { SCOPE_GLOBAL }).into();
     message.attributes.extend([AddressAttribute::Local(address), AddressAttribute::Address(other)]);
     message.attributes.push(AddressAttribute::Flags(flags));
     if let Some(word) = broadcast {

@@ -92,6 +92,10 @@ impl<'a> Words<'a> {
 }
 
 const SCOPES: &str = "global=0 site=200 link=253 host=254";
+const SCOPE_GLOBAL: u8 = 0;
+const SCOPE_LINK: u8 = 253;
+const SCOPE_HOST: u8 = 254;
+const SCOPE_NOWHERE: u8 = 255;
 
 fn invalid(key: &str, word: &str) -> IpError {
     IpError::Usage(format!("Error: argument \"{word}\" is wrong: not a valid or supported \"{key}\"."))

@@ -5,9 +5,15 @@ use std::net::IpAddr;
 use rtnetlink::Handle;
 use rtnetlink::packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, RouteMetric, RouteType};
 
-use super::{SCOPES, Verb, Words, family, invalid, missing, prefix, unsupported};
+use super::{
+    SCOPE_GLOBAL, SCOPE_HOST, SCOPE_LINK, SCOPE_NOWHERE, SCOPES, Verb, Words, family, invalid, missing,
+    prefix, unsupported,
+};
 use crate::IpError;
-use crate::call::Family;
+use crate::call::{Family, LOCAL_TABLE, MAIN_TABLE};
+
+const PROTOCOL_UNSPECIFIED: u8 = 0;
+const PROTOCOL_BOOT: u8 = 3;
 
 pub(super) async fn run(
     verb: Verb,
@@ -29,14 +35,14 @@ fn parse(is_delete: bool, only: Option<Family>, words: &mut Words<'_>) -> Result
     let mut message = RouteMessage::default();
     let RouteMessage { header, attributes, .. } = &mut message;
     let (mut to, mut via, mut source) = (None, None::<IpAddr>, None::<IpAddr>);
-    let (mut scope, mut protocol, mut table) = (None::<u8>, None::<u8>, 254);
+    let (mut scope, mut protocol, mut table) = (None::<u8>, None::<u8>, MAIN_TABLE);
     while let Some(word) = words.take() {
         match word {
             "to" | "unicast" => {}
             "blackhole" => header.kind = RouteType::BlackHole,
             "unreachable" => header.kind = RouteType::Unreachable,
             "prohibit" => header.kind = RouteType::Prohibit,
-            "local" => (header.kind, table) = (RouteType::Local, 255),
+            "local" => (header.kind, table) = (RouteType::Local, LOCAL_TABLE),
             "via" => via = Some(words.value(word)?),
             "src" => source = Some(words.value(word)?),
             "dev" | "oif" => attributes.push(RouteAttribute::Oif(words.device(word)?)),
@@ -66,15 +72,15 @@ fn parse(is_delete: bool, only: Option<Family>, words: &mut Words<'_>) -> Result
         header.kind = RouteType::Unicast;
     }
     let usual_scope = match header.kind {
-        _ if is_delete => 255,
-        RouteType::Local => 254,
-        RouteType::Unicast if via.is_none() && !is_ipv6 => 253,
-        _ => 0,
+        _ if is_delete => SCOPE_NOWHERE,
+        RouteType::Local => SCOPE_HOST,
+        RouteType::Unicast if via.is_none() && !is_ipv6 => SCOPE_LINK,
+        _ => SCOPE_GLOBAL,
     };
     header.address_family = family(is_ipv6);
     header.destination_prefix_length = to.map_or(0, |(_, bits)| bits);
     header.scope = scope.unwrap_or(usual_scope).into();
-    header.protocol = protocol.unwrap_or(if is_delete { 0 } else { 3 }).into();
+    header.protocol = protocol.unwrap_or(if is_delete { PROTOCOL_UNSPECIFIED } else { PROTOCOL_BOOT }).into();
     attributes.push(RouteAttribute::Table(table));
     attributes.extend(to.map(|(address, _)| RouteAttribute::Destination(address.into())));
     attributes.extend(via.map(|address| RouteAttribute::Gateway(address.into())));

@@ -166,7 +166,7 @@ impl Declaration<'_> {
     fn check(&self, shell: &Shell, name: &str) -> Result<()> {
         let has = |attribute| shell.state.variables.has(name, attribute);
         let is_array = has(Attribute::Indexed) || has(Attribute::Associative);
-        let referent = self.value.or(shell.variable(name)).filter(|_| self.flags.has(b'n'));
+        let referent = if self.flags.has(b'n') { self.value.or(shell.variable(name)) } else { None };
         let problem = if has(Attribute::ReadOnly) && (self.value.is_some() || self.flags.clears(b'r')) {
             "readonly variable"
         } else if has(Attribute::Indexed) && self.flags.has(b'A') {

@@ -41,7 +41,7 @@ impl Shell {
     pub(crate) fn change_directory(&mut self, target: &[u8], is_physical: bool) -> Outcome<bool> {
         let found = self.search_directory(target);
         let path = found.as_deref().unwrap_or(if target.is_empty() { b"." } else { target });
-        let logical = logical_path(&self.directory, path).filter(|_| !is_physical);
+        let logical = if is_physical { None } else { logical_path(&self.directory, path) };
         self.directory = match logical.map(|logical| set_current_dir(sys::path(&logical)).map(|()| logical)) {
             Some(Ok(logical)) => logical,
             _ => {

@@ -30,7 +30,8 @@ impl Flags {
             let mut group = &word[1..];
             while let Some(&letter) = group.split_off_first() {
                 let error = |problem| Error::about([word[0], letter], problem).usage();
-                let known = letters.split_once(char::from(letter)).filter(|_| letter.is_ascii_alphabetic());
+                let known =
+                    if letter.is_ascii_alphabetic() { letters.split_once(char::from(letter)) } else { None };
                 let value = match known.ok_or_else(|| error("invalid option"))?.1.starts_with(':') {
                     false => None,
                     true if group.is_empty() => Some(

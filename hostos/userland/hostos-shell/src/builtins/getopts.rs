@@ -67,8 +67,8 @@ impl Cursor {
         let Some([b'-', group @ ..]) = arguments.get(self.word).map(Vec::as_slice) else { return Found::End };
         let done = if done < group.len() { done } else { 0 };
         let [letter, ref rest @ ..] = group[done..] else { return Found::End };
-        let takes_value =
-            split_once(letters, letter).filter(|_| letter != b':').map(|(_, after)| after.starts_with(b":"));
+        let declared = if letter == b':' { None } else { split_once(letters, letter) };
+        let takes_value = declared.map(|(_, after)| after.starts_with(b":"));
         match rest.is_empty() || takes_value == Some(true) {
             true => self.word += 1,
             false => self.letters = done + 1,

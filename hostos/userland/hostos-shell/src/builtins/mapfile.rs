@@ -28,7 +28,9 @@ pub(super) fn mapfile(shell: &mut Shell, words: &[Bytes]) -> Outcome {
     for count in 0..limit.unwrap_or(usize::MAX) {
         let Some(line) = line(shell, &mut stream, flags.has(b't'))? else { break };
         let index = decimal(origin.unwrap_or(0) as usize + count);
-        if let Some(callback) = flags.value(b'C').filter(|_| (count + 1) % interval == 0) {
+        if let Some(callback) = flags.value(b'C')
+            && (count + 1) % interval == 0
+        {
             shell.evaluate(&[callback, &index, &quote::single(&line)].join(&b' '), shell.position.line)?;
         }
         Place::parse(shell, name)?.element(shell, index)?.set(shell, line, false)?;

@@ -64,7 +64,7 @@ fn timeout(shell: &Shell, flags: &Flags) -> Result<Option<Duration>, Error> {
 /// `limit` counts characters.
 fn read_line(shell: &mut Shell, stream: &mut Stream, flags: &Flags, limit: Option<usize>) -> Outcome<Line> {
     let has_escapes = !flags.has(b'r');
-    let delimiter = Some(stream.delimiter).filter(|_| !flags.has(b'N'));
+    let delimiter = if flags.has(b'N') { None } else { Some(stream.delimiter) };
     let counts_utf8 = limit.is_some() && shell.state.encoding() == Encoding::Utf8;
     let mut line = Line::default();
     let mut count = 0;
@@ -92,11 +92,11 @@ fn read_line(shell: &mut Shell, stream: &mut Stream, flags: &Flags, limit: Optio
 }
 
 fn store(shell: &mut Shell, flags: &Flags, names: &[Bytes], line: Line) -> Outcome<()> {
-    let split = |most| {
+    let split = |max_fields| {
         if flags.has(b'N') {
             vec![line.text.clone()]
         } else {
-            expand::split_line(&shell.state, &line.text, &line.escaped, most)
+            expand::split_line(&shell.state, &line.text, &line.escaped, max_fields)
         }
     };
     if let Some(array) = flags.value(b'a') {

@@ -15,11 +15,11 @@ impl Shell {
         let (earlier, typed) = last_command(before);
         let kept = &before[..before.len() - typed.len()];
         let word = quote::remove(typed.as_bytes());
-        let spec = earlier
-            .first()
-            .and_then(|name| self.session.completions.get(name.as_bytes()))
-            .filter(|_| self.is_on(shell_core::options::Flag::ProgComp))
-            .cloned();
+        let spec = if self.is_on(shell_core::options::Flag::ProgComp) {
+            earlier.first().and_then(|name| self.session.completions.get(name.as_bytes())).cloned()
+        } else {
+            None
+        };
         let mut found: Vec<Bytes> = if let Some(start) = word.strip_prefix(b"$") {
             self.names("variable", start)
                 .unwrap_or_default()

@@ -93,10 +93,10 @@ impl Shell {
             self.variable("HISTFILESIZE").map_or(self.history_size(), |size| number(size).unwrap_or(-1));
         let appends =
             self.is_on(Flag::HistAppend) || self.session.history.unsaved <= self.session.history.lines.len();
-        let Some(path) = self.state.variables.text("HISTFILE").filter(|_| self.session.history.unsaved > 0)
-        else {
+        if self.session.history.unsaved == 0 {
             return;
-        };
+        }
+        let Some(path) = self.state.variables.text("HISTFILE") else { return };
         // The home directory may be missing or read-only, as in a rescue shell.
         let _ = self.session.history.write(path, appends).and_then(|()| truncate(path, size));
     }

@@ -161,7 +161,7 @@ impl Line {
             }
         }
         let older = self.history[..newest].iter().rposition(|line| line.contains(&search.wanted));
-        search.found = older.or(search.found.filter(|_| *key == Key::Control('r')));
+        search.found = if *key == Key::Control('r') { older.or(search.found) } else { older };
         if let Some(at) = search.found {
             self.text = self.history[at].chars().collect();
             self.cursor = self.text.len();

@@ -81,7 +81,8 @@ impl Shell {
             Some(modes) if !keeps => _ = fd::lend(terminal, |it| tcsetattr(it, SetArg::TCSADRAIN, modes)),
             _ => self.session.modes = fd::lend(terminal, |it| tcgetattr(it)).ok(),
         }
-        if let Some((rows, columns)) = fd::terminal_size(terminal).filter(|_| self.is_on(Flag::CheckWinSize))
+        if self.is_on(Flag::CheckWinSize)
+            && let Some((rows, columns)) = fd::terminal_size(terminal)
         {
             self.state.variables.store("LINES", decimal(rows));
             self.state.variables.store("COLUMNS", decimal(columns));

@@ -70,7 +70,8 @@ impl Shell {
         if is_trusted
             && let Some(name) = name.strip_prefix(b"BASH_FUNC_").and_then(|rest| rest.strip_suffix(b"%%"))
         {
-            let Some(body) = function_body(&value).filter(|_| !name.contains(&b'/')) else {
+            let body = if name.contains(&b'/') { None } else { function_body(&value) };
+            let Some(body) = body else {
                 return self.warn(&format!("error importing function definition for `{}'", show(name)));
             };
             self.functions.insert(

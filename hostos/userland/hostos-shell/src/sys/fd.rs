@@ -88,20 +88,20 @@ pub(crate) fn seek_back(fd: RawFd, distance: usize) -> io::Result<()> {
     check(unsafe { libc::lseek(fd, -(distance as i64), libc::SEEK_CUR) }).map(drop)
 }
 
-/// Appends up to `most` bytes. Any signal interrupts it.
-pub(crate) fn read_once(fd: RawFd, out: &mut Bytes, most: usize) -> io::Result<usize> {
-    out.reserve(most);
-    // SAFETY: there is room for `most` bytes, and the kernel initialises as many as it returns.
+/// Appends up to `max_bytes` bytes. Any signal interrupts it.
+pub(crate) fn read_once(fd: RawFd, out: &mut Bytes, max_bytes: usize) -> io::Result<usize> {
+    out.reserve(max_bytes);
+    // SAFETY: there is room for `max_bytes` bytes, and the kernel initialises as many as it returns.
     unsafe {
-        let count = check(libc::read(fd, out.spare_capacity_mut().as_mut_ptr().cast(), most))? as usize;
+        let count = check(libc::read(fd, out.spare_capacity_mut().as_mut_ptr().cast(), max_bytes))? as usize;
         out.set_len(out.len() + count);
         Ok(count)
     }
 }
 
 /// Waits for input even if another process has made the descriptor non-blocking.
-pub(crate) fn read(fd: RawFd, out: &mut Bytes, most: usize) -> io::Result<usize> {
-    blocking(fd, libc::POLLIN, || read_once(fd, out, most))
+pub(crate) fn read(fd: RawFd, out: &mut Bytes, max_bytes: usize) -> io::Result<usize> {
+    blocking(fd, libc::POLLIN, || read_once(fd, out, max_bytes))
 }
 
 pub(crate) fn read_to_end(fd: RawFd) -> io::Result<Bytes> {

@@ -93,16 +93,22 @@ pub(crate) fn die(signal: i32) -> ! {
 }
 
 /// Holds back all signals until it is dropped.
-pub(crate) struct Blocked(SigSet);
+pub(crate) struct Blocked {
+    previous_mask: SigSet,
+}
 
 impl Blocked {
     pub(crate) fn all() -> Self {
-        Self(SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK).expect("the operation is valid"))
+        Self {
+            previous_mask: SigSet::all()
+                .thread_swap_mask(SigmaskHow::SIG_BLOCK)
+                .expect("the operation is valid"),
+        }
     }
 
     /// Sleeps until a signal is noted, without missing one that has arrived meanwhile.
     pub(crate) fn suspend(&self) {
-        let mut mask = self.0;
+        let mut mask = self.previous_mask;
         mask.remove(Signal::SIGCHLD);
         mask.suspend().expect("the mask is valid");
     }
@@ -110,7 +116,7 @@ impl Blocked {
 
 impl Drop for Blocked {
     fn drop(&mut self) {
-        self.0.thread_set_mask().expect("the mask is valid");
+        self.previous_mask.thread_set_mask().expect("the mask is valid");
     }
 }
 

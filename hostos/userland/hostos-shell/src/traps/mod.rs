@@ -101,10 +101,10 @@ impl Shell {
 
     /// Runs a trap if it is set, and returns its status. `$?` and `PIPESTATUS` keep their values.
     pub(crate) fn run_trap(&mut self, event: i32) -> Outcome {
-        let Some(command) = self.traps.commands.get(&event).filter(|_| !self.is_in_trap(event)).cloned()
-        else {
+        if self.is_in_trap(event) {
             return Ok(0);
-        };
+        }
+        let Some(command) = self.traps.commands.get(&event).cloned() else { return Ok(0) };
         self.traps.running.push(Running { event, status: self.state.status, frames: self.frames().count() });
         let line = if event > signal::LAST { self.position.line } else { 1 };
         let outcome = self.unnoticed(|shell| shell.evaluate(&command, line));

@@ -211,9 +211,9 @@ impl Machine {
     }
 }
 
-fn within(what: &str, value: &Number, least: u32, most: u32) -> Result<u32, Stop> {
+fn within(what: &str, value: &Number, min: u32, max: u32) -> Result<u32, Stop> {
     let whole = value.whole().and_then(|whole| u32::try_from(whole).ok());
     whole
-        .filter(|it| (least..=most).contains(it))
-        .ok_or_else(|| Stop::Error(format!("{what} must be from {least} to {most}")))
+        .filter(|it| (min..=max).contains(it))
+        .ok_or_else(|| Stop::Error(format!("{what} must be from {min} to {max}")))
 }

@@ -143,7 +143,10 @@ impl Walk<'_> {
 
     /// What `--include` and its like see: an operand whole, and otherwise the last component.
     fn filtered_name<'p>(&self, name: &'p Path) -> &'p Path {
-        name.file_name().filter(|_| !self.parents.is_empty()).map_or(name, Path::new)
+        if self.parents.is_empty() {
+            return name;
+        }
+        name.file_name().map_or(name, Path::new)
     }
 
     fn search_file(&mut self, file: File, name: &Path) -> Result<(), SearchError> {

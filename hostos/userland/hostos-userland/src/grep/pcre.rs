@@ -128,8 +128,8 @@ impl<'a> Reader<'a> {
         text
     }
 
-    fn digits(&mut self, radix: u32, most: usize) -> &'a str {
-        let count = self.rest.chars().take(most).take_while(|it| it.is_digit(radix)).count();
+    fn digits(&mut self, radix: u32, max_digits: usize) -> &'a str {
+        let count = self.rest.chars().take(max_digits).take_while(|it| it.is_digit(radix)).count();
         let (digits, rest) = self.rest.split_at(count);
         self.rest = rest;
         digits

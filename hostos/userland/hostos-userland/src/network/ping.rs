@@ -167,9 +167,9 @@ impl Run<'_> {
         let count = self.times.len() as f64;
         let average = self.times.iter().sum::<f64>() / count;
         let square = self.times.iter().map(|time| (time - average).powi(2)).sum::<f64>() / count;
-        let least = self.times.iter().copied().fold(f64::INFINITY, f64::min);
-        let most = self.times.iter().copied().fold(0.0, f64::max);
-        println!("rtt min/avg/max/mdev = {least:.3}/{average:.3}/{most:.3}/{:.3} ms", square.sqrt());
+        let min = self.times.iter().copied().fold(f64::INFINITY, f64::min);
+        let max = self.times.iter().copied().fold(0.0, f64::max);
+        println!("rtt min/avg/max/mdev = {min:.3}/{average:.3}/{max:.3}/{:.3} ms", square.sqrt());
         ExitCode::SUCCESS
     }
 }

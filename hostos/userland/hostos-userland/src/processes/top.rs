@@ -155,7 +155,9 @@ fn on_screen(text: &str) -> String {
 }
 
 /// Keys without a line's end; the terminal gets its settings back when dropped.
-struct Keys(Termios);
+struct Keys {
+    original_settings: Termios,
+}
 
 impl Keys {
     fn read() -> Option<Self> {
@@ -163,7 +165,7 @@ impl Keys {
         let mut settings = before.clone();
         settings.local_flags.remove(LocalFlags::ICANON | LocalFlags::ECHO);
         tcsetattr(io::stdin(), SetArg::TCSANOW, &settings).ok()?;
-        Some(Self(before))
+        Some(Self { original_settings: before })
     }
 
     /// Whether `q` is pressed before `delay` is over. Any other key shows the next table at once.
@@ -180,7 +182,7 @@ impl Keys {
 
 impl Drop for Keys {
     fn drop(&mut self) {
-        let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &self.0);
+        let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &self.original_settings);
         println!();
     }
 }

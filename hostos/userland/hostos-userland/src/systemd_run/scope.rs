@@ -19,9 +19,11 @@ pub(super) fn adopt(pid: &OsStr) -> Result<()> {
     let own = std::fs::read_to_string("/proc/self/cgroup")?;
     let cgroup = own.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or_default();
     let root = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"].into_iter().find(|root| Path::new(root).exists());
-    match root.filter(|_| cgroup.ends_with(".scope")) {
-        Some(root) => std::fs::write(format!("{root}{cgroup}/cgroup.procs"), pid.as_encoded_bytes()),
-        None => Err(Error::other("a scope needs cgroups")),
+    match root {
+        Some(root) if cgroup.ends_with(".scope") => {
+            std::fs::write(format!("{root}{cgroup}/cgroup.procs"), pid.as_encoded_bytes())
+        }
+        _ => Err(Error::other("a scope needs cgroups")),
     }
 }
 

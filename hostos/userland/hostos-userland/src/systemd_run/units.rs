@@ -90,8 +90,10 @@ impl Call {
 
 /// The first of `sections` in which systemd knows the key of `property`.
 fn section_of<'a>(property: &str, sections: &[&'a str]) -> Result<&'a str, String> {
-    let key = property.split_once('=').filter(|_| !property.contains('\n')).map(|(key, _)| key);
-    let key = key.ok_or(format!("`{property}` is not a setting: write NAME=VALUE"))?;
+    let key = match property.split_once('=') {
+        Some((key, _)) if !property.contains('\n') => key,
+        _ => return Err(format!("`{property}` is not a setting: write NAME=VALUE")),
+    };
     let has_key = |section: &&str| {
         let mut lists = unit_file::SYSTEMD_KEYS
             .lines()

@@ -88,7 +88,7 @@ fn select<'a>(call: &'a Tar, name: &Path, found: &mut [bool]) -> Option<&'a Path
         }
     }
     // Unlike in packing, the position of an exclusion does not matter.
-    directory.filter(|_| !call.excludes(name, usize::MAX))
+    if call.excludes(name, usize::MAX) { None } else { directory }
 }
 
 impl<'a> Member<'a> {

@@ -403,7 +403,8 @@ pub(super) fn without_final_slashes(mut name: &[u8]) -> &[u8] {
 /// Where an option is on the command line. A flag's default has an index too, which does not count.
 fn positions(matches: &ArgMatches, id: &str) -> impl Iterator<Item = usize> {
     let is_given = matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
-    matches.indices_of(id).filter(|_| is_given).into_iter().flatten()
+    let indices = if is_given { matches.indices_of(id) } else { None };
+    indices.into_iter().flatten()
 }
 
 /// Every run of whole components.

@@ -113,8 +113,8 @@ impl Packer<'_> {
         let prepared = self.prepare(&from, path, &file);
         let Some(prepared) = self.checked(path, prepared) else { return Ok(()) };
         self.append(prepared, path, &file)?;
-        let is_elsewhere = self.parents.first().is_some_and(|(device, _)| *device != file.dev());
-        if !file.is_dir() || !operand.recurses || call.packing.one_file_system && is_elsewhere {
+        let is_on_other_device = self.parents.first().is_some_and(|(device, _)| *device != file.dev());
+        if !file.is_dir() || !operand.recurses || call.packing.one_file_system && is_on_other_device {
             return Ok(());
         }
         let entries = fs::read_dir(&from).and_then(|entries| entries.map(|it| Ok(it?.file_name())).collect());

@@ -35,7 +35,8 @@ pub(super) fn read<T>(call: &Tar, consume: impl FnOnce(&mut dyn Read) -> io::Res
 fn consume_all<T>(plain: impl Read, consume: impl FnOnce(&mut dyn Read) -> io::Result<T>) -> io::Result<T> {
     let (_, mut plain) = peek(plain)?;
     let value = consume(&mut plain)?;
-    // Other errors are about padding or a signature behind the stream.
+    // The decompression libraries have no error kind for a wrong checksum, so their message decides.
+    // Other errors are about padding or a signature after the stream.
     let is_damage = |error: &io::Error| {
         error.kind() == io::ErrorKind::UnexpectedEof || error.to_string().contains("checksum")
     };

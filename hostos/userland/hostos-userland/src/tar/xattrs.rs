@@ -9,7 +9,7 @@ use unit_file::glob;
 
 const PREFIX: &str = "SCHILY.xattr.";
 /// The kernel's limit for a value, and for the list of names.
-const LONGEST: usize = 64 * 1024;
+const MAX_ATTRIBUTE_BYTES: usize = 64 * 1024;
 
 type Attributes = Vec<(String, Vec<u8>)>;
 
@@ -36,7 +36,7 @@ impl Selection {
         if !self.is_on() {
             return Ok(Vec::new());
         }
-        let mut buffer = vec![0_u8; LONGEST];
+        let mut buffer = vec![0_u8; MAX_ATTRIBUTE_BYTES];
         let length = match llistxattr(path, &mut buffer[..]) {
             Err(Errno::NOTSUP) => 0,
             length => length?,

@@ -136,9 +136,10 @@ fn adjust_tree(node: &Node, line: &Line) -> Result<()> {
 
 /// Sets the owner and the mode that the line names.
 fn adjust(node: &Node, line: &Line, is_new: bool) -> Result<()> {
-    let applies = |field: usize| is_new || !line.only_new[field];
-    let (user, group) = (id(&line.user).filter(|_| applies(1)), id(&line.group).filter(|_| applies(2)));
-    let mode = line.mode.filter(|_| applies(0) && !node.metadata.is_symlink());
+    let [sets_mode, sets_user, sets_group] = line.only_new.map(|only_new| is_new || !only_new);
+    let user = if sets_user { id(&line.user) } else { None };
+    let group = if sets_group { id(&line.group) } else { None };
+    let mode = if sets_mode && !node.metadata.is_symlink() { line.mode } else { None };
     if user.or(group).or(mode).is_none() {
         return Ok(());
     }

@@ -81,8 +81,10 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
             apply(line, &|path| remove::clean(&root, line, path, &lines), false);
         }
     }
-    for line in lines.iter().filter(|_| call.create) {
-        apply(line, &|path| create::create(&root, line, path), line.modifiers.contains('-'));
+    if call.create {
+        for line in &lines {
+            apply(line, &|path| create::create(&root, line, path), line.modifiers.contains('-'));
+        }
     }
     ExitCode::from(if !applied {
         NOT_APPLIED
@@ -126,8 +128,10 @@ fn lines(call: &Call) -> (Vec<Line>, bool) {
 fn resolve(line: &mut Line, root: &Path) -> io::Result<()> {
     let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
     let path: PathBuf = Path::new(&expand(&line.path)?).components().collect();
-    line.path =
-        path.to_str().filter(|_| path.is_absolute()).ok_or(Error::other("the path is not absolute"))?.into();
+    line.path = match path.to_str() {
+        Some(text) if path.is_absolute() => text.into(),
+        _ => return Err(Error::other("the path is not absolute")),
+    };
     line.argument = line.argument.as_deref().map(expand).transpose()?;
     let lookups: [(_, _, fn(&str, &str) -> Option<u32>); 2] =
         [(&mut line.user, "etc/passwd", passwd_file::uid), (&mut line.group, "etc/group", passwd_file::gid)];

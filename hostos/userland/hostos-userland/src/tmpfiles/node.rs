@@ -16,7 +16,9 @@ const MAX_LINKS: usize = 40;
 /// Of a tree that is walked; each level holds a descriptor.
 const MAX_DEPTH: usize = 256;
 
-pub(super) struct Root(Node);
+pub(super) struct Root {
+    directory: Node,
+}
 
 /// A file of any kind, which stays the same whatever happens to its name.
 pub(super) struct Node {
@@ -82,7 +84,7 @@ impl Node {
 impl Root {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = File::open(path)?;
-        Ok(Self(Node { metadata: file.metadata()?, file, depth: 0 }))
+        Ok(Self { directory: Node { metadata: file.metadata()?, file, depth: 0 } })
     }
 
     /// The directory that holds `path`, and the name in it. `None` if it is missing and is not to be created.
@@ -106,7 +108,7 @@ impl Root {
                 way.pop();
                 continue;
             }
-            let here = way.last().unwrap_or(&self.0);
+            let here = way.last().unwrap_or(&self.directory);
             if owner != 0 && here.metadata.uid() != owner && create && here.child(&name)?.is_none() {
                 return Err(unsafe_path(owner));
             }
@@ -139,7 +141,7 @@ impl Root {
                 way.push(next);
             }
         }
-        let found = way.pop().map_or_else(|| self.0.child(OsStr::new(".")), |node| Ok(Some(node)))?;
+        let found = way.pop().map_or_else(|| self.directory.child(OsStr::new(".")), |node| Ok(Some(node)))?;
         if owner != 0 && found.as_ref().is_some_and(|node| node.metadata.uid() != owner) {
             return Err(unsafe_path(owner));
         }

@@ -46,7 +46,10 @@ fn unlink(parent: &Node, name: &OsStr, node: &Node) -> Result<()> {
 
 /// Removes what has not been used for the line's age, except what has a line of its own.
 pub(super) fn clean(root: &Root, line: &Line, path: &Path, all: &[Line]) -> Result<()> {
-    let Some(age) = line.age.filter(|_| "dDeCX".contains(line.kind)) else { return Ok(()) };
+    if !"dDeCX".contains(line.kind) {
+        return Ok(());
+    }
+    let Some(age) = line.age else { return Ok(()) };
     let Some((parent, name)) = root.parent(path, false)? else { return Ok(()) };
     parent.child(name)?.map_or(Ok(()), |node| clean_below(&node, path, age, line.keep_first_level, all))
 }

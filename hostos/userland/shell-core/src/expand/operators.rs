@@ -78,7 +78,8 @@ fn replace(
     let find = |text: &[u8]| match occurrence {
         Occurrence::Prefix => pattern.prefix(text, true).map(|end| 0..end),
         Occurrence::Suffix => pattern.suffix(text, true).map(|start| start..text.len()),
-        Occurrence::First | Occurrence::All => pattern.find(text).filter(|_| !pattern.is_empty()),
+        Occurrence::First | Occurrence::All if pattern.is_empty() => None,
+        Occurrence::First | Occurrence::All => pattern.find(text),
     };
     let mut out = Bytes::new();
     while let Some(found) = find(text) {

@@ -10,13 +10,13 @@ pub(super) fn fields(state: &State, buffer: &Buffer) -> Vec<Range<usize>> {
     Splitter::new(state, buffer).collect()
 }
 
-/// Splits a line for `read`. The last of `most` fields takes the rest. `escaped` lists the bytes that cannot separate.
-pub fn split_line(state: &State, line: &[u8], escaped: &[usize], most: usize) -> Vec<Bytes> {
+/// Splits a line for `read`. The last of `max_fields` fields takes the rest. `escaped` lists the bytes that cannot separate.
+pub fn split_line(state: &State, line: &[u8], escaped: &[usize], max_fields: usize) -> Vec<Bytes> {
     let mut buffer = Buffer::new(Purpose::Fields);
     buffer.push(line, Mark::Expanded);
     escaped.iter().for_each(|&at| buffer.marks[at] = Mark::Quoted);
     let mut splitter = Splitter::new(state, &buffer);
-    let mut ranges: Vec<_> = splitter.by_ref().take(most).collect();
+    let mut ranges: Vec<_> = splitter.by_ref().take(max_fields).collect();
     if splitter.at < line.len()
         && let Some(last) = ranges.last_mut()
     {

@@ -19,7 +19,8 @@ impl Parser<'_> {
             let name = self.token();
             let start = self.reader.at;
             let is_active = self.reader.aliases.iter().any(|alias| alias.name == name && start < alias.end);
-            let Some(text) = self.input.alias(&name).filter(|_| !is_active) else {
+            let text = if is_active { None } else { self.input.alias(&name) };
+            let Some(text) = text else {
                 return self.reader.aliases.len() > before;
             };
             self.take_while(|byte| !is_delimiter(byte));

@@ -167,9 +167,9 @@ impl Parser<'_> {
 
     fn coprocess(&mut self) -> Result<Kind> {
         let token = self.token();
-        let name = text::name(&token)
-            .filter(|_| !self.sees_compound())
-            .filter(|name| self.look_ahead(|parser| parser.eat(name) && parser.sees_compound()));
+        let name = text::name(&token).filter(|name| {
+            !self.sees_compound() && self.look_ahead(|parser| parser.eat(name) && parser.sees_compound())
+        });
         self.eat(name.unwrap_or_default());
         Ok(Kind::Coprocess { name: name.unwrap_or("COPROC").to_owned(), body: Rc::new(self.command()?) })
     }

@@ -168,16 +168,18 @@ impl Variables {
 
 /// Names are short and looked up for nearly every word, where the default hasher would dominate a loop's time.
 #[derive(Default)]
-struct NameHasher(u64);
+struct NameHasher {
+    hash: u64,
+}
 
 impl Hasher for NameHasher {
     fn write(&mut self, bytes: &[u8]) {
         for &byte in bytes {
-            self.0 = (self.0.rotate_left(5) ^ u64::from(byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            self.hash = (self.hash.rotate_left(5) ^ u64::from(byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         }
     }
 
     fn finish(&self) -> u64 {
-        self.0
+        self.hash
     }
 }
