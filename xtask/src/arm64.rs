@@ -79,12 +79,12 @@ fn has_unit_tests(package: &Package) -> bool {
 pub(crate) fn fetch_busybox() -> Result<()> {
     let cache = crate::image::package_cache();
     for arch in ["arm64", "armhf"] {
-        let place = setup::references_dir().join(format!("busybox-{arch}"));
-        if !place.exists() {
+        let destination = setup::references_dir().join(format!("busybox-{arch}"));
+        if !destination.exists() {
             let files =
                 images::foreign_package("busybox-static", arch, &cache, &|what| eprintln!("    {what}"))?;
-            fs::hard_link(files.join("bin/busybox"), &place)
-                .with_context(|| format!("could not create {}", place.display()))?;
+            fs::hard_link(files.join("bin/busybox"), &destination)
+                .with_context(|| format!("could not create {}", destination.display()))?;
         }
     }
     Ok(())

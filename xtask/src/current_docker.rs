@@ -60,7 +60,7 @@ pub(crate) fn install_clients() -> Result<()> {
 }
 
 fn from_conda_forge(dir: &Path) -> Result<()> {
-    let places = [
+    let destinations = [
         ("docker", "docker"),
         ("docker-compose", "cli-plugins/docker-compose"),
         ("docker-buildx", "cli-plugins/buildx"),
@@ -68,7 +68,7 @@ fn from_conda_forge(dir: &Path) -> Result<()> {
     fetch::from_conda_forge(
         dir,
         &[CLI, BUILDX, COMPOSE].map(|it| format!("{}={}", it.package, it.version)),
-        &places,
+        &destinations,
     )?;
     // This build of buildx reports version 0.0.0, which compose refuses.
     let metadata = serde_json::json!({

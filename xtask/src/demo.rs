@@ -61,13 +61,15 @@ struct Demo {
 }
 
 /// A process that ends with the demo.
-struct KillOnDrop(Child);
+struct KillOnDrop {
+    child: Child,
+}
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {
         // It may have ended by itself.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
 
@@ -153,7 +155,7 @@ impl Demo {
             eprintln!("    left out: its bare machine is an x86 one");
             return Ok(());
         }
-        let _server = KillOnDrop(self.command(&["pxe", "serve", "--cluster", CLUSTER]).spawn()?);
+        let _server = KillOnDrop { child: self.command(&["pxe", "serve", "--cluster", CLUSTER]).spawn()? };
         self.rmachine(&["pxe", "approve", BARE, "--name", "metal1"])?;
         let device = format!("virtio-net-pci,netdev=n0,mac={BARE},bootindex=0");
         let netdev =
@@ -161,8 +163,9 @@ impl Demo {
         let mut qemu = Command::new("qemu-system-x86_64");
         qemu.args(["-machine", "q35", "-cpu", "max", "-m", "1024", "-display", "none", "-serial", "null"]);
         qemu.args(["-nodefaults", "-netdev", &netdev, "-device", &device, "-device", "virtio-rng-pci"]);
-        let _bare =
-            KillOnDrop(qemu.current_dir(&self.store).stdin(Stdio::null()).spawn().context("no QEMU")?);
+        let _bare = KillOnDrop {
+            child: qemu.current_dir(&self.store).stdin(Stdio::null()).spawn().context("no QEMU")?,
+        };
         self.eventually("metal1 is in the fleet", || {
             self.rmachine(&["fleetctl", "--", "list-machines"])
                 .is_ok_and(|text| text.contains("provider=pxe"))

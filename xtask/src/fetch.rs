@@ -14,11 +14,11 @@ pub(crate) fn has_micromamba() -> bool {
 }
 
 /// Takes programs out of packages (`NAME=VERSION`), each to its place below `dir`.
-pub(crate) fn from_conda_forge(dir: &Path, packages: &[String], places: &[(&str, &str)]) -> Result<()> {
+pub(crate) fn from_conda_forge(dir: &Path, packages: &[String], destinations: &[(&str, &str)]) -> Result<()> {
     let prefix = dir.join("conda");
     conda_prefix(&prefix, packages)?;
-    for (program, place) in places {
-        fs::hard_link(prefix.join("bin").join(program), dir.join(place))
+    for (program, destination) in destinations {
+        fs::hard_link(prefix.join("bin").join(program), dir.join(destination))
             .with_context(|| format!("could not take {program} from its package"))?;
     }
     fs::remove_dir_all(&prefix).with_context(|| format!("could not remove {}", prefix.display()))

@@ -72,7 +72,7 @@ fn copy(programs: &Path, built: &[(Flavor, PathBuf)], prefix: &Path) -> Result<(
     let mut staged = Vec::new();
     for (name, dir) in PROGRAMS {
         let staging = staging_in(&prefix.join(dir))?;
-        release::place(&programs.join(name), &staging.path().join("new"), 0o755)?;
+        release::install_file(&programs.join(name), &staging.path().join("new"), 0o755)?;
         staged.push((staging, prefix.join(dir).join(name)));
     }
     // An earlier image goes even if none replaces it, since it does not match the new program.

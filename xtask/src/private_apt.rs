@@ -27,7 +27,7 @@ pub(crate) fn unpack(dir: &Path, suites: &[&str], words: &[&str]) -> Result<()> 
     let sources = suites.iter().map(|suite| format!("deb [signed-by={KEYRING}] {mirror} {suite} main\n"));
     fs::write(apt.join("sources.list"), sources.collect::<String>())?;
     fs::write(apt.join("status"), "")?;
-    let places = [
+    let path_options = [
         ("Dir::Etc::sourcelist", "sources.list"),
         ("Dir::Etc::sourceparts", "empty"),
         ("Dir::State::lists", "lists"),
@@ -37,7 +37,7 @@ pub(crate) fn unpack(dir: &Path, suites: &[&str], words: &[&str]) -> Result<()> 
     ];
     for words in [&["update"], words] {
         let mut command = Command::new("apt-get");
-        command.args(places.map(|(option, name)| format!("-o{option}={}", apt.join(name).display())));
+        command.args(path_options.map(|(option, name)| format!("-o{option}={}", apt.join(name).display())));
         command.args(["-oAPT::Sandbox::User=root", "-q"]).args(words);
         cargo::run(command.current_dir(apt.join("debs")).stdout(Stdio::null()))?;
     }

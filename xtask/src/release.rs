@@ -202,8 +202,8 @@ fn replace(dir: &Path) -> Result<()> {
 
 fn daemons(parts: &Parts) -> Result<PathBuf> {
     let root = parts.staging.join("rmachine-daemons");
-    place(&parts.programs.join("hostbox"), &root.join("usr/lib/rmachine/hostbox"), 0o755)?;
-    place(&parts.programs.join("engine-shim"), &root.join("usr/lib/rmachine/engine-shim"), 0o755)?;
+    install_file(&parts.programs.join("hostbox"), &root.join("usr/lib/rmachine/hostbox"), 0o755)?;
+    install_file(&parts.programs.join("engine-shim"), &root.join("usr/lib/rmachine/engine-shim"), 0o755)?;
     for (name, dir) in PROGRAMS {
         let link = root.join(dir).join(name);
         fs::create_dir_all(root.join(dir))?;
@@ -212,14 +212,14 @@ fn daemons(parts: &Parts) -> Result<PathBuf> {
     }
     for unit in ["engine", "kv", "fleet"].map(|name| format!("rmachine-{name}.service")) {
         let recipe = parts.recipes.join("rmachine-daemons").join(&unit);
-        place(&recipe, &root.join("lib/systemd/system").join(unit), 0o644)?;
+        install_file(&recipe, &root.join("lib/systemd/system").join(unit), 0o644)?;
     }
     Ok(root)
 }
 
 fn rmachine(parts: &Parts) -> Result<PathBuf> {
     let root = parts.staging.join("rmachine");
-    place(&parts.programs.join("rmachine"), &root.join("usr/bin/rmachine"), 0o755)?;
+    install_file(&parts.programs.join("rmachine"), &root.join("usr/bin/rmachine"), 0o755)?;
     let image = root.join("usr/lib/rmachine/image").join(parts.arch.release_directory(Flavor::Vm));
     copy_all(&parts.image, &image)?;
     manual(parts, &root, "rmachine")?;
@@ -238,7 +238,7 @@ fn manual(parts: &Parts, root: &Path, program: &str) -> Result<()> {
     ensure!(!pages.is_empty(), "{program} has no manual page: run `cargo xtask docs`");
     for page in pages {
         let to = root.join("usr/share/man/man1").join(&page);
-        place(&man.join(&page), &to, 0o644)?;
+        install_file(&man.join(&page), &to, 0o644)?;
         // Without name and date in its head, equal pages are equal files.
         cargo::run(Command::new("gzip").args(["-9", "--no-name"]).arg(&to))?;
     }
@@ -249,7 +249,7 @@ fn manual(parts: &Parts, root: &Path, program: &str) -> Result<()> {
     ];
     for (shell, from, to) in completions {
         let to = root.join("usr/share").join(to);
-        place(&parts.docs.join("completions").join(from), &to, 0o644)?;
+        install_file(&parts.docs.join("completions").join(from), &to, 0o644)?;
         if ["rmachine", "fleetctl"].contains(&program) {
             // These two complete names of machines and units too, by a script that asks the program.
             let asks = format!("machine/rmachine/src/commands/completion/rmachine.{shell}");
@@ -279,7 +279,7 @@ fn debian_package(parts: &Parts, root: &Path, output: &Path) -> Result<()> {
     fs::create_dir_all(&info)?;
     fs::write(info.join("control"), control)?;
     if recipe.join("prerm").exists() {
-        place(&recipe.join("prerm"), &info.join("prerm"), 0o755)?;
+        install_file(&recipe.join("prerm"), &info.join("prerm"), 0o755)?;
     }
     normalize_modes(root)?;
     let package = output.join(format!("{name}_{VERSION}_{arch}.deb"));
@@ -312,7 +312,7 @@ fn archive(parts: &Parts, roots: &[&PathBuf], output: &Path) -> Result<()> {
     }
     // Nothing lies at the top: the tree is unpacked into a prefix that other programs share.
     for file in ["LICENSE", "README.md"] {
-        place(&cargo::root().join(file), &tree.join("share/doc/rmachine").join(file), 0o644)?;
+        install_file(&cargo::root().join(file), &tree.join("share/doc/rmachine").join(file), 0o644)?;
     }
     tar(&parts.staging, &name, &parts.date, &output.join(format!("{name}.tar.gz")))
 }
@@ -333,7 +333,7 @@ fn tar(parent: &Path, name: &str, date: &str, file: &Path) -> Result<()> {
     cargo::run(tar.arg("--create").arg("--file").arg(file).arg(name))
 }
 
-pub(crate) fn place(from: &Path, to: &Path, mode: u32) -> Result<()> {
+pub(crate) fn install_file(from: &Path, to: &Path, mode: u32) -> Result<()> {
     let dir = to.parent().context("a file lies in a directory")?;
     fs::create_dir_all(dir).with_context(|| format!("could not make {}", dir.display()))?;
     fs::copy(from, to).with_context(|| format!("could not copy {}", from.display()))?;
@@ -354,7 +354,7 @@ pub(crate) fn copy_all(from: &Path, to: &Path) -> Result<()> {
                 .with_context(|| format!("could not link {}", copy.display()))?;
         } else {
             let mode = entry.metadata()?.permissions().mode();
-            place(&source, &copy, if mode & 0o100 == 0 { 0o644 } else { 0o755 })?;
+            install_file(&source, &copy, if mode & 0o100 == 0 { 0o644 } else { 0o755 })?;
         }
     }
     Ok(())

@@ -44,7 +44,9 @@ pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
         create.push(took.wall);
         create_cpu.push(took.cpu);
         eprint!("    round {}: bare {:.2} s, create {:.2} s", round + 1, bare[round], create[round]);
-        if let Some(guest) = guest.as_ref().filter(|_| round < DEBIAN_ROUNDS) {
+        if round < DEBIAN_ROUNDS
+            && let Some(guest) = guest.as_ref()
+        {
             let took = guest.timed()?;
             eprint!(", Debian {:.2} s", took.wall);
             debian_wall.push(took.wall);
@@ -142,12 +144,14 @@ pub(super) fn median(values: &[f64]) -> f64 {
 }
 
 /// Ends the process it holds, whatever happens.
-pub(super) struct Ended(pub(super) Child);
+pub(super) struct KillOnDrop {
+    pub(super) child: Child,
+}
 
-impl Drop for Ended {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
 
@@ -177,7 +181,7 @@ fn bare_boot(release: &Path, manifest: &Manifest, scratch: &Path) -> Result<f64>
     .arg(release.join(&manifest.initramfs))
     .args(["-append", &manifest.cmdline]);
     let child = qemu.stdin(Stdio::null()).stdout(Stdio::null()).spawn().context("could not start QEMU")?;
-    let _ended = Ended(child);
+    let _ended = KillOnDrop { child };
     let stream = connect(&port, began)?;
     stream.set_read_timeout(Some(LIMIT)).context("could not set a deadline")?;
     for line in BufReader::new(stream).lines() {

@@ -21,7 +21,7 @@ pub(super) fn figures() -> Result<Value> {
     }
     let program = image::rmachine().with_file_name("tcp-bench");
     let served = free_address()?;
-    let _server = Server(Command::new(&program).args(["serve", &served.to_string()]).spawn()?);
+    let _server = Server { child: Command::new(&program).args(["serve", &served.to_string()]).spawn()? };
     let forwarded_by_qemu = free_address()?;
     let guest = machine(&program, forwarded_by_qemu)?;
     let published = guest.rmachine(&["port", "add", NAME, "7000"])?;
@@ -80,11 +80,13 @@ fn free_address() -> Result<SocketAddr> {
     Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?)
 }
 
-struct Server(Child);
+struct Server {
+    child: Child,
+}
 
 impl Drop for Server {
     fn drop(&mut self) {
-        if let Err(error) = self.0.kill().and_then(|()| self.0.wait()) {
+        if let Err(error) = self.child.kill().and_then(|()| self.child.wait()) {
             eprintln!("tcp-bench could not be stopped: {error}");
         }
     }

@@ -79,7 +79,7 @@ impl Row {
         let today = self.today(figures);
         let (bound, is_met) = match self.bound {
             None => return format!("{:<56}{:>8}", self.what, show(today)),
-            Some(Bound::AtMost(most)) => (format!("<= {most}"), today.map(|today| today <= most)),
+            Some(Bound::AtMost(maximum)) => (format!("<= {maximum}"), today.map(|today| today <= maximum)),
             Some(Bound::AtLeast(least)) => (format!(">= {least}"), today.map(|today| today >= least)),
         };
         let verdict = is_met.map_or("not run", |is_met| if is_met { "met" } else { "MISSED" });

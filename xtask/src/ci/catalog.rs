@@ -52,12 +52,14 @@ impl Test {
 }
 
 /// `long-tests.toml`: needs, by package and start of the name.
-pub(super) struct Catalog(BTreeMap<String, BTreeMap<String, Vec<Need>>>);
+pub(super) struct Catalog {
+    packages: BTreeMap<String, BTreeMap<String, Vec<Need>>>,
+}
 
 impl Catalog {
     pub(super) fn new() -> Result<Self> {
         let packages = toml::from_str(include_str!("../../long-tests.toml"));
-        packages.map(Self).context("xtask/long-tests.toml does not parse")
+        packages.map(|packages| Self { packages }).context("xtask/long-tests.toml does not parse")
     }
 
     /// Fills in whether a contract or system test is long, and its needs. Returns nothing if it stays ignored.
@@ -65,7 +67,7 @@ impl Catalog {
         if test.is_of_default_member() {
             test.is_ignored = false;
         }
-        for (prefix, needs) in self.0.get(&test.package).into_iter().flatten() {
+        for (prefix, needs) in self.packages.get(&test.package).into_iter().flatten() {
             if test.name.starts_with(prefix) {
                 test.is_long = true;
                 test.is_ignored &= test.name != *prefix;
@@ -88,7 +90,7 @@ impl Catalog {
     /// The entries that match no test. An ignored test that was renamed would otherwise drop out unnoticed.
     pub(super) fn unmatched(&self, tests: &[Test]) -> Vec<String> {
         let mut unmatched = Vec::new();
-        for (package, entries) in &self.0 {
+        for (package, entries) in &self.packages {
             for prefix in entries.keys() {
                 if !tests.iter().any(|test| test.package == *package && test.name.starts_with(prefix)) {
                     unmatched.push(format!("{package} {prefix}"));
@@ -137,7 +139,7 @@ mod tests {
 
     #[test]
     fn an_entry_without_a_test_is_reported() {
-        let catalog = Catalog(toml::from_str("kvd = { here = [], gone = [] }").unwrap());
+        let catalog = Catalog { packages: toml::from_str("kvd = { here = [], gone = [] }").unwrap() };
         assert_eq!(catalog.unmatched(&[classify("kvd", "here::a", false).unwrap()]), ["kvd gone"]);
     }
 }

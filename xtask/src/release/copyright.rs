@@ -59,7 +59,7 @@ pub(super) mod tests {
         let dir = tempfile::tempdir().unwrap();
         let add_program = |name: &str| {
             let path = dir.path().join("usr/bin").join(name);
-            crate::release::place(&crate::cargo::root().join("LICENSE"), &path, 0o755).unwrap();
+            crate::release::install_file(&crate::cargo::root().join("LICENSE"), &path, 0o755).unwrap();
         };
         let terms = || {
             write(dir.path(), "a", &notices()).unwrap();

@@ -17,7 +17,11 @@ pub(super) fn add_image(arch: Arch, flavor: Flavor, writer: Arch, output: &Path)
     let dir = super::image_dir(arch, flavor);
     for entry in fs::read_dir(&dir).with_context(|| format!("could not read {}", dir.display()))? {
         let entry = entry?;
-        super::place(&entry.path(), &output.join(format!("{name}-{}", entry.file_name().display())), 0o644)?;
+        super::install_file(
+            &entry.path(),
+            &output.join(format!("{name}-{}", entry.file_name().display())),
+            0o644,
+        )?;
     }
     // Clouds import the first, and the second is written to a drive.
     let format = if flavor == Flavor::Vm { "qcow2" } else { "raw" };

@@ -66,9 +66,9 @@ fn document(notices: &Notices, lock: &Lock, version: &str, suffix: &str, date: &
 }
 
 fn id(name: &str, version: &str) -> String {
-    let safe =
+    let sanitize =
         |character: char| if character.is_ascii_alphanumeric() || character == '.' { character } else { '-' };
-    format!("SPDXRef-{name}-{version}").chars().map(safe).collect()
+    format!("SPDXRef-{name}-{version}").chars().map(sanitize).collect()
 }
 
 fn entry(component: &Component, lock: &Lock) -> Value {

@@ -50,7 +50,7 @@ impl Sources {
                 Ok(archive) => {
                     // A later run must not take an interrupted copy for the whole file.
                     let partial = dir.join(format!(".{name}"));
-                    super::place(&archive, &partial, 0o644)?;
+                    super::install_file(&archive, &partial, 0o644)?;
                     fs::rename(partial, dir.join(&name))
                         .with_context(|| format!("could not write {name}"))?;
                 }

@@ -68,8 +68,12 @@ fn unlisted_licenses(theirs: &[Package]) -> Vec<String> {
         .iter()
         .filter(|package| !package.license.as_deref().is_some_and(fits))
         .map(|package| {
-            let said = package.license.as_deref().or(package.license_file.as_deref()).unwrap_or("nothing");
-            format!("dependency {} is licensed under `{said}`, which is not in the allow list", package.name)
+            let declared =
+                package.license.as_deref().or(package.license_file.as_deref()).unwrap_or("nothing");
+            format!(
+                "dependency {} is licensed under `{declared}`, which is not in the allow list",
+                package.name
+            )
         })
         .collect()
 }

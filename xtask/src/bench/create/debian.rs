@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use hostos_api::manifest::Manifest;
 
-use super::{Ended, Timing, cpu_seconds};
+use super::{KillOnDrop, Timing, cpu_seconds};
 use crate::cargo;
 
 const PACKAGES: &str = "systemd,systemd-sysv,dbus,udev,kmod,ifupdown,isc-dhcp-client,iproute2,iptables,\
@@ -84,11 +84,11 @@ impl Debian {
             .args(["-device", "virtio-net-pci,netdev=n,romfile=", "-device", "virtio-rng-pci"]);
         let child =
             qemu.stdin(Stdio::null()).stdout(Stdio::null()).spawn().context("could not start QEMU")?;
-        let ended = Ended(child);
+        let ended = KillOnDrop { child };
         while began.elapsed() < LIMIT {
             if answers(port) {
                 let wall = began.elapsed().as_secs_f64();
-                return Ok(Timing { wall, cpu: cpu_seconds(ended.0.id())? });
+                return Ok(Timing { wall, cpu: cpu_seconds(ended.child.id())? });
             }
             std::thread::sleep(Duration::from_millis(50));
         }
@@ -148,9 +148,9 @@ fn configure(root: &Path) -> Result<()> {
 fn authorize_key(dir: &Path, root: &Path) -> Result<()> {
     let key = dir.join("id_ed25519");
     cargo::run(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&key))?;
-    let place = root.join("root/.ssh");
-    std::fs::create_dir_all(&place).with_context(|| format!("could not make {}", place.display()))?;
-    std::fs::copy(key.with_extension("pub"), place.join("authorized_keys"))
+    let ssh_dir = root.join("root/.ssh");
+    std::fs::create_dir_all(&ssh_dir).with_context(|| format!("could not make {}", ssh_dir.display()))?;
+    std::fs::copy(key.with_extension("pub"), ssh_dir.join("authorized_keys"))
         .context("could not place the key")?;
     Ok(())
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::machine::{Home, Machine};
-use crate::bench::create::Ended;
+use crate::bench::create::KillOnDrop;
 use crate::bench::create::debian::free_port;
 
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -57,10 +57,12 @@ impl Debian {
         Self { qemu_flags, ..self }
     }
 
-    fn spawn(&self, script: &str) -> Result<Ended> {
+    fn spawn(&self, script: &str) -> Result<KillOnDrop> {
         let mut shell = self.home.command("sh");
         shell.args(["-ec", script]).env("ENGINE_PORT", self.engine_port.to_string());
-        Ok(Ended(shell.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().context("could not start sh")?))
+        Ok(KillOnDrop {
+            child: shell.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().context("could not start sh")?,
+        })
     }
 
     fn wait_for(&self, what: &str, mut has_happened: impl FnMut() -> Result<bool>) -> Result<()> {
@@ -85,21 +87,21 @@ impl Machine for Debian {
 
     fn stop(&mut self) -> Result<()> {
         let (mut qemu, _virtiofsd) = self.running.take().context("the peer is not running")?;
-        qemu.0.stdin.as_mut().expect("it is piped").write_all(b"system_powerdown\n")?;
-        self.wait_for("the peer's shutdown", || Ok(qemu.0.try_wait()?.is_some()))?;
+        qemu.child.stdin.as_mut().expect("it is piped").write_all(b"system_powerdown\n")?;
+        self.wait_for("the peer's shutdown", || Ok(qemu.child.try_wait()?.is_some()))?;
         self.home.sh("rm -f share.sock* console.log").map(drop)
     }
 
     fn start(&mut self) -> Result<()> {
         let mut virtiofsd = self.spawn(VIRTIOFSD)?;
         self.wait_for("virtiofsd", || {
-            ensure!(virtiofsd.0.try_wait()?.is_none(), "virtiofsd has ended");
+            ensure!(virtiofsd.child.try_wait()?.is_none(), "virtiofsd has ended");
             Ok(self.home.dir.join("share.sock").exists())
         })?;
         let mut qemu = self.spawn(&format!("{QEMU} {}", self.qemu_flags))?;
         // Polling the engine would slow the guest. Its socket listens before the prompt, and long before it answers.
         self.wait_for("the peer's login prompt", || {
-            ensure!(qemu.0.try_wait()?.is_none(), "the peer's QEMU has ended");
+            ensure!(qemu.child.try_wait()?.is_none(), "the peer's QEMU has ended");
             let console = fs::read(self.home.dir.join("console.log")).unwrap_or_default();
             Ok(String::from_utf8_lossy(&console).contains("login:"))
         })?;

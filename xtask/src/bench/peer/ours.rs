@@ -7,33 +7,35 @@ use anyhow::Result;
 use super::machine::{Home, Machine};
 use crate::image;
 
-pub(super) struct Ours(Home);
+pub(super) struct Ours {
+    home: Home,
+}
 
 impl Ours {
     pub(super) fn new(home: Home) -> Result<Self> {
         symlink(image::rmachine(), home.dir.join("rmachine"))?;
-        Ok(Self(home))
+        Ok(Self { home })
     }
 }
 
 impl Machine for Ours {
     fn home(&self) -> &Home {
-        &self.0
+        &self.home
     }
 
     fn create(&mut self) -> Result<()> {
-        self.0
+        self.home
             .sh("rmachine create --qemu-accel tcg --qemu-program ~/qemu dev 2>&1; rmachine use dev 2>&1")
             .map(drop)
     }
 
     fn stop(&mut self) -> Result<()> {
-        self.0.sh("rmachine stop dev 2>&1").map(drop)
+        self.home.sh("rmachine stop dev 2>&1").map(drop)
     }
 
     /// After a login the first request does this by itself, but not after `rmachine stop`.
     fn start(&mut self) -> Result<()> {
-        self.0.sh("rmachine start dev 2>&1").map(drop)
+        self.home.sh("rmachine start dev 2>&1").map(drop)
     }
 
     /// From a share, because TLS is slow on an emulated machine.
@@ -42,7 +44,7 @@ impl Machine for Ours {
             rmachine mount "$inputs:/mnt/inputs:ro" dev
             rmachine ssh dev 'docker import - debian-shop </mnt/inputs/shop.tar' </dev/null
             rmachine mount -u "$inputs" dev"#;
-        self.0.sh(script).map(drop)
+        self.home.sh(script).map(drop)
     }
 }
 
@@ -50,7 +52,7 @@ impl Drop for Ours {
     fn drop(&mut self) {
         let script =
             "exec 2>&1; rmachine cluster ls -q | xargs -r rmachine cluster rm -f; rmachine rm -f dev";
-        if let Err(error) = self.0.sh(script) {
+        if let Err(error) = self.home.sh(script) {
             eprintln!("the machine could not be removed: {error:#}");
         }
     }
