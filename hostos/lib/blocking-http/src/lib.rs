@@ -1,7 +1,8 @@
 //! A blocking HTTP/1.1 client over any stream, one request per connection.
 //!
-//! The caller brings the stream: a [`TcpConnection`], TLS over one, or a Unix socket. It can have the stream back after
-//! the response's head, for a proxy's tunnel or Docker's hijacking. Redirects and retries are the caller's policy.
+//! The caller supplies the stream: a [`TcpConnection`], a TLS stream or a Unix socket. The caller can take the stream
+//! back after the response's head, for a proxy's tunnel or Docker's hijacking. Redirects and retries are left to the
+//! caller.
 
 mod request;
 mod response;

@@ -13,7 +13,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// A request with the headers `Host` and `Connection: close`.
+    /// Creates a request with the headers `Host` and `Connection: close`.
     #[must_use]
     pub fn new(method: &str, host: &str, target: &str) -> Self {
         let target = target.replace(' ', "%20").replace('\r', "%0D").replace('\n', "%0A");
@@ -22,7 +22,7 @@ impl Request {
         if method == "CONNECT" { request } else { request.header("Connection", "close") }
     }
 
-    /// Sets a header, replacing one of the same name. Line breaks become spaces, so that it cannot add another.
+    /// Sets a header, replacing any header of the same name. Line breaks become spaces, to prevent header injection.
     #[must_use]
     pub fn header(mut self, name: &str, value: &str) -> Self {
         self.headers.retain(|(other, _)| !other.eq_ignore_ascii_case(name));
@@ -46,7 +46,8 @@ impl Request {
     /// Like [`Request::send`], with a body of unknown length.
     ///
     /// # Errors
-    /// Also when `body` fails. If the server stops reading but responds, its response is returned: it has the reason.
+    /// Fails if the stream or `body` fails, or the response is not HTTP. If the server stops reading but responds, the
+    /// response is returned, because it has the reason.
     pub fn send_chunked<S: Read + Write>(
         self,
         mut stream: S,

@@ -1,11 +1,11 @@
-//! Reads a response: its head at once, its body through [`Read`], however it is framed.
+//! Reads a response's head immediately, and offers its body through [`Read`], whatever the framing.
 
 use std::io::{self, BufRead, BufReader, Read};
 
 const MAX_HEAD: usize = 64 * 1024;
 const MAX_HEADERS: usize = 128;
 
-/// A response whose body is still to be read. A body that is cut short is an error, not an end.
+/// A response whose body has not been read yet. Reading a truncated body is an error.
 pub struct Response<S> {
     /// The status code.
     pub status: u16,
@@ -15,9 +15,9 @@ pub struct Response<S> {
 }
 
 enum Framing {
-    /// So many bytes are left.
+    /// The number of bytes left in a body of known length.
     Length(u64),
-    /// So many bytes of this chunk are left; another chunk follows.
+    /// The number of bytes left in the current chunk. Another chunk follows.
     Chunk(u64),
     UntilClose,
 }
@@ -46,7 +46,7 @@ impl<S: Read> Response<S> {
         Ok(response)
     }
 
-    /// The first header of this name, in any case.
+    /// Returns the first header with this name, ignoring case.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers
             .iter()
@@ -59,10 +59,10 @@ impl<S: Read> Response<S> {
         &self.headers
     }
 
-    /// The whole body.
+    /// Reads the whole body.
     ///
     /// # Errors
-    /// It is cut short, or longer than `limit` bytes.
+    /// Fails if the body is truncated or longer than `limit` bytes.
     pub fn into_bytes(self, limit: u64) -> io::Result<Vec<u8>> {
         let mut body = Vec::new();
         if self.take(limit.saturating_add(1)).read_to_end(&mut body)? as u64 > limit {
@@ -71,12 +71,12 @@ impl<S: Read> Response<S> {
         Ok(body)
     }
 
-    /// The connection, to set a deadline or to write to it.
+    /// Returns the connection, so that the caller can set a deadline or write to it.
     pub fn stream_mut(&mut self) -> &mut S {
         self.stream.get_mut()
     }
 
-    /// The connection, with what has arrived after the head in its buffer.
+    /// Returns the connection. Its buffer holds any bytes that arrived after the head.
     pub fn into_stream(self) -> BufReader<S> {
         self.stream
     }
@@ -97,7 +97,7 @@ impl<S: Read> Response<S> {
         Ok(())
     }
 
-    /// Appends a line to `lines`, which is bounded, and returns it trimmed.
+    /// Reads a line into the size-limited buffer `lines`, and returns the line trimmed.
     fn read_line<'a>(&mut self, lines: &'a mut Vec<u8>) -> io::Result<&'a [u8]> {
         let start = lines.len();
         (&mut self.stream).take((MAX_HEAD - start) as u64).read_until(b'\n', lines)?;
@@ -108,7 +108,8 @@ impl<S: Read> Response<S> {
         }
     }
 
-    /// Called only when more is requested, so that an event is delivered without waiting for the next one.
+    /// Starts the next chunk. Called only when the reader wants more data, so that an event is delivered without
+    /// waiting for the next event.
     fn next_chunk(&mut self) -> io::Result<Framing> {
         let mut lines = Vec::new();
         if self.read_line(&mut lines)?.is_empty() {

@@ -4,17 +4,17 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-/// A TCP connection whose every wait ends at a deadline.
+/// A TCP connection whose reads and writes time out at a deadline.
 pub struct TcpConnection {
     stream: TcpStream,
     deadline: Instant,
 }
 
 impl TcpConnection {
-    /// Connects to the first address of the host, a name or a literal, that accepts.
+    /// Tries each address of `host`, a name or an IP address, until a connection succeeds.
     ///
     /// # Errors
-    /// That of the lookup, or of the last address.
+    /// Returns the lookup's error, or the error of the last address tried.
     pub fn connect(host: &str, port: u16, deadline: Instant) -> io::Result<Self> {
         let mut last = io::Error::from(io::ErrorKind::NotFound);
         for address in hostos_names::lookup(host, deadline)? {

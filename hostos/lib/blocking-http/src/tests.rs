@@ -1,4 +1,4 @@
-//! Requests and responses as bytes.
+//! Tests how requests are encoded and responses are decoded.
 
 use std::io::{self, Read, Write};
 use std::net::TcpListener;

@@ -1,6 +1,6 @@
 //! The names and numbers of Linux capabilities, for containers and units alike.
 
-/// In the order of their numbers, without their prefix.
+/// The capability names in numerical order, without the prefix `CAP_`.
 pub const NAMES: [&str; 41] = [
     "CHOWN",
     "DAC_OVERRIDE",
@@ -48,7 +48,7 @@ pub const NAMES: [&str; 41] = [
 /// How many capabilities there are.
 pub const COUNT: u32 = NAMES.len() as u32;
 
-/// The number of `CAP_CHOWN`, `chown`, `CHOWN` …
+/// Returns the number of a capability, written like `CAP_CHOWN`, `CHOWN` or `chown`.
 #[must_use]
 pub fn number(name: &str) -> Option<u32> {
     let upper = name.to_ascii_uppercase();

@@ -1,7 +1,7 @@
-//! Completion: what may stand in place of the last word of an unfinished command line.
+//! Completes the last word of an unfinished command line.
 //!
-//! A shell's script calls the program with the hidden command [`COMMAND`] and the words so far, and reads a candidate a
-//! line, with a tab before its description. The exit code [`FILES`] adds the files that the shell knows itself.
+//! A shell's script calls the program with the hidden command [`COMMAND`] and the words so far. It reads one candidate
+//! per line, followed by a tab and a description. The exit code [`FILES`] makes the shell offer file names too.
 
 use std::time::Duration;
 
@@ -9,38 +9,38 @@ use clap::{Arg, ArgAction, Command, ValueHint};
 
 /// The hidden command that scripts call.
 pub const COMMAND: &str = "complete-words";
-/// Exit code for "files may stand here too".
+/// The exit code that makes the shell offer file names too.
 pub const FILES: u8 = 2;
 
-/// A word, and what it is.
+/// A completion and its description.
 pub type Candidate = (String, String);
 
-/// Where a value is to stand, for programs that know their values.
+/// The context of the value being completed, from which a program can suggest values.
 #[derive(Debug)]
 pub struct Position<'a> {
     /// The commands so far: `["cluster", "join"]`.
     pub commands: &'a [&'a str],
     /// Id of the flag or argument.
     pub argument: &'a str,
-    /// Words so far that are no flags of the command.
+    /// The command's positional arguments so far.
     pub given: &'a [String],
-    /// Flags so far, by their id, with the value of each that takes one.
+    /// The ids of the flags so far, with their values if they take any.
     pub flags: &'a [(String, String)],
-    /// The word as far as it is typed.
+    /// The part of the word that has been typed.
     pub current: &'a str,
 }
 
-/// What may be typed.
+/// The completions for a word.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Answer {
-    /// Words, each with its description.
+    /// The suggested words, with their descriptions.
     pub candidates: Vec<Candidate>,
-    /// Names of files too.
+    /// Whether the shell should offer file names too.
     pub files: bool,
 }
 
 impl Answer {
-    /// As scripts read it; the exit code is [`Self::code`].
+    /// Formats the candidates for the completion scripts. [`Self::code`] gives the exit code.
     #[must_use]
     pub fn text(&self) -> String {
         self.candidates.iter().map(|(word, about)| format!("{word}\t{about}\n")).collect()
@@ -57,8 +57,8 @@ impl Answer {
 #[doc(hidden)]
 pub type Place<'a> = Position<'a>;
 
-/// Ends this process, which answers a shell, once it took this long: a person waits at the keyboard, and no candidates
-/// are better than a prompt that hangs.
+/// Exits the process after `limit`. A user is waiting for the completion, and an empty result is better than a prompt
+/// that hangs.
 pub fn end_after(limit: Duration) {
     std::thread::spawn(move || {
         std::thread::sleep(limit);
@@ -66,8 +66,8 @@ pub fn end_after(limit: Duration) {
     });
 }
 
-/// What may stand in place of the last of these words, which may be empty. `values` answers for arguments whose values
-/// the program knows, and nothing for all others.
+/// Completes the last word, which may be empty. `values` supplies the candidates for arguments whose values the program
+/// knows, and returns nothing for other arguments.
 pub fn answer(
     mut root: Command,
     words: &[String],
@@ -87,13 +87,13 @@ pub fn answer(
     line.complete(current, &values)
 }
 
-/// What is known after some words.
+/// The parser's state after the words so far.
 struct Line<'a> {
     command: &'a Command,
     commands: Vec<&'a str>,
     /// A flag whose value comes next.
     awaited: Option<&'a Arg>,
-    /// No flags or commands follow.
+    /// Whether all remaining words are positional arguments.
     is_plain: bool,
     given: Vec<String>,
     flags: Vec<(String, String)>,
@@ -127,7 +127,7 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// `--flag`, `--flag=value`, `-f` or `-fvalue`.
+    /// Parses `--flag`, `--flag=value`, `-f` or `-fvalue`.
     fn flag<'w>(&self, word: &'w str) -> Option<(&'a Arg, Option<&'w str>)> {
         let mut flags = self.command.get_arguments();
         if let Some(long) = word.strip_prefix("--") {
@@ -143,7 +143,7 @@ impl<'a> Line<'a> {
         Some((flag, (!rest.is_empty() && flag.get_action().takes_values()).then_some(rest)))
     }
 
-    /// The argument that the next word without a dash is for.
+    /// Returns the positional argument that comes next.
     fn argument(&self) -> Option<&'a Arg> {
         let mut before = self.given.len();
         self.command.get_positionals().filter(|arg| self.is_plain || !arg.is_last_set()).find(|arg| {
@@ -187,7 +187,7 @@ impl<'a> Line<'a> {
         visible.map(|it| (it.get_name().to_owned(), first_line(it.get_about()))).collect()
     }
 
-    /// Flags that are not there yet, or may be there again.
+    /// Returns the flags that have not been given yet or may be repeated.
     fn free_flags(&self) -> Vec<Candidate> {
         let is_free = |flag: &&Arg| {
             !flag.is_hide_set()
@@ -255,7 +255,7 @@ mod tests {
         ])
     }
 
-    /// The candidates for the last word of a line, by spaces; `+files` where files may stand.
+    /// Returns the candidates for a line's last word, separated by spaces, with `+files` if file names are offered.
     fn at(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let answer = answer(command(), &words, |position| match position.argument {

@@ -1,12 +1,12 @@
-//! What is wrong with a command line, explained so that the next try succeeds.
+//! Improves clap's errors, so that the user can correct the command line.
 
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Error};
 
-/// Adds to an error which command a wrong word means, and takes flags out of its usage line that the user did not type:
-/// clap names there all that the environment sets. `synonyms` are commands with the words that people type for them;
-/// each holds at every level that has such a command.
+/// Adds a suggestion for an unknown command to an error. Also removes flags that the user did not type from the usage
+/// line, where clap lists every flag that the environment sets. `synonyms` maps commands to other words that people
+/// type for them, at every level that has such a command.
 pub fn explain(error: &mut Error, mut root: Command, synonyms: &[(&str, &[&str])]) {
     let Some(ContextValue::StyledStr(usage)) = error.get(ContextKind::Usage) else { return };
     let usage = usage.to_string();
@@ -38,7 +38,7 @@ fn is_name(word: &str) -> bool {
     !word.starts_with(['-', '<', '['])
 }
 
-/// The command that this word stands for, of those that there are. It may have a word of its own: `image ls`.
+/// Returns the existing command for which `word` is a synonym. The result may include a subcommand, as in `image ls`.
 fn suggestion<'a>(command: &Command, word: &str, synonyms: &[(&'a str, &[&str])]) -> Option<&'a str> {
     let exists = |right: &str| {
         let mut words = right.split(' ');

@@ -1,5 +1,5 @@
-//! What helps a person to type a command of ours: a help page with the first commands first, errors that name the
-//! right word, and completion. It knows clap's definitions and no program; nothing is printed here.
+//! Command-line aids: help pages that list basic commands first, errors that suggest the right word, and completion.
+//! This crate works on clap's definitions, knows no particular program and prints nothing.
 
 pub mod complete;
 mod errors;
@@ -8,7 +8,7 @@ mod pages;
 pub use errors::explain;
 pub use pages::{Groups, guided};
 
-/// Set for a program that is called through another one: the words by which the user reaches it.
+/// The environment variable that holds the command the user types, when a program is called through another program.
 pub const CALLED_AS: &str = "RMACHINE_CALLED_AS";
 
 /// The words that the user types for this program: `rmachine fleetctl` on a workstation, `fleetctl` on a machine.
@@ -17,7 +17,7 @@ pub fn called_as(program: &str) -> String {
     std::env::var(CALLED_AS).ok().filter(|it| it.ends_with(program)).unwrap_or_else(|| program.to_owned())
 }
 
-/// A message in which commands to type, such as `` `fleetctl why web` ``, are written as this user reaches them.
+/// Rewrites the commands in a message, such as `` `fleetctl why web` ``, to the form that this user has to type.
 #[must_use]
 pub fn as_called(program: &str, message: &str) -> String {
     message.replace(&format!("`{program} "), &format!("`{} ", called_as(program)))

@@ -6,14 +6,14 @@ use clap::Command;
 
 use crate::called_as;
 
-/// Headings, and the commands below each in the order to learn them.
+/// The headings of a help page, each with its commands in the order in which to learn them.
 pub type Groups = &'static [(&'static str, &'static [&'static str])];
 
 const HEAD: &str = "{usage-heading} {usage}\n\n{about-with-newline}\n";
 const WIDTH: usize = 80;
 
-/// The definition of a program with its commands in groups, and examples on the pages of its commands. Examples are
-/// found by the words of a command (`cluster join`). A command in no group is listed below the last heading.
+/// Groups a program's commands in its help, and adds examples to the commands' pages. Examples are keyed by the full
+/// command, such as `cluster join`. Ungrouped commands are listed under the last heading.
 #[must_use]
 pub fn guided(command: Command, groups: Groups, examples: &[(&str, &str)]) -> Command {
     let program = command.get_name().to_owned();
@@ -31,7 +31,7 @@ pub fn guided(command: Command, groups: Groups, examples: &[(&str, &str)]) -> Co
         .mut_subcommands(usage_first)
 }
 
-/// Scripts look for the usage in the first line of a help page, where docker-machine has it.
+/// Moves the usage to the first line of a help page. docker-machine has it there, and scripts rely on that.
 fn usage_first(command: Command) -> Command {
     command.help_template(format!("{HEAD}{{all-args}}{{after-help}}")).mut_subcommands(usage_first)
 }
@@ -79,7 +79,7 @@ fn list(command: &Command, groups: Groups) -> String {
     text
 }
 
-/// A text that begins at this column.
+/// Wraps a text that starts at `column`.
 fn wrapped(text: &str, column: usize) -> String {
     let (mut out, mut at) = (String::new(), column);
     for word in text.split_whitespace() {

@@ -1,4 +1,4 @@
-//! Bounds the connections of a listener, and keeps descriptors back for a daemon's own files.
+//! Limits a listener's connections, and reserves file descriptors for a daemon's own files.
 //!
 //! The kernel always hands out the lowest free descriptor. So the number of an accepted socket shows how many are
 //! in use, by any part of the process, and nothing else has to be counted.
@@ -17,11 +17,12 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Children inherit the soft limit, and some programs allocate by it: it is not raised further.
+/// The desired soft limit of open files. It is no higher because children inherit it, and some programs size
+/// allocations by it.
 const DESIRED_DESCRIPTORS: u64 = 65_536;
-/// A quarter of the descriptors is kept back, up to this many.
+/// The upper bound of the reserve, which is otherwise a quarter of the descriptors.
 const MAX_RESERVE: u64 = 1024;
-/// Refused clients that are being sent the reason at once. Further ones are disconnected.
+/// The maximum number of refused clients that are sent the reason concurrently. Further clients are just disconnected.
 const MAX_EXPLAINED: usize = 8;
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -41,7 +42,7 @@ pub fn raise_descriptor_limit() {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Full {
-    /// The listener has as many as it serves.
+    /// The listener has reached its maximum number of connections.
     #[error("too many connections (the limit is {0}); look for a client that does not close them")]
     Connections(usize),
     /// The process is close to its limit of open files.
@@ -52,7 +53,7 @@ pub enum Full {
     Descriptors(u64),
 }
 
-/// One connection's place. Keep it until the connection is closed.
+/// A slot for one connection. Keep it until the connection is closed.
 #[derive(Debug)]
 #[must_use = "dropping it frees the connection's place"]
 pub struct Permit {
@@ -71,7 +72,7 @@ pub struct Limit {
 }
 
 impl Limit {
-    /// At most `max` connections. `listener` names them in the log.
+    /// Creates a limit of `max` connections. `listener` is the name to use in the log.
     #[must_use]
     pub fn new(listener: &'static str, max: usize) -> Self {
         Self {
@@ -84,16 +85,17 @@ impl Limit {
         }
     }
 
-    /// May use half of the reserve: for peers and local administrators, whom other clients must not lock out.
+    /// Lets this listener use half of the reserved descriptors, so that other clients cannot lock out peers and local
+    /// administrators.
     #[must_use]
     pub fn privileged(self) -> Self {
         Self { privileged: true, ..self }
     }
 
-    /// Decides on a socket that was just accepted. Refusals are logged, at most every ten seconds.
+    /// Admits or refuses a socket that was just accepted. Refusals are logged at most every ten seconds.
     ///
     /// # Errors
-    /// There is no room for it: close it, or pass it to [`Limit::refuse`].
+    /// Fails if a limit is reached. Close the socket then, or pass it to [`Limit::refuse`].
     pub fn admit(&self, socket: &impl AsFd) -> Result<Permit, Full> {
         let descriptor = socket.as_fd().as_raw_fd().unsigned_abs().into();
         let admitted = match getrlimit(Resource::Nofile).current {
@@ -114,7 +116,7 @@ impl Limit {
         }
     }
 
-    /// The next connection of an HTTP, gRPC or TLS listener that is admitted; others are refused meanwhile.
+    /// Returns the next admitted connection of an HTTP, gRPC or TLS listener, refusing connections over the limit.
     /// Errors of `accept` are logged and retried. Cancel safe.
     ///
     /// ```no_run

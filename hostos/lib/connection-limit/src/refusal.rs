@@ -1,4 +1,4 @@
-//! What a refused client is sent, chosen by the first bytes that it sends.
+//! Sends a refused client the reason, in the protocol that the client's first bytes indicate.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use crate::Full;
 
 const DEADLINE: Duration = Duration::from_secs(1);
 const TLS_HANDSHAKE: u8 = 0x16;
-/// A fatal `internal_error`. An alert has no room for text.
+/// A fatal TLS alert of the type `internal_error`. An alert has no room for text.
 const TLS_ALERT: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 80];
 const HTTP2_SETTINGS: u8 = 4;
 const HTTP2_GOAWAY: u8 = 7;
 const HTTP2_REFUSED_STREAM: u32 = 7;
 
-/// Waits for the request, since clients discard an answer that comes before it, and for the client to close, since
-/// closing with unread data resets the connection.
+/// Sends the refusal after the request arrives, because clients discard an earlier response. Then waits for the client
+/// to close, because closing with unread data resets the connection.
 pub(crate) async fn send(mut socket: impl AsyncRead + AsyncWrite + Unpin, full: Full) {
     let exchange = async {
         let mut request = [0; 16];

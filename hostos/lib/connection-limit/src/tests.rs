@@ -1,4 +1,4 @@
-//! The count, the reserve, and what refused clients read.
+//! Tests the connection count, the descriptor reserve and the responses to refused clients.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

@@ -11,13 +11,13 @@ use std::ops::Range;
 const SERVER_NAME: Range<usize> = 44..108;
 const FILE: Range<usize> = 108..236;
 const COOKIE: [u8; 4] = [99, 130, 83, 99];
-/// Relays and servers may drop what is shorter than a BOOTP packet.
+/// The length of a BOOTP packet. Relays and servers may drop shorter packets.
 const MIN_LENGTH: usize = 300;
 
 /// The flag by which a client without an address requests broadcast replies.
 pub const BROADCAST: u16 = 0x8000;
 
-/// What a packet is for.
+/// The type of a DHCP message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageType {
     /// A client looks for servers.
@@ -50,13 +50,14 @@ impl MessageType {
         Self::Inform,
     ];
 
-    /// Whether servers send it.
+    /// Returns whether servers send this type of message.
     #[must_use]
     pub fn is_reply(self) -> bool {
         matches!(self, Self::Offer | Self::Ack | Self::Nak)
     }
 
-    /// The first bytes of a packet: direction, Ethernet, the length of its addresses.
+    /// Returns the first bytes of a packet: the direction, the hardware type (Ethernet) and the hardware address
+    /// length.
     fn prefix(self) -> [u8; 3] {
         [if self.is_reply() { 2 } else { 1 }, 1, 6]
     }
@@ -65,13 +66,13 @@ impl MessageType {
 /// The payload of a UDP datagram between ports 67 and 68.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Packet {
-    /// Option 53.
+    /// The message type, from option 53.
     pub kind: MessageType,
-    /// `xid`: chosen by the client, repeated in replies.
+    /// `xid`: the transaction id, which the client chooses and replies repeat.
     pub transaction: u32,
-    /// `secs`: since the client's first attempt.
+    /// `secs`: the seconds since the client's first attempt.
     pub seconds: u16,
-    /// [`BROADCAST`] or zero.
+    /// `flags`: [`BROADCAST`] or zero.
     pub flags: u16,
     /// `ciaddr`: the address that the client already uses.
     pub client_address: Ipv4Addr,
@@ -108,7 +109,7 @@ impl Packet {
         }
     }
 
-    /// The start of `server`'s reply to this packet.
+    /// Creates `server`'s reply to this packet, for the caller to complete.
     #[must_use]
     pub fn reply(&self, kind: MessageType, server: Ipv4Addr) -> Self {
         let mut reply =
@@ -137,7 +138,7 @@ impl Packet {
         self.option(code)?.first_chunk::<4>().copied().map(Ipv4Addr::from)
     }
 
-    /// `None` if the bytes are not a DHCP packet. An option that is cut short is left out.
+    /// Decodes a packet, skipping a truncated option. Returns `None` if the bytes are not a DHCP packet.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let options = bytes.get(FILE.end..)?.strip_prefix(&COOKIE)?;
@@ -167,7 +168,7 @@ impl Packet {
         bytes.starts_with(&packet.kind.prefix()).then_some(packet)
     }
 
-    /// The bytes to send, the message type as the first option.
+    /// Encodes the packet, with the message type as the first option.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = self.kind.prefix().to_vec();

@@ -8,13 +8,13 @@ use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-/// Exists once a machine's state disk has failed. It has one line, with the cause and what happens next.
+/// The file that exists once a machine's state disk has failed. Its one line gives the cause and what happens next.
 pub const FAILURE_FILE: &str = "/run/hostos/disk-failed";
 
-/// Exists if this boot has repaired the state disk. It has one line, which begins with [`REPAIRED`].
+/// The file that exists if this boot has repaired the state disk. Its one line begins with [`REPAIRED`].
 pub const REPAIR_FILE: &str = "/run/hostos/disk-repaired";
 
-/// How the note of a repair begins, also among the engine's warnings.
+/// The start of the message about a repair, which also appears among the engine's warnings.
 pub const REPAIRED: &str = "This boot repaired the state disk";
 
 const EXT4: &str = "/sys/fs/ext4";
@@ -23,18 +23,18 @@ const EXT4: &str = "/sys/fs/ext4";
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Damaged {
-    /// Such as `/dev/vda`.
+    /// The filesystem's device, such as `/dev/vda`.
     pub device: String,
-    /// The first place at which it is mounted.
+    /// The filesystem's first mount point.
     pub mount_point: String,
-    /// The number of errors since its last check.
+    /// The number of errors since the filesystem's last check.
     pub count: u64,
     /// The device's `MAJOR:MINOR`.
     number: String,
 }
 
 impl Damaged {
-    /// What is wrong, to follow the words "the disk of".
+    /// Describes the damage, in a phrase that follows the words "the disk of".
     #[must_use]
     pub fn describe(&self) -> String {
         format!("{} has filesystem errors ({} on {})", self.mount_point, self.count, self.device)
@@ -53,7 +53,7 @@ impl Damaged {
     }
 }
 
-/// All of them that this process can see. It reads no disk.
+/// Lists the filesystems with errors that this process can see, without reading any disk.
 #[must_use]
 pub fn damaged() -> Vec<Damaged> {
     let entries = fs::read_dir(EXT4).into_iter().flatten().flatten();

@@ -6,19 +6,19 @@ use std::time::Duration;
 /// Why a text is not a duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
-    /// Neither a number with a unit nor `0`.
+    /// The text is neither a number with a unit nor `0`.
     #[error("not a duration such as 1m30s or 500ms")]
     Syntax,
-    /// Begins with a minus sign.
+    /// The duration is negative.
     #[error("a duration must not be negative")]
     Negative,
-    /// More than Go can hold, which is 292 years.
+    /// The duration exceeds Go's maximum of 292 years.
     #[error("a duration must be shorter than 292 years")]
     TooLong,
 }
 
 /// # Errors
-/// When the text is not a duration, or one that cannot be waited for.
+/// Fails if the text is not a duration, or the duration is negative or too long.
 ///
 /// ```
 /// use std::time::Duration;
@@ -51,7 +51,7 @@ pub fn parse(text: &str) -> Result<Duration, ParseError> {
     }
 }
 
-/// Like [`parse`], but as Go holds a duration: nanoseconds with a sign.
+/// Parses a duration into signed nanoseconds, as Go represents it.
 ///
 /// # Errors
 /// When the text is not a duration.
@@ -64,7 +64,7 @@ pub fn parse_nanos(text: &str) -> Result<i64, ParseError> {
     Ok(sign * i64::try_from(parse(magnitude)?.as_nanos()).map_err(|_| ParseError::TooLong)?)
 }
 
-/// As Go prints a duration: `1h0m1.5s`, `20ms`, `0s`.
+/// Formats a duration as Go does: `1h0m1.5s`, `20ms`, `0s`.
 #[must_use]
 pub fn format(duration: Duration) -> String {
     let decimal = |nanos: u128, digits: usize| {
@@ -83,7 +83,7 @@ pub fn format(duration: Duration) -> String {
     }
 }
 
-/// [`format`] for nanoseconds with a sign.
+/// Formats signed nanoseconds as a Go duration.
 #[must_use]
 pub fn format_nanos(nanos: i64) -> String {
     let sign = if nanos < 0 { "-" } else { "" };

@@ -1,4 +1,4 @@
-//! Patterns as Go's `path.Match` reads them, and so Docker and fleet: `*`, `?`, `[a-z]`, `[^a-z]` and `\x`.
+//! Matches the patterns of Go's `path.Match`, which Docker and fleet use: `*`, `?`, `[a-z]`, `[^a-z]` and `\x`.
 //!
 //! Only a slash matches a slash. systemd's patterns, which differ in that and have `[!a]`, are in `unit-file`.
 
@@ -14,7 +14,7 @@ pub fn matches_leniently(pattern: &str, name: &str) -> Option<bool> {
     compare(pattern, name, "")
 }
 
-/// Within brackets, the `reserved` characters need a backslash.
+/// Matches `name` against `pattern`. Within brackets, the `reserved` characters need a backslash.
 fn compare(pattern: &str, name: &str, reserved: &str) -> Option<bool> {
     let pattern: Vec<char> = pattern.chars().collect();
     let name: Vec<char> = name.chars().collect();

@@ -121,7 +121,7 @@ pub(crate) fn call(name: &str, values: &[Value]) -> Result<Value, TemplateError>
     })
 }
 
-/// What counts as true: anything but the type's zero.
+/// Returns whether a value counts as true, as all but its type's zero value do.
 pub(crate) fn truth(value: &Value) -> bool {
     match value {
         Value::Null => false,
@@ -133,7 +133,7 @@ pub(crate) fn truth(value: &Value) -> bool {
     }
 }
 
-/// One element, by key or number. An absent key yields the zero value of the map's elements.
+/// Looks up an element by key or index. An absent key yields the zero value of the map's elements.
 pub(crate) fn index(value: &Value, key: &Value) -> Result<Value, TemplateError> {
     match (value, key) {
         (Value::Object(map), Value::String(key)) => Ok(map.get(key).cloned().unwrap_or_else(|| zero(map))),
@@ -153,7 +153,8 @@ pub(crate) fn index(value: &Value, key: &Value) -> Result<Value, TemplateError> 
     }
 }
 
-/// JSON has no types, so the elements that are there decide. An empty map is taken for one of strings.
+/// Infers the zero value of a map's elements from the existing elements, since JSON declares no types. An empty map
+/// counts as a map of strings.
 fn zero(map: &serde_json::Map<String, Value>) -> Value {
     if map.values().all(Value::is_string) {
         "".into()
@@ -192,7 +193,7 @@ fn length(value: &Value) -> Result<usize, TemplateError> {
     }
 }
 
-/// Numbers are equal by value, whatever way they were written.
+/// Compares two values. Numbers are compared by value, however they were written.
 fn same(a: &Value, b: &Value) -> bool {
     match (a.as_f64(), b.as_f64()) {
         (Some(a), Some(b)) => a == b,
@@ -209,7 +210,7 @@ fn compare(a: &Value, b: &Value) -> Result<std::cmp::Ordering, TemplateError> {
     .ok_or_else(|| TemplateError::Fill("incompatible types for comparison".into()))
 }
 
-/// The first that `decides`, else the last.
+/// Returns the first value for which `decides` is true, or else the last value.
 fn pick(values: &[Value], decides: impl Fn(&Value) -> bool) -> Option<Value> {
     values.iter().find(|value| decides(value)).or(values.last()).cloned()
 }
@@ -224,7 +225,7 @@ fn title(text: &str) -> String {
     text.chars().map(raise).collect()
 }
 
-/// As Go's Sprint and Sprintln: spaces between all, or only where neither neighbour is text.
+/// Joins values with spaces, like Go's `Sprintln`. Without `always`, omits the spaces next to strings, like `Sprint`.
 fn spaced(values: &[Value], always: bool) -> String {
     let mut out = String::new();
     for (at, value) in values.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Text and actions apart, then an action into words.
+//! Splits a template into text and actions, and each action into words.
 
 use crate::TemplateError;
 
@@ -12,11 +12,11 @@ pub(crate) enum Piece {
 /// A word of an action.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Word {
-    /// `.a.b`, or `.` alone as an empty path.
+    /// A field path such as `.a.b`. A lone `.` is the empty path.
     Field(Vec<String>),
-    /// `.a.b` right after a `)`.
+    /// A field path such as `.a.b` directly after a `)`.
     Chain(Vec<String>),
-    /// `$a.b`; `$` alone is the variable with the empty name.
+    /// A variable with a field path, such as `$a.b`. A lone `$` is the variable with the empty name.
     Variable(String, Vec<String>),
     /// A function or keyword.
     Name(String),
@@ -27,9 +27,9 @@ pub(crate) enum Word {
     Open,
     Close,
     Comma,
-    /// `:=`
+    /// The operator `:=`.
     Declare,
-    /// `=`
+    /// The operator `=`.
     Assign,
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn lex(template: &str) -> Result<Vec<Piece>, TemplateError> {
     Ok(pieces)
 }
 
-/// Where `}}` is, outside of string literals.
+/// Finds the first `}}` outside of string literals.
 fn find_end(body: &str) -> Option<usize> {
     let bytes = body.as_bytes();
     let mut quote = None;

@@ -1,4 +1,4 @@
-//! The part of Go's text/template that `--format` and unit scripts request, over JSON values.
+//! The subset of Go's text/template that `--format` and unit scripts use, evaluated over JSON values.
 //!
 //! Known: text; `{{.Field.Path}}`, `{{.}}`, `{{$}}`, `{{(pipe).Field}}`; pipes; variables (`:=`, `=`);
 //! `if`, `range` (also `$k, $v :=`) and `with`, each with `else` and `else if`; `break`, `continue`; comments
@@ -15,7 +15,7 @@ mod render;
 
 pub use render::Missing;
 
-/// A template ready to be filled.
+/// A parsed template.
 #[derive(Debug, Clone)]
 pub struct Template {
     nodes: Vec<parse::Node>,
@@ -24,10 +24,10 @@ pub struct Template {
 /// Why a template cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
-    /// It does not parse.
+    /// The template has a syntax error.
     #[error("the template does not parse: {0}")]
     Parse(String),
-    /// It requests what is not there, or treats it as what it is not.
+    /// The template refers to a missing value, or uses a value of the wrong type.
     #[error("the template cannot be filled: {0}")]
     Fill(String),
 }
@@ -38,18 +38,18 @@ impl TemplateError {
 }
 
 impl Template {
-    /// Reads a template.
+    /// Parses a template.
     pub fn parse(text: &str) -> Result<Self, TemplateError> {
         parse::parse(&lex::lex(text)?).map(|nodes| Self { nodes })
     }
 
-    /// Fills it with a value.
+    /// Renders the template with a value.
     pub fn fill(&self, value: &serde_json::Value, missing: Missing) -> Result<String, TemplateError> {
         self.fill_with(value, missing, &serde_json::Value::Null)
     }
 
-    /// The same where `{{.Name "x"}}` looks `x` up in the map `Name` of `methods`; a missing entry is an
-    /// empty text.
+    /// Renders the template with methods: `{{.Name "x"}}` looks up `x` in the map `Name` of `methods`. A missing entry
+    /// gives an empty string.
     pub fn fill_with(
         &self,
         value: &serde_json::Value,

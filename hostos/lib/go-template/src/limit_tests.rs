@@ -1,4 +1,5 @@
-//! Services and configs bring templates to a daemon: none may exhaust its stack, memory or time.
+//! Tests that no template can exhaust a daemon's stack, memory or time. Daemons receive templates in services and
+//! configs.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Pieces into a tree.
+//! Parses the lexer's pieces into a syntax tree.
 
 use crate::TemplateError;
 use crate::functions::FUNCTIONS;
@@ -18,11 +18,11 @@ pub(crate) enum Node {
     Continue,
 }
 
-/// A value, and the variables that are to hold it.
+/// An expression, and the variables that receive its value.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Pipeline {
     pub(crate) variables: Vec<String>,
-    /// `=` instead of `:=`: the variable is there already.
+    /// Whether the pipeline assigns to existing variables with `=`, rather than declaring them with `:=`.
     pub(crate) assigns: bool,
     pub(crate) value: Expr,
 }
@@ -31,7 +31,7 @@ pub(crate) struct Pipeline {
 pub(crate) enum Expr {
     Field(Vec<String>),
     Variable(String, Vec<String>),
-    /// Fields of what is in parentheses.
+    /// A field path applied to an expression in parentheses.
     Chain(Box<Expr>, Vec<String>),
     Literal(serde_json::Value),
     Call(String, Vec<Expr>),
@@ -44,7 +44,7 @@ pub(crate) enum Expr {
 enum End {
     Text,
     Closed,
-    /// With what follows the word, such as `if .X`.
+    /// An `else`, with the words that follow it, such as `if .X`.
     Else(Vec<Word>),
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn parse(pieces: &[Piece]) -> Result<Vec<Node>, TemplateError> {
 struct Parser<'a> {
     pieces: &'a [Piece],
     at: usize,
-    /// How many `range` are open.
+    /// The number of open `range` blocks.
     loops: usize,
 }
 
@@ -128,7 +128,7 @@ impl Parser<'_> {
     }
 }
 
-/// `[$a[, $b] :=] a | f x`, the last being `f x a`.
+/// Parses `[$a[, $b] :=] a | f x`, where `a | f x` means `f x a`.
 fn pipeline(words: &[Word], max_variables: usize) -> Result<Pipeline, TemplateError> {
     let (variables, assigns, words) = declaration(words)?;
     if variables.len() > max_variables {

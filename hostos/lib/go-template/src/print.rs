@@ -1,4 +1,4 @@
-//! Values as Go prints them.
+//! Formats values as Go does.
 
 use serde_json::Value;
 
@@ -18,7 +18,7 @@ pub(crate) fn print(value: &Value) -> String {
     }
 }
 
-/// For a sentence.
+/// Names a value's type for an error message.
 pub(crate) fn kind(value: &Value) -> &'static str {
     match value {
         Value::Null => "nil",
@@ -30,7 +30,7 @@ pub(crate) fn kind(value: &Value) -> &'static str {
     }
 }
 
-/// JSON with four spaces, as docker-machine prints it.
+/// Formats JSON with an indentation of four spaces, as docker-machine does.
 pub(crate) fn pretty(value: &Value) -> String {
     let mut bytes = Vec::new();
     let format = serde_json::ser::PrettyFormatter::with_indent(b"    ");

@@ -7,10 +7,10 @@ use serde_json::Value;
 use crate::TemplateError;
 use crate::print::print;
 
-/// More is not a layout but a mistake.
+/// The maximum field width. A larger width is certainly a mistake.
 const WIDEST: usize = 4096;
 
-/// Between `%` and the verb: `-`, `0`, width, precision.
+/// The modifiers between `%` and the verb: `-`, `0`, width and precision.
 #[derive(Default)]
 struct Layout {
     left: bool,

@@ -1,4 +1,4 @@
-//! A tree and a value into text.
+//! Renders a syntax tree with a value.
 
 use std::cell::Cell;
 
@@ -9,18 +9,19 @@ use crate::functions::{call, index, truth};
 use crate::parse::{Expr, Node, Pipeline};
 use crate::print::{kind, print};
 
-/// What a field is that is not there.
+/// How a missing field is treated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Missing {
-    /// `<no value>`, as in a map.
+    /// The field prints as `<no value>`, as for a Go map.
     NoValue,
-    /// An error, as in a structure.
+    /// Rendering fails, as for a Go struct.
     Error,
 }
 
-/// Bytes that one run may produce, in its output and in the values on the way. It ends loops and doubling strings.
+/// The bytes that one rendering may produce, in output and intermediate values. The limit stops runaway loops and
+/// strings that keep doubling.
 const BUDGET: usize = 64 << 20;
-/// What a step costs at least, and each part of a value.
+/// The minimum cost of a step, and of each part of a value.
 const STEP: usize = 32;
 
 pub(crate) fn render(
@@ -50,7 +51,7 @@ enum Flow {
 
 struct Run<'a> {
     out: String,
-    /// The innermost last; the first, without a name, is `$`.
+    /// The variables in scope, innermost last. The first has no name and is `$`.
     variables: Vec<(String, Value)>,
     missing: Missing,
     methods: &'a Value,
@@ -241,7 +242,7 @@ impl Run<'_> {
     }
 }
 
-/// Roughly the memory that a value takes.
+/// Estimates the memory that a value takes.
 fn size(value: &Value) -> usize {
     match value {
         Value::String(text) => text.len(),

@@ -1,4 +1,4 @@
-//! What templates in the wild request.
+//! Tests the features that real-world templates use.
 
 use serde_json::{Value, json};
 

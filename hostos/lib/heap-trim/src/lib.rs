@@ -1,7 +1,7 @@
-//! Returns the free pages of the heap to the kernel. By itself glibc keeps what a burst of work took: half of a store's
-//! memory after a million new keys was free.
+//! Returns the heap's free pages to the kernel. glibc otherwise keeps them after a burst of work: after a million new
+//! keys, half of a store's memory was free.
 
-/// Gives back every page on which nothing lies.
+/// Returns every unused page of the heap to the kernel.
 #[allow(unsafe_code, reason = "std has no malloc_trim")]
 pub fn trim() {
     // SAFETY: no memory is passed, and the allocator takes its own locks.

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use resolv_conf::ResolvConf;
 pub use search::Service;
 
-/// Bounds the asynchronous lookups. A caller that needs a shorter limit drops the future.
+/// The timeout of asynchronous lookups. A caller that needs a shorter timeout drops the future.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Every address of a host, IPv4 first. Blocks until `deadline` at most.
@@ -55,7 +55,8 @@ pub fn search_domains() -> Vec<String> {
     ResolvConf::load().search
 }
 
-/// Not `spawn_blocking`: a runtime waits for such tasks, so an abandoned lookup would delay the program's exit.
+/// Runs a lookup on its own thread. A runtime waits for `spawn_blocking` tasks, so there an abandoned lookup would
+/// delay the program's exit.
 async fn on_thread<T: Send + 'static>(
     search: fn(&ResolvConf, &str, Instant) -> io::Result<T>,
     name: &str,
@@ -77,7 +78,7 @@ fn without_dns(host: &str) -> Option<Vec<IpAddr>> {
     }
 }
 
-/// From the text of a hosts file; `localhost` and its subdomains need no entry (RFC 6761).
+/// Looks up a host in the text of a hosts file. `localhost` and its subdomains need no entry (RFC 6761).
 fn local_addresses(hosts: &str, host: &str) -> Option<Vec<IpAddr>> {
     let host = host.trim_end_matches('.');
     let listed = hosts.lines().filter_map(|line| {

@@ -1,10 +1,11 @@
-//! The host's own name, which stands for its addresses, as with nss-myhostname(8).
+//! Resolves the host's own name to its addresses, as nss-myhostname(8) does.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use nix::net::if_::InterfaceFlags;
 
-/// Of the interfaces that are up, in their order and IPv4 first, without loopback and IPv6's link-local ones.
+/// Returns the addresses of the interfaces that are up, in interface order and IPv4 first. Omits loopback and IPv6
+/// link-local addresses.
 #[must_use]
 pub fn addresses() -> Vec<IpAddr> {
     let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();

@@ -40,7 +40,7 @@ impl Query {
         Ok(Self { socket, message, kind })
     }
 
-    /// The records of the requested type; none if the server knows that there are none.
+    /// Waits for the records of the requested type. The result is empty if the server knows that none exist.
     pub(crate) fn receive(&self, deadline: Instant) -> io::Result<Records> {
         let mut response = self.receive_udp(deadline)?;
         if has_flag(&response, PacketFlag::TRUNCATION) {

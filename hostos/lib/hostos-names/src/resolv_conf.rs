@@ -1,36 +1,36 @@
-//! `/etc/resolv.conf` as Go's resolver reads it, since Docker's users have set theirs up for that: which servers,
-//! and which names to try for one that a user wrote.
+//! Reads the name servers and search rules in `/etc/resolv.conf`. It follows Go's resolver, because Docker's users have
+//! written their files for that resolver.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use std::time::Duration;
 
 const DNS: u16 = 53;
-/// Limits of Go and the C library alike.
+/// The maximum of `ndots`, as in Go and the C library.
 const MAX_NDOTS: usize = 15;
 const MAX_TIMEOUT_SECONDS: u64 = 30;
 const MAX_ATTEMPTS: u32 = 5;
-/// A name on the wire, without its final dot.
+/// The maximum length of a DNS name, without its final dot.
 const MAX_NAME_LENGTH: usize = 253;
 
-/// The file's settings.
+/// The settings of `/etc/resolv.conf`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ResolvConf {
     pub servers: Vec<SocketAddr>,
     pub search: Vec<String>,
-    /// Names with so many dots are tried as they are first.
+    /// The number of dots from which a name is first tried without a search domain.
     ndots: usize,
     pub timeout: Duration,
     pub attempts: u32,
 }
 
 impl ResolvConf {
-    /// This host's settings.
+    /// Reads this host's settings.
     pub(crate) fn load() -> Self {
         let interface = |name: &str| read(&format!("/sys/class/net/{name}/ifindex")).trim().parse().ok();
         Self::parse(&read("/etc/resolv.conf"), interface)
     }
 
-    /// `interface` gives the number of a network interface, for the zone of a link-local server.
+    /// Parses a `resolv.conf`. `interface` returns a network interface's index, for the zone of a link-local server.
     pub(crate) fn parse(text: &str, interface: impl Fn(&str) -> Option<u32>) -> Self {
         let mut config = Self {
             servers: Vec::new(),
@@ -68,8 +68,8 @@ impl ResolvConf {
         }
     }
 
-    /// The names to look up for `name`, in order: one with enough dots as it is and then below each search domain,
-    /// another the other way round, and one that ends in a dot only as it is.
+    /// Returns the names to look up, in order. With enough dots, `name` itself comes before its forms in the search
+    /// domains, and otherwise after them. A name that ends in a dot gets no search domain.
     pub(crate) fn candidates(&self, name: &str) -> Vec<String> {
         if let Some(absolute) = name.strip_suffix('.') {
             return vec![absolute.to_owned()];
@@ -82,7 +82,7 @@ impl ResolvConf {
     }
 }
 
-/// A file that cannot be read counts as empty, and a comment in another encoding does no harm.
+/// Reads a file, tolerating comments that are not UTF-8. An unreadable file counts as empty.
 pub(crate) fn read(path: &str) -> String {
     String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
 }

@@ -10,19 +10,20 @@ use simple_dns::rdata::RData;
 use crate::query::{Query, Records, timed_out};
 use crate::resolv_conf::ResolvConf;
 
-/// Short, so that a dead first server does not use up the caller's deadline. Later attempts wait as configured.
+/// The timeout of the first attempt. It is short, so that a dead first server does not use up the caller's deadline.
+/// Later attempts wait as configured.
 const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An SRV record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Service {
-    /// Lower ones come first.
+    /// The record's priority. Lower values come first.
     pub priority: u16,
     /// The share of clients among records of one priority.
     pub weight: u16,
-    /// Where the service listens.
+    /// The port on which the service listens.
     pub port: u16,
-    /// Without a final dot.
+    /// The service's host name, without a final dot.
     pub host: String,
 }
 
@@ -51,7 +52,7 @@ pub(crate) fn services(config: &ResolvConf, name: &str, deadline: Instant) -> io
     Ok(services)
 }
 
-/// The records of the first candidate that has any.
+/// Tries each candidate name in turn, and returns the first records found.
 fn search(config: &ResolvConf, name: &str, types: &[TYPE], deadline: Instant) -> io::Result<Records> {
     let mut last = timed_out();
     for candidate in config.candidates(name) {
@@ -82,7 +83,7 @@ fn attempts(config: &ResolvConf) -> impl Iterator<Item = (SocketAddr, Duration)>
     })
 }
 
-/// Queries all types at once. One that fails does not discard the records of another.
+/// Queries all record types at once. If one query fails, the other queries' records are still returned.
 fn query(server: SocketAddr, name: &str, types: &[TYPE], deadline: Instant) -> io::Result<Records> {
     let queries: Vec<_> = types.iter().map(|kind| Query::send(server, name, *kind)).collect();
     let (mut records, mut error) = (Vec::new(), io::Error::new(io::ErrorKind::NotFound, "no such host"));

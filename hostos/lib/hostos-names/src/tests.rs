@@ -6,7 +6,7 @@ use std::thread;
 
 use super::*;
 
-/// Serves UDP with what `tamper` makes of the right response, and TCP with the right response.
+/// Starts a name server. Its UDP responses pass through `tamper`, and its TCP responses are correct.
 fn server(tamper: fn(Vec<u8>) -> Vec<Vec<u8>>) -> SocketAddr {
     let bind = |_| {
         let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -33,7 +33,7 @@ fn server(tamper: fn(Vec<u8>) -> Vec<Vec<u8>>) -> SocketAddr {
     address
 }
 
-/// Knows `web.dev.corp`: an alias with an IPv4 address, and a service.
+/// Answers a query for `web.dev.corp`, which is an alias with an IPv4 address and has an SRV record.
 fn respond(query: &[u8]) -> Vec<u8> {
     let records: &[(u8, &[u8])] = match query[12..].strip_prefix(b"\x03web\x03dev\x04corp\0\0") {
         Some([1, ..]) => &[(5, &[0xc0, 16]), (1, &[10, 0, 0, 1])],

@@ -1,19 +1,21 @@
-//! The names that a machine on a workstation has from there: `host.docker.internal` and the workstation's hosts file.
+//! Resolves the names that a local machine gets from its workstation: `host.docker.internal` and the workstation's
+//! hosts file.
 
 use std::net::IpAddr;
 
 use crate::{local_addresses, resolv_conf};
 
-/// Written at boot, in the format of `/etc/hosts`. Other machines and hosts do not have it.
+/// The file with the workstation's names, in the format of `/etc/hosts`. It is written at boot, and only on local
+/// machines.
 pub const HOSTS: &str = "/run/hostos/hosts";
 
-/// The addresses of such a name.
+/// Looks up a name among the workstation's names.
 #[must_use]
 pub fn addresses(name: &str) -> Option<Vec<IpAddr>> {
     local_addresses(&resolv_conf::read(HOSTS), name)
 }
 
-/// The workstation's own addresses; none unless this is a machine on one.
+/// Returns the workstation's addresses. The list is empty unless this machine runs on a workstation.
 #[must_use]
 pub fn own_addresses() -> Vec<IpAddr> {
     addresses("host.docker.internal").unwrap_or_default()

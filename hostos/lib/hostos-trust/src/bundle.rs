@@ -5,13 +5,13 @@
 const HEAD: &[u8] = b"# Written by update-ca-certificates.\n";
 const TAIL: &[u8] = b"# What follows this line is kept.\n";
 
-/// A bundle of the certificates in `pem`.
+/// Builds a bundle from the certificates in `pem`, followed by `appended`.
 #[must_use]
 pub fn compose(pem: &str, appended: &[u8]) -> Vec<u8> {
     [HEAD, pem.as_bytes(), TAIL, appended].concat()
 }
 
-/// What follows the generated part; `None` for any other file.
+/// Returns the bytes after a bundle's generated part, or `None` if the file is not such a bundle.
 #[must_use]
 pub fn appended(file: &[u8]) -> Option<&[u8]> {
     let rest = file.strip_prefix(HEAD)?;

@@ -21,7 +21,7 @@ pub const WORKSTATION_CERTS: &str = "/run/hostos/certs";
 /// Where PID 1 puts the workstation's `~/.docker/certs.d`.
 pub const WORKSTATION_CERTS_D: &str = "/run/hostos/certs.d";
 
-/// Every file in these counts, whatever its name.
+/// The directories in which every file is read for CAs, whatever its name.
 const DIRECTORIES: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
 
 /// Where some distributions have their only bundle.
@@ -55,15 +55,15 @@ pub fn is_public(certificate: &CertificateDer<'_>) -> bool {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Sources {
-    /// Whether the built-in public roots are among them.
+    /// Whether the built-in public roots are trusted.
     pub public: bool,
-    /// Files of certificates.
+    /// The files with trusted certificates.
     pub files: Vec<PathBuf>,
 }
 
 impl Sources {
-    /// The system's, as they are now. As in Go, `SSL_CERT_FILE` replaces the public roots and `SSL_CERT_DIR` the
-    /// directories.
+    /// Returns the system's current sources. As in Go, `SSL_CERT_FILE` replaces the public roots, and `SSL_CERT_DIR`
+    /// replaces the directories.
     #[must_use]
     pub fn system() -> Self {
         let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
@@ -83,8 +83,8 @@ impl Sources {
         Self { public, files }
     }
 
-    /// The roots, and the certificates of the files. An unreadable file adds nothing: a connection that needed it
-    /// fails with an error about the certificate.
+    /// Returns all roots, and separately the certificates from the files. An unreadable file is skipped, so a
+    /// connection that needs it fails with a certificate error.
     #[must_use]
     pub fn load(&self) -> (RootCertStore, Vec<CertificateDer<'static>>) {
         let mut roots = RootCertStore::empty();

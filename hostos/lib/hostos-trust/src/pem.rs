@@ -40,7 +40,7 @@ pub fn certificates(bytes: &[u8]) -> Vec<CertificateDer<'static>> {
     text.split(BEGIN).skip(1).filter_map(decode).collect()
 }
 
-/// A certificate in PEM format.
+/// Encodes a certificate as PEM.
 #[must_use]
 pub fn to_pem(certificate: &CertificateDer<'_>) -> String {
     let lines: Vec<String> = certificate.chunks(48).map(|chunk| STANDARD.encode(chunk)).collect();

@@ -1,6 +1,7 @@
 //! The base of every reqwest client: registries, cloud providers and release servers need redirects and proxies.
 //!
-//! Between our own programs, use `net-transport`. This is a crate of its own so that those need not build reqwest.
+//! Between our own programs, use `net-transport`. This crate is separate so that users of `net-transport` need not
+//! build reqwest.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

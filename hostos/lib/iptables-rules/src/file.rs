@@ -3,19 +3,20 @@
 use crate::rule::{self, Context};
 use crate::{Chain, ParseError, Rule, Ruleset, Step, Table, USER_CHAIN};
 
-/// They are loaded by one system call.
+/// The maximum number of rules, which must all be loaded by one system call.
 const MAX_RULES: usize = 5000;
-/// The kernel follows no more jumps.
+/// The deepest nesting of jumps that the kernel follows.
 const MAX_DEPTH: usize = 15;
 
-/// By the number of their hook.
+/// The built-in chains, indexed by hook number.
 const BUILT_IN: [&str; 5] = ["PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING"];
 
-/// What `iptables-save` prints on a Docker host besides the operator's rules.
+/// The chains that Docker creates, which `iptables-save` prints besides the operator's rules.
 const DOCKER_CHAINS: &str = "DOCKER DOCKER-BRIDGE DOCKER-CT DOCKER-FORWARD DOCKER-INGRESS DOCKER-INTERNAL \
                              DOCKER-ISOLATION DOCKER-ISOLATION-STAGE-1 DOCKER-ISOLATION-STAGE-2";
 
-/// Parses a whole file. `interface` gives the kernel's name for the name in a rule, which may be an alternative one.
+/// Parses a whole file. `interface` maps an interface's name in a rule, which may be an alternative name, to the
+/// kernel's name.
 ///
 /// # Errors
 /// A line is not valid or not supported, or the file has no table.
@@ -144,7 +145,7 @@ fn declare(table: &mut Table, name: &str, policy: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Finds loops: in one, the depth of its chains never stops growing.
+/// Detects loops of jumps, in which the depth of the chains never stops growing.
 fn check_jumps(table: &Table) -> Result<(), ParseError> {
     let mut jumps = Vec::new();
     for (from, chain) in table.chains.iter().enumerate() {
@@ -169,7 +170,7 @@ fn check_jumps(table: &Table) -> Result<(), ParseError> {
     Ok(())
 }
 
-/// Words, with the double quotes and backslashes of `iptables-restore`.
+/// Splits a line into words, handling double quotes and backslashes as `iptables-restore` does.
 fn split(text: &str) -> Result<Vec<String>, String> {
     let (mut words, mut word, mut is_quoted) = (Vec::new(), None::<String>, false);
     let mut characters = text.chars();

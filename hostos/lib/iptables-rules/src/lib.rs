@@ -1,7 +1,7 @@
 //! Parses firewall rules in the format of `iptables-save` into chains of simple steps, which `engine-net` encodes for
 //! nftables. The same code checks a config on a workstation and loads the rules on a machine.
 //!
-//! A file is understood completely or refused: a rule that is skipped would be a hole.
+//! A file is either understood completely or refused, because a skipped rule would be a hole in the firewall.
 
 mod file;
 mod matches;
@@ -25,17 +25,17 @@ pub const USER_CHAIN: &str = "DOCKER-USER";
 pub struct Ruleset {
     /// Whether the file is for `ip6tables`.
     pub ipv6: bool,
-    /// In the file's order.
+    /// The tables, in the file's order.
     pub tables: Vec<Table>,
 }
 
-/// Everything between `*filter` and `COMMIT`.
+/// One table, such as everything between `*filter` and `COMMIT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Table {
-    /// `filter`, `nat`, `mangle` or `raw`.
+    /// The table's name: `filter`, `nat`, `mangle` or `raw`.
     pub name: String,
-    /// The built-in chains first, whether the file declares them or not.
+    /// The table's chains. The built-in chains come first, even if the file does not declare them.
     pub chains: Vec<Chain>,
 }
 
@@ -43,23 +43,23 @@ pub struct Table {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Chain {
-    /// As in the file.
+    /// The chain's name as written in the file.
     pub name: String,
     /// Netfilter's number of a built-in chain's hook.
     pub hook: Option<u32>,
     /// Whether the policy is `DROP`.
     pub drops: bool,
-    /// In the order in which packets meet them.
+    /// The chain's rules, in the order of evaluation.
     pub rules: Vec<Rule>,
 }
 
-/// One line of the file.
+/// The rule on one line of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rule {
-    /// From 1.
+    /// The line number, counted from 1.
     pub line: usize,
-    /// The kernel's rules for it: more than one for a list of addresses.
+    /// The kernel rules that the line expands to. A list of addresses gives several.
     pub variants: Vec<Vec<Step>>,
 }
 
@@ -67,9 +67,9 @@ pub struct Rule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {
-    /// The field's first bytes, after the mask, are between two values; with `negated`, they are not.
+    /// Tests that the field's first bytes, once masked, are between `low` and `high`. `negated` inverts the test.
     Test { field: Field, mask: Option<Vec<u8>>, low: Vec<u8>, high: Vec<u8>, negated: bool },
-    /// At most `rate` packets in `seconds` pass.
+    /// Matches at most `rate` packets per `seconds`.
     Limit { rate: u32, seconds: u32, burst: u32 },
     /// The match `recent`, with the kernel's flags for its command.
     Recent { name: String, flags: u8, seconds: u32, hits: u32, by_destination: bool, negated: bool },
@@ -79,21 +79,21 @@ pub enum Step {
     Reject(Option<u8>),
     /// Rewrites the source or the destination.
     Nat { source: bool, address: IpAddr, port: Option<u16> },
-    /// `-j MASQUERADE`.
+    /// The target `MASQUERADE`.
     Masquerade,
-    /// To a port of this host.
+    /// Redirects the packet to a port of this host.
     Redirect(u16),
-    /// `-j NOTRACK`.
+    /// The target `NOTRACK`.
     NoTrack,
-    /// `-j ACCEPT`.
+    /// The target `ACCEPT`.
     Accept,
-    /// `-j DROP`.
+    /// The target `DROP`.
     Drop,
-    /// `-j RETURN`.
+    /// The target `RETURN`.
     Return,
-    /// To a chain, and back.
+    /// Jumps to a chain, and returns afterwards.
     Jump(String),
-    /// To a chain, without coming back.
+    /// Continues in another chain, without returning.
     Goto(String),
 }
 
@@ -111,7 +111,7 @@ pub enum Field {
     Connection(u32),
     /// A key of the connection as its first packet had it, before NAT.
     Original(u32),
-    /// The routing type of the source address, or else of the destination.
+    /// The routing type of the source address if `source` is set, and otherwise of the destination address.
     AddressType { source: bool },
 }
 
@@ -130,17 +130,17 @@ impl Step {
     }
 }
 
-/// The first line that cannot be loaded.
+/// The error in the first line that cannot be loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ParseError {
-    /// From 1.
+    /// The line number, counted from 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// What is wrong with the line.
     pub message: String,
 }
 
-/// `LINE: MESSAGE`, to follow a path and a colon.
+/// Formats the error as `LINE: MESSAGE`. The caller prefixes a path and a colon.
 impl fmt::Display for ParseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.line, self.message)

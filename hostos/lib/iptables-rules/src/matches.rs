@@ -4,7 +4,7 @@ use crate::rule::Draft;
 use crate::values::{self, ICMP, ICMP6, SCTP, TCP, UDP, named};
 use crate::{Field, Step};
 
-/// Those whose options each stand alone.
+/// The matches whose options are independent of each other.
 const SIMPLE: &str =
     "addrtype comment conntrack hl icmp icmp6 icmpv6 iprange multiport pkttype sctp state tcp udp";
 
@@ -19,7 +19,7 @@ const TCP_FLAGS: Field = Field::Transport(13);
 const HOP_LIMIT: Field = Field::Network(7);
 
 impl Draft<'_> {
-    /// False if the option is not one of a match.
+    /// Parses the current option if it belongs to a match. Returns false otherwise.
     pub(crate) fn match_option(&mut self) -> Result<bool, String> {
         let (option, ipv6) = (self.option, self.context.ipv6);
         let step = match option {
@@ -98,7 +98,8 @@ impl Draft<'_> {
         Ok(true)
     }
 
-    /// The port is outside every range that is not wanted: that needs neither a set nor several rules.
+    /// Parses a condition on ports. It tests that the port is outside every unwanted range, which needs neither a set
+    /// nor several rules.
     fn ports(&mut self, offset: u32) -> Result<bool, String> {
         self.require_protocol(&[TCP, UDP, SCTP], "tcp` or `-p udp")?;
         let mut ranges: Vec<_> = self.value(|list| list.split(',').map(values::port_range).collect())?;
@@ -137,7 +138,7 @@ impl Draft<'_> {
         Ok(true)
     }
 
-    /// Options of `limit` and `recent`, which change the step that their `-m` added last.
+    /// Parses an option of `limit` or `recent`, which changes the latest step that the match added.
     fn stateful_option(&mut self) -> Result<bool, String> {
         let (option, ipv6) = (self.option, self.context.ipv6);
         let is_meant = |steps: &Vec<Step>| match steps[0] {
@@ -181,7 +182,7 @@ impl Draft<'_> {
         Ok(true)
     }
 
-    /// What the kernel would refuse of `recent`.
+    /// Rejects the uses of `recent` that the kernel would refuse.
     pub(crate) fn check_matches(&self) -> Result<(), String> {
         for step in self.matches.iter().flatten() {
             let Step::Recent { flags, seconds, hits, .. } = *step else { continue };

@@ -1,18 +1,18 @@
-//! The options of one rule: those that every rule may have, and the order of the steps.
+//! Parses the options that every rule may have, and orders a rule's steps.
 
 use std::collections::VecDeque;
 
 use crate::targets::Target;
 use crate::{Field, Step, Table, values};
 
-/// Rules that the lists of one line may expand to.
+/// The maximum number of rules that the lists in one line may expand to.
 const MAX_VARIANTS: usize = 256;
 
 const INPUT_NAME: Field = Field::Meta(6);
 const OUTPUT_NAME: Field = Field::Meta(7);
 const PROTOCOL: Field = Field::Meta(16);
 
-/// Where a rule stands.
+/// The context in which a rule appears.
 pub(crate) struct Context<'a> {
     pub(crate) ipv6: bool,
     pub(crate) table: &'a Table,
@@ -20,22 +20,23 @@ pub(crate) struct Context<'a> {
     pub(crate) interface: &'a dyn Fn(&str) -> String,
 }
 
-/// A rule while it is read. A condition is a list of steps, one of which must hold.
+/// A partly parsed rule. Each condition is a list of steps, one of which must hold.
 pub(crate) struct Draft<'a> {
     pub(crate) context: &'a Context<'a>,
     words: VecDeque<&'a str>,
     /// The option that is being read.
     pub(crate) option: &'a str,
-    /// A `!` stands before the option, and nothing has used it yet.
+    /// Whether the option is preceded by a `!` that has not been consumed yet.
     negated: bool,
     pub(crate) protocol: Option<u8>,
-    /// Protocol, addresses and interfaces: they are tested before the matches, some of which count packets.
+    /// The conditions on protocol, addresses and interfaces. They are tested before the matches, some of which count
+    /// packets.
     basic: Vec<Vec<Step>>,
     pub(crate) matches: Vec<Vec<Step>>,
     pub(crate) target: Option<Target<'a>>,
 }
 
-/// The steps of each rule that a line expands to; at least one.
+/// Parses a line into the steps of each rule that it expands to. There is at least one rule.
 pub(crate) fn parse<'a>(context: &'a Context<'a>, words: &[&'a str]) -> Result<Vec<Vec<Step>>, String> {
     let mut draft = Draft {
         context,
@@ -79,23 +80,23 @@ pub(crate) fn parse<'a>(context: &'a Context<'a>, words: &[&'a str]) -> Result<V
 }
 
 impl<'a> Draft<'a> {
-    /// The option's next word.
+    /// Takes the option's next word.
     pub(crate) fn word(&mut self) -> Result<&'a str, String> {
         self.words.pop_front().ok_or_else(|| format!("`{}` needs a value", self.option))
     }
 
-    /// The option's next word, as `read` understands it.
+    /// Takes the option's next word and parses it with `read`.
     pub(crate) fn value<T>(&mut self, read: impl FnOnce(&'a str) -> Option<T>) -> Result<T, String> {
         let word = self.word()?;
         read(word).ok_or_else(|| format!("`{word}` is not a valid or supported value of `{}`", self.option))
     }
 
-    /// Whether a `!` stands before the option.
+    /// Returns whether a `!` precedes the option.
     pub(crate) fn negated(&mut self) -> bool {
         std::mem::take(&mut self.negated)
     }
 
-    /// Refuses an option that looks into the header of another protocol than the rule's.
+    /// Fails unless the rule's protocol is among `numbers`. Used for options that examine a protocol's header.
     pub(crate) fn require_protocol(&self, numbers: &[u8], name: &str) -> Result<(), String> {
         let is_given = self.protocol.is_some_and(|protocol| numbers.contains(&protocol));
         if is_given { Ok(()) } else { Err(format!("`{}` needs `-p {name}` before it", self.option)) }

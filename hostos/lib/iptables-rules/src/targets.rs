@@ -4,17 +4,17 @@ use crate::Step;
 use crate::rule::Draft;
 use crate::values::{self, SCTP, TCP, UDP, named};
 
-/// A target while its options are read.
+/// A partly parsed target.
 pub(crate) struct Target<'a> {
     name: &'a str,
-    /// `None` until a required option was given.
+    /// The target's step, or `None` while a required option is missing.
     step: Option<Step>,
 }
 
 const LEVELS: [&str; 8] = ["emerg", "alert", "crit", "error", "warning", "notice", "info", "debug"];
 
 impl Draft<'_> {
-    /// False if the option is not one of the rule's target.
+    /// Parses the current option if it belongs to the rule's target. Returns false otherwise.
     pub(crate) fn target_option(&mut self) -> Result<bool, String> {
         let (option, ipv6) = (self.option, self.context.ipv6);
         let Some(Target { name, mut step }) = self.target.take() else { return self.start_target() };
@@ -86,7 +86,7 @@ impl Draft<'_> {
         Ok(true)
     }
 
-    /// The last step; a rule without a target only counts.
+    /// Returns the rule's last step. A rule without a target has none, and only counts packets.
     pub(crate) fn action(&mut self) -> Result<Option<Step>, String> {
         let Some(Target { name, step }) = self.target.take() else { return Ok(None) };
         let option = match name {

@@ -1,4 +1,4 @@
-//! What is refused, and how lines are arranged. `engine-net` compares the rules' effect with that of iptables.
+//! Tests which files are refused and how lines are ordered. `engine-net` compares the rules' effect with iptables.
 
 use super::*;
 

@@ -47,13 +47,13 @@ pub(crate) fn tcp_flags(list: &str) -> Option<u8> {
     list.split(',').try_fold(0, |all, name| Some(all | number::<u8>(look_up(name, TCP_FLAGS)?)?))
 }
 
-/// The type, and the code if there is one.
+/// Parses an ICMP type with an optional code.
 pub(crate) fn icmp_type(text: &str, ipv6: bool) -> Option<Vec<u8>> {
     let text = look_up(text, if ipv6 { ICMP6_TYPES } else { ICMP_TYPES }).unwrap_or(text);
     text.splitn(2, '/').map(number).collect()
 }
 
-/// As [`crate::Step::Reject`] holds it.
+/// Parses a kind of rejection into the value of [`crate::Step::Reject`].
 pub(crate) fn reject_code(text: &str, ipv6: bool) -> Option<Option<u8>> {
     if text == "tcp-reset" {
         return Some(None);
@@ -61,7 +61,7 @@ pub(crate) fn reject_code(text: &str, ipv6: bool) -> Option<Option<u8>> {
     look_up(text, if ipv6 { REJECTS6 } else { REJECTS }).map(number)
 }
 
-/// `22`, `ssh`, `1000:2000` or `1024:`.
+/// Parses a port or a range: `22`, `ssh`, `1000:2000` or `1024:`.
 pub(crate) fn port_range(text: &str) -> Option<(u16, u16)> {
     let port = |text: &str, default: u16| match text {
         "" => Some(default),
@@ -85,7 +85,7 @@ pub(crate) fn gaps(mut ranges: Vec<(u16, u16)>) -> Vec<(u16, u16)> {
     gaps
 }
 
-/// `5/min`: packets and seconds.
+/// Parses a rate such as `5/min` into packets and seconds.
 pub(crate) fn rate(text: &str) -> Option<(u32, u32)> {
     let (count, unit) = text.split_once('/').unwrap_or((text, "s"));
     let units = [("second", 1), ("minute", 60), ("hour", 3600), ("day", 86_400)];
@@ -121,7 +121,7 @@ pub(crate) fn address_range(text: &str, ipv6: bool) -> Option<(Vec<u8>, Vec<u8>)
     Some((octets(low, ipv6)?, octets(high, ipv6)?)).filter(|(low, high)| low <= high)
 }
 
-/// An address with or without a port.
+/// Parses an address with an optional port.
 pub(crate) fn endpoint(text: &str, ipv6: bool) -> Option<(IpAddr, Option<u16>)> {
     let with_port = text.parse::<SocketAddr>().ok().map(|it| (it.ip(), Some(it.port())));
     with_port.or_else(|| Some((text.parse().ok()?, None))).filter(|(address, _)| address.is_ipv6() == ipv6)

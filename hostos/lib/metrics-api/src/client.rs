@@ -1,6 +1,6 @@
-//! Which container a docker client runs, judged by its command line.
+//! Finds the container that a docker client runs, from the client's command line.
 
-/// The container that the client stays attached to; empty for one without a name.
+/// Returns the name of the container that the client stays attached to. The name is empty for an unnamed container.
 #[must_use]
 pub fn attached_container<'a>(arguments: &[&'a str]) -> Option<&'a str> {
     if arguments.first()?.rsplit('/').next() != Some("docker") {

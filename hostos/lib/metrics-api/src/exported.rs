@@ -1,4 +1,4 @@
-//! Metrics that workloads export in Prometheus' text format: where the page is, and which of its lines count.
+//! Locates and selects the metrics that workloads export in Prometheus' text format.
 
 use std::str::FromStr;
 
@@ -9,25 +9,26 @@ use crate::ParseError;
 /// The sum of the selected series.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Exported {
-    /// Always finite.
+    /// The sum, which is always finite.
     pub value: f64,
-    /// It only grows, so its rate is what matters.
+    /// Whether the metric is a counter, whose rate matters rather than its value.
     pub counter: bool,
 }
 
-/// `:PORT/PATH` on an instance's own loopback. It has no host, so it cannot make a machine call another.
+/// The address of a metrics page on an instance's loopback, as `:PORT/PATH`. It has no host, so it cannot make one
+/// machine call another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     text: String,
 }
 
 impl Endpoint {
-    /// As it was written.
+    /// Returns the endpoint as it was written.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// Port and path, with `%i` replaced; `None` if that gives no port.
+    /// Returns the port and path, with `%i` replaced by `instance`. Returns `None` if the port is then invalid.
     pub fn of_instance(&self, instance: &str) -> Option<(u16, String)> {
         let text = self.text.strip_prefix(':')?.replace("%i", instance);
         let (port, path) = text.split_once('/').unwrap_or((&text, "metrics"));
@@ -48,14 +49,14 @@ impl FromStr for Endpoint {
     }
 }
 
-/// `name` or `name{label="value",...}`.
+/// A selector of series: `name` or `name{label="value",...}`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selector {
     text: String,
 }
 
 impl Selector {
-    /// As it was written.
+    /// Returns the selector as it was written.
     pub fn as_str(&self) -> &str {
         &self.text
     }
@@ -87,7 +88,8 @@ impl FromStr for Selector {
     }
 }
 
-/// The parts of a histogram, and OpenMetrics' counters, have no type line under their own name.
+/// Returns whether a metric is a counter. The parts of a histogram and OpenMetrics' counters have no type line under
+/// their own name.
 fn is_counter(name: &str, page: &str) -> bool {
     let prefix = format!("# TYPE {name} ");
     match page.lines().find_map(|line| line.trim().strip_prefix(&prefix)) {
@@ -99,7 +101,7 @@ fn is_counter(name: &str, page: &str) -> bool {
 
 struct Line<'a> {
     name: &'a str,
-    /// Values keep their escapes.
+    /// The labels' names and values. The values are still escaped.
     labels: Vec<(&'a str, &'a str)>,
     rest: &'a str,
 }

@@ -18,10 +18,10 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All, in the order of a response.
+    /// All kinds, in the order in which a response lists them.
     pub const ALL: [Self; 3] = [Self::Machine, Self::Unit, Self::Container];
 
-    /// As in queries and in the names of metrics.
+    /// Returns the kind's name as used in queries and metric names.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Machine => "machine",
@@ -34,11 +34,11 @@ impl Kind {
 /// Which part of a machine's history is requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryQuery {
-    /// Only series of this kind.
+    /// The kind to which the series are restricted, if any.
     pub kind: Option<Kind>,
-    /// Only the series with this name or container id.
+    /// The name or container id to which the series are restricted, if any.
     pub name: Option<String>,
-    /// How far back.
+    /// How many seconds of history to return.
     pub seconds: u64,
 }
 
@@ -70,13 +70,13 @@ pub struct History {
     pub start: u64,
     /// Seconds between points.
     pub step: u64,
-    /// The machine's cores.
+    /// The number of the machine's cores.
     pub cpus: u64,
-    /// Its memory, in bytes.
+    /// The machine's memory, in bytes.
     pub memory_total: u64,
-    /// The size of the filesystem that holds its data, in bytes.
+    /// The size of the machine's data filesystem, in bytes.
     pub disk_total: u64,
-    /// By kind and name.
+    /// The series, sorted by kind and name.
     pub series: Vec<Series>,
 }
 
@@ -84,17 +84,17 @@ pub struct History {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Series {
-    /// What it is.
+    /// Whether the series describes the machine, a unit or a container.
     pub kind: Kind,
-    /// Empty for the machine.
+    /// The name of the unit or container. Empty for the machine.
     pub name: String,
-    /// Of a container.
+    /// The container's id, if the series describes a container.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub id: String,
     /// The unit that runs this container.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub unit: String,
-    /// Whether the latest sample found it.
+    /// Whether the subject was running at the latest sample.
     pub running: bool,
     /// Cores in use.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -11,7 +11,7 @@ pub use client::attached_container;
 pub use exported::{Endpoint, Exported, Selector};
 pub use history::{History, HistoryQuery, Kind, Series};
 
-/// A text that is not what it should be.
+/// The error for a text with the wrong format.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not {expected}")]
 pub struct ParseError {
@@ -20,18 +20,18 @@ pub struct ParseError {
 }
 
 impl ParseError {
-    /// `expected` completes the sentence "`text` is not".
+    /// Creates the error. `expected` completes the sentence "`text` is not".
     pub fn new(text: &str, expected: &'static str) -> Self {
         Self { text: text.to_owned(), expected }
     }
 }
 
-/// Which [`Reading`]s a machine is to take.
+/// A request to a machine for the [`Reading`]s of one workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     /// The name of a template, or the id of a swarm service.
     pub workload: String,
-    /// What to fetch from each instance.
+    /// The exported metric to fetch from each instance.
     pub metric: Option<(Selector, Endpoint)>,
 }
 
@@ -41,15 +41,15 @@ pub struct Probe {
 pub struct Reading {
     /// The name of a unit, or the id of a task.
     pub instance: String,
-    /// Seconds on a monotonic clock of its machine.
+    /// The time of the reading, in seconds on the machine's monotonic clock.
     pub at: f64,
-    /// Since it started.
+    /// The CPU time used since the instance started.
     pub cpu_seconds: Option<f64>,
-    /// In cores.
+    /// The instance's CPU limit, in cores.
     pub cpu_limit: Option<f64>,
-    /// In bytes, without inactive page cache.
+    /// The memory in use, in bytes, without inactive page cache.
     pub memory: Option<f64>,
-    /// In bytes.
+    /// The instance's memory limit, in bytes.
     pub memory_limit: Option<f64>,
     /// The metric that the probe named.
     pub metric: Option<Exported>,
@@ -57,7 +57,7 @@ pub struct Reading {
     pub error: Option<String>,
 }
 
-/// The growth of a counter per second; `None` if it or the clock was reset in between.
+/// Returns a counter's growth per second, or `None` if the counter or the clock was reset between the readings.
 pub fn rate(before: Option<f64>, after: Option<f64>, seconds: f64) -> Option<f64> {
     let growth = after? - before?;
     (growth >= 0.0 && seconds > 0.0).then(|| growth / seconds)

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-/// The loader's name is in the first page of what linkers write.
+/// The number of bytes read from a program. Linkers put the loader's name into the first page.
 const HEAD: u64 = 64 * 1024;
 const PT_INTERP: usize = 3;
 
@@ -24,7 +24,8 @@ pub fn explain(program: &Path) -> Option<String> {
         .then(|| format!("cannot execute: required file not found: the {kind} {}{hint}", name.escape_debug()))
 }
 
-/// Whether a program's loader is one that a machine's operator put below /opt, perhaps without this program's libraries.
+/// Returns whether the machine's operator supplied the program's loader below /opt. The program's libraries may still
+/// be missing.
 #[must_use]
 pub fn is_supplied(program: &Path) -> bool {
     let real = || std::fs::canonicalize(str::from_utf8(loader(&head(program)?)?).ok()?).ok();

@@ -1,4 +1,4 @@
-//! Certificates of applications, which open one prefix of the store and nothing else.
+//! Certificates of applications, which grant access to one key prefix of the store and nothing else.
 //!
 //! Their only extended key usage is [`Application::USAGE`]. Without `clientAuth` they fail the handshake with every server
 //! that has not opted in by [`ClientCheck::with_applications`](crate::ClientCheck::with_applications). That includes earlier
@@ -20,7 +20,7 @@ const USAGE_DER: &[u8] = b"\x2a\x86\x48\x86\xf7\x14\x01\xbe\x40\x93\x7a\xa0\x23\
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Application {
-    /// Its keys begin with this. Never empty.
+    /// The prefix of the keys that the application may access. Never empty.
     pub prefix: String,
     /// Seconds since 1970 at which the certificate expires.
     pub valid_until: i64,
@@ -46,7 +46,8 @@ impl Application {
     }
 }
 
-/// Checks that a trusted CA itself signed it for this usage, and that it is valid now and not revoked.
+/// Checks that a trusted CA directly signed the certificate for this usage, and that the certificate is valid now and
+/// not revoked.
 pub(crate) fn verify(
     certificate: &CertificateDer<'_>,
     trusted: &[CertificateDer<'_>],

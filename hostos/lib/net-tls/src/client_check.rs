@@ -14,19 +14,20 @@ use rustls::{
 
 use crate::{Application, application, is_trusted_itself, version1::Version1};
 
-/// Whom a client's certificate must name.
+/// The names of which a client's certificate must have one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AllowedNames {
     #[default]
     Any,
-    /// One of these as its common name.
+    /// The allowed common names.
     Common(Vec<String>),
-    /// One of these among its alternative names.
+    /// The allowed subject alternative names.
     Hosts(Vec<String>),
 }
 
-/// Accepts what another verifier does, the CAs' own certificates and those of X.509 version 1, if the name is allowed.
+/// A client verifier that wraps another verifier. It also accepts the CAs' own certificates and X.509 version 1, and
+/// requires an allowed name.
 #[derive(Debug)]
 pub struct ClientCheck {
     by_ca: Arc<dyn ClientCertVerifier>,
@@ -38,7 +39,7 @@ pub struct ClientCheck {
 }
 
 impl ClientCheck {
-    /// `by_ca` must be built from the same `trusted` and `revoked`.
+    /// Wraps `by_ca`, which must be built from the same `trusted` and `revoked`.
     #[must_use]
     pub fn new(
         by_ca: Arc<dyn ClientCertVerifier>,
@@ -49,14 +50,14 @@ impl ClientCheck {
         Self { by_ca, trusted, revoked, allowed, accepts_applications: false }
     }
 
-    /// Whether it also accepts an [`Application`], which the server must then confine to its prefix.
+    /// Sets whether an [`Application`] is accepted too. The server must then confine the application to its prefix.
     #[must_use]
     pub fn with_applications(self, accepts_applications: bool) -> Self {
         Self { accepts_applications, ..self }
     }
 }
 
-/// Whom a certificate names.
+/// Returns a certificate's common name.
 #[must_use]
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
@@ -64,7 +65,7 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     Some(name).filter(|name| !name.is_empty())
 }
 
-/// Whether a certificate names one of those allowed.
+/// Returns whether a certificate has one of the allowed names.
 fn is_allowed(certificate: &CertificateDer<'_>, allowed: &AllowedNames) -> bool {
     match allowed {
         AllowedNames::Any => true,

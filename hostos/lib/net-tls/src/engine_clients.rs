@@ -1,4 +1,4 @@
-//! Checks the clients of an engine: by the CA, except that a machine's server certificate is not a client's.
+//! Verifies an engine's clients against the CA, but refuses a machine's server certificate.
 //!
 //! One CA signs the certificates of a storage path's machines and of its users. Up to 0.4.0, rmachine gave machines both
 //! `serverAuth` and `clientAuth`, and those certificates last 1,080 days. Users' own certificates often have both purposes too,
@@ -19,7 +19,8 @@ use x509_parser::oid_registry::{OID_X509_COMMON_NAME, OID_X509_ORGANIZATION_NAME
 /// 1,080 days, and the hour by which rmachine backdates a certificate.
 const MACHINE_VALIDITY_SECONDS: i64 = (1080 * 24 + 1) * 3600;
 
-/// A verifier that requires a certificate of these CAs, and refuses those that rmachine issued to machines.
+/// Creates a verifier that requires a certificate from these CAs, and refuses the certificates that rmachine issued to
+/// machines.
 ///
 /// # Errors
 /// When there is no CA.

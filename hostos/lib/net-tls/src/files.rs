@@ -15,16 +15,17 @@ use x509_parser::public_key::PublicKey;
 
 use crate::{Authorities, ConfigError, ServerCheck};
 
-/// kvd's members offer this protocol to each other beside HTTP, so that one port can distinguish them from clients.
+/// The ALPN protocol that kvd's members offer each other besides HTTP, so that one port can distinguish members from
+/// clients.
 pub const PEER_PROTOCOL: &[u8] = b"kv-peer";
 
 /// A rustls configuration for the client side.
 #[derive(Debug, Clone)]
 pub struct Tls {
     config: Arc<ClientConfig>,
-    /// Checked against the server's certificate instead of the endpoint's host, when given.
+    /// The name to check the server's certificate against, instead of the endpoint's host.
     pub server_name: Option<String>,
-    /// CA, certificate and key, where each connection reads them anew.
+    /// The paths of the CA, certificate and key, if they are reloaded for each connection.
     files: Option<Arc<[PathBuf; 3]>>,
     is_peer: bool,
 }
@@ -41,10 +42,10 @@ pub enum Trust<'p> {
 }
 
 impl Tls {
-    /// Trusts the CAs in `ca` (PEM, required), and shows `cert` with `key` when both are given.
+    /// Trusts the CAs in the PEM file `ca`, and presents `cert` with `key` if both are given.
     ///
     /// # Errors
-    /// When a file cannot be read or does not hold what it should.
+    /// Fails if a file cannot be read or has invalid contents.
     pub fn from_files(ca: &Path, cert: Option<&Path>, key: Option<&Path>) -> Result<Self, ConfigError> {
         match (cert, key) {
             (Some(cert), Some(key)) => Self::new(Trust::Ca(ca), Some((cert, key))),
@@ -53,10 +54,10 @@ impl Tls {
         }
     }
 
-    /// With a certificate and its key to present, if any.
+    /// Creates a configuration. `own` is the certificate and key to present, if any.
     ///
     /// # Errors
-    /// When a file cannot be read or does not hold what it should.
+    /// Fails if a file cannot be read or has invalid contents.
     pub fn new(trust: Trust<'_>, own: Option<(&Path, &Path)>) -> Result<Self, ConfigError> {
         let builder = crate::client(match trust {
             Trust::Ca(path) => ServerCheck::RootsOrListed(authorities(path)?),
@@ -70,10 +71,10 @@ impl Tls {
         Ok(Self::from_rustls(Arc::new(config)))
     }
 
-    /// As [`Tls::new`]; with a CA and a certificate, each connection uses the files as they are then.
+    /// Like [`Tls::new`], but reloads the files for each connection if both a CA and a certificate are given.
     ///
     /// # Errors
-    /// As [`Tls::new`].
+    /// Fails if a file cannot be read or has invalid contents.
     pub fn reloading(trust: Trust<'_>, own: Option<(&Path, &Path)>) -> Result<Self, ConfigError> {
         let mut tls = Self::new(trust, own)?;
         if let (Trust::Ca(ca), Some((cert, key))) = (trust, own) {
@@ -82,13 +83,14 @@ impl Tls {
         Ok(tls)
     }
 
-    /// The same, offering [`PEER_PROTOCOL`] too.
+    /// Makes the configuration offer [`PEER_PROTOCOL`] too.
     #[must_use]
     pub fn for_peers(self) -> Self {
         Self { is_peer: true, ..self }
     }
 
-    /// The configuration of one new connection. While the files are unusable, it is the first one.
+    /// Returns the configuration for a new connection. Falls back to the initial configuration while the files are
+    /// unusable.
     #[must_use]
     pub fn for_protocol(&self, protocol: &[u8]) -> Arc<ClientConfig> {
         let fresh = self
@@ -101,18 +103,18 @@ impl Tls {
         Arc::new(config)
     }
 
-    /// A configuration made elsewhere. It must offer the ALPN protocol `h2`.
+    /// Wraps a rustls configuration, which must offer the ALPN protocol `h2`.
     #[must_use]
     pub fn from_rustls(config: Arc<ClientConfig>) -> Self {
         Self { config, server_name: None, files: None, is_peer: false }
     }
 }
 
-/// A certificate and its key, to be presented by a client or a server. One of X.509 version 1, as `openssl x509 -req`
-/// makes it without an extension file, is taken too: the other side checks it.
+/// Loads the certificate and key that a client or server presents. X.509 version 1, which `openssl x509 -req` creates
+/// without an extension file, is accepted too, since the peer checks the certificate.
 ///
 /// # Errors
-/// When a file cannot be read, the key is of a kind that is not supported, or not the certificate's.
+/// Fails if a file cannot be read, or the key is unsupported or does not match the certificate.
 pub fn identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, ConfigError> {
     let chain = certificates(cert)?;
     let private = PrivateKeyDer::from_pem_slice(&read(key)?)
@@ -129,7 +131,7 @@ pub fn identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, Config
     Ok(Arc::new(CertifiedKey::new(chain, signing).into()))
 }
 
-/// What kind of key a certificate is for.
+/// Names the type of a certificate's key.
 fn kind(certificate: &CertificateDer<'_>) -> String {
     let parsed = x509_parser::parse_x509_certificate(certificate);
     match parsed.as_ref().map(|(_, parsed)| parsed.public_key().parsed()) {

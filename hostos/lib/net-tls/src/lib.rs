@@ -50,7 +50,7 @@ pub fn client(check: ServerCheck) -> ClientBuilder {
 /// As [`client`], with only these versions.
 ///
 /// # Panics
-/// When there is no version.
+/// Fails if no version is given.
 #[must_use]
 pub fn client_restricted(
     check: ServerCheck,
@@ -65,7 +65,7 @@ pub fn client_restricted(
         .with_custom_certificate_verifier(Arc::new(verifier))
 }
 
-/// A server that checks clients with `clients`. Without it, it requests no certificate.
+/// Configures a server that verifies clients with `clients`. Without a verifier, the server requests no certificate.
 #[must_use]
 pub fn server(clients: Option<Arc<dyn ClientCertVerifier>>) -> ServerBuilder {
     server_restricted(clients, rustls::DEFAULT_VERSIONS, ring::DEFAULT_CIPHER_SUITES)
@@ -89,14 +89,14 @@ pub fn server_restricted(
     })
 }
 
-/// A verifier that requires of each client a certificate of these CAs, unless the caller relaxes it.
+/// Starts building a client verifier. By default it requires a certificate from these CAs.
 #[must_use]
 pub fn clients_of(roots: Arc<RootCertStore>) -> ClientCertVerifierBuilder {
     WebPkiClientVerifier::builder_with_provider(roots, Arc::new(ring::default_provider()))
 }
 
-/// Whether a certificate is valid now and itself among the trusted ones. A CA's certificate that is also its server's or
-/// client's, as `openssl req -x509` makes it for small setups, has no other chain.
+/// Returns whether a certificate is valid now and is itself in the trusted list. Small setups use one certificate from
+/// `openssl req -x509` as both CA and server or client, so it has no other chain.
 #[must_use]
 pub fn is_trusted_itself(
     trusted: &[CertificateDer<'_>],

@@ -1,4 +1,4 @@
-//! The rules by which a client accepts a server's certificate. Under each, the server must prove that it has the key.
+//! The rules by which a client accepts a server's certificate. The server must always prove that it has the key.
 
 use std::sync::Arc;
 
@@ -13,26 +13,26 @@ use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use crate::is_trusted_itself;
 use crate::version1::Version1;
 
-/// What a server's certificate must be.
+/// Which server certificates a client accepts.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum ServerCheck {
-    /// Issued by one of these CAs, for the server's name.
+    /// A certificate that one of these CAs issued for the server's name.
     Roots(Arc<RootCertStore>),
     /// As `Roots`, or a listed CA's own certificate for the server's name. `openssl req -x509` creates one certificate
     /// for CA and server, which Go accepts.
     RootsOrOwnCa(Arc<Authorities>),
     /// As `Roots`, or any listed certificate that is valid now and for the server's name, whoever issued it.
     RootsOrListed(Arc<Authorities>),
-    /// Issued by one of these CAs, for any name.
+    /// A certificate that one of these CAs issued for any name.
     Issuer(Arc<RootCertStore>),
-    /// The one with this SHA-256 hash, whatever its names and dates.
+    /// The certificate with this SHA-256 hash, whatever its names and dates.
     Pinned([u8; 32]),
-    /// Any: the connection is encrypted, but the server is not authenticated.
+    /// Any certificate. The connection is encrypted, but the server is not authenticated.
     Any,
 }
 
-/// Trusted CAs, and the certificates of those that may be servers themselves.
+/// The trusted CAs, and the listed certificates that a server may present directly.
 #[derive(Debug)]
 pub struct Authorities {
     roots: RootCertStore,
@@ -40,7 +40,7 @@ pub struct Authorities {
 }
 
 impl Authorities {
-    /// Only `roots` are issuers.
+    /// Combines the CAs and the listed certificates. Only `roots` count as issuers.
     #[must_use]
     pub fn new(roots: RootCertStore, listed: Vec<CertificateDer<'static>>) -> Arc<Self> {
         Arc::new(Self { roots, listed })

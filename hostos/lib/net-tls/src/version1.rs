@@ -1,8 +1,8 @@
 //! Certificates of X.509 version 1, which `openssl x509 -req` makes without `-extfile`. etcd accepts them and
 //! rustls does not. They have no extensions, so what is left to check is issuer, signature, time and revocation.
 //!
-//! No chain is built: the issuer must be in the trusted file. They name no host, so a server may have one only if it is
-//! pinned or not checked.
+//! No chain is built: the issuer must be in the trusted file. These certificates name no host, so a server's is
+//! accepted only if it is pinned or not checked.
 
 use rustls::{
     CertificateError, DigitallySignedStruct, Error,
@@ -21,14 +21,14 @@ pub(crate) struct Version1<'c> {
 }
 
 impl<'c> Version1<'c> {
-    /// Nothing for any other certificate.
+    /// Parses a certificate. Returns `None` unless it has version 1.
     pub(crate) fn parse(der: &'c [u8]) -> Option<Self> {
         let (rest, parsed) = parse_x509_certificate(der).ok()?;
         (rest.is_empty() && parsed.version() == X509Version::V1 && parsed.extensions().is_empty())
             .then_some(Self { certificate: parsed })
     }
 
-    /// Checks that a trusted CA signed it, and that it is valid now and not revoked.
+    /// Checks that the certificate is signed by a trusted CA, valid now and not revoked.
     pub(crate) fn verify(
         &self,
         trusted: &[CertificateDer<'_>],
@@ -79,7 +79,8 @@ impl<'c> Version1<'c> {
         )
     }
 
-    /// Name constraints are not evaluated here, so a CA that has any does not count.
+    /// Returns whether `ca` issued the certificate. A CA with name constraints never counts, because they are not
+    /// evaluated here.
     fn is_issued_by(&self, ca: &[u8]) -> bool {
         parse_x509_certificate(ca).is_ok_and(|(_, ca)| {
             ca.subject().as_raw() == self.certificate.issuer().as_raw()
@@ -94,7 +95,7 @@ impl<'c> Version1<'c> {
         })
     }
 
-    /// A list that cannot be read revokes everything.
+    /// Returns whether `list` revokes the certificate. An unreadable list revokes every certificate.
     fn is_revoked_by(&self, list: &[u8]) -> bool {
         let Ok((_, list)) = parse_x509_crl(list) else { return true };
         list.issuer().as_raw() == self.certificate.issuer().as_raw()

@@ -13,14 +13,14 @@ use crate::Wire;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnStop {
-    /// They are closed.
+    /// Open connections are closed.
     Close,
-    /// They are served until they end.
+    /// Open connections are served until they end.
     Finish,
 }
 
-/// Accepts connections until it is dropped. `serve` is called before the next one is accepted, and the future that it
-/// returns runs as a task.
+/// Accepts connections until the future is dropped. Calls `serve` for each connection before accepting the next, and
+/// spawns the returned future as a task.
 pub async fn each<S, A, F, C>(
     limit: Limit,
     on_stop: OnStop,

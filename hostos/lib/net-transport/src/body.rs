@@ -1,4 +1,4 @@
-//! HTTP bodies: that of a request, and reading that of a response whole or by lines, up to a limit.
+//! Builds request bodies, and reads response bodies whole or by lines, up to a limit.
 
 use std::io;
 
@@ -28,7 +28,7 @@ pub fn full(bytes: impl Into<Bytes>) -> Body {
 /// Reads a body to its end.
 ///
 /// # Errors
-/// When it breaks off, or has more than `limit` bytes.
+/// Fails if the body is truncated or has more than `limit` bytes.
 pub async fn read(mut body: Incoming, limit: usize) -> Result<Bytes, BodyError> {
     let mut buffer = BytesMut::new();
     while append(&mut body, &mut buffer, limit).await? {}
@@ -44,13 +44,14 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// Holds at most `limit` bytes that have not been returned yet.
+    /// Creates a reader that buffers at most `limit` bytes.
     #[must_use]
     pub fn new(body: Incoming, limit: usize) -> Self {
         Self { body, buffer: BytesMut::new(), limit }
     }
 
-    /// The next line with its newline, which only the last may lack; `None` at the end. Cancel safe.
+    /// Returns the next line, or `None` at the end. Every line except perhaps the last includes its newline. Cancel
+    /// safe.
     ///
     /// # Errors
     /// When the body breaks off, or a line exceeds the limit.
@@ -68,7 +69,7 @@ impl Lines {
     }
 }
 
-/// Returns false at the end of the body.
+/// Appends the body's next bytes to `buffer`. Returns false at the end of the body.
 async fn append(body: &mut Incoming, buffer: &mut BytesMut, limit: usize) -> Result<bool, BodyError> {
     let Some(frame) = body.frame().await else { return Ok(false) };
     buffer.extend_from_slice(&frame?.into_data().unwrap_or_default());

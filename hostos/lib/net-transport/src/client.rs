@@ -35,7 +35,7 @@ pub async fn exchange(stream: Stream, request: Request<Bytes>) -> hyper::Result<
 /// The connection of a response that switched protocols, or that accepted a `CONNECT`.
 ///
 /// # Errors
-/// When the response is of another kind.
+/// Fails if the response did not upgrade the connection.
 pub async fn upgrade(response: Response<Incoming>) -> io::Result<Stream> {
     Ok(Box::new(TokioIo::new(hyper::upgrade::on(response).await.map_err(io::Error::other)?)))
 }
@@ -51,7 +51,7 @@ impl Connection {
     /// Starts the task that drives `stream`.
     ///
     /// # Errors
-    /// Those of hyper's handshake, which sends nothing.
+    /// Returns the errors of hyper's handshake, which sends nothing.
     pub async fn open(stream: Stream) -> hyper::Result<Self> {
         Self::handshake(&http1::Builder::new(), stream).await
     }
@@ -59,7 +59,7 @@ impl Connection {
     /// As [`Connection::open`], but header names are written as curl writes them: `Content-Type`.
     ///
     /// # Errors
-    /// As [`Connection::open`].
+    /// Returns the errors of hyper's handshake, which sends nothing.
     pub async fn open_title_case(stream: Stream) -> hyper::Result<Self> {
         Self::handshake(http1::Builder::new().title_case_headers(true), stream).await
     }
@@ -78,8 +78,8 @@ impl Connection {
     }
 }
 
-/// Open connections to one server. The server may close one at any moment, so take one only for a request that can be
-/// repeated.
+/// A pool of open connections to one server. The server may close a connection at any moment, so use the pool only for
+/// requests that can be repeated.
 #[derive(Debug)]
 pub struct Pool {
     size: usize,
@@ -87,27 +87,27 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// Keeps the `size` connections that were used last.
+    /// Creates a pool that keeps the `size` most recently used connections.
     #[must_use]
     pub fn new(size: usize) -> Self {
         Self { size, connections: Mutex::default() }
     }
 
-    /// A connection whose last response has been read.
+    /// Takes a connection whose last response has been read.
     pub fn take(&self) -> Option<Connection> {
         let mut connections = self.open();
         let ready = connections.iter().position(|it| it.sender.is_ready())?;
         connections.remove(ready)
     }
 
-    /// Keeps a connection. Its response may still be unread.
+    /// Adds a connection to the pool. Its response may still be unread.
     pub fn put(&self, connection: Connection) {
         let mut connections = self.open();
         connections.push_front(connection);
         connections.truncate(self.size);
     }
 
-    /// Drops all connections, which lead nowhere after the server lost power.
+    /// Drops all connections, for example because the server lost power.
     pub fn clear(&self) {
         self.open().clear();
     }

@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 /// The ALPN name of HTTP/1.1.
 pub const HTTP1: &[u8] = b"http/1.1";
 
-/// Bytes both ways.
+/// A bidirectional byte stream.
 pub trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 
@@ -32,7 +32,7 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    /// By this function.
+    /// Creates a dialer that calls `dial` with the host and port.
     pub fn new(dial: impl Fn(String, u16) -> Dialing + Send + Sync + 'static) -> Self {
         Self { dial: Arc::new(dial) }
     }
@@ -59,11 +59,11 @@ enum Address {
 }
 
 impl Target {
-    /// Reads `http://host:port`, `https://host:port`, `unix:///path`, `unixs:///path`, or `host:port`, which is https if
-    /// `tls` is given. `dialer` opens TCP connections in the system's place.
+    /// Parses `http://host:port`, `https://host:port`, `unix:///path`, `unixs:///path`, or `host:port`, which is https
+    /// if `tls` is given. If `dialer` is given, it opens the TCP connections.
     ///
     /// # Errors
-    /// When it is none of these, or is https without `tls`.
+    /// Fails if the endpoint has an unknown form, or is https without `tls`.
     pub fn parse(endpoint: &str, tls: Option<&Tls>, dialer: Option<&Dialer>) -> Result<Self, ConfigError> {
         let bad = || ConfigError::Endpoint(endpoint.into());
         let handshake = |tls: &Tls, host: &str| {
@@ -101,16 +101,16 @@ impl Target {
         Ok(Self { address: Address::Tcp { host, port, dialer: dialer.cloned() }, tls, is_store: false })
     }
 
-    /// The same for a member of the store, whose handshake is [`tls_to_store`].
+    /// Marks the target as a member of the store, so that the handshake uses [`tls_to_store`].
     #[must_use]
     pub fn for_store(self) -> Self {
         Self { is_store: true, ..self }
     }
 
-    /// A new connection. With TLS it offers the ALPN name `protocol`.
+    /// Opens a connection. With TLS, offers the ALPN name `protocol`.
     ///
     /// # Errors
-    /// When it cannot be opened, handshake included, within `timeout`.
+    /// Fails unless the connection and its handshake succeed within `timeout`.
     pub async fn open(&self, protocol: &[u8], timeout: Duration) -> io::Result<Stream> {
         let opening = async {
             match &self.address {
@@ -140,7 +140,7 @@ impl Target {
 /// Connects to the first address of `host` that accepts, and turns Nagle's algorithm off. Has no deadline.
 ///
 /// # Errors
-/// That of the lookup, or of the last address.
+/// Returns the lookup's error, or the error of the last address tried.
 pub async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, format!("no address known for `{host}`"));
     for ip in hostos_names::lookup_async(host).await? {
@@ -164,10 +164,10 @@ pub async fn tls(
     Ok(Box::new(TlsConnector::from(config).connect(name, stream).await?))
 }
 
-/// As [`tls`], with a member of the store, which a cluster's worker never is.
+/// Performs a TLS handshake with a member of the store. A cluster's worker is never accepted as a member.
 ///
 /// # Errors
-/// As [`tls`], and when the server presents a worker's certificate.
+/// Fails if [`tls`] fails, or if the server presents a worker's certificate.
 pub async fn tls_to_store(
     stream: impl Wire + 'static,
     config: Arc<ClientConfig>,

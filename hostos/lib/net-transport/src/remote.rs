@@ -1,4 +1,4 @@
-//! One HTTP server: how to connect to it, and the connections that are kept.
+//! A client of one HTTP server, with a pool of connections.
 
 use std::io;
 use std::time::Duration;
@@ -24,7 +24,8 @@ impl Remote {
         Self { dial: Box::new(dial), pool: Pool::new(kept) }
     }
 
-    /// The server at an endpoint as [`Target::parse`] reads it. If that is invalid, every request fails.
+    /// Creates a client for an endpoint in the syntax of [`Target::parse`]. If the endpoint is invalid, every request
+    /// fails.
     #[must_use]
     pub fn at(
         endpoint: String,
@@ -39,8 +40,9 @@ impl Remote {
         })
     }
 
-    /// Returns when the response begins; the caller sets the deadline. The server may have closed a kept connection just
-    /// now, so only a `GET` uses one, and is sent again on a new connection if that fails.
+    /// Sends a request, and returns when the response begins. The caller sets the deadline. Only a `GET` uses a pooled
+    /// connection, since the server may just have closed it. If that attempt fails, the `GET` is repeated on a new
+    /// connection.
     ///
     /// # Errors
     /// When no connection can be opened, or it breaks.
@@ -56,7 +58,7 @@ impl Remote {
         self.send_on(connection, request).await.map_err(io::Error::other)
     }
 
-    /// Drops the kept connections, which lead nowhere after the server lost power.
+    /// Drops the pooled connections, for example because the server lost power.
     pub fn disconnect(&self) {
         self.pool.clear();
     }

@@ -12,9 +12,9 @@ pub struct User {
     pub uid: u32,
     /// The primary group.
     pub gid: u32,
-    /// May be empty.
+    /// The home directory, which may be empty.
     pub home: String,
-    /// May be empty; see [`User::login_shell`].
+    /// The shell field, which may be empty; see [`User::login_shell`].
     pub shell: String,
 }
 
@@ -33,7 +33,7 @@ pub struct Group {
     pub name: String,
     /// The group id.
     pub gid: u32,
-    /// Names of the users that have it as a supplementary group.
+    /// The names of the users for whom this is a supplementary group.
     pub members: Vec<String>,
 }
 
@@ -84,7 +84,7 @@ pub fn memberships(group: &str, user: &str) -> impl Iterator<Item = u32> {
         .map(|group| group.gid)
 }
 
-/// What `setgroups` gets for a user: `primary`, then the memberships, each once.
+/// Returns a user's groups for `setgroups`: `primary`, then the memberships, without duplicates.
 #[must_use]
 pub fn group_list(group: &str, user: &str, primary: u32) -> Vec<u32> {
     let mut list = vec![primary];
@@ -96,14 +96,14 @@ pub fn group_list(group: &str, user: &str, primary: u32) -> Vec<u32> {
     list
 }
 
-/// The whole line of either file for a name, or else for a number.
+/// Finds a line of a passwd or group file by name, or else by id.
 #[must_use]
 pub fn line<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     let by_field = |at: usize| text.lines().find(|line| records::<3>(line).any(|fields| fields[at] == key));
     by_field(0).or_else(|| by_field(2))
 }
 
-/// The name for an id in either file.
+/// Finds the name for an id in a passwd or group file.
 #[must_use]
 pub fn name(text: &str, id: u32) -> Option<&str> {
     records(text).find_map(|[name, _, number]| (number.parse() == Ok(id)).then_some(name))

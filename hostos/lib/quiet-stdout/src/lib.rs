@@ -1,25 +1,25 @@
-//! Standard output for a reader that may have had enough, as `head` has: then the program ends quietly,
-//! where `println!` would panic. For command lines only; a daemon has no reader to please.
+//! Writes to standard output, and exits quietly if a reader such as `head` has closed the pipe, where `println!` would
+//! panic. For command-line programs only, not for daemons.
 
 use std::io::{ErrorKind, Write};
 
-/// What a shell sees of a program that died of SIGPIPE.
+/// The exit code that a shell reports for a program killed by SIGPIPE.
 const BROKEN_PIPE: i32 = 128 + 13;
 
-/// As `print!`.
+/// Prints like `print!`, but exits quietly if the pipe is closed.
 #[macro_export]
 macro_rules! put {
     ($($words:tt)*) => { $crate::write(format!($($words)*).as_bytes()) };
 }
 
-/// As `println!`.
+/// Prints like `println!`, but exits quietly if the pipe is closed.
 #[macro_export]
 macro_rules! say {
     () => { $crate::write(b"\n") };
     ($($words:tt)*) => { $crate::write(format!("{}\n", format_args!($($words)*)).as_bytes()) };
 }
 
-/// Writes at once. Ends the program when the reader is gone, or when the words cannot be written.
+/// Writes to standard output immediately. Exits the program if the pipe is closed or the write fails.
 pub fn write(bytes: &[u8]) {
     let mut stdout = std::io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {

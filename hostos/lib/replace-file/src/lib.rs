@@ -9,15 +9,15 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What a power cut right after the call leaves.
+/// What the file contains after a power cut right after the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Durability {
-    /// Anything, even an empty file. Nothing is synced.
+    /// Nothing is synced, so the file may contain anything or be empty.
     Unsynced,
-    /// The old or the new contents, whole. The file is synced.
+    /// The file is synced, so it has either the whole old or the whole new contents.
     OldOrNew,
-    /// The new contents. The file and its directory are synced.
+    /// The file and its directory are synced, so the file has the new contents.
     Synced,
 }
 
@@ -51,7 +51,7 @@ pub fn replace_via(
     if durability == Durability::Synced { File::open(directory_of(path))?.sync_all() } else { Ok(()) }
 }
 
-/// A leftover is not reused: it may have a wider mode, or be a link.
+/// Creates the temporary file. A leftover file is not reused, because it may have a wider mode or be a link.
 fn create(path: &Path, mode: u32) -> io::Result<File> {
     let open = || File::options().read(true).write(true).create_new(true).mode(mode).open(path);
     match open() {
@@ -62,7 +62,7 @@ fn create(path: &Path, mode: u32) -> io::Result<File> {
     }
 }
 
-/// `.NAME.PID.NUMBER.tmp` beside `path`, which no other thread or process gets.
+/// Returns the path `.NAME.PID.NUMBER.tmp` beside `path`. No other thread or process gets the same path.
 #[must_use]
 pub fn unique_temporary(path: &Path) -> PathBuf {
     static COUNTER: AtomicU64 = AtomicU64::new(0);

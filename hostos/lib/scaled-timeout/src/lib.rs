@@ -1,8 +1,8 @@
 //! Lets the user's `--timeout` lengthen the fixed timeouts inside a command or a boot.
 //!
-//! Those are chosen for a computer on which [`DEFAULT`] suffices. A user who allows five times as much has a computer
-//! that is five times as slow, so each request and each step gets five times as long. They keep their order: a request to
-//! a dead member still ends long before the step that tries the next member.
+//! The fixed timeouts suit a computer on which [`DEFAULT`] suffices. If a user allows five times as much, each request
+//! and each step gets five times as long. The timeouts keep their order: a request to a dead member still ends long
+//! before the step that tries the next member.
 //!
 //! The setting belongs to the process, like its log level. rmachine takes it from the command line, and passes it to the
 //! boot of a local machine. A cluster's daemons never set it, because their timeouts decide when a machine counts as lost.
@@ -16,7 +16,7 @@ pub const DEFAULT: Duration = Duration::from_secs(120);
 /// Where QEMU's fw_cfg holds the [`raised`] timeout, in seconds.
 pub const FW_CFG: &str = "opt/org.rmachine/timeout";
 
-/// Keeps deadlines from overflowing.
+/// The upper bound of the timeout, which keeps deadlines from overflowing.
 const LONGEST: Duration = Duration::from_secs(30 * 24 * 3600);
 
 static TIMEOUT: OnceLock<Duration> = OnceLock::new();
@@ -26,7 +26,7 @@ pub fn set(timeout: Duration) {
     TIMEOUT.get_or_init(|| timeout.min(LONGEST));
 }
 
-/// On a machine: sets the timeout of the command that started it, if that was raised.
+/// Adopts the timeout of the command that started this machine, if the user raised that timeout.
 pub fn set_from_firmware() {
     let text = std::fs::read_to_string(format!("/sys/firmware/qemu_fw_cfg/by_name/{FW_CFG}/raw"));
     if let Ok(seconds) = text.unwrap_or_default().parse() {
@@ -40,7 +40,8 @@ pub fn raised() -> Option<Duration> {
     TIMEOUT.get().copied().filter(|timeout| *timeout > DEFAULT)
 }
 
-/// A fixed timeout in proportion to the user's. It never shrinks, and grows at most to the user's timeout.
+/// Scales a fixed timeout in proportion to the user's timeout. The result never shrinks, and grows at most to the
+/// user's timeout.
 #[must_use]
 pub fn scaled(usual: Duration) -> Duration {
     raised().map_or(usual, |timeout| scale(usual, timeout))

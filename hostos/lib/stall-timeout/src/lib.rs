@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::Notify;
 use tokio::time::error::Elapsed;
 
-/// Watches one piece of work at a time. Clones report progress to the same one.
+/// A stall timeout for one operation at a time. Clones report progress to the same timeout.
 #[derive(Debug, Clone)]
 pub struct StallTimeout {
     limit: Duration,
@@ -20,7 +20,8 @@ pub struct StallTimeout {
 }
 
 impl StallTimeout {
-    /// `limit` must also cover the time in which the buffers of the connection drain after the last read.
+    /// Creates the timeout. `limit` must also cover the time that the connection's buffers take to drain after the last
+    /// read.
     #[must_use]
     pub fn new(limit: Duration) -> Self {
         Self { limit, progress: Arc::default() }
@@ -29,7 +30,7 @@ impl StallTimeout {
     /// Runs `work` for as long as it makes progress.
     ///
     /// # Errors
-    /// There was none for the whole limit.
+    /// Fails if the work makes no progress for the duration of the limit.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, Elapsed> {
         let mut work = pin!(work);
         loop {
@@ -46,7 +47,7 @@ impl StallTimeout {
         self.progress.notify_one();
     }
 
-    /// `source`, with every read of some bytes counting as progress.
+    /// Wraps `source`, so that every non-empty read counts as progress.
     pub fn watch<R: AsyncRead + Unpin>(&self, source: R) -> impl AsyncRead + Unpin + use<R> {
         Watched { source, timeout: self.clone() }
     }

@@ -11,32 +11,33 @@ pub use spelling::nearest;
 /// Why bytes are not text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Most likely a legacy code page, such as Windows-1252.
+    /// The text is not UTF-8. It most likely uses a legacy code page, such as Windows-1252.
     #[error("line {line}: byte 0x{byte:02x} is not valid UTF-8; save the file as UTF-8")]
     NotUtf8 {
-        /// Counted from 1.
+        /// The line number, counted from 1.
         line: usize,
-        /// The first byte that does not belong there.
+        /// The first invalid byte.
         byte: u8,
     },
-    /// Half a character, or a lone surrogate.
+    /// The UTF-16 text has half a character or a lone surrogate.
     #[error("line {line}: the file is {encoding}, but damaged; save it as UTF-8")]
     DamagedUtf16 {
-        /// Counted from 1.
+        /// The line number, counted from 1.
         line: usize,
-        /// `UTF-16LE` or `UTF-16BE`.
+        /// The encoding's name: `UTF-16LE` or `UTF-16BE`.
         encoding: &'static str,
     },
-    /// Marked as an encoding that is not supported.
+    /// The byte order mark indicates an unsupported encoding.
     #[error("the file is {encoding}; save it as UTF-8")]
     Unsupported {
-        /// Its name.
+        /// The encoding's name.
         encoding: &'static str,
     },
-    /// NUL bytes outside of UTF-16: `>>` in Windows PowerShell appends UTF-16 to a file of any encoding.
+    /// The file has NUL bytes but is not UTF-16. This happens when `>>` in Windows PowerShell appends UTF-16 to a file
+    /// in another encoding.
     #[error("line {line}: NUL bytes; a part of the file is UTF-16, or it is not text: save it as UTF-8")]
     Binary {
-        /// Counted from 1.
+        /// The line number, counted from 1.
         line: usize,
     },
 }
@@ -59,8 +60,8 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
     Ok(if text.contains("\r\n") { Cow::Owned(text.replace("\r\n", "\n")) } else { text })
 }
 
-/// As [`decode`], for what [`std::fs::read_to_string`] is used for: a wrong encoding is an error of the kind
-/// [`std::io::ErrorKind::InvalidData`] with the sentence of [`DecodeError`].
+/// Reads a file through [`decode`], as a replacement for [`std::fs::read_to_string`]. A wrong encoding gives
+/// [`std::io::ErrorKind::InvalidData`] with the message of [`DecodeError`].
 pub fn read(path: impl AsRef<std::path::Path>) -> std::io::Result<String> {
     let bytes = std::fs::read(path)?;
     decode(&bytes)
@@ -68,7 +69,7 @@ pub fn read(path: impl AsRef<std::path::Path>) -> std::io::Result<String> {
         .map_err(|error| std::io::Error::new(std::io::ErrorKind::InvalidData, error))
 }
 
-/// An encoding with the bytes behind its mark.
+/// A detected encoding, with the bytes that follow the byte order mark.
 enum Encoding<'a> {
     Utf8(&'a [u8]),
     Utf16Le(&'a [u8]),
@@ -98,8 +99,8 @@ fn utf8(bytes: &[u8]) -> Result<&str, DecodeError> {
     })
 }
 
-/// An ASCII line that a program appended to a UTF-16 file has no NUL bytes, so it never decodes by accident into
-/// something that looks like an entry: it becomes characters that no setting contains.
+/// Decodes UTF-16. An ASCII line that a program appended cannot be mistaken for an entry: it has no NUL bytes, so it
+/// decodes to characters that no setting contains.
 fn utf16(bytes: &[u8], encoding: &'static str, unit: fn([u8; 2]) -> u16) -> Result<String, DecodeError> {
     let pairs = bytes.chunks_exact(2);
     let rest = pairs.remainder();

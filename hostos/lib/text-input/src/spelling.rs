@@ -1,6 +1,6 @@
-//! What a misspelt word was meant to be.
+//! Suggests corrections for misspelt words.
 
-/// The candidate that takes the fewest typing errors, if these are few for the length of the word.
+/// Returns the candidate with the smallest edit distance, if that distance is small for the word's length.
 ///
 /// ```
 /// assert_eq!(text_input::nearest("log-levle", ["log-driver", "log-level"].into_iter()), Some("log-level"));
@@ -17,7 +17,7 @@ pub fn nearest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Opt
         .map(|(_, known)| known)
 }
 
-/// Characters to insert, to remove, to replace, or to swap with their neighbour, to make one word of the other.
+/// Returns the edit distance between two words, counting insertions, deletions, replacements and swaps of neighbours.
 fn typing_errors(one: &str, other: &str) -> usize {
     let (one, other): (Vec<char>, Vec<char>) = (one.chars().collect(), other.chars().collect());
     let mut rows = vec![(0..=other.len()).collect::<Vec<usize>>()];

@@ -13,15 +13,15 @@ pub const BINARY: u8 = 2;
 pub const CLOSE: u8 = 8;
 pub const PING: u8 = 9;
 pub const PONG: u8 = 10;
-/// What a connection that ends well is closed with: 1000.
+/// The status code of a normal closure, 1000.
 pub const NORMAL: [u8; 2] = [0x03, 0xe8];
 
 const CONTINUATION: u8 = 0;
-/// Ends every key that is answered.
+/// The GUID that is appended to the client's key to compute the handshake's response.
 const MAGIC: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// Longer frames are read in pieces of this size.
 const PIECE: u64 = 32 * 1024;
-/// No control frame is longer.
+/// The maximum payload of a control frame.
 const LONGEST_CONTROL: u64 = 125;
 
 /// The value of `Sec-WebSocket-Accept` for a client's `Sec-WebSocket-Key`.
@@ -29,7 +29,7 @@ pub fn accept_key(key: &[u8]) -> String {
     base64::engine::general_purpose::STANDARD.encode(Sha1::digest([key, MAGIC.as_bytes()].concat()))
 }
 
-/// One message in one frame.
+/// Encodes a message as a single frame.
 pub fn frame(opcode: u8, bytes: &[u8]) -> Vec<u8> {
     let mut frame = Vec::with_capacity(bytes.len() + 10);
     frame.push(0x80 | opcode);
@@ -52,7 +52,7 @@ pub fn frame(opcode: u8, bytes: &[u8]) -> Vec<u8> {
 pub enum Piece {
     /// The first bytes of a message, text or binary.
     Start(Vec<u8>),
-    /// Further bytes of that message.
+    /// Further bytes of the current message.
     More(Vec<u8>),
     Ping(Vec<u8>),
     Close(Vec<u8>),
@@ -61,10 +61,10 @@ pub enum Piece {
 /// Reads a client's frames without ever holding a whole message.
 pub struct Reader {
     io: BoxRead,
-    /// What is unread of the current frame.
+    /// The number of unread bytes in the current frame.
     left: u64,
     mask: [u8; 4],
-    /// A longer frame is an error of the kind `FileTooLarge`. By default there is no limit.
+    /// The maximum length of a frame, unlimited by default. A longer frame is an error of the kind `FileTooLarge`.
     pub longest_frame: u64,
 }
 
@@ -73,7 +73,7 @@ impl Reader {
         Self { io, left: 0, mask: [0; 4], longest_frame: u64::MAX }
     }
 
-    /// Not cancel-safe. A frame that violates the protocol is an error of the kind `InvalidData`.
+    /// Reads the next piece. A frame that violates the protocol is an error of the kind `InvalidData`. Not cancel safe.
     pub async fn next(&mut self) -> io::Result<Piece> {
         loop {
             let opcode = if self.left > 0 { CONTINUATION } else { self.read_head().await? };
