@@ -4,18 +4,18 @@ use uuid::Uuid;
 
 /// The first bytes of a header.
 pub const SIGNATURE: &[u8] = b"EFI PART";
-/// The bytes of a header that its checksum covers.
+/// The number of header bytes that the checksum covers.
 pub const HEADER_SIZE: usize = 92;
 /// How many partitions a table has room for.
 pub const ENTRIES: u32 = 128;
-/// The bytes of one partition.
+/// The size of one partition entry, in bytes.
 pub const ENTRY_SIZE: usize = 128;
-/// The bytes of all entries, used or not.
+/// The size of all partition entries, used or not, in bytes.
 pub const ENTRIES_BYTES: usize = ENTRIES as usize * ENTRY_SIZE;
-/// Where the partitions of sector 0 begin, after its boot code.
+/// The offset of the MBR's partition entries in sector 0, after the boot code.
 pub const MBR_TABLE: usize = 446;
 
-/// A partition from sector `first` to `last`, inclusive. The label is cut after 36 UTF-16 units.
+/// Encodes the entry of a partition from sector `first` to `last`, inclusive. The label is cut after 36 UTF-16 units.
 #[must_use]
 pub fn entry(kind: Uuid, guid: Uuid, first: u64, last: u64, flags: u64, label: &str) -> Vec<u8> {
     let mut entry = [kind.to_bytes_le(), guid.to_bytes_le()].concat();
@@ -25,7 +25,7 @@ pub fn entry(kind: Uuid, guid: Uuid, first: u64, last: u64, flags: u64, label: &
     entry
 }
 
-/// For each copy of the table: its header, the header's offset in bytes, and that of the `entries`.
+/// Returns the header, the header's byte offset and the byte offset of `entries`, for each copy of the table.
 ///
 /// The backup comes first. If it is synced before the primary copy is written, one of them is valid at any time.
 #[must_use]
@@ -48,7 +48,8 @@ pub fn headers(guid: Uuid, entries: &[u8], sectors: u64, sector_size: u64) -> [(
     })
 }
 
-/// Sector 0 from [`MBR_TABLE`] on: one partition over the whole disk, so that old tools keep away.
+/// Encodes sector 0 from [`MBR_TABLE`] on. It has one partition over the whole disk, so that old tools leave the disk
+/// alone.
 #[must_use]
 pub fn protective_mbr(sectors: u64) -> [u8; 66] {
     let mut mbr = [0; 66];

@@ -1,4 +1,4 @@
-//! Block devices by the names that configs and unit files use, and what is on them.
+//! Finds block devices by the names that configs and unit files use, and identifies their contents.
 //!
 //! Names below `/dev/disk/by-*` are worked out from the disks themselves, so they are right before PID 1 has created
 //! or updated their links. This crate writes to no device.
@@ -15,8 +15,8 @@ pub use names::links_of;
 pub use partition::disk_of;
 pub use probe::{Found, probe};
 
-/// The device of that name, if it is there now: a path (also one below `/dev/disk/by-label`, `by-uuid`,
-/// `by-partlabel`, `by-partuuid`, `by-id` or `by-path`), or a tag as in fstab, such as `LABEL=data`.
+/// Finds a device that is currently present. `name` is a path, or a tag as in fstab, such as `LABEL=data`. The path may
+/// be below `/dev/disk/by-label`, `by-uuid`, `by-partlabel`, `by-partuuid`, `by-id` or `by-path`.
 #[must_use]
 pub fn find(name: &str) -> Option<PathBuf> {
     let link = || name.strip_prefix("/dev/disk/by-")?.split_once('/').map(|(by, it)| (by, unescape(it)));
@@ -29,13 +29,13 @@ pub fn find(name: &str) -> Option<PathBuf> {
     if is_content { found } else { found.or_else(|| fs::canonicalize(name).ok()) }
 }
 
-/// Whether a name stands for a device that has to be looked for, and not for a file or a remote directory.
+/// Returns whether a name refers to a block device, rather than to a file or a remote directory.
 #[must_use]
 pub fn is_device_name(name: &str) -> bool {
     name.starts_with("/dev/") || tag(name).is_some()
 }
 
-/// `LABEL=data`, also with quotes around the value.
+/// Parses a tag such as `LABEL=data`. The value may be quoted.
 fn tag(name: &str) -> Option<(&'static str, String)> {
     let (key, value) = name.split_once('=')?;
     let by = match key {
@@ -72,18 +72,18 @@ fn answers_to(device: &Path, by: &str, wanted: &str) -> bool {
     }
 }
 
-/// What the kernel says of a device.
+/// Returns a device's directory in sysfs.
 fn sys(device: &Path) -> PathBuf {
     Path::new("/sys/class/block").join(device.file_name().unwrap_or_default())
 }
 
-/// A line of the kernel's own description of the device.
+/// Reads one property from the kernel's description of a device.
 fn property(device: &Path, key: &str) -> Option<String> {
     let text = fs::read_to_string(sys(device).join("uevent")).ok()?;
     text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=').map(str::to_owned))
 }
 
-/// udev writes the bytes that cannot stand in a file name as `\xNN`.
+/// Decodes the `\xNN` escapes that udev uses for bytes that a file name cannot contain.
 fn unescape(name: &str) -> String {
     let mut parts = name.split("\\x");
     let mut text = parts.next().unwrap_or_default().as_bytes().to_vec();

@@ -37,7 +37,7 @@ pub fn links_of(device: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Those in `by-id` and `by-path`, which need no access to the disk.
+/// Returns a device's links in `by-id` and `by-path`, which need no access to the disk.
 pub(crate) fn hardware_links(device: &Path) -> Vec<String> {
     if let Some((disk, number)) = disk_of(device) {
         return hardware_links(&disk).into_iter().map(|link| format!("{link}-part{number}")).collect();
@@ -94,7 +94,8 @@ fn ids(directory: &Path) -> Vec<String> {
     ids
 }
 
-/// For virtio, NVMe, ATA and plain SCSI on PCI, and Xen. Other transports get no name rather than a wrong one.
+/// Returns the `by-path` names of a Xen disk, or of a virtio, NVMe, ATA or plain SCSI disk on PCI. Other transports get
+/// no name rather than a wrong name.
 fn paths(directory: &Path) -> Vec<String> {
     let parts: Vec<&str> = directory.iter().filter_map(|part| part.to_str()).collect();
     if let Some(disk) = parts.iter().find(|part| part.starts_with("vbd-")) {
@@ -128,13 +129,13 @@ fn is_allowed(character: char) -> bool {
     character.is_ascii_alphanumeric() || "#+-.:=@_".contains(character) || !character.is_ascii()
 }
 
-/// For ids: a run of blanks becomes one underscore, as does any other character that is not allowed.
+/// Sanitises an id. An underscore replaces each run of blanks and each character that is not allowed.
 fn plain(text: &str) -> String {
     let words: Vec<_> = text.trim_matches('\0').split_whitespace().collect();
     words.join("_").replace(|character: char| !is_allowed(character), "_")
 }
 
-/// For labels: `\xNN` stands for a character that is not allowed.
+/// Escapes a label, writing `\xNN` for each character that is not allowed.
 fn escape(text: &str) -> String {
     text.chars()
         .map(|it| if is_allowed(it) { it.to_string() } else { format!("\\x{:02x}", it as u32) })

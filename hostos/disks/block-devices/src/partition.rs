@@ -1,4 +1,4 @@
-//! Partitions: the disk that one is on, and its UUID from the disk's table. The kernel of the image does not show
+//! Finds a partition's disk, and reads the partition's UUID from that disk's table. The image's kernel does not show
 //! the UUID in `/sys`.
 
 use std::fs::{self, File};
@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::{gpt, sys};
 
-/// The disk that a partition is on, and its number there; nothing for a whole disk.
+/// Returns a partition's disk and its number on that disk, or `None` for a whole disk.
 #[must_use]
 pub fn disk_of(partition: &Path) -> Option<(PathBuf, u32)> {
     let number = fs::read_to_string(sys(partition).join("partition")).ok()?.trim().parse().ok()?;
@@ -25,7 +25,7 @@ pub(crate) fn uuid_of(partition: &Path) -> Option<String> {
     uuid_in_table(&File::open(&disk).ok()?, sector, number)
 }
 
-/// From a GPT, or made of the disk's signature where there is only an MBR.
+/// Reads a partition's UUID from the GPT. With only an MBR, derives the UUID from the disk's signature.
 fn uuid_in_table(disk: &File, sector: u64, number: u32) -> Option<String> {
     let read = |at: u64, length: usize| {
         let mut bytes = vec![0; length];

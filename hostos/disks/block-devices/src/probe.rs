@@ -1,4 +1,4 @@
-//! What is on a device, by its signature: format, label and UUID.
+//! Identifies a device's format, label and UUID from its signature.
 
 use std::fs::File;
 use std::io;
@@ -7,27 +7,27 @@ use std::path::Path;
 
 use uuid::Uuid;
 
-/// A filesystem that is there.
+/// A filesystem that was found on a device.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// `ext4`, `vfat`, `swap`, `xfs`, `btrfs`, `squashfs`, `iso9660`, `crypto_LUKS`, `linux_raid_member`,
-    /// or empty if nothing that we know is there.
+    /// The format: `ext4`, `vfat`, `swap`, `xfs`, `btrfs`, `squashfs`, `iso9660`, `crypto_LUKS` or `linux_raid_member`.
+    /// Empty if no known signature was found.
     pub format: String,
-    /// Empty if it has none.
+    /// The filesystem's label, or an empty string.
     pub label: String,
-    /// As `blkid` prints it.
+    /// The filesystem's UUID, as `blkid` prints it.
     pub uuid: String,
 }
 
 /// Reads the signatures of a device or file.
 ///
 /// # Errors
-/// It cannot be read.
+/// Fails if the device cannot be read.
 pub fn probe(device: &Path) -> io::Result<Found> {
     probe_at(&File::open(device)?, 0, u64::MAX)
 }
 
-/// The same for `size` bytes of a disk.
+/// Reads the signatures in the `size` bytes of a disk that begin at `start`.
 pub(crate) fn probe_at(file: &File, start: u64, size: u64) -> io::Result<Found> {
     let mut head = vec![0; 72 * 1024];
     let (mut length, end) = (0, size.min(head.len() as u64) as usize);

@@ -1,4 +1,4 @@
-//! The checksum of ext4: CRC-32C, without the inversions at begin and end.
+//! The checksum of ext4: CRC-32C without the initial and final inversions.
 
 const POLYNOMIAL: u32 = 0x82F6_3B78;
 
@@ -20,7 +20,7 @@ const fn table() -> [u32; 256] {
     table
 }
 
-/// Carries `crc` on over `bytes`.
+/// Updates the checksum `crc` with `bytes`.
 pub(crate) fn update(crc: u32, bytes: &[u8]) -> u32 {
     bytes.iter().fold(crc, |crc, byte| (crc >> 8) ^ TABLE[usize::from(crc as u8 ^ byte)])
 }

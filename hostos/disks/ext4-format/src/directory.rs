@@ -1,4 +1,4 @@
-//! The blocks of the two directories.
+//! Encodes the blocks of the root directory and of `lost+found`.
 
 use std::io;
 

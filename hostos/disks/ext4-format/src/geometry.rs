@@ -1,4 +1,4 @@
-//! Where everything is: block groups, their bitmaps and inode tables.
+//! Computes the layout of block groups, bitmaps and inode tables.
 
 use std::io;
 
@@ -10,7 +10,7 @@ const DESCRIPTOR_SIZE: u64 = 32;
 const BYTES_PER_INODE: u64 = 16384;
 const SMALLEST: u64 = 16 * 1024 * 1024;
 
-/// Inodes 1 to 10 are the kernel's own, 11 is `lost+found`.
+/// The number of inodes in use. Inodes 1 to 10 are reserved for the kernel, and 11 is `lost+found`.
 pub(crate) const USED_INODES: u64 = 11;
 
 const INODE_UNINIT: u16 = 1;
@@ -93,12 +93,13 @@ impl Geometry {
         self.block_bitmap(group) + 2
     }
 
-    /// Blocks at the start of a group that hold its own tables.
+    /// Returns the number of blocks at the start of a group that hold the group's tables.
     pub(crate) fn overhead(&self, group: u64) -> u64 {
         self.inode_table(group) + self.table_blocks() - Self::first_block(group)
     }
 
-    /// In group 0, after its tables: root directory, `lost+found`, journal.
+    /// Returns the block of the root directory, which follows the tables of group 0. `lost+found` and the journal come
+    /// next.
     pub(crate) fn root_block(&self) -> u64 {
         self.overhead(0)
     }
@@ -121,7 +122,7 @@ impl Geometry {
     }
 }
 
-/// Writes the bitmaps that the kernel will not make by itself, and gives back all descriptors.
+/// Writes the bitmaps that the kernel does not initialise itself, and returns all group descriptors.
 pub(crate) fn write_bitmaps<D: Device>(
     device: &mut D,
     geometry: &Geometry,
@@ -179,7 +180,7 @@ fn descriptor(
     bytes
 }
 
-/// One block of bits: the first `used` taken, and everything from `end` on, which does not exist.
+/// Encodes a bitmap block. The first `used` bits are set, as are the padding bits from `end` on.
 fn bitmap(used: u64, end: u64) -> Vec<u8> {
     let mut map = vec![0; BLOCK_SIZE as usize];
     for bit in (0..used).chain(end..BLOCK_SIZE * 8) {

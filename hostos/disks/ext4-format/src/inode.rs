@@ -12,7 +12,7 @@ pub(crate) const LOST_FOUND: u32 = 11;
 const EXTENTS: u32 = 0x8_0000;
 const EXTRA_SIZE: u16 = 32;
 
-/// Writes the inodes in use into the table of group 0, the rest of their blocks zero.
+/// Writes the inodes in use into the table of group 0, and fills the rest of their blocks with zeros.
 pub(crate) fn write_table<D: Device>(
     device: &mut D,
     geometry: &Geometry,
@@ -65,7 +65,7 @@ fn inode(
     bytes
 }
 
-/// The whole extent tree of a file in one piece: header and one extent.
+/// Encodes the extent tree of a contiguous file: a header and one extent.
 pub(crate) fn extent(first: u64, blocks: u64) -> [u8; 60] {
     let mut bytes = [0; 60];
     bytes[0..2].copy_from_slice(&0xF30Au16.to_le_bytes());
@@ -76,7 +76,7 @@ pub(crate) fn extent(first: u64, blocks: u64) -> [u8; 60] {
     bytes
 }
 
-/// The seed of everything that belongs to an inode; generations are zero here.
+/// Returns the checksum seed for an inode's metadata. The inode's generation is always zero here.
 pub(crate) fn seed_of(number: u32, seed: u32) -> u32 {
     crc32c::update(crc32c::update(seed, &number.to_le_bytes()), &[0; 4])
 }

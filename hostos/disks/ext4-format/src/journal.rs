@@ -1,4 +1,4 @@
-//! The journal: empty, so its first block says everything.
+//! Encodes an empty journal, which needs only its first block.
 
 use std::io;
 

@@ -18,41 +18,41 @@ use std::io;
 
 use geometry::Geometry;
 
-/// Bytes of a block. The kernel can use nothing larger here, and smaller ones gain nothing.
+/// The block size in bytes. The kernel supports no larger blocks here, and smaller blocks have no benefit.
 pub const BLOCK_SIZE: u64 = 4096;
 
-/// Where the superblock is, in bytes. What lies before it belongs to boot loaders and the caller.
+/// The byte offset of the superblock. The bytes before it belong to boot loaders and the caller.
 pub const SUPERBLOCK: u64 = 1024;
 
-/// What makes this filesystem different from others.
+/// The identity of a new filesystem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// At most 16 bytes.
+    /// The volume label, of at most 16 bytes.
     pub label: String,
-    /// Must be random, or two disks could be mistaken for one.
+    /// The filesystem's UUID. It must be random, so that two disks cannot be confused.
     pub uuid: [u8; 16],
-    /// Seconds since 1970.
+    /// The creation time, in seconds since 1970.
     pub time: u32,
 }
 
-/// Why there is no filesystem.
+/// Why a filesystem could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
     /// The device is too small for a filesystem with a journal.
     #[error("{0} bytes are too few for an ext4 filesystem; it needs 16 MiB")]
     TooSmall(u64),
-    /// Block numbers would not fit.
+    /// The device is so large that block numbers would overflow.
     #[error("{0} bytes are too many for this ext4 filesystem; it ends at 16 TiB")]
     TooLarge(u64),
     /// The label is too long.
     #[error("the label `{0}` has more than 16 bytes")]
     Label(String),
-    /// The device.
+    /// Writing to the device failed.
     #[error("cannot write the filesystem")]
     Write(#[from] io::Error),
 }
 
-/// Something that bytes can be put into at any place, as [`std::fs::File`].
+/// A destination that can be written at any offset, such as a [`std::fs::File`].
 pub trait Device {
     /// Writes all of `bytes` at `offset`.
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()>;

@@ -1,4 +1,4 @@
-//! The superblock and its copies, each with the group descriptors behind it.
+//! Writes the superblock and its copies, each followed by the group descriptors.
 
 use std::io;
 
@@ -6,14 +6,15 @@ use crate::geometry::{BLOCKS_PER_GROUP, Geometry, INODE_SIZE, USED_INODES};
 use crate::inode::{self, JOURNAL, LOST_FOUND};
 use crate::{BLOCK_SIZE, Device, Options, SUPERBLOCK, crc32c};
 
-/// Journal, extended attributes, indexed directories.
+/// The compatible features: journal, extended attributes and indexed directories.
 const COMPATIBLE: u32 = 0x4 | 0x8 | 0x20;
-/// File types in directories, extents.
+/// The incompatible features: file types in directories, and extents.
 const INCOMPATIBLE: u32 = 0x2 | 0x40;
-/// Sparse copies, large and huge files, many links, extra inode space, checksums.
+/// The read-only compatible features: sparse superblocks, large and huge files, many links, extra inode space and
+/// checksums.
 const READ_ONLY_COMPATIBLE: u32 = 0x1 | 0x2 | 0x8 | 0x20 | 0x40 | 0x400;
 
-/// Writes all copies, the real one last.
+/// Writes all copies of the superblock, the primary copy last.
 pub(crate) fn write_all<D: Device>(
     device: &mut D,
     geometry: &Geometry,

@@ -1,4 +1,4 @@
-//! Has e2fsck check filesystems of many sizes.
+//! Checks filesystems of many sizes with e2fsck.
 
 use std::fs::File;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! What mount.cifs does: finds the server's address, and reads a file of credentials.
+//! Replaces mount.cifs: resolves the server's address and reads the credentials file.
 
 use std::net::IpAddr;
 
@@ -19,7 +19,7 @@ pub(crate) fn server(mount: &Mount) -> Result<IpAddr, MountError> {
     server::reach(mount.options.value(&ADDRESS_KEYS).unwrap_or(host), &[port])
 }
 
-/// `call` is the system call, with a source and the filesystem's options.
+/// Mounts a CIFS share. `call` performs the system call, given a source and the filesystem's options.
 pub(crate) fn mount(
     mount: &Mount,
     mut call: impl FnMut(&str, &[String]) -> nix::Result<()>,
@@ -49,7 +49,7 @@ pub(crate) fn mount(
     })
 }
 
-/// The options for lines such as `username=ada`.
+/// Converts the lines of a credentials file, such as `username=ada`, into mount options.
 fn credentials(text: &str) -> Vec<String> {
     let option = |line: &str| {
         let (key, value) = line.split_once('=')?;

@@ -16,17 +16,17 @@ use nix::mount::MsFlags;
 
 use options::Options;
 
-/// Why nothing was mounted. The caller names source and mount point.
+/// Why a mount failed. The caller adds the source and the mount point to the message.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MountError {
-    /// Source or options cannot work as they are.
+    /// The source or the options are invalid.
     #[error("{0}")]
     Invalid(String),
     /// The server's name did not resolve, or it accepted no connection. A later attempt may succeed.
     #[error("cannot reach the server {server}: {reason}")]
     Unreachable {
-        /// As it was named.
+        /// The server's name as the caller gave it.
         server: String,
         /// What the resolver or the connection reported.
         reason: String,
@@ -34,14 +34,14 @@ pub enum MountError {
     /// The system call failed.
     #[error("{}{}{hint}", errno.desc(), if hint.is_empty() { "" } else { "; " })]
     Kernel {
-        /// Its error.
+        /// The error number of the system call.
         errno: Errno,
-        /// What to check; may be empty.
+        /// Advice on what to check, or an empty string.
         hint: &'static str,
     },
 }
 
-/// What to mount.
+/// The source, type and options of a mount.
 #[derive(Clone, Debug)]
 pub struct Mount {
     source: String,
@@ -50,7 +50,7 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// From the fields of a line of fstab. A `kind` that is empty or `auto` is detected.
+    /// Describes a mount by the fields of an fstab line. If `kind` is empty or `auto`, the filesystem type is detected.
     #[must_use]
     pub fn new(source: &str, kind: &str, options: &str) -> Self {
         let options = Options::parse(options);
@@ -78,7 +78,7 @@ impl Mount {
         matches!(self.kind.as_str(), "nfs" | "nfs4" | "cifs" | "smb3")
     }
 
-    /// Checks that the server accepts connections, if there is one. Blocks for 20 seconds at most.
+    /// Checks that the server of a remote mount accepts connections. Blocks for at most 20 seconds.
     pub fn check_server(&self) -> Result<(), MountError> {
         match self.kind.as_str() {
             "nfs" | "nfs4" => nfs::server(self).map(drop),
@@ -87,8 +87,8 @@ impl Mount {
         }
     }
 
-    /// Mounts on `target`; without a source it only changes that mount. A server that accepts a connection and then
-    /// stays silent blocks this for minutes.
+    /// Mounts the source on `target`. Without a source, changes the existing mount. Blocks for minutes if a server
+    /// accepts the connection and then stays silent.
     pub fn mount(&self, target: &Path) -> Result<(), MountError> {
         let Options { flags, propagation, data } = &self.options;
         let call = |source: &str, kind: &str, data: &[String]| {
@@ -147,7 +147,8 @@ fn plain(errno: Errno) -> MountError {
     MountError::Kernel { errno, hint: "" }
 }
 
-/// The filesystem whose signature a device has; without a known one, all that the kernel has loaded.
+/// Returns the filesystem type in a device's signature. Without a known signature, returns all types that the kernel
+/// has loaded.
 fn kinds_on(device: &Path) -> Result<Vec<String>, MountError> {
     let unreadable = |error: io::Error| plain(Errno::from_raw(error.raw_os_error().unwrap_or_default()));
     match block_devices::probe(device).map_err(unreadable)?.format.as_str() {
@@ -162,7 +163,7 @@ fn kinds_on(device: &Path) -> Result<Vec<String>, MountError> {
     }
 }
 
-/// All devices of a btrfs filesystem. Elsewhere udev announces them to the kernel.
+/// Finds all devices of a btrfs filesystem. On other systems, udev announces them to the kernel.
 fn btrfs_members(device: &Path) -> Vec<PathBuf> {
     let identity = |device: &Path| block_devices::probe(device).ok().filter(|found| found.format == "btrfs");
     let Some(own) = identity(device) else { return Vec::new() };

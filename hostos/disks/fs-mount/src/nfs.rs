@@ -1,4 +1,4 @@
-//! What mount.nfs does: finds the server's address, and the newest version of NFS that serves the export.
+//! Replaces mount.nfs: resolves the server's address and negotiates the newest NFS version that serves the export.
 
 use std::net::IpAddr;
 
@@ -27,7 +27,7 @@ pub(crate) fn server(mount: &Mount) -> Result<IpAddr, MountError> {
     }
 }
 
-/// `call` is the system call, with a source and the filesystem's options.
+/// Mounts an NFS export. `call` performs the system call, given a source and the filesystem's options.
 pub(crate) fn mount(
     mount: &Mount,
     mut call: impl FnMut(&str, &[String]) -> nix::Result<()>,
@@ -70,12 +70,12 @@ pub(crate) fn mount(
     Err(MountError::Kernel { errno, hint })
 }
 
-/// Errors of a version that the server does not speak.
+/// Returns whether an error only means that the server does not support the NFS version.
 fn says_little(errno: Errno) -> bool {
     matches!(errno, Errno::EPROTONOSUPPORT | Errno::ECONNREFUSED)
 }
 
-/// The versions to try, newest first; an empty one if the options select it in another way.
+/// Returns the NFS versions to try, newest first. The version is empty if the options select it in another way.
 fn versions(mount: &Mount) -> Vec<&str> {
     let has = |keys: &[&str]| mount.options.value(keys).is_some();
     match mount.options.value(&VERSION_KEYS) {
@@ -95,7 +95,7 @@ mod tests {
 
     use super::*;
 
-    /// The versions that were tried against a server that fails so, and the outcome.
+    /// Mounts from a fake server that fails with `errors`. Returns the versions that were tried, and the outcome.
     fn negotiate(options: &str, errors: &[Errno]) -> (String, Result<(), String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();

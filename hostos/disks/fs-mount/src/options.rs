@@ -1,4 +1,4 @@
-//! Splits mount options into the kernel's flags and what the filesystem reads itself.
+//! Splits mount options into kernel flags and filesystem-specific options.
 
 use nix::mount::MsFlags;
 
@@ -23,7 +23,7 @@ const FLAGS: [(MsFlags, &str, &str); 17] = [
     (MsFlags::MS_BIND.union(MsFlags::MS_REC), "rbind", ""),
 ];
 
-/// With an `r` in front, each is recursive.
+/// The propagation options. The prefix `r` makes each of them recursive.
 const PROPAGATIONS: [(MsFlags, &str); 4] = [
     (MsFlags::MS_SHARED, "shared"),
     (MsFlags::MS_SLAVE, "slave"),
@@ -31,21 +31,21 @@ const PROPAGATIONS: [(MsFlags, &str); 4] = [
     (MsFlags::MS_UNBINDABLE, "unbindable"),
 ];
 
-/// These are for the programs that read fstab.
+/// The options that only concern the programs that read fstab.
 const OF_FSTAB: [&str; 10] =
     ["defaults", "auto", "noauto", "nofail", "_netdev", "user", "nouser", "users", "owner", "group"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Options {
     pub(crate) flags: MsFlags,
-    /// The kernel takes it in a call of its own.
+    /// The propagation flags, which need a separate system call.
     pub(crate) propagation: MsFlags,
-    /// For the filesystem.
+    /// The filesystem-specific options.
     pub(crate) data: Vec<String>,
 }
 
 impl Options {
-    /// Of two options that contradict each other, the last one counts.
+    /// Parses mount options. If two options contradict each other, the last wins.
     pub(crate) fn parse(text: &str) -> Self {
         let mut options = Self { flags: MsFlags::empty(), propagation: MsFlags::empty(), data: Vec::new() };
         for option in split(text) {
@@ -71,13 +71,14 @@ impl Options {
         pairs.find(|(key, _)| keys.contains(key)).map(|(_, value)| value)
     }
 
-    /// The filesystem's options except these.
+    /// Returns the filesystem-specific options, except for `keys`.
     pub(crate) fn without(&self, keys: &[&str]) -> Vec<String> {
         let is_kept = |option: &&String| !keys.contains(&option.split('=').next().unwrap_or_default());
         self.data.iter().filter(is_kept).cloned().collect()
     }
 
-    /// The flags of a second call: the one that creates a bind mount ignores `ro` and the like.
+    /// Returns the flags for remounting a bind mount. The call that creates a bind mount ignores `ro` and similar
+    /// flags.
     pub(crate) fn restrictions_of_bind(&self) -> Option<MsFlags> {
         let restrictions = self.flags - MsFlags::MS_BIND - MsFlags::MS_REC - MsFlags::MS_SILENT;
         let is_new = self.flags.contains(MsFlags::MS_BIND) && !self.flags.contains(MsFlags::MS_REMOUNT);
@@ -85,7 +86,7 @@ impl Options {
     }
 }
 
-/// At commas, except that two of them in a password stand for one, as CIFS reads it.
+/// Splits options at commas. As in CIFS, two commas in a password mean a literal comma.
 fn split(mut text: &str) -> Vec<&str> {
     let mut options = Vec::new();
     while !text.is_empty() {

@@ -1,5 +1,5 @@
-//! Finds an address at which a file server accepts connections. The kernel resolves no names, and would wait for a
-//! server that is away for minutes.
+//! Finds an address at which a file server accepts connections. The kernel resolves no names, and would wait minutes
+//! for an unreachable server.
 
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::MountError;
 use crate::options::Options;
 
-/// For the name, and again for all connections together.
+/// The timeout for resolving the name. All connection attempts together get the same time again.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The first address of `host` that accepts a connection on one of the ports; without ports, its first address.
@@ -31,7 +31,7 @@ pub(crate) fn reach(host: &str, ports: &[u16]) -> Result<IpAddr, MountError> {
     Err(unreachable(reason.unwrap_or_else(|| "it has no address".to_owned())))
 }
 
-/// The option `port`, where 0 means the usual one.
+/// Parses the option `port`, where 0 means the default port.
 pub(crate) fn port(options: &Options) -> Result<Option<u16>, MountError> {
     let Some(text) = options.value(&["port"]) else { return Ok(None) };
     let port = text.parse().map_err(|_| MountError::Invalid(format!("`{text}` is not a valid port")))?;

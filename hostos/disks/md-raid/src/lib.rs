@@ -16,13 +16,13 @@ use std::time::{Duration, Instant, SystemTime};
 use superblock::{CHUNK, DATA_OFFSET, MAX_MEMBERS, OFFSET, SECTOR, Superblock};
 use uuid::Uuid;
 
-/// Lists the arrays that are started at boot.
+/// The file that lists the arrays to start at boot.
 pub const CONFIG: &str = "/etc/mdadm.conf";
 
-/// After that, arrays start without their missing members.
+/// How long to wait for missing members before an array starts without them.
 const APPEAR_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// What a superblock holds after the prefix `any:`.
+/// The maximum length of an array's name, which follows the prefix `any:` in the superblock.
 const LONGEST_NAME: usize = 28;
 
 /// An array to create.
@@ -135,7 +135,7 @@ pub fn start_listed() -> Vec<String> {
     warnings
 }
 
-/// The path and UUID of each `ARRAY` line, and warnings about those that lack one.
+/// Returns the path and UUID of each `ARRAY` line, and a warning for each incomplete line.
 fn parse_config(text: &str) -> (Vec<(PathBuf, Uuid)>, Vec<String>) {
     let (mut arrays, mut warnings) = (Vec::new(), Vec::new());
     for (line, number) in text.lines().zip(1..).filter(|(line, _)| line.starts_with("ARRAY")) {
@@ -163,7 +163,7 @@ fn members_of(uuid: Uuid) -> Vec<PathBuf> {
     devices.filter(|device| Superblock::read(device).is_some_and(|found| found.uuid == uuid)).collect()
 }
 
-/// Starts an array under the name `path`, unless it runs. True if it lacks a member.
+/// Starts an array as `path`, unless it is already running. Returns whether the array lacks a member.
 fn start(path: &Path, members: &[PathBuf]) -> io::Result<bool> {
     let sys = |device: &Path| Path::new("/sys/class/block").join(device.file_name().unwrap_or_default());
     let write = |file: &Path, value: &str| fs::write(file, value).map_err(|error| at(file, &error));

@@ -1,4 +1,4 @@
-//! Linear arrays on a kernel without their driver, such as Debian's 6.12: the device mapper joins the same sectors.
+//! Assembles linear arrays with the device mapper on kernels that lack the linear RAID driver, such as Debian's 6.12.
 //!
 //! The superblocks are only read, so a kernel that has the driver still starts the array after a rollback.
 
@@ -55,7 +55,8 @@ fn load_module(name: &str) -> io::Result<bool> {
     Ok(Command::new("/usr/bin/modprobe").arg(name).output()?.status.success())
 }
 
-/// One encoded target for each member, in the array's order. `None` unless each role is there once.
+/// Encodes a device-mapper target for each member, in the array's order. Returns `None` unless each role occurs exactly
+/// once.
 fn table(mut extents: Vec<(&Path, Extent)>, active: u32) -> Option<Vec<Vec<u8>>> {
     extents.retain(|(_, extent)| u32::from(extent.role) < active);
     extents.sort_by_key(|(_, extent)| extent.role);

@@ -7,13 +7,13 @@ use std::path::Path;
 use uuid::Uuid;
 
 pub(crate) const SECTOR: u64 = 512;
-/// Bytes from the start of a member.
+/// The superblock's offset from the start of a member, in bytes.
 pub(crate) const OFFSET: usize = 4096;
-/// Sectors before the data, which leave mdadm room for a bitmap.
+/// The number of sectors before the data. They leave mdadm room for a bitmap.
 pub(crate) const DATA_OFFSET: u64 = 4096;
-/// Sectors.
+/// The chunk size, in sectors.
 pub(crate) const CHUNK: u32 = 1024;
-/// As many roles as fit into a superblock of 1 KiB.
+/// The number of member roles that fit into a superblock of 1 KiB.
 pub(crate) const MAX_MEMBERS: usize = 384;
 
 const MAGIC: u32 = 0xa92b_4efc;
@@ -21,14 +21,14 @@ const FEATURE_RAID0_LAYOUT: u32 = 4096;
 const SPARE: u16 = 0xffff;
 const ROLES: usize = 256;
 
-/// What all members of an array say about it.
+/// The superblock fields that all members of an array share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Superblock {
     pub(crate) uuid: Uuid,
     pub(crate) name: String,
-    /// -1 is linear.
+    /// The RAID level, or -1 for a linear array.
     pub(crate) level: i32,
-    /// Members that are not spares.
+    /// The number of members that are not spares.
     pub(crate) active: u32,
 }
 
@@ -55,7 +55,8 @@ impl Superblock {
         })
     }
 
-    /// For member number `index` of a new array, whose members have room for so many sectors of data.
+    /// Encodes the superblock for member `index` of a new array. `sizes` has each member's capacity for data, in
+    /// sectors.
     pub(crate) fn encode(&self, sizes: &[u64], index: usize, seconds: u64) -> Vec<u8> {
         let (features, layout, chunk): (u32, u32, u32) = match self.level {
             -1 | 1 => (0, 0, 0),
@@ -97,7 +98,7 @@ impl Superblock {
 /// The sectors that one member contributes to a linear array.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
-    /// Its position among the members.
+    /// The member's position in the array.
     pub(crate) role: u16,
     pub(crate) offset: u64,
     pub(crate) length: u64,
