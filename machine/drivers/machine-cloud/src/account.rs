@@ -22,8 +22,8 @@ pub(crate) fn recorded(machine: &MachineDir) -> Option<String> {
 
 /// Fails unless the account lists something of the machine, or is the recorded one.
 pub(crate) fn verify(call: &Call<'_>, machine: &MachineDir, provider: &dyn Provider) -> ApiResult<()> {
-    let patience = crate::cleanup::may_appear_within(call, machine);
-    if call.poll(patience, || Ok(provider.knows(call, machine)?.then_some(())))?.is_some() {
+    let timeout = crate::cleanup::may_appear_within(call, machine);
+    if call.poll(timeout, || Ok(provider.knows(call, machine)?.then_some(())))?.is_some() {
         return Ok(());
     }
     let name = &machine.name;

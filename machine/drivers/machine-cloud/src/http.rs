@@ -132,12 +132,10 @@ impl Http {
         let failed = |error| self.transport_error(&context, &error);
         let mut response = builder.send().await.map_err(failed)?;
         let header = |name: &str| {
-            response
-                .headers()
-                .get(name)
-                .filter(|_| self.obeys_reset || name != "ratelimit-reset")?
-                .to_str()
-                .ok()
+            if name == "ratelimit-reset" && !self.obeys_reset {
+                return None;
+            }
+            response.headers().get(name)?.to_str().ok()
         };
         let retry_after = requested_delay(header, SystemTime::now());
         let headers = response.headers().clone();
@@ -157,7 +155,7 @@ impl Http {
     }
 
     fn transport_error(&self, context: &str, error: &reqwest::Error) -> ApiError {
-        let mut cause: &dyn std::error::Error = error;
+        let mut cause: &(dyn std::error::Error + 'static) = error;
         while let Some(next) = cause.source() {
             cause = next;
         }
@@ -166,7 +164,7 @@ impl Http {
             DriverError::failed(format!("{context}: {cause}"))
                 .hint("check the endpoint and the credentials")
                 .into()
-        } else if cause.to_string().contains("certificate") {
+        } else if tls::is_certificate_error(cause) {
             let hint = match self.provider {
                 "Proxmox" => {
                     "name its CA with SSL_CERT_FILE, or pin its certificate with `--proxmox-fingerprint`"

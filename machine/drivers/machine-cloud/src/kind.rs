@@ -47,13 +47,16 @@ pub trait Cloud: Provider + Args + Serialize + DeserializeOwned + 'static {
 }
 
 /// The [`DriverKind`] of a cloud.
-pub struct CloudKind<C>(Timing, PhantomData<fn() -> C>);
+pub struct CloudKind<C> {
+    timing: Timing,
+    cloud: PhantomData<fn() -> C>,
+}
 
 impl<C: Cloud> CloudKind<C> {
     /// With these timeouts.
     #[must_use]
     pub const fn new(timing: Timing) -> Self {
-        Self(timing, PhantomData)
+        Self { timing, cloud: PhantomData }
     }
 
     fn completed(flags: &ArgMatches) -> Result<C, DriverError> {
@@ -70,7 +73,7 @@ impl<C: Cloud> CloudKind<C> {
     ) -> Result<ServerDriver, DriverError> {
         let settings = serde_json::to_value(&cloud)
             .map_err(|error| DriverError::check("the flags cannot be stored").source(error))?;
-        Ok(ServerDriver::new(C::INFO.name, cloud, request, settings, secrets).with_timing(self.0))
+        Ok(ServerDriver::new(C::INFO.name, cloud, request, settings, secrets).with_timing(self.timing))
     }
 
     fn stored(data: &Value, secrets: Secrets) -> Result<C, DriverError> {
@@ -106,7 +109,7 @@ impl<C: Cloud> DriverKind for CloudKind<C> {
 
     fn load(&self, machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {
         let cloud = Self::stored(&data, credentials::load(machine)?)?;
-        Ok(Box::new(ServerDriver::load(C::INFO.name, cloud, data)?.with_timing(self.0)))
+        Ok(Box::new(ServerDriver::load(C::INFO.name, cloud, data)?.with_timing(self.timing)))
     }
 
     /// Keeps the stored settings: in another region, what was created already would not be found.
@@ -122,18 +125,21 @@ impl<C: Cloud> DriverKind for CloudKind<C> {
     }
 
     fn inventory(&self, flags: &ArgMatches) -> Result<Box<dyn Inventory>, DriverError> {
-        Ok(Box::new(Account(Self::completed(flags)?, self.0)))
+        Ok(Box::new(Account { cloud: Self::completed(flags)?, timing: self.timing }))
     }
 }
 
-struct Account<C>(C, Timing);
+struct Account<C> {
+    cloud: C,
+    timing: Timing,
+}
 
 impl<C: Cloud> Inventory for Account<C> {
     fn list(&self, cancel: &Cancel) -> Result<Vec<Resource>, DriverError> {
-        Ok(self.0.resources(&Call { cancel, observer: None, timing: self.1 }, None)?)
+        Ok(self.cloud.resources(&Call { cancel, observer: None, timing: self.timing }, None)?)
     }
 
     fn delete(&self, cancel: &Cancel, resource: &Resource) -> Result<(), DriverError> {
-        Ok(self.0.delete(&Call { cancel, observer: None, timing: self.1 }, resource)?)
+        Ok(self.cloud.delete(&Call { cancel, observer: None, timing: self.timing }, resource)?)
     }
 }

@@ -28,7 +28,10 @@ pub fn requested_delay<'a>(header: impl Fn(&str) -> Option<&'a str>, now: System
         return Some(pause);
     }
     let is_used_up = header("ratelimit-remaining").is_some_and(|left| left.trim() == "0");
-    let reset: u64 = header("ratelimit-reset").filter(|_| is_used_up)?.trim().parse().ok()?;
+    if !is_used_up {
+        return None;
+    }
+    let reset: u64 = header("ratelimit-reset")?.trim().parse().ok()?;
     let reset = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(reset))?;
     Some(reset.duration_since(now).unwrap_or_default())
 }

@@ -19,6 +19,23 @@ static SYSTEM: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
     Authorities::new(roots, certificates)
 });
 
+/// Whether the innermost cause of a failed request is that the server's certificate was not accepted.
+pub(crate) fn is_certificate_error(cause: &(dyn std::error::Error + 'static)) -> bool {
+    // `io::Error::source` skips the error that it wraps.
+    if let Some(inner) = cause.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
+        return is_certificate_error(inner);
+    }
+    // `ServerCheck::Pinned` reports another fingerprint as `General`.
+    matches!(
+        cause.downcast_ref::<rustls::Error>(),
+        Some(
+            rustls::Error::InvalidCertificate(_)
+                | rustls::Error::NoCertificatesPresented
+                | rustls::Error::General(_)
+        )
+    )
+}
+
 /// The SHA-256 hash of a certificate.
 #[derive(Clone, Copy, Debug)]
 pub struct Fingerprint([u8; 32]);

@@ -32,7 +32,10 @@ pub fn binary_user_data(
     file: Option<&Path>,
     limit: usize,
 ) -> Result<Vec<u8>, DriverError> {
-    let bytes = file.filter(|_| text.is_none()).and_then(|file| std::fs::read(file).ok());
+    let bytes = match file {
+        Some(file) if text.is_none() => std::fs::read(file).ok(),
+        _ => None,
+    };
     let Some(bytes) = bytes else { return user_data(text, file, limit).map(String::into_bytes) };
     let text = text_input::decode(&bytes).ok().map(|text| text.into_owned().into_bytes());
     let data = text.unwrap_or(bytes);

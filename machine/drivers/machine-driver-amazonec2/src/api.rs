@@ -79,7 +79,10 @@ impl Query {
 
 /// A `tagSet`.
 #[derive(Default, Deserialize)]
-pub(crate) struct Tags(Vec<Tag>);
+#[serde(transparent)]
+pub(crate) struct Tags {
+    tags: Vec<Tag>,
+}
 
 #[derive(Deserialize)]
 struct Tag {
@@ -89,7 +92,7 @@ struct Tag {
 
 impl Tags {
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
-        self.0.iter().find(|tag| tag.key == key)?.value.as_deref()
+        self.tags.iter().find(|tag| tag.key == key)?.value.as_deref()
     }
 
     pub(crate) fn owner(&self) -> Option<Owner> {
@@ -163,16 +166,15 @@ impl Service {
         query: &Query,
         credentials: Option<&Credentials>,
     ) -> ApiResult<Value> {
+        decode(query, &self.post(call, query, credentials)?)
+    }
+
+    fn post(&self, call: &Call<'_>, query: &Query, credentials: Option<&Credentials>) -> ApiResult<Response> {
         let body = form(&query.parameters);
         let headers = &[("content-type", "application/x-www-form-urlencoded".to_owned())];
         let request =
             Request { operation: query.action, method: "POST", path: "", headers, body: body.as_bytes() };
-        let response = self.exchange(call, &request, credentials)?;
-        if !response.is_success() {
-            return Err(error(&response));
-        }
-        xml::parse(&response.body, &format!("{}Response", query.action))
-            .ok_or_else(|| ApiError::Lost(response.describe("invalid response")))
+        self.exchange(call, &request, credentials)
     }
 }
 
@@ -192,8 +194,12 @@ impl<'a> Api<'a> {
 
     /// Sends one request.
     pub(crate) fn send(&self, query: &Query) -> ApiResult<Value> {
+        decode(query, &self.post(query)?)
+    }
+
+    fn post(&self, query: &Query) -> ApiResult<Response> {
         let credentials = credentials::resolve(self.settings, &self.config, self.call)?;
-        self.service.send(self.call, query, Some(&credentials))
+        self.service.post(self.call, query, Some(&credentials))
     }
 
     /// Sends a request that refers to new resources, which EC2 may not know at first.
@@ -204,31 +210,61 @@ impl<'a> Api<'a> {
 
     /// The items of `set` on all pages. An empty page may have a successor.
     pub(crate) fn list<T: DeserializeOwned>(&self, query: &Query, set: &str) -> ApiResult<Vec<T>> {
+        self.list_unless_rejected(query, set, |_| false).map(Option::unwrap_or_default)
+    }
+
+    /// Lists the items of `set`, or returns `None` if EC2 rejects the query with a code that `is_expected` accepts.
+    pub(crate) fn list_unless_rejected<T: DeserializeOwned>(
+        &self,
+        query: &Query,
+        set: &str,
+        is_expected: impl Fn(&str) -> bool,
+    ) -> ApiResult<Option<Vec<T>>> {
         let (mut all, mut token) = (Vec::new(), None);
         loop {
             let query = query.clone().with_some("NextToken", token.as_ref());
-            let page = self.call.retry(|| self.send(&query))?;
+            let page = self.call.retry(|| {
+                let response = self.post(&query)?;
+                match decode(&query, &response) {
+                    Err(ApiError::Fatal(_))
+                        if error_element(&response)["Code"].as_str().is_some_and(&is_expected) =>
+                    {
+                        Ok(None)
+                    }
+                    page => page.map(Some),
+                }
+            })?;
+            let Some(page) = page else { return Ok(None) };
             let items = Option::<Vec<T>>::deserialize(&page[set]).map_err(|error| {
                 ApiError::Lost(format!("EC2: {}: invalid response: {error}", query.action))
             })?;
             all.extend(items.into_iter().flatten());
             match page["nextToken"].as_str().map(str::to_owned) {
-                next if next.is_none() || next == token => return Ok(all),
+                next if next.is_none() || next == token => return Ok(Some(all)),
                 next => token = next,
             }
         }
     }
 }
 
-/// Whether EC2 has rejected a request for good with this error code.
-pub(crate) fn has_code(error: &ApiError, code: &str) -> bool {
-    matches!(error, ApiError::Fatal(error) if error.message.contains(code))
+/// Parses the response to `query`, or classifies its error.
+fn decode(query: &Query, response: &Response) -> ApiResult<Value> {
+    if !response.is_success() {
+        return Err(error(response));
+    }
+    xml::parse(&response.body, &format!("{}Response", query.action))
+        .ok_or_else(|| ApiError::Lost(response.describe("invalid response")))
+}
+
+/// Returns the `Error` element of a response from EC2 or STS, or null if there is none.
+fn error_element(response: &Response) -> Value {
+    let of_ec2 = xml::parse(&response.body, "Response").map(|body| body["Errors"].clone());
+    let errors = of_ec2.or_else(|| xml::parse(&response.body, "ErrorResponse")).unwrap_or_default();
+    errors["Error"].clone()
 }
 
 fn error(response: &Response) -> ApiError {
-    let of_ec2 = xml::parse(&response.body, "Response").map(|body| body["Errors"].clone());
-    let errors = of_ec2.or_else(|| xml::parse(&response.body, "ErrorResponse")).unwrap_or_default();
-    let error = &errors["Error"];
+    let error = error_element(response);
     let Some(code) = error["Code"].as_str() else { return response.error("", "") };
     let reason = format!("{code}: {}", error["Message"].as_str().unwrap_or_default());
     let fatal = |hint: &str| DriverError::failed(response.describe(&reason)).hint(hint).into();

@@ -76,8 +76,8 @@ fn from_flags_and_variables(settings: &AmazonEc2) -> Result<Option<Credentials>,
     };
     // The environment's token is valid only with the environment's key.
     let is_another_key = variable("AWS_ACCESS_KEY_ID").is_some_and(|id| id != access_key_id);
-    let token =
-        flag(&settings.session_token).or_else(|| variable("AWS_SESSION_TOKEN").filter(|_| !is_another_key));
+    let environment_token = if is_another_key { None } else { variable("AWS_SESSION_TOKEN") };
+    let token = flag(&settings.session_token).or(environment_token);
     let secret = flag(&settings.secret_key).or_else(|| variable("AWS_SECRET_ACCESS_KEY"));
     keys(Some(access_key_id), secret, token)
 }

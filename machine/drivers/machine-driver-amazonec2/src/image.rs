@@ -6,7 +6,7 @@ use machine_driver::Arch;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::api::{Api, Query, Tags, has_code};
+use crate::api::{Api, Query, Tags};
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -63,14 +63,16 @@ pub(crate) fn architecture(api: &Api<'_>) -> ApiResult<Arch> {
         Err(DriverError::check(message).hint("choose a type such as t3.small, or t4g.small for arm64").into())
     };
     let query = Query::new("DescribeInstanceTypes").with("InstanceType.1", name);
-    let types: Vec<Value> = match api.list(&query, "instanceTypeSet") {
-        Err(error) if has_code(&error, "InvalidInstanceType") => {
+    let is_unknown_type = |code: &str| code.starts_with("InvalidInstanceType");
+    let types: Vec<Value> = match api.list_unless_rejected(&query, "instanceTypeSet", is_unknown_type) {
+        Ok(Some(types)) => types,
+        Ok(None) => {
             return refuse(format!("{region} has no instance type `{name}`"));
         }
         // The next request reports wrong credentials.
         Err(ApiError::Fatal(error)) if error.kind != ErrorKind::Cancelled => Vec::new(),
         Err(ApiError::NotFound(_)) => Vec::new(),
-        other => other?,
+        Err(error) => return Err(error),
     };
     let Some(listed) = types.first().and_then(|it| it["processorInfo"]["supportedArchitectures"].as_array())
     else {

@@ -8,7 +8,7 @@ use machine_driver::{Arch, Resource};
 use machine_store::Store;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Api, Query, Tags, has_code};
+use crate::api::{Api, Query, Tags};
 use crate::ebs::Ebs;
 use crate::image::{self, Image};
 use crate::provider::{IMAGE, SNAPSHOT, delete};
@@ -139,11 +139,11 @@ pub(crate) fn resources(api: &Api<'_>) -> ApiResult<Vec<Resource>> {
     };
     let mut images: Vec<Image> = api.list(&own_images().owned_by(None), "imagesSet")?;
     images.retain(|image| image.image_state != "deregistered");
-    let snapshots: Vec<Snapshot> = match api.list(&own_snapshots().owned_by(None), "snapshotSet") {
-        // Such a policy allows no upload either.
-        Err(error) if has_code(&error, "UnauthorizedOperation") && images.is_empty() => Vec::new(),
-        snapshots => snapshots?,
-    };
+    // A policy that forbids listing snapshots allows no upload either.
+    let is_harmless = |code: &str| code.ends_with("UnauthorizedOperation") && images.is_empty();
+    let query = own_snapshots().owned_by(None);
+    let snapshots: Vec<Snapshot> =
+        api.list_unless_rejected(&query, "snapshotSet", is_harmless)?.unwrap_or_default();
     let images = images.iter().filter_map(|it| resource(IMAGE, &it.image_id, &it.name, &it.tag_set));
     let snapshots = snapshots
         .iter()

@@ -173,7 +173,7 @@ pub(crate) struct Adopted {
 impl AmazonEc2 {
     pub(crate) fn adopt(data: &Value) -> Option<Self> {
         let text = |key: &str| data[key].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
-        let key_pair = text("KeyName").filter(|_| data["ExistingKey"] != true);
+        let key_pair = if data["ExistingKey"] == true { None } else { text("KeyName") };
         Some(Self {
             adopted: Some(Adopted { instance: text("InstanceId"), key_pair }),
             access_key: text("AccessKey"),

@@ -71,11 +71,13 @@ pub struct Api {
 }
 
 /// Ends a call whose future is dropped.
-struct CancelOnDrop(Cancel);
+struct CancelOnDrop {
+    flag: Cancel,
+}
 
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
-        self.0.cancel();
+        self.flag.cancel();
     }
 }
 
@@ -161,7 +163,7 @@ impl Api {
     ) -> Result<T, ApiError> {
         let (base, token, timing, cancel) =
             (self.base.clone(), self.token.clone(), self.timing, Cancel::default());
-        let _guard = CancelOnDrop(cancel.clone());
+        let _guard = CancelOnDrop { flag: cancel.clone() };
         let task = tokio::task::spawn_blocking(move || {
             operation(&Client::new(&base, &token, &Call { cancel: &cancel, observer: None, timing })?)
         });

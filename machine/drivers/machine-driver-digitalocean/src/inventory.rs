@@ -11,7 +11,10 @@ use crate::images::IMAGE;
 use crate::keys::KEYS;
 use crate::provider::{DROPLET, DropletProvider, KEY};
 
-pub(crate) struct Account(pub(crate) DropletProvider, pub(crate) Timing);
+pub(crate) struct Account {
+    pub(crate) provider: DropletProvider,
+    pub(crate) timing: Timing,
+}
 
 #[derive(Deserialize)]
 struct Object {
@@ -23,8 +26,8 @@ struct Object {
 
 impl Inventory for Account {
     fn list(&self, cancel: &Cancel) -> Result<Vec<Resource>, DriverError> {
-        let call = Call { cancel, observer: None, timing: self.1 };
-        let (client, mut resources) = (self.0.client(&call)?, Vec::new());
+        let call = Call { cancel, observer: None, timing: self.timing };
+        let (client, mut resources) = (self.provider.client(&call)?, Vec::new());
         for (kind, path, query) in
             [(DROPLET, DROPLETS, ""), (DROPLET, DROPLETS, "type=gpus&"), (KEY, KEYS, "")]
         {
@@ -40,8 +43,8 @@ impl Inventory for Account {
 
     fn delete(&self, cancel: &Cancel, resource: &Resource) -> Result<(), DriverError> {
         let Resource { kind, id, machine, .. } = resource;
-        let call = Call { cancel, observer: None, timing: self.1 };
-        let client = self.0.client(&call)?;
+        let call = Call { cancel, observer: None, timing: self.timing };
+        let client = self.provider.client(&call)?;
         match kind.as_str() {
             DROPLET => client.delete_droplet(id)?,
             IMAGE => client.delete(&format!("/v2/images/{id}"))?,

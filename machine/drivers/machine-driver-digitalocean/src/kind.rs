@@ -46,6 +46,9 @@ impl DriverKind for DigitalOceanKind {
 
     fn inventory(&self, flags: &ArgMatches) -> Result<Box<dyn Inventory>, DriverError> {
         let no_machine = DropletConfig::new("", uuid::Uuid::nil(), "");
-        Ok(Box::new(Account(parse::<DigitalOcean>(flags)?.in_account(no_machine)?, self.0)))
+        Ok(Box::new(Account {
+            provider: parse::<DigitalOcean>(flags)?.in_account(no_machine)?,
+            timing: self.0,
+        }))
     }
 }

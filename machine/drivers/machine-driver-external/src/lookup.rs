@@ -60,10 +60,13 @@ pub fn find(name: &str) -> Option<&'static dyn DriverKind> {
     }
     let program = |file: &str| Some(Program { path: executable(file)?.leak(), name: name.to_owned().leak() });
     if let Some(program) = program(&format!("{JSON_RPC_PREFIX}{name}")) {
-        return Some(Box::leak(Box::new(JsonRpcKind(program))));
+        return Some(Box::leak(Box::new(JsonRpcKind { program })));
     }
-    let core = || HOST_PROGRAMS.into_iter().filter(|_| CORE_DRIVERS.contains(&bare)).find_map(program);
-    Some(Box::leak(Box::new(PluginKind(program(&format!("{PLUGIN_PREFIX}{bare}")).or_else(core)?))))
+    let core =
+        || if CORE_DRIVERS.contains(&bare) { HOST_PROGRAMS.into_iter().find_map(program) } else { None };
+    Some(Box::leak(Box::new(PluginKind {
+        program: program(&format!("{PLUGIN_PREFIX}{bare}")).or_else(core)?,
+    })))
 }
 
 /// Every external driver, sorted by name.

@@ -77,8 +77,8 @@ impl GenericDriver {
         retry::while_sshd_restarts(session.cancel, || self.shell(session.place))
     }
 
-    fn shell(&self, place: &MachineDir) -> Result<Shell, DriverError> {
-        Shell::connect(place, self.address_of_ssh(), &self.ssh_user)
+    fn shell(&self, machine: &MachineDir) -> Result<Shell, DriverError> {
+        Shell::connect(machine, self.address_of_ssh(), &self.ssh_user)
     }
 
     fn cannot(&self, verb: &str) -> DriverError {
@@ -167,7 +167,7 @@ impl Driver for GenericDriver {
         Ok(())
     }
 
-    fn state(&self, _place: &MachineDir, limit: Duration) -> Result<State, DriverError> {
+    fn state(&self, _machine: &MachineDir, limit: Duration) -> Result<State, DriverError> {
         match TcpStream::connect_timeout(&self.address_of_ssh(), limit.min(DIAL)) {
             Ok(_) => Ok(State::Running),
             Err(_) => Ok(State::Stopped),

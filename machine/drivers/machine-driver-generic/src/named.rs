@@ -125,8 +125,8 @@ impl Driver for Host {
         self.driver.remove(session)
     }
 
-    fn state(&self, place: &MachineDir, limit: Duration) -> Result<State, DriverError> {
-        self.resolve(limit)?.state(place, limit)
+    fn state(&self, machine: &MachineDir, limit: Duration) -> Result<State, DriverError> {
+        self.resolve(limit)?.state(machine, limit)
     }
 
     fn address(&self) -> Option<String> {

@@ -88,8 +88,8 @@ impl Driver for MetalDriver {
         Ok(())
     }
 
-    fn state(&self, place: &MachineDir, limit: Duration) -> Result<State, DriverError> {
-        power::state(&self.computer, place, limit)
+    fn state(&self, machine: &MachineDir, limit: Duration) -> Result<State, DriverError> {
+        power::state(&self.computer, machine, limit)
     }
 
     fn address(&self) -> Option<String> {

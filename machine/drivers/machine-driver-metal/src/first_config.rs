@@ -7,8 +7,8 @@ use serde_json::json;
 use crate::USER;
 
 /// Creates the machine's login key if it has none.
-pub(crate) fn render(place: &MachineDir) -> Result<String, DriverError> {
-    let key = machine_provision::generate_login_key(place)?;
+pub(crate) fn render(machine: &MachineDir) -> Result<String, DriverError> {
+    let key = machine_provision::generate_login_key(machine)?;
     let users = [USER, "root"].map(|name| json!({ "name": name, "sshAuthorizedKeys": [key] }));
-    machine_provision::first_config::render(place, &users, Vec::new())
+    machine_provision::first_config::render(machine, &users, Vec::new())
 }

@@ -105,18 +105,19 @@ impl<'a> Installer<'a> {
 }
 
 /// Makes the installer's host key the machine's. The installed system keeps it.
-pub(crate) fn pin(found: &Found, place: &MachineDir) -> Result<(), DriverError> {
+pub(crate) fn pin(found: &Found, machine: &MachineDir) -> Result<(), DriverError> {
     let failed = || DriverError::failed("could not pin the ssh host key");
     let line = HostKey::from_public(&found.host_key)
-        .and_then(|key| key.to_known_hosts(&[place.name.to_string(), "*".to_owned()]))
+        .and_then(|key| key.to_known_hosts(&[machine.name.to_string(), "*".to_owned()]))
         .map_err(|error| failed().source(error))?;
-    machine_store::write_atomic(&place.dir.join(KNOWN_HOSTS), line.as_bytes(), 0o600)
+    machine_store::write_atomic(&machine.dir.join(KNOWN_HOSTS), line.as_bytes(), 0o600)
         .map_err(|error| failed().source(error))
 }
 
 /// Whether this is still the boot that wrote the disk. Each boot of the installer has a new key.
-pub(crate) fn is_pinned(found: &Found, place: &MachineDir) -> bool {
-    let pinned =
-        HostKey::from_known_hosts(&std::fs::read_to_string(place.dir.join(KNOWN_HOSTS)).unwrap_or_default());
+pub(crate) fn is_pinned(found: &Found, machine: &MachineDir) -> bool {
+    let pinned = HostKey::from_known_hosts(
+        &std::fs::read_to_string(machine.dir.join(KNOWN_HOSTS)).unwrap_or_default(),
+    );
     pinned.is_ok_and(|pinned| HostKey::from_public(&found.host_key).is_ok_and(|key| key == pinned))
 }

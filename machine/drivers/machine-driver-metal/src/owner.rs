@@ -12,20 +12,20 @@ use crate::NAME;
 use crate::record::Computer;
 
 /// The cards of all machines but this one: those of this driver, and the members that `pxe serve` boots.
-pub(crate) fn others(place: &MachineDir) -> Result<BTreeMap<Mac, MachineName>, DriverError> {
+pub(crate) fn others(machine: &MachineDir) -> Result<BTreeMap<Mac, MachineName>, DriverError> {
     let failed = |error| DriverError::failed("could not list the machines").source(error);
-    let store = Store::at(&place.store).map_err(failed)?;
+    let store = Store::at(&machine.store).map_err(failed)?;
     let mut owners = BTreeMap::new();
     // A damaged record must not block every installation. Its computer's disk still needs consent.
     for record in store.names().map_err(failed)?.iter().filter_map(|name| store.load(name).ok()) {
         if record.driver_name == NAME
-            && record.name != place.name
+            && record.name != machine.name
             && let Ok(computer) = Computer::load(record.driver)
         {
             owners.extend(computer.macs().map(|mac| (mac, record.name.clone())));
         }
     }
-    for entry in std::fs::read_dir(place.store.join("clusters")).into_iter().flatten().flatten() {
+    for entry in std::fs::read_dir(machine.store.join("clusters")).into_iter().flatten().flatten() {
         let bytes = std::fs::read(entry.path().join("cluster.json")).unwrap_or_default();
         let Ok(cluster) = serde_json::from_slice::<Cluster>(&bytes) else { continue };
         let members = cluster.members.into_iter();
@@ -35,8 +35,8 @@ pub(crate) fn others(place: &MachineDir) -> Result<BTreeMap<Mac, MachineName>, D
 }
 
 /// Fails if one of these cards is another machine's.
-pub(crate) fn check_free(place: &MachineDir, cards: &[Mac]) -> Result<(), DriverError> {
-    let owners = others(place)?;
+pub(crate) fn check_free(machine: &MachineDir, cards: &[Mac]) -> Result<(), DriverError> {
+    let owners = others(machine)?;
     match cards.iter().find_map(|mac| owners.get_key_value(mac)) {
         Some((mac, name)) => {
             Err(DriverError::check(format!("the computer {mac} is machine `{name}` already"))

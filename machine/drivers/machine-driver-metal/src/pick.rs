@@ -14,9 +14,11 @@ use crate::{owner, terminal};
 const MAX_ENTRIES: usize = 1024;
 
 /// There is one terminal, on which a computer keeps its number from one question to the next.
-static MENU: Mutex<Menu> = Mutex::new(Menu(Vec::new()));
+static MENU: Mutex<Menu> = Mutex::new(Menu { entries: Vec::new() });
 
-struct Menu(Vec<Entry>);
+struct Menu {
+    entries: Vec<Entry>,
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
@@ -30,21 +32,21 @@ pub(crate) struct Entry {
 /// Asks which computer becomes this machine.
 pub(crate) fn ask(
     lan: &Lan,
-    place: &MachineDir,
+    machine: &MachineDir,
     hint: Option<Ipv4Addr>,
     deadline: &Deadline<'_>,
 ) -> Result<Entry, DriverError> {
     let mut menu = MENU.lock().unwrap_or_else(PoisonError::into_inner);
-    let owners = owner::others(place)?;
-    if menu.0.is_empty() {
+    let owners = owner::others(machine)?;
+    if menu.entries.is_empty() {
         let source = if lan.server.is_some() { "the network" } else { "the installer's medium" };
         terminal::show(&format!("Boot the computers from {source}. They are listed as they appear.\n"));
     }
-    let question = format!("Which computer becomes `{}`? Enter its number:\n", place.name);
+    let question = format!("Which computer becomes `{}`? Enter its number:\n", machine.name);
     terminal::show(&question);
     while !deadline.has_passed() {
         if let Some(answer) = terminal::line()? {
-            match menu.take(&answer, &place.name) {
+            match menu.take(&answer, &machine.name) {
                 Ok(entry) => return Ok(entry),
                 Err(reason) => terminal::show(&format!("{reason}\n{question}")),
             }
@@ -78,14 +80,15 @@ fn visible(lan: &Lan, hint: Option<Ipv4Addr>) -> Result<Vec<Entry>, DriverError>
 impl Menu {
     /// Returns the line to show if the computer is new, or has booted the installer since it was listed.
     fn add(&mut self, entry: Entry) -> Option<String> {
-        let index = self.0.iter().position(|known| known.mac == entry.mac).unwrap_or(self.0.len());
+        let index =
+            self.entries.iter().position(|known| known.mac == entry.mac).unwrap_or(self.entries.len());
         let owner = entry.owner.as_ref().map(|name| format!("; it is machine `{name}`")).unwrap_or_default();
         let line = format!("{:3}  {}  {}{owner}\n", index + 1, entry.mac, entry.description);
-        match self.0.get_mut(index) {
+        match self.entries.get_mut(index) {
             Some(known) if known.owner.is_none() && known.host_key.is_none() && entry.host_key.is_some() => {
                 *known = entry;
             }
-            None if index < MAX_ENTRIES => self.0.push(entry),
+            None if index < MAX_ENTRIES => self.entries.push(entry),
             _ => return None,
         }
         Some(line)
@@ -93,7 +96,8 @@ impl Menu {
 
     fn take(&mut self, answer: &str, name: &MachineName) -> Result<Entry, String> {
         let index = answer.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
-        let entry = index.and_then(|index| self.0.get_mut(index)).ok_or("That number is not in the list.")?;
+        let entry =
+            index.and_then(|index| self.entries.get_mut(index)).ok_or("That number is not in the list.")?;
         if let Some(owner) = &entry.owner {
             return Err(format!("That computer is machine `{owner}` already."));
         }
@@ -114,7 +118,7 @@ mod tests {
             description: "PC".into(),
             owner: None,
         };
-        let mut menu = Menu(Vec::new());
+        let mut menu = Menu { entries: Vec::new() };
         assert!(menu.add(entry(9, None)).is_some());
         assert_eq!(menu.add(entry(5, None)).unwrap(), "  2  02:00:00:00:00:05  PC\n");
         assert!(menu.add(entry(9, None)).is_none());

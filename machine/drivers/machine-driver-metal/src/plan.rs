@@ -43,30 +43,31 @@ impl Plan {
 
     /// Changes no disk and no computer's power.
     pub(crate) fn check(&self, computer: &mut Computer, session: &Session<'_>) -> Result<Setup, DriverError> {
-        let place = session.place;
-        let password = self.options.password.clone().or(stored_password(place)?);
+        let machine = session.place;
+        let password = self.options.password.clone().or(stored_password(machine)?);
         if let Some(controller) =
             computer.controller_with(password.as_deref(), session.cancel, REQUEST_TIMEOUT)?
         {
             controller.is_on()?;
         }
-        if computer.stage == Stage::Former && self.options.disk.is_some() && computer.login(place).is_ok() {
+        if computer.stage == Stage::Former && self.options.disk.is_some() && computer.login(machine).is_ok() {
             return Err(DriverError::check(
                 "`--metal-disk` is for a computer whose system disk was replaced",
             )
             .hint(format!(
                 "to move to another disk, run `rmachine rm --erase {}`, and create it again",
-                place.name
+                machine.name
             )));
         }
         let lan = match (self.options.interface.as_deref(), &self.release) {
-            (Some(interface), Some(release)) => Lan::serving(&place.store, interface, release.clone())?,
-            (interface, _) => Arc::new(Lan::searching(&place.store, interface)?),
+            (Some(interface), Some(release)) => Lan::serving(&machine.store, interface, release.clone())?,
+            (interface, _) => Arc::new(Lan::searching(&machine.store, interface)?),
         };
         let mac = match computer.mac {
             Some(mac) => mac,
             None => {
-                let picked = pick::ask(&lan, place, self.options.address, &computer.boot_deadline(session))?;
+                let picked =
+                    pick::ask(&lan, machine, self.options.address, &computer.boot_deadline(session))?;
                 computer.picked_key = picked.host_key;
                 picked.mac
             }

@@ -37,18 +37,22 @@ pub(crate) fn answers(computer: &Computer) -> bool {
 }
 
 /// Only a controller can tell a silent computer from one that is off.
-pub(crate) fn state(computer: &Computer, place: &MachineDir, limit: Duration) -> Result<State, DriverError> {
+pub(crate) fn state(
+    computer: &Computer,
+    machine: &MachineDir,
+    limit: Duration,
+) -> Result<State, DriverError> {
     let state = probe(computer, CONNECT_TIMEOUT.min(limit / 2));
     if state != State::Stopped {
         return Ok(state);
     }
     let cancel = Cancel::default();
-    let controller = computer.controller_with(stored_password(place)?.as_deref(), &cancel, limit / 3);
+    let controller = computer.controller_with(stored_password(machine)?.as_deref(), &cancel, limit / 3);
     Ok(match controller.and_then(|controller| controller.map_or(Ok(false), |it| it.is_on())) {
         Ok(true) => State::Starting,
         Ok(false) => State::Stopped,
         Err(error) => {
-            tracing::debug!(%error, machine = %place.name, "power state unknown");
+            tracing::debug!(%error, machine = %machine.name, "power state unknown");
             State::Timeout
         }
     })
@@ -114,18 +118,18 @@ pub(crate) fn wait_until(
 }
 
 /// Takes the new address of a cluster's member if its pinned ssh host key answers there, and returns whether it did.
-fn follow(computer: &mut Computer, place: &MachineDir) -> bool {
-    let id = place.id.simple().to_string();
+fn follow(computer: &mut Computer, machine: &MachineDir) -> bool {
+    let id = machine.id.simple().to_string();
     let hints = swarm_node::search::members(None).unwrap_or_default();
     let addresses: Vec<_> = hints.iter().filter(|hint| hint.machine == id).map(|hint| hint.address).collect();
-    let known_hosts = std::fs::read_to_string(place.dir.join(KNOWN_HOSTS)).unwrap_or_default();
+    let known_hosts = std::fs::read_to_string(machine.dir.join(KNOWN_HOSTS)).unwrap_or_default();
     if HostKey::from_known_hosts(&known_hosts).is_err()
         || computer.address.is_some_and(|old| addresses.contains(&old))
     {
         return false;
     }
     let mut candidates = addresses.into_iter().take(MAX_CANDIDATES);
-    let found = candidates.find(|address| Shell::connect(place, (*address, SSH_PORT).into(), USER).is_ok());
+    let found = candidates.find(|address| Shell::connect(machine, (*address, SSH_PORT).into(), USER).is_ok());
     computer.address = found.or(computer.address);
     found.is_some()
 }

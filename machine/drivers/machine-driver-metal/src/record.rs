@@ -79,10 +79,10 @@ impl Computer {
     }
 
     /// Stores the next stage at once, since the command may be killed before the driver returns.
-    pub(crate) fn advance(&mut self, stage: Stage, place: &MachineDir) -> Result<(), DriverError> {
+    pub(crate) fn advance(&mut self, stage: Stage, machine: &MachineDir) -> Result<(), DriverError> {
         self.stage = stage;
-        let saved = Store::at(&place.store).and_then(|store| {
-            let mut record = store.load(&place.name)?;
+        let saved = Store::at(&machine.store).and_then(|store| {
+            let mut record = store.load(&machine.name)?;
             record.driver = self.data();
             store.save(&record)
         });
@@ -99,25 +99,25 @@ impl Computer {
         Deadline::after(firmware.saturating_add(session.ready_limit), session.cancel)
     }
 
-    pub(crate) fn ssh_address(&self, place: &MachineDir) -> Result<SocketAddr, DriverError> {
+    pub(crate) fn ssh_address(&self, machine: &MachineDir) -> Result<SocketAddr, DriverError> {
         self.address.map(|address| (address, SSH_PORT).into()).ok_or_else(|| {
-            DriverError::failed(format!("`{}` is not installed yet", place.name))
+            DriverError::failed(format!("`{}` is not installed yet", machine.name))
                 .hint("finish it with the same `rmachine create`")
         })
     }
 
     /// Logs in to the installed system.
-    pub(crate) fn login(&self, place: &MachineDir) -> Result<Shell, DriverError> {
-        Shell::connect(place, self.ssh_address(place)?, USER).map_err(|error| error.hint(""))
+    pub(crate) fn login(&self, machine: &MachineDir) -> Result<Shell, DriverError> {
+        Shell::connect(machine, self.ssh_address(machine)?, USER).map_err(|error| error.hint(""))
     }
 
     /// As [`Self::login`], unless another machine has taken the computer over.
-    pub(crate) fn login_as_owner(&self, place: &MachineDir) -> Result<Shell, DriverError> {
-        let shell = self.login(place)?;
+    pub(crate) fn login_as_owner(&self, machine: &MachineDir) -> Result<Shell, DriverError> {
+        let shell = self.login(machine)?;
         // A reinstallation may not have reached the computer yet.
         let id = shell.run("cat /etc/machine-id")?;
         if !self.former_id.as_ref().is_some_and(|former| id.ends_with(former)) {
-            machine_provision::check_owner(&shell, place)?;
+            machine_provision::check_owner(&shell, machine)?;
         }
         Ok(shell)
     }
@@ -150,10 +150,10 @@ impl Computer {
     }
 }
 
-pub(crate) fn stored_password(place: &MachineDir) -> Result<Option<String>, DriverError> {
-    Ok(credentials::load(place)?.get(PASSWORD).and_then(Value::as_str).map(str::to_owned))
+pub(crate) fn stored_password(machine: &MachineDir) -> Result<Option<String>, DriverError> {
+    Ok(credentials::load(machine)?.get(PASSWORD).and_then(Value::as_str).map(str::to_owned))
 }
 
-pub(crate) fn store_password(place: &MachineDir, password: &str) -> Result<(), DriverError> {
-    credentials::save(place, &[(PASSWORD.to_owned(), password.into())].into_iter().collect())
+pub(crate) fn store_password(machine: &MachineDir, password: &str) -> Result<(), DriverError> {
+    credentials::save(machine, &[(PASSWORD.to_owned(), password.into())].into_iter().collect())
 }

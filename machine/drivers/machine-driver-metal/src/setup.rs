@@ -43,8 +43,8 @@ enum Running {
 
 impl Setup {
     pub(crate) fn run(&self, computer: &mut Computer, session: &Session<'_>) -> Result<(), DriverError> {
-        let place = session.place;
-        let config = first_config::render(place)?;
+        let machine = session.place;
+        let config = first_config::render(machine)?;
         if computer.stage == Stage::Installed {
             computer.address = self.options.address.or(computer.address);
             power::try_start(computer, session);
@@ -55,12 +55,12 @@ impl Setup {
                 Running::Former(shell) => {
                     step(session, "erasing its data, and restarting");
                     computer.config_digest = first_config::digest(&config);
-                    computer.advance(Stage::Former, place)?;
+                    computer.advance(Stage::Former, machine)?;
                     shell.root_with("hostos reset --yes --ignition -", config.as_bytes())?;
                     computer.address = self.options.address.or(computer.address);
                 }
             }
-            computer.advance(Stage::Installed, place)?;
+            computer.advance(Stage::Installed, machine)?;
         }
         if let Some(server) = &self.lan.server {
             computer.macs().for_each(|mac| server.installed(mac));

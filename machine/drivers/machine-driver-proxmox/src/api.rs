@@ -70,7 +70,7 @@ impl<'a> Api<'a> {
                     "for DHCP, the token needs VM.GuestAgent.Audit, or VM.Monitor on Proxmox VE 8",
                 )),
                 500 => Ok(None),
-                _ => Err(error(&response)),
+                _ => Err(error(path, &response)),
             }
         })
     }
@@ -139,7 +139,7 @@ impl<'a> Api<'a> {
         let response = self
             .http
             .send(call, &Request { operation: &format!("{method} {path}"), method, path, headers, body })?;
-        if response.is_success() { response.field("data") } else { Err(error(&response)) }
+        if response.is_success() { response.field("data") } else { Err(error(path, &response)) }
     }
 
     fn finish(&self, Task(id): &Task) -> ApiResult<()> {
@@ -161,14 +161,14 @@ pub(crate) fn escape(id: &str) -> String {
 }
 
 /// Most errors have status 500, with their text in the status line.
-fn error(response: &Response) -> ApiError {
+fn error(path: &str, response: &Response) -> ApiError {
     let fields: BTreeMap<String, String> = response.field("errors").unwrap_or_default();
     let fields: Vec<String> =
         fields.iter().map(|(name, problem)| format!("{name}: {}", problem.trim())).collect();
     match response.status {
         500 if response.reason != "Internal Server Error" => classify(response.describe(&response.reason)),
         401 => response.error("", "check the token's id and secret"),
-        403 if response.describe("").contains("/config") => {
+        403 if path.contains("/config") => {
             response.error("", "the token must be allowed to set tags: see docs/guides/cloud-drivers.md")
         }
         403 => response.error("", "docs/guides/cloud-drivers.md lists the privileges that the token needs"),
@@ -176,6 +176,7 @@ fn error(response: &Response) -> ApiError {
     }
 }
 
+/// Classifies an error by the text that Proxmox sent, because its API has no error codes.
 fn classify(message: String) -> ApiError {
     if ["can't lock", "is locked", "got timeout", "already running"].iter().any(|part| message.contains(part))
     {

@@ -52,15 +52,15 @@ pub(crate) fn check_shape(config: &QemuConfig) -> Result<(), DriverError> {
 }
 
 /// Whether the disk has room for a start.
-pub(crate) fn check_room(place: &MachineDir) -> Result<(), DriverError> {
-    let Ok(stat) = nix::sys::statvfs::statvfs(&place.store) else { return Ok(()) };
+pub(crate) fn check_room(machine: &MachineDir) -> Result<(), DriverError> {
+    let Ok(stat) = nix::sys::statvfs::statvfs(&machine.store) else { return Ok(()) };
     let free = stat.blocks_available().saturating_mul(stat.fragment_size());
     if free >= ROOM {
         return Ok(());
     }
     Err(DriverError::check(format!(
         "the disk under {} is full: {} MB are left, a machine needs {}",
-        place.store.display(),
+        machine.store.display(),
         free >> 20,
         ROOM >> 20
     ))

@@ -30,7 +30,7 @@ const FRUGAL: [&str; 3] = [
 pub(crate) fn arguments(
     config: &QemuConfig,
     options: &QemuOptions,
-    place: &MachineDir,
+    machine: &MachineDir,
     image: &Image,
     accel: &Verdict,
     transport: Transport,
@@ -38,8 +38,8 @@ pub(crate) fn arguments(
     let mut args = Arguments::default();
     args.add(["-nodefaults", "-no-user-config", "-daemonize", "-display", "none"]);
     args.pair("-pidfile", files::PID);
-    args.pair("-name", format!("guest={},process=qemu-{}", place.name, place.name));
-    args.pair("-uuid", place.id.to_string());
+    args.pair("-name", format!("guest={},process=qemu-{}", machine.name, machine.name));
+    args.pair("-uuid", machine.id.to_string());
     args.pair("-machine", emulator::machine_type(options.arch));
     if options.arch.is_amd64() {
         // Linux uses it only to boot, and QEMU 10 then goes on emulating its 250 ticks a second.
@@ -52,7 +52,7 @@ pub(crate) fn arguments(
     // A machine with a boot loader may restart before it is ready: that is how it rolls back.
     if options.boot.is_direct() {
         args.add(["-no-reboot"]);
-        kernel(&mut args, config, options, place, image, accel, transport);
+        kernel(&mut args, config, options, machine, image, accel, transport);
     }
     // A start has checked that it is installed.
     if let Ok(Some(firmware)) = options.boot.firmware(options.arch) {
@@ -62,16 +62,16 @@ pub(crate) fn arguments(
     for (option, value) in directories::arguments(transport, &options.directories, config.memory) {
         args.pair(option, value);
     }
-    network(&mut args, config, place);
+    network(&mut args, config, machine);
     args.pair("-fw_cfg", format!("name={FW_CFG_CONFIG},file={}", files::CONFIG));
-    if place.dir.join(files::IDENTITY).exists() {
+    if machine.dir.join(files::IDENTITY).exists() {
         args.pair("-fw_cfg", format!("name={FW_CFG_IDENTITY},file={}", files::IDENTITY));
     }
-    if place.dir.join(machine_core::files::WORKSTATION).exists() {
+    if machine.dir.join(machine_core::files::WORKSTATION).exists() {
         let (name, file) = (hostos_api::workstation::FW_CFG, machine_core::files::WORKSTATION);
         args.pair("-fw_cfg", format!("name={name},file={file}"));
     }
-    if place.dir.join(sleep_core::FILE).exists() {
+    if machine.dir.join(sleep_core::FILE).exists() {
         args.pair("-fw_cfg", format!("name={},file={}", sleep_core::FW_CFG, sleep_core::FILE));
     }
     if let Some(timeout) = scaled_timeout::raised() {
@@ -89,7 +89,7 @@ pub(crate) fn arguments(
     }
     // In the last free slot, so that other devices keep their addresses, and disks of the user their names.
     if options.boot.is_direct() && has_root_drive(image) {
-        let file = no_comma(&from_machine(place, &image.initramfs()).to_string_lossy());
+        let file = no_comma(&from_machine(machine, &image.initramfs()).to_string_lossy());
         args.pair(
             "-drive",
             format!("if=none,id=root,file={file},format=raw,offset={ROOT_OFFSET},readonly=on"),
@@ -99,7 +99,7 @@ pub(crate) fn arguments(
             format!("virtio-blk-pci,drive=root,serial={},addr=1e,num-queues=1", root_drive::SERIAL),
         );
     }
-    args.0
+    args.words
 }
 
 fn has_root_drive(image: &Image) -> bool {
@@ -110,16 +110,18 @@ fn has_root_drive(image: &Image) -> bool {
 }
 
 #[derive(Default)]
-struct Arguments(Vec<OsString>);
+struct Arguments {
+    words: Vec<OsString>,
+}
 
 impl Arguments {
     fn add<const N: usize>(&mut self, words: [&str; N]) {
-        self.0.extend(words.map(OsString::from));
+        self.words.extend(words.map(OsString::from));
     }
 
     fn pair(&mut self, option: &str, value: impl Into<OsString>) {
-        self.0.push(option.into());
-        self.0.push(value.into());
+        self.words.push(option.into());
+        self.words.push(value.into());
     }
 }
 
@@ -127,15 +129,15 @@ fn kernel(
     args: &mut Arguments,
     config: &QemuConfig,
     options: &QemuOptions,
-    place: &MachineDir,
+    machine: &MachineDir,
     image: &Image,
     accel: &Verdict,
     transport: Transport,
 ) {
-    args.pair("-kernel", from_machine(place, &image.kernel()));
+    args.pair("-kernel", from_machine(machine, &image.kernel()));
     let initramfs =
         if has_root_drive(image) { image.dir.join(DISK_INITRAMFS_FILE) } else { image.initramfs() };
-    args.pair("-initrd", from_machine(place, &initramfs));
+    args.pair("-initrd", from_machine(machine, &initramfs));
     let line = command_line(&image.manifest.cmdline, &config.cmdline, options.arch, accel);
     let line = directories::announce(kernel_arguments::apply(line, config), transport, &options.directories);
     args.pair("-append", line);
@@ -194,13 +196,13 @@ fn control(args: &mut Arguments, accel: &Verdict, transport: Transport) {
     args.pair("-device", format!("virtserialport,chardev=report,name={PORT_NAME}"));
 }
 
-fn network(args: &mut Arguments, config: &QemuConfig, place: &MachineDir) {
-    args.pair("-netdev", format!("user,id=net0,hostname={}", place.name));
+fn network(args: &mut Arguments, config: &QemuConfig, machine: &MachineDir) {
+    args.pair("-netdev", format!("user,id=net0,hostname={}", machine.name));
     args.pair("-device", format!("virtio-net-pci,netdev=net0,mac={},romfile=", config.mac));
     let second = match config.network {
         Network::User => return,
         Network::Cluster => {
-            let switch = from_machine(place, &place.store.join(&config.network_switch));
+            let switch = from_machine(machine, &machine.store.join(&config.network_switch));
             format!("stream,id=net1,server=off,addr.type=unix,addr.path={}", switch.display())
         }
         Network::Bridge => format!("bridge,id=net1,br={}", no_comma(&config.network_bridge)),
@@ -209,7 +211,7 @@ fn network(args: &mut Arguments, config: &QemuConfig, place: &MachineDir) {
         }
     };
     args.pair("-netdev", second);
-    args.pair("-device", format!("virtio-net-pci,netdev=net1,mac={},romfile=", mac(place.id, 1)));
+    args.pair("-device", format!("virtio-net-pci,netdev=net1,mac={},romfile=", mac(machine.id, 1)));
 }
 
 fn drive(config: &QemuConfig) -> String {
@@ -229,10 +231,10 @@ fn no_comma(word: &str) -> String {
 }
 
 /// A path of the store as seen from the machine's directory, or the path itself.
-fn from_machine(place: &MachineDir, path: &Path) -> PathBuf {
-    match path.strip_prefix(&place.store) {
+fn from_machine(machine: &MachineDir, path: &Path) -> PathBuf {
+    match path.strip_prefix(&machine.store) {
         Ok(inside) => {
-            let up = place.relative_dir().components().count();
+            let up = machine.relative_dir().components().count();
             std::iter::repeat_n("..", up).collect::<PathBuf>().join(inside)
         }
         Err(_) => path.to_owned(),
@@ -245,7 +247,7 @@ mod tests {
 
     use super::*;
 
-    fn place(store: &str) -> MachineDir {
+    fn machine(store: &str) -> MachineDir {
         MachineDir {
             store: store.into(),
             dir: Path::new(store).join("machines/w1"),
@@ -274,7 +276,7 @@ mod tests {
         let args = arguments(
             &config,
             &QemuOptions::default(),
-            &place("/home/me,too/.rmachine"),
+            &machine("/home/me,too/.rmachine"),
             &image("/home/me,too/.rmachine"),
             &tcg,
             Transport::Virtiofs,
@@ -294,8 +296,14 @@ mod tests {
         assert!(drive(&config).ends_with(",cache=none,aio=native"));
         (config.network, config.network_interface) = (Network::Tap, "tap0,x".into());
         let tcg = Verdict { kvm: false, reason: String::new() };
-        let args =
-            arguments(&config, &QemuOptions::default(), &place("/s"), &image("/s"), &tcg, Transport::Serial);
+        let args = arguments(
+            &config,
+            &QemuOptions::default(),
+            &machine("/s"),
+            &image("/s"),
+            &tcg,
+            Transport::Serial,
+        );
         let tap = "tap,id=net1,ifname=tap0,,x,script=no,downscript=no";
         assert!(args.iter().any(|word| word == tap), "{args:?}");
     }
@@ -323,7 +331,7 @@ mod tests {
             (QemuConfig::new("w1", Uuid::nil(), "x"), Verdict { kvm: false, reason: String::new() });
         let has = |arch, boot, word: &str| {
             let options = QemuOptions { arch, boot, ..QemuOptions::default() };
-            arguments(&config, &options, &place("/s"), &image("/s"), &tcg, Transport::Serial)
+            arguments(&config, &options, &machine("/s"), &image("/s"), &tcg, Transport::Serial)
                 .contains(&word.into())
         };
         assert!(has(Arch::Arm64, crate::Boot::Kernel, "virt,gic-version=max"));

@@ -61,12 +61,12 @@ impl From<QmpError> for IdentityError {
 /// Whether it is the QEMU of this machine.
 pub(crate) fn check_identity(
     qmp: &mut Qmp,
-    place: &MachineDir,
+    machine: &MachineDir,
     limit: Duration,
 ) -> Result<(), IdentityError> {
     let answer = qmp.execute("query-uuid", json!({}), limit)?;
     let uuid = answer["UUID"].as_str().unwrap_or_default();
-    if uuid.eq_ignore_ascii_case(&place.id.to_string()) {
+    if uuid.eq_ignore_ascii_case(&machine.id.to_string()) {
         Ok(())
     } else {
         Err(IdentityError::Foreign(uuid.to_owned()))
@@ -74,30 +74,30 @@ pub(crate) fn check_identity(
 }
 
 /// The error for another machine's QEMU.
-pub(crate) fn foreign(place: &MachineDir, uuid: &str) -> DriverError {
+pub(crate) fn foreign(machine: &MachineDir, uuid: &str) -> DriverError {
     DriverError::failed(format!(
         "the QEMU that listens in {} is another machine: it has UUID {uuid}, not {}",
-        place.dir.display(),
-        place.id
+        machine.dir.display(),
+        machine.id
     ))
     .hint("end that QEMU by hand; rmachine does not touch it")
 }
 
 /// The machine's QEMU, if one runs. It is certain to be this machine's.
-pub(crate) fn connect(place: &MachineDir, socket: &str) -> Result<Option<Qmp>, DriverError> {
-    connect_within(place, socket, qmp_timeout())
+pub(crate) fn connect(machine: &MachineDir, socket: &str) -> Result<Option<Qmp>, DriverError> {
+    connect_within(machine, socket, qmp_timeout())
 }
 
-fn connect_within(place: &MachineDir, socket: &str, limit: Duration) -> Result<Option<Qmp>, DriverError> {
+fn connect_within(machine: &MachineDir, socket: &str, limit: Duration) -> Result<Option<Qmp>, DriverError> {
     let silent = |error: QmpError| {
-        DriverError::failed(format!("QEMU of machine `{}` does not answer", place.name))
+        DriverError::failed(format!("QEMU of machine `{}` does not answer", machine.name))
             .source(error)
-            .hint(format!("end it with `rmachine kill {}`", place.name))
+            .hint(format!("end it with `rmachine kill {}`", machine.name))
     };
-    let Some(mut qmp) = Qmp::connect(&place.dir, socket, limit).map_err(silent)? else { return Ok(None) };
-    match check_identity(&mut qmp, place, limit) {
+    let Some(mut qmp) = Qmp::connect(&machine.dir, socket, limit).map_err(silent)? else { return Ok(None) };
+    match check_identity(&mut qmp, machine, limit) {
         Ok(()) => Ok(Some(qmp)),
-        Err(IdentityError::Foreign(uuid)) => Err(foreign(place, &uuid)),
+        Err(IdentityError::Foreign(uuid)) => Err(foreign(machine, &uuid)),
         Err(IdentityError::Qmp(QmpError::Closed)) => Ok(None),
         Err(IdentityError::Qmp(error)) => Err(silent(error)),
     }
@@ -147,18 +147,18 @@ pub(crate) fn power_down(qmp: &mut Qmp, session: &Session<'_>, is_key: bool) -> 
     Ok(false)
 }
 
-fn is_stopping(place: &MachineDir) -> bool {
+fn is_stopping(machine: &MachineDir) -> bool {
     let mut watch = BootWatch::default();
-    watch.feed(&std::fs::read(place.dir.join(files::REPORT)).unwrap_or_default());
+    watch.feed(&std::fs::read(machine.dir.join(files::REPORT)).unwrap_or_default());
     matches!(watch.phase(), Phase::Stopping(_))
 }
 
 /// Turns the machine off, by asking QEMU or, if it does not respond, by a signal to what is certain to be it.
-pub(crate) fn end(place: &MachineDir) -> Result<(), DriverError> {
-    let process = Process::find(&place.dir, place.id);
+pub(crate) fn end(machine: &MachineDir) -> Result<(), DriverError> {
+    let process = Process::find(&machine.dir, machine.id);
     // An unresponsive one that we know by its pid is not waited for long.
     let limit = if process.is_some() { UNRESPONSIVE_TIMEOUT } else { qmp_timeout() };
-    match connect_within(place, files::CONTROL, limit) {
+    match connect_within(machine, files::CONTROL, limit) {
         Ok(Some(mut qmp)) => {
             if let Err(error) = quit(&mut qmp) {
                 tracing::debug!(%error, "QEMU did not quit");
@@ -178,17 +178,17 @@ pub(crate) fn end(place: &MachineDir) -> Result<(), DriverError> {
     } else {
         Err(DriverError::failed(format!(
             "QEMU of machine `{}`, process {}, does not end",
-            place.name,
+            machine.name,
             process.pid()
         )))
     }
 }
 
 /// Waits for a QEMU that has closed its sockets. Until it exits, it locks the pid file that the next one needs.
-pub(crate) fn wait_for_exit(place: &MachineDir) -> Result<(), DriverError> {
-    match Process::find(&place.dir, place.id) {
+pub(crate) fn wait_for_exit(machine: &MachineDir) -> Result<(), DriverError> {
+    match Process::find(&machine.dir, machine.id) {
         Some(process) if !process.wait(scaled(VANISH), &|| false) => {
-            let name = &place.name;
+            let name = &machine.name;
             Err(DriverError::failed(format!("QEMU of machine `{name}` still runs, but does not answer"))
                 .hint(format!("end it with `rmachine kill {name}`")))
         }

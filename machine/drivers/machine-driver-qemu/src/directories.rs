@@ -124,16 +124,16 @@ pub(crate) fn number(others: &[Directory], directory: Directory) -> Directory {
 }
 
 /// Gives a running machine another port.
-pub(crate) fn plug_in(qmp: &mut Qmp, place: &MachineDir, directory: &Directory) -> Result<(), DriverError> {
+pub(crate) fn plug_in(qmp: &mut Qmp, machine: &MachineDir, directory: &Directory) -> Result<(), DriverError> {
     let failed = |error: QmpError| {
-        DriverError::failed(format!("could not plug a port into machine `{}`", place.name)).source(error)
+        DriverError::failed(format!("could not plug a port into machine `{}`", machine.name)).source(error)
     };
     // A socket's path may be longer than the kernel takes, and QEMU has left the machine's directory: it goes through ours.
-    let dir = SocketDir::open(&place.dir)
+    let dir = SocketDir::open(&machine.dir)
         .map_err(|error| DriverError::failed("could not open the machine's directory").source(error))?;
     let path = dir.shared_path(&socket(directory.number));
     // A port of that number that was unplugged by hand has left its socket.
-    let _ = fs::remove_file(place.dir.join(socket(directory.number)));
+    let _ = fs::remove_file(machine.dir.join(socket(directory.number)));
     let id = id(directory.number);
     let address = json!({ "type": "unix", "data": { "path": path } });
     let backend = json!({ "type": "socket", "data": { "addr": address, "server": true, "wait": false } });
@@ -149,7 +149,7 @@ pub(crate) fn plug_in(qmp: &mut Qmp, place: &MachineDir, directory: &Directory) 
 }
 
 /// Takes a port from a running machine. Not being there is fine: its directory may have been gone at the start.
-pub(crate) fn unplug(qmp: &mut Qmp, place: &MachineDir, number: u32) -> Result<(), DriverError> {
+pub(crate) fn unplug(qmp: &mut Qmp, machine: &MachineDir, number: u32) -> Result<(), DriverError> {
     let deadline = Instant::now() + LIMIT;
     for command in ["device_del", "chardev-remove"] {
         loop {
@@ -163,13 +163,13 @@ pub(crate) fn unplug(qmp: &mut Qmp, place: &MachineDir, number: u32) -> Result<(
                     thread::sleep(Duration::from_millis(20));
                 }
                 Err(error) => {
-                    let what = format!("could not unplug a port from machine `{}`", place.name);
+                    let what = format!("could not unplug a port from machine `{}`", machine.name);
                     return Err(DriverError::failed(what).source(error));
                 }
             }
         }
     }
-    let _ = fs::remove_file(place.dir.join(socket(number)));
+    let _ = fs::remove_file(machine.dir.join(socket(number)));
     Ok(())
 }
 

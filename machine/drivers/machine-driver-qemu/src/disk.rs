@@ -34,28 +34,28 @@ const LET_GO: Duration = Duration::from_secs(10);
 
 /// The size that a disk must grow to, if it is smaller than its machine's is to be. One that cannot be read is reported
 /// by QEMU.
-pub(crate) fn growth(place: &MachineDir, config: &QemuConfig) -> Option<u64> {
+pub(crate) fn growth(machine: &MachineDir, config: &QemuConfig) -> Option<u64> {
     let wanted = (config.disk_size * 1_000_000).next_multiple_of(512);
-    let now = DiskHeader::read(&place.dir.join(files::DISK)).ok()?.size;
+    let now = DiskHeader::read(&machine.dir.join(files::DISK)).ok()?.size;
     (now < wanted).then_some(wanted)
 }
 
 /// Lets the disk of a machine grow that has not begun to run. The machine makes its filesystem as large.
-pub(crate) fn grow(qmp: &mut Qmp, place: &MachineDir, size: u64) -> Result<(), DriverError> {
+pub(crate) fn grow(qmp: &mut Qmp, machine: &MachineDir, size: u64) -> Result<(), DriverError> {
     let grown = qmp.execute("block_resize", json!({ "device": DRIVE, "size": size }), qmp_timeout());
     grown.map(drop).map_err(|error| {
-        DriverError::failed(format!("the disk of machine `{}` did not grow", place.name)).source(error)
+        DriverError::failed(format!("the disk of machine `{}` did not grow", machine.name)).source(error)
     })
 }
 
 /// Copies the disk, as it is at this moment, into the new file `to`, which is removed if that fails.
 pub(crate) fn copy(session: &Session<'_>, to: &Path) -> Result<(), DriverError> {
-    let place = session.place;
-    let copied = match connect(place, files::CONTROL)? {
+    let machine = session.place;
+    let copied = match connect(machine, files::CONTROL)? {
         Some(mut qmp) => copy_running(session, &mut qmp, to),
         None => {
-            wait_until_free(place)?;
-            copy_plain(session, &place.dir.join(files::DISK), to)
+            wait_until_free(machine)?;
+            copy_plain(session, &machine.dir.join(files::DISK), to)
         }
     };
     if copied.is_err() {
@@ -67,13 +67,13 @@ pub(crate) fn copy(session: &Session<'_>, to: &Path) -> Result<(), DriverError> 
 
 /// Puts a copy of `from` in the place of the disk, which becomes the new file `old`.
 pub(crate) fn replace(session: &Session<'_>, from: &Path, old: &Path) -> Result<(), DriverError> {
-    let place = session.place;
-    if connect(place, files::CONTROL)?.is_some() {
-        return Err(DriverError::failed(format!("machine `{}` runs, and its disk is in use", place.name))
-            .hint(format!("stop it first with `rmachine stop {}`", place.name)));
+    let machine = session.place;
+    if connect(machine, files::CONTROL)?.is_some() {
+        return Err(DriverError::failed(format!("machine `{}` runs, and its disk is in use", machine.name))
+            .hint(format!("stop it first with `rmachine stop {}`", machine.name)));
     }
-    wait_until_free(place)?;
-    let (disk, new) = (place.dir.join(files::DISK), place.dir.join(".disk.new"));
+    wait_until_free(machine)?;
+    let (disk, new) = (machine.dir.join(files::DISK), machine.dir.join(".disk.new"));
     // Of an earlier try.
     let _ = fs::remove_file(&new);
     copy_plain(session, from, &new)?;
@@ -82,9 +82,9 @@ pub(crate) fn replace(session: &Session<'_>, from: &Path, old: &Path) -> Result<
     swapped.map_err(|error| {
         let _ = fs::remove_file(&new);
         let _ = fs::remove_file(old);
-        DriverError::failed(format!("the disk of machine `{}` was not replaced", place.name)).source(error)
+        DriverError::failed(format!("the disk of machine `{}` was not replaced", machine.name)).source(error)
     })?;
-    machine_store::sync_paths(std::slice::from_ref(&disk)).map_err(|error| written(place, error))
+    machine_store::sync_paths(std::slice::from_ref(&disk)).map_err(|error| written(machine, error))
 }
 
 fn copy_plain(session: &Session<'_>, from: &Path, to: &Path) -> Result<(), DriverError> {
@@ -94,16 +94,16 @@ fn copy_plain(session: &Session<'_>, from: &Path, to: &Path) -> Result<(), Drive
     })
 }
 
-fn written(place: &MachineDir, error: StoreError) -> DriverError {
-    DriverError::failed(format!("the disk of machine `{}` was not copied", place.name)).source(error)
+fn written(machine: &MachineDir, error: StoreError) -> DriverError {
+    DriverError::failed(format!("the disk of machine `{}` was not copied", machine.name)).source(error)
 }
 
 /// QEMU closes its sockets before the disk.
-fn wait_until_free(place: &MachineDir) -> Result<(), DriverError> {
-    match Process::find(&place.dir, place.id) {
+fn wait_until_free(machine: &MachineDir) -> Result<(), DriverError> {
+    match Process::find(&machine.dir, machine.id) {
         Some(process) if !process.wait(LET_GO, &|| false) => {
-            Err(DriverError::failed(format!("QEMU of machine `{}` still has the disk open", place.name))
-                .hint(format!("end it with `rmachine kill {}`", place.name)))
+            Err(DriverError::failed(format!("QEMU of machine `{}` still has the disk open", machine.name))
+                .hint(format!("end it with `rmachine kill {}`", machine.name)))
         }
         _ => Ok(()),
     }
@@ -111,16 +111,16 @@ fn wait_until_free(place: &MachineDir) -> Result<(), DriverError> {
 
 /// Has QEMU copy what the disk holds now, while the machine goes on writing.
 fn copy_running(session: &Session<'_>, qmp: &mut Qmp, to: &Path) -> Result<(), DriverError> {
-    let place = session.place;
+    let machine = session.place;
     let failed = |error: QmpError| {
-        DriverError::failed(format!("QEMU did not copy the disk of machine `{}`", place.name)).source(error)
+        DriverError::failed(format!("QEMU did not copy the disk of machine `{}`", machine.name)).source(error)
     };
     let unreadable = |error: std::io::Error| {
-        DriverError::failed(format!("the disk of machine `{}` is not readable", place.name)).source(error)
+        DriverError::failed(format!("the disk of machine `{}` is not readable", machine.name)).source(error)
     };
-    let size = DiskHeader::read(&place.dir.join(files::DISK)).map_err(unreadable)?.size;
+    let size = DiskHeader::read(&machine.dir.join(files::DISK)).map_err(unreadable)?.size;
     let empty = MemoryDisk::new(size).into_qcow2().map_err(unreadable)?;
-    write_unsynced(to, &empty, 0o600).map_err(|error| written(place, error))?;
+    write_unsynced(to, &empty, 0o600).map_err(|error| written(machine, error))?;
     abandon(qmp).map_err(failed)?;
     // A daemon has no directory of its own, so the name must be whole.
     let file = json!({ "driver": "file", "filename": to });
@@ -136,7 +136,7 @@ fn copy_running(session: &Session<'_>, qmp: &mut Qmp, to: &Path) -> Result<(), D
         return copied;
     }
     qmp.execute("blockdev-del", json!({ "node-name": COPY }), qmp_timeout()).map_err(failed)?;
-    machine_store::sync_paths(&[to.to_owned()]).map_err(|error| written(place, error))
+    machine_store::sync_paths(&[to.to_owned()]).map_err(|error| written(machine, error))
 }
 
 /// Waits for the end of the copy.

@@ -84,36 +84,36 @@ impl QemuDriver {
         &self.options
     }
 
-    fn find_image(&self, place: &MachineDir, id: &str) -> Result<Image, DriverError> {
-        let store = Store::at(&place.store)
+    fn find_image(&self, machine: &MachineDir, id: &str) -> Result<Image, DriverError> {
+        let store = Store::at(&machine.store)
             .map_err(|error| DriverError::failed("the store is not readable").source(error))?;
         let image = Image::find(&store, id).map_err(|error| {
-            DriverError::failed(format!("machine `{}` cannot start without its image", place.name))
+            DriverError::failed(format!("machine `{}` cannot start without its image", machine.name))
                 .source(error)
                 .hint("see `rmachine image ls`, or build one with `rmachine image build`")
         })?;
         image.manifest.check_arch(self.options.arch).map_err(|error| {
-            DriverError::failed(format!("machine `{}` cannot boot its image", place.name)).source(error)
+            DriverError::failed(format!("machine `{}` cannot boot its image", machine.name)).source(error)
         })?;
         Ok(image)
     }
 
-    fn new_disk(&self, place: &MachineDir) -> Result<Vec<u8>, DriverError> {
+    fn new_disk(&self, machine: &MachineDir) -> Result<Vec<u8>, DriverError> {
         let failed = DriverError::failed("could not create the machine's disk");
         if self.options.boot.is_direct() {
             state_disk(self.config.disk_size * 1_000_000).map_err(|error| failed.source(error))
         } else {
-            boot::disk(&self.config, &self.find_image(place, &self.config.image)?)
+            boot::disk(&self.config, &self.find_image(machine, &self.config.image)?)
                 .map_err(|error| failed.source(error))
         }
     }
 
     fn launch(&mut self, session: &Session<'_>, verdict: accel::Verdict) -> Result<Qmp, DriverError> {
-        let place = session.place;
-        let image = self.find_image(place, &self.config.image)?;
+        let machine = session.place;
+        let image = self.find_image(machine, &self.config.image)?;
         self.options.boot.firmware(self.options.arch)?;
         resources::begin(&mut self.config, &mut self.options);
-        let growth = disk::growth(place, &self.config);
+        let growth = disk::growth(machine, &self.config);
         verdict.as_str().clone_into(&mut self.config.accel_used);
         self.config.accel_reason.clone_from(&verdict.reason);
         let speed = if verdict.kvm {
@@ -125,15 +125,15 @@ impl QemuDriver {
         let logs = [files::REPORT, files::SERIAL, files::PORTS_LOG];
         for stale in [files::CONTROL, files::QUERY, files::CONSOLE].into_iter().chain(logs) {
             // Missing is what we want.
-            let _ = fs::remove_file(place.dir.join(stale));
+            let _ = fs::remove_file(machine.dir.join(stale));
         }
         directories::prepare(&self.options.directories, session);
         let run = |transport| {
             let mut arguments =
-                command::arguments(&self.config, &self.options, place, &image, &verdict, transport);
+                command::arguments(&self.config, &self.options, machine, &image, &verdict, transport);
             // The machine sees its disk once that has grown.
             arguments.extend(growth.map(|_| OsString::from("-S")));
-            self.run_qemu(place, &arguments, transport)
+            self.run_qemu(machine, &arguments, transport)
         };
         let transport = self.next_transport(&image);
         match run(transport) {
@@ -148,14 +148,15 @@ impl QemuDriver {
             }
             result => result?,
         }
-        tracing::info!(machine = %place.name, accel = self.config.accel_used, "QEMU started");
-        let mut qmp = connect(place, files::CONTROL)?
-            .ok_or_else(|| DriverError::failed(format!("QEMU of machine `{}` ended at once", place.name)))?;
+        tracing::info!(machine = %machine.name, accel = self.config.accel_used, "QEMU started");
+        let mut qmp = connect(machine, files::CONTROL)?.ok_or_else(|| {
+            DriverError::failed(format!("QEMU of machine `{}` ended at once", machine.name))
+        })?;
         if let Some(size) = growth {
-            let grown = disk::grow(&mut qmp, place, size).and_then(|()| pause::go_on(&mut qmp, place));
+            let grown = disk::grow(&mut qmp, machine, size).and_then(|()| pause::go_on(&mut qmp, machine));
             if let Err(error) = grown {
                 drop(qmp);
-                end(place)?;
+                end(machine)?;
                 return Err(error);
             }
         }
@@ -165,18 +166,20 @@ impl QemuDriver {
     /// Returns once QEMU has set the machine up and detached itself.
     fn run_qemu(
         &self,
-        place: &MachineDir,
+        machine: &MachineDir,
         arguments: &[OsString],
         transport: Transport,
     ) -> Result<(), DriverError> {
         let program = find_program(&self.config.program, self.options.arch)?;
-        let log_path = place.dir.join(files::QEMU_LOG);
+        let log_path = machine.dir.join(files::QEMU_LOG);
         let log = File::create(&log_path)
             .map_err(|error| DriverError::failed("could not write QEMU's log").source(error))?;
         let mut qemu = Command::new(&program);
-        qemu.args(arguments).current_dir(&place.dir).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        qemu.args(arguments).current_dir(&machine.dir).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         let status = match transport {
-            Transport::Virtiofs => file_server::start(&self.file_server, place)?.accompany(&mut qemu, place),
+            Transport::Virtiofs => {
+                file_server::start(&self.file_server, machine)?.accompany(&mut qemu, machine)
+            }
             Transport::Serial => qemu.status(),
         };
         let status = status.map_err(|error| {
@@ -185,9 +188,9 @@ impl QemuDriver {
         if status.success() {
             return Ok(());
         }
-        let mut said = last_lines(&fs::read(&log_path).unwrap_or_default(), 8);
-        said.retain(|line| !line.contains("QEMU waiting for connection"));
-        Err(did_not_start(&place.name.to_string(), said))
+        let mut output = last_lines(&fs::read(&log_path).unwrap_or_default(), 8);
+        output.retain(|line| !line.contains("QEMU waiting for connection"));
+        Err(did_not_start(&machine.name.to_string(), output))
     }
 
     /// What the next start tries. A machine that boots from its own disk may run any release.
@@ -380,31 +383,31 @@ impl Driver for QemuDriver {
         end(session.place)
     }
 
-    fn state(&self, place: &MachineDir, limit: Duration) -> Result<State, DriverError> {
+    fn state(&self, machine: &MachineDir, limit: Duration) -> Result<State, DriverError> {
         let deadline = Instant::now() + limit;
         let left = || deadline.saturating_duration_since(Instant::now());
-        let mut qmp = match Qmp::connect(&place.dir, files::QUERY, limit) {
+        let mut qmp = match Qmp::connect(&machine.dir, files::QUERY, limit) {
             Ok(Some(qmp)) => qmp,
             Ok(None) => return Ok(State::Stopped),
             Err(QmpError::TimedOut { .. }) => return Ok(State::Timeout),
             Err(error) => return Err(DriverError::failed("could not query QEMU").source(error)),
         };
-        let status = check_identity(&mut qmp, place, left())
+        let status = check_identity(&mut qmp, machine, left())
             .and_then(|()| Ok(qmp.execute("query-status", json!({}), left())?));
         match status {
-            Ok(status) => Ok(combine(status["status"].as_str().unwrap_or_default(), place)),
-            Err(IdentityError::Foreign(uuid)) => Err(foreign(place, &uuid)),
+            Ok(status) => Ok(combine(status["status"].as_str().unwrap_or_default(), machine)),
+            Err(IdentityError::Foreign(uuid)) => Err(foreign(machine, &uuid)),
             Err(IdentityError::Qmp(QmpError::Closed)) => Ok(State::Stopped),
             Err(IdentityError::Qmp(QmpError::TimedOut { .. })) => Ok(State::Timeout),
             Err(IdentityError::Qmp(error)) => Err(DriverError::failed("could not query QEMU").source(error)),
         }
     }
 
-    fn live(&self, place: &MachineDir) -> Value {
+    fn live(&self, machine: &MachineDir) -> Value {
         let mut watch = BootWatch::default();
-        let reports = fs::read(place.dir.join(files::REPORT)).unwrap_or_default();
+        let reports = fs::read(machine.dir.join(files::REPORT)).unwrap_or_default();
         watch.feed(&reports);
-        let pid = Process::find(&place.dir, place.id).map(Process::pid);
+        let pid = Process::find(&machine.dir, machine.id).map(Process::pid);
         let stages: Vec<Value> =
             watch.stages().iter().map(|(stage, ms)| json!({ "stage": stage, "uptime_ms": ms })).collect();
         let mut boot = json!({ "Stages": stages, "Warnings": watch.warnings() });
@@ -583,7 +586,7 @@ fn state_disk(size: u64) -> Result<Vec<u8>, FormatError> {
 }
 
 /// What the machine is doing, from what QEMU knows and what the guest reported.
-fn combine(status: &str, place: &MachineDir) -> State {
+fn combine(status: &str, machine: &MachineDir) -> State {
     match status {
         "paused" | "suspended" | "prelaunch" => return State::Paused,
         "guest-panicked" | "internal-error" | "io-error" => return State::Error,
@@ -591,7 +594,7 @@ fn combine(status: &str, place: &MachineDir) -> State {
         _ => {}
     }
     let mut watch = BootWatch::default();
-    watch.feed(&fs::read(place.dir.join(files::REPORT)).unwrap_or_default());
+    watch.feed(&fs::read(machine.dir.join(files::REPORT)).unwrap_or_default());
     match watch.phase() {
         Phase::Silent | Phase::Booting(_) | Phase::Restarting { .. } => State::Starting,
         Phase::Ready { .. } => State::Running,
@@ -600,9 +603,9 @@ fn combine(status: &str, place: &MachineDir) -> State {
     }
 }
 
-fn did_not_start(name: &str, said: Vec<String>) -> DriverError {
+fn did_not_start(name: &str, output: Vec<String>) -> DriverError {
     let error = DriverError::failed(format!("QEMU did not start machine `{name}`"));
-    let hint = said.iter().find_map(|line| {
+    let hint = output.iter().find_map(|line| {
         if line.contains("Cannot allocate memory") || line.contains("cannot set up guest memory") {
             Some("this workstation has too little memory free: lower `--qemu-memory`")
         } else if line.contains("kvm") || line.contains("KVM") {
@@ -619,6 +622,6 @@ fn did_not_start(name: &str, said: Vec<String>) -> DriverError {
             None
         }
     });
-    let error = error.evidence(said);
+    let error = error.evidence(output);
     if let Some(hint) = hint { error.hint(hint) } else { error }
 }

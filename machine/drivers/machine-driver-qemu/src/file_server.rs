@@ -24,39 +24,41 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A file server that was just started.
-pub(crate) struct FileServer(Child);
+pub(crate) struct FileServer {
+    process: Child,
+}
 
 /// Starts `command`. Its socket listens from now on, so no client has to wait for it to appear.
-pub(crate) fn start(command: &[OsString], place: &MachineDir) -> Result<FileServer, DriverError> {
+pub(crate) fn start(command: &[OsString], machine: &MachineDir) -> Result<FileServer, DriverError> {
     let spawn = || {
         let (program, arguments) = command.split_first().ok_or(io::ErrorKind::NotFound)?;
         // Missing is what we want.
-        let _ = fs::remove_file(place.dir.join(SERVER_SOCKET));
-        let listener = with_short_path(place, SERVER_SOCKET, UnixListener::bind)?;
+        let _ = fs::remove_file(machine.dir.join(SERVER_SOCKET));
+        let listener = with_short_path(machine, SERVER_SOCKET, UnixListener::bind)?;
         let log =
-            OpenOptions::new().create(true).append(true).mode(0o600).open(place.dir.join(SERVER_LOG))?;
+            OpenOptions::new().create(true).append(true).mode(0o600).open(machine.dir.join(SERVER_LOG))?;
         let mut server = Command::new(program);
-        server.args(arguments).current_dir(&place.dir);
+        server.args(arguments).current_dir(&machine.dir);
         server.stdin(OwnedFd::from(listener)).stdout(Stdio::null()).stderr(log).spawn()
     };
-    spawn().map(FileServer).map_err(|error| {
-        DriverError::failed(format!("could not start the file server of machine `{}`", place.name))
+    spawn().map(|process| FileServer { process }).map_err(|error| {
+        DriverError::failed(format!("could not start the file server of machine `{}`", machine.name))
             .source(error)
     })
 }
 
 impl FileServer {
     /// Runs QEMU until it detaches, which it does only once this server has connected.
-    pub(crate) fn accompany(mut self, qemu: &mut Command, place: &MachineDir) -> io::Result<ExitStatus> {
+    pub(crate) fn accompany(mut self, qemu: &mut Command, machine: &MachineDir) -> io::Result<ExitStatus> {
         let mut run = || -> io::Result<ExitStatus> {
             let mut qemu = qemu.spawn()?;
             loop {
                 if let Some(status) = qemu.try_wait()? {
                     return Ok(status);
                 }
-                if self.0.try_wait()?.is_some() {
+                if self.process.try_wait()?.is_some() {
                     // A connection that ends at once makes QEMU give up instead of waiting forever.
-                    let _ = with_short_path(place, DEVICE_SOCKET, UnixStream::connect);
+                    let _ = with_short_path(machine, DEVICE_SOCKET, UnixStream::connect);
                 }
                 thread::sleep(POLL_INTERVAL);
             }
@@ -69,10 +71,10 @@ impl FileServer {
     fn detach_if(mut self, is_needed: bool) {
         if !is_needed {
             // It may have ended by itself.
-            let _ = self.0.kill();
+            let _ = self.process.kill();
         }
         // A caller that lives long must not collect zombies.
-        thread::spawn(move || self.0.wait());
+        thread::spawn(move || self.process.wait());
     }
 }
 
@@ -89,7 +91,7 @@ pub(crate) fn is_connected(qmp: &mut Qmp) -> Result<Option<bool>, DriverError> {
 }
 
 /// Whether the machine has a virtiofs device. If its server has ended, another takes over.
-pub(crate) fn ensure(command: &[OsString], qmp: &mut Qmp, place: &MachineDir) -> Result<bool, DriverError> {
+pub(crate) fn ensure(command: &[OsString], qmp: &mut Qmp, machine: &MachineDir) -> Result<bool, DriverError> {
     match is_connected(qmp)? {
         Some(false) => {}
         connected => return Ok(connected.is_some()),
@@ -98,8 +100,8 @@ pub(crate) fn ensure(command: &[OsString], qmp: &mut Qmp, place: &MachineDir) ->
     // rewinds them to the first request that has no reply.
     let was_running = execute(qmp, "query-status")?["running"] == true;
     execute(qmp, "stop")?;
-    let result = start(command, place).and_then(|server| {
-        let result = wait_for_connection(qmp, place);
+    let result = start(command, machine).and_then(|server| {
+        let result = wait_for_connection(qmp, machine);
         server.detach_if(result.is_ok());
         result
     });
@@ -109,15 +111,15 @@ pub(crate) fn ensure(command: &[OsString], qmp: &mut Qmp, place: &MachineDir) ->
     result.map(|()| true)
 }
 
-fn wait_for_connection(qmp: &mut Qmp, place: &MachineDir) -> Result<(), DriverError> {
+fn wait_for_connection(qmp: &mut Qmp, machine: &MachineDir) -> Result<(), DriverError> {
     let start = Instant::now();
     while is_connected(qmp)? == Some(false) {
         if start.elapsed() > scaled(CONNECT_TIMEOUT) {
-            let name = &place.name;
+            let name = &machine.name;
             return Err(DriverError::failed(format!("the file server of machine `{name}` did not start"))
                 .hint(format!(
                     "see {}, then `rmachine restart {name}`",
-                    place.dir.join(SERVER_LOG).display()
+                    machine.dir.join(SERVER_LOG).display()
                 )));
         }
         thread::sleep(POLL_INTERVAL);
@@ -131,7 +133,7 @@ fn execute(qmp: &mut Qmp, command: &str) -> Result<Value, DriverError> {
 }
 
 /// The path of a socket may be longer than the kernel takes.
-fn with_short_path<T>(place: &MachineDir, name: &str, call: fn(String) -> io::Result<T>) -> io::Result<T> {
-    let dir = workstation_os::SocketDir::open(&place.dir)?;
+fn with_short_path<T>(machine: &MachineDir, name: &str, call: fn(String) -> io::Result<T>) -> io::Result<T> {
+    let dir = workstation_os::SocketDir::open(&machine.dir)?;
     call(dir.path(name))
 }

@@ -103,13 +103,13 @@ pub(crate) fn close(qmp: &mut Qmp, forward: &Forward) -> Result<(), DriverError>
     if host_address.is_ipv6() {
         return Ok(());
     }
-    let said = qmp
+    let output = qmp
         .human(&format!("hostfwd_remove net0 {protocol}:{host_address}:{host_port}"), scaled(LIMIT))
         .map_err(|error| DriverError::failed(format!("could not close {forward}")).source(error))?;
-    if said.contains("removed") || said.contains("not found") || said.is_empty() {
+    if output.contains("removed") || output.contains("not found") || output.is_empty() {
         Ok(())
     } else {
-        Err(DriverError::failed(format!("could not close {forward}: {said}")))
+        Err(DriverError::failed(format!("could not close {forward}: {output}")))
     }
 }
 
@@ -123,15 +123,15 @@ pub(crate) fn bind(qmp: &mut Qmp, forward: &Forward) -> Result<bool, DriverError
         });
     }
     let command = format!("hostfwd_add net0 {protocol}:{host_address}:{host_port}-:{guest_port}");
-    let said = qmp
+    let output = qmp
         .human(&command, scaled(LIMIT))
         .map_err(|error| DriverError::failed(format!("could not open {forward}")).source(error))?;
-    if said.is_empty() {
+    if output.is_empty() {
         Ok(true)
-    } else if said.contains("Could not set up host forwarding rule") {
+    } else if output.contains("Could not set up host forwarding rule") {
         Ok(false)
     } else {
-        Err(DriverError::failed(format!("could not open {forward}: {said}")))
+        Err(DriverError::failed(format!("could not open {forward}: {output}")))
     }
 }
 

@@ -11,30 +11,30 @@ use crate::qmp::{Qmp, QmpError};
 const STANDING: [&str; 4] = ["paused", "prelaunch", "suspended", "io-error"];
 
 /// Halts a machine.
-pub(crate) fn pause(place: &MachineDir) -> Result<(), DriverError> {
-    let mut qmp = connect(place, files::CONTROL)?.ok_or_else(|| not_running(place))?;
-    execute(&mut qmp, place, "stop")
+pub(crate) fn pause(machine: &MachineDir) -> Result<(), DriverError> {
+    let mut qmp = connect(machine, files::CONTROL)?.ok_or_else(|| not_running(machine))?;
+    execute(&mut qmp, machine, "stop")
 }
 
 /// Lets a machine go on.
-pub(crate) fn resume(place: &MachineDir) -> Result<(), DriverError> {
-    let mut qmp = connect(place, files::CONTROL)?.ok_or_else(|| not_running(place))?;
-    go_on(&mut qmp, place)
+pub(crate) fn resume(machine: &MachineDir) -> Result<(), DriverError> {
+    let mut qmp = connect(machine, files::CONTROL)?.ok_or_else(|| not_running(machine))?;
+    go_on(&mut qmp, machine)
 }
 
 /// Lets a machine go on if it stands still: it was paused, an interrupted start left it so, or its disk could not grow.
-pub(crate) fn go_on(qmp: &mut Qmp, place: &MachineDir) -> Result<(), DriverError> {
+pub(crate) fn go_on(qmp: &mut Qmp, machine: &MachineDir) -> Result<(), DriverError> {
     let status =
-        qmp.execute("query-status", json!({}), qmp_timeout()).map_err(|error| failed(place, error))?;
+        qmp.execute("query-status", json!({}), qmp_timeout()).map_err(|error| failed(machine, error))?;
     if STANDING.contains(&status["status"].as_str().unwrap_or_default()) {
-        execute(qmp, place, "cont")?;
+        execute(qmp, machine, "cont")?;
     }
     Ok(())
 }
 
 /// By default QEMU halts a machine for `ENOSPC` only; the guest gets every other error of its disk.
-pub(crate) fn waits_for_space(place: &MachineDir) -> bool {
-    let Ok(Some(mut qmp)) = connect(place, files::QUERY) else { return false };
+pub(crate) fn waits_for_space(machine: &MachineDir) -> bool {
+    let Ok(Some(mut qmp)) = connect(machine, files::QUERY) else { return false };
     has_no_space(&mut qmp)
 }
 
@@ -42,15 +42,15 @@ pub(crate) fn has_no_space(qmp: &mut Qmp) -> bool {
     qmp.execute("query-status", json!({}), qmp_timeout()).is_ok_and(|status| status["status"] == "io-error")
 }
 
-fn execute(qmp: &mut Qmp, place: &MachineDir, command: &str) -> Result<(), DriverError> {
-    qmp.execute(command, json!({}), qmp_timeout()).map(drop).map_err(|error| failed(place, error))
+fn execute(qmp: &mut Qmp, machine: &MachineDir, command: &str) -> Result<(), DriverError> {
+    qmp.execute(command, json!({}), qmp_timeout()).map(drop).map_err(|error| failed(machine, error))
 }
 
-fn failed(place: &MachineDir, error: QmpError) -> DriverError {
-    DriverError::failed(format!("machine `{}` could not be paused or resumed", place.name)).source(error)
+fn failed(machine: &MachineDir, error: QmpError) -> DriverError {
+    DriverError::failed(format!("machine `{}` could not be paused or resumed", machine.name)).source(error)
 }
 
-fn not_running(place: &MachineDir) -> DriverError {
-    DriverError::failed(format!("machine `{}` is not running", place.name))
-        .hint(format!("start it with `rmachine start {}`", place.name))
+fn not_running(machine: &MachineDir) -> DriverError {
+    DriverError::failed(format!("machine `{}` is not running", machine.name))
+        .hint(format!("start it with `rmachine start {}`", machine.name))
 }

@@ -104,8 +104,8 @@ impl Qmp {
 
     /// The text that a command of the human monitor prints; empty means it had nothing to say.
     pub fn human(&mut self, command_line: &str, limit: Duration) -> Result<String, QmpError> {
-        let said = self.execute("human-monitor-command", json!({ "command-line": command_line }), limit)?;
-        Ok(said.as_str().unwrap_or_default().trim().to_owned())
+        let output = self.execute("human-monitor-command", json!({ "command-line": command_line }), limit)?;
+        Ok(output.as_str().unwrap_or_default().trim().to_owned())
     }
 
     /// The next event, or nothing within `limit`.

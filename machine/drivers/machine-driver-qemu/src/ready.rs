@@ -48,7 +48,7 @@ pub(crate) fn wait(
     let dir = &session.place.dir;
     let mut progress = Progress { stages: 0, since: Instant::now() };
     let growth = WriteWatch::new(dir)
-        .map(Growth)
+        .map(|watch| Growth { watch })
         .map_err(|error| DriverError::failed("could not watch the machine's directory").source(error))?;
     let mut report = Tail::new(&dir.join(files::REPORT));
     let mut serial = Tail::new(&dir.join(files::SERIAL));
@@ -153,21 +153,23 @@ enum QemuEvent {
 }
 
 /// The kernel's word that files in the machine's directory grow.
-struct Growth(WriteWatch);
+struct Growth {
+    watch: WriteWatch,
+}
 
 impl Growth {
     /// Waits for growth, an event of QEMU's or `limit`; says what QEMU reported.
     fn wait(&self, qmp: &mut Qmp, limit: Duration) -> Result<QemuEvent, DriverError> {
         let timeout = PollTimeout::try_from(limit).unwrap_or(PollTimeout::MAX);
         let mut fds =
-            [PollFd::new(self.0.as_fd(), PollFlags::POLLIN), PollFd::new(qmp.as_fd(), PollFlags::POLLIN)];
+            [PollFd::new(self.watch.as_fd(), PollFlags::POLLIN), PollFd::new(qmp.as_fd(), PollFlags::POLLIN)];
         match poll(&mut fds, timeout) {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(errno) => return Err(DriverError::failed("could not wait for the machine").source(errno)),
         }
         let spoke = fds[1].revents().is_some_and(|events| !events.is_empty());
         // Only that something grew matters, the tails find out what.
-        self.0.clear();
+        self.watch.clear();
         if !spoke {
             return Ok(QemuEvent::Nothing);
         }

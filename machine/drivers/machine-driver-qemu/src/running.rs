@@ -16,7 +16,7 @@ use crate::{backlog, files, forward};
 /// The QEMU that a machine has now. The machine's next start brings another one.
 #[derive(Debug)]
 pub struct RunningQemu {
-    place: MachineDir,
+    machine: MachineDir,
     process: OwnedFd,
     /// Held for its lock. Each start makes this file anew.
     _claim: File,
@@ -24,16 +24,16 @@ pub struct RunningQemu {
 
 impl RunningQemu {
     /// The machine's QEMU, for one companion alone. Nothing if none runs, or if it has its companion already.
-    pub fn claim(place: &MachineDir) -> Result<Option<Self>, DriverError> {
+    pub fn claim(machine: &MachineDir) -> Result<Option<Self>, DriverError> {
         let failed = |error: std::io::Error| {
-            DriverError::failed(format!("could not watch QEMU of machine `{}`", place.name)).source(error)
+            DriverError::failed(format!("could not watch QEMU of machine `{}`", machine.name)).source(error)
         };
-        let Some(process) = Process::find(&place.dir, place.id) else { return Ok(None) };
+        let Some(process) = Process::find(&machine.dir, machine.id) else { return Ok(None) };
         let Some(handle) = workstation_os::watch_exit(process.pid()).map_err(failed)? else {
             return Ok(None);
         };
         // NFS locks only what may be written.
-        let claim = match File::options().write(true).open(place.dir.join(files::REPORT)) {
+        let claim = match File::options().write(true).open(machine.dir.join(files::REPORT)) {
             Ok(report) => report,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(failed(error)),
@@ -44,13 +44,16 @@ impl RunningQemu {
             Err(std::fs::TryLockError::Error(error)) => return Err(failed(error)),
         }
         // The number may have gone to another process before it was opened.
-        Ok(process.is_alive().then(|| Self { place: place.clone(), process: handle, _claim: claim }))
+        Ok(process.is_alive().then(|| Self { machine: machine.clone(), process: handle, _claim: claim }))
     }
 
     /// A connection for changes of its ports; short, since others wait for it.
     pub fn ports(&self) -> Result<Ports, DriverError> {
-        let ended = || DriverError::failed(format!("machine `{}` is not running", self.place.name));
-        Ok(Ports { qmp: connect(&self.place, files::QUERY)?.ok_or_else(ended)?, place: self.place.clone() })
+        let ended = || DriverError::failed(format!("machine `{}` is not running", self.machine.name));
+        Ok(Ports {
+            qmp: connect(&self.machine, files::QUERY)?.ok_or_else(ended)?,
+            machine: self.machine.clone(),
+        })
     }
 }
 
@@ -65,7 +68,7 @@ impl AsFd for RunningQemu {
 #[derive(Debug)]
 pub struct Ports {
     qmp: Qmp,
-    place: MachineDir,
+    machine: MachineDir,
 }
 
 impl Ports {
@@ -88,7 +91,7 @@ impl Ports {
     ) -> Result<Forward, DriverError> {
         let host_address = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let wanted = Forward { protocol, host_address, host_port: 0, guest_port };
-        forward::choose(&mut self.qmp, self.place.id, range, &wanted, false)
+        forward::choose(&mut self.qmp, self.machine.id, range, &wanted, false)
     }
 
     /// Gives all open TCP ports a full backlog; `false` if the kernel does not allow it.

@@ -49,18 +49,18 @@ pub(crate) fn check_arm_emulation(program: &Path) -> Result<(), DriverError> {
 }
 
 pub(crate) fn installed(program: &Path) -> Result<Option<Version>, DriverError> {
-    let said = query(program).map_err(|error| {
+    let output = query(program).map_err(|error| {
         DriverError::check(format!("`{} --version` does not work", program.display()))
             .source(error)
             .hint("name a working QEMU with `--qemu-program`")
     })?;
-    tracing::debug!(said, "QEMU's version");
-    Ok(parse(&said))
+    tracing::debug!(said = output, "QEMU's version");
+    Ok(parse(&output))
 }
 
 /// `QEMU emulator version 7.2.22 (Debian 1:7.2+dfsg-7+deb12u18)`.
-fn parse(said: &str) -> Option<Version> {
-    let (_, version) = said.split_once("version ")?;
+fn parse(output: &str) -> Option<Version> {
+    let (_, version) = output.split_once("version ")?;
     let mut numbers = version.split(|letter: char| !letter.is_ascii_digit());
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
@@ -85,11 +85,11 @@ fn query(program: &Path) -> io::Result<String> {
         }
         thread::sleep(Duration::from_millis(5));
     }
-    let mut said = String::new();
+    let mut output = String::new();
     if let Some(stdout) = child.stdout {
-        stdout.take(4096).read_to_string(&mut said)?;
+        stdout.take(4096).read_to_string(&mut output)?;
     }
-    Ok(said)
+    Ok(output)
 }
 
 #[cfg(test)]
@@ -104,14 +104,14 @@ mod tests {
 
     #[test]
     fn versions_are_read_as_distributions_print_them() {
-        for (said, version) in [
+        for (output, version) in [
             ("QEMU emulator version 6.2.0 (Debian 1:6.2+dfsg-2ubuntu6.24)\nCopyright", Some((6, 2))),
             ("QEMU emulator version 7.2.22 (Debian 1:7.2+dfsg-7+deb12u18+b3)", Some((7, 2))),
             ("QEMU emulator version 10.0.2", Some((10, 0))),
             ("QEMU emulator version 9.1.91 (v9.2.0-rc1)", Some((9, 1))),
             ("something else", None),
         ] {
-            assert_eq!(parse(said), version, "{said}");
+            assert_eq!(parse(output), version, "{output}");
         }
     }
 

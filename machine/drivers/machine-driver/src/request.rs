@@ -71,7 +71,7 @@ pub trait Workstation {
 
     /// As [`Self::disk_image_url`], for this architecture.
     fn disk_image_url_for(&self, arch: Arch) -> Option<String> {
-        self.disk_image_url().filter(|_| arch.is_amd64())
+        if arch.is_amd64() { self.disk_image_url() } else { None }
     }
 
     /// As [`Self::release_for`], but the default is the `metal` image, which has the drivers of real computers.

@@ -226,9 +226,9 @@ fn page<'a>(request: &Request, field: &str, mut objects: impl Iterator<Item = &'
 }
 
 fn no_content() -> Response {
-    Response("204 No Content".into(), String::new())
+    Response { status: "204 No Content".into(), body: String::new() }
 }
 
 fn error(status: u16, message: &str) -> Response {
-    Response(format!("{status} Error"), json!({ "message": message }).to_string())
+    Response { status: format!("{status} Error"), body: json!({ "message": message }).to_string() }
 }

@@ -88,7 +88,7 @@ impl Service for Ec2Mock {
         if request.path.starts_with("/latest/") {
             if let Some(left) = self.throttled_lookups.checked_sub(1) {
                 self.throttled_lookups = left;
-                return Response("429 Too Many Requests".into(), String::new());
+                return Response { status: "429 Too Many Requests".into(), body: String::new() };
             }
             self.lookups += 1;
             return role(request);
@@ -108,10 +108,10 @@ impl Service for Ec2Mock {
             )),
             Err(code) => {
                 let status = if code.starts_with("Insufficient") { "500 Error" } else { "400 Error" };
-                Response(
-                    status.into(),
-                    xml("Response/Errors/Error", &(xml("Code", code) + &xml("Message", "rejected"))),
-                )
+                Response {
+                    status: status.into(),
+                    body: xml("Response/Errors/Error", &(xml("Code", code) + &xml("Message", "rejected"))),
+                }
             }
         }
     }
@@ -416,7 +416,7 @@ fn role(request: &Request) -> Response {
         _ if request.header("x-aws-ec2-metadata-token") != "session"
             && request.header("authorization") != "pod" =>
         {
-            Response("401 Unauthorized".into(), String::new())
+            Response { status: "401 Unauthorized".into(), body: String::new() }
         }
         Some("runner") => Response::ok(
             serde_json::json!({ "AccessKeyId": "ASIA", "SecretAccessKey": SECRET, "Token": "of-the-role" }),

@@ -56,8 +56,11 @@ impl Service for HetznerMock {
         if let Some(left) = self.over_limit.checked_sub(1) {
             self.over_limit = left;
             let reset = time::OffsetDateTime::now_utc().unix_timestamp() + 3600;
-            let Response(status, body) = error(429, "rate_limit_exceeded");
-            return Response(format!("{status}\r\nRateLimit-Remaining: 0\r\nRateLimit-Reset: {reset}"), body);
+            let Response { status, body } = error(429, "rate_limit_exceeded");
+            return Response {
+                status: format!("{status}\r\nRateLimit-Remaining: 0\r\nRateLimit-Reset: {reset}"),
+                body,
+            };
         }
         for server in self.servers.values_mut() {
             if let Some(status) = server.upcoming.pop() {
@@ -94,7 +97,7 @@ impl Service for HetznerMock {
                 Response::ok(json!({ "ssh_key": self.keys.entry(self.last_id).or_insert(key) }))
             }
             ("DELETE", ["ssh_keys", _]) if self.keys.remove(&id).is_some() => {
-                Response("204 No Content".into(), String::new())
+                Response { status: "204 No Content".into(), body: String::new() }
             }
             ("POST", ["servers"]) => self.create(body),
             (verb, ["servers", _]) | (_, &["servers", _, "actions", verb]) => self.change(id, verb),
@@ -216,8 +219,8 @@ impl HetznerMock {
 }
 
 fn error(status: u16, code: &str) -> Response {
-    Response(
-        format!("{status} Error"),
-        json!({ "error": { "code": code, "message": code.replace('_', " ") } }).to_string(),
-    )
+    Response {
+        status: format!("{status} Error"),
+        body: json!({ "error": { "code": code, "message": code.replace('_', " ") } }).to_string(),
+    }
 }

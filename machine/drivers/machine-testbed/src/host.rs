@@ -128,7 +128,7 @@ impl System {
                 ChannelMsg::Exec { command: text, .. } => command = text,
                 ChannelMsg::Data { data } => input.extend_from_slice(&data),
                 ChannelMsg::RequestSubsystem { .. } => {
-                    russh_sftp::server::run(channel.into_stream(), Uploads(self.files)).await;
+                    russh_sftp::server::run(channel.into_stream(), Uploads { files: self.files }).await;
                     return Some(());
                 }
                 ChannelMsg::Eof => break,

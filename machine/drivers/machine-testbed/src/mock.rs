@@ -54,7 +54,10 @@ pub struct Request {
 }
 
 /// The status line without the version, and the body.
-pub struct Response(pub(crate) String, pub(crate) String);
+pub struct Response {
+    pub(crate) status: String,
+    pub(crate) body: String,
+}
 
 /// The state of a mock.
 #[derive(Default)]
@@ -154,7 +157,8 @@ impl<S: Service> World<S> {
         request.log();
         let number = self.requests.len();
         self.requests.push(request.method != "GET" && !request.field("Action").starts_with("Describe"));
-        let page = |status: &str| Some(Response(status.into(), "<html></html>".into()).encode());
+        let page =
+            |status: &str| Some(Response { status: status.into(), body: "<html></html>".into() }.encode());
         let fault = self.fault.filter(|(_, at)| *at == number).map(|(fault, _)| fault);
         let response = match (fault, self.fault) {
             (Some(Fault::Unavailable), _) => return page("503 Service Unavailable"),
@@ -238,15 +242,15 @@ impl Request {
 
 impl Response {
     pub(crate) fn ok(body: impl ToString) -> Self {
-        Self("200 OK".into(), body.to_string())
+        Self { status: "200 OK".into(), body: body.to_string() }
     }
 
     pub(crate) fn encode(&self) -> String {
         format!(
             "HTTP/1.1 {}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{}",
-            self.0,
-            self.1.len(),
-            self.1
+            self.status,
+            self.body.len(),
+            self.body
         )
     }
 }

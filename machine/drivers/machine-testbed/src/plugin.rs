@@ -22,7 +22,9 @@ const RECORDED: &str = include_str!("../../machine-driver-external/src/plugin/go
 
 /// Serves until the test ends.
 #[derive(Clone, Default)]
-pub struct Plugin(Arc<Mutex<Account>>);
+pub struct Plugin {
+    account: Arc<Mutex<Account>>,
+}
 
 /// What the plugin's provider knows.
 #[derive(Default)]
@@ -66,7 +68,7 @@ impl Plugin {
 
     /// Its provider's state.
     pub fn account(&self) -> MutexGuard<'_, Account> {
-        self.0.lock().expect("the plugin has not panicked")
+        self.account.lock().expect("the plugin has not panicked")
     }
 
     fn serve(&self, mut stream: TcpStream) -> Option<()> {

@@ -76,24 +76,27 @@ impl Service for ProxmoxMock {
 
     fn handle(&mut self, request: &Request) -> Response {
         if request.header("authorization") != format!("PVEAPIToken=ci@pve!rmachine={SECRET}") {
-            return Response("401 invalid token value!".into(), String::new());
+            return Response { status: "401 invalid token value!".into(), body: String::new() };
         }
         self.clock += 1;
         if request.path.ends_with("/qemu") && request.fields.contains_key("tags") {
-            return Response("403 Permission check failed (VM.Config.Options)".into(), String::new());
+            return Response {
+                status: "403 Permission check failed (VM.Config.Options)".into(),
+                body: String::new(),
+            };
         }
         if self.has_ha && request.fields.contains_key("overrule-shutdown") {
-            return Response("400 Parameter verification failed.".into(), String::new());
+            return Response { status: "400 Parameter verification failed.".into(), body: String::new() };
         }
         if self.refuses_rng && request.fields.contains_key("rng0") {
-            return Response("500 only root can set 'rng0' config".into(), String::new());
+            return Response { status: "500 only root can set 'rng0' config".into(), body: String::new() };
         }
         if self.refuses_agent && request.path.contains("/agent/") {
-            return Response("403 Permission check failed".into(), String::new());
+            return Response { status: "403 Permission check failed".into(), body: String::new() };
         }
         match self.route(request) {
             Ok(data) => Response::ok(json!({ "data": data })),
-            Err(reason) => Response(format!("500 {reason}"), r#"{"data":null}"#.into()),
+            Err(reason) => Response { status: format!("500 {reason}"), body: r#"{"data":null}"#.into() },
         }
     }
 

@@ -6,7 +6,9 @@ use russh_sftp::server::Handler;
 use crate::host::Files;
 
 /// A file's handle is its path.
-pub(crate) struct Uploads(pub(crate) Files);
+pub(crate) struct Uploads {
+    pub(crate) files: Files,
+}
 
 impl Handler for Uploads {
     type Error = StatusCode;
@@ -32,7 +34,7 @@ impl Handler for Uploads {
         _offset: u64,
         data: Vec<u8>,
     ) -> Result<Status, StatusCode> {
-        self.0.lock().map_err(|_| StatusCode::Failure)?.entry(path).or_default().extend(data);
+        self.files.lock().map_err(|_| StatusCode::Failure)?.entry(path).or_default().extend(data);
         Ok(success(id))
     }
 
@@ -41,7 +43,7 @@ impl Handler for Uploads {
     }
 
     async fn rename(&mut self, id: u32, from: String, to: String) -> Result<Status, StatusCode> {
-        let mut files = self.0.lock().map_err(|_| StatusCode::Failure)?;
+        let mut files = self.files.lock().map_err(|_| StatusCode::Failure)?;
         let contents = files.remove(&from).ok_or(StatusCode::NoSuchFile)?;
         files.insert(to, contents);
         Ok(success(id))

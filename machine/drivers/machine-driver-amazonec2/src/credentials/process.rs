@@ -36,7 +36,10 @@ fn run(
     let mut child = command.stdout(Stdio::piped()).spawn()?;
     let output = std::io::Read::take(child.stdout.take().expect("it is piped"), MAX_OUTPUT);
     let reader = std::thread::spawn(|| std::io::read_to_string(output));
-    let exit = call.poll(TIMEOUT, || Ok(child.try_wait().ok().flatten().filter(|_| reader.is_finished())));
+    let exit = call.poll(TIMEOUT, || match child.try_wait() {
+        Ok(Some(status)) if reader.is_finished() => Ok(Some(status)),
+        _ => Ok(None),
+    });
     let Ok(Some(status)) = exit else {
         // It may have ended meanwhile.
         let _ = child.kill();

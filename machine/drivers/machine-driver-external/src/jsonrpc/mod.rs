@@ -23,7 +23,9 @@ const PROTOCOL: u32 = 1;
 /// The key of the flags in the credentials file: any flag may be a secret.
 const FLAGS: &str = "Flags";
 
-pub(crate) struct JsonRpcKind(pub(crate) Program);
+pub(crate) struct JsonRpcKind {
+    pub(crate) program: Program,
+}
 
 /// The result of `describe`.
 #[derive(Deserialize)]
@@ -55,9 +57,9 @@ impl JsonRpcKind {
         let cancel = Cancel::default();
         let (call, params) = (quiet(&cancel), json!({ "protocol": PROTOCOL }));
         let description: Description =
-            client::request(self.0, &call, "describe", &params, call.timing.request)?;
+            client::request(self.program, &call, "describe", &params, call.timing.request)?;
         if description.protocol != PROTOCOL {
-            let (name, version) = (self.0.name, description.protocol);
+            let (name, version) = (self.program.name, description.protocol);
             return Err(DriverError::failed(format!(
                 "the driver `{name}` speaks protocol {version}, not {PROTOCOL}"
             )));
@@ -67,18 +69,18 @@ impl JsonRpcKind {
 
     fn provider(&self, matches: &ArgMatches) -> Result<JsonRpcProvider, DriverError> {
         let Description { system, flags, .. } = self.describe()?;
-        let flags = Some(json!(flags::values(matches, self.0.name, &flags)));
-        Ok(JsonRpcProvider { program: self.0, settings: Settings { system, release: None }, flags })
+        let flags = Some(json!(flags::values(matches, self.program.name, &flags)));
+        Ok(JsonRpcProvider { program: self.program, settings: Settings { system, release: None }, flags })
     }
 }
 
 impl DriverKind for JsonRpcKind {
     fn info(&self) -> DriverInfo {
-        self.0.info()
+        self.program.info()
     }
 
     fn add_flags(&self, command: Command) -> Result<Command, DriverError> {
-        flags::add(command, self.0.name, &self.describe()?.flags)
+        flags::add(command, self.program.name, &self.describe()?.flags)
     }
 
     fn configure(&self, request: &CreateRequest<'_>) -> Result<Box<dyn Driver>, DriverError> {
@@ -90,15 +92,18 @@ impl DriverKind for JsonRpcKind {
         }
         let (settings, secrets) =
             (json!(provider.settings), Secrets::from_iter([(FLAGS.into(), json!(provider.flags))]));
-        Ok(Box::new(ServerDriver::new(self.0.name, provider, request, settings, secrets)))
+        Ok(Box::new(ServerDriver::new(self.program.name, provider, request, settings, secrets)))
     }
 
     fn load(&self, machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {
         let settings = Settings::deserialize(stored_settings(&data).unwrap_or(&Value::Null))
-            .map_err(|_| DriverError::failed(format!("{} did not create this machine", self.0.path)))?;
-        let provider =
-            JsonRpcProvider { program: self.0, settings, flags: credentials::load(machine)?.remove(FLAGS) };
-        Ok(Box::new(ServerDriver::load(self.0.name, provider, data)?))
+            .map_err(|_| DriverError::failed(format!("{} did not create this machine", self.program.path)))?;
+        let provider = JsonRpcProvider {
+            program: self.program,
+            settings,
+            flags: credentials::load(machine)?.remove(FLAGS),
+        };
+        Ok(Box::new(ServerDriver::load(self.program.name, provider, data)?))
     }
 
     fn inventory(&self, matches: &ArgMatches) -> Result<Box<dyn Inventory>, DriverError> {

@@ -21,12 +21,14 @@ use crate::flags::{self, Flag, FlagValue, FlagValues};
 use crate::lookup::Program;
 use crate::process::quiet;
 
-pub(crate) struct PluginKind(pub(crate) Program);
+pub(crate) struct PluginKind {
+    pub(crate) program: Program,
+}
 
 impl PluginKind {
     fn flags(&self) -> Result<Vec<Flag>, DriverError> {
         let cancel = Cancel::default();
-        let mut connection = Connection::open(self.0, &quiet(&cancel))?;
+        let mut connection = Connection::open(self.program, &quiet(&cancel))?;
         connection.call("SetConfigRaw", &Value::Bytes(br#"{"MachineName":"flag-lookup"}"#.into()))?;
         Ok(connection.get("GetCreateFlags")?.items().iter().filter_map(decode_flag).collect())
     }
@@ -34,25 +36,25 @@ impl PluginKind {
 
 impl DriverKind for PluginKind {
     fn info(&self) -> DriverInfo {
-        self.0.info()
+        self.program.info()
     }
 
     fn add_flags(&self, command: Command) -> Result<Command, DriverError> {
-        flags::add(command, self.0.name, &self.flags()?)
+        flags::add(command, self.program.name, &self.flags()?)
     }
 
     fn configure(&self, request: &CreateRequest<'_>) -> Result<Box<dyn Driver>, DriverError> {
-        let values = flags::values(request.flags, self.0.name, &self.flags()?);
+        let values = flags::values(request.flags, self.program.name, &self.flags()?);
         reject_boot2docker(&values)?;
-        let plugin = Plugin { program: self.0, flags: encode_flags(values), adopted: None };
-        Ok(Box::new(ServerDriver::new(self.0.name, plugin, request, json!({}), Secrets::new())))
+        let plugin = Plugin { program: self.program, flags: encode_flags(values), adopted: None };
+        Ok(Box::new(ServerDriver::new(self.program.name, plugin, request, json!({}), Secrets::new())))
     }
 
     fn load(&self, _machine: &MachineDir, data: serde_json::Value) -> Result<Box<dyn Driver>, DriverError> {
-        let config = data.as_object().filter(|_| stored_settings(&data).is_none()).cloned();
+        let config = if stored_settings(&data).is_none() { data.as_object().cloned() } else { None };
         let adopted = config.map(|config| PluginState { is_created: true, is_uncertain: false, config });
-        let plugin = Plugin { program: self.0, flags: Value::Nil, adopted };
-        Ok(Box::new(ServerDriver::load(self.0.name, plugin, data)?))
+        let plugin = Plugin { program: self.program, flags: Value::Nil, adopted };
+        Ok(Box::new(ServerDriver::load(self.program.name, plugin, data)?))
     }
 }
 

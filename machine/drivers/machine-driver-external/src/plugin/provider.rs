@@ -114,7 +114,8 @@ impl Provider for Plugin {
         let mut server = Server { id: machine.name.to_string(), state, ..Server::default() };
         if state == State::Running {
             add_endpoints(&mut session.connection, &mut server)?;
-            let private = session.state.config.get("PrivateIPAddress").filter(|_| server.address.is_some());
+            let private =
+                if server.address.is_some() { session.state.config.get("PrivateIPAddress") } else { None };
             server.private_address = private.and_then(|address| address.as_str()?.parse().ok());
             // Commands that only read the state have no observer. They hold no lock, and must not write.
             if call.observer.is_some() {

@@ -28,14 +28,14 @@ impl Ec2Mock {
 
     pub(super) fn handle_ebs(&mut self, request: &Request) -> Response {
         match self.route_ebs(request) {
-            Ok(body) => Response(
-                format!("200 OK\r\nx-amz-Checksum: {}", request.header("x-amz-checksum")),
-                body.to_string(),
-            ),
-            Err((status, code)) => Response(
-                format!("{status} Error\r\nx-amzn-ErrorType: {code}:internal"),
-                json!({ "Message": "rejected" }).to_string(),
-            ),
+            Ok(body) => Response {
+                status: format!("200 OK\r\nx-amz-Checksum: {}", request.header("x-amz-checksum")),
+                body: body.to_string(),
+            },
+            Err((status, code)) => Response {
+                status: format!("{status} Error\r\nx-amzn-ErrorType: {code}:internal"),
+                body: json!({ "Message": "rejected" }).to_string(),
+            },
         }
     }
 

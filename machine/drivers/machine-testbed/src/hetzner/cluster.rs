@@ -74,9 +74,10 @@ impl HetznerMock {
             ("DELETE", [_]) if kind == "firewall" && !self.users(id).is_empty() => {
                 error(422, "resource_in_use")
             }
-            ("DELETE", [_]) => {
-                self.shared.remove(&id).map(|_| Response("204 No Content".into(), String::new()))?
-            }
+            ("DELETE", [_]) => self
+                .shared
+                .remove(&id)
+                .map(|_| Response { status: "204 No Content".into(), body: String::new() })?,
             _ => return None,
         })
     }

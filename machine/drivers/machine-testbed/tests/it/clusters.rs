@@ -208,12 +208,14 @@ fn a_leftover_is_not_the_last_machine_of_a_living_cluster() {
 }
 
 #[derive(Default)]
-struct Warnings(Mutex<String>);
+struct Warnings {
+    text: Mutex<String>,
+}
 
 impl Observer for Warnings {
     fn notice(&self, event: Event) {
         if let Event::Warning(text) = event {
-            self.0.lock().unwrap().push_str(&text);
+            self.text.lock().unwrap().push_str(&text);
         }
     }
 }
@@ -226,7 +228,7 @@ fn a_server_without_the_firewall_is_reported() {
     let warnings = || {
         let observer = Warnings::default();
         driver.firewall_rules(&Session { observer: &observer, ..fixture.session() }).unwrap();
-        observer.0.into_inner().unwrap()
+        observer.text.into_inner().unwrap()
     };
     assert_eq!(warnings(), "");
     mock.world().service.detach_firewalls();
