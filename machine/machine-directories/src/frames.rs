@@ -143,19 +143,22 @@ mod tests {
     }
 
     /// Gives the stream out in small pieces.
-    struct Pieces<'a>(&'a [u8], usize);
+    struct Pieces<'a> {
+        rest: &'a [u8],
+        piece_size: usize,
+    }
 
     impl Read for Pieces<'_> {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-            let count = self.1.min(self.0.len()).min(buffer.len());
-            buffer[..count].copy_from_slice(&self.0[..count]);
-            self.0 = &self.0[count..];
+            let count = self.piece_size.min(self.rest.len()).min(buffer.len());
+            buffer[..count].copy_from_slice(&self.rest[..count]);
+            self.rest = &self.rest[count..];
             Ok(count)
         }
     }
 
     fn read(stream: &[u8], piece: usize) -> Vec<(Frame, Vec<u8>)> {
-        let mut frames = Frames::new(Pieces(stream, piece));
+        let mut frames = Frames::new(Pieces { rest: stream, piece_size: piece });
         let mut found = Vec::new();
         let mut bytes = Vec::new();
         while let Some(frame) = frames.next(&mut bytes).expect("readable") {

@@ -144,7 +144,7 @@ impl Nodes {
         if node.shown.is_dir() && is_inside() {
             return false;
         }
-        let old = node.names.first().filter(|_| node.shown.is_dir()).cloned();
+        let old = if node.shown.is_dir() { node.names.first().cloned() } else { None };
         let Some(parent) = self.get_mut(name.0) else { return false };
         parent.absent.remove(&name.1);
         if let Some(replaced) = parent.children.insert(name.1.clone(), id) {

@@ -18,7 +18,7 @@ const ATTRIBUTE: &str = "user.rmachine.owner";
 const LIST: &str = "user.rmachine.owners";
 /// ext4 has 4 KiB for all attributes of a file. The oldest lines give way.
 const LIST_BYTES: usize = 3000;
-const MOST_IN_MEMORY: usize = 1 << 20;
+const MAX_IN_MEMORY: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
@@ -96,7 +96,7 @@ impl Owners {
         } else {
             relist(object, Some(record));
         }
-        if self.memory.len() >= MOST_IN_MEMORY {
+        if self.memory.len() >= MAX_IN_MEMORY {
             return Err(Errno::NOSPC);
         }
         self.memory.insert(object.stat.identity, record);

@@ -92,7 +92,7 @@ fn answer(
     let mut stream = lock(writer);
     match server.handle(&[IoSlice::new(message)], &mut [IoSliceMut::new(reply)]) {
         Handled::Done(length) => {
-            let notices = std::mem::take(&mut server.session().notices.0);
+            let notices = std::mem::take(&mut server.session().notices.buffer);
             if notices.is_empty() {
                 stream.write_all(&reply[..length])
             } else {

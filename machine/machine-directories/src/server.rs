@@ -24,7 +24,9 @@ const TICK_MILLISECONDS: u16 = 1000;
 /// Answers FUSE requests for any number of shares, which are the entries of its root, named by their numbers. The
 /// machine must mount it with `default_permissions` and replay changes as `hostos_api::changes` describes.
 #[derive(Clone)]
-pub struct Server(Arc<Mutex<Session>>);
+pub struct Server {
+    session: Arc<Mutex<Session>>,
+}
 
 /// What became of a request.
 pub enum Handled {
@@ -55,11 +57,11 @@ impl Server {
         thread::Builder::new()
             .name("watch".into())
             .spawn(move || watch(&weak, &woken, events.as_deref(), ring))?;
-        Ok(Self(session))
+        Ok(Self { session })
     }
 
     pub(crate) fn session(&self) -> MutexGuard<'_, Session> {
-        lock(&self.0)
+        lock(&self.session)
     }
 
     /// Shares a directory or a regular file. `source` must be canonical. The share follows that path: when the file is
@@ -146,7 +148,7 @@ fn watch(
             thread::sleep(PAUSE);
         }
         let _ = woken.read(&mut [0; 4096]);
-        let Some(server) = session.upgrade().map(Server) else { return };
+        let Some(server) = session.upgrade().map(|session| Server { session }) else { return };
         let is_tick = ticked.elapsed() >= Duration::from_millis(TICK_MILLISECONDS.into());
         if is_tick {
             ticked = Instant::now();

@@ -35,9 +35,12 @@ use crate::wire::{Fields, Notices, REPLY_HEADER, Reply, Request, Validity, abili
 /// Bytes that one read or write carries over virtiofs.
 pub(crate) const LARGEST_TRANSFER: u32 = 1 << 20;
 
-/// Seconds.
+/// The seconds for which the kernel may cache a reply if it will not be notified of changes.
 const SHORT: u64 = 1;
+/// The seconds for which the kernel may cache a reply if it will be notified of changes.
 const LONG: u64 = 600;
+/// The size of `fuse_init_out`.
+const INIT_REPLY_SIZE: usize = 64;
 
 /// What was done, beside the fields of the reply.
 pub(crate) enum Done {
@@ -198,7 +201,7 @@ impl Session {
         reply.u32(self.largest_transfer());
         reply.u32(1); // times are exact to the nanosecond
         reply.u16((self.largest_transfer() / 4096) as u16);
-        reply.0.resize(REPLY_HEADER + 64, 0);
+        reply.buffer.resize(REPLY_HEADER + INIT_REPLY_SIZE, 0);
         Ok(Done::Answered)
     }
 
@@ -235,16 +238,17 @@ impl Session {
         let Some(node) = nodes.get(id) else { return Validity::default() };
         let is_notified = self.can_invalidate || self.replayer.is_some();
         let seconds = |is_watched: bool| if is_notified && is_watched { LONG } else { SHORT };
-        let (name, is_watched) =
-            match self.tree.sources.get(&node.share).filter(|_| node.role == Role::Source) {
-                // A share's number may be given to another at any time.
-                Some(source) => (0, stat.is_dir() || source.parent.is_some_and(|parent| parent.sees_all)),
-                None => {
-                    let is_watched =
-                        node.names.iter().all(|(parent, _)| nodes.get(*parent).is_some_and(Node::is_watched));
-                    (seconds(is_watched), is_watched)
-                }
-            };
+        let (name, is_watched) = match self.tree.sources.get(&node.share) {
+            // A share's number may be given to another at any time.
+            Some(source) if node.role == Role::Source => {
+                (0, stat.is_dir() || source.parent.is_some_and(|parent| parent.sees_all))
+            }
+            _ => {
+                let is_watched =
+                    node.names.iter().all(|(parent, _)| nodes.get(*parent).is_some_and(Node::is_watched));
+                (seconds(is_watched), is_watched)
+            }
+        };
         let attributes = match stat.is_dir() {
             true => seconds(is_watched && node.is_watched()),
             // It may be changed under a name that is not watched.

@@ -57,7 +57,7 @@ pub(crate) struct Tree {
     pub(crate) handles: HashMap<u64, Handle>,
     pub(crate) owners: Owners,
     devices: Vec<(u32, u32)>,
-    most_locators: u64,
+    max_locators: u64,
 }
 
 impl Tree {
@@ -81,7 +81,7 @@ impl Tree {
             handles: HashMap::new(),
             owners: Owners::default(),
             devices: Vec::new(),
-            most_locators: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 2,
+            max_locators: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 2,
         }
     }
 
@@ -270,7 +270,7 @@ impl Tree {
             let _ = object.refresh();
             // A descriptor would keep the user from unmounting a filesystem inside the share.
             let device = self.sources.get(&share).map(|source| source.last.stat.identity.device);
-            if self.nodes.locators < self.most_locators && device == Some(object.stat.identity.device) {
+            if self.nodes.locators < self.max_locators && device == Some(object.stat.identity.device) {
                 node.locator = Some(Arc::clone(&object.fd));
                 self.nodes.locators += 1;
             }

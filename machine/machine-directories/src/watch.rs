@@ -13,7 +13,7 @@ use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use crate::object::link;
 
 /// Directories that are watched at most: the system allows this user only so many, and editors need some.
-const MOST: usize = 32 * 1024;
+const MAX_WATCHES: usize = 32 * 1024;
 /// Events that are read at once, so that a busy writer cannot hold up requests.
 const BATCH: usize = 32 * 1024;
 
@@ -60,7 +60,10 @@ impl Watch {
     }
 
     pub(crate) fn add(&mut self, dir: &OwnedFd, watcher: Watcher) -> Option<Watched> {
-        let events = self.events.as_ref().filter(|_| self.watchers.len() < MOST)?;
+        if self.watchers.len() >= MAX_WATCHES {
+            return None;
+        }
+        let events = self.events.as_ref()?;
         let of_names = WatchFlags::CREATE | WatchFlags::DELETE | WatchFlags::MOVE;
         let of_files = WatchFlags::MODIFY | WatchFlags::ATTRIB | WatchFlags::CLOSE_WRITE;
         let flags = of_names | of_files | WatchFlags::ONLYDIR | WatchFlags::EXCL_UNLINK;

@@ -108,7 +108,7 @@ pub(crate) struct Request<'a> {
 impl<'a> Request<'a> {
     /// A message, which is at least as long as its header.
     pub(crate) fn parse(message: &'a [u8]) -> Result<Self, Errno> {
-        let mut fields = Fields(message);
+        let mut fields = Fields { rest: message };
         fields.u32()?;
         let (opcode, unique, node) = (fields.u32()?, fields.u64()?, fields.u64()?);
         let (uid, gid, pid) = (fields.u32()?, fields.u32()?, fields.u32()?);
@@ -119,19 +119,21 @@ impl<'a> Request<'a> {
             uid,
             gid,
             pid,
-            body: Fields(message.get(HEADER..).ok_or(Errno::INVAL)?),
+            body: Fields { rest: message.get(HEADER..).ok_or(Errno::INVAL)? },
         })
     }
 }
 
 /// The fields of a message, one after the other.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
+pub(crate) struct Fields<'a> {
+    pub(crate) rest: &'a [u8],
+}
 
 impl<'a> Fields<'a> {
     fn take<const N: usize>(&mut self) -> Result<[u8; N], Errno> {
-        let (first, rest) = self.0.split_first_chunk::<N>().ok_or(Errno::INVAL)?;
-        self.0 = rest;
+        let (first, rest) = self.rest.split_first_chunk::<N>().ok_or(Errno::INVAL)?;
+        self.rest = rest;
         Ok(*first)
     }
 
@@ -145,9 +147,9 @@ impl<'a> Fields<'a> {
 
     /// Bytes up to a zero.
     pub(crate) fn text(&mut self) -> Result<&'a OsStr, Errno> {
-        let end = self.0.iter().position(|byte| *byte == 0).ok_or(Errno::INVAL)?;
-        let text = &self.0[..end];
-        self.0 = &self.0[end + 1..];
+        let end = self.rest.iter().position(|byte| *byte == 0).ok_or(Errno::INVAL)?;
+        let text = &self.rest[..end];
+        self.rest = &self.rest[end + 1..];
         Ok(OsStr::from_bytes(text))
     }
 
@@ -161,7 +163,9 @@ impl<'a> Fields<'a> {
 
 /// An answer or a notice: a header, whose length and result are filled in at the end, and fields.
 #[derive(Debug)]
-pub(crate) struct Reply(pub(crate) Vec<u8>);
+pub(crate) struct Reply {
+    pub(crate) buffer: Vec<u8>,
+}
 
 /// Bytes of the header of a [`Reply`].
 pub(crate) const REPLY_HEADER: usize = 16;
@@ -170,7 +174,7 @@ impl Reply {
     pub(crate) fn new() -> Self {
         let mut bytes = Vec::with_capacity(REPLY_HEADER + ENTRY_SIZE + 16);
         bytes.resize(REPLY_HEADER, 0);
-        Self(bytes)
+        Self { buffer: bytes }
     }
 
     /// The whole message.
@@ -180,27 +184,28 @@ impl Reply {
 
     /// The beginning of a message whose last `rest` bytes are in place already.
     pub(crate) fn finish_before(mut self, rest: usize, code: i32, unique: u64) -> Vec<u8> {
-        let length = u32::try_from(self.0.len() + rest).expect("a reply is as short as the request wants");
-        self.0[..4].copy_from_slice(&length.to_le_bytes());
-        self.0[4..8].copy_from_slice(&code.to_le_bytes());
-        self.0[8..16].copy_from_slice(&unique.to_le_bytes());
-        self.0
+        let length =
+            u32::try_from(self.buffer.len() + rest).expect("a reply is as short as the request wants");
+        self.buffer[..4].copy_from_slice(&length.to_le_bytes());
+        self.buffer[4..8].copy_from_slice(&code.to_le_bytes());
+        self.buffer[8..16].copy_from_slice(&unique.to_le_bytes());
+        self.buffer
     }
 
     pub(crate) fn u16(&mut self, value: u16) {
-        self.0.extend_from_slice(&value.to_le_bytes());
+        self.buffer.extend_from_slice(&value.to_le_bytes());
     }
 
     pub(crate) fn u32(&mut self, value: u32) {
-        self.0.extend_from_slice(&value.to_le_bytes());
+        self.buffer.extend_from_slice(&value.to_le_bytes());
     }
 
     pub(crate) fn u64(&mut self, value: u64) {
-        self.0.extend_from_slice(&value.to_le_bytes());
+        self.buffer.extend_from_slice(&value.to_le_bytes());
     }
 
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
-        self.0.extend_from_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
     }
 
     /// `fuse_entry_out`: a file that was looked up.
@@ -277,7 +282,7 @@ impl Reply {
         self.u32(u32::try_from(name.len()).unwrap_or_default());
         self.u32(kind);
         self.bytes(name.as_bytes());
-        self.0.resize(self.0.len() + padding(name), 0);
+        self.buffer.resize(self.buffer.len() + padding(name), 0);
     }
 }
 
@@ -300,7 +305,9 @@ pub(crate) struct Validity {
 
 /// Messages that answer no request, one after the other.
 #[derive(Debug, Default)]
-pub(crate) struct Notices(pub(crate) Vec<u8>);
+pub(crate) struct Notices {
+    pub(crate) buffer: Vec<u8>,
+}
 
 impl Notices {
     const INVALID_INODE: i32 = 2;
@@ -328,6 +335,6 @@ impl Notices {
         let mut notice = Reply::new();
         fields.iter().for_each(|field| notice.u64(*field));
         notice.bytes(rest);
-        self.0.extend(notice.finish(code, 0));
+        self.buffer.extend(notice.finish(code, 0));
     }
 }

@@ -341,7 +341,10 @@ impl BootServer {
         }
         let path = Path::new(file);
         let inside = path.components().all(|part| matches!(part, std::path::Component::Normal(_)));
-        let read = self.config.matchbox.as_ref().filter(|_| inside).and_then(|dir| {
+        if !inside {
+            return Answer::not_found();
+        }
+        let read = self.config.matchbox.as_ref().and_then(|dir| {
             let whole = dir.join("assets").join(path).canonicalize().ok()?;
             whole
                 .starts_with(dir.join("assets").canonicalize().ok()?)

@@ -45,8 +45,8 @@ pub(crate) fn datagram(frame: &[u8]) -> Option<Datagram<'_>> {
 
 /// A frame with a UDP datagram in it.
 pub(crate) fn frame(
-    (from_mac, from): (Mac, (Ipv4Addr, u16)),
-    (to_mac, to): (Mac, (Ipv4Addr, u16)),
+    (from_mac, (from_ip, from_port)): (Mac, (Ipv4Addr, u16)),
+    (to_mac, (to_ip, to_port)): (Mac, (Ipv4Addr, u16)),
     payload: &[u8],
 ) -> Vec<u8> {
     let length = |bytes: usize| u16::try_from(bytes).expect("a datagram fits a frame").to_be_bytes();
@@ -55,13 +55,13 @@ pub(crate) fn frame(
     ip[0] = 0x45;
     ip[2..4].copy_from_slice(&length(28 + payload.len()));
     (ip[8], ip[9]) = (64, UDP);
-    ip[12..16].copy_from_slice(&from.0.octets());
-    ip[16..20].copy_from_slice(&to.0.octets());
+    ip[12..16].copy_from_slice(&from_ip.octets());
+    ip[16..20].copy_from_slice(&to_ip.octets());
     let sum = checksum(&[&ip]);
     ip[10..12].copy_from_slice(&sum.to_be_bytes());
     frame.extend(ip);
-    frame.extend(from.1.to_be_bytes());
-    frame.extend(to.1.to_be_bytes());
+    frame.extend(from_port.to_be_bytes());
+    frame.extend(to_port.to_be_bytes());
     frame.extend(length(8 + payload.len()));
     // No UDP checksum: over IPv4 it is optional.
     frame.extend([0, 0]);

@@ -18,7 +18,7 @@ use crate::Mac;
 /// Seconds from the script to the config: a kernel and an initramfs are loaded in between.
 const SECRET_LIFE: u64 = 600;
 /// Unapproved machines are forgotten when there are more.
-const MOST: usize = 4096;
+const MAX_MACHINES: usize = 4096;
 const HAS_PROFILE: &str = "has the config of its profile";
 
 /// Everybody who asked.
@@ -153,7 +153,7 @@ impl Inventory {
 
     /// Takes notice of a machine that asks.
     pub fn hear(&mut self, mac: Mac, uuid: Option<Uuid>, now: u64) -> &mut Known {
-        if self.machines.len() >= MOST && !self.machines.contains_key(&mac) {
+        if self.machines.len() >= MAX_MACHINES && !self.machines.contains_key(&mac) {
             self.machines.retain(|_, known| known.approval != Approval::No);
         }
         let known = self.machines.entry(mac).or_insert_with(|| Known::new(mac));

@@ -173,7 +173,8 @@ impl<'a> Server<'a> {
             return self.out.send(&router_advertisement(OWN));
         }
         if let Some(datagram) = datagram(&bytes) {
-            let to_us = datagram.to.0 == self.boot_server.server() || datagram.to.0.is_broadcast();
+            let (to_ip, _) = datagram.to;
+            let to_us = to_ip == self.boot_server.server() || to_ip.is_broadcast();
             match datagram.to.1 {
                 67 | 4011 if to_us => return self.dhcp(&datagram),
                 69 if to_us => return self.tftp(&datagram),
@@ -345,20 +346,24 @@ struct Port {
     outgoing: VecDeque<Vec<u8>>,
 }
 
-struct Incoming(Vec<u8>);
+struct Incoming {
+    frame: Vec<u8>,
+}
 
-struct Outgoing<'a>(&'a mut VecDeque<Vec<u8>>);
+struct Outgoing<'a> {
+    queue: &'a mut VecDeque<Vec<u8>>,
+}
 
 impl Device for Port {
     type RxToken<'a> = Incoming;
     type TxToken<'a> = Outgoing<'a>;
 
     fn receive(&mut self, _timestamp: Stamp) -> Option<(Incoming, Outgoing<'_>)> {
-        self.incoming.pop_front().map(|frame| (Incoming(frame), Outgoing(&mut self.outgoing)))
+        self.incoming.pop_front().map(|frame| (Incoming { frame }, Outgoing { queue: &mut self.outgoing }))
     }
 
     fn transmit(&mut self, _timestamp: Stamp) -> Option<Outgoing<'_>> {
-        Some(Outgoing(&mut self.outgoing))
+        Some(Outgoing { queue: &mut self.outgoing })
     }
 
     fn capabilities(&self) -> DeviceCapabilities {
@@ -371,7 +376,7 @@ impl Device for Port {
 
 impl RxToken for Incoming {
     fn consume<R, F: FnOnce(&[u8]) -> R>(self, work: F) -> R {
-        work(&self.0)
+        work(&self.frame)
     }
 }
 
@@ -379,7 +384,7 @@ impl TxToken for Outgoing<'_> {
     fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, length: usize, work: F) -> R {
         let mut frame = vec![0; length];
         let done = work(&mut frame);
-        self.0.push_back(frame);
+        self.queue.push_back(frame);
         done
     }
 }

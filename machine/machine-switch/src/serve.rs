@@ -194,8 +194,8 @@ impl Switch {
             {
                 shared.leases.reserve(&Leases::parse(&text));
             }
-            let elsewhere = dhcp::is_firmware(&frame) && self.options.firmware.exists();
-            if !elsewhere
+            let is_for_boot_server = dhcp::is_firmware(&frame) && self.options.firmware.exists();
+            if !is_for_boot_server
                 && let Some((answer, is_new)) = dhcp::answer(&frame, self.options.network, &mut shared.leases)
             {
                 if let Some(sender) = shared.ports.get(&port) {

@@ -49,22 +49,24 @@ impl Memory {
 
 /// Pieces of guest memory that form one message. The guest chose them, so every access is checked.
 #[derive(Default)]
-pub(crate) struct Buffers(Vec<(GuestAddress, usize)>);
+pub(crate) struct Buffers {
+    ranges: Vec<(GuestAddress, usize)>,
+}
 
 impl Buffers {
     pub(crate) fn push(&mut self, address: GuestAddress, length: u32) {
-        match self.0.last_mut() {
+        match self.ranges.last_mut() {
             Some((start, size)) if start.0.checked_add(*size as u64) == Some(address.0) => {
                 *size += length as usize
             }
-            _ => self.0.push((address, length as usize)),
+            _ => self.ranges.push((address, length as usize)),
         }
     }
 
     /// Writes as much of `bytes` as fits, and returns how much that was.
     pub(crate) fn write(&self, memory: &Memory, bytes: &[u8]) -> io::Result<usize> {
         let mut written = 0;
-        for &(address, size) in &self.0 {
+        for &(address, size) in &self.ranges {
             let piece = &bytes[written..bytes.len().min(written + size)];
             memory.guest.write_slice(piece, address).map_err(invalid)?;
             written += piece.len();
@@ -90,7 +92,7 @@ impl Buffers {
     }
 
     fn pointers(&self, memory: &Memory) -> io::Result<Vec<*mut [u8]>> {
-        let slices = self.0.iter().flat_map(|&(address, size)| memory.guest.get_slices(address, size));
+        let slices = self.ranges.iter().flat_map(|&(address, size)| memory.guest.get_slices(address, size));
         slices
             .map(|slice| {
                 let slice = slice.map_err(invalid)?;

@@ -19,15 +19,25 @@ struct Job<T> {
 pub(crate) struct Workers<T> {
     running: usize,
     idle: Vec<Sender<Job<T>>>,
-    results: (Sender<(T, Sender<Job<T>>)>, Receiver<(T, Sender<Job<T>>)>),
+    result_sender: Sender<(T, Sender<Job<T>>)>,
+    results: Receiver<(T, Sender<Job<T>>)>,
     /// Carries one byte for each result.
-    wake: (Arc<PipeWriter>, PipeReader),
+    wake_writer: Arc<PipeWriter>,
+    wake_reader: PipeReader,
 }
 
 impl<T: Send + 'static> Workers<T> {
     pub(crate) fn new() -> io::Result<Self> {
-        let (reader, writer) = io::pipe()?;
-        Ok(Self { running: 0, idle: Vec::new(), results: channel(), wake: (Arc::new(writer), reader) })
+        let (wake_reader, writer) = io::pipe()?;
+        let (result_sender, results) = channel();
+        Ok(Self {
+            running: 0,
+            idle: Vec::new(),
+            result_sender,
+            results,
+            wake_writer: Arc::new(writer),
+            wake_reader,
+        })
     }
 
     /// The number of results that are still to be taken.
@@ -46,8 +56,8 @@ impl<T: Send + 'static> Workers<T> {
 
     /// Waits for the next result.
     pub(crate) fn take(&mut self) -> io::Result<T> {
-        self.wake.1.read_exact(&mut [0])?;
-        let (result, worker) = self.results.1.recv().map_err(io::Error::other)?;
+        self.wake_reader.read_exact(&mut [0])?;
+        let (result, worker) = self.results.recv().map_err(io::Error::other)?;
         self.running -= 1;
         if self.idle.len() < MAX_IDLE {
             self.idle.push(worker);
@@ -57,7 +67,7 @@ impl<T: Send + 'static> Workers<T> {
 
     fn spawn(&self) -> io::Result<Sender<Job<T>>> {
         let (worker, jobs) = channel();
-        let (results, wake) = (self.results.0.clone(), Arc::clone(&self.wake.0));
+        let (results, wake) = (self.result_sender.clone(), Arc::clone(&self.wake_writer));
         thread::Builder::new().name("deferred".into()).spawn(move || {
             for Job { work, worker } in jobs {
                 // Both fail only after the device has ended.
@@ -71,7 +81,7 @@ impl<T: Send + 'static> Workers<T> {
 
 impl<T> AsFd for Workers<T> {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.wake.1.as_fd()
+        self.wake_reader.as_fd()
     }
 }
 

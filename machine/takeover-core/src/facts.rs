@@ -9,7 +9,9 @@ pub const SURVEY: &str = include_str!("survey.sh");
 
 /// The lines that [`SURVEY`] has printed, each as its key and its fields.
 #[derive(Clone, Debug)]
-pub struct Facts(Vec<(String, Vec<String>)>);
+pub struct Facts {
+    rows: Vec<(String, Vec<String>)>,
+}
 
 impl Facts {
     /// Skips what login scripts print.
@@ -19,7 +21,7 @@ impl Facts {
                 line.strip_prefix('@')?.split('\t').map(|it| it.trim().replace(char::is_control, " "));
             Some((fields.next()?, fields.collect()))
         };
-        let facts = Self(output.lines().filter_map(row).collect());
+        let facts = Self { rows: output.lines().filter_map(row).collect() };
         if !facts.has("end") {
             return Err(Obstacle::new(
                 "the survey of the server ended early",
@@ -64,7 +66,7 @@ impl Facts {
     }
 
     pub(crate) fn lists<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a [String]> {
-        self.0.iter().filter(move |(own, _)| own == key).map(|(_, fields)| fields.as_slice())
+        self.rows.iter().filter(move |(own, _)| own == key).map(|(_, fields)| fields.as_slice())
     }
 }
 

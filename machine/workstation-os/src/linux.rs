@@ -122,30 +122,34 @@ pub fn adopt_descendants() -> io::Result<()> {
 
 /// Readable after a write to a file, or to any file in a directory.
 #[derive(Debug)]
-pub struct WriteWatch(Inotify);
+pub struct WriteWatch {
+    inotify: Inotify,
+}
 
 impl WriteWatch {
     pub fn new(path: &Path) -> nix::Result<Self> {
         let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
         inotify.add_watch(path, AddWatchFlags::IN_MODIFY)?;
-        Ok(Self(inotify))
+        Ok(Self { inotify })
     }
 
     /// Forgets the writes so far. Never blocks.
     pub fn clear(&self) {
-        while self.0.read_events().is_ok_and(|events| !events.is_empty()) {}
+        while self.inotify.read_events().is_ok_and(|events| !events.is_empty()) {}
     }
 }
 
 impl AsFd for WriteWatch {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.inotify.as_fd()
     }
 }
 
 /// Readable after something happened, until it is cleared. It does not say what.
 #[derive(Debug)]
-pub struct Notifications(OwnedFd);
+pub struct Notifications {
+    fd: OwnedFd,
+}
 
 impl Notifications {
     /// A file is removed or replaced, or it or a directory above it is renamed.
@@ -156,7 +160,7 @@ impl Notifications {
         for dir in path.ancestors().skip(1) {
             inotify.add_watch(dir, AddWatchFlags::IN_MOVE_SELF)?;
         }
-        inotify.as_fd().try_clone_to_owned().map(Self)
+        inotify.as_fd().try_clone_to_owned().map(|fd| Self { fd })
     }
 
     /// The [`routes`] change.
@@ -167,27 +171,27 @@ impl Notifications {
         let events =
             socket::socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
         socket::bind(events.as_raw_fd(), &NetlinkAddr::new(0, groups.cast_unsigned()))?;
-        Ok(Self(events))
+        Ok(Self { fd: events })
     }
 
     /// This process is sent one of these signals, which it has blocked.
     pub fn of_signals(signals: &[Signal]) -> io::Result<Self> {
         let mask: SigSet = signals.iter().copied().collect();
         let events = SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
-        events.as_fd().try_clone_to_owned().map(Self)
+        events.as_fd().try_clone_to_owned().map(|fd| Self { fd })
     }
 
     /// Forgets what has happened so far, and returns whether anything has. Never blocks.
     pub fn clear(&self) -> bool {
         let mut buffer = [0_u8; 4096];
-        let reads = std::iter::repeat_with(|| rustix::io::read(&self.0, &mut buffer[..]));
+        let reads = std::iter::repeat_with(|| rustix::io::read(&self.fd, &mut buffer[..]));
         reads.take_while(|read| matches!(read, Ok(1..) | Err(Errno::NOBUFS))).count() > 0
     }
 }
 
 impl AsFd for Notifications {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.fd.as_fd()
     }
 }
 
@@ -201,21 +205,23 @@ pub const SEARCH_ONLY: OFlag = OFlag::O_PATH;
 
 /// A directory of sockets, whose own path may be too long for a socket's address: that has room for 107 bytes.
 #[derive(Debug)]
-pub struct SocketDir(File);
+pub struct SocketDir {
+    dir: File,
+}
 
 impl SocketDir {
     pub fn open(dir: &Path) -> io::Result<Self> {
-        File::open(dir).map(Self)
+        File::open(dir).map(|dir| Self { dir })
     }
 
     /// A short path of the socket `name`, valid in this process until this is dropped.
     pub fn path(&self, name: &str) -> String {
-        format!("/proc/self/fd/{}/{name}", self.0.as_raw_fd())
+        format!("/proc/self/fd/{}/{name}", self.dir.as_raw_fd())
     }
 
     /// The same for other processes of this user.
     pub fn shared_path(&self, name: &str) -> String {
-        format!("/proc/{}/fd/{}/{name}", std::process::id(), self.0.as_raw_fd())
+        format!("/proc/{}/fd/{}/{name}", std::process::id(), self.dir.as_raw_fd())
     }
 }
 
@@ -251,7 +257,8 @@ pub fn listening_ports() -> Vec<u16> {
     let port = |line: &str| {
         let mut fields = line.split_whitespace();
         let (_, number) = fields.nth(1)?.split_once(':')?;
-        u16::from_str_radix(number, 16).ok().filter(|_| fields.nth(1) == Some(LISTENING))
+        let state = fields.nth(1)?;
+        if state == LISTENING { u16::from_str_radix(number, 16).ok() } else { None }
     };
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
     tables.iter().flat_map(|table| table.lines()).filter_map(port).collect()

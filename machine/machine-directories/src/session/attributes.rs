@@ -155,6 +155,8 @@ impl Session {
     }
 
     pub(super) fn statfs(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
+        /// The size of `fuse_statfs_out`.
+        const STATFS_REPLY_SIZE: usize = 80;
         let (mut counts, mut sizes) = ([0; 5], [4096, 255, 4096]);
         if let Ok(object) = self.tree.resolve(request.node) {
             let stat = fstatvfs(&object.fd)?;
@@ -163,7 +165,7 @@ impl Session {
         }
         counts.into_iter().for_each(|count| reply.u64(count));
         sizes.into_iter().for_each(|size| reply.u32(u32::try_from(size).unwrap_or_default()));
-        reply.0.resize(REPLY_HEADER + 80, 0);
+        reply.buffer.resize(REPLY_HEADER + STATFS_REPLY_SIZE, 0);
         Ok(Done::Answered)
     }
 }

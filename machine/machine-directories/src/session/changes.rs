@@ -16,7 +16,7 @@ use crate::watch::{Event, Watcher};
 /// A change waits so long for the events that belong to it: the other half of a rename, more writes, the close.
 pub(crate) const PAUSE: Duration = Duration::from_millis(3);
 /// Changes that may wait. Each takes a few round trips, so more would keep the cache outdated for many seconds.
-const MOST: usize = 2048;
+const MAX_WAITING: usize = 2048;
 /// How far back a change is looked for that a new one belongs to.
 const NEARBY: usize = 32;
 
@@ -108,7 +108,7 @@ impl Queue {
         if self.lost.is_some() || self.merge(&what, &name) {
             return;
         }
-        if self.waiting.len() >= MOST {
+        if self.waiting.len() >= MAX_WAITING {
             return self.lose();
         }
         if self.waiting.is_empty() {
@@ -180,7 +180,11 @@ impl Session {
         }
         if let Some(what) = of_content(flags) {
             if !known.is_some_and(|id| own.explains(id, &what) && !self.is_in_several_shares(id)) {
-                known.filter(|_| what != What::Attributes).inspect(|id| self.uncache(*id));
+                if what != What::Attributes
+                    && let Some(id) = known
+                {
+                    self.uncache(id);
+                }
                 self.queue.push(what, name, is_dir);
             }
             return;
@@ -325,7 +329,10 @@ impl Session {
     /// Compares a directory of the mirror with the files. Its size is bounded by the kernel's cache.
     fn differences(&self, id: u64) -> Vec<(What, Name, bool)> {
         let (mut found, dir) = (Vec::new(), self.tree.dir(id));
-        let Some(node) = self.tree.nodes.get(id).filter(|_| id == ROOT || dir.is_ok()) else { return found };
+        if id != ROOT && dir.is_err() {
+            return found;
+        }
+        let Some(node) = self.tree.nodes.get(id) else { return found };
         if id == ROOT && self.is_serial() {
             found.push((What::Refresh, (ROOT, ".".into()), true));
         }

@@ -40,7 +40,9 @@ impl Loan {
 
 /// The loans, by node.
 #[derive(Debug, Default)]
-pub(super) struct Loans(HashMap<u64, Loan>);
+pub(super) struct Loans {
+    by_node: HashMap<u64, Loan>,
+}
 
 impl Loans {
     /// Adapts the attributes of one of the user's files to the caller. Only those of a `GETATTR` reach a program directly.
@@ -53,15 +55,15 @@ impl Loans {
         validity: &mut Validity,
     ) {
         let owners_rights = (stat.mode >> 6) & 0o7;
-        match (caller, self.0.get(&id), is_getattr) {
+        match (caller, self.by_node.get(&id), is_getattr) {
             (Caller::Replayer, Some(Loan { is_due: true, .. }), _) => {
-                self.0.remove(&id);
+                self.by_node.remove(&id);
                 return;
             }
             // A first loan can begin at any moment of a replay.
             (Caller::Replayer, ..) => stat.mode |= owners_rights * 0o11,
             (Caller::Stranger(uid), _, true) => {
-                let loan = self.0.entry(id).or_insert(Loan { uid, needed: None, is_due: false });
+                let loan = self.by_node.entry(id).or_insert(Loan { uid, needed: None, is_due: false });
                 (loan.uid, stat.uid) = (uid, uid);
                 // No request shows that it searches a private directory.
                 if owners_rights & !stat.mode & 0o5 != 0 {
@@ -80,7 +82,7 @@ impl Loans {
 
     /// A stranger has depended on the loan of this node, if there is one.
     pub(super) fn renew(&mut self, id: u64) {
-        if let Some(loan) = self.0.get_mut(&id) {
+        if let Some(loan) = self.by_node.get_mut(&id) {
             (loan.needed, loan.is_due) = (Some(Instant::now()), false);
         }
     }
@@ -88,8 +90,8 @@ impl Loans {
     /// The nodes whose loans end now. The kernel must fetch their attributes again: it caches nothing of a lent file,
     /// and does not let the user change its mode.
     pub(super) fn expire(&mut self) -> Vec<u64> {
-        self.0.retain(|_, loan| !loan.is_due);
-        let unneeded = self.0.iter_mut().filter(|(_, loan)| !loan.is_needed());
+        self.by_node.retain(|_, loan| !loan.is_due);
+        let unneeded = self.by_node.iter_mut().filter(|(_, loan)| !loan.is_needed());
         unneeded
             .map(|(id, loan)| {
                 loan.is_due = true;
@@ -120,7 +122,7 @@ mod tests {
         assert_eq!(shown(loans, Caller::Root, true, 0o644), (1000, 0o644, true));
         assert_eq!(loans.expire(), [7]);
         assert_eq!(shown(loans, Caller::Replayer, false, 0o644), (1000, 0o644, true));
-        assert!(loans.0.is_empty());
+        assert!(loans.by_node.is_empty());
     }
 
     #[test]

@@ -21,10 +21,10 @@ use crate::tree::CHANGES;
 use crate::wire::{ENTRY_SIZE, REPLY_HEADER, Reply, Request, Validity, directory_entry_size, opcode, opened};
 
 /// Missing names of a directory that the kernel may cache for long.
-const MOST_ABSENT: usize = 1024;
+const MAX_ABSENT: usize = 1024;
 /// Of removed files that wait to be closed: the bytes of one, and their number.
-const LARGEST_KEPT: u64 = 64 << 10;
-const MOST_KEPT: usize = 64;
+const MAX_KEPT_BYTES: u64 = 64 << 10;
+const MAX_KEPT_FILES: usize = 64;
 const SET_GID: u32 = 0o2000;
 
 impl Session {
@@ -64,7 +64,7 @@ impl Session {
             return 0;
         }
         match self.tree.nodes.get_mut(*parent) {
-            Some(dir) if is_replayed && dir.is_watched() && dir.absent.len() < MOST_ABSENT => {
+            Some(dir) if is_replayed && dir.is_watched() && dir.absent.len() < MAX_ABSENT => {
                 dir.absent.insert(name.clone());
                 LONG
             }
@@ -201,9 +201,9 @@ impl Session {
     /// The last close frees a removed file, which takes longer than the removal. A large one is not kept, since the next
     /// request may need its space, nor one on NFS, where it would keep a name.
     fn close_later(&mut self, parent: u64, object: Object) {
-        let is_small = object.stat.is_file() && object.stat.size <= LARGEST_KEPT;
+        let is_small = object.stat.is_file() && object.stat.size <= MAX_KEPT_BYTES;
         if is_small
-            && self.removed.len() < MOST_KEPT
+            && self.removed.len() < MAX_KEPT_FILES
             && self.tree.nodes.get(parent).is_some_and(Node::is_watched)
         {
             if self.removed.is_empty() {
@@ -299,7 +299,8 @@ impl Session {
         let (_handle, offset, size) = (body.u64()?, body.u64()?, body.u32()?);
         let extra = if request.opcode == opcode::READDIRPLUS { ENTRY_SIZE } else { 0 };
         let limit = REPLY_HEADER + size.min(self.largest_transfer()) as usize;
-        let fits = |reply: &Reply, name: &OsStr| reply.0.len() + extra + directory_entry_size(name) <= limit;
+        let fits =
+            |reply: &Reply, name: &OsStr| reply.buffer.len() + extra + directory_entry_size(name) <= limit;
         if self.is_top(request.node) {
             for (number, source) in self.tree.sources.range(u32::try_from(offset).unwrap_or(u32::MAX)..) {
                 let name = number.to_string();
@@ -307,7 +308,7 @@ impl Session {
                     break;
                 }
                 let stat = self.tree.nodes.get(source.node).map_or_else(Stat::default, |node| node.shown);
-                reply.0.resize(reply.0.len() + extra, 0);
+                reply.buffer.resize(reply.buffer.len() + extra, 0);
                 reply.directory_entry(stat.serial, u64::from(*number) + 1, stat.mode >> 12, name.as_ref());
             }
             return Ok(Done::Answered);
@@ -320,21 +321,21 @@ impl Session {
         while let Some(entry) = entries.next() {
             let entry = match entry {
                 // The entries so far were counted as looked up.
-                Err(_) if reply.0.len() > REPLY_HEADER => break,
+                Err(_) if reply.buffer.len() > REPLY_HEADER => break,
                 entry => entry?,
             };
             let name = OsStr::from_bytes(entry.file_name().to_bytes());
             if !fits(reply, name) {
                 break;
             }
-            let end = reply.0.len() + extra;
+            let end = reply.buffer.len() + extra;
             if extra > 0 && name != "." && name != ".." {
                 // Without a node the kernel takes the name alone.
                 let _ = dir
                     .child(name)
                     .and_then(|child| self.entry(&(request.node, name.to_owned()), child, reply));
             }
-            reply.0.resize(end, 0);
+            reply.buffer.resize(end, 0);
             let kind = if entry.file_type() == FileType::Unknown {
                 0
             } else {

@@ -27,7 +27,7 @@ impl Session {
         touched.dedup();
         touched.iter().for_each(|path| self.notices.changed(path.as_os_str().as_bytes()));
         self.queue.has_rung = false;
-        std::mem::take(&mut self.notices.0)
+        std::mem::take(&mut self.notices.buffer)
     }
 
     fn invalidate(&mut self, name: &Name) {

@@ -56,7 +56,10 @@ impl Session {
             }
             return Some(Ok(Done::Answered));
         }
-        let step = self.replayer.as_ref().filter(|_| self.caller == Caller::Replayer)?.step.as_ref();
+        if self.caller != Caller::Replayer {
+            return None;
+        }
+        let step = self.replayer.as_ref()?.step.as_ref();
         let pending = step.filter(|step| !step.is_search).map(|step| step.pending.clone());
         let outcome = match (request.opcode, pending) {
             (opcode::LOOKUP, Some(pending)) if request.node != ROOT => {
@@ -117,7 +120,7 @@ impl Session {
 
     /// The system call for a change, unless the machine has no way to its directory.
     fn plan(&mut self, mut pending: Pending) -> (Option<Change>, Step) {
-        let known = self.tree.nodes.at(&pending.name).filter(|_| pending.what != What::Create);
+        let known = if pending.what == What::Create { None } else { self.tree.nodes.at(&pending.name) };
         pending.is_dir = known.map_or(pending.is_dir, |(_, node)| node.shown.is_dir());
         let is_file = known.map_or(!pending.is_dir, |(_, node)| node.shown.is_file());
         // A directory that has moved within the share must stay alive for those who are in it.
@@ -273,7 +276,8 @@ impl Session {
     /// The kernel marks a removed directory as dead for good.
     fn displace(&mut self, name: &Name) {
         let is_dir = self.tree.nodes.at(name).is_some_and(|(_, node)| node.shown.is_dir());
-        if let Some(id) = self.tree.nodes.unbind(name).filter(|_| is_dir) {
+        let unbound = self.tree.nodes.unbind(name);
+        if is_dir && let Some(id) = unbound {
             self.tree.nodes.retire(id);
         }
     }

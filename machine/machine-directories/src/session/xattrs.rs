@@ -50,7 +50,7 @@ impl Session {
     pub(super) fn setxattr(&mut self, request: Request<'_>) -> Outcome {
         let mut body = request.body;
         let (size, flags, name) = (body.u32()?, body.u32()?, supported(body.text()?)?);
-        let value = body.0.get(..size as usize).ok_or(Errno::INVAL)?;
+        let value = body.rest.get(..size as usize).ok_or(Errno::INVAL)?;
         let flags = XattrFlags::from_bits_retain(flags);
         self.change_xattr(request.node, |session, object| {
             let special_bits = session.tree.present(object).mode & !0o777;

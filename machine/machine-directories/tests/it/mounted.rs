@@ -83,9 +83,11 @@ impl Mounted {
         let attach = |target: &Path, more: &str| {
             let options =
                 format!("fd={},rootmode=40000,user_id=0,group_id=0,allow_other{more}", fuse.as_raw_fd());
-            let safe = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOATIME;
-            as_user(0, || mount(Some("here"), target, Some("fuse.test"), safe, Some(options.as_str())))
-                .expect("mounted");
+            let restrictions = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOATIME;
+            as_user(0, || {
+                mount(Some("here"), target, Some("fuse.test"), restrictions, Some(options.as_str()))
+            })
+            .expect("mounted");
         };
         let (round_trips, mut server, mut changes) = (Arc::default(), None, None);
         if transport == Transport::Serial {

@@ -19,7 +19,9 @@ impl Host for Fixed {
 }
 
 /// A cluster that cannot be asked at first.
-struct Away(std::sync::atomic::AtomicBool);
+struct Away {
+    is_unreachable: std::sync::atomic::AtomicBool,
+}
 
 impl Host for Away {
     fn place(&self, known: &Known) -> Result<(String, Ipv4Addr), String> {
@@ -27,7 +29,7 @@ impl Host for Away {
     }
 
     fn config(&self, known: &Known) -> Result<Value, String> {
-        match self.0.swap(false, std::sync::atomic::Ordering::SeqCst) {
+        match self.is_unreachable.swap(false, std::sync::atomic::Ordering::SeqCst) {
             true => Err("nobody answers".into()),
             false => Fixed.config(known),
         }
@@ -244,7 +246,7 @@ fn the_way_from_script_to_secret_is_gone_once() {
 #[test]
 fn a_secret_stays_good_while_the_cluster_cannot_be_asked() {
     let dir = tempfile::tempdir().expect("a directory");
-    let server = server_of(dir.path(), true, Box::new(Away(true.into())));
+    let server = server_of(dir.path(), true, Box::new(Away { is_unreachable: true.into() }));
     let script = body(&server.http(&format!("/ipxe?mac={MAC}"), MINE.into()));
     let (_, secret) = script.split_once("ignition?secret=").expect("a secret");
     let source = format!("/secret?secret={}", secret.split_whitespace().next().expect("digits"));
@@ -287,7 +289,7 @@ fn relays_and_old_roms_get_the_answers_that_they_rely_on() {
 #[test]
 fn the_inventory_has_the_reason_for_a_missing_config_until_the_config_is_served() {
     let dir = tempfile::tempdir().unwrap();
-    let server = server_of(dir.path(), true, Box::new(Away(true.into())));
+    let server = server_of(dir.path(), true, Box::new(Away { is_unreachable: true.into() }));
     let script = body(&server.http(&format!("/ipxe?mac={MAC}"), MINE.into()));
     let secret = &script.split_once("secret=").unwrap().1[..32];
     for (status, trouble) in [(500, Some("got no config: nobody answers")), (200, None)] {
