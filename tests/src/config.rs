@@ -4,16 +4,20 @@ use serde_json::{Value, json};
 
 /// A config of spec 3.3.0 that grows.
 #[derive(Clone, Debug)]
-pub struct Config(Value);
+pub struct Config {
+    json: Value,
+}
 
 impl Default for Config {
     fn default() -> Self {
-        Self(json!({
-            "ignition": { "version": "3.3.0" },
-            "passwd": { "users": [] },
-            "storage": { "files": [] },
-            "systemd": { "units": [] },
-        }))
+        Self {
+            json: json!({
+                "ignition": { "version": "3.3.0" },
+                "passwd": { "users": [] },
+                "storage": { "files": [] },
+                "systemd": { "units": [] },
+            }),
+        }
     }
 }
 
@@ -63,20 +67,20 @@ impl Config {
     /// Sets anything else, by its JSON pointer; the parent must be there.
     #[must_use]
     pub fn set(mut self, parent: &str, key: &str, value: Value) -> Self {
-        self.0.pointer_mut(parent).expect("the parent is there")[key] = value;
+        self.json.pointer_mut(parent).expect("the parent is there")[key] = value;
         self
     }
 
     /// Its text.
     #[must_use]
     pub fn text(&self) -> String {
-        format!("{:#}\n", self.0)
+        format!("{:#}\n", self.json)
     }
 
     /// Adds anything else to a list, by its JSON pointer.
     #[must_use]
     pub fn push(mut self, list: &str, value: Value) -> Self {
-        let list = self.0.pointer_mut(list).and_then(Value::as_array_mut);
+        let list = self.json.pointer_mut(list).and_then(Value::as_array_mut);
         list.expect("the list is there").push(value);
         self
     }

@@ -58,7 +58,7 @@ impl Spelling<'_> {
         let arguments = alias.generics.type_params().filter_map(|parameter| {
             Some((parameter.ident.clone(), given.next().or_else(|| parameter.default.clone())?))
         });
-        Substitution(arguments.collect()).visit_type_mut(&mut alias.ty);
+        Substitution { types: arguments.collect() }.visit_type_mut(&mut alias.ty);
         Some(*alias.ty)
     }
 }
@@ -107,12 +107,14 @@ fn types_in(arguments: PathArguments) -> Vec<Type> {
 }
 
 /// Replaces type parameters with their arguments.
-struct Substitution(BTreeMap<Ident, Type>);
+struct Substitution {
+    types: BTreeMap<Ident, Type>,
+}
 
 impl VisitMut for Substitution {
     fn visit_type_mut(&mut self, of: &mut Type) {
         let name = if let Type::Path(it) = &*of { it.path.get_ident() } else { None };
-        match name.and_then(|name| self.0.get(name)) {
+        match name.and_then(|name| self.types.get(name)) {
             Some(argument) => *of = argument.clone(),
             None => visit_mut::visit_type_mut(self, of),
         }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use swarm_tests::{Lab, Node, eventually};
 
 const ROUNDS: usize = 5;
-const PATIENCE: Duration = Duration::from_millis(200);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 const INTERVAL: Duration = Duration::from_millis(10);
 /// Longer than a machine takes to count as lost.
 const WATCH: Duration = Duration::from_secs(9);
@@ -50,8 +50,8 @@ fn round() -> Duration {
 }
 
 fn get(address: Ipv4Addr) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&(address, 8080).into(), PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&(address, 8080).into(), REQUEST_TIMEOUT)?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
     let mut response = String::new();
     stream.read_to_string(&mut response).map(|_| response)

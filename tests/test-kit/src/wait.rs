@@ -121,17 +121,19 @@ impl Wait {
             return Ok((waited / self.divisor).clamp(self.shortest_pause, self.longest_pause));
         }
         let label = if seen.is_empty() { "" } else { "\nlast seen: " };
-        Err(Timeout(format!("not within {:?}: {what}{label}{seen}", self.limit)))
+        Err(Timeout { message: format!("not within {:?}: {what}{label}{seen}", self.limit) })
     }
 }
 
 /// A condition did not hold within its limit.
 #[derive(Debug)]
-pub struct Timeout(String);
+pub struct Timeout {
+    message: String,
+}
 
 impl Display for Timeout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.message)
     }
 }
 

@@ -9,12 +9,14 @@ use anyhow::{Context as _, Result, ensure};
 use system_tests::{Cluster, Workstation, eventually};
 
 /// A token service that ends with the test.
-struct Service(Child);
+struct Service {
+    child: Child,
+}
 
 impl Drop for Service {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
 
@@ -24,7 +26,7 @@ fn serve(here: &Workstation) -> Result<Service> {
 
 fn serve_at(here: &Workstation, flags: &[&str]) -> Result<Service> {
     let child = here.command(&["discovery", "serve"]).args(flags).spawn()?;
-    let service = Service(child);
+    let service = Service { child };
     eventually("tokens are served", Duration::from_secs(20), || {
         here.store().join("discovery.address").exists()
     })?;

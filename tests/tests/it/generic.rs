@@ -54,12 +54,14 @@ fn a_debian_host_is_adopted_secured_and_forgotten() -> Result<()> {
     Ok(())
 }
 
-struct Host(Child);
+struct Host {
+    qemu: Child,
+}
 
 impl Drop for Host {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.qemu.kill();
+        let _ = self.qemu.wait();
     }
 }
 
@@ -83,7 +85,7 @@ fn boot(guest: &Path, ssh: u16, engine: u16) -> Result<Host> {
         .arg("-netdev")
         .arg(format!("user,id=n,hostfwd=tcp:127.0.0.1:{ssh}-:22,hostfwd=tcp:127.0.0.1:{engine}-:{engine}"))
         .args(["-device", "virtio-net-pci,netdev=n,romfile=", "-device", "virtio-rng-pci"]);
-    Ok(Host(qemu.stdin(Stdio::null()).spawn().context("could not start QEMU")?))
+    Ok(Host { qemu: qemu.stdin(Stdio::null()).spawn().context("could not start QEMU")? })
 }
 
 fn guest() -> Result<PathBuf> {

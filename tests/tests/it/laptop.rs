@@ -39,7 +39,8 @@ fn a_shutdown_loses_nothing_and_the_next_docker_command_starts_the_machine() -> 
     fs::remove_file(&socket)?;
     let listener = OwnedFd::from(UnixListener::bind(&socket)?);
     chown(&socket, Some(here.uid()), None)?;
-    let _server = Background(here.command(&["serve-socket", "--at-login", "dev"]).stdin(listener).spawn()?);
+    let _server =
+        Background { child: here.command(&["serve-socket", "--at-login", "dev"]).stdin(listener).spawn()? };
     ensure!(here.sh("docker run --rm -v data:/data app cat /data/f")? == "row\nstopped\n");
     here.sh("rmachine stop dev")?;
     fails_with(&here, "docker ps", "rmachine start dev")?;
@@ -105,7 +106,7 @@ fn shortages(here: &Workstation) -> Result<()> {
 
     here.sh("! cat /dev/zero > .rmachine/filler")?;
     let write = "docker exec db sh -c 'yes | head -c 3000000 > /f; sync; wc -c < /f' > written";
-    let _writer = Background(here.as_user("sh").args(["-c", write]).spawn()?);
+    let _writer = Background { child: here.as_user("sh").args(["-c", write]).spawn()? };
     for command in ["rmachine ls", "docker ps", "rmachine doctor"] {
         says(here, command, "this workstation's disk is full")?;
     }
@@ -114,7 +115,7 @@ fn shortages(here: &Workstation) -> Result<()> {
 
     here.sh("docker exec db sh -c 'yes | head -c 4000000 > /g'; ! cat /dev/zero > .rmachine/filler")?;
     // Any write may halt the machine from here on, so no request is waited for.
-    let _sync = Background(here.as_user("sh").args(["-c", "docker exec db sync"]).spawn()?);
+    let _sync = Background { child: here.as_user("sh").args(["-c", "docker exec db sync"]).spawn()? };
     says(here, "rmachine ls", "this workstation's disk is full")?;
     fails_with(here, "rmachine stop dev", "cannot shut down: this workstation's disk is full")?;
     here.sh("rm .rmachine/filler; rmachine restart dev; docker start db")?;

@@ -6,20 +6,22 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use system_tests::{Cluster, Workstation, eventually, joined};
 
-struct Ends(Child);
+struct KillOnDrop {
+    child: Child,
+}
 
-impl Drop for Ends {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         // Not SIGKILL: `pxe try` has a QEMU to end.
-        let _ = Command::new("kill").arg(self.0.id().to_string()).status();
-        let _ = self.0.wait();
+        let _ = Command::new("kill").arg(self.child.id().to_string()).status();
+        let _ = self.child.wait();
     }
 }
 
 const UEFI: &str = "/usr/share/ovmf/OVMF.fd";
 
 /// A machine without a disk on the cluster's switch.
-fn bare(here: &Workstation, mac: &str, firmware: Option<&str>) -> Result<Ends> {
+fn bare(here: &Workstation, mac: &str, firmware: Option<&str>) -> Result<KillOnDrop> {
     let netdev = "stream,id=n0,server=off,addr.type=unix,addr.path=clusters/pxe/switch.sock";
     let device = format!("virtio-net-pci,netdev=n0,mac={mac},bootindex=0");
     let mut command = Command::new("qemu-system-x86_64");
@@ -30,11 +32,11 @@ fn bare(here: &Workstation, mac: &str, firmware: Option<&str>) -> Result<Ends> {
         command.args(["-bios", firmware]);
     }
     command.current_dir(here.store()).stdin(Stdio::null());
-    Ok(Ends(command.spawn().context("no QEMU")?))
+    Ok(KillOnDrop { child: command.spawn().context("no QEMU")? })
 }
 
-fn serve(here: &Workstation) -> Result<Ends> {
-    let server = Ends(here.command(&["pxe", "serve", "--cluster", "pxe"]).spawn()?);
+fn serve(here: &Workstation) -> Result<KillOnDrop> {
+    let server = KillOnDrop { child: here.command(&["pxe", "serve", "--cluster", "pxe"]).spawn()? };
     eventually("it serves", Duration::from_secs(60), || {
         here.store().join("clusters/pxe/pxe.address").exists()
     })?;
@@ -47,7 +49,7 @@ fn bare_machines_join_by_bios_and_uefi_and_unknown_ones_do_not() -> Result<()> {
     let here = &cluster.here;
     let _server = serve(here)?;
     let pxe = |words: &[&str]| here.rmachine(&[&["pxe"], words].concat());
-    let bios = Ends(here.command(&["pxe", "try", "--mac", "52:54:00:00:00:01"]).spawn()?);
+    let bios = KillOnDrop { child: here.command(&["pxe", "try", "--mac", "52:54:00:00:00:01"]).spawn()? };
     let unknown = bare(here, "52:54:00:00:00:09", None)?;
     let listed = |words: &str| pxe(&["ls"]).is_ok_and(|text| text.lines().any(|line| line.contains(words)));
     eventually("it waits", Duration::from_secs(120), || listed("pxe approve 52:54:00:00:00:01"))?;

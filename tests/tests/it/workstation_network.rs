@@ -66,7 +66,9 @@ fn containers_reach_the_workstation_by_name_and_its_agent_when_allowed() -> Resu
     // The image has no client for an agent, so ssh carries ours to the socket.
     let forward = format!("{}:{AGENT}", file("through"));
     let mut ssh = Command::new("ssh");
-    let _ssh = Background(ssh.args(["-F", &file("config"), "-l", "root", "-NL", &forward, "dev"]).spawn()?);
+    let _ssh = Background {
+        child: ssh.args(["-F", &file("config"), "-l", "root", "-NL", &forward, "dev"]).spawn()?,
+    };
     eventually("ssh listens", Duration::from_secs(20), || here.home().join("through").exists())?;
     let listed = ran(Command::new("ssh-add").arg("-l").env("SSH_AUTH_SOCK", file("through")))?;
     ensure!(listed.stdout == "The agent has no identities.\n", "{listed:?}");
@@ -75,19 +77,22 @@ fn containers_reach_the_workstation_by_name_and_its_agent_when_allowed() -> Resu
 }
 
 /// Ended when dropped.
-pub(crate) struct Background(pub(crate) Child);
+pub(crate) struct Background {
+    pub(crate) child: Child,
+}
 
 fn start_agent(here: &Workstation, socket: &str) -> Result<Background> {
-    let agent =
-        Background(here.as_user("ssh-agent").args(["-D", "-a", socket]).stdout(Stdio::null()).spawn()?);
+    let agent = Background {
+        child: here.as_user("ssh-agent").args(["-D", "-a", socket]).stdout(Stdio::null()).spawn()?,
+    };
     eventually("ssh-agent listens", Duration::from_secs(10), || fs::metadata(socket).is_ok())?;
     Ok(agent)
 }
 
 impl Drop for Background {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
 

@@ -36,13 +36,15 @@ pub fn released_by(release: &str, name: &str) -> PathBuf {
 }
 
 /// A process that is terminated when the value is dropped. A failing test prints its log.
-pub struct Daemon(test_kit::Daemon);
+pub struct Daemon {
+    process: test_kit::Daemon,
+}
 
 impl Daemon {
     /// Starts it with its output in `log`.
     pub fn start(command: &mut Command, log: PathBuf) -> Self {
         let daemon = test_kit::Daemon::spawn_with_log(command, log);
-        Self(daemon.unwrap_or_else(|error| panic!("{command:?}: {error}; is it built?")))
+        Self { process: daemon.unwrap_or_else(|error| panic!("{command:?}: {error}; is it built?")) }
     }
 
     /// Waits until it accepts connections.
@@ -54,7 +56,7 @@ impl Daemon {
 
 impl Drop for Daemon {
     fn drop(&mut self) {
-        self.0.stop(TIMEOUT);
+        self.process.stop(TIMEOUT);
     }
 }
 

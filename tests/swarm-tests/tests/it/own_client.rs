@@ -86,8 +86,8 @@ fn flags_of_services_mean_what_they_mean_to_the_stock_client() {
             let name = rest.trim_start_matches("--name ").split([' ', '=']).next().unwrap();
             let mut spec = specs(&node, name);
             // The stock client shuffles variables in an update.
-            if let Some(Value::Array(env)) =
-                spec.pointer_mut("/0/TaskTemplate/ContainerSpec/Env").filter(|_| verb != "create")
+            if verb != "create"
+                && let Some(Value::Array(env)) = spec.pointer_mut("/0/TaskTemplate/ContainerSpec/Env")
             {
                 env.sort_by_key(Value::to_string);
             }

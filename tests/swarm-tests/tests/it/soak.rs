@@ -54,8 +54,10 @@ fn random_faults_leave_one_writer_and_obedient_nodes() {
     let (duration, seed) = (Duration::from_secs(60 * number("SOAK_MINUTES")), number("SOAK_SEED"));
     let (mut random, mut soak, start) = (StdRng::seed_from_u64(seed), Soak::start(&lab), Instant::now());
     let longest_fault = if duration.is_zero() { 3 } else { 15 };
-    for node in soak.nodes.iter().filter(|_| !duration.is_zero()) {
-        node.must(SHORT_HISTORY);
+    if !duration.is_zero() {
+        for node in &soak.nodes {
+            node.must(SHORT_HISTORY);
+        }
     }
     let (mut usage, mut is_restored) = (Vec::new(), false);
     while usage.is_empty() || start.elapsed() < duration {
@@ -79,7 +81,10 @@ fn random_faults_leave_one_writer_and_obedient_nodes() {
     assert!(obeyed < OBEYED_WITHIN);
     // Only a long run has enough samples.
     let third = usage.len() / 3;
-    for kind in (0..2).filter(|_| third > 1) {
+    if third < 2 {
+        return;
+    }
+    for kind in 0..2 {
         let peak = |samples: &[[u64; 2]]| samples.iter().map(|it| it[kind]).max().unwrap();
         let (earlier, last) = usage.split_at(usage.len() - third);
         assert!(peak(last) <= peak(earlier) * 11 / 10, "usage still grows: {usage:?}");

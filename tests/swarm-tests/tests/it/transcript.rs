@@ -82,9 +82,9 @@ fn reference_swarm(lab: &Lab) -> [Node; 2] {
 fn blocks(text: &str) -> Vec<(String, String)> {
     let mut blocks: Vec<(String, String)> = Vec::new();
     for line in text.lines() {
-        match blocks.last_mut().filter(|_| line.starts_with(' ')) {
-            Some((_, output)) => writeln!(output, "{line}").unwrap(),
-            None => blocks.push((line.to_owned(), String::new())),
+        match blocks.last_mut() {
+            Some((_, output)) if line.starts_with(' ') => writeln!(output, "{line}").unwrap(),
+            _ => blocks.push((line.to_owned(), String::new())),
         }
     }
     blocks

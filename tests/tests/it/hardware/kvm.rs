@@ -86,7 +86,7 @@ impl<'a> Laptop<'a> {
 
     /// A session that lasts until it is dropped, like that of a desktop.
     fn log_in(&self) -> Result<Process> {
-        Ok(Process(self.ssh("user", "cat").stdin(Stdio::piped()).spawn()?))
+        Ok(Process { child: self.ssh("user", "cat").stdin(Stdio::piped()).spawn()? })
     }
 
     fn wait_for_logout(&self) -> Result<()> {

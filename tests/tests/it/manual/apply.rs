@@ -37,7 +37,7 @@ fn a_cluster_follows_its_file() -> Result<()> {
         ("AWS_ACCESS_KEY_ID", "operator"),
         ("AWS_SECRET_ACCESS_KEY", "bucket-secret"),
     ];
-    let bucket = Bucket(tempfile::tempdir()?);
+    let bucket = Bucket { dir: tempfile::tempdir()? };
     CLUSTER_FILE.run_with(&variables, |here, section| match section {
         "Create the cluster" => here.add_cluster_clients(),
         "Upgrade it" => publish_next_release(here),
@@ -62,14 +62,16 @@ fn publish_next_release(here: &Workstation) -> Result<()> {
 }
 
 /// The directory of a SeaweedFS, which ends with it.
-struct Bucket(tempfile::TempDir);
+struct Bucket {
+    dir: tempfile::TempDir,
+}
 
 impl Bucket {
     /// Only in the story's network namespace.
     fn start(&self) -> Result<()> {
         ran(Command::new("ip").args(["address", "add", S3_ADDRESS, "dev", "lo"]))?.stdout_if_ok("ip")?;
         let mut start = Command::new("sh");
-        start.args(["-ec", START_S3, "sh", S3_ADDRESS]).arg(self.0.path().join("s3"));
+        start.args(["-ec", START_S3, "sh", S3_ADDRESS]).arg(self.dir.path().join("s3"));
         ran(&mut start)?.stdout_if_ok("s3.sh").map(drop)
     }
 }
@@ -77,6 +79,6 @@ impl Bucket {
 impl Drop for Bucket {
     fn drop(&mut self) {
         // It may never have started.
-        let _ = Command::new("sh").args(["-c", "kill -9 $(cat s3/pid)"]).current_dir(&self.0).output();
+        let _ = Command::new("sh").args(["-c", "kill -9 $(cat s3/pid)"]).current_dir(&self.dir).output();
     }
 }

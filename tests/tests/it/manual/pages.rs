@@ -105,9 +105,9 @@ impl Story {
                 section.clone_from(&block.section);
                 prepare(&here, &section)?;
             }
-            let place = format!("{}:{}", self.page, block.line);
+            let location = format!("{}:{}", self.page, block.line);
             if let Some(reason) = block.not_run {
-                println!("---- {place} is not run: {reason}");
+                println!("---- {location} is not run: {reason}");
                 continue;
             }
             let mut shell = here.as_user("timeout");
@@ -116,10 +116,10 @@ impl Story {
             shell.envs(variables.iter().copied());
             // Machines get the size that a reader's would.
             shell.env_remove("QEMU_MEMORY").env_remove("QEMU_CPU_COUNT");
-            let printed = ran(shell.current_dir(here.home().join("empty")))?.stdout_if_ok(&place)?;
-            println!("---- {place}\n{printed}");
+            let printed = ran(shell.current_dir(here.home().join("empty")))?.stdout_if_ok(&location)?;
+            println!("---- {location}\n{printed}");
             if let Some(line) = markdown::missing_line(&block.shown, &printed) {
-                differences.push(format!("{place} did not print `{line}`"));
+                differences.push(format!("{location} did not print `{line}`"));
             }
         }
         ensure!(differences.is_empty(), "{}", differences.join("\n"));

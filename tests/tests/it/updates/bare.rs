@@ -31,7 +31,7 @@ impl<'a> Computer<'a> {
             "-nodefaults -display none -m 1024 -serial file:console -drive if=none,id=disk,format=raw,file={DISK} {hardware}"
         );
         qemu.args(arguments.split_whitespace()).current_dir(dir).stdin(Stdio::null());
-        Ok(Self { qemu: Process(qemu.spawn()?), dir })
+        Ok(Self { qemu: Process { child: qemu.spawn()? }, dir })
     }
 
     pub(crate) fn console(&self) -> String {
@@ -43,6 +43,6 @@ impl<'a> Computer<'a> {
     }
 
     pub(crate) fn is_off(&mut self) -> bool {
-        matches!(self.qemu.0.try_wait(), Ok(Some(_)))
+        matches!(self.qemu.child.try_wait(), Ok(Some(_)))
     }
 }

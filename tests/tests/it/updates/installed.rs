@@ -35,7 +35,7 @@ fn install(here: &Workstation, metadata: &Value, disk: &str, network: &str) -> R
     }
     let mut serve = here.command(&["pxe", "serve", "--cluster", "lab", "--matchbox"]);
     let log = File::create(store.join("server.log"))?;
-    let _server = Process(serve.arg(store).stdout(log.try_clone()?).stderr(log).spawn()?);
+    let _server = Process { child: serve.arg(store).stdout(log.try_clone()?).stderr(log).spawn()? };
     // Firmware tries the network only once.
     wait_for_line(&["serving machines"], || read_log(&store.join("server.log")))?;
     let mut machine = start(store, disk, network)?;

@@ -26,12 +26,14 @@ const UNHEALTHY: &str = "story.unhealthy";
 const PANICS: &str = "rdinit=/missing";
 
 /// A process that ends with the test.
-pub(crate) struct Process(pub(crate) Child);
+pub(crate) struct Process {
+    pub(crate) child: Child,
+}
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
 
@@ -49,9 +51,9 @@ impl Source {
         python
             .args(["-um", "http.server", "0", "--bind", "127.0.0.1", "--directory"])
             .arg(publisher.store().join("www"));
-        let mut server = Process(python.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?);
+        let mut server = Process { child: python.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()? };
         let mut greeting = String::new();
-        BufReader::new(server.0.stdout.as_mut().context("no output")?).read_line(&mut greeting)?;
+        BufReader::new(server.child.stdout.as_mut().context("no output")?).read_line(&mut greeting)?;
         let port =
             greeting.split(' ').skip_while(|word| *word != "port").nth(1).context("no port")?.to_owned();
         Ok(Self { _server: server, publisher, port })
