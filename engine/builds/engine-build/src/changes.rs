@@ -20,9 +20,9 @@ pub fn apply_changes(config: &mut RunConfig, changes: &[String]) -> Result<(), B
     for line in split.lines {
         check_word(&line.text)?;
         // There is no Dockerfile whose line could be reported.
-        let place = format!("dockerfile parse error line {}: ", line.number);
+        let prefix = format!("dockerfile parse error line {}: ", line.number);
         let instruction = parse_instruction(&line.text, line.number, split.escape)
-            .map_err(|error| BuildError::bad_request(error.to_string().replacen(&place, "", 1)))?;
+            .map_err(|error| BuildError::bad_request(error.to_string().replacen(&prefix, "", 1)))?;
         let environment = config.env.clone().unwrap_or_default();
         let expander = Expander { escape: split.escape, environment: &environment };
         // A new entry point keeps the container's command.

@@ -35,25 +35,30 @@ impl Source {
 }
 
 /// Finds what one source word means below a root; `from_context` chooses the words of errors.
-pub(crate) fn find(root: BorrowedFd<'_>, word: &str, from_context: bool) -> Result<Vec<Source>, BuildError> {
+pub(crate) fn find(
+    root: BorrowedFd<'_>,
+    instruction: &str,
+    word: &str,
+    from_context: bool,
+) -> Result<Vec<Source>, BuildError> {
     if from_context && climbs_out(word) {
         return Err(BuildError::failed(format!(
-            "COPY failed: forbidden path outside the build context: {word} ()"
+            "{instruction} failed: forbidden path outside the build context: {word} ()"
         )));
     }
     if !has_wildcards(word) {
-        return Ok(vec![examine(root, &dirfd::clean(Path::new(word)), word, from_context)?]);
+        return Ok(vec![examine(root, &dirfd::clean(Path::new(word)), instruction, word, from_context)?]);
     }
     let pattern = dirfd::clean(Path::new(word));
     let mut found = Vec::new();
     walk(root, Path::new(""), &pattern.to_string_lossy(), &mut found)
-        .map_err(|error| BuildError::failed(format!("COPY failed: {error}")))?;
-    found.iter().map(|path| examine(root, path, word, from_context)).collect()
+        .map_err(|error| BuildError::failed(format!("{instruction} failed: {error}")))?;
+    found.iter().map(|path| examine(root, path, instruction, word, from_context)).collect()
 }
 
 /// A file that was fetched.
 pub(crate) fn downloaded(root: BorrowedFd<'_>, name: &str) -> Result<Source, BuildError> {
-    let source = examine(root, Path::new(name), name, true)?;
+    let source = examine(root, Path::new(name), "COPY", name, true)?;
     Ok(Source { downloaded: true, ..source })
 }
 
@@ -99,14 +104,20 @@ fn walk(root: BorrowedFd<'_>, directory: &Path, pattern: &str, found: &mut Vec<P
     Ok(())
 }
 
-fn examine(root: BorrowedFd<'_>, path: &Path, word: &str, from_context: bool) -> Result<Source, BuildError> {
+fn examine(
+    root: BorrowedFd<'_>,
+    path: &Path,
+    instruction: &str,
+    word: &str,
+    from_context: bool,
+) -> Result<Source, BuildError> {
     let stat = dirfd::stat_in(root, path).map_err(|_| {
         let shown = word.trim_start_matches('/');
         BuildError::failed(match from_context {
             true => format!(
-                "COPY failed: file not found in build context or excluded by .dockerignore: stat {shown}: file does not exist"
+                "{instruction} failed: file not found in build context or excluded by .dockerignore: stat {shown}: file does not exist"
             ),
-            false => format!("COPY failed: stat {shown}: file does not exist"),
+            false => format!("{instruction} failed: stat {shown}: file does not exist"),
         })
     })?;
     let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
@@ -115,7 +126,9 @@ fn examine(root: BorrowedFd<'_>, path: &Path, word: &str, from_context: bool) ->
         dirfd::open_in(root, path, OFlags::PATH).map_err(|error| BuildError::failed(error.to_string()))?;
     let hashed =
         if is_directory { hash_directory(&opened, &mut hasher) } else { hash_opened(&opened, &mut hasher) };
-    hashed.map_err(|error| BuildError::failed(format!("COPY failed: could not read {word}: {error}")))?;
+    hashed.map_err(|error| {
+        BuildError::failed(format!("{instruction} failed: could not read {word}: {error}"))
+    })?;
     let digest = format!("{}:{}", if is_directory { "dir" } else { "file" }, hasher.finish().hex());
     Ok(Source { path: path.to_owned(), digest, downloaded: false })
 }

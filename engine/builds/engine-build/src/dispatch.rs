@@ -178,8 +178,7 @@ impl Builder {
                 fetched.push(self.download(word, &destination)?);
                 continue;
             }
-            let sources = copy::find(root.as_fd(), word, from_image.is_none());
-            found.extend(sources.map_err(|error| error.of_instruction(name))?);
+            found.extend(copy::find(root.as_fd(), name, word, from_image.is_none())?);
         }
         if add {
             found.iter_mut().for_each(|source| source.mark_archive(root.as_fd()));

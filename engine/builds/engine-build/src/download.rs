@@ -43,11 +43,13 @@ impl Drop for Downloaded {
 }
 
 /// Goes when fetching fails halfway.
-struct Directory(Option<PathBuf>);
+struct Directory {
+    path: Option<PathBuf>,
+}
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        if let Some(directory) = &self.0 {
+        if let Some(directory) = &self.path {
             // It may never have been made.
             let _ = std::fs::remove_dir_all(directory);
         }
@@ -63,7 +65,7 @@ impl Builder {
     pub(crate) fn download(&mut self, url: &str, destination: &str) -> Result<Downloaded, BuildError> {
         let failed = |error: std::io::Error| BuildError::failed(format!("ADD failed: {url}: {error}"));
         let path = self.store.scratch();
-        let mut directory = Directory(Some(path.clone()));
+        let mut directory = Directory { path: Some(path.clone()) };
         create_dir(&path).map_err(failed)?;
         let partial = path.join(PARTIAL);
         let file = new_file(&partial).map_err(failed)?;
@@ -84,7 +86,7 @@ impl Builder {
         std::fs::rename(&partial, path.join(name)).map_err(failed)?;
         let root = overlay::open_directory(&path).map_err(failed)?;
         let source = copy::downloaded(root.as_fd(), name)?;
-        directory.0 = None;
+        directory.path = None;
         Ok(Downloaded { directory: path, root, source })
     }
 }

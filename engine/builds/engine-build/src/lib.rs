@@ -98,7 +98,7 @@ fn build_blocking(
     }
     builder::cut_to_target(&mut document, &options)?;
     let sources = options.cache_from.iter().filter_map(|name| store.lookup(name).ok()).collect();
-    let cache_sources = Some(sources).filter(|_| !options.cache_from.is_empty());
+    let cache_sources = if options.cache_from.is_empty() { None } else { Some(sources) };
     let options = Arc::new(options);
     let (arguments, from_environment) = builder::first_arguments(&document, &options);
     let needed = stages::needed(&document, &from_environment);

@@ -10,7 +10,7 @@ use engine_image::{Event, ImageId, Sink};
 use tokio::sync::watch;
 
 /// Bytes of a stage's output that wait for its turn.
-const MOST_HELD: usize = 16 << 20;
+const MAX_HELD: usize = 16 << 20;
 
 /// What a stage has to tell.
 pub(crate) enum Line {
@@ -112,14 +112,17 @@ struct Held {
 impl Transcript {
     fn tell(&mut self, stage: usize, mut line: Line) {
         let waits = self.held.range(..stage).next().is_some();
-        let Some(held) = self.held.get_mut(&stage).filter(|_| waits) else { return self.send(line) };
+        if !waits {
+            return self.send(line);
+        }
+        let Some(held) = self.held.get_mut(&stage) else { return self.send(line) };
         match &mut line {
             // Nobody watches a bar that is replayed.
             Line::Event(Event::Progress { .. }) => return,
-            Line::Event(Event::Stream(_)) if held.bytes > MOST_HELD => return,
+            Line::Event(Event::Stream(_)) if held.bytes > MAX_HELD => return,
             Line::Event(Event::Stream(text)) => {
                 held.bytes += text.len() + size_of::<Line>();
-                if held.bytes > MOST_HELD {
+                if held.bytes > MAX_HELD {
                     text.push_str("\n[output clipped: 16 MiB are kept while earlier stages run]\n");
                 }
             }
@@ -204,6 +207,6 @@ mod tests {
         (0..20).for_each(|_| schedule.tell(2, Line::Event(Event::stream("x".repeat(1 << 20)))));
         schedule.end(0, true);
         let text = read();
-        assert_eq!((text.matches('x').count(), text.matches("clipped").count()), (MOST_HELD, 1));
+        assert_eq!((text.matches('x').count(), text.matches("clipped").count()), (MAX_HELD, 1));
     }
 }

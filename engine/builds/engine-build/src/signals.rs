@@ -18,7 +18,7 @@ pub(crate) fn is_signal(word: &str) -> bool {
 
 fn is_real_time(name: &str) -> bool {
     let offset =
-        |text: &str, most: u8| text.is_empty() || text[1..].parse::<u8>().is_ok_and(|offset| offset <= most);
+        |text: &str, max: u8| text.is_empty() || text[1..].parse::<u8>().is_ok_and(|offset| offset <= max);
     match (name.strip_prefix("RTMIN"), name.strip_prefix("RTMAX")) {
         (Some(rest), _) if rest.is_empty() || rest.starts_with('+') => offset(rest, 15),
         (_, Some(rest)) if rest.is_empty() || rest.starts_with('-') => offset(rest, 14),

@@ -12,8 +12,8 @@ use crate::dockerfile::expand::Expander;
 use crate::error::BuildError;
 use crate::schedule::{Line, Progress};
 
-const MOST_AT_ONCE: usize = 8;
-const MOST_NESTED: usize = 20;
+const MAX_AT_ONCE: usize = 8;
+const MAX_NESTED: usize = 20;
 
 /// The target and what it reaches by `FROM`, `--from` and `from=`, as far as that is known before it runs.
 pub(crate) fn needed(document: &Document, environment: &[String]) -> BTreeSet<usize> {
@@ -50,7 +50,7 @@ impl Builder {
         let needed = &self.schedule.needed;
         // The containers of a cancelled stage would stay, although its output never names them.
         let keeps_containers = !self.options.remove && !self.options.force_remove;
-        let threads = if keeps_containers { 1 } else { needed.len().min(MOST_AT_ONCE) };
+        let threads = if keeps_containers { 1 } else { needed.len().min(MAX_AT_ONCE) };
         let (queue, ended) = (Mutex::new(needed.iter().copied()), Mutex::new(Vec::new()));
         let next = || queue.lock().expect("no code panics holding it").next();
         let work = || {
@@ -98,9 +98,9 @@ impl Builder {
         // So that no two threads build it.
         self.wait_for_turn()?;
         if self.schedule.image(index).is_none() {
-            if self.nested == MOST_NESTED {
+            if self.nested == MAX_NESTED {
                 return Err(BuildError::failed(format!(
-                    "more than {MOST_NESTED} stages name each other by variables"
+                    "more than {MAX_NESTED} stages name each other by variables"
                 )));
             }
             self.schedule.tell(self.lane, Line::MoreSteps(self.document.stages[index].statements.len() + 1));

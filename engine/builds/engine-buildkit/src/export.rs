@@ -202,7 +202,7 @@ fn roots(solved: &Solved) -> Result<Vec<(String, OwnedFd)>, Status> {
         let name = if is_alone { String::new() } else { platform.replace('/', "_") };
         roots.push((name, one.files().map_err(crate::progress::status_of)?));
     }
-    roots.sort_by(|a, b| a.0.cmp(&b.0));
+    roots.sort_by(|(a, _), (b, _)| a.cmp(b));
     Ok(roots)
 }
 

@@ -56,7 +56,7 @@ impl Invocation {
         }
         for (name, address) in self.with_prefix("context:") {
             // A name may be followed by the platform that it is meant for, which matters only among several.
-            let qualified = name.split_once("::").filter(|_| request.platforms.len() < 2);
+            let qualified = if request.platforms.len() < 2 { name.split_once("::") } else { None };
             let name = qualified.map_or(name, |(name, _)| name);
             request.named_contexts.insert(name.to_owned(), self.source(address)?);
         }

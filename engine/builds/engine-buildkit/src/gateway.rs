@@ -125,11 +125,10 @@ fn definition(id: &str) -> Definition {
 }
 
 fn result_id(definition: &Definition) -> Option<String> {
-    lone_source(definition)
-        .filter(|_| definition.operations.len() == 2)?
-        .identifier
-        .strip_prefix(RESULT_SCHEME)
-        .map(str::to_owned)
+    if definition.operations.len() != 2 {
+        return None;
+    }
+    lone_source(definition)?.identifier.strip_prefix(RESULT_SCHEME).map(str::to_owned)
 }
 
 /// Before it builds from a URL, buildx looks there for a policy file, and fails if it cannot. Policies are not enforced

@@ -136,12 +136,12 @@ impl Client for SessionClient {
     ) -> BoxFuture<'a, Result<Directory, String>> {
         in_words(async move {
             let session = self.session_of(directory).await?;
-            let place = match self.directory_keys.get(directory) {
+            let shared_key = match self.directory_keys.get(directory) {
                 None => session.shared_key.clone(),
                 Some(own) if own.is_empty() => String::new(),
                 Some(own) => format!("{}/{own}", session.shared_key),
             };
-            let key = (place, directory.to_owned());
+            let key = (shared_key, directory.to_owned());
             self.state.contexts.fetch(&session.channel, key, filter, transferred).await
         })
     }

@@ -22,7 +22,7 @@ use crate::session::Session;
 use crate::submodules::{self, Submodule};
 use crate::{Address, Revision, with_causes};
 
-const MOST_ENTRIES: usize = 1_000_000;
+const MAX_ENTRIES: usize = 1_000_000;
 const DEEPEST: usize = 256;
 
 /// Returns the directory below `scratch` that the address means.
@@ -134,7 +134,7 @@ impl Checkout<'_> {
 
     fn count(&mut self, target: &Path) -> io::Result<()> {
         self.entries += 1;
-        if self.entries > MOST_ENTRIES {
+        if self.entries > MAX_ENTRIES {
             return Err(io::Error::other("the commit has more than 1,000,000 files"));
         }
         if target.iter().count() > self.scratch.iter().count() + 1 + DEEPEST {

@@ -17,7 +17,7 @@ use crate::{git_dir, with_causes};
 
 /// An object is unpacked in memory. GitHub takes files up to 100 MiB.
 const LARGEST_OBJECT: usize = 512 << 20;
-const MOST_NESTED_TAGS: usize = 16;
+const MAX_NESTED_TAGS: usize = 16;
 
 pub(crate) struct Objects<'a> {
     git_dir: PathBuf,
@@ -48,7 +48,7 @@ impl<'a> Objects<'a> {
 
     /// The commit that `id` is or tags.
     pub(crate) fn peel(&mut self, mut id: ObjectId) -> io::Result<ObjectId> {
-        for _ in 0..MOST_NESTED_TAGS {
+        for _ in 0..MAX_NESTED_TAGS {
             let (Kind::Tag, tag) = self.find(id)? else { break };
             id = TagRefIter::from_bytes(&tag, id.kind()).target_id().map_err(with_causes)?;
         }

@@ -42,7 +42,7 @@ impl Remote {
     pub(crate) fn path(&self) -> String {
         let path = self.url.path();
         let is_relative = self.is_scp || path.starts_with("/~");
-        decode(path.strip_prefix('/').filter(|_| is_relative).unwrap_or(path))
+        decode(if is_relative { path.strip_prefix('/').unwrap_or(path) } else { path })
     }
 }
 

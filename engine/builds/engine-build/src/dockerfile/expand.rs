@@ -43,9 +43,9 @@ impl Expander<'_> {
             let braced = piece.strip_prefix('{').and_then(|inner| inner.split_once('}'));
             let (name, rest) = braced.unwrap_or(piece.split_at(end));
             let is_literal = shown.ends_with(self.escape) || shown.matches('\'').count() % 2 == 1;
-            match self.value(name).filter(|_| !is_literal) {
-                Some(value) => shown.extend([value, rest]),
-                None => shown.extend(["$", piece]),
+            match self.value(name) {
+                Some(value) if !is_literal => shown.extend([value, rest]),
+                _ => shown.extend(["$", piece]),
             }
         }
         shown

@@ -17,7 +17,9 @@ use super::{Entry, Selected, children, locate};
 ///
 /// They are trusted without a look at the disk: whoever changes the tree calls [`Checksums::invalidate`].
 #[derive(Default)]
-pub struct Checksums(Mutex<BTreeMap<Box<[u8]>, Digest>>);
+pub struct Checksums {
+    by_path: Mutex<BTreeMap<Box<[u8]>, Digest>>,
+}
 
 impl Checksums {
     /// Forgets a path that was created, changed or removed, with the directories above it and all below it.
@@ -56,7 +58,7 @@ impl Checksums {
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<Box<[u8]>, Digest>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_path.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -71,7 +73,9 @@ impl Walk<'_> {
     fn entry(&mut self, entry: &Entry<'_>, path: &Path, filtered: &Path) -> io::Result<Digest> {
         // A directory of which a part is left out has no digest that holds for others.
         let is_whole = self.selected.exclude.is_empty() || entry.kind() != FileType::Directory;
-        if let Some(digest) = self.remembered(path).filter(|_| is_whole) {
+        if let Some(digest) = self.remembered(path)
+            && is_whole
+        {
             return Ok(digest);
         }
         let mut hasher = Hasher::new();
@@ -105,9 +109,9 @@ impl Walk<'_> {
         hash_attributes(directory.as_fd(), hasher)?;
         for name in children(directory.as_fd(), path)? {
             let (path, filtered) = (path.join(&name), filtered.join(&name));
-            let digest = match self.remembered(&path).filter(|_| self.selected.exclude.is_empty()) {
-                Some(digest) => digest,
-                None => {
+            let digest = match self.remembered(&path) {
+                Some(digest) if self.selected.exclude.is_empty() => digest,
+                _ => {
                     let child = Entry::of(directory.as_fd(), &name)?;
                     if !self.selected.includes(&child, &filtered)? {
                         continue;

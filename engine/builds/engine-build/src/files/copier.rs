@@ -280,7 +280,7 @@ impl<'a> Copier<'a> {
     fn unpack(&self, source: &Entry<'_>) -> io::Result<bool> {
         let Some(mut tar) = open_archive(|| source.open().map(File::from))? else { return Ok(false) };
         // The classic builder does not apply `--chown` to an archive.
-        let owner = self.owner.filter(|_| self.rules != Rules::Classic);
+        let owner = if self.rules == Rules::Classic { None } else { self.owner };
         let path = Path::new(self.destination);
         let directory = dirfd::make_directories_in(self.root, path, 0o755, owner.or(Some((0, 0))))?;
         let options = ExtractOptions { owner, most_bytes: self.room, ..ExtractOptions::default() };

@@ -12,12 +12,15 @@ use crate::plan::op::Selection;
 
 const PATHS: [&str; 9] = ["a", "b", "a.txt", "a/a", "a/b", "a/b.txt", "a/a/a.txt", "a/a/b", "b/a"];
 
-struct Random(u64);
+struct Random {
+    state: u64,
+}
 
 impl Random {
     fn pick<T: Copy>(&mut self, items: &[T]) -> T {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        items[(self.0 >> 33) as usize % items.len()]
+        self.state =
+            self.state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        items[(self.state >> 33) as usize % items.len()]
     }
 }
 
@@ -83,7 +86,8 @@ fn a_digest_stands_for_one_copy() {
     let (tree, out) = (place.path().canonicalize().unwrap().join("tree"), place.path().join("out"));
     fs::create_dir(&tree).unwrap();
     let root = open_directory(&tree).unwrap();
-    let (kept, mut random, mut copies, mut hits) = (Checksums::default(), Random(1), BTreeMap::new(), 0);
+    let (kept, mut random, mut copies, mut hits) =
+        (Checksums::default(), Random { state: 1 }, BTreeMap::new(), 0);
     let (rounds, mut before) =
         (std::env::var("FILE_EDITS").map_or(100, |text| text.parse().unwrap()), String::new());
     for round in 0..rounds {

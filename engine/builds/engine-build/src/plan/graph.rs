@@ -15,7 +15,7 @@ use crate::dockerfile::document::{Document, Stage, Statement};
 use crate::dockerfile::expand::Expander;
 
 const EPOCH: &str = "SOURCE_DATE_EPOCH";
-const MOST_STAGES: usize = 1000;
+const MAX_STAGES: usize = 1000;
 
 /// Plans the target of a Dockerfile.
 pub(crate) fn plan(document: &Document, settings: &Settings<'_>) -> Result<Plan, Unplanned> {
@@ -77,8 +77,8 @@ impl Planner<'_> {
     fn plan_target(&mut self) -> Result<(), PlanError> {
         let (document, options) = (self.document, self.settings.options);
         let whole = |message: String| PlanError { message, lines: None };
-        if document.stages.len() > MOST_STAGES {
-            return Err(whole(format!("the Dockerfile has more than {MOST_STAGES} stages")));
+        if document.stages.len() > MAX_STAGES {
+            return Err(whole(format!("the Dockerfile has more than {MAX_STAGES} stages")));
         }
         let target = match options.target.as_str() {
             "" => document

@@ -11,7 +11,13 @@ pub(crate) enum Chmod {
 impl Chmod {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let parsed = match u32::from_str_radix(text, 8) {
-            Ok(mode) if !text.starts_with('+') => Some(Self::Octal(mode)).filter(|_| mode <= 0o7777),
+            Ok(mode) if !text.starts_with('+') => {
+                if mode <= 0o7777 {
+                    Some(Self::Octal(mode))
+                } else {
+                    None
+                }
+            }
             _ => symbolic(text, 0, false).map(|_| Self::Symbolic(text.to_owned())),
         };
         parsed.ok_or_else(|| {

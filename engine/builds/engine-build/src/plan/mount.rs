@@ -43,7 +43,7 @@ pub(super) fn parse(text: &str, scope: &mut Scope<'_>, agents: usize) -> Result<
     };
     // Any mount may have a name, though it means nothing for a bind or a tmpfs.
     fields.take("id");
-    if let Some(key) = fields.0.keys().next() {
+    if let Some(key) = fields.values.keys().next() {
         return Err(format!(
             "unexpected key '{key}' for mount type '{kind}' in '{text}'{}",
             suggestion(key, KEYS)
@@ -80,8 +80,9 @@ fn cache(
     let seed = fields.take("from").map(|from| Selection::of(scope.input(&from), &source));
     let id = format!("{}/{id}", scope.cache_namespace);
     let subdirectory = if seed.is_some() { String::new() } else { op::relative(&source) };
-    let names_access = ["mode", "uid", "gid"].iter().any(|key| fields.0.contains_key(*key));
-    let access = Some(fields.access(0o755)?).filter(|_| names_access || seed.is_none());
+    let names_access = ["mode", "uid", "gid"].iter().any(|key| fields.values.contains_key(*key));
+    let access = fields.access(0o755)?;
+    let access = if names_access || seed.is_none() { Some(access) } else { None };
     Ok(MountKind::Cache { id, sharing, access, seed, subdirectory, writable })
 }
 
@@ -115,7 +116,9 @@ fn bytes(text: &str) -> Result<u64, String> {
 }
 
 /// Expanded values by the keys' main names.
-struct Fields(BTreeMap<String, String>);
+struct Fields {
+    values: BTreeMap<String, String>,
+}
 
 impl Fields {
     fn parse(text: &str, scope: &Scope<'_>) -> Result<Self, String> {
@@ -138,12 +141,12 @@ impl Fields {
             };
             fields.insert(key.to_owned(), value);
         }
-        Ok(Self(fields))
+        Ok(Self { values: fields })
     }
 
     /// An empty value is no value.
     fn take(&mut self, key: &str) -> Option<String> {
-        self.0.remove(key).filter(|value| !value.is_empty())
+        self.values.remove(key).filter(|value| !value.is_empty())
     }
 
     fn switch(&mut self, key: &str) -> Result<Option<bool>, String> {

@@ -19,7 +19,9 @@ use crate::files::Scratch;
 const AGENT: &str = "default";
 
 #[derive(Default)]
-pub(super) struct Repositories(Mutex<HashMap<Address, Arc<Repository>>>);
+pub(super) struct Repositories {
+    by_address: Mutex<HashMap<Address, Arc<Repository>>>,
+}
 
 #[derive(Default)]
 struct Repository {
@@ -33,7 +35,12 @@ impl Repositories {
     }
 
     fn get(&self, address: &Address) -> Arc<Repository> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(address.clone()).or_default().clone()
+        self.by_address
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(address.clone())
+            .or_default()
+            .clone()
     }
 }
 
@@ -70,22 +77,24 @@ impl Runner {
         events: &Arc<dyn Sink>,
         work: impl FnOnce(&Fetch) -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
-        let cancel = CancelOnDrop(Arc::default());
+        let cancel = CancelOnDrop { cancelled: Arc::default() };
         let fetch = Fetch {
             solver: self.solver.clone(),
             client: self.client.clone(),
             events: events.clone(),
-            cancelled: cancel.0.clone(),
+            cancelled: cancel.cancelled.clone(),
         };
         blocking(move || work(&fetch)).await
     }
 }
 
-struct CancelOnDrop(Arc<AtomicBool>);
+struct CancelOnDrop {
+    cancelled: Arc<AtomicBool>,
+}
 
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.cancelled.store(true, Ordering::Relaxed);
     }
 }
 

@@ -81,7 +81,7 @@ async fn find(
     let platform = platform.map_err(|error| error.report())?;
     let local = images.lookup(name).ok();
     let wanted = platform.clone().unwrap_or_else(Platform::best_here);
-    let usable = local.clone().filter(|_| !pull);
+    let usable = if pull { None } else { local.clone() };
     let usable = usable.and_then(|image| images.for_platform(image, &wanted));
     // A 32-bit image serves a named 64-bit platform only if the registry has none better.
     let is_meant =
@@ -124,6 +124,9 @@ pub(super) struct InlineStep {
 /// The steps of the `--cache-from` images. One that cannot be had is reported and left out.
 pub(super) async fn import(runner: &Runner, progress: &ProgressSink) -> Vec<(Digest, InlineStep)> {
     let options = &runner.options;
+    if options.no_cache {
+        return Vec::new();
+    }
     let one = async |name: &String| {
         let running = Running::start(progress, format!("importing cache manifest from {name}"));
         let images = runner.store().lease();
@@ -136,7 +139,7 @@ pub(super) async fn import(runner: &Runner, progress: &ProgressSink) -> Vec<(Dig
         Some(cache.steps.into_iter().filter(|(_, step)| layers.contains(&step.layer)).collect::<Vec<_>>())
     };
     let mut steps = Vec::new();
-    for name in options.cache_from.iter().filter(|_| !options.no_cache) {
+    for name in &options.cache_from {
         steps.extend(one(name).await.unwrap_or_default());
     }
     steps

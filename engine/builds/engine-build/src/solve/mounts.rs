@@ -76,14 +76,14 @@ impl Mounts {
             supplies[index] = Supply::Cache(cache);
         }
         let (store, client, parent) = (runner.store().clone(), runner.client.clone(), parent.clone());
-        let (place, listed) = (runner.solver.run_directory.join(id), run.mounts.clone());
+        let (mount_point, listed) = (runner.solver.run_directory.join(id), run.mounts.clone());
         blocking(move || {
-            let tmpfs = Tmpfs::mount(&place)
+            let tmpfs = Tmpfs::mount(&mount_point)
                 .map_err(|error| format!("could not mount a tmpfs for the step: {error}"))?;
             let mut mounts = Self { _tmpfs: Some(tmpfs), trees, ..Self::default() };
             let view = parent.open(&store)?;
             for (index, (mount, supply)) in listed.iter().zip(supplies).enumerate() {
-                let added = mounts.add(mount, supply, &place.join(index.to_string()), &store, &client);
+                let added = mounts.add(mount, supply, &mount_point.join(index.to_string()), &store, &client);
                 let noted = added.and_then(|()| mounts.note_missing(view.root.as_fd(), &mount.target));
                 noted.map_err(|error| format!("could not mount {}: {error}", mount.target))?;
             }
@@ -93,28 +93,28 @@ impl Mounts {
         .await
     }
 
-    /// `place` is free on the tmpfs.
+    /// `mount_point` is free on the tmpfs.
     fn add(
         &mut self,
         mount: &Mount,
         supply: Supply,
-        place: &Path,
+        mount_point: &Path,
         store: &Store,
         client: &Arc<dyn Client>,
     ) -> io::Result<()> {
         let mut spec = spec::Mount {
-            source: place.to_owned(),
+            source: mount_point.to_owned(),
             target: mount.target.clone(),
             readonly: true,
             ..spec::Mount::default()
         };
         match (&mount.kind, supply) {
             (MountKind::Bind { source, writable }, _) => {
-                spec.source = self.bind(source.input, &source.path, *writable, place, store)?;
+                spec.source = self.bind(source.input, &source.path, *writable, mount_point, store)?;
                 spec.readonly = !writable;
             }
             (MountKind::Cache { writable, subdirectory, .. }, Supply::Cache(cache)) => {
-                spec.source = part_of_cache(cache.path(), subdirectory, place)?;
+                spec.source = part_of_cache(cache.path(), subdirectory, mount_point)?;
                 spec.readonly = !writable;
                 self.caches.push(cache);
             }
@@ -125,12 +125,12 @@ impl Mounts {
                 if mount.target.is_empty() {
                     return Ok(());
                 }
-                fs::write(place, secret)?;
-                set_access(place, access)?;
+                fs::write(mount_point, secret)?;
+                set_access(mount_point, access)?;
             }
             (MountKind::Ssh { id, access, .. }, Supply::Nothing) => {
-                self.agents.spawn(serve_agent(listen(place)?, id.clone(), client.clone()));
-                set_access(place, access)?;
+                self.agents.spawn(serve_agent(listen(mount_point)?, id.clone(), client.clone()));
+                set_access(mount_point, access)?;
                 self.first_agent.get_or_insert_with(|| mount.target.clone());
             }
             (MountKind::Tmpfs { size }, _) => {
@@ -139,8 +139,8 @@ impl Mounts {
                     spec::Mount { kind: spec::MountKind::Tmpfs, readonly: false, nosuid: true, data, ..spec };
             }
             (MountKind::Script(text), _) => {
-                fs::write(place, text)?;
-                set_access(place, &Access { mode: 0o755, uid: 0, gid: 0 })?;
+                fs::write(mount_point, text)?;
+                set_access(mount_point, &Access { mode: 0o755, uid: 0, gid: 0 })?;
             }
             (MountKind::Cache { .. } | MountKind::Secret { .. } | MountKind::Ssh { .. }, _) => return Ok(()),
         }
@@ -154,7 +154,7 @@ impl Mounts {
         input: usize,
         source: &str,
         writable: bool,
-        place: &Path,
+        mount_point: &Path,
         store: &Store,
     ) -> io::Result<PathBuf> {
         let mut lowers = self.trees[input].lowers(store);
@@ -167,10 +167,10 @@ impl Mounts {
         }
         let root = match (&lowers[..], writable) {
             ([only], false) => only.as_path(),
-            (_, false) => overlay::mount_at(&lowers, None, place).map(|()| place)?,
+            (_, false) => overlay::mount_at(&lowers, None, mount_point).map(|()| mount_point)?,
             (_, true) => {
-                overlay::mount_at(&lowers, Some(Upper { upper: &scratch()?, work: &scratch()? }), place)
-                    .map(|()| place)?
+                overlay::mount_at(&lowers, Some(Upper { upper: &scratch()?, work: &scratch()? }), mount_point)
+                    .map(|()| mount_point)?
             }
         };
         Ok(root.join(files::resolve(overlay::open_directory(root)?.as_fd(), Path::new(source))?))
@@ -186,7 +186,10 @@ impl Mounts {
     /// `SSH_AUTH_SOCK`, unless the stage sets it.
     pub(super) fn agent_variable(&self, run: &Run) -> Option<String> {
         let is_set = run.env.iter().any(|pair| pair.starts_with("SSH_AUTH_SOCK="));
-        self.first_agent.as_ref().filter(|_| !is_set).map(|socket| format!("SSH_AUTH_SOCK={socket}"))
+        if is_set {
+            return None;
+        }
+        self.first_agent.as_ref().map(|socket| format!("SSH_AUTH_SOCK={socket}"))
     }
 
     /// The runtime's mounts, and the variables that hold secrets.
@@ -245,7 +248,7 @@ async fn from_client(client: &dyn Client, kind: &MountKind) -> Result<Supply, St
 }
 
 /// The path that shows a subdirectory of a cache. If it is missing, it is created like the cache itself.
-fn part_of_cache(cache: PathBuf, subdirectory: &str, place: &Path) -> io::Result<PathBuf> {
+fn part_of_cache(cache: PathBuf, subdirectory: &str, mount_point: &Path) -> io::Result<PathBuf> {
     if subdirectory.is_empty() {
         return Ok(cache);
     }
@@ -254,9 +257,9 @@ fn part_of_cache(cache: PathBuf, subdirectory: &str, place: &Path) -> io::Result
     let owner = Some((stat.st_uid, stat.st_gid));
     let part = dirfd::make_directories_in(root.as_fd(), subdirectory.as_ref(), stat.st_mode & 0o7777, owner)?;
     // By its descriptor, since another step may replace the directory with a link at any time.
-    fs::create_dir(place)?;
-    rustix::mount::mount_bind(format!("/proc/self/fd/{}", part.as_raw_fd()), place)?;
-    Ok(place.to_owned())
+    fs::create_dir(mount_point)?;
+    rustix::mount::mount_bind(format!("/proc/self/fd/{}", part.as_raw_fd()), mount_point)?;
+    Ok(mount_point.to_owned())
 }
 
 fn set_access(path: &Path, access: &Access) -> io::Result<()> {
@@ -273,11 +276,11 @@ fn listen(path: &Path) -> io::Result<tokio::net::UnixListener> {
 
 async fn serve_agent(listener: tokio::net::UnixListener, id: String, client: Arc<dyn Client>) {
     /// Further connections wait in the socket's backlog.
-    const MOST_CONNECTIONS: usize = 64;
+    const MAX_CONNECTIONS: usize = 64;
     let mut open = FuturesUnordered::new();
     loop {
         tokio::select! {
-            accepted = listener.accept(), if open.len() < MOST_CONNECTIONS => match accepted {
+            accepted = listener.accept(), if open.len() < MAX_CONNECTIONS => match accepted {
                 Ok((connection, _)) => open.push(client.forward_agent(&id, connection)),
                 Err(error) => return tracing::warn!(%error, "could not accept a connection to the ssh agent"),
             },
@@ -288,14 +291,22 @@ async fn serve_agent(listener: tokio::net::UnixListener, id: String, client: Arc
     }
 }
 
-struct Tmpfs(PathBuf);
+struct Tmpfs {
+    path: PathBuf,
+}
 
 impl Tmpfs {
-    fn mount(place: &Path) -> io::Result<Self> {
-        fs::create_dir_all(place)?;
-        let tmpfs = Self(place.to_owned());
+    fn mount(mount_point: &Path) -> io::Result<Self> {
+        fs::create_dir_all(mount_point)?;
+        let tmpfs = Self { path: mount_point.to_owned() };
         let mount = |options| {
-            rustix::mount::mount("tmpfs", place, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, options)
+            rustix::mount::mount(
+                "tmpfs",
+                mount_point,
+                "tmpfs",
+                MountFlags::NOSUID | MountFlags::NODEV,
+                options,
+            )
         };
         // Linux has `noswap` since 6.4.
         mount(c"mode=0700,noswap").or_else(|_| mount(c"mode=0700"))?;
@@ -305,15 +316,15 @@ impl Tmpfs {
 
 impl Drop for Tmpfs {
     fn drop(&mut self) {
-        remove_tmpfs(&self.0);
+        remove_tmpfs(&self.path);
     }
 }
 
 /// Unmounts it with all that is mounted below it.
-pub(super) fn remove_tmpfs(place: &Path) {
+pub(super) fn remove_tmpfs(mount_point: &Path) {
     // If it is not mounted, the directory is all there is.
-    let _ = rustix::mount::unmount(place, UnmountFlags::DETACH);
-    if let Err(error) = fs::remove_dir(place) {
-        tracing::warn!(directory = %place.display(), %error, "could not remove the mounts of a build step");
+    let _ = rustix::mount::unmount(mount_point, UnmountFlags::DETACH);
+    if let Err(error) = fs::remove_dir(mount_point) {
+        tracing::warn!(directory = %mount_point.display(), %error, "could not remove the mounts of a build step");
     }
 }

@@ -22,7 +22,7 @@ impl Tree {
     /// Its root, read-only.
     pub(super) fn open(&self, store: &Store) -> Result<View, String> {
         match self {
-            Self::Directory(directory) => View::of_directory(&directory.0.path, None),
+            Self::Directory(directory) => View::of_directory(&directory.held.path, None),
             Self::Layers(snapshot) => snapshot.open(store),
         }
     }
@@ -30,7 +30,7 @@ impl Tree {
     /// As overlay's lower directories.
     pub(super) fn lowers(&self, store: &Store) -> Vec<PathBuf> {
         match self {
-            Self::Directory(directory) => vec![directory.0.path.clone()],
+            Self::Directory(directory) => vec![directory.held.path.clone()],
             Self::Layers(snapshot) => snapshot.lowers(store),
         }
     }
@@ -52,7 +52,9 @@ impl View {
 
 /// Files on this disk that stay as they are while a clone of this value lives.
 #[derive(Clone)]
-pub struct Directory(Arc<Held>);
+pub struct Directory {
+    held: Arc<Held>,
+}
 
 struct Held {
     path: PathBuf,
@@ -70,7 +72,9 @@ impl Directory {
         guard: impl Send + Sync + 'static,
     ) -> io::Result<Self> {
         let path = path.canonicalize()?;
-        Ok(Self(Arc::new(Held { path, checksums, is_lone_dockerfile: false, _guard: Box::new(guard) })))
+        Ok(Self {
+            held: Arc::new(Held { path, checksums, is_lone_dockerfile: false, _guard: Box::new(guard) }),
+        })
     }
 
     /// Unpacks a tar, compressed or not, or takes a lone Dockerfile. Blocks.
@@ -81,22 +85,26 @@ impl Directory {
 
     pub(crate) fn of_context(context: Arc<Context>) -> Self {
         let (path, is_lone_dockerfile) = (context.path().to_owned(), context.is_lone_dockerfile());
-        Self(Arc::new(Held {
-            path,
-            checksums: Arc::default(),
-            is_lone_dockerfile,
-            _guard: Box::new(context),
-        }))
+        Self {
+            held: Arc::new(Held {
+                path,
+                checksums: Arc::default(),
+                is_lone_dockerfile,
+                _guard: Box::new(context),
+            }),
+        }
     }
 
     pub(super) fn of_scratch(scratch: Scratch) -> Self {
         let path = scratch.path.clone();
-        Self(Arc::new(Held {
-            path,
-            checksums: Arc::default(),
-            is_lone_dockerfile: false,
-            _guard: Box::new(scratch),
-        }))
+        Self {
+            held: Arc::new(Held {
+                path,
+                checksums: Arc::default(),
+                is_lone_dockerfile: false,
+                _guard: Box::new(scratch),
+            }),
+        }
     }
 
     /// A directory below this one. Links do not lead out.
@@ -108,15 +116,15 @@ impl Directory {
     }
 
     pub(crate) fn path(&self) -> &std::path::Path {
-        &self.0.path
+        &self.held.path
     }
 
     pub(super) fn checksums(&self) -> &Checksums {
-        &self.0.checksums
+        &self.held.checksums
     }
 
     pub(super) fn is_lone_dockerfile(&self) -> bool {
-        self.0.is_lone_dockerfile
+        self.held.is_lone_dockerfile
     }
 }
 

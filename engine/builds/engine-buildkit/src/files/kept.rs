@@ -50,7 +50,8 @@ struct Kept {
 
 impl Kept {
     fn is_reusable(&self) -> bool {
-        !self.key.0.is_empty()
+        let (shared_key, _) = &self.key;
+        !shared_key.is_empty()
     }
 
     fn serves(&self, key: &Key) -> bool {

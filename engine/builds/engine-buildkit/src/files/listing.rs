@@ -107,7 +107,7 @@ pub(super) fn changes(old: &[Stat], new: &[Stat]) -> Changes {
             true => old[at].kind() == FileType::Directory && old[at].xattrs == entry.xattrs,
             false => old[at] == *entry && (!entry.is_hard_link() || path_stays(&entry.link)),
         });
-        let same = same.filter(|_| parent(&entry.path).is_none_or(path_stays));
+        let same = if same.is_some() && parent(&entry.path).is_none_or(path_stays) { same } else { None };
         match same {
             Some(at) => stays[at] = true,
             None => changes.create.push(position),

@@ -19,7 +19,7 @@ use crate::session::Session;
 use crate::smart::Smart;
 use crate::with_causes;
 
-const MOST_REDIRECTS: usize = 10;
+const MAX_REDIRECTS: usize = 10;
 
 /// A repository on a web server.
 #[derive(Clone)]
@@ -33,7 +33,7 @@ pub(crate) struct Http<'a> {
 
 pub(super) fn connect<'a>(session: &'a Session<'a>, remote: &Remote) -> io::Result<Server<'a>> {
     let mut url = remote.url.clone();
-    for _ in 0..=MOST_REDIRECTS {
+    for _ in 0..=MAX_REDIRECTS {
         let http = Http {
             session,
             client: session.environment.http_client(host_and_port(&url)).map_err(io::Error::other)?,
@@ -52,7 +52,7 @@ pub(super) fn connect<'a>(session: &'a Session<'a>, remote: &Remote) -> io::Resu
             false => Ok(Server::Dumb(Box::new(Dumb::begin(http, stream)?))),
         };
     }
-    Err(io::Error::other(format!("the server redirects more than {MOST_REDIRECTS} times")))
+    Err(io::Error::other(format!("the server redirects more than {MAX_REDIRECTS} times")))
 }
 
 /// The repository that a redirect leads to.

@@ -59,7 +59,7 @@ fn handshake(session: &Session<'_>, host: &str, port: u16) -> io::Result<Handle<
         |kind: &Algorithm| known.iter().any(|key| discriminant(&key.algorithm()) == discriminant(kind));
     config.preferred.key.to_mut().sort_by_key(|kind| !is_listed(kind));
     let stream = tcp::dial(session, host, port)?;
-    match session.wait(client::connect_stream(Arc::new(config), stream, HostKeys(known)))? {
+    match session.wait(client::connect_stream(Arc::new(config), stream, HostKeys { known }))? {
         Err(russh::Error::UnknownKey) => {
             Err(io::Error::other(format!("the host key of {host} differs from the one in {KNOWN_HOSTS}")))
         }
@@ -74,7 +74,8 @@ async fn authenticate(
 ) -> io::Result<()> {
     let mut agent = AgentClient::connect(agent);
     let rsa_hash = connection.best_supported_rsa_hash().await.map_err(with_causes)?;
-    let hash_for = |kind: Algorithm| rsa_hash.unwrap_or(Some(HashAlg::Sha256)).filter(|_| kind.is_rsa());
+    let hash_for =
+        |kind: Algorithm| if kind.is_rsa() { rsa_hash.unwrap_or(Some(HashAlg::Sha256)) } else { None };
     for identity in agent.request_identities().await.map_err(with_causes)? {
         let result = match identity {
             AgentIdentity::PublicKey { key, .. } => {
@@ -96,7 +97,9 @@ async fn authenticate(
 }
 
 /// The keys that the server may have; any, if there are none.
-struct HostKeys(Vec<PublicKey>);
+struct HostKeys {
+    known: Vec<PublicKey>,
+}
 
 impl client::Handler for HostKeys {
     type Error = russh::Error;
@@ -106,7 +109,7 @@ impl client::Handler for HostKeys {
             PublicKeyOrCertificate::PublicKey { key, .. } => key.key_data(),
             PublicKeyOrCertificate::Certificate(certificate) => certificate.public_key(),
         };
-        Ok(self.0.is_empty() || self.0.iter().any(|known| known.key_data() == key))
+        Ok(self.known.is_empty() || self.known.iter().any(|known| known.key_data() == key))
     }
 }
 

@@ -118,7 +118,9 @@ impl Cache {
                 records.mounts.remove(&key);
                 self.store.discard(&directory);
             }
-            if let Some(scratch) = made.as_ref().filter(|_| !records.mounts.contains_key(&key)) {
+            if let Some(scratch) = made.as_ref()
+                && !records.mounts.contains_key(&key)
+            {
                 let description = wanted.description.clone();
                 let record = MountRecord {
                     description,
@@ -170,7 +172,7 @@ impl Cache {
     pub(super) fn measure_mounts(&self) {
         let changed = |(key, record): (&Digest, &MountRecord)| {
             let count = Some(record.usage.count);
-            (record.measured_at != count).then(|| (*key, count.filter(|_| !record.usage.is_in_use())))
+            (record.measured_at != count).then(|| (*key, if record.usage.is_in_use() { None } else { count }))
         };
         let changed: Vec<_> = self.records().mounts.iter().filter_map(changed).collect();
         for (key, count) in changed {
@@ -186,12 +188,11 @@ impl Cache {
     pub(super) fn read_mounts(&self) -> HashMap<Digest, MountRecord> {
         let mut mounts = HashMap::new();
         for (key, directory) in entries(&self.directory.join("mounts")) {
-            match key
-                .zip(read_record::<MountRecord>(&directory.join(RECORD)))
-                .filter(|_| directory.join(DATA).is_dir())
-            {
-                Some((key, (record, usage))) => drop(mounts.insert(key, MountRecord { usage, ..record })),
-                None => self.store.discard(&directory),
+            match key.zip(read_record::<MountRecord>(&directory.join(RECORD))) {
+                Some((key, (record, usage))) if directory.join(DATA).is_dir() => {
+                    drop(mounts.insert(key, MountRecord { usage, ..record }))
+                }
+                _ => self.store.discard(&directory),
             }
         }
         mounts

@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 
 /// How many digests of files in layers are kept in memory.
-const MOST_DIGESTS: usize = 4096;
+const MAX_DIGESTS: usize = 4096;
 /// Steps end in a row; one collection serves them all.
 const COLLECTION_DELAY: Duration = Duration::from_secs(1);
 
@@ -162,7 +162,7 @@ impl Cache {
         }
         let digest = compute()?;
         let mut digests = digests();
-        if digests.len() >= MOST_DIGESTS {
+        if digests.len() >= MAX_DIGESTS {
             digests.clear();
         }
         digests.insert(id, digest);

@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 /// The cache may take the disk's size divided by this.
 const DISK_SHARE: u64 = 5;
 /// Builds try to leave a tenth of the disk free, but no more than this.
-const MOST_RESERVE: u64 = 2 << 30;
-const MOST_RECORDS: usize = 20_000;
+const MAX_RESERVE: u64 = 2 << 30;
+const MAX_RECORDS: usize = 20_000;
 const LONGEST_UNUSED: Duration = Duration::from_secs(60 * 24 * 3600);
 
 /// A layer, a cache mount or a kept context.
@@ -95,7 +95,7 @@ pub(super) struct Disk {
 
 impl Disk {
     pub(super) fn shortage(&self) -> u64 {
-        (self.size / 10).min(MOST_RESERVE).saturating_sub(self.free)
+        (self.size / 10).min(MAX_RESERVE).saturating_sub(self.free)
     }
 }
 
@@ -109,7 +109,7 @@ pub(super) fn collected(
     let size: u64 = records.iter().map(CacheRecord::own_size).sum();
     let over_limit = limit.excess(size, disk.free).unwrap_or(size.saturating_sub(disk.size / DISK_SHARE));
     let mut excess = over_limit.max(disk.shortage());
-    let mut surplus = records.len().saturating_sub(MOST_RECORDS);
+    let mut surplus = records.len().saturating_sub(MAX_RECORDS);
     let mut goes = |record: &CacheRecord| {
         let goes =
             (excess > 0 && record.own_size() > 0) || surplus > 0 || record.unused_for(now) > LONGEST_UNUSED;
