@@ -46,16 +46,18 @@ pub(crate) enum Aim {
 
 /// Samples of one figure.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Series(Vec<f64>);
+pub(crate) struct Series {
+    values: Vec<f64>,
+}
 
 impl Series {
     pub(crate) fn push(&mut self, value: f64) {
-        self.0.push(value);
+        self.values.push(value);
     }
 
     /// The value below which `part` of the samples lie; `None` without samples.
     fn quantile(&self, part: f64) -> Option<f64> {
-        let mut sorted = self.0.clone();
+        let mut sorted = self.values.clone();
         sorted.sort_by(f64::total_cmp);
         let last = sorted.len().checked_sub(1)?;
         Some(sorted[(last as f64 * part).round() as usize])
@@ -68,7 +70,7 @@ impl Series {
     fn to_value(&self) -> Value {
         match (self.median(), self.quantile(0.9)) {
             (Some(median), Some(p90)) => {
-                json!({ "n": self.0.len(), "median": round(median), "p90": round(p90) })
+                json!({ "n": self.values.len(), "median": round(median), "p90": round(p90) })
             }
             _ => Value::Null,
         }
@@ -77,7 +79,7 @@ impl Series {
 
 impl FromIterator<f64> for Series {
     fn from_iter<I: IntoIterator<Item = f64>>(samples: I) -> Self {
-        Self(samples.into_iter().collect())
+        Self { values: samples.into_iter().collect() }
     }
 }
 
@@ -123,10 +125,10 @@ impl Row {
     fn holds(&self) -> Option<bool> {
         match self.aim {
             Aim::None => None,
-            Aim::AtMostOfDockerd(most) => self.ratio().map(|ratio| ratio <= most),
-            Aim::AtMostOfFloor(most) => self.of_floor().map(|ratio| ratio <= most),
+            Aim::AtMostOfDockerd(limit) => self.ratio().map(|ratio| ratio <= limit),
+            Aim::AtMostOfFloor(limit) => self.of_floor().map(|ratio| ratio <= limit),
             Aim::TimesDockerd(least) => self.ratio().map(|ratio| ratio >= least),
-            Aim::AtMost(most) => self.samples.ours.median().map(|ours| ours <= most),
+            Aim::AtMost(limit) => self.samples.ours.median().map(|ours| ours <= limit),
             Aim::AtLeast(least) => self.samples.ours.median().map(|ours| ours >= least),
         }
     }
@@ -134,10 +136,10 @@ impl Row {
     fn aim_text(&self) -> String {
         match self.aim {
             Aim::None => String::new(),
-            Aim::AtMostOfDockerd(most) => format!("<= {most}"),
-            Aim::AtMostOfFloor(most) => format!("<= {most} floor"),
+            Aim::AtMostOfDockerd(limit) => format!("<= {limit}"),
+            Aim::AtMostOfFloor(limit) => format!("<= {limit} floor"),
             Aim::TimesDockerd(least) => format!(">= {least} times"),
-            Aim::AtMost(most) => format!("<= {most} {}", self.unit.name()).trim_end().to_owned(),
+            Aim::AtMost(limit) => format!("<= {limit} {}", self.unit.name()).trim_end().to_owned(),
             Aim::AtLeast(least) => format!(">= {least} {}", self.unit.name()).trim_end().to_owned(),
         }
     }

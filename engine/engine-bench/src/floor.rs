@@ -137,9 +137,9 @@ impl BareHost {
         sys::attach_mount(root.as_fd(), File::open("/")?.as_fd())?;
         sys::fchdir(root.as_fd())?;
         std::os::unix::fs::chroot(".")?;
-        for (kind, place) in FILE_SYSTEMS {
-            fs::create_dir_all(place)?;
-            sys::attach_mount(sys::new_mount(kind, "", 0)?.as_fd(), File::open(place)?.as_fd())?;
+        for (kind, mount_point) in FILE_SYSTEMS {
+            fs::create_dir_all(mount_point)?;
+            sys::attach_mount(sys::new_mount(kind, "", 0)?.as_fd(), File::open(mount_point)?.as_fd())?;
         }
         Err(sys::exec(c"/bin/true", &[c"true".into()], &[]).into())
     }

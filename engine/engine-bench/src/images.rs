@@ -63,7 +63,7 @@ const FILE: usize = 256 * 1024;
 /// Half of each file is noise, so that about half compresses away.
 pub(crate) fn synthetic(path: &Path, name: &str, size: Size) -> Result<u64> {
     let mut archive = tar::Builder::new(BufWriter::with_capacity(1 << 20, File::create(path)?));
-    let mut noise = Noise(0x9e37_79b9_7f4a_7c15);
+    let mut noise = Noise { state: 0x9e37_79b9_7f4a_7c15 };
     let (mut diff_ids, mut names) = (Vec::new(), Vec::new());
     for layer in 0..size.layers {
         let bytes = layer_tar(layer, size.files, &mut noise)?;
@@ -107,14 +107,16 @@ fn layer_tar(layer: usize, files: usize, noise: &mut Noise) -> Result<Vec<u8>> {
 }
 
 /// xorshift: the same noise in each run.
-struct Noise(u64);
+struct Noise {
+    state: u64,
+}
 
 impl Noise {
     fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
+        self.state ^= self.state << 13;
+        self.state ^= self.state >> 7;
+        self.state ^= self.state << 17;
+        self.state
     }
 }
 

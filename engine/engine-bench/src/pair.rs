@@ -41,7 +41,7 @@ impl Pair {
     }
 
     fn podman(&self) -> Option<&Engine> {
-        self.podman.as_ref().filter(|_| self.with_podman)
+        if self.with_podman { self.podman.as_ref() } else { None }
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Engine> {
@@ -75,10 +75,12 @@ impl Pair {
             let reference = self.reference.as_ref().map(&mut work).transpose().context("dockerd")?;
             let podman = self.podman().map(&mut work).transpose().context("Podman")?;
             let ours = work(&self.ours).context("ours")?;
-            for (at, samples) in figures.iter_mut().enumerate().filter(|_| round >= warm) {
-                reference.iter().for_each(|all| samples.reference.push(all[at]));
-                podman.iter().for_each(|all| samples.podman.push(all[at]));
-                samples.ours.push(ours[at]);
+            if round >= warm {
+                for (at, samples) in figures.iter_mut().enumerate() {
+                    reference.iter().for_each(|all| samples.reference.push(all[at]));
+                    podman.iter().for_each(|all| samples.podman.push(all[at]));
+                    samples.ours.push(ours[at]);
+                }
             }
         }
         Ok(figures)

@@ -14,7 +14,9 @@ use crate::engine::{Engine, daemon};
 pub(crate) const ADDRESS: &str = "127.0.0.1:5055";
 
 /// Ends with the guard.
-pub(crate) struct Registry(Child);
+pub(crate) struct Registry {
+    child: Child,
+}
 
 impl Registry {
     pub(crate) fn start(engine: &Engine, dir: &Path) -> Result<Self> {
@@ -37,13 +39,13 @@ impl Registry {
             .stderr(log)
             .spawn()
             .context("could not run setpriv; is util-linux there?")?;
-        let mut registry = Self(child);
+        let mut registry = Self { child };
         let end = Instant::now() + Duration::from_secs(30);
         while Instant::now() < end {
             if engine.in_network(|| Ok(TcpStream::connect(ADDRESS).is_ok()))? {
                 return Ok(registry);
             }
-            if let Some(status) = registry.0.try_wait()? {
+            if let Some(status) = registry.child.try_wait()? {
                 let log = fs::read_to_string(dir.join("log")).unwrap_or_default();
                 bail!("docker-registry ended with {status}: {log}");
             }
@@ -56,7 +58,7 @@ impl Registry {
 impl Drop for Registry {
     fn drop(&mut self) {
         // It holds nothing that must be finished.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }

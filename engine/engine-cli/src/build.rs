@@ -93,8 +93,8 @@ pub(crate) fn build(client: &Client, options: &Options<'_>) -> Result<u8, CliErr
     };
     let mut built = String::new();
     streams::progress_with(answer, streams::ProgressOutput::Out, &mut |message| {
-        // ProgressReader in a field of its own, or with --quiet as the only text.
-        let id = message["aux"]["ID"].as_str().or(message["stream"].as_str().filter(|_| quiet));
+        // The image ID comes in a field of its own, or with --quiet as the only text.
+        let id = message["aux"]["ID"].as_str().or(if quiet { message["stream"].as_str() } else { None });
         if let Some(id) = id.filter(|id| id.starts_with("sha256:")) {
             id.trim().clone_into(&mut built);
         }

@@ -31,7 +31,7 @@ enum Location<'a> {
 }
 
 /// `NAME:PATH`; what begins with a slash or a dot is of this host.
-fn place(text: &str) -> Location<'_> {
+fn parse_location(text: &str) -> Location<'_> {
     match text.split_once(':') {
         Some((name, path)) if !text.starts_with(['/', '.']) && !name.is_empty() => {
             Location::Container { name, path }
@@ -43,7 +43,7 @@ fn place(text: &str) -> Location<'_> {
 pub(crate) fn cp(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     let (source, target) = (options.arg(0), options.arg(1));
     let flags = Flags { archive: options.is_set("archive")?, follow: options.is_set("follow-link")? };
-    match (place(&source), place(&target)) {
+    match (parse_location(&source), parse_location(&target)) {
         (Location::Container { name, path }, Location::Local(to)) => {
             from_container(client, name, path, to, flags)
         }
@@ -66,7 +66,7 @@ struct Flags {
 
 /// What is at a path of a container; `None` when nothing is.
 struct Stat {
-    is_folder: bool,
+    is_directory: bool,
     link: String,
 }
 
@@ -83,8 +83,8 @@ fn stat(client: &Client, name: &str, path: &str) -> Result<Option<Stat>, CliErro
     };
     let reported = answer.path_stat()?;
     // Go's bit for directories.
-    let is_folder = reported["mode"].as_u64().unwrap_or(0) & 1 << 31 != 0;
-    Ok(Some(Stat { is_folder, link: reported["linkTarget"].as_str().unwrap_or_default().to_owned() }))
+    let is_directory = reported["mode"].as_u64().unwrap_or(0) & 1 << 31 != 0;
+    Ok(Some(Stat { is_directory, link: reported["linkTarget"].as_str().unwrap_or_default().to_owned() }))
 }
 
 /// The last part of a path; empty for `.`, `/` and `x/.`, which mean what is inside.
@@ -102,10 +102,10 @@ fn from_container(client: &Client, name: &str, path: &str, to: &str, flags: Flag
         text: format!("Could not find the file {path} in container {name}"),
         status: 404,
     })?;
-    let mut is_folder = found.is_folder;
+    let mut is_directory = found.is_directory;
     if flags.follow && !found.link.is_empty() {
         path = found.link;
-        is_folder = stat(client, name, &path)?.is_some_and(|s| s.is_folder);
+        is_directory = stat(client, name, &path)?.is_some_and(|s| s.is_directory);
     }
     let call = format!("/containers/{}/archive?path={}", escape(name), escape(&path));
     let answer = client.send("GET", &call, Body::None)?;
@@ -116,8 +116,8 @@ fn from_container(client: &Client, name: &str, path: &str, to: &str, flags: Flag
     let mut tar = BufReader::with_capacity(BUFFER, answer.into_reader());
     match fs::metadata(target) {
         Ok(meta) if meta.is_dir() => unpack(target, &mut tar, flags),
-        Ok(_) if is_folder => Err(CliError::Usage(format!("cannot copy directory to file {to}"))),
-        Err(_) if to.ends_with('/') && !is_folder => {
+        Ok(_) if is_directory => Err(CliError::Usage(format!("cannot copy directory to file {to}"))),
+        Err(_) if to.ends_with('/') && !is_directory => {
             Err(CliError::Usage(format!("no such directory: {to}: make it first")))
         }
         Err(_) if last_part(&path).is_empty() => {
@@ -168,7 +168,7 @@ fn to_container(client: &Client, from: &str, name: &str, path: &str, flags: Flag
         found = stat(client, name, &path)?;
     }
     if from == "-" {
-        if !found.is_some_and(|s| s.is_folder) {
+        if !found.is_some_and(|s| s.is_directory) {
             return Err(CliError::Usage(format!("destination \"{name}:{path}\" must be a directory")));
         }
         return put(client, name, &path, &mut io::stdin().lock());
@@ -179,7 +179,7 @@ fn to_container(client: &Client, from: &str, name: &str, path: &str, flags: Flag
     let source = source?;
     let directory_meant = meta.is_dir() || (from.ends_with('/') && source.is_dir());
     let into = match &found {
-        Some(stat) if stat.is_folder => Into { directory: path.clone(), name: last_part(from) },
+        Some(stat) if stat.is_directory => Into { directory: path.clone(), name: last_part(from) },
         Some(_) if directory_meant => return Err(CliError::Usage("cannot copy directory".into())),
         None if path.ends_with('/') && !directory_meant => {
             return Err(CliError::Usage(format!("destination directory \"{name}:{path}\" must exist")));
@@ -246,9 +246,9 @@ mod tests {
 
     #[test]
     fn places() {
-        assert_eq!(place("c:/x"), Location::Container { name: "c", path: "/x" });
+        assert_eq!(parse_location("c:/x"), Location::Container { name: "c", path: "/x" });
         for local in ["/a:b", "./c:d", "x", "-", ":x"] {
-            assert_eq!(place(local), Location::Local(local));
+            assert_eq!(parse_location(local), Location::Local(local));
         }
     }
 

@@ -159,16 +159,16 @@ pub(crate) fn port(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
     let (name, wanted) = (options.arg(0), options.arg(1));
     let container = client.json("GET", &format!("/containers/{}/json", escape(&name)), Body::None)?;
     let ports = &container["NetworkSettings"]["Ports"];
-    let place = |binding: &Value| match text(&binding["HostIp"]) {
+    let host_address = |binding: &Value| match text(&binding["HostIp"]) {
         ip if ip.contains(':') => format!("[{ip}]:{}", text(&binding["HostPort"])),
         ip => format!("{ip}:{}", text(&binding["HostPort"])),
     };
     if wanted.is_empty() {
         let mut lines = Vec::new();
         for (port, bindings) in ports.as_object().into_iter().flatten() {
-            let places = bindings.as_array().into_iter().flatten().map(place);
+            let host_addresses = bindings.as_array().into_iter().flatten().map(host_address);
             let number: u32 = port.split('/').next().and_then(|n| n.parse().ok()).unwrap_or(0);
-            lines.extend(places.map(|place| (number, format!("{port} -> {place}"))));
+            lines.extend(host_addresses.map(|host_address| (number, format!("{port} -> {host_address}"))));
         }
         lines.sort();
         lines.iter().for_each(|(_, line)| say!("{line}"));
@@ -177,7 +177,7 @@ pub(crate) fn port(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
     let port = if wanted.contains('/') { wanted } else { format!("{wanted}/tcp") };
     match ports[&port].as_array() {
         Some(bindings) if !bindings.is_empty() => {
-            bindings.iter().for_each(|binding| say!("{}", place(binding)))
+            bindings.iter().for_each(|binding| say!("{}", host_address(binding)))
         }
         _ => {
             let text = format!("no public port '{port}' published for {name}");

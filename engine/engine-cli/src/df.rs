@@ -44,7 +44,7 @@ struct Sum {
 impl Sum {
     fn row(self) -> Row {
         let reclaimable = whole_size(self.reclaimable);
-        let share = (self.reclaimable * 100).checked_div(self.size).filter(|_| self.with_share);
+        let share = if self.with_share { (self.reclaimable * 100).checked_div(self.size) } else { None };
         Row {
             fields: json!({
                 "Type": self.kind, "TotalCount": self.total.to_string(), "Active": self.active.to_string(),

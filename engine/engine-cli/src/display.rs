@@ -24,12 +24,12 @@ pub(crate) fn short_id(id: &str) -> String {
     id.trim_start_matches("sha256:").chars().take(12).collect()
 }
 
-/// At most `most` characters, the last of them an ellipsis if some were left out.
-pub(crate) fn ellipsis(text: &str, most: usize) -> String {
-    if text.chars().count() <= most {
+/// At most `max_width` characters, the last of them an ellipsis if some were left out.
+pub(crate) fn ellipsis(text: &str, max_width: usize) -> String {
+    if text.chars().count() <= max_width {
         return text.to_owned();
     }
-    text.chars().take(most.saturating_sub(1)).chain(['…']).collect()
+    text.chars().take(max_width.saturating_sub(1)).chain(['…']).collect()
 }
 
 /// `{"a": "b"}` as `a=b`, sorted.

@@ -144,7 +144,7 @@ fn parse(template: &str) -> Result<Template, CliError> {
 
 fn unfilled(error: TemplateError) -> CliError {
     match error {
-        TemplateError::Parse(reason) if reason == "an action is not closed" => {
+        TemplateError::Parse(reason) if reason == TemplateError::UNCLOSED_ACTION => {
             CliError::Template { reason: "unclosed action".into(), doing: "parse" }
         }
         TemplateError::Parse(reason) => CliError::Template { reason, doing: "parse" },

@@ -17,7 +17,9 @@ pub(crate) struct Client {
 }
 
 /// A response whose body is still to be read.
-pub(crate) struct Reply(Response<UnixStream>);
+pub(crate) struct Reply {
+    response: Response<UnixStream>,
+}
 
 /// A sentence for the user.
 #[derive(Debug, thiserror::Error)]
@@ -98,19 +100,21 @@ impl Client {
         if let Body::Hijack(_) = body {
             request = request.header("Connection", "Upgrade").header("Upgrade", "tcp");
         }
-        let answer = Reply(match body {
-            Body::None => request.send(stream, b"")?,
-            Body::Json(value) | Body::Hijack(value) => request
-                .header("Content-Type", "application/json")
-                .send(stream, value.to_string().as_bytes())?,
-            Body::Stream(source) => {
-                request.header("Content-Type", "application/x-tar").send_chunked(stream, source)?
-            }
-        });
-        if method == "HEAD" && answer.0.status == 404 {
+        let answer = Reply {
+            response: match body {
+                Body::None => request.send(stream, b"")?,
+                Body::Json(value) | Body::Hijack(value) => request
+                    .header("Content-Type", "application/json")
+                    .send(stream, value.to_string().as_bytes())?,
+                Body::Stream(source) => {
+                    request.header("Content-Type", "application/x-tar").send_chunked(stream, source)?
+                }
+            },
+        };
+        if method == "HEAD" && answer.response.status == 404 {
             return Err(CliError::Missing);
         }
-        let answer_status = answer.0.status;
+        let answer_status = answer.response.status;
         if answer_status >= 400 {
             let value: Value = serde_json::from_slice(&answer.bytes()?).unwrap_or_default();
             let text = value["message"].as_str().unwrap_or("the request failed").to_owned();
@@ -138,24 +142,24 @@ impl Reply {
     /// What a HEAD or GET of an archive says of the path.
     pub(crate) fn path_stat(&self) -> io::Result<Value> {
         let bytes = base64::engine::general_purpose::STANDARD
-            .decode(self.0.header("x-docker-container-path-stat").unwrap_or_default());
+            .decode(self.response.header("x-docker-container-path-stat").unwrap_or_default());
         let bytes = bytes.map_err(|_| io::Error::other("the engine reported nothing of the path"))?;
         Ok(serde_json::from_slice(&bytes)?)
     }
 
     /// The body for code that pulls.
     pub(crate) fn into_reader(self) -> impl Read {
-        self.0
+        self.response
     }
 
     /// The connection after a hijack.
     pub(crate) fn into_stream(self) -> BufReader<UnixStream> {
-        self.0.into_stream()
+        self.response.into_stream()
     }
 
     pub(crate) fn bytes(mut self) -> io::Result<Vec<u8>> {
         let mut all = Vec::new();
-        self.0.read_to_end(&mut all)?;
+        self.response.read_to_end(&mut all)?;
         Ok(all)
     }
 
@@ -163,7 +167,7 @@ impl Reply {
     pub(crate) fn each(&mut self, take: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         let mut buffer = vec![0; 64 * 1024];
         loop {
-            match self.0.read(&mut buffer)? {
+            match self.response.read(&mut buffer)? {
                 0 => return Ok(()),
                 n => take(&buffer[..n])?,
             }

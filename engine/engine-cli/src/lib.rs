@@ -161,10 +161,7 @@ fn explain(docker: &mut Command, path: &str, subcommand: &str, failure: CliError
         }
         CliError::Ended { text, code } if subcommand != "run" => (text, code),
         CliError::Usage(text) if subcommand == "create" => (with_help(&text), 125),
-        failure if subcommand == "run" => {
-            let text = failure.to_string();
-            (with_help(&text), run::exit_code(&text))
-        }
+        failure if subcommand == "run" => (with_help(&failure.to_string()), run::exit_code(&failure)),
         failure => (failure.to_string(), 1),
     }
 }

@@ -86,7 +86,7 @@ pub(crate) fn containers(client: &Client, options: &Options<'_>) -> Result<u8, C
 }
 
 pub(crate) fn container(c: &Value, whole: bool) -> Row {
-    let cut = |text: String, most: usize| if whole { text } else { ellipsis(&text, most) };
+    let cut = |text: String, max_width: usize| if whole { text } else { ellipsis(&text, max_width) };
     let id = text(&c["Id"]);
     let image = match text(&c["Image"]) {
         image if image.is_empty() => "<no image>".to_owned(),
@@ -211,7 +211,10 @@ fn names(image: &Value, with_digests: bool) -> Vec<(String, String, String)> {
     let mut names = Vec::new();
     for (repository, tag) in &tags {
         let of = digests.iter().find(|(known, _)| known == repository).map(|(_, digest)| digest.clone());
-        let digest = of.filter(|_| with_digests).unwrap_or_else(|| NONE.into());
+        let digest = match of {
+            Some(digest) if with_digests => digest,
+            _ => NONE.into(),
+        };
         names.push((repository.clone(), tag.clone(), digest));
     }
     if tags.is_empty() {

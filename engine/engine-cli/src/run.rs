@@ -93,6 +93,7 @@ fn make(client: &Client, options: &Options<'_>, described: &Described) -> Result
         }
     }
     let made = match client.json("POST", &path, Body::Json(&described.body)) {
+        // The Docker API distinguishes a missing image from other missing objects only by this text.
         Err(CliError::Daemon { status: 404, text })
             if pull == "missing" && text.starts_with("No such image") =>
         {
@@ -300,12 +301,15 @@ pub(crate) fn exec(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
 }
 
 /// As the stock client makes it of what the engine said.
-pub(crate) fn exit_code(message: &str) -> u8 {
+pub(crate) fn exit_code(error: &CliError) -> u8 {
+    let CliError::Daemon { text: message, .. } = error else { return 125 };
+    // The Docker API has no error kinds, so its clients rely on these phrases.
     let has = |text: &str| message.contains(text);
-    match () {
-        () if !message.starts_with("Error response from daemon") => 125,
-        () if has("executable file not found") || has("no such file or directory") => 127,
-        () if has("permission denied") || has("is a directory") => 126,
-        () => 125,
+    if has("executable file not found") || has("no such file or directory") {
+        127
+    } else if has("permission denied") || has("is a directory") {
+        126
+    } else {
+        125
     }
 }

@@ -10,9 +10,14 @@ use crate::display::moment;
 use crate::flags::Options;
 use crate::http::{Body, CliError, Client, Reply, escape};
 
+/// The length of a frame's header: the stream number, three bytes of padding, and the size of the payload.
+const HEADER_LEN: usize = 8;
+
 /// Takes frames apart: stdout to stdout, stderr to stderr.
 #[derive(Default)]
-pub(crate) struct Demux(Vec<u8>);
+pub(crate) struct Demux {
+    buffer: Vec<u8>,
+}
 
 impl Demux {
     fn take(&mut self, piece: &[u8]) -> io::Result<()> {
@@ -25,15 +30,16 @@ impl Demux {
         piece: &[u8],
         rewrite: &mut dyn FnMut(&[u8]) -> Option<Vec<u8>>,
     ) -> io::Result<()> {
-        self.0.extend_from_slice(piece);
-        while self.0.len() >= 8 {
-            let size = u32::from_be_bytes([self.0[4], self.0[5], self.0[6], self.0[7]]) as usize;
-            if self.0.len() < 8 + size {
+        self.buffer.extend_from_slice(piece);
+        while self.buffer.len() >= HEADER_LEN {
+            let size =
+                u32::from_be_bytes([self.buffer[4], self.buffer[5], self.buffer[6], self.buffer[7]]) as usize;
+            if self.buffer.len() < HEADER_LEN + size {
                 break;
             }
-            let frame: Vec<u8> = self.0.drain(..8 + size).collect();
-            let rewritten = rewrite(&frame[8..]);
-            let content = rewritten.as_deref().unwrap_or(&frame[8..]);
+            let frame: Vec<u8> = self.buffer.drain(..HEADER_LEN + size).collect();
+            let rewritten = rewrite(&frame[HEADER_LEN..]);
+            let content = rewritten.as_deref().unwrap_or(&frame[HEADER_LEN..]);
             match frame[0] {
                 2 | 3 => io::stderr().write_all(content)?,
                 _ => quiet_stdout::write(content),
@@ -132,9 +138,8 @@ pub(crate) fn progress_with(
                 failed = Some((error.to_owned(), code.filter(|c| *c != 0).unwrap_or(1)));
             } else if let Some(text) = message["stream"].as_str() {
                 shown.print(text)?;
-            } else if let Some(status) = message["status"]
-                .as_str()
-                .filter(|_| message["progressDetail"].as_object().is_none_or(|d| d.is_empty()))
+            } else if let Some(status) = message["status"].as_str()
+                && message["progressDetail"].as_object().is_none_or(|d| d.is_empty())
             {
                 let id = message["id"].as_str().map(|id| format!("{id}: ")).unwrap_or_default();
                 shown.print(&format!("{id}{status}\n"))?;

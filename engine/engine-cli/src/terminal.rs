@@ -9,7 +9,9 @@ use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
 use crate::http::{Body, Client, escape};
 
 /// Every key goes to the container while this lives.
-pub(crate) struct Raw(Termios);
+pub(crate) struct Raw {
+    saved: Termios,
+}
 
 impl Raw {
     /// Nothing if stdin is not a terminal.
@@ -18,14 +20,14 @@ impl Raw {
         let mut raw = saved.clone();
         cfmakeraw(&mut raw);
         tcsetattr(io::stdin(), SetArg::TCSANOW, &raw).ok()?;
-        Some(Raw(saved))
+        Some(Raw { saved })
     }
 }
 
 impl Drop for Raw {
     fn drop(&mut self) {
         // The terminal may be gone; then its old state does not matter.
-        let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &self.0);
+        let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &self.saved);
     }
 }
 
@@ -36,7 +38,9 @@ fn size() -> Option<String> {
 }
 
 /// What becomes of the signals that the client gets while it waits for a container.
-pub(crate) struct Signals(SigSet);
+pub(crate) struct Signals {
+    set: SigSet,
+}
 
 impl Signals {
     /// Keeps them until [`Signals::pass_on`]. Before any thread is started, so that all of them inherit it.
@@ -58,7 +62,7 @@ impl Signals {
         }
         // Without it signals end the client alone, as without --sig-proxy.
         let _ = set.thread_block();
-        Signals(set)
+        Signals { set }
     }
 
     /// Passes signals to a container, and the terminal's size to `resize`, for as long as the client lives.
@@ -66,7 +70,7 @@ impl Signals {
         let (client, id) = (client.clone(), escape(id));
         fit(&client, &resize);
         thread::spawn(move || {
-            while let Ok(signal) = self.0.wait() {
+            while let Ok(signal) = self.set.wait() {
                 if signal == Signal::SIGWINCH {
                     fit(&client, &resize);
                     continue;

@@ -19,23 +19,25 @@ pub fn error_message(body: &[u8]) -> Option<String> {
 }
 
 /// A body with one JSON value on each line, such as events or the progress of a pull.
-pub struct Messages(Lines);
+pub struct Messages {
+    lines: Lines,
+}
 
 impl Messages {
     /// A line longer than `limit` bytes is an error.
     pub fn new(body: Incoming, limit: usize) -> Self {
-        Self(Lines::new(body, limit))
+        Self { lines: Lines::new(body, limit) }
     }
 
     /// `None` at the end. Cancel safe.
     pub async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Error> {
-        let Some(line) = self.0.next().await? else { return Ok(None) };
+        let Some(line) = self.lines.next().await? else { return Ok(None) };
         Ok(serde_json::from_slice(&line)?)
     }
 
     /// The same, but skips lines that are not a `T`.
     pub async fn next_valid<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Error> {
-        while let Some(line) = self.0.next().await? {
+        while let Some(line) = self.lines.next().await? {
             if let Ok(message) = serde_json::from_slice(&line) {
                 return Ok(Some(message));
             }

@@ -83,7 +83,7 @@ const COLLECTIONS: &[(&str, &str, Option<List>, &str)] = &[
 pub(crate) fn flags(is_update: bool) -> Vec<Arg> {
     let short = |name: &str| {
         let has_one = matches!(name, "env" | "label" | "publish" | "tty" | "user" | "workdir");
-        name.chars().next().filter(|_| has_one)
+        if has_one { name.chars().next() } else { None }
     };
     let mut flags = vec![
         list("cap-add", None, "Add a Linux capability"),
@@ -267,7 +267,7 @@ fn change(
                 }
                 _ => vec![given.clone()],
             };
-            let line = host(given).ok().filter(|_| form == List::Hosts);
+            let line = if form == List::Hosts { host(given).ok() } else { None };
             list.retain(|item| !names.contains(&form.name(item)) && Some(item) != line.as_ref());
         }
         for given in &added {

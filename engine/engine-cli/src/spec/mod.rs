@@ -84,9 +84,12 @@ impl Scalar {
 
 /// As Go and YAML read one: a leading zero means octal.
 pub(crate) fn integer(text: &str) -> Option<i64> {
+    if text == "0" {
+        return Some(0);
+    }
     let prefixes = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8)];
     let prefixed = prefixes.iter().find_map(|(prefix, radix)| Some((text.strip_prefix(prefix)?, *radix)));
-    match prefixed.filter(|_| text != "0") {
+    match prefixed {
         Some((digits, _)) if digits.starts_with(['-', '+']) => None,
         Some((digits, radix)) => i64::from_str_radix(digits, radix).ok(),
         None => text.parse().ok(),

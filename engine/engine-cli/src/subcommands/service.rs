@@ -148,7 +148,9 @@ fn update_path(service: &Value) -> String {
 
 /// Notes what a registry reported of the image.
 fn pin(spec: &mut Value, image: &str, found: &Value) {
-    if let Some(digest) = found["Descriptor"]["digest"].as_str().filter(|_| !image.contains('@')) {
+    if let Some(digest) = found["Descriptor"]["digest"].as_str()
+        && !image.contains('@')
+    {
         *at(spec, "C.Image") = format!("{image}@{digest}").into();
     }
     let platform = |platform: &Value| {

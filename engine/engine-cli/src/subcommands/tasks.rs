@@ -45,7 +45,8 @@ pub(super) fn services(
 fn service_row(service: &Value) -> Row {
     let (spec, count) = (&service["Spec"], |key: &str| service["ServiceStatus"][key].as_u64().unwrap_or(0));
     let (desired, completed) = (count("DesiredTasks"), count("CompletedTasks"));
-    let most = spec["TaskTemplate"]["Placement"]["MaxReplicas"].as_u64().filter(|most| *most > 0);
+    let max_replicas =
+        spec["TaskTemplate"]["Placement"]["MaxReplicas"].as_u64().filter(|max_replicas| *max_replicas > 0);
     let (mode, note) = match &spec["Mode"] {
         mode if mode["Global"].is_object() => ("global", String::new()),
         mode if mode["GlobalJob"].is_object() => {
@@ -55,7 +56,10 @@ fn service_row(service: &Value) -> Row {
             "replicated job",
             format!(" ({completed}/{} completed)", mode["ReplicatedJob"]["TotalCompletions"]),
         ),
-        _ => ("replicated", most.map_or(String::new(), |most| format!(" (max {most} per node)"))),
+        _ => (
+            "replicated",
+            max_replicas.map_or(String::new(), |max_replicas| format!(" (max {max_replicas} per node)")),
+        ),
     };
     let fields = json!({
         "ID": short_id(&text(&service["ID"])), "Name": spec["Name"], "Mode": mode,
@@ -122,7 +126,10 @@ impl<'a> Names<'a> {
     fn of(&mut self, kind: &str, id: &Value) -> String {
         let (id, client) = (text(id), self.client);
         let request = || {
-            let found = client.filter(|_| !id.is_empty())?.get(&format!("/{kind}/{id}")).ok()?;
+            if id.is_empty() {
+                return None;
+            }
+            let found = client?.get(&format!("/{kind}/{id}")).ok()?;
             let name = found["Spec"]["Name"].as_str().or(found["Description"]["Hostname"].as_str());
             name.map(str::to_owned)
         };
