@@ -15,6 +15,7 @@ pub struct StartError {
 impl StartError {
     /// From the shim's report: 126 and 127 mean that the program itself cannot be executed or found.
     pub fn of_shim(code: i32, message: String) -> StartError {
+        // The shim's protocol has only an exit code and a text, whose wording is that of runc.
         let cwd = message.strip_prefix("chdir to cwd (\"");
         if let Some(path) =
             cwd.and_then(|rest| rest.strip_suffix("\") set in config.json failed: not a directory"))

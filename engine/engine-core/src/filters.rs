@@ -7,27 +7,31 @@ use engine_types::{Error, Result};
 use crate::timestamp::{self, Nanos};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Filters(BTreeMap<String, BTreeSet<String>>);
+pub struct Filters {
+    by_key: BTreeMap<String, BTreeSet<String>>,
+}
 
 impl Filters {
     pub fn parse(text: &str) -> Result<Filters> {
-        engine_api::query::parse_filters(text).map(Filters).ok_or_else(|| Error::bad("invalid filter"))
+        engine_api::query::parse_filters(text)
+            .map(|by_key| Filters { by_key })
+            .ok_or_else(|| Error::bad("invalid filter"))
     }
 
     /// Refuses keys that mean nothing here.
     pub fn check(&self, known: &[&str]) -> Result<()> {
-        match self.0.keys().find(|k| !known.contains(&k.as_str())) {
+        match self.by_key.keys().find(|k| !known.contains(&k.as_str())) {
             Some(key) => Err(Error::bad(format!("Invalid filter '{key}'"))),
             None => Ok(()),
         }
     }
 
     pub fn has(&self, key: &str) -> bool {
-        self.0.get(key).is_some_and(|v| !v.is_empty())
+        self.by_key.get(key).is_some_and(|v| !v.is_empty())
     }
 
     pub fn values<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-        self.0.get(key).into_iter().flatten().map(String::as_str)
+        self.by_key.get(key).into_iter().flatten().map(String::as_str)
     }
 
     /// No such filter, or one of its values fits.

@@ -41,7 +41,10 @@ impl Record {
     /// A probe has ended. Failures do not count in the start period, which the first success ends.
     pub fn probed(&mut self, check: &Healthcheck, result: HealthResult, now: Nanos) -> Vec<Effect> {
         let (tolerated, alive) = (self.in_start_period(check, now), self.state.is_alive());
-        let Some(health) = self.state.health.as_mut().filter(|_| alive) else { return Vec::new() };
+        if !alive {
+            return Vec::new();
+        }
+        let Some(health) = self.state.health.as_mut() else { return Vec::new() };
         let passed = result.exit_code == 0;
         health.failing_streak = if passed { 0 } else { health.failing_streak + i64::from(!tolerated) };
         health.log.push(result);

@@ -82,7 +82,8 @@ fn address(text: &str) -> Result<Address, String> {
             "" => 514,
             _ => authority.port_u16()?,
         };
-        Some((authority.host().trim_matches(['[', ']']).to_owned(), port)).filter(|it| !it.0.is_empty())
+        Some((authority.host().trim_matches(['[', ']']).to_owned(), port))
+            .filter(|(host, _)| !host.is_empty())
     };
     match text.split_once("://") {
         None if text.is_empty() => Ok(Address::Unix("/dev/log".into())),

@@ -158,7 +158,7 @@ fn apply_mode(mount: &mut Mounted, mode: &str) {
         match option {
             "ro" => {
                 mount.rw = false;
-                mount.readonly_below = mount.kind == "bind";
+                mount.readonly_below = mount.is_bind();
             }
             "nocopy" => mount.no_copy = true,
             option if PROPAGATIONS.contains(&option) => mount.propagation = option.into(),
@@ -306,7 +306,7 @@ fn is_local(path: &str) -> bool {
 
 /// Mounts of the daemon's own directories, or of what they lie in, see what is mounted there later.
 pub fn watch_root(planned: &mut [Planned], host: &HostConfig, root: &std::path::Path) -> Result<(), String> {
-    for Planned { mount, .. } in planned.iter_mut().filter(|p| p.mount.kind == "bind") {
+    for Planned { mount, .. } in planned.iter_mut().filter(|p| p.mount.is_bind()) {
         let related = mount.source.starts_with(root) || root.starts_with(&mount.source);
         if !related || matches!(mount.propagation.as_str(), "rslave" | "rshared") {
             continue;
@@ -364,7 +364,7 @@ pub fn clean(path: &str) -> String {
 fn tmpfs_flags(options: &str) -> Vec<String> {
     const PAIRS: [(&str, &str); 4] = [("exec", "noexec"), ("suid", "nosuid"), ("dev", "nodev"), ("ro", "rw")];
     let last = |pair: (&str, &str)| options.split(',').rfind(|o| *o == pair.0 || *o == pair.1);
-    PAIRS.into_iter().filter(|pair| last(*pair) == Some(pair.0)).map(|pair| pair.0.to_owned()).collect()
+    PAIRS.into_iter().filter(|pair| last(*pair) == Some(pair.0)).map(|(flag, _)| flag.to_owned()).collect()
 }
 
 /// Options of `--mount type=tmpfs`: whether programs on it may run.
@@ -429,9 +429,9 @@ mod tests {
         assert_eq!((m.kind.as_str(), m.source.to_str(), m.target.as_str()), ("bind", Some("/b"), "/c"));
         assert!(!m.rw && m.propagation == "rslave" && m.mode == "ro,rslave");
         let m = parse_bind("data:/d:nocopy").unwrap();
-        assert!(m.kind == "volume" && m.name == "data" && m.no_copy && !m.anonymous);
+        assert!(m.is_volume() && m.name == "data" && m.no_copy && !m.anonymous);
         let m = parse_bind("/only").unwrap();
-        assert!(m.kind == "volume" && m.anonymous);
+        assert!(m.is_volume() && m.anonymous);
         for bad in ["", ":", "/a:", ":/a", "/a:b", "/a:/b:xx", "/a:/b:ro:z", "/a:/", "a/b:/c"] {
             assert!(parse_bind(bad).is_err(), "{bad}");
         }

@@ -106,15 +106,35 @@ pub struct Mounted {
 }
 
 impl Mounted {
+    /// Whether this mounts a path of the host.
+    pub fn is_bind(&self) -> bool {
+        self.kind == "bind"
+    }
+
+    /// Whether this mounts a named or anonymous volume.
+    pub fn is_volume(&self) -> bool {
+        self.kind == "volume"
+    }
+
+    /// Whether this mounts a tmpfs.
+    pub fn is_tmpfs(&self) -> bool {
+        self.kind == "tmpfs"
+    }
+
+    /// Whether this mounts the files of an image.
+    pub fn is_image(&self) -> bool {
+        self.kind == "image"
+    }
+
     /// As the API lists it.
     pub fn shown(&self) -> MountPoint {
-        let source = if self.kind == "tmpfs" { String::new() } else { self.source.display().to_string() };
+        let source = if self.is_tmpfs() { String::new() } else { self.source.display().to_string() };
         MountPoint {
             kind: self.kind.clone(),
             name: self.name.clone(),
             source,
             destination: self.target.clone(),
-            driver: if self.kind == "volume" { "local".into() } else { String::new() },
+            driver: if self.is_volume() { "local".into() } else { String::new() },
             mode: self.mode.clone(),
             rw: self.rw,
             propagation: self.propagation.clone(),

@@ -128,7 +128,7 @@ pub fn fill_host(host: &mut HostConfig, config: &Config, cgroup2: bool) {
         host.ipc_mode.clone_from(&config.ipc_mode);
     }
     if host.cgroupns_mode.is_empty() {
-        let own = config.cgroupns_mode.as_deref().filter(|_| cgroup2 || !host.privileged);
+        let own = if cgroup2 || !host.privileged { config.cgroupns_mode.as_deref() } else { None };
         host.cgroupns_mode = own.unwrap_or(if cgroup2 { "private" } else { "host" }).into();
     }
     if host.restart_policy.name.is_empty() {

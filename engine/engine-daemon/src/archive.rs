@@ -54,11 +54,11 @@ impl Daemon {
     ///
     /// What the runtime mounts is not part of it: `/proc` and `/sys` are empty, as in Docker.
     fn root_of(&self, container: &Container, path: &str) -> Result<SafeRoot> {
-        let place = container.dir.join("mounts");
+        let mounts_dir = container.dir.join("mounts");
         if let Some(program) = container.program() {
             let live = program.root()?;
             return match meets_runtime(&live, path) {
-                true => Ok(program.mount_storage(&self.kept_mounts(container), &place)?),
+                true => Ok(program.mount_storage(&self.kept_mounts(container), &mounts_dir)?),
                 false => Ok(live),
             };
         }
@@ -69,14 +69,14 @@ impl Daemon {
         Ok(engine_runtime::mount_root(
             &super::resolve::overlay(&writable, false),
             &self.kept_mounts(container),
-            &place,
+            &mounts_dir,
         )?)
     }
 
     /// Volumes, directories of the host, and the files that describe its network, once it has run.
     fn kept_mounts(&self, container: &Container) -> Vec<Mount> {
         let record = container.record().clone();
-        let there = record.mounts.iter().filter(|m| m.kind != "tmpfs" && m.source.exists());
+        let there = record.mounts.iter().filter(|m| !m.is_tmpfs() && m.source.exists());
         let mut mounts: Vec<Mount> = there.filter_map(|m| self.user_mount(m).ok()).collect();
         for (name, target) in
             [("hosts", "/etc/hosts"), ("hostname", "/etc/hostname"), ("resolv.conf", "/etc/resolv.conf")]
@@ -110,7 +110,7 @@ impl Daemon {
         let mut tar = Writer::new(out);
         let wrong = |e: std::io::Error| not_found(&e, path, shown);
         let (parent, name) = if requested.through {
-            real_place(&root, &requested.absolute).map_err(wrong)?
+            resolve_parent_and_name(&root, &requested.absolute).map_err(wrong)?
         } else {
             let (parent, name) = split(&requested.absolute);
             (parent.to_owned(), name.to_owned())
@@ -295,7 +295,7 @@ fn open_dir(root: &SafeRoot, path: &Path) -> std::io::Result<OwnedFd> {
 }
 
 /// Where a link at the end of a path leads, seen from inside: directory and name.
-fn real_place(root: &SafeRoot, path: &str) -> std::io::Result<(PathBuf, PathBuf)> {
+fn resolve_parent_and_name(root: &SafeRoot, path: &str) -> std::io::Result<(PathBuf, PathBuf)> {
     let mut path = path.to_owned();
     for _ in 0..40 {
         let handle = root.handle_nofollow(&path)?;
@@ -351,6 +351,6 @@ mod tests {
         assert!(stat_in(&root, "/l/").unwrap().mode & libc::S_IFMT == libc::S_IFDIR);
         assert!(root.handle("/out").is_err());
         assert!(stat_in(&root, "/etc/f/").is_err());
-        assert_eq!(real_place(&root, "/l").unwrap(), (PathBuf::from("/"), PathBuf::from("etc")));
+        assert_eq!(resolve_parent_and_name(&root, "/l").unwrap(), (PathBuf::from("/"), PathBuf::from("etc")));
     }
 }

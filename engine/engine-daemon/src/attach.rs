@@ -11,7 +11,9 @@ use super::container::Container;
 
 /// Clients waiting for the program to be there. They are served before it runs its first instruction.
 #[derive(Default)]
-pub(crate) struct Attachers(Mutex<Vec<(Streams, oneshot::Sender<SessionStream>)>>);
+pub(crate) struct Attachers {
+    waiting: Mutex<Vec<(Streams, oneshot::Sender<SessionStream>)>>,
+}
 
 /// The streams, now or when the program is there.
 pub enum Attached {
@@ -25,7 +27,7 @@ impl Container {
         Box::pin(async move {
             let program = {
                 // Checked under this lock, so that a start in between cannot miss the client.
-                let mut waiting = self.attachers.0.lock().expect("no code panics holding it");
+                let mut waiting = self.attachers.waiting.lock().expect("no code panics holding it");
                 let Some(program) = self.program() else {
                     let (send, receive) = oneshot::channel();
                     waiting.retain(|(_, other)| !other.is_closed());
@@ -48,7 +50,7 @@ impl Container {
 
     /// Connects the waiting clients.
     pub(crate) async fn serve_attachers(&self, program: &engine_runtime::Container) {
-        let waiting = std::mem::take(&mut *self.attachers.0.lock().expect("no code panics holding it"));
+        let waiting = std::mem::take(&mut *self.attachers.waiting.lock().expect("no code panics holding it"));
         for (streams, client) in waiting {
             if client.is_closed() {
                 continue;
@@ -65,6 +67,6 @@ impl Container {
 
     /// Disconnects the waiting clients after a failed start.
     pub(crate) fn drop_attachers(&self) {
-        self.attachers.0.lock().expect("no code panics holding it").clear();
+        self.attachers.waiting.lock().expect("no code panics holding it").clear();
     }
 }

@@ -109,7 +109,9 @@ impl Host for BuildHost {
 }
 
 /// The engine as the solver sees it.
-struct SolverEngine(Arc<Daemon>);
+struct SolverEngine {
+    daemon: Arc<Daemon>,
+}
 
 impl solve::Engine for SolverEngine {
     fn execute(
@@ -120,7 +122,7 @@ impl solve::Engine for SolverEngine {
     ) -> BoxFuture<'_, Result<i64, String>> {
         let Execution { id, rootfs, config, secret_env, mounts, limits, .. } = execution;
         let step = Step { id, rootfs, config, limits, mounts, secret_env, is_classic: false };
-        Box::pin(async move { self.0.run_step(step, output, stop).await.map_err(|error| error.message) })
+        Box::pin(async move { self.daemon.run_step(step, output, stop).await.map_err(|error| error.message) })
     }
 
     fn pull<'a>(
@@ -131,8 +133,15 @@ impl solve::Engine for SolverEngine {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<ImageId, String>> {
         Box::pin(async move {
-            self.pull_leased(&self.0.store.lease(), solve::Purpose::Base, reference, auth, platform, sink)
-                .await
+            self.pull_leased(
+                &self.daemon.store.lease(),
+                solve::Purpose::Base,
+                reference,
+                auth,
+                platform,
+                sink,
+            )
+            .await
         })
     }
 
@@ -146,9 +155,9 @@ impl solve::Engine for SolverEngine {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<ImageId, String>> {
         Box::pin(async move {
-            let leaves_name = purpose == solve::Purpose::Cache || self.0.is_users_name(reference);
-            let id = self.0.pull_base(lease, reference, auth, platform, leaves_name, sink).await?;
-            if !leaves_name && let Err(error) = self.0.record_base(reference, id) {
+            let leaves_name = purpose == solve::Purpose::Cache || self.daemon.is_users_name(reference);
+            let id = self.daemon.pull_base(lease, reference, auth, platform, leaves_name, sink).await?;
+            if !leaves_name && let Err(error) = self.daemon.record_base(reference, id) {
                 tracing::warn!(%reference, %error, "could not record the base; `--pull` will not move its name");
             }
             Ok(id)
@@ -156,7 +165,7 @@ impl solve::Engine for SolverEngine {
     }
 
     fn http_client(&self, host: &str) -> Result<solve::HttpClient, String> {
-        self.0.registry().http_client(host).map_err(|error| error.report())
+        self.daemon.registry().http_client(host).map_err(|error| error.report())
     }
 
     fn download<'a>(
@@ -165,11 +174,11 @@ impl solve::Engine for SolverEngine {
         into: std::fs::File,
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<Fetched, String>> {
-        Box::pin(self.0.download_for_build(url, into, sink))
+        Box::pin(self.daemon.download_for_build(url, into, sink))
     }
 
     fn image_event(&self, action: &str, image: &ImageId, name: &str) {
-        self.0.emit_image(action, image, name);
+        self.daemon.emit_image(action, image, name);
     }
 }
 
@@ -240,7 +249,11 @@ impl Drop for Cleanup {
 impl Daemon {
     /// The builder that plans a whole Dockerfile and caches its steps.
     pub fn solver(self: &Arc<Self>) -> Solver {
-        Solver::new(self.build_cache.clone(), Arc::new(SolverEngine(self.clone())), self.build_mounts())
+        Solver::new(
+            self.build_cache.clone(),
+            Arc::new(SolverEngine { daemon: self.clone() }),
+            self.build_mounts(),
+        )
     }
 
     /// The engine for one run of the classic builder, with the client's credentials.

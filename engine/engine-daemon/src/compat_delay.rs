@@ -32,19 +32,21 @@ pub(crate) struct RemovalWaiters {
 }
 
 /// A client that waits for a removal, until this is dropped.
-pub struct RemovalWaiter<'a>(&'a RemovalWaiters);
+pub struct RemovalWaiter<'a> {
+    waiters: &'a RemovalWaiters,
+}
 
 impl RemovalWaiters {
     pub(crate) fn join(&self) -> RemovalWaiter<'_> {
         self.count.fetch_add(1, Ordering::SeqCst);
         self.joined.notify_waiters();
-        RemovalWaiter(self)
+        RemovalWaiter { waiters: self }
     }
 }
 
 impl Drop for RemovalWaiter<'_> {
     fn drop(&mut self) {
-        self.0.count.fetch_sub(1, Ordering::SeqCst);
+        self.waiters.count.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -60,7 +62,9 @@ impl Container {
     pub fn first_output(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let alive = self.record().state.is_alive();
-            if let Some(left) = self.younger_than(OUTPUT).filter(|_| alive) {
+            if let Some(left) = self.younger_than(OUTPUT)
+                && alive
+            {
                 self.wait_at_most(left, |state| !state.is_running()).await;
             }
         })

@@ -101,7 +101,10 @@ impl Container {
     /// The program, while the container is alive. Takes the record's lock.
     pub(crate) fn program(&self) -> Option<engine_runtime::Container> {
         let alive = self.record().state.is_alive();
-        self.program.lock().expect("no code panics holding it").clone().filter(|_| alive)
+        if !alive {
+            return None;
+        }
+        self.program.lock().expect("no code panics holding it").clone()
     }
 
     /// The same for requests that fail without one.

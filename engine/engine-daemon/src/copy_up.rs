@@ -28,15 +28,18 @@ impl Daemon {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let top = rustix::fs::open(directory, flags, Mode::empty()).map_err(|e| wrong(e.into()))?;
         // Only a part that is there is filled; a start will say that it is missing.
-        let Some(place) = part_of(top, &mount.subpath) else { return Ok(false) };
+        let Some(volume_dir) = part_of(top, &mount.subpath) else { return Ok(false) };
         // In any other directory, a fill that looks interrupted may be another engine's, and still under way.
         let is_ours =
             self.volumes.get(&mount.name).is_some_and(|volume| volume.backing() == Backing::Directory);
         if is_ours {
-            staging::settle(place.as_fd()).map_err(wrong)?;
+            staging::settle(volume_dir.as_fd()).map_err(wrong)?;
         }
-        let is_empty = dirfd::entries(place.as_fd()).map_err(wrong)?.is_empty();
-        let Some(writable) = self.store.writable(id).filter(|_| is_empty) else { return Ok(false) };
+        let is_empty = dirfd::entries(volume_dir.as_fd()).map_err(wrong)?.is_empty();
+        if !is_empty {
+            return Ok(false);
+        }
+        let Some(writable) = self.store.writable(id) else { return Ok(false) };
         let root = self.store.view(&writable)?;
         let inside = Path::new(mount.target.trim_start_matches('/'));
         let source = match dirfd::open_directory_in(root.as_fd(), inside) {
@@ -52,10 +55,13 @@ impl Daemon {
         let has_files = !dirfd::entries(source.as_fd()).map_err(wrong)?.is_empty();
         let copy = |target: BorrowedFd<'_>| {
             copy_tree(source.as_fd(), target)?;
-            copy_owner_and_mode(source.as_fd(), place.as_fd())
+            copy_owner_and_mode(source.as_fd(), volume_dir.as_fd())
         };
-        let copied =
-            if is_ours && has_files { staging::fill(place.as_fd(), copy) } else { copy(place.as_fd()) };
+        let copied = if is_ours && has_files {
+            staging::fill(volume_dir.as_fd(), copy)
+        } else {
+            copy(volume_dir.as_fd())
+        };
         copied.map_err(wrong)?;
         Ok(has_files)
     }
@@ -72,7 +78,10 @@ impl Daemon {
         let has_mode = mount.data.split(',').any(|option| option.starts_with("mode="));
         let is_of_image =
             !["/dev", "/proc", "/sys"].iter().any(|top| Path::new(&mount.target).starts_with(top));
-        let Some(writable) = self.store.writable(id).filter(|_| is_of_image && !has_mode) else {
+        if !is_of_image || has_mode {
+            return Ok(());
+        }
+        let Some(writable) = self.store.writable(id) else {
             return Ok(());
         };
         let root = self.store.view(&writable)?;

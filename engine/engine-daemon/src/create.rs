@@ -150,7 +150,7 @@ impl Daemon {
         // Synced below, together with the container's own record.
         self.store.create_writable(id, image.map(|i| &i.id), false)?;
         layout::note(&self.config.data_root, id)?;
-        for Planned { mount, .. } in planned.iter_mut().filter(|planned| planned.mount.kind == "tmpfs") {
+        for Planned { mount, .. } in planned.iter_mut().filter(|planned| planned.mount.is_tmpfs()) {
             self.inherit_mode(id, mount)?;
         }
         let image_config = image.and_then(|image| image.config.config.as_ref());
@@ -200,7 +200,7 @@ impl Daemon {
         let mut mounts = Vec::new();
         let mut filled = Filled::new();
         for Planned { mut mount, labels, options } in planned {
-            if mount.kind == "volume" {
+            if mount.is_volume() {
                 let wanted = Volume {
                     name: mount.name.clone(),
                     labels,
@@ -255,9 +255,9 @@ impl Daemon {
     /// Files can be copied there before the first start. An image has its own already.
     fn create_working_dir(&self, id: &str, path: &str) -> Result<()> {
         let Some(writable) = self.store.writable(id) else { return Ok(()) };
-        let place = self.container_dir(id).join("mounts");
-        std::fs::create_dir_all(&place)?;
-        match engine_runtime::mount_root(&super::resolve::overlay(&writable, false), &[], &place)?
+        let mounts_dir = self.container_dir(id).join("mounts");
+        std::fs::create_dir_all(&mounts_dir)?;
+        match engine_runtime::mount_root(&super::resolve::overlay(&writable, false), &[], &mounts_dir)?
             .make_directory(path)
         {
             // The start reports this, with an exit code.

@@ -130,7 +130,7 @@ impl Daemon {
     }
 
     pub(super) fn emit_volumes(&self, record: &Record, action: &str) {
-        for mount in record.mounts.iter().filter(|m| m.kind == "volume") {
+        for mount in record.mounts.iter().filter(|m| m.is_volume()) {
             let mut all = attributes([("container", record.id.as_str()), ("driver", "local")]);
             if action == "mount" {
                 all.extend(attributes([

@@ -5,20 +5,16 @@
 use std::path::{Path, PathBuf};
 
 use engine_core::mounts::Planned;
-use engine_core::record::{Mounted, Record};
+use engine_core::record::Record;
 use engine_core::{Error, Result};
 use engine_image::{Lease, overlay};
 use rustix::mount::{UnmountFlags, unmount};
 
 use super::Daemon;
 
-fn is_image(mount: &Mounted) -> bool {
-    mount.kind == "image"
-}
-
 /// Whether the container is of this image or mounts it.
 pub(crate) fn uses_image(record: &Record, id: &str) -> bool {
-    record.image_id == id || record.mounts.iter().any(|mount| is_image(mount) && mount.data == id)
+    record.image_id == id || record.mounts.iter().any(|mount| mount.is_image() && mount.data == id)
 }
 
 impl Daemon {
@@ -29,7 +25,7 @@ impl Daemon {
         container: &str,
         planned: &mut [Planned],
     ) -> Result<()> {
-        let mounts = planned.iter_mut().map(|planned| &mut planned.mount).filter(|mount| is_image(mount));
+        let mounts = planned.iter_mut().map(|planned| &mut planned.mount).filter(|mount| mount.is_image());
         for (number, mount) in mounts.enumerate() {
             // One of `--volumes-from` has its image already.
             if mount.data.is_empty() {
@@ -45,18 +41,18 @@ impl Daemon {
     }
 
     pub(super) fn mount_images(&self, record: &Record) -> Result<()> {
-        let mut mounts = record.mounts.iter().filter(|mount| is_image(mount));
+        let mut mounts = record.mounts.iter().filter(|mount| mount.is_image());
         mounts.try_for_each(|mount| self.mount_image_at(&record.id, &mount.data, &mount.name, &mount.source))
     }
 
     /// Mounts an image as the volume `number` of a pod's container, unless that is done, and returns where. Blocking.
     pub fn mount_image(&self, container: &str, number: usize, image: &str) -> Result<PathBuf> {
-        let place = self.image_mounts_dir(container).join(number.to_string());
-        self.mount_image_at(container, image, image, &place).map(|()| place)
+        let mount_point = self.image_mounts_dir(container).join(number.to_string());
+        self.mount_image_at(container, image, image, &mount_point).map(|()| mount_point)
     }
 
-    fn mount_image_at(&self, container: &str, id: &str, name: &str, place: &Path) -> Result<()> {
-        if place.exists() {
+    fn mount_image_at(&self, container: &str, id: &str, name: &str, mount_point: &Path) -> Result<()> {
+        if mount_point.exists() {
             return Ok(());
         }
         let mut lowers = self.store.lower_dirs(&*self.store.lookup(id)?)?;
@@ -66,7 +62,7 @@ impl Daemon {
             std::fs::create_dir_all(&lowers[lowers.len() - 1])?;
         }
         std::fs::create_dir_all(self.image_mounts_dir(container))?;
-        overlay::mount_at(&lowers, None, place)
+        overlay::mount_at(&lowers, None, mount_point)
             .map_err(|error| Error::internal(format!("could not mount the image {name}: {error}")))
     }
 

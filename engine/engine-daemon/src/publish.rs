@@ -27,7 +27,8 @@ impl Target {
         let v6 = || self.ipv6.as_ref().map(|(address, bridge)| (IpAddr::V6(*address), bridge.clone()));
         match host_ip {
             IpAddr::V4(_) => v4(),
-            IpAddr::V6(_) => v6().or_else(|| v4().filter(|_| self.relay)),
+            IpAddr::V6(_) if self.relay => v6().or_else(v4),
+            IpAddr::V6(_) => v6(),
         }
     }
 
@@ -93,9 +94,9 @@ fn take(
     let mut missing = ips.clone();
     missing.retain(|ip| !old.iter().any(|port| is_kept(port) && port.host_ip == *ip));
     let range = held.map(|number| number..=number).or_else(|| wanted.range.clone());
-    let host_port = match held.filter(|_| missing.is_empty()) {
-        Some(number) => number,
-        None => ports.reserve(wanted.protocol, &missing, range)?,
+    let host_port = match held {
+        Some(number) if missing.is_empty() => number,
+        _ => ports.reserve(wanted.protocol, &missing, range)?,
     };
     old.retain(|port| !is_kept(port));
     let leads = |host_ip: IpAddr| {

@@ -99,7 +99,7 @@ impl Daemon {
     }
 
     pub(crate) fn user_mount(&self, mount: &Mounted) -> Result<Mount> {
-        if mount.kind != "volume" && mount.create_source && !mount.source.exists() {
+        if !mount.is_volume() && mount.create_source && !mount.source.exists() {
             std::fs::create_dir_all(&mount.source).map_err(|e| {
                 Error::internal(format!(
                     "error while creating mount source path '{}': {e}",
@@ -107,14 +107,14 @@ impl Daemon {
                 ))
             })?;
         }
-        if mount.kind == "bind" && !mount.source.exists() {
+        if mount.is_bind() && !mount.source.exists() {
             return Err(Error::bad(format!(
                 "invalid mount config for type \"bind\": bind source path does not exist: {}",
                 mount.source.display()
             )));
         }
         let mut out = spec::mount(mount);
-        if mount.kind == "volume" {
+        if mount.is_volume() {
             self.back_volume(mount, &mut out)?;
         }
         Ok(out)

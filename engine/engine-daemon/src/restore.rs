@@ -89,7 +89,7 @@ impl Daemon {
             match RecordFile::read::<Record>(&path) {
                 Ok(Some(mut record)) => {
                     // Where its volumes are is known from their names: the data root may have moved.
-                    for mount in record.mounts.iter_mut().filter(|m| m.kind == "volume") {
+                    for mount in record.mounts.iter_mut().filter(|m| m.is_volume()) {
                         mount.source = self.volumes.data_dir(&mount.name);
                         self.volumes.add_reference(&mount.name, &record.id);
                     }

@@ -431,8 +431,10 @@ impl Daemon {
         self.withdraw_names(&container.id);
         self.networks.moved.add(&published);
         // Without a sandbox these are ports of a run under an earlier engine, which another container may have by now.
-        for port in published.iter().filter(|_| sandbox.is_some()) {
-            self.networks.ports.release(port.protocol, port.host_ip, port.host_port);
+        if sandbox.is_some() {
+            for port in &published {
+                self.networks.ports.release(port.protocol, port.host_ip, port.host_port);
+            }
         }
         for endpoint in &endpoints {
             self.release_addresses(endpoint);

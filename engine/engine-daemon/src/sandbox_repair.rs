@@ -22,7 +22,9 @@ const FILE: &str = "network-change.json";
 const OWN_MAC: &str = "0242";
 
 /// The file that lists a container's unsaved changes.
-pub(crate) struct Journal(PathBuf);
+pub(crate) struct Journal {
+    path: PathBuf,
+}
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
@@ -46,15 +48,15 @@ impl Journal {
         if !path.exists() {
             durable::write(&path, &Stored::Changed(BTreeSet::new()), Survive::Crash)?;
         }
-        Ok(Journal(path))
+        Ok(Journal { path })
     }
 
     pub(crate) fn add(&self, endpoint: &Endpoint) -> io::Result<()> {
         let mut changed = BTreeSet::from([Interface::of(endpoint)]);
-        if let Some(Stored::Changed(earlier)) = durable::read(&self.0)? {
+        if let Some(Stored::Changed(earlier)) = durable::read(&self.path)? {
             changed.extend(earlier);
         }
-        durable::write(&self.0, &Stored::Changed(changed), Survive::Crash)
+        durable::write(&self.path, &Stored::Changed(changed), Survive::Crash)
     }
 
     /// For when the saved record describes the namespace again.

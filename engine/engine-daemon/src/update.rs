@@ -59,8 +59,10 @@ impl Daemon {
         Box::pin(async move {
             // No other request may thaw it or delete its files meanwhile.
             let _lock = container.lock_existing().await?;
-            let program =
-                container.program().filter(|_| commit.pause && !container.record().state.is_paused());
+            let program = match container.program() {
+                Some(program) if commit.pause && !container.record().state.is_paused() => Some(program),
+                _ => None,
+            };
             if let Some(program) = &program {
                 // One that ends meanwhile holds still by itself.
                 if let Err(error) = program.pause().await

@@ -63,7 +63,7 @@ impl Daemon {
     pub(super) fn adopt_volumes(&self) {
         let mut users: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for container in self.containers.all().iter().filter(|container| container.program().is_some()) {
-            for mount in container.record().mounts.iter().filter(|mount| mount.kind == "volume") {
+            for mount in container.record().mounts.iter().filter(|mount| mount.is_volume()) {
                 users.entry(mount.name.clone()).or_default().insert(container.id.clone());
             }
         }
@@ -128,7 +128,7 @@ impl Daemon {
     }
 
     fn with_filesystem(&self, mounts: &[Mounted]) -> Vec<Volume> {
-        let names = mounts.iter().filter(|mount| mount.kind == "volume").map(|mount| &mount.name);
+        let names = mounts.iter().filter(|mount| mount.is_volume()).map(|mount| &mount.name);
         names.filter_map(|name| self.volumes.get(name)).filter(Volume::has_filesystem).collect()
     }
 

@@ -40,7 +40,7 @@ impl Daemon {
     /// Removes a volume that no container mounts. With `force`, a missing one is no error.
     pub fn remove_volume<'a>(&'a self, name: &'a str, force: bool) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            self.finish_removals(|record| record.mounts.iter().any(|m| m.kind == "volume" && m.name == name))
+            self.finish_removals(|record| record.mounts.iter().any(|m| m.is_volume() && m.name == name))
                 .await;
             let (volumes, own) = (self.volumes.clone(), name.to_owned());
             match blocking(move || volumes.remove_unused(&own, &|_| true)).await {
@@ -72,7 +72,7 @@ impl Daemon {
     /// For a container that is removed. With `anonymous`, such volumes go with their last container. Blocking.
     pub(crate) fn release_volumes(&self, container: &Container, anonymous: bool) {
         let mounts = container.record().mounts.clone();
-        for mount in mounts.iter().filter(|mount| mount.kind == "volume") {
+        for mount in mounts.iter().filter(|mount| mount.is_volume()) {
             self.volumes.remove_reference(&mount.name, &container.id);
             match self.volumes.remove_unused(&mount.name, &|_| anonymous && mount.anonymous) {
                 Ok(()) => self.emit_volume("destroy", &mount.name),

@@ -75,9 +75,13 @@ pub(crate) fn open(config: &Config) -> anyhow::Result<Vec<Listener>> {
     }
     // A socket unit alone says enough: without the engine its clients would wait for ever.
     let by_name = config.hosts.iter().any(|host| matches!(host, Host::Passed(_)));
-    for socket in passed.rest().into_iter().filter(|_| !by_name) {
+    for socket in passed.rest() {
+        if by_name {
+            // Dropping the socket closes it.
+            continue;
+        }
         let plain = matches!(&socket, Socket::Tcp(l) if l.local_addr().is_ok_and(|a| a.port() == PLAIN_PORT));
-        open.push(listener(socket, acceptor.clone().filter(|_| !plain))?);
+        open.push(listener(socket, if plain { None } else { acceptor.clone() })?);
     }
     let for_agent = engine_swarm::Swarm::engine_socket(&config.exec_root).map_err(anyhow::Error::from);
     match for_agent.and_then(|path| Ok(Listener::Unix(open_unix(&path, Some(""))?, Some(path)))) {
@@ -93,7 +97,9 @@ pub(crate) fn open(config: &Config) -> anyhow::Result<Vec<Listener>> {
         Err(error) => tracing::warn!("this engine cannot run the pods of Kubernetes: {error:#}"),
     }
     let serves_tls = open.iter().any(|listener| matches!(listener, Listener::Tcp(_, Some(_))));
-    if let Some(address) = config.default_tls_address.filter(|_| !serves_tls) {
+    if let Some(address) = config.default_tls_address
+        && !serves_tls
+    {
         match open_tcp(address, true) {
             Ok(socket) => open.push(Listener::Tcp(socket, acceptor)),
             Err(error) => tracing::warn!("{error:#}; name another address with -H"),

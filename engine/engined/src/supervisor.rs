@@ -54,7 +54,9 @@ impl Socket {
 
 /// The sockets that are not served yet, by their descriptors' numbers.
 #[derive(Debug, Default)]
-pub(crate) struct Sockets(Vec<(i32, Socket)>);
+pub(crate) struct Sockets {
+    by_fd: Vec<(i32, Socket)>,
+}
 
 impl Sockets {
     /// Takes what `LISTEN_FDS` announces. Once, at start.
@@ -65,25 +67,25 @@ impl Sockets {
                 .with_context(|| format!("failed to listen on systemd activated file: fd {number}"))?;
             Ok((number, socket(number, fd)?))
         };
-        numbers.map(open).collect::<anyhow::Result<_>>().map(Sockets)
+        numbers.map(open).collect::<anyhow::Result<_>>().map(|by_fd| Sockets { by_fd })
     }
 
     /// Those that `fd://` or `fd://NUMBER` means.
     pub(crate) fn named(&mut self, number: Option<i32>) -> anyhow::Result<Vec<Socket>> {
-        if self.0.is_empty() {
+        if self.by_fd.is_empty() {
             bail!("no sockets found via socket activation: make sure the service was started by systemd");
         }
         let Some(number) = number else { return Ok(self.rest()) };
-        match self.0.iter().position(|(own, _)| *own == number) {
-            Some(at) => Ok(vec![self.0.remove(at).1]),
+        match self.by_fd.iter().position(|(own, _)| *own == number) {
+            Some(at) => Ok(vec![self.by_fd.remove(at).1]),
             None => bail!("too few socket activated files passed in by systemd: there is no fd {number}"),
         }
     }
 
     /// The one that is bound to a path of the engine's own.
     pub(crate) fn at(&mut self, path: &Path) -> Option<UnixListener> {
-        let at = self.0.iter().position(|(_, socket)| socket.is_at(path))?;
-        match self.0.remove(at).1 {
+        let at = self.by_fd.iter().position(|(_, socket)| socket.is_at(path))?;
+        match self.by_fd.remove(at).1 {
             Socket::Unix(listener) => Some(listener),
             Socket::Tcp(_) => None,
         }
@@ -91,7 +93,7 @@ impl Sockets {
 
     /// All that are left.
     pub(crate) fn rest(&mut self) -> Vec<Socket> {
-        std::mem::take(&mut self.0).into_iter().map(|(_, socket)| socket).collect()
+        std::mem::take(&mut self.by_fd).into_iter().map(|(_, socket)| socket).collect()
     }
 }
 
@@ -122,7 +124,7 @@ mod tests {
         let unix = UnixListener::bind(&path).unwrap();
         let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
         let open = |number, fd: OwnedFd| (number, socket(number, fd).unwrap());
-        let mut all = Sockets(vec![open(3, unix.into()), open(4, tcp.into())]);
+        let mut all = Sockets { by_fd: vec![open(3, unix.into()), open(4, tcp.into())] };
         assert!(all.at(Path::new("/nowhere")).is_none());
         assert!(all.at(&dir.path().join(".").join("sock")).is_some());
         assert!(all.named(Some(3)).unwrap_err().to_string().starts_with("too few socket activated files"));

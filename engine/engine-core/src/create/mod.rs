@@ -146,8 +146,10 @@ pub fn lacks_bridge(host: &HostConfig, engine: &Config) -> bool {
 /// `--volume-driver` is for the volumes that `-v` names.
 fn check_driver(host: &HostConfig, planned: &[Planned]) -> Result<()> {
     let driver = host.volume_driver.as_str();
-    let named = planned.iter().find(|p| p.mount.kind == "volume");
-    match named.filter(|_| !matches!(driver, "" | "local")) {
+    if matches!(driver, "" | "local") {
+        return Ok(());
+    }
+    match planned.iter().find(|p| p.mount.is_volume()) {
         Some(planned) => Err(Error::missing(format!(
             "create {}: error looking up volume plugin {driver}: plugin \"{driver}\" not found",
             planned.mount.name

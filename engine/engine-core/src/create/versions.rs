@@ -80,7 +80,9 @@ fn adapt_mounts(host: &mut HostConfig, version: ApiVersion) -> Result<()> {
                 return Err(Error::bad("BindOptions.ReadOnlyForceRecursive needs API v1.44 or newer"));
             }
         }
-        if let Some(options) = mount.tmpfs_options.as_mut().filter(|_| before(46)) {
+        if let Some(options) = mount.tmpfs_options.as_mut()
+            && before(46)
+        {
             options.options = None;
         }
         if before(45) && mount.volume_options.as_ref().is_some_and(|o| !o.subpath.is_empty()) {

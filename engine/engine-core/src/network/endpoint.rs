@@ -69,10 +69,10 @@ pub fn show(shown: &mut EndpointSettings, endpoint: &Endpoint, internal: bool) {
     shown.endpoint_id.clone_from(&endpoint.id);
     shown.ip_address = text(endpoint.address);
     shown.ip_prefix_len = endpoint.prefix;
-    shown.gateway = text(endpoint.gateway.filter(|_| !internal));
+    shown.gateway = text(if internal { None } else { endpoint.gateway });
     shown.global_ipv6_address = text(endpoint.address6);
     shown.global_ipv6_prefix_len = endpoint.prefix6;
-    shown.ipv6_gateway = text(endpoint.gateway6.filter(|_| !internal));
+    shown.ipv6_gateway = text(if internal { None } else { endpoint.gateway6 });
     shown.mac_address.clone_from(&endpoint.mac);
 }
 

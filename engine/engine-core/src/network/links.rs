@@ -71,7 +71,8 @@ impl KnownLink {
 
 /// The ids that a container is linked to, each with its alias.
 pub fn targets(host: &HostConfig) -> impl Iterator<Item = (&str, &str)> {
-    host.links.iter().flatten().filter(|_| are_legacy(host)).map(|link| split(link))
+    let links = if are_legacy(host) { host.links.as_ref() } else { None };
+    links.into_iter().flatten().map(|link| split(link))
 }
 
 /// Adds the variables of links to an environment, whose own win.

@@ -42,7 +42,7 @@ pub fn apply_writable_cgroups(host: &HostConfig, spec: &mut Spec) {
 
 /// The parent that `--cgroup-parent` gives a container's cgroup, from the root of the hierarchies.
 pub fn cgroup_parent(host: &HostConfig) -> Option<String> {
-    Some(mounts::clean(&host.cgroup_parent)).filter(|_| !host.cgroup_parent.is_empty())
+    if host.cgroup_parent.is_empty() { None } else { Some(mounts::clean(&host.cgroup_parent)) }
 }
 
 /// The limits of a container's cgroup, except those that name devices.

@@ -9,7 +9,7 @@ use crate::record::Mounted;
 /// A mount that a user requested.
 pub fn mount(mount: &Mounted) -> Mount {
     let mut out = Mount {
-        kind: if mount.kind == "tmpfs" { MountKind::Tmpfs } else { MountKind::Bind },
+        kind: if mount.is_tmpfs() { MountKind::Tmpfs } else { MountKind::Bind },
         source: mount.source.clone(),
         target: mount.target.clone(),
         readonly: !mount.rw,

@@ -121,8 +121,8 @@ fn environment(record: &Record, tty: bool) -> Vec<String> {
 pub fn override_env(env: &mut Vec<String>, own: &[String]) {
     for entry in own {
         let (key, value) = entry.split_once('=').map_or((entry.as_str(), None), |(k, v)| (k, Some(v)));
-        let place = env.iter().position(|e| e.split('=').next() == Some(key));
-        match (place, value) {
+        let index = env.iter().position(|e| e.split('=').next() == Some(key));
+        match (index, value) {
             (Some(i), Some(_)) => env[i].clone_from(entry),
             (Some(i), None) => drop(env.remove(i)),
             (None, Some(_)) => env.push(entry.clone()),

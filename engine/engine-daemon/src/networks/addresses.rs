@@ -65,8 +65,10 @@ impl Daemon {
             endpoint.mac = mac_of(address);
         }
         let is_default = !network.net.embedded_dns;
-        if let Some(pool) = network.net.pool6.as_mut().filter(|_| endpoint::uses_ipv6(record, settings)) {
-            let by_mac = || address_by_mac(pool.subnet, &endpoint.mac).filter(|_| is_default);
+        if let Some(pool) = network.net.pool6.as_mut()
+            && endpoint::uses_ipv6(record, settings)
+        {
+            let by_mac = || if is_default { address_by_mac(pool.subnet, &endpoint.mac) } else { None };
             let wanted = want6.or_else(by_mac);
             let address = pool.allocate(&endpoint.id, wanted).inspect_err(|_| {
                 if let (Some(pool), Some(address)) = (&mut network.net.pool, endpoint.address) {

@@ -17,7 +17,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// By container ID.
 #[derive(Default)]
-pub(crate) struct Leaving(watch::Sender<BTreeMap<String, Held>>);
+pub(crate) struct Leaving {
+    by_container: watch::Sender<BTreeMap<String, Held>>,
+}
 
 struct Held {
     /// By name.
@@ -32,11 +34,11 @@ impl Leaving {
             networks: record.networks.keys().cloned().collect(),
             ports: record.published.iter().map(|port| port.host_port).collect(),
         };
-        self.0.send_modify(|all| drop(all.insert(record.id.clone(), held)));
+        self.by_container.send_modify(|all| drop(all.insert(record.id.clone(), held)));
     }
 
     pub(crate) fn end(&self, container: &str) {
-        self.0.send_if_modified(|all| all.remove(container).is_some());
+        self.by_container.send_if_modified(|all| all.remove(container).is_some());
     }
 
     /// Waits for those in a network.
@@ -46,7 +48,7 @@ impl Leaving {
 
     /// Waits for the others that may hold a port or an address that a container has chosen.
     pub(crate) async fn make_way_for(&self, record: &Record) {
-        if self.0.borrow().is_empty() {
+        if self.by_container.borrow().is_empty() {
             return;
         }
         let requests = ports::requested(record).unwrap_or_default();
@@ -61,7 +63,7 @@ impl Leaving {
     }
 
     async fn wait_for(&self, is_in_the_way: impl Fn(&str, &Held) -> bool) {
-        let mut all = self.0.subscribe();
+        let mut all = self.by_container.subscribe();
         let cleared = all.wait_for(|all| !all.iter().any(|(id, held)| is_in_the_way(id, held)));
         let _ = tokio::time::timeout(TIMEOUT, cleared).await;
     }

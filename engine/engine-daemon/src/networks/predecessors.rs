@@ -15,7 +15,9 @@ use super::Networks;
 const LIMIT: usize = 1024;
 
 #[derive(Default)]
-pub(super) struct Predecessors(Mutex<Vec<Endpoint>>);
+pub(super) struct Predecessors {
+    endpoints: Mutex<Vec<Endpoint>>,
+}
 
 impl Predecessors {
     pub(super) fn add(&self, endpoint: &Endpoint) {
@@ -27,7 +29,7 @@ impl Predecessors {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Endpoint>> {
-        self.0.lock().expect("no code panics holding it")
+        self.endpoints.lock().expect("no code panics holding it")
     }
 }
 

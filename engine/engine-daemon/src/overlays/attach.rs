@@ -155,6 +155,7 @@ impl Daemon {
             address: settings.ipam_config.as_ref().and_then(|ipam| ipam.ipv4_address.parse().ok()),
         };
         let id = overlays.request(attachment).await.map_err(|reason| {
+            // The swarm agent reports a gRPC status in the text form that grpc-go defines.
             let status = if reason.contains("code = NotFound") { 404 } else { 500 };
             Error::with_code(status, format!("Could not attach to network {called}: {reason}"))
         })?;

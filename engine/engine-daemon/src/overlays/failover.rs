@@ -71,7 +71,8 @@ impl Daemon {
             }
             let silent = network.endpoints.iter().filter(|it| kernel.reachability.is_silent(&it.host));
             let silent: BTreeSet<_> = silent.map(|it| std::net::IpAddr::V4(it.address)).collect();
-            if let Some(overlay) = kernel.open.get(id).filter(|_| !silent.is_empty())
+            if let Some(overlay) = kernel.open.get(id)
+                && !silent.is_empty()
                 && let Err(error) = overlay.release_waiting_clients(&silent)
             {
                 tracing::debug!(%id, %error, "waiting clients keep their backends");

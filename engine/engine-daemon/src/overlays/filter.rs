@@ -113,7 +113,9 @@ impl Filter {
             tracing::debug!(error = %chain(&error), "could not remove the filter of overlay networks");
         }
         let error = installed.and_then(|result| result.err()).map(|error| chain(&error));
-        if let Some(error) = error.as_ref().filter(|_| error != state.error) {
+        if error != state.error
+            && let Some(error) = &error
+        {
             tracing::warn!(%error, "overlay networks accept packets from any host");
         }
         state.error = error;

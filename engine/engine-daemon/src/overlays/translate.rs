@@ -85,7 +85,7 @@ pub(super) fn topology(network: &Network) -> Topology {
     };
     let service = |service: &Service| overlay::Service {
         id: service.id.clone(),
-        address: service.virtual_ip.filter(|_| !ingress),
+        address: if ingress { None } else { service.virtual_ip },
         ports: service.ports.iter().map(port).collect(),
         backends: service.backends.clone(),
     };

@@ -103,7 +103,9 @@ pub(super) async fn kill(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiR
     }
     let cannot = |error: Error| Error::new(error.status, format!("Cannot kill container: {id}: {error}"));
     let container = d.container(id).map_err(cannot)?;
-    if let Some(number) = number.filter(|_| signal::parse(&signal).is_err()) {
+    if let Some(number) = number
+        && signal::parse(&signal).is_err()
+    {
         return Err(ApiError::bad(format!(
             "Cannot kill container: {id}: The linux daemon does not support signal {number}"
         )));

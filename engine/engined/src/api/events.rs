@@ -74,7 +74,9 @@ fn shown(event: &Event) -> Value {
     if matches!(event.kind, "container" | "image") {
         body["status"] = event.action.clone().into();
         body["id"] = event.id.clone().into();
-        if let Some(image) = event.attributes.get("image").filter(|_| event.kind == "container") {
+        if let Some(image) = event.attributes.get("image")
+            && event.kind == "container"
+        {
             body["from"] = image.clone().into();
         }
     }

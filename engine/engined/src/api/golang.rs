@@ -21,7 +21,7 @@ pub(super) fn is_trailing(error: &Error) -> bool {
 fn syntax(text: &[u8], error: &Error) -> String {
     let Some(found) = character(text, error) else { return error.to_string() };
     let said = error.to_string();
-    let place = [
+    let context = [
         ("expected value", "looking for beginning of value"),
         ("key must be a string", "looking for beginning of object key string"),
         ("trailing comma", "looking for beginning of value"),
@@ -30,8 +30,8 @@ fn syntax(text: &[u8], error: &Error) -> String {
         ("expected `,` or `]`", "after array element"),
         ("trailing characters", "after top-level value"),
     ];
-    let place = place.iter().find(|(start, _)| said.starts_with(start));
-    place.map_or(said.clone(), |(_, place)| format!("invalid character {found:?} {place}"))
+    let context = context.iter().find(|(start, _)| said.starts_with(start));
+    context.map_or(said.clone(), |(_, context)| format!("invalid character {found:?} {context}"))
 }
 
 fn character(text: &[u8], error: &Error) -> Option<char> {

@@ -129,7 +129,10 @@ fn network_settings(d: &Daemon, record: &Record, version: ApiVersion) -> Value {
             d.network(&settings.network_id).ok().filter(|network| network.id == settings.network_id);
         network.is_some_and(|network| network.net.embedded_dns).then(|| inspect::dns_names(record, settings))
     };
-    for (name, settings) in record.networks.iter().filter(|_| version >= ApiVersion::v1(44)) {
+    if version < ApiVersion::v1(44) {
+        return shown;
+    }
+    for (name, settings) in &record.networks {
         let own = &mut shown["Networks"][name];
         own["DNSNames"] = json!(names(settings));
         if version >= ApiVersion::v1(45) {

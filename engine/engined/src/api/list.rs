@@ -30,12 +30,13 @@ pub(super) struct ListOptions {
 pub(super) fn list(d: &Daemon, options: ListOptions) -> Result<Vec<u8>> {
     let filters = &options.filters;
     list::check_filters(filters)?;
-    let bounds = (created_of(d, filters, "since")?, created_of(d, filters, "before")?);
+    let since = created_of(d, filters, "since")?;
+    let before = created_of(d, filters, "before")?;
     let widened = options.all || options.limit.is_some() || filters.has("status");
     let is_wanted = |record: &Record| {
         (widened || record.state.is_running())
-            && bounds.0.is_none_or(|since| record.created > since)
-            && bounds.1.is_none_or(|before| record.created < before)
+            && since.is_none_or(|since| record.created > since)
+            && before.is_none_or(|before| record.created < before)
             && list::matches(record, filters, |image| descends(d, record, image))
     };
     let mut lines = Lines { d, options: &options, link_names: HashMap::new(), images: HashMap::new() };
@@ -110,7 +111,7 @@ impl Lines<'_> {
         let networks: BTreeMap<_, _> = record.networks.iter().map(|(name, it)| (name, shown(it))).collect();
         let mounts: Vec<_> = record.mounts.iter().filter(|m| !m.hidden).map(Mounted::shown).collect();
         let host = HostConfig {
-            annotations: record.host.annotations.as_ref().filter(|_| self.options.annotations),
+            annotations: if self.options.annotations { record.host.annotations.as_ref() } else { None },
             network_mode: &record.host.network_mode,
         };
         let mut serializer = serde_json::Serializer::new(text);

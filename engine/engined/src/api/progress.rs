@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 use super::call::{ApiResult, Call};
 
 /// Bytes on their way to a slow client, beyond which progress bars are dropped, and then what build steps print.
-const MOST_BEFORE_BARS: usize = 64 << 10;
-const MOST_BEFORE_OUTPUT: usize = 64 << 20;
+const MAX_BEFORE_BARS: usize = 64 << 10;
+const MAX_BEFORE_OUTPUT: usize = 64 << 20;
 
 /// A failure in both its forms: as a status before the stream has begun, as its last object afterwards.
 pub(super) struct StreamError {
@@ -37,11 +37,14 @@ pub(super) struct Reporter {
 }
 
 /// A line, counted as waiting until it is dropped.
-struct Queued(Vec<u8>, Arc<AtomicUsize>);
+struct Queued {
+    line: Vec<u8>,
+    waiting: Arc<AtomicUsize>,
+}
 
 impl Drop for Queued {
     fn drop(&mut self) {
-        self.1.fetch_sub(self.0.len(), Relaxed);
+        self.waiting.fetch_sub(self.line.len(), Relaxed);
     }
 }
 
@@ -56,9 +59,9 @@ impl Sink for Reporter {
     fn event(&self, event: Event) {
         let waiting = self.waiting.load(Relaxed);
         let event = match event {
-            Event::Progress { .. } if waiting > MOST_BEFORE_BARS => return,
+            Event::Progress { .. } if waiting > MAX_BEFORE_BARS => return,
             Event::Stream(text) => {
-                let clips = waiting > MOST_BEFORE_OUTPUT;
+                let clips = waiting > MAX_BEFORE_OUTPUT;
                 match (self.is_clipping.swap(clips, Relaxed), clips) {
                     (true, true) => return,
                     (false, true) => Event::stream("\n[output clipped: the client is 64 MiB behind]\n"),
@@ -70,7 +73,7 @@ impl Sink for Reporter {
         let line = line(&event);
         self.waiting.fetch_add(line.len(), Relaxed);
         // The client may be gone.
-        let _ = self.lines.send(Queued(line, self.waiting.clone()));
+        let _ = self.lines.send(Queued { line, waiting: self.waiting.clone() });
     }
 }
 
@@ -100,14 +103,14 @@ where
     let mut reply = call.ex.stream(StatusCode::OK, "application/json").await?;
     let mut next = Some(first);
     while let Some(event) = next {
-        let mut piece = event.0.clone();
+        let mut piece = event.line.clone();
         let mut offsets = Vec::new();
         // What is ready goes out together.
         while piece.len() < 32 * 1024
             && let Ok(more) = events.try_recv()
         {
             offsets.push(piece.len());
-            piece.extend(&more.0);
+            piece.extend(&more.line);
         }
         reply.send_messages(&piece, &offsets).await?;
         next = tokio::select! {
@@ -148,12 +151,14 @@ mod tests {
         words.clone().for_each(|event| reporter.event(event));
         reporter.event(Event::Progress { id: None, status: "Downloading", current: 1, total: 2 });
         assert!(
-            std::iter::from_fn(|| lines.try_recv().ok()).map(|it| it.0.clone()).eq(words.map(|it| line(&it)))
+            std::iter::from_fn(|| lines.try_recv().ok())
+                .map(|it| it.line.clone())
+                .eq(words.map(|it| line(&it)))
         );
 
-        reporter.waiting.store(MOST_BEFORE_OUTPUT + 1, Relaxed);
+        reporter.waiting.store(MAX_BEFORE_OUTPUT + 1, Relaxed);
         (0..3).for_each(|_| reporter.event(Event::stream("lost")));
-        assert!(String::from_utf8_lossy(&lines.try_recv().unwrap().0).contains("output clipped"));
+        assert!(String::from_utf8_lossy(&lines.try_recv().unwrap().line).contains("output clipped"));
         assert!(lines.is_empty());
     }
 }

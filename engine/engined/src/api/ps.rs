@@ -48,14 +48,14 @@ fn run_ps(args: &str, pids: &[i32]) -> Result<Value> {
     let text = String::from_utf8_lossy(&output.stdout);
     let mut lines = text.lines();
     let titles: Vec<&str> = lines.next().unwrap_or_default().split_whitespace().collect();
-    let place = titles
+    let pid_column = titles
         .iter()
         .position(|t| *t == "PID")
         .ok_or_else(|| Error::internal("Couldn't find PID field in ps output"))?;
     let rows: Vec<Vec<String>> = lines
         .filter_map(|line| {
             let words: Vec<&str> = line.split_whitespace().collect();
-            let pid = words.get(place)?.parse().ok()?;
+            let pid = words.get(pid_column)?.parse().ok()?;
             pids.contains(&pid).then(|| {
                 let (head, tail) = words.split_at(titles.len().min(words.len()) - 1);
                 head.iter().map(|w| (*w).to_owned()).chain([tail.join(" ")]).collect()

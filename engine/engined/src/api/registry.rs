@@ -34,7 +34,7 @@ pub(super) async fn search(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
 fn least_stars(filters: &Filters) -> Result<i64, ApiError> {
     let number =
         |text: &str| text.parse().map_err(|_| ApiError::bad(format!("Invalid filter 'stars={text}'")));
-    filters.values("stars").try_fold(0, |most: i64, text| Ok(most.max(number(text)?)))
+    filters.values("stars").try_fold(0, |highest: i64, text| Ok(highest.max(number(text)?)))
 }
 
 /// `GET /distribution/NAME/json`

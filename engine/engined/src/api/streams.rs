@@ -319,7 +319,7 @@ pub(super) async fn exec_create(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) 
 
 pub(super) async fn exec_start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let start: ExecStart = call.json().await?;
-    let console_size = start.console_size.filter(|_| call.at_least(42));
+    let console_size = if call.at_least(42) { start.console_size } else { None };
     if console_size.is_some() && !start.tty {
         return Err(ApiError::bad("console size is only supported when TTY is enabled"));
     }

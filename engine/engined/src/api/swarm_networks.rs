@@ -22,12 +22,14 @@ type Response = Option<Result<Value, ApiError>>;
 /// The names of the networks that are being created. The engine's list and the swarm's each keep their own names unique;
 /// this keeps one name from entering both at once.
 #[derive(Default)]
-pub(super) struct PendingNames(Mutex<BTreeMap<String, Weak<Mutex<()>>>>);
+pub(super) struct PendingNames {
+    locks: Mutex<BTreeMap<String, Weak<Mutex<()>>>>,
+}
 
 impl PendingNames {
     /// Waits for earlier requests for this name.
     pub(super) async fn take_turn(&self, name: &str) -> OwnedMutexGuard<()> {
-        let mut all = self.0.lock().await;
+        let mut all = self.locks.lock().await;
         all.retain(|_, queue| queue.strong_count() > 0);
         let queue = all.get(name).and_then(Weak::upgrade).unwrap_or_default();
         all.insert(name.to_owned(), Arc::downgrade(&queue));

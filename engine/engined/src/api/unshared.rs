@@ -38,11 +38,7 @@ pub(super) fn warnings(daemon: &Daemon, host: &str, mounts: &[Mounted]) -> Vec<S
              Share it with `rmachine mount {path} {name}`{otherwise}."
         ))
     };
-    mounts
-        .iter()
-        .filter(|mount| mount.kind == "bind" && is_unshared(&mount.source))
-        .filter_map(warning)
-        .collect()
+    mounts.iter().filter(|mount| mount.is_bind() && is_unshared(&mount.source)).filter_map(warning).collect()
 }
 
 /// Whether it runs with the engine's socket.

@@ -12,12 +12,14 @@ printf 'FROM scratch\nCOPY . /\n' | tee Dockerfile >sub/Dockerfile; echo 1 >vers
 git add .; git commit -qm 1; git tag v1; echo 2 >version; git commit -qam 2";
 
 /// A server in the engine's network.
-pub(crate) struct Server(std::process::Child);
+pub(crate) struct Server {
+    child: std::process::Child,
+}
 
 impl Server {
     pub(crate) fn start(user: &Workstation, port: u16, command: &str) -> Server {
         let mut shell = user.shell(&format!("exec {command}"));
-        let server = Server(shell.stdout(Stdio::null()).spawn().expect("sh runs"));
+        let server = Server { child: shell.stdout(Stdio::null()).spawn().expect("sh runs") };
         user.must(&format!("until_true grep ':{port:04X} 0*:0000 0A' /proc/net/tcp"));
         server
     }
@@ -26,9 +28,9 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         // It runs under `timeout`, which passes this signal on.
-        let pid = nix::unistd::Pid::from_raw(self.0.id() as i32);
+        let pid = nix::unistd::Pid::from_raw(self.child.id() as i32);
         nix::sys::signal::kill(pid, nix::sys::signal::SIGTERM).expect("it is our child");
-        self.0.wait().expect("it ends");
+        self.child.wait().expect("it ends");
     }
 }
 

@@ -13,13 +13,15 @@ const FOUND: &str = r#"{"results": [
     {"name": "busy", "star_count": 70, "is_official": true, "is_automated": false, "description": "x\ny"}
 ]}"#;
 
-struct Index(Child);
+struct Index {
+    server: Child,
+}
 
 impl Drop for Index {
     fn drop(&mut self) {
         // It may have ended by itself.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.server.kill();
+        let _ = self.server.wait();
     }
 }
 
@@ -40,7 +42,7 @@ fn a_registry_is_searched() {
         .spawn()
         .expect("nsenter runs");
     let table = format!("/proc/{}/net/tcp", server.id());
-    let _index = Index(server);
+    let _index = Index { server };
     let end = Instant::now() + Duration::from_secs(30);
     while !fs::read_to_string(&table).is_ok_and(|table| table.contains(":1392 00000000:0000 0A")) {
         assert!(Instant::now() < end, "the index does not listen");

@@ -29,7 +29,8 @@ pub(crate) fn perform(engine: &Engine, line: &str) -> String {
     }
     let versioned = path.starts_with("/v1.") || path.starts_with("//");
     let path = if versioned { path.to_owned() } else { format!("/v1.41{path}") };
-    let answer = match exchange(engine, method, &path, content_type.filter(|_| body.is_some()), body) {
+    let content_type = if body.is_some() { content_type } else { None };
+    let answer = match exchange(engine, method, &path, content_type, body) {
         Ok(answer) => answer,
         Err(error) => return format!("no answer: {error}"),
     };
@@ -125,7 +126,10 @@ fn joined(mut chunks: &str) -> String {
     let mut body = String::new();
     while let Some((size, rest)) = chunks.split_once("\r\n") {
         let size = usize::from_str_radix(size.trim(), 16).unwrap_or(0);
-        let Some(piece) = rest.get(..size).filter(|_| size > 0) else { break };
+        if size == 0 {
+            break;
+        }
+        let Some(piece) = rest.get(..size) else { break };
         body.push_str(piece);
         chunks = rest.get(size..).unwrap_or_default().trim_start_matches("\r\n");
     }

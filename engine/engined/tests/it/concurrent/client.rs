@@ -8,7 +8,9 @@ use serde_json::Value;
 
 use crate::engine::Engine;
 
-pub(super) struct Client(PathBuf);
+pub(super) struct Client {
+    socket: PathBuf,
+}
 
 #[derive(Debug)]
 pub(super) struct Answer {
@@ -18,12 +20,12 @@ pub(super) struct Answer {
 
 impl Client {
     pub(super) fn of(engine: &Engine) -> Client {
-        Client(engine.socket())
+        Client { socket: engine.socket() }
     }
 
     /// `None` if no complete answer comes.
     pub(super) fn send(&self, method: &str, path: &str, body: &[u8]) -> Option<Answer> {
-        let stream = UnixStream::connect(&self.0).ok()?;
+        let stream = UnixStream::connect(&self.socket).ok()?;
         stream.set_read_timeout(Some(Duration::from_secs(120))).ok()?;
         let kind = if body.starts_with(b"{") { "application/json" } else { "application/x-tar" };
         let request = blocking_http::Request::new(method, "engine", &format!("/v1.41{path}"));

@@ -14,11 +14,16 @@ use crate::engine::Engine;
 
 /// Names, subnets and addresses that have an owner.
 #[derive(Default)]
-struct Taken(BTreeSet<String>);
+struct Taken {
+    values: BTreeSet<String>,
+}
 
 impl Taken {
     fn take(&mut self, kind: &str, value: &Value) -> Result<(), String> {
-        ensure(self.0.insert(format!("{kind} {value}")), format!("the {kind} {value} was given out twice"))
+        ensure(
+            self.values.insert(format!("{kind} {value}")),
+            format!("the {kind} {value} was given out twice"),
+        )
     }
 }
 

@@ -27,7 +27,9 @@ fn runs(node: &Node, id: &str, command: &str) -> bool {
     String::from_utf8(exec_sync(node, id, "ps", 0).unwrap().stdout).unwrap().contains(command)
 }
 
-struct Client(TcpStream);
+struct Client {
+    socket: TcpStream,
+}
 
 impl Client {
     /// The head of the answer, if that is a refusal.
@@ -42,7 +44,7 @@ impl Client {
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
         let fields = "Upgrade: websocket\r\nSec-WebSocket-Key: a2V5\r\nSec-WebSocket-Protocol";
         write!(socket, "GET /{path} HTTP/1.1\r\n{fields}: v{version}.channel.k8s.io\r\n\r\n").unwrap();
-        let (mut client, mut head) = (Client(socket), String::new());
+        let (mut client, mut head) = (Client { socket }, String::new());
         while !head.ends_with("\r\n\r\n") {
             head.push(client.read(1)[0].into());
         }
@@ -51,13 +53,15 @@ impl Client {
 
     fn read(&mut self, length: usize) -> Vec<u8> {
         let mut bytes = vec![0; length];
-        self.0.read_exact(&mut bytes).unwrap();
+        self.socket.read_exact(&mut bytes).unwrap();
         bytes
     }
 
     fn send(&mut self, stream: u8, bytes: &[u8]) {
         let [high, low] = u16::try_from(bytes.len() + 1).unwrap().to_be_bytes();
-        self.0.write_all(&[&[0x82, 0x80 | 126, high, low, 0, 0, 0, 0, stream][..], bytes].concat()).unwrap();
+        self.socket
+            .write_all(&[&[0x82, 0x80 | 126, high, low, 0, 0, 0, 0, stream][..], bytes].concat())
+            .unwrap();
     }
 
     /// What came on streams 0 to 3, until the server closes.
@@ -117,7 +121,7 @@ fn exec_carries_large_streams_and_ends_with_its_client() {
     let id = node.launch(&node.pod(|_| {}), SERVER, |_| {});
     let url = exec_url(&node, &id, "cat; echo err >&2; exit 3", false);
     let client = Client::connect(&node, &url, 5).unwrap();
-    let mut writer = Client(client.0.try_clone().unwrap());
+    let mut writer = Client { socket: client.socket.try_clone().unwrap() };
     std::thread::spawn(move || {
         for _ in 0..200 {
             writer.send(0, &[b'x'; 50_000]);
