@@ -24,11 +24,13 @@ pub enum Unreadable {
 
 /// `json: cannot unmarshal string into Go struct field HostConfig.Memory of type int64`
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WrongType(String);
+pub struct WrongType {
+    message: String,
+}
 
 impl std::fmt::Display for WrongType {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.message)
     }
 }
 
@@ -51,8 +53,8 @@ pub fn from_field<T: DeserializeOwned>(object: &Value, owner: &str, field: &str)
     read(found, &FieldPath::Field { of: &FieldPath::Top, owner, name: field })
 }
 
-fn read<T: DeserializeOwned>(value: &Value, place: &FieldPath<'_>) -> Result<T, WrongType> {
-    T::deserialize(Read { value, place }).map_err(|error| WrongType(error.text(place)))
+fn read<T: DeserializeOwned>(value: &Value, field_path: &FieldPath<'_>) -> Result<T, WrongType> {
+    T::deserialize(Read { value, field_path }).map_err(|error| WrongType { message: error.text(field_path) })
 }
 
 #[cfg(test)]

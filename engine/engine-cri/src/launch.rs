@@ -37,7 +37,9 @@ const MAX_CACHED_IMAGES: usize = 64;
 
 /// The users and groups of recently used images: reading them takes a mount.
 #[derive(Default)]
-pub(crate) struct AccountCache(Mutex<BTreeMap<ImageId, Arc<Accounts>>>);
+pub(crate) struct AccountCache {
+    by_image: Mutex<BTreeMap<ImageId, Arc<Accounts>>>,
+}
 
 /// Makes a container that can be started. Blocking.
 pub(crate) fn create(cri: &Cri, sandbox: &Sandbox, mut config: ContainerConfig) -> Result<Container> {
@@ -313,7 +315,7 @@ fn filter(cri: &Cri, wanted: Filter<'_>, capabilities: &[String]) -> Result<Vec<
 }
 
 fn accounts(cri: &Cri, image: &Image) -> Result<Arc<Accounts>> {
-    let cache = || cri.accounts.0.lock().expect("no code panics holding it");
+    let cache = || cri.accounts.by_image.lock().expect("no code panics holding it");
     if let Some(known) = cache().get(&image.id) {
         return Ok(known.clone());
     }

@@ -20,7 +20,9 @@ use crate::{Cri, Result, file_error, invalid};
 
 /// Opened at its first use.
 #[derive(Default)]
-pub(crate) struct Network(Mutex<Option<Arc<PodNetwork>>>);
+pub(crate) struct Network {
+    current: Mutex<Option<Arc<PodNetwork>>>,
+}
 
 /// Whether pods can get a network, or why not. Also takes over the addresses and ports of an earlier engine's pods.
 pub(crate) async fn check(cri: &Arc<Cri>) -> Result<()> {
@@ -71,7 +73,7 @@ pub(crate) fn detach(cri: &Arc<Cri>, sandbox: &Arc<Sandbox>) -> JoinHandle<Resul
 }
 
 fn open(cri: &Cri) -> Result<Arc<PodNetwork>> {
-    let mut slot = cri.network.0.lock().expect("no code panics holding it");
+    let mut slot = cri.network.current.lock().expect("no code panics holding it");
     if let Some(network) = &*slot {
         return Ok(network.clone());
     }

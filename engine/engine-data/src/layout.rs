@@ -13,8 +13,8 @@ const WRITABLES: &str = "image/rw";
 pub fn make_links(root: &Path) -> io::Result<()> {
     let mounts = root.join("image/overlay2/layerdb");
     std::fs::create_dir_all(&mounts)?;
-    for (place, target) in [(root.join("overlay2"), WRITABLES), (mounts.join("mounts"), "../../rw")] {
-        match std::os::unix::fs::symlink(target, place) {
+    for (link, target) in [(root.join("overlay2"), WRITABLES), (mounts.join("mounts"), "../../rw")] {
+        match std::os::unix::fs::symlink(target, link) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }

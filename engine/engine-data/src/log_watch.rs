@@ -21,12 +21,14 @@ pub struct LogWatch {
 }
 
 /// Ends a wait for another reason. Once it is dropped, its watch no longer waits for changes.
-pub struct Waker(Arc<SyncSender<()>>);
+pub struct Waker {
+    sender: Arc<SyncSender<()>>,
+}
 
 impl Waker {
     pub fn wake(&self) {
         // If the channel is full, a wake-up is pending.
-        let _ = self.0.try_send(());
+        let _ = self.sender.try_send(());
     }
 }
 
@@ -34,9 +36,9 @@ impl LogWatch {
     /// Watches the log at `path`, through its rotations.
     pub fn new(path: &Path) -> (LogWatch, Waker) {
         let (sender, wakeups) = sync_channel(1);
-        let waker = Waker(Arc::new(sender));
+        let waker = Waker { sender: Arc::new(sender) };
         let directory = path.parent().unwrap_or(path).to_owned();
-        (LogWatch { directory, wakeups, sender: Arc::downgrade(&waker.0), is_armed: false }, waker)
+        (LogWatch { directory, wakeups, sender: Arc::downgrade(&waker.sender), is_armed: false }, waker)
     }
 
     /// Blocks for `pause`, and then until the log may have changed since the last call returned.
@@ -93,7 +95,7 @@ impl Watches {
                 self.waiters().extract_if(.., |waiter| overflowed || waiter.descriptor == event.wd())
             {
                 if let Some(sender) = waiter.sender.upgrade() {
-                    Waker(sender).wake();
+                    Waker { sender }.wake();
                 }
             }
         }

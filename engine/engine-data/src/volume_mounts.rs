@@ -41,7 +41,9 @@ impl From<MountError> for VolumeMountError {
 
 /// The filesystems of all volumes, by mount point.
 #[derive(Default)]
-pub(crate) struct VolumeMounts(Mutex<BTreeMap<PathBuf, Arc<Filesystem>>>);
+pub(crate) struct VolumeMounts {
+    by_target: Mutex<BTreeMap<PathBuf, Arc<Filesystem>>>,
+}
 
 struct Filesystem {
     mount: Mount,
@@ -114,7 +116,7 @@ impl VolumeMounts {
         match fs::remove_dir(target) {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => return Err(error),
             // A mount that is still under way now fails.
-            _ => self.0.lock().expect("no code panics holding it").remove(target),
+            _ => self.by_target.lock().expect("no code panics holding it").remove(target),
         };
         Ok(())
     }
@@ -126,12 +128,12 @@ impl VolumeMounts {
             state: Mutex::default(),
             settled: Condvar::new(),
         };
-        let mut all = self.0.lock().expect("no code panics holding it");
+        let mut all = self.by_target.lock().expect("no code panics holding it");
         all.entry(target.to_owned()).or_insert_with(|| Arc::new(new())).clone()
     }
 
     fn all(&self) -> Vec<Arc<Filesystem>> {
-        self.0.lock().expect("no code panics holding it").values().cloned().collect()
+        self.by_target.lock().expect("no code panics holding it").values().cloned().collect()
     }
 }
 

@@ -308,7 +308,9 @@ fn check_options(volume: &Volume) -> Result<(), VolumeError> {
     }
     let mounted = ["type", "device", "o"].iter().any(|key| options.contains_key(*key));
     let missing = ["device", "type"].into_iter().find(|key| !options.contains_key(*key));
-    if let Some(key) = missing.filter(|_| mounted) {
+    if let Some(key) = missing
+        && mounted
+    {
         let what = format!("create {}: missing required option: \"{key}\"", volume.name);
         return Err(VolumeError::Invalid(what));
     }
@@ -352,7 +354,10 @@ impl Volume {
     }
 
     fn filesystem(&self) -> Option<fs_mount::Mount> {
-        let options = self.options.as_ref().filter(|_| self.has_filesystem())?;
+        if !self.has_filesystem() {
+            return None;
+        }
+        let options = self.options.as_ref()?;
         let get = |key: &str| options.get(key).map_or("", String::as_str);
         Some(fs_mount::Mount::new(get("device"), get("type"), get("o")))
     }

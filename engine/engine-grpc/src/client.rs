@@ -8,7 +8,9 @@ use super::{CONNECTION_WINDOW, FRAME_BUDGET, Receiver, STREAM_WINDOW, Sender, St
 
 /// The calling end of a connection.
 #[derive(Clone)]
-pub struct Channel(SendRequest<Bytes>);
+pub struct Channel {
+    requests: SendRequest<Bytes>,
+}
 
 /// The future drives the connection, and resolves at its end.
 pub async fn connect(transport: impl Transport) -> Result<(Channel, impl Future<Output = ()>), Status> {
@@ -26,7 +28,7 @@ pub async fn connect(transport: impl Transport) -> Result<(Channel, impl Future<
             () = lost => tracing::debug!("session timed out"),
         }
     };
-    Ok((Channel(requests), driver))
+    Ok((Channel { requests }, driver))
 }
 
 impl Channel {
@@ -43,7 +45,7 @@ impl Channel {
             request = request.header(name, value);
         }
         let request = request.body(()).map_err(|error| format!("could not call {method}: {error}"))?;
-        let (response, stream) = self.0.clone().ready().await?.send_request(request, false)?;
+        let (response, stream) = self.requests.clone().ready().await?.send_request(request, false)?;
         Ok((Sender::new(stream), Receiver::of_response(response)))
     }
 

@@ -33,11 +33,13 @@ pub fn frame(message: &impl Message, out: &mut Vec<u8>) {
 
 /// Sends the messages of a call. All clones must be used on one task, since `h2` wakes only the last to wait.
 #[derive(Clone)]
-pub struct Sender(Arc<Mutex<SendStream<Bytes>>>);
+pub struct Sender {
+    stream: Arc<Mutex<SendStream<Bytes>>>,
+}
 
 impl Sender {
     pub(crate) fn new(stream: SendStream<Bytes>) -> Sender {
-        Sender(Arc::new(Mutex::new(stream)))
+        Sender { stream: Arc::new(Mutex::new(stream)) }
     }
 
     pub async fn send(&self, message: &impl Message) -> Result<(), Status> {
@@ -83,7 +85,7 @@ impl Sender {
     }
 
     fn stream(&self) -> MutexGuard<'_, SendStream<Bytes>> {
-        self.0.lock().expect("no code panics holding it")
+        self.stream.lock().expect("no code panics holding it")
     }
 }
 

@@ -37,14 +37,14 @@ impl Source {
         Poll::Ready(Ok(n))
     }
 
-    /// Reads past the buffer, which must be empty; at most `most` bytes.
+    /// Reads past the buffer, which must be empty; at most `max_bytes` bytes.
     fn poll_read_into(
         &mut self,
         cx: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
-        most: usize,
+        max_bytes: usize,
     ) -> Poll<io::Result<usize>> {
-        let mut read = ReadBuf::new(out.initialize_unfilled_to(most));
+        let mut read = ReadBuf::new(out.initialize_unfilled_to(max_bytes));
         ready!(Pin::new(&mut self.io).poll_read(cx, &mut read))?;
         let n = read.filled().len();
         self.eof |= n == 0;
@@ -180,19 +180,19 @@ impl AsyncRead for Body {
                 }
             };
             let source = self.source_mut();
-            let most = out.remaining().min(usize::try_from(left).unwrap_or(usize::MAX));
-            let n = if source.buf.is_empty() && most >= DIRECT {
-                ready!(source.poll_read_into(cx, out, most))?
+            let max_bytes = out.remaining().min(usize::try_from(left).unwrap_or(usize::MAX));
+            let n = if source.buf.is_empty() && max_bytes >= DIRECT {
+                ready!(source.poll_read_into(cx, out, max_bytes))?
             } else {
                 if source.buf.is_empty() {
                     ready!(source.poll_fill(cx))?;
                 }
-                let n = source.buf.len().min(most);
+                let n = source.buf.len().min(max_bytes);
                 out.put_slice(&source.buf[..n]);
                 source.buf.advance(n);
                 n
             };
-            if n == 0 && most > 0 {
+            if n == 0 && max_bytes > 0 {
                 return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
             }
             let left = left - n as u64;

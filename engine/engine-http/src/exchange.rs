@@ -58,7 +58,7 @@ pub struct Hijacked {
 impl Hijacked {
     /// The two ends, and what to wait for before the first byte is sent.
     pub fn into_parts(self) -> (BoxRead, BoxWrite, HeadRead) {
-        (self.reader, self.writer, HeadRead(Some(self.drained)))
+        (self.reader, self.writer, HeadRead { pending: Some(self.drained) })
     }
 }
 
@@ -66,12 +66,14 @@ impl Hijacked {
 ///
 /// Docker's Python SDK reads the head through a buffer and the stream past it: what is sent along with the
 /// head is lost to it. Docker never meets this, because it is slow.
-pub struct HeadRead(Option<Option<Drained>>);
+pub struct HeadRead {
+    pending: Option<Option<Drained>>,
+}
 
 impl HeadRead {
     /// Resolves when the client has read the head, or when it has had long enough.
     pub async fn wait(&mut self) {
-        let Some(first) = self.0.take() else { return };
+        let Some(first) = self.pending.take() else { return };
         let Some(drained) = first else { return tokio::time::sleep(HEAD_GRACE).await };
         let end = tokio::time::Instant::now() + HEAD_LIMIT;
         let mut tries = 0;
@@ -188,7 +190,7 @@ impl Exchange {
         let source = self.body.take().map(Body::into_source).ok_or(io::ErrorKind::NotConnected)?;
         let mut writer = self.writer.take().ok_or(io::ErrorKind::NotConnected)?;
         write(&mut writer, &head).await?;
-        Ok(Hijacked { reader: Box::new(Leftover(source)), writer, drained: self.drained.take() })
+        Ok(Hijacked { reader: Box::new(Leftover { source }), writer, drained: self.drained.take() })
     }
 
     /// Resolves when the client has closed its side. It is not an error to have sent more before.
@@ -305,7 +307,9 @@ impl StreamReply<'_> {
 }
 
 /// The rest of a connection: first what had been buffered, then the stream itself.
-struct Leftover(Source);
+struct Leftover {
+    source: Source,
+}
 
 impl AsyncRead for Leftover {
     fn poll_read(
@@ -313,7 +317,7 @@ impl AsyncRead for Leftover {
         cx: &mut std::task::Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> std::task::Poll<io::Result<()>> {
-        let source = &mut self.0;
+        let source = &mut self.source;
         if source.buf.is_empty() {
             return std::pin::Pin::new(&mut source.io).poll_read(cx, out);
         }

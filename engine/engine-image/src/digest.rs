@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 
 /// A sha256 digest. Ordered, cheap to clone, printed as `sha256:<hex>`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Digest([u8; 32]);
+pub struct Digest {
+    bytes: [u8; 32],
+}
 
 /// Only the two blocks that end an archive.
 const EMPTY_TAR: [u8; 1024] = [0; 1024];
@@ -31,7 +33,7 @@ pub enum DigestError {
 
 impl Digest {
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
-        Self(bytes)
+        Self { bytes }
     }
 
     /// Digest of bytes at hand.
@@ -48,16 +50,16 @@ impl Digest {
 
     /// The 64 hexadecimal digits without the algorithm.
     pub fn hex(&self) -> String {
-        hex::encode(self.0)
+        hex::encode(self.bytes)
     }
 
     /// The twelve digits people know an image or a layer by.
     pub fn short(&self) -> String {
-        hex::encode(&self.0[..6])
+        hex::encode(&self.bytes[..6])
     }
 
     pub fn as_bytes(&self) -> &[u8; 32] {
-        &self.0
+        &self.bytes
     }
 }
 
@@ -98,7 +100,7 @@ impl Digest {
         }
         let mut bytes = [0; 32];
         hex::decode_to_slice(hex, &mut bytes).map_err(|_| DigestError::Format)?;
-        Ok(Self(bytes))
+        Ok(Self { bytes })
     }
 }
 
@@ -117,7 +119,9 @@ impl<'de> Deserialize<'de> for Digest {
 
 /// Running sha256 (ring's assembly, which uses the CPU's SHA instructions whatever we are optimised for).
 #[derive(Clone)]
-pub struct Hasher(ring::digest::Context);
+pub struct Hasher {
+    context: ring::digest::Context,
+}
 
 impl Default for Hasher {
     fn default() -> Self {
@@ -127,17 +131,17 @@ impl Default for Hasher {
 
 impl Hasher {
     pub fn new() -> Self {
-        Self(ring::digest::Context::new(&ring::digest::SHA256))
+        Self { context: ring::digest::Context::new(&ring::digest::SHA256) }
     }
 
     pub fn update(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
+        self.context.update(bytes);
     }
 
     pub fn finish(self) -> Digest {
         let mut bytes = [0; 32];
-        bytes.copy_from_slice(self.0.finish().as_ref());
-        Digest(bytes)
+        bytes.copy_from_slice(self.context.finish().as_ref());
+        Digest { bytes }
     }
 }
 

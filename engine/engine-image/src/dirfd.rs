@@ -46,14 +46,14 @@ fn walk_in(root: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<Owned
         }
         let directory = behind.last().map_or(root, AsFd::as_fd);
         let here = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let place = rustix::fs::openat(directory, &name, here, Mode::empty())?;
-        let kind = FileType::from_raw_mode(rustix::fs::fstat(&place)?.st_mode);
+        let entry_fd = rustix::fs::openat(directory, &name, here, Mode::empty())?;
+        let kind = FileType::from_raw_mode(rustix::fs::fstat(&entry_fd)?.st_mode);
         if kind == FileType::Symlink && !(ahead.is_empty() && flags.contains(OFlags::NOFOLLOW)) {
             links += 1;
             if links > LINKS {
                 return Err(Errno::LOOP.into());
             }
-            let link = rustix::fs::readlinkat(&place, "", Vec::new())?;
+            let link = rustix::fs::readlinkat(&entry_fd, "", Vec::new())?;
             let link = Path::new(OsStr::from_bytes(link.as_bytes()));
             if link.is_absolute() {
                 behind.clear();
@@ -63,7 +63,7 @@ fn walk_in(root: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<Owned
             let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             return Ok(rustix::fs::openat(directory, &name, flags, Mode::empty())?);
         } else {
-            behind.push(place);
+            behind.push(entry_fd);
         }
     }
     let directory = behind.last().map_or(root, AsFd::as_fd);
@@ -272,10 +272,10 @@ mod tests {
 
     #[test]
     fn links_cannot_leave_the_root() {
-        let place = tempfile::tempdir().expect("temporary directory");
-        let inside = place.path().join("root");
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let inside = dir.path().join("root");
         std::fs::create_dir_all(inside.join("etc")).expect("directory");
-        std::fs::write(place.path().join("secret"), "x").expect("file");
+        std::fs::write(dir.path().join("secret"), "x").expect("file");
         std::os::unix::fs::symlink("/etc", inside.join("absolute")).expect("link");
         std::os::unix::fs::symlink("../../secret", inside.join("up")).expect("link");
         let root = crate::overlay::open_directory(&inside).expect("root");
@@ -292,15 +292,15 @@ mod tests {
 
     #[test]
     fn single_steps_lead_where_the_kernel_goes() {
-        let place = tempfile::tempdir().expect("temporary directory");
-        std::fs::create_dir_all(place.path().join("a/b")).expect("directory");
-        std::fs::write(place.path().join("a/file"), "x").expect("file");
+        let dir = tempfile::tempdir().expect("temporary directory");
+        std::fs::create_dir_all(dir.path().join("a/b")).expect("directory");
+        std::fs::write(dir.path().join("a/file"), "x").expect("file");
         for (name, to) in
             [("up", "/../../a/b"), ("side", "../a/./file"), ("loop", "loop"), ("chain", "up/..")]
         {
-            std::os::unix::fs::symlink(to, place.path().join(name)).expect("link");
+            std::os::unix::fs::symlink(to, dir.path().join(name)).expect("link");
         }
-        let root = crate::overlay::open_directory(place.path()).expect("root");
+        let root = crate::overlay::open_directory(dir.path()).expect("root");
         for path in [
             ".",
             "..",

@@ -43,14 +43,20 @@ pub fn mount_detached(lowers: &[PathBuf], upper: Option<Upper<'_>>, scratch: &Pa
 
 /// Mounts these layers, topmost first, on a new directory, for a runtime that takes paths. The caller unmounts it.
 /// Without an upper there must be at least two.
-pub fn mount_at(lowers: &[PathBuf], upper: Option<Upper<'_>>, place: &Path) -> io::Result<()> {
-    fs::create_dir(place)?;
+pub fn mount_at(lowers: &[PathBuf], upper: Option<Upper<'_>>, mount_point: &Path) -> io::Result<()> {
+    fs::create_dir(mount_point)?;
     if takes_lowers_one_by_one(&rustix::system::uname().release().to_string_lossy())
         && let Ok(mounted) = mount_by_descriptor(lowers, upper.as_ref())
     {
-        return Ok(move_mount(mounted, "", rustix::fs::CWD, place, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?);
+        return Ok(move_mount(
+            mounted,
+            "",
+            rustix::fs::CWD,
+            mount_point,
+            MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
+        )?);
     }
-    mount_by_options(lowers, upper.as_ref(), place)
+    mount_by_options(lowers, upper.as_ref(), mount_point)
 }
 
 /// Whether a kernel of this release should; one that does not say is tried.
@@ -108,7 +114,7 @@ fn mount_aside(lowers: &[PathBuf], upper: Option<&Upper<'_>>, scratch: &Path) ->
     opened
 }
 
-fn mount_by_options(lowers: &[PathBuf], upper: Option<&Upper<'_>>, place: &Path) -> io::Result<()> {
+fn mount_by_options(lowers: &[PathBuf], upper: Option<&Upper<'_>>, mount_point: &Path) -> io::Result<()> {
     let joined: Vec<String> = lowers.iter().map(|path| path.display().to_string()).collect();
     let mut options = format!("lowerdir={},redirect_dir=off,metacopy=off", joined.join(":"));
     let mut flags = MountFlags::RDONLY;
@@ -123,7 +129,7 @@ fn mount_by_options(lowers: &[PathBuf], upper: Option<&Upper<'_>>, place: &Path)
     let with = |more: &str| {
         Ok(mount(
             "overlay",
-            place,
+            mount_point,
             "overlay",
             flags,
             std::ffi::CString::new(options.clone() + more)?.as_c_str(),

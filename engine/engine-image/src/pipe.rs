@@ -15,7 +15,9 @@ enum Piece {
 
 /// The async end that feeds a [`PipeReader`]. Dropped without [`PipeSender::finish`], the reader sees an
 /// interrupted stream, not an end.
-pub struct PipeSender(mpsc::Sender<Piece>);
+pub struct PipeSender {
+    sender: mpsc::Sender<Piece>,
+}
 
 /// A stream for blocking code. Never read it on an async thread.
 pub struct PipeReader {
@@ -27,17 +29,17 @@ pub struct PipeReader {
 /// A bounded pipe from async to blocking code.
 pub fn pipe() -> (PipeSender, PipeReader) {
     let (sender, pieces) = mpsc::channel(BOUND);
-    (PipeSender(sender), PipeReader { pieces, current: Bytes::new(), ended: false })
+    (PipeSender { sender }, PipeReader { pieces, current: Bytes::new(), ended: false })
 }
 
 impl PipeSender {
     /// False when the reader is gone.
     pub async fn send(&self, bytes: Bytes) -> bool {
-        bytes.is_empty() || self.0.send(Piece::Data(bytes)).await.is_ok()
+        bytes.is_empty() || self.sender.send(Piece::Data(bytes)).await.is_ok()
     }
 
     pub async fn finish(self) {
-        let _ = self.0.send(Piece::End).await;
+        let _ = self.sender.send(Piece::End).await;
     }
 }
 

@@ -140,7 +140,7 @@ impl Config {
     /// The engine does not start with them; the text says what to use.
     pub fn new(settings: &Settings, variable: &dyn Fn(&str) -> Option<String>) -> Result<Config, String> {
         let notes = check_support(settings)?;
-        let get = Getter(settings, variable);
+        let get = Getter { settings, variable };
         let hosts = read_hosts(&get)?;
         let tls = read_tls(&get, &hosts)?;
         let log_level = get.text("log-level").unwrap_or("info".into());
@@ -241,11 +241,14 @@ impl Config {
     }
 }
 
-struct Getter<'a>(&'a Settings, &'a dyn Fn(&str) -> Option<String>);
+struct Getter<'a> {
+    settings: &'a Settings,
+    variable: &'a dyn Fn(&str) -> Option<String>,
+}
 
 impl Getter<'_> {
     fn text(&self, key: &str) -> Option<String> {
-        self.0.get(key)?.as_str().map(str::to_owned)
+        self.settings.get(key)?.as_str().map(str::to_owned)
     }
 
     fn path(&self, key: &str, default: &str) -> PathBuf {
@@ -253,28 +256,28 @@ impl Getter<'_> {
     }
 
     fn flag(&self, key: &str, default: bool) -> bool {
-        self.0.get(key).and_then(Value::as_bool).unwrap_or(default)
+        self.settings.get(key).and_then(Value::as_bool).unwrap_or(default)
     }
 
     fn list(&self, key: &str) -> Vec<String> {
-        let items = self.0.get(key).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+        let items = self.settings.get(key).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
         items.iter().filter_map(Value::as_str).map(str::to_owned).collect()
     }
 
     /// Zero is the default; less is a mistake.
     fn number<T: TryFrom<i64>>(&self, key: &str, default: i64, what: &str) -> Result<T, String> {
-        let n = self.0.get(key).and_then(Value::as_i64).filter(|n| *n != 0).unwrap_or(default);
+        let n = self.settings.get(key).and_then(Value::as_i64).filter(|n| *n != 0).unwrap_or(default);
         T::try_from(n).map_err(|_| format!("invalid {what}: {n}"))
     }
 
     /// A setting that the environment may hold too, as other programs read it.
     fn or_environment(&self, key: &str, variable: &str) -> String {
-        let read = |name: &str| (self.1)(name).filter(|v| !v.is_empty());
+        let read = |name: &str| (self.variable)(name).filter(|v| !v.is_empty());
         let own = self.text(key).filter(|v| !v.is_empty());
         let names = [variable.to_owned(), variable.to_ascii_lowercase()];
         // The default is the workstation's value. A variable that is set and empty turns it off.
-        let is_set = names.iter().any(|name| (self.1)(name).is_some());
-        let default = || read(&format!("ENGINED_DEFAULT_{variable}")).filter(|_| !is_set);
+        let is_set = names.iter().any(|name| (self.variable)(name).is_some());
+        let default = || if is_set { None } else { read(&format!("ENGINED_DEFAULT_{variable}")) };
         own.or_else(|| names.iter().find_map(|name| read(name))).or_else(default).unwrap_or_default()
     }
 
@@ -331,7 +334,7 @@ fn read_tls(get: &Getter<'_>, hosts: &[Host]) -> Result<Option<Tls>, String> {
     let verify = get.flag("tlsverify", false);
     let wanted = verify || get.flag("tls", false);
     if !wanted {
-        let plain_requested = get.0.contains_key("tls") || get.0.contains_key("tlsverify");
+        let plain_requested = get.settings.contains_key("tls") || get.settings.contains_key("tlsverify");
         return match hosts.iter().find(|h| matches!(h, Host::Tcp(_))) {
             Some(Host::Tcp(address)) if !plain_requested => Err(format!(
                 "tcp://{address} without TLS gives root on this machine to everyone who reaches it: use --tlsverify with --tlscacert, --tlscert and --tlskey, or say --tls=false if that is what you want"
@@ -339,7 +342,7 @@ fn read_tls(get: &Getter<'_>, hosts: &[Host]) -> Result<Option<Tls>, String> {
             _ => Ok(None),
         };
     }
-    let dir = PathBuf::from((get.1)("HOME").unwrap_or("/root".into())).join(".docker");
+    let dir = PathBuf::from((get.variable)("HOME").unwrap_or("/root".into())).join(".docker");
     let file = |key: &str, name: &str| get.text(key).map_or_else(|| dir.join(name), PathBuf::from);
     Ok(Some(Tls {
         cert: file("tlscert", "cert.pem"),
@@ -390,7 +393,7 @@ fn check_drivers(get: &Getter<'_>) -> Result<(), String> {
 
 /// A feature may always be switched off.
 fn check_features(get: &Getter<'_>) -> Result<(), String> {
-    for (name, value) in values::read_map(get.0.get("features")) {
+    for (name, value) in values::read_map(get.settings.get("features")) {
         match (name.as_str(), value.as_str()) {
             (_, "false") | ("buildkit", "true") => {}
             (name, _) => {
@@ -411,7 +414,7 @@ fn host_gateways(get: &Getter<'_>) -> Result<Vec<IpAddr>, String> {
 }
 
 fn attempts(get: &Getter<'_>) -> Result<u32, String> {
-    match get.0.get("max-download-attempts").and_then(Value::as_i64) {
+    match get.settings.get("max-download-attempts").and_then(Value::as_i64) {
         None => Ok(5),
         Some(n) => match u32::try_from(n) {
             Ok(n) if n > 0 => Ok(n),

@@ -333,8 +333,7 @@ pub(crate) fn by_key(key: &str) -> Option<&'static Opt> {
 /// The option of a flag, long or short, without dashes.
 #[must_use]
 pub fn by_flag(name: &str) -> Option<&'static Opt> {
-    let mut letters = name.chars();
-    let letter = letters.next().filter(|_| letters.next().is_none());
+    let letter = name.parse::<char>().ok();
     OPTIONS.iter().find(|o| o.flag == name || letter.is_some() && o.short == letter)
 }
 

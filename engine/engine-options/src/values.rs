@@ -162,10 +162,10 @@ fn pool(base: &str, size: &str) -> Result<AddressPool, String> {
     };
     let bits: u8 = size.parse().map_err(|_| format!("invalid size value {size:?}: it is not a number"))?;
     // Smaller ones have no room for a bridge and a container.
-    let most = if base.contains(':') { 126 } else { 30 };
-    if bits < prefix || bits > most {
+    let max_prefix = if base.contains(':') { 126 } else { 30 };
+    if bits < prefix || bits > max_prefix {
         return Err(format!(
-            "invalid pool size {bits} in {base}: it is {prefix} at least and {most} at most"
+            "invalid pool size {bits} in {base}: it is {prefix} at least and {max_prefix} at most"
         ));
     }
     Ok(AddressPool { base: base.to_owned(), size: bits })

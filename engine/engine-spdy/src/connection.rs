@@ -84,7 +84,8 @@ impl Connection {
             None => (Transport::Spdy, "SPDY/3.1", "X-Stream-Protocol-Version", served.spdy),
         };
         let upgrades = exchange.head.header("upgrade").is_some_and(|name| name.eq_ignore_ascii_case(upgrade));
-        let Some(protocol) = choose(&exchange.head, field, served).filter(|_| upgrades) else {
+        let protocol = if upgrades { choose(&exchange.head, field, served) } else { None };
+        let Some(protocol) = protocol else {
             let status = if upgrades { StatusCode::FORBIDDEN } else { StatusCode::BAD_REQUEST };
             let text =
                 format!("unable to upgrade: send Upgrade: {upgrade}, and {field} with one of {served:?}\n");

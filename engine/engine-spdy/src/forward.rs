@@ -27,7 +27,7 @@ const PROTOCOLS: Protocols = Protocols {
 };
 
 /// Connections at once for one client, including those of which it has opened only one stream.
-const MOST_CONNECTIONS: usize = 1024;
+const MAX_CONNECTIONS: usize = 1024;
 /// A WebSocket numbers its streams with one byte.
 pub const MOST_PORTS: usize = 127;
 /// Pieces that wait for one connection before all have to wait.
@@ -95,10 +95,13 @@ impl Tunnels {
                     let is_known = matches!(headers.stream_type.as_str(), "data" | "error");
                     let port = headers.port.parse::<u16>().ok().filter(|port| *port > 0 && is_known);
                     let other = single.iter().position(|(_, other)| are_pair(other, &headers));
-                    let has_room = self.tasks.len() + single.len() < MOST_CONNECTIONS;
-                    let Some(port) = port.filter(|_| has_room || other.is_some()) else {
-                        connection.refuse(id).await?;
-                        continue;
+                    let has_room = self.tasks.len() + single.len() < MAX_CONNECTIONS;
+                    let port = match port {
+                        Some(port) if has_room || other.is_some() => port,
+                        _ => {
+                            connection.refuse(id).await?;
+                            continue;
+                        }
                     };
                     connection.accept(id).await?;
                     match other.map(|at| single.remove(at).0) {

@@ -22,18 +22,20 @@ pub(crate) struct Headers {
 
 /// The client's stream of blocks.
 #[derive(Default)]
-pub(crate) struct Decoder(Option<Decompress>);
+pub(crate) struct Decoder {
+    inflater: Option<Decompress>,
+}
 
 impl Decoder {
     pub(crate) fn decode(&mut self, mut block: &[u8]) -> io::Result<Headers> {
-        let inflater = match &mut self.0 {
+        let inflater = match &mut self.inflater {
             Some(inflater) => inflater,
             None => {
                 block = skip_zlib_header(block)
                     .ok_or_else(|| invalid("headers are not compressed as in SPDY/3"))?;
                 let mut inflater = Decompress::new(false);
                 inflater.set_dictionary(&dictionary())?;
-                self.0.insert(inflater)
+                self.inflater.insert(inflater)
             }
         };
         let mut plain = Vec::with_capacity(LONGEST);

@@ -174,12 +174,14 @@ impl Swarm {
 async fn exchange(stream: UnixStream, request: Request<Bytes>) -> Result<Response<Body>, Error> {
     let response = net_transport::client::exchange(Box::new(stream), request);
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await;
-    Ok(response.map_err(|_| Error::Timeout)??.map(Body))
+    Ok(response.map_err(|_| Error::Timeout)??.map(|incoming| Body { incoming }))
 }
 
 /// The body of a response, which may be endless.
 #[derive(Debug)]
-pub struct Body(Incoming);
+pub struct Body {
+    incoming: Incoming,
+}
 
 impl Body {
     /// The next piece; `None` at the end.
@@ -187,7 +189,7 @@ impl Body {
     /// # Errors
     /// The connection broke.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
-        Ok(self.0.frame().await.transpose()?.and_then(|frame| frame.into_data().ok()))
+        Ok(self.incoming.frame().await.transpose()?.and_then(|frame| frame.into_data().ok()))
     }
 
     /// All of it.
@@ -195,6 +197,6 @@ impl Body {
     /// # Errors
     /// The connection broke.
     pub async fn whole(self) -> Result<Bytes, Error> {
-        Ok(self.0.collect().await?.to_bytes())
+        Ok(self.incoming.collect().await?.to_bytes())
     }
 }

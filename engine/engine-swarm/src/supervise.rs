@@ -31,7 +31,7 @@ impl Swarm {
     async fn follow_events(&self, on_event: &impl Fn(&[u8])) -> Result<(), Error> {
         let mut request = Request::new(Bytes::new());
         *request.uri_mut() = Uri::from_static("/events");
-        let mut lines = Lines::new(self.send(request).await?.into_body().0, usize::MAX);
+        let mut lines = Lines::new(self.send(request).await?.into_body().incoming, usize::MAX);
         while let Ok(Some(line)) = lines.next().await
             && line.ends_with(b"\n")
         {

@@ -34,7 +34,9 @@ const START_DELAY: Duration = Duration::from_secs(3);
 
 /// The metrics of this machine. Clones share them.
 #[derive(Clone)]
-pub struct Recorder(Arc<Inner>);
+pub struct Recorder {
+    inner: Arc<Inner>,
+}
 
 struct Inner {
     engine: Option<Engine>,
@@ -61,7 +63,7 @@ impl Recorder {
 
     fn of(engine: Option<Engine>, data_directory: PathBuf) -> Self {
         let epoch = Instant::now() + START_DELAY;
-        Self(Arc::new(Inner { engine, data_directory, epoch, archive: Mutex::default() }))
+        Self { inner: Arc::new(Inner { engine, data_directory, epoch, archive: Mutex::default() }) }
     }
 
     /// Adds to the history until it is cancelled.
@@ -69,7 +71,7 @@ impl Recorder {
         // A thread of its own wakes once for a sample; the runtime's timer and thread pool take seven wake-ups.
         let (_running, cancelled) = mpsc::sync_channel(0);
         let thread = std::thread::Builder::new().name("metrics".into());
-        if let Err(error) = thread.spawn(move || self.0.record_until(&cancelled)) {
+        if let Err(error) = thread.spawn(move || self.inner.record_until(&cancelled)) {
             tracing::error!(%error, "could not start recording metrics");
         }
         std::future::pending().await
@@ -77,8 +79,8 @@ impl Recorder {
 
     /// What [`Recorder::run`] has recorded.
     pub fn history(&self, query: &HistoryQuery) -> History {
-        let epoch = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(self.0.epoch.elapsed());
-        lock(&self.0.archive).history(query, epoch.as_secs())
+        let epoch = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(self.inner.epoch.elapsed());
+        lock(&self.inner.archive).history(query, epoch.as_secs())
     }
 
     /// The present counters in Prometheus' text format.
@@ -95,7 +97,7 @@ impl Recorder {
         &self,
         work: impl FnOnce(&Inner) -> T + Send + 'static,
     ) -> T {
-        let inner = Arc::clone(&self.0);
+        let inner = Arc::clone(&self.inner);
         tokio::task::spawn_blocking(move || work(&inner)).await.unwrap_or_default()
     }
 }

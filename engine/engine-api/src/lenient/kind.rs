@@ -5,7 +5,9 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 /// Writes down what is requested of it, and then refuses.
-pub(super) struct KindProbe<'a>(pub(super) &'a mut String);
+pub(super) struct KindProbe<'a> {
+    pub(super) type_name: &'a mut String,
+}
 
 /// It is known now; nothing was read.
 #[derive(Debug)]
@@ -28,7 +30,7 @@ impl Error for Known {
 macro_rules! plain {
     ($($method:ident $name:literal)*) => {
         $(fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Known> {
-            self.0.push_str($name);
+            self.type_name.push_str($name);
             Err(Known)
         })*
     };
@@ -66,7 +68,7 @@ impl<'de> Deserializer<'de> for KindProbe<'_> {
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(self, name: &'static str, _: V) -> Result<V::Value, Known> {
-        self.0.push_str(name);
+        self.type_name.push_str(name);
         Err(Known)
     }
 
@@ -79,7 +81,7 @@ impl<'de> Deserializer<'de> for KindProbe<'_> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Known> {
-        self.0.push_str("[]");
+        self.type_name.push_str("[]");
         visitor.visit_seq(self)
     }
 
@@ -97,7 +99,7 @@ impl<'de> Deserializer<'de> for KindProbe<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Known> {
-        visitor.visit_map(Pairs(self))
+        visitor.visit_map(Pairs { probe: self })
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -106,7 +108,7 @@ impl<'de> Deserializer<'de> for KindProbe<'_> {
         _: &'static [&'static str],
         _: V,
     ) -> Result<V::Value, Known> {
-        self.0.push_str(name);
+        self.type_name.push_str(name);
         Err(Known)
     }
 
@@ -116,7 +118,7 @@ impl<'de> Deserializer<'de> for KindProbe<'_> {
         _: &'static [&'static str],
         _: V,
     ) -> Result<V::Value, Known> {
-        self.0.push_str("string");
+        self.type_name.push_str("string");
         Err(Known)
     }
 }
@@ -125,12 +127,14 @@ impl<'de> SeqAccess<'de> for KindProbe<'_> {
     type Error = Known;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Known> {
-        seed.deserialize(KindProbe(self.0)).map(Some)
+        seed.deserialize(KindProbe { type_name: self.type_name }).map(Some)
     }
 }
 
 /// The keys of what is read are strings.
-struct Pairs<'a>(KindProbe<'a>);
+struct Pairs<'a> {
+    probe: KindProbe<'a>,
+}
 
 impl<'de> MapAccess<'de> for Pairs<'_> {
     type Error = Known;
@@ -141,7 +145,7 @@ impl<'de> MapAccess<'de> for Pairs<'_> {
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Known> {
-        self.0.0.push_str("map[string]");
-        seed.deserialize(KindProbe(self.0.0))
+        self.probe.type_name.push_str("map[string]");
+        seed.deserialize(KindProbe { type_name: self.probe.type_name })
     }
 }

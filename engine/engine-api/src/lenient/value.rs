@@ -43,7 +43,7 @@ impl FieldPath<'_> {
 pub(super) struct Mismatch {
     what: What,
     /// The location, filled in by the first caller that knows it.
-    place: Option<String>,
+    field_path: Option<String>,
 }
 
 #[derive(Debug)]
@@ -53,19 +53,19 @@ enum What {
 }
 
 impl Mismatch {
-    fn at(mut self, place: &FieldPath<'_>) -> Mismatch {
-        self.place.get_or_insert_with(|| place.text());
+    fn at(mut self, field_path: &FieldPath<'_>) -> Mismatch {
+        self.field_path.get_or_insert_with(|| field_path.text());
         self
     }
 
-    /// The sentence; `place` is where the whole stands.
-    pub(super) fn text(self, place: &FieldPath<'_>) -> String {
-        let place = self.place.unwrap_or_else(|| place.text());
+    /// The sentence; `field_path` is where the whole stands.
+    pub(super) fn text(self, field_path: &FieldPath<'_>) -> String {
+        let field_path = self.field_path.unwrap_or_else(|| field_path.text());
         match self.what {
             What::Type { found, wanted } => {
-                format!("json: cannot unmarshal {found} into Go {place} of type {wanted}")
+                format!("json: cannot unmarshal {found} into Go {field_path} of type {wanted}")
             }
-            What::Other(text) => format!("json: {text} in Go {place}"),
+            What::Other(text) => format!("json: {text} in Go {field_path}"),
         }
     }
 }
@@ -83,7 +83,7 @@ impl std::error::Error for Mismatch {}
 
 impl Error for Mismatch {
     fn custom<T: fmt::Display>(text: T) -> Mismatch {
-        Mismatch { what: What::Other(text.to_string()), place: None }
+        Mismatch { what: What::Other(text.to_string()), field_path: None }
     }
 
     fn invalid_type(found: Unexpected<'_>, wanted: &dyn serde::de::Expected) -> Mismatch {
@@ -94,7 +94,7 @@ impl Error for Mismatch {
             Unexpected::Seq => "array",
             _ => "object",
         };
-        Mismatch { what: What::Type { found: found.into(), wanted: wanted.to_string() }, place: None }
+        Mismatch { what: What::Type { found: found.into(), wanted: wanted.to_string() }, field_path: None }
     }
 }
 
@@ -107,7 +107,7 @@ pub(super) fn find<'a>(object: &'a Map<String, Value>, field: &str) -> Option<&'
 #[derive(Clone, Copy)]
 pub(super) struct Read<'a> {
     pub(super) value: &'a Value,
-    pub(super) place: &'a FieldPath<'a>,
+    pub(super) field_path: &'a FieldPath<'a>,
 }
 
 impl<'a> Read<'a> {
@@ -125,7 +125,7 @@ impl<'a> Read<'a> {
             Value::Array(_) => "array".into(),
             Value::Object(_) => "object".into(),
         };
-        Mismatch { what: What::Type { found, wanted }, place: None }.at(self.place)
+        Mismatch { what: What::Type { found, wanted }, field_path: None }.at(self.field_path)
     }
 
     fn integer<'de, V: Visitor<'de>>(self, visitor: V, name: &str) -> Result<V::Value, Mismatch> {
@@ -175,10 +175,12 @@ impl<'de> Deserializer<'de> for Read<'_> {
                 (None, None) => visitor.visit_f64(n.as_f64().unwrap_or_default()),
             },
             Value::String(text) => visitor.visit_str(text),
-            Value::Array(items) => visitor.visit_seq(Items { items: items.iter(), place: self.place }),
-            Value::Object(map) => visitor.visit_map(Entries::all(map, self.place)),
+            Value::Array(items) => {
+                visitor.visit_seq(Items { items: items.iter(), field_path: self.field_path })
+            }
+            Value::Object(map) => visitor.visit_map(Entries::all(map, self.field_path)),
         };
-        read.map_err(|e: Mismatch| e.at(self.place))
+        read.map_err(|e: Mismatch| e.at(self.field_path))
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mismatch> {
@@ -204,7 +206,7 @@ impl<'de> Deserializer<'de> for Read<'_> {
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mismatch> {
         match self.value {
             Value::Null => visitor.visit_str(""),
-            Value::String(text) => visitor.visit_str(text).map_err(|e: Mismatch| e.at(self.place)),
+            Value::String(text) => visitor.visit_str(text).map_err(|e: Mismatch| e.at(self.field_path)),
             _ => Err(self.mismatch("string".into())),
         }
     }
@@ -260,11 +262,13 @@ impl<'de> Deserializer<'de> for Read<'_> {
             _ => {
                 let mut wanted = String::new();
                 // It refuses by design; what counts is what it wrote down.
-                let _ = KindProbe(&mut wanted).deserialize_seq(visitor);
+                let _ = KindProbe { type_name: &mut wanted }.deserialize_seq(visitor);
                 return Err(self.mismatch(wanted));
             }
         };
-        visitor.visit_seq(Items { items, place: self.place }).map_err(|e: Mismatch| e.at(self.place))
+        visitor
+            .visit_seq(Items { items, field_path: self.field_path })
+            .map_err(|e: Mismatch| e.at(self.field_path))
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Mismatch> {
@@ -273,11 +277,11 @@ impl<'de> Deserializer<'de> for Read<'_> {
             Value::Array(items) => {
                 let filled = items.iter().chain(std::iter::repeat(NULL)).take(length);
                 let items: Vec<&Value> = filled.collect();
-                visitor.visit_seq(Items { items: items.into_iter(), place: self.place })
+                visitor.visit_seq(Items { items: items.into_iter(), field_path: self.field_path })
             }
             Value::Null => {
                 let items = vec![NULL; length];
-                visitor.visit_seq(Items { items: items.into_iter(), place: self.place })
+                visitor.visit_seq(Items { items: items.into_iter(), field_path: self.field_path })
             }
             _ => self.deserialize_seq(visitor),
         }
@@ -294,12 +298,12 @@ impl<'de> Deserializer<'de> for Read<'_> {
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mismatch> {
         match self.value {
-            Value::Null => visitor.visit_map(Entries::none(self.place)),
-            Value::Object(map) => visitor.visit_map(Entries::all(map, self.place)),
+            Value::Null => visitor.visit_map(Entries::none(self.field_path)),
+            Value::Object(map) => visitor.visit_map(Entries::all(map, self.field_path)),
             _ => {
                 let mut wanted = String::new();
                 // It refuses by design; what counts is what it wrote down.
-                let _ = KindProbe(&mut wanted).deserialize_map(visitor);
+                let _ = KindProbe { type_name: &mut wanted }.deserialize_map(visitor);
                 Err(self.mismatch(wanted))
             }
         }
@@ -312,11 +316,11 @@ impl<'de> Deserializer<'de> for Read<'_> {
         visitor: V,
     ) -> Result<V::Value, Mismatch> {
         let entries = match self.value {
-            Value::Null => Entries::none(self.place),
-            Value::Object(map) => Entries::fields(map, name, fields, self.place),
+            Value::Null => Entries::none(self.field_path),
+            Value::Object(map) => Entries::fields(map, name, fields, self.field_path),
             _ => return Err(self.mismatch(name.into())),
         };
-        visitor.visit_map(entries).map_err(|e: Mismatch| e.at(self.place))
+        visitor.visit_map(entries).map_err(|e: Mismatch| e.at(self.field_path))
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -339,7 +343,7 @@ impl<'de> Deserializer<'de> for Read<'_> {
 /// The elements of a list.
 struct Items<'a, I> {
     items: I,
-    place: &'a FieldPath<'a>,
+    field_path: &'a FieldPath<'a>,
 }
 
 impl<'a, 'de, I: Iterator<Item = &'a Value>> SeqAccess<'de> for Items<'a, I> {
@@ -347,7 +351,7 @@ impl<'a, 'de, I: Iterator<Item = &'a Value>> SeqAccess<'de> for Items<'a, I> {
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Mismatch> {
         let Some(value) = self.items.next() else { return Ok(None) };
-        seed.deserialize(Read { value, place: self.place }).map(Some)
+        seed.deserialize(Read { value, field_path: self.field_path }).map(Some)
     }
 }
 
@@ -357,17 +361,17 @@ struct Entries<'a> {
     next: Option<(&'a str, &'a Value)>,
     /// Go's name of the struct.
     owner: Option<&'static str>,
-    place: &'a FieldPath<'a>,
+    field_path: &'a FieldPath<'a>,
 }
 
 impl<'a> Entries<'a> {
-    fn none(place: &'a FieldPath<'a>) -> Entries<'a> {
-        Entries { rest: Vec::new().into_iter(), next: None, owner: None, place }
+    fn none(field_path: &'a FieldPath<'a>) -> Entries<'a> {
+        Entries { rest: Vec::new().into_iter(), next: None, owner: None, field_path }
     }
 
-    fn all(map: &'a Map<String, Value>, place: &'a FieldPath<'a>) -> Entries<'a> {
+    fn all(map: &'a Map<String, Value>, field_path: &'a FieldPath<'a>) -> Entries<'a> {
         let all: Vec<_> = map.iter().map(|(k, v)| (k.as_str(), v)).collect();
-        Entries { rest: all.into_iter(), next: None, owner: None, place }
+        Entries { rest: all.into_iter(), next: None, owner: None, field_path }
     }
 
     /// Fields by their right names, each once; those that are null are left out.
@@ -375,7 +379,7 @@ impl<'a> Entries<'a> {
         map: &'a Map<String, Value>,
         owner: &'static str,
         fields: &'static [&'static str],
-        place: &'a FieldPath<'a>,
+        field_path: &'a FieldPath<'a>,
     ) -> Entries<'a> {
         let known = |key: &str| fields.iter().find(|f| f.eq_ignore_ascii_case(key)).copied();
         let mut found: Vec<(&str, &Value)> = Vec::new();
@@ -394,7 +398,7 @@ impl<'a> Entries<'a> {
             }
         }
         found.append(&mut unknown);
-        Entries { rest: found.into_iter(), next: None, owner: Some(owner), place }
+        Entries { rest: found.into_iter(), next: None, owner: Some(owner), field_path }
     }
 }
 
@@ -415,10 +419,10 @@ impl<'de> MapAccess<'de> for Entries<'_> {
         };
         match self.owner {
             Some(owner) => {
-                let place = FieldPath::Field { of: self.place, owner, name };
-                seed.deserialize(Read { value, place: &place }).map_err(|e| e.at(&place))
+                let field_path = FieldPath::Field { of: self.field_path, owner, name };
+                seed.deserialize(Read { value, field_path: &field_path }).map_err(|e| e.at(&field_path))
             }
-            None => seed.deserialize(Read { value, place: self.place }),
+            None => seed.deserialize(Read { value, field_path: self.field_path }),
         }
     }
 }

@@ -20,7 +20,9 @@ const PAUSE_PER_WALK: u32 = 100;
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
-pub(crate) struct Layers(Mutex<State>);
+pub(crate) struct Layers {
+    state: Mutex<State>,
+}
 
 #[derive(Default)]
 struct State {
@@ -32,7 +34,7 @@ struct State {
 
 impl Layers {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("no code panics holding it")
+        self.state.lock().expect("no code panics holding it")
     }
 }
 

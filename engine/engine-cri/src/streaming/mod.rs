@@ -26,8 +26,8 @@ use crate::{Cri, Result, invalid};
 pub(crate) use sync::exec_sync;
 
 const TOKEN_LIFETIME: Duration = Duration::from_secs(60);
-const MOST_TOKENS: usize = 1000;
-const MOST_CONNECTIONS: usize = 1024;
+const MAX_TOKENS: usize = 1000;
+const MAX_CONNECTIONS: usize = 1024;
 const LIMITS: Limits =
     Limits { idle: Duration::from_secs(10), head: Duration::from_secs(10), head_bytes: 64 * 1024 };
 
@@ -96,21 +96,23 @@ impl Server {
 
 /// Sessions that no client has connected to yet, by path, with the time when they were offered.
 #[derive(Default)]
-struct Tokens(BTreeMap<String, (Instant, Session)>);
+struct Tokens {
+    by_path: BTreeMap<String, (Instant, Session)>,
+}
 
 impl Tokens {
     fn insert(&mut self, path: String, session: Session, now: Instant) -> Result<()> {
-        self.0.retain(|_, (since, _)| now.duration_since(*since) < TOKEN_LIFETIME);
-        if self.0.len() >= MOST_TOKENS {
-            let message = format!("{MOST_TOKENS} streams wait for their clients; try again in a minute");
+        self.by_path.retain(|_, (since, _)| now.duration_since(*since) < TOKEN_LIFETIME);
+        if self.by_path.len() >= MAX_TOKENS {
+            let message = format!("{MAX_TOKENS} streams wait for their clients; try again in a minute");
             return Err(Status::new(Code::ResourceExhausted, message));
         }
-        self.0.insert(path, (now, session));
+        self.by_path.insert(path, (now, session));
         Ok(())
     }
 
     fn take(&mut self, path: &str, now: Instant) -> Option<Session> {
-        let (since, session) = self.0.remove(path)?;
+        let (since, session) = self.by_path.remove(path)?;
         (now.duration_since(since) < TOKEN_LIFETIME).then_some(session)
     }
 }
@@ -119,12 +121,12 @@ async fn listen(cri: Weak<Cri>) -> io::Result<(SocketAddr, JoinSet<()>)> {
     let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?;
     let address = listener.local_addr()?;
     let mut task = JoinSet::new();
-    task.spawn(accept_connections(listener, Arc::new(Sessions(cri))));
+    task.spawn(accept_connections(listener, Arc::new(Sessions { cri })));
     Ok((address, task))
 }
 
 async fn accept_connections(listener: TcpListener, handler: Arc<Sessions>) {
-    let limit = connection_limit::Limit::new("streams of pods", MOST_CONNECTIONS);
+    let limit = connection_limit::Limit::new("streams of pods", MAX_CONNECTIONS);
     let mut connections = JoinSet::new();
     loop {
         let (socket, _, permit) = tokio::select! {
@@ -145,11 +147,13 @@ async fn accept_connections(listener: TcpListener, handler: Arc<Sessions>) {
     }
 }
 
-struct Sessions(Weak<Cri>);
+struct Sessions {
+    cri: Weak<Cri>,
+}
 
 impl Handler for Sessions {
     async fn handle(&self, exchange: &mut Exchange) -> io::Result<()> {
-        let cri = self.0.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+        let cri = self.cri.upgrade().ok_or(io::ErrorKind::NotConnected)?;
         exchange.last = true;
         let session = cri.streaming.tokens().take(&exchange.head.path, Instant::now());
         match session {
@@ -179,7 +183,7 @@ mod tests {
     fn a_token_works_once_for_a_minute_and_their_number_is_limited() {
         let session = || Session::PortForward { sandbox: String::new(), ports: Vec::new() };
         let (mut tokens, now) = (Tokens::default(), Instant::now());
-        for number in 0..MOST_TOKENS {
+        for number in 0..MAX_TOKENS {
             tokens.insert(number.to_string(), session(), now).unwrap();
         }
         assert!(tokens.insert("more".into(), session(), now).is_err());
@@ -187,6 +191,6 @@ mod tests {
         assert!(tokens.take("1", now).is_none());
         assert!(tokens.take("2", now + TOKEN_LIFETIME).is_none());
         tokens.insert("more".into(), session(), now + TOKEN_LIFETIME).unwrap();
-        assert_eq!(tokens.0.len(), 1);
+        assert_eq!(tokens.by_path.len(), 1);
     }
 }

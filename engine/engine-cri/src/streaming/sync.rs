@@ -12,7 +12,7 @@ use crate::proto::{ExecSyncRequest, ExecSyncResponse};
 use crate::{Cri, Result};
 
 /// Output beyond this, of both streams together, is discarded. kubelet accepts messages of up to 16 MiB.
-const MOST_OUTPUT: usize = (16 << 20) - 1024;
+const MAX_OUTPUT: usize = (16 << 20) - 1024;
 /// How long the answer waits for a killed command to be gone.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -48,7 +48,7 @@ async fn collect(output: &mut OutputStream) -> Result<ExecSyncResponse> {
             .next()
             .await
             .map_err(|error| Status::failed(format!("lost the command's output: {error}")))?;
-        let room = MOST_OUTPUT - response.stdout.len() - response.stderr.len();
+        let room = MAX_OUTPUT - response.stdout.len() - response.stderr.len();
         let (kept, bytes) = match chunk {
             Chunk::Stdout(bytes) => (&mut response.stdout, bytes),
             Chunk::Stderr(bytes) => (&mut response.stderr, bytes),

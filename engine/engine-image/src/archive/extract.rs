@@ -46,7 +46,7 @@ pub struct Extracted {
     pub bytes: u64,
 }
 
-const MOST_ENTRIES: u64 = 10_000_000;
+const MAX_ENTRIES: u64 = 10_000_000;
 const DEEPEST: usize = 4096;
 const WHITEOUT: &[u8] = b".wh.";
 
@@ -114,7 +114,7 @@ impl Extractor<'_> {
         reader: &mut Reader<R, W>,
     ) -> io::Result<()> {
         self.total.entries += 1;
-        if self.total.entries > MOST_ENTRIES {
+        if self.total.entries > MAX_ENTRIES {
             return Err(bad("the archive has too many entries"));
         }
         let path = self.inside(&entry.path)?;
@@ -194,14 +194,14 @@ impl Extractor<'_> {
             Err(error) => return Err(error.into()),
         };
         let was_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
-        let is_folder = kind == Kind::Folder;
-        if was_directory && is_folder {
+        let is_directory = kind == Kind::Folder;
+        if was_directory && is_directory {
             return Ok(false);
         }
         if self.options.keep_folders && was_directory {
             return Err(io::Error::other(format!("cannot overwrite directory {path:?} with non-directory")));
         }
-        if self.options.keep_folders && is_folder {
+        if self.options.keep_folders && is_directory {
             return Err(io::Error::other(format!("cannot overwrite non-directory {path:?} with directory")));
         }
         reader.watch.replaced(path, self.current(), name)?;

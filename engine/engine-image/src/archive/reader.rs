@@ -11,7 +11,7 @@ use super::header::{self, BLOCK, Entry, Kind, bad};
 
 /// Longest PAX header or GNU long name taken.
 const LONGEST_EXTENSION: u64 = 1 << 20;
-const MOST_SEGMENTS: usize = 100_000;
+const MAX_SEGMENTS: usize = 100_000;
 
 /// Sees what passes: framing bytes as they are; contents of regular files only by length.
 pub trait Watch {
@@ -148,8 +148,8 @@ impl<R: BufRead, W: Watch> Reader<R, W> {
     }
 
     /// The whole content of a small entry.
-    pub fn content_bytes(&mut self, most: u64) -> io::Result<Vec<u8>> {
-        if self.left > most {
+    pub fn content_bytes(&mut self, max_bytes: u64) -> io::Result<Vec<u8>> {
+        if self.left > max_bytes {
             return Err(bad(format!("an archive member of {} bytes is too large", self.left)));
         }
         let mut bytes = Vec::with_capacity(usize::try_from(self.left).unwrap_or(0));
@@ -268,13 +268,13 @@ impl<R: BufRead, W: Watch> Reader<R, W> {
             let lines = text.iter().filter(|&&byte| byte == b'\n').count();
             if wanted.is_none() && lines > 0 {
                 let count = number_line(&text, 0)?;
-                let count = usize::try_from(count).ok().filter(|count| *count <= MOST_SEGMENTS);
+                let count = usize::try_from(count).ok().filter(|count| *count <= MAX_SEGMENTS);
                 wanted = Some(1 + 2 * count.ok_or_else(|| bad("archive/tar: too many sparse segments"))?);
             }
             if wanted.is_some_and(|wanted| lines >= wanted) {
                 break;
             }
-            if self.left < BLOCK as u64 || text.len() as u64 > 40 * MOST_SEGMENTS as u64 {
+            if self.left < BLOCK as u64 || text.len() as u64 > 40 * MAX_SEGMENTS as u64 {
                 return Err(bad("archive/tar: invalid sparse map"));
             }
             let mut block = [0; BLOCK];
@@ -433,7 +433,7 @@ fn push_segments(field: &[u8], segments: &mut Vec<(u64, u64)>) -> io::Result<()>
         if pair[0] == 0 {
             break;
         }
-        if segments.len() >= MOST_SEGMENTS {
+        if segments.len() >= MAX_SEGMENTS {
             return Err(bad("archive/tar: too many sparse segments"));
         }
         let part =

@@ -19,7 +19,7 @@ use super::reader::Watch;
 use crate::dirfd;
 
 /// Contents replaced later in the same layer are kept in memory up to this.
-const MOST_REPLACED: usize = 16 << 20;
+const MAX_REPLACED: usize = 16 << 20;
 
 enum Record {
     Framing(Vec<u8>),
@@ -63,9 +63,9 @@ impl Watch for Recorder {
             let mut content = Vec::new();
             let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             let file = File::from(rustix::fs::openat(parent, name, flags, Mode::empty())?);
-            file.take(MOST_REPLACED as u64 + 1).read_to_end(&mut content)?;
+            file.take(MAX_REPLACED as u64 + 1).read_to_end(&mut content)?;
             self.embedded += content.len();
-            if self.embedded > MOST_REPLACED {
+            if self.embedded > MAX_REPLACED {
                 return Err(bad("the layer replaces its own large files"));
             }
             self.records[at] = Record::Embedded(content);
@@ -141,8 +141,8 @@ fn copy_exact(
     out: &mut impl Write,
 ) -> io::Result<()> {
     while length > 0 {
-        let most = buffer.len().min(usize::try_from(length).unwrap_or(usize::MAX));
-        let read = from.read(&mut buffer[..most])?;
+        let max_bytes = buffer.len().min(usize::try_from(length).unwrap_or(usize::MAX));
+        let read = from.read(&mut buffer[..max_bytes])?;
         if read == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

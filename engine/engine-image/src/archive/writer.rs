@@ -55,11 +55,11 @@ impl<W: Write> Writer<W> {
     pub fn content(&mut self, source: &mut impl io::Read) -> io::Result<()> {
         let mut buffer = vec![0; self.left.min(256 * 1024) as usize];
         while self.left > 0 {
-            let most = buffer.len().min(usize::try_from(self.left).unwrap_or(usize::MAX));
-            let read = match source.read(&mut buffer[..most]) {
+            let max_bytes = buffer.len().min(usize::try_from(self.left).unwrap_or(usize::MAX));
+            let read = match source.read(&mut buffer[..max_bytes]) {
                 Ok(0) => {
-                    buffer[..most].fill(0);
-                    most
+                    buffer[..max_bytes].fill(0);
+                    max_bytes
                 }
                 Ok(read) => read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,

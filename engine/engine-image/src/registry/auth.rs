@@ -89,7 +89,9 @@ impl Auth {
 
 /// Credentials by registry: the header `X-Registry-Config` of a build.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct AuthConfigs(BTreeMap<String, Auth>);
+pub struct AuthConfigs {
+    by_registry: BTreeMap<String, Auth>,
+}
 
 impl AuthConfigs {
     /// As [`Auth::from_header`], with an object of credentials. One entry that cannot be read spoils no other.
@@ -106,9 +108,9 @@ impl AuthConfigs {
             }
             other => &[other],
         };
-        let exact = names.iter().find_map(|name| self.0.get(*name));
+        let exact = names.iter().find_map(|name| self.by_registry.get(*name));
         let same_host = || {
-            let entry = self.0.iter().find(|(key, _)| names.contains(&host_of(key)));
+            let entry = self.by_registry.iter().find(|(key, _)| names.contains(&host_of(key)));
             entry.map(|(_, auth)| auth)
         };
         exact.or_else(same_host).cloned().unwrap_or_default()
@@ -127,7 +129,7 @@ impl From<Value> for AuthConfigs {
     fn from(entries: Value) -> Self {
         let Value::Object(entries) = entries else { return Self::default() };
         let read = |(key, entry)| Some((key, serde_json::from_value(entry).ok()?));
-        Self(entries.into_iter().filter_map(read).collect())
+        Self { by_registry: entries.into_iter().filter_map(read).collect() }
     }
 }
 

@@ -15,7 +15,7 @@ use super::transport::IDLE_CONNECTIONS;
 use super::{Timing, loopback, network_error, origin, registry_error, rejection};
 use crate::error::{ImageError, Result};
 
-pub(super) const MOST_REDIRECTS: usize = 10;
+pub(super) const MAX_REDIRECTS: usize = 10;
 pub(super) const LARGEST_REJECTION: usize = 64 << 10;
 
 /// A client with its timeouts.
@@ -38,7 +38,7 @@ impl Http {
     /// Sends a request and follows its redirects. Its credentials and its body stay with its first origin.
     pub(super) async fn send(&self, request: RequestBuilder) -> Result<Response> {
         let mut request = build(request)?;
-        for _ in 0..=MOST_REDIRECTS {
+        for _ in 0..=MAX_REDIRECTS {
             let copy = request.try_clone().expect("only sessions send streams");
             let response = self.hop(copy, &self.timeout()).await?;
             let Some(next) = response.redirect()? else { return Ok(response) };
@@ -125,7 +125,10 @@ impl Response {
 
     /// The next hop, if there is one.
     pub(super) fn redirect(&self) -> Result<Option<Url>> {
-        match self.location().filter(|_| origin::is_redirect(&self.method, self.status())) {
+        if !origin::is_redirect(&self.method, self.status()) {
+            return Ok(None);
+        }
+        match self.location() {
             Some(next) if !origin::may_follow(&next) => Err(self.refused_redirect(&next)),
             next => Ok(next),
         }
@@ -140,12 +143,12 @@ impl Response {
     }
 
     /// The whole body, up to a limit.
-    pub(super) async fn bytes(mut self, most: usize) -> Result<Vec<u8>> {
+    pub(super) async fn bytes(mut self, max_bytes: usize) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         while let Some(chunk) = self.chunk().await? {
             bytes.extend_from_slice(&chunk);
-            if bytes.len() > most {
-                return Err(self.error(&format!("the response is larger than {most} bytes"), 400));
+            if bytes.len() > max_bytes {
+                return Err(self.error(&format!("the response is larger than {max_bytes} bytes"), 400));
             }
         }
         Ok(bytes)
@@ -180,7 +183,7 @@ pub(super) fn parse_url(text: &str) -> Result<Url> {
 }
 
 pub(super) fn too_many_redirects(method: &Method, url: &Url) -> ImageError {
-    request_error(method, url, &format!("stopped after {MOST_REDIRECTS} redirects"), 400)
+    request_error(method, url, &format!("stopped after {MAX_REDIRECTS} redirects"), 400)
 }
 
 fn stalled(limit: Duration) -> String {

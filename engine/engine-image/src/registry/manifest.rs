@@ -22,7 +22,7 @@ const CONFIGS: [&str; 6] =
     [CONFIG, OCI_CONFIG, "application/octet-stream", "application/json", "text/html", ""];
 const LARGEST: usize = 4 << 20;
 /// No repository has so many; a registry that goes on and on is left.
-const MOST_TAGS: usize = 100_000;
+const MAX_TAGS: usize = 100_000;
 
 /// A part of an image as a manifest names it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,8 +102,10 @@ impl Session {
         let accept = accepted();
         let response =
             self.request(Method::HEAD, &url, |request| request.header(header::ACCEPT, &accept)).await?;
-        let digest = response.header("docker-content-digest");
-        Ok(digest.filter(|_| response.status().is_success()).and_then(|digest| digest.parse().ok()))
+        if !response.status().is_success() {
+            return Ok(None);
+        }
+        Ok(response.header("docker-content-digest").and_then(|digest| digest.parse().ok()))
     }
 
     /// Fetches what a tag or digest names.
@@ -188,7 +190,7 @@ impl Session {
             let link = response.header(header::LINK);
             let more = link.and_then(|link| link.strip_prefix('<')?.split_once('>'));
             let more = more.and_then(|(location, _)| response.url().join(location).ok());
-            next = more.map(String::from).filter(|_| tags.len() < MOST_TAGS);
+            next = if tags.len() < MAX_TAGS { more.map(String::from) } else { None };
             let page: Tags = go_json::read(&response.bytes(LARGEST).await?)
                 .map_err(|error| registry_error(format!("invalid list of tags: {error}"), 500))?;
             tags.extend(page.tags.unwrap_or_default());

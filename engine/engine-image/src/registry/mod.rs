@@ -160,8 +160,11 @@ impl Registry {
 
     /// Who else may have a domain's images, in the order to try.
     async fn mirrors(&self, domain: &str) -> Vec<Endpoint> {
+        if domain != HUB {
+            return Vec::new();
+        }
         let mut mirrors = Vec::new();
-        for url in self.inner.config.mirrors.iter().filter(|_| domain == HUB) {
+        for url in &self.inner.config.mirrors {
             mirrors.push(self.mirror(url).await);
         }
         mirrors

@@ -3,12 +3,14 @@
 use crate::error::ImageError;
 
 const UNKNOWN_AUTHORITY: &str = "x509: certificate signed by unknown authority";
+/// Marks a failed handshake, as in Go. [`ImageError::Registry`] has no field for a kind.
+const TLS_PREFIX: &str = "tls: ";
 const SUPPORTED: &str = "the engine needs TLS 1.2 or 1.3 with AES-GCM or ChaCha20, and keys of RSA (2048 bits or more), \
     P-256, P-384 or Ed25519; CBC ciphers and P-521 keys are not supported";
 
 /// Whether the server speaks TLS, and the handshake failed.
 pub(super) fn is_of_tls(error: &ImageError) -> bool {
-    error.to_string().contains(": tls: ")
+    error.to_string().contains(&format!(": {TLS_PREFIX}"))
 }
 
 /// The innermost reasons of a failed request, without the URL again.
@@ -36,7 +38,8 @@ pub(super) fn describe_proxied(error: &reqwest::Error, proxy: &str) -> String {
     let causes: Vec<String> = causes.map(ToString::to_string).collect();
     let is_of_proxy = error.url().is_some_and(|url| url.scheme() == "http")
         || causes.iter().any(|cause| cause.starts_with("tunnel error") || cause.contains("socks proxy"));
-    let reason = match causes.last().filter(|_| error.is_connect() && is_of_proxy) {
+    let proxy_cause = if error.is_connect() && is_of_proxy { causes.last() } else { None };
+    let reason = match proxy_cause {
         Some(cause) if cause == "tunnel error: unsuccessful" => {
             "it rejected CONNECT: check its login, and whether it allows and can reach this host".to_owned()
         }
@@ -66,13 +69,13 @@ fn known(reason: String) -> String {
     match reason.split_once(": ") {
         Some(("received fatal alert", "HandshakeFailure" | "InsufficientSecurity" | "ProtocolVersion")) => {
             format!(
-                "remote error: tls: handshake failure: the server may want a client certificate; otherwise, {SUPPORTED}"
+                "remote error: {TLS_PREFIX}handshake failure: the server may want a client certificate; otherwise, {SUPPORTED}"
             )
         }
-        Some(("received fatal alert", alert)) => format!("remote error: tls: {alert}"),
-        Some(("peer is incompatible", _)) => format!("tls: {reason}: {SUPPORTED}"),
+        Some(("received fatal alert", alert)) => format!("remote error: {TLS_PREFIX}{alert}"),
+        Some(("peer is incompatible", _)) => format!("{TLS_PREFIX}{reason}: {SUPPORTED}"),
         Some(("invalid peer certificate", why)) if why.starts_with("UnsupportedSignatureAlgorithm") => {
-            format!("tls: a certificate has an unsupported signature: {SUPPORTED}")
+            format!("{TLS_PREFIX}a certificate has an unsupported signature: {SUPPORTED}")
         }
         Some(("invalid peer certificate", why)) if why.contains("CaUsedAsEndEntity") => {
             format!(
@@ -80,7 +83,7 @@ fn known(reason: String) -> String {
                  /etc/ssl/certs or, as a .crt file, in /etc/docker/certs.d/HOST[:PORT]/"
             )
         }
-        Some(("invalid peer certificate", _)) => format!("tls: {reason}"),
+        Some(("invalid peer certificate", _)) => format!("{TLS_PREFIX}{reason}"),
         _ => reason,
     }
 }

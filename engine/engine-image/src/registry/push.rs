@@ -32,7 +32,7 @@ const PIECE: usize = 256 * 1024;
 /// Tries for each part of a push, as in Docker.
 const ATTEMPTS: u32 = 5;
 /// Repositories that a layer is tried to be mounted from.
-const MOST_MOUNTS: usize = 4;
+const MAX_MOUNTS: usize = 4;
 
 impl Registry {
     /// Pushes one tag, or with a bare repository all of its tags.
@@ -155,7 +155,7 @@ impl Registry {
 fn mount_sources<'a>(layer: &'a Layer, reference: &'a Reference) -> impl Iterator<Item = &'a str> {
     let seen = layer.seen_in.iter().rev();
     let here = seen.filter_map(|name| name.strip_prefix(reference.domain())?.strip_prefix('/'));
-    here.filter(|path| *path != reference.path()).take(MOST_MOUNTS)
+    here.filter(|path| *path != reference.path()).take(MAX_MOUNTS)
 }
 
 /// Docker says this alone in a push, and after the request in a pull.
@@ -237,7 +237,7 @@ impl Push {
     /// A blob of which the digest is known; the bytes may have to be made again.
     async fn known_blob(&self, layer: &Arc<Layer>, blob: &BlobInfo) -> Result<Sent> {
         let compressed = tokio::sync::Mutex::new(None);
-        let place = async || {
+        let locate_blob = async || {
             if layer.blob.is_some() {
                 return Ok(self.store.blob_path(&blob.digest));
             }
@@ -250,14 +250,14 @@ impl Push {
             *compressed.lock().await = Some(file);
             Ok(path)
         };
-        self.offer(layer, blob, place).await
+        self.offer(layer, blob, locate_blob).await
     }
 
     async fn offer(
         &self,
         layer: &Layer,
         blob: &BlobInfo,
-        place: impl AsyncFn() -> Result<PathBuf>,
+        locate_blob: impl AsyncFn() -> Result<PathBuf>,
     ) -> Result<Sent> {
         let path = OnceCell::new();
         self.retrying(&layer.diff_id, async || {
@@ -269,7 +269,7 @@ impl Push {
                 Mount::Upload(location) => location,
                 Mount::Refused => self.begin_upload().await?,
             };
-            let path = path.get_or_try_init(|| place()).await?;
+            let path = path.get_or_try_init(|| locate_blob()).await?;
             self.upload_file(&location, path, blob, layer.diff_id).await.map(|()| Sent::Pushed)
         })
         .await
@@ -312,12 +312,10 @@ impl Push {
                 return Mount::Done(source.to_owned());
             }
             Ok(response) => {
-                let location = response
-                    .location()
-                    .map(String::from)
-                    .filter(|_| response.status() == StatusCode::ACCEPTED);
-                if let Some(location) = location {
-                    return Mount::Upload(location);
+                if response.status() == StatusCode::ACCEPTED
+                    && let Some(location) = response.location()
+                {
+                    return Mount::Upload(String::from(location));
                 }
                 tracing::info!(%source, layer = %digest, status = %response.status(), "could not mount a layer");
             }

@@ -10,7 +10,7 @@ use stall_timeout::StallTimeout;
 use tokio::sync::Mutex;
 
 use super::auth::{Auth, Challenge};
-use super::http::{self, Http, MOST_REDIRECTS, Response};
+use super::http::{self, Http, MAX_REDIRECTS, Response};
 use super::token::TokenRequest;
 use super::{Endpoint, Registry, network_error, origin, registry_error, rejection};
 use crate::error::{ImageError, Result};
@@ -191,8 +191,11 @@ impl Session {
         loop {
             let response = self.request(Method::GET, url, &shape).await?;
             let status = response.status();
-            let may_pass = status.is_server_error() || status == StatusCode::REQUEST_TIMEOUT;
-            let Some(pause) = pauses.next().filter(|_| may_pass && !self.is_mirror) else {
+            let is_transient = status.is_server_error() || status == StatusCode::REQUEST_TIMEOUT;
+            if !is_transient || self.is_mirror {
+                return Ok(response);
+            }
+            let Some(pause) = pauses.next() else {
                 return Ok(response);
             };
             tracing::warn!(url, %status, "retrying a request");
@@ -217,7 +220,7 @@ impl Session {
 
     async fn follow(&self, url: &str, call: Call<'_>) -> Result<Response> {
         let mut url = http::parse_url(url)?;
-        for _ in 0..=MOST_REDIRECTS {
+        for _ in 0..=MAX_REDIRECTS {
             let response = self.hop(&url, &call).await?;
             let Some(next) = response.redirect()? else { return Ok(response) };
             url = next;
@@ -307,8 +310,8 @@ impl Session {
 
     fn scopes(&self, url: &Url, demanded: &str, mount_source: &str) -> Vec<String> {
         // Behind a vanity name, the repository may have another one.
-        let elsewhere = origin::repository(url).filter(|_| url.origin() != self.home.origin());
-        let repository = elsewhere.unwrap_or(&self.repository);
+        let redirected = if url.origin() == self.home.origin() { None } else { origin::repository(url) };
+        let repository = redirected.unwrap_or(&self.repository);
         let mut scopes = Vec::new();
         if !repository.is_empty() {
             scopes.push(format!("repository:{repository}:{}", self.actions));
@@ -325,5 +328,5 @@ impl Session {
 }
 
 fn demand(response: &Response) -> Option<Challenge> {
-    response.challenge().filter(|_| response.status() == StatusCode::UNAUTHORIZED)
+    if response.status() == StatusCode::UNAUTHORIZED { response.challenge() } else { None }
 }

@@ -58,15 +58,19 @@ enum Starter {
 }
 
 /// A pull's sink, for as long as the pull waits.
-struct Watcher(Arc<dyn Sink>);
+struct Watcher {
+    sink: Arc<dyn Sink>,
+}
 
-struct Watchers(Mutex<Vec<Weak<Watcher>>>);
+struct Watchers {
+    list: Mutex<Vec<Weak<Watcher>>>,
+}
 
 impl Sink for Watchers {
     fn event(&self, event: Event) {
-        let present: Vec<_> = lock(&self.0).iter().filter_map(Weak::upgrade).collect();
+        let present: Vec<_> = lock(&self.list).iter().filter_map(Weak::upgrade).collect();
         for watcher in present {
-            watcher.0.event(event.clone());
+            watcher.sink.event(event.clone());
         }
     }
 }
@@ -91,7 +95,7 @@ impl Transfers {
         sink: &Arc<dyn Sink>,
         start: &Start<'_>,
     ) -> Result<Arc<LayerHold>> {
-        let watcher = Arc::new(Watcher(sink.clone()));
+        let watcher = Arc::new(Watcher { sink: sink.clone() });
         loop {
             let (work, starter) = self.join_or_start(key, endpoint, Arc::downgrade(&watcher), start);
             let error = match work.await {
@@ -122,12 +126,12 @@ impl Transfers {
         if let Some(running) = downloads.get(key)
             && let Some(work) = running.work.upgrade()
         {
-            lock(&running.watchers.0).push(watcher);
+            lock(&running.watchers.list).push(watcher);
             let starter =
                 if running.endpoint == endpoint { Starter::SameEndpoint } else { Starter::OtherEndpoint };
             return (work, starter);
         }
-        let watchers = Arc::new(Watchers(Mutex::new(vec![watcher])));
+        let watchers = Arc::new(Watchers { list: Mutex::new(vec![watcher]) });
         let work = start(watchers.clone()).map(|done| done.map(Arc::new).map_err(Arc::new)).boxed().shared();
         let weak = work.downgrade().expect("it has not been polled");
         downloads.insert(key.clone(), Running { work: weak, endpoint: endpoint.to_owned(), watchers });

@@ -63,8 +63,8 @@ impl BlobWriter {
     pub(super) fn keep(mut self, store: &Store) -> Result<Digest> {
         let digest = self.digest();
         self.file = None;
-        let place = store.blob_file(&digest);
-        fs::rename(&self.path, &place).map_err(ImageError::file("keep", place))?;
+        let destination = store.blob_file(&digest);
+        fs::rename(&self.path, &destination).map_err(ImageError::file("keep", destination))?;
         Ok(digest)
     }
 }

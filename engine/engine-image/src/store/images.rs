@@ -188,7 +188,7 @@ impl Store {
             let Some(here) = current else { break };
             line.id = here.id.to_string();
             line.tags = index.tags_of(&here.id);
-            let parent = here.parent.filter(|_| here.next_platform().is_none());
+            let parent = if here.next_platform().is_none() { here.parent } else { None };
             current = parent.and_then(|parent| index.images.get(&parent).cloned());
         }
         lines

@@ -150,8 +150,8 @@ impl LayerWriter {
             pushed: None,
             seen_in: Vec::new(),
         };
-        let place = store.layer_dir(&layer);
-        fs::rename(self.path(), &place).map_err(ImageError::file("keep", &place))?;
+        let destination = store.layer_dir(&layer);
+        fs::rename(self.path(), &destination).map_err(ImageError::file("keep", &destination))?;
         self.path = None;
         store.write_layer_record(&layer)?;
         Ok(store.publish(layer))

@@ -104,9 +104,12 @@ fn read_images(root: &Path, layers: &HashMap<DiffId, Arc<Layer>>) -> Result<Hash
         let id = Digest::of(&raw);
         // Earlier releases skipped a field in another case, so they stored images where it has the wrong type.
         let config = crate::go_json::read::<ImageConfig>(&raw).or_else(|_| serde_json::from_slice(&raw));
-        let Some(config) = config.ok().filter(|_| id.hex() == hex) else {
-            tracing::warn!(path = %path.display(), "an image's configuration is damaged; the image is dropped");
-            continue;
+        let config = match config {
+            Ok(config) if id.hex() == hex => config,
+            _ => {
+                tracing::warn!(path = %path.display(), "an image's configuration is damaged; the image is dropped");
+                continue;
+            }
         };
         let sizes: Option<Vec<u64>> = config
             .rootfs

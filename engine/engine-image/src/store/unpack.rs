@@ -199,7 +199,7 @@ impl Store {
         let writer = self.new_layer()?;
         let tee = Mutex::new(Tee { inner: raw, blob: self.new_blob()? });
         let (_, facts) = {
-            let shared = BufReader::with_capacity(BUFFER, SharedTee(&tee));
+            let shared = BufReader::with_capacity(BUFFER, SharedTee { tee: &tee });
             let (_, mut tar) =
                 archive::decompress(shared).map_err(ImageError::stream("could not read the layer"))?;
             self.unpack(&writer, &mut tar, NoWatch)?
@@ -275,11 +275,13 @@ impl<R: Read> Read for Tee<R> {
     }
 }
 
-struct SharedTee<'a, R>(&'a Mutex<Tee<R>>);
+struct SharedTee<'a, R> {
+    tee: &'a Mutex<Tee<R>>,
+}
 
 impl<R: Read> Read for SharedTee<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).read(buffer)
+        self.tee.lock().unwrap_or_else(PoisonError::into_inner).read(buffer)
     }
 }
 
@@ -301,8 +303,9 @@ impl RecordingSink<'_> {
 impl Write for &RecordingSink<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut state = self.state.borrow_mut();
-        state.0.update(bytes);
-        state.1 += bytes.len() as u64;
+        let (hasher, size) = &mut *state;
+        hasher.update(bytes);
+        *size += bytes.len() as u64;
         let content = bytes.len().min(usize::try_from(self.content.get()).unwrap_or(usize::MAX));
         self.content.set(self.content.get() - content as u64);
         if content < bytes.len() {

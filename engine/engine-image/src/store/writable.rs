@@ -76,7 +76,7 @@ const MOUNT_POINTS: &[(&str, Point)] = &[
 ];
 
 /// Directories of mount points kept for stacks that no container has just now.
-const MOST_INITS: usize = 64;
+const MAX_INITS: usize = 64;
 
 #[derive(Clone, Copy)]
 enum Point {
@@ -204,7 +204,7 @@ impl Store {
     fn trim_inits(&self, newest: &str) {
         let mut index = self.index();
         // Another thread that has just chosen one has not entered its layer yet.
-        if index.inits.len() <= MOST_INITS || self.inner.creating.load(Ordering::SeqCst) > 1 {
+        if index.inits.len() <= MAX_INITS || self.inner.creating.load(Ordering::SeqCst) > 1 {
             return;
         }
         let used: HashSet<String> = index.writables.values().map(|writable| writable.init.clone()).collect();
@@ -245,8 +245,8 @@ impl Store {
         }
         drop(root);
         let name = self.next_layer_name();
-        let place = self.path("l", &name);
-        fs::rename(&upper, &place).map_err(ImageError::file("keep", place))?;
+        let link_path = self.path("l", &name);
+        fs::rename(&upper, &link_path).map_err(ImageError::file("keep", link_path))?;
         super::layers::remove_in_background(work);
         self.index().inits.insert(layers.to_vec(), name.clone());
         self.trim_inits(&name);
@@ -255,18 +255,20 @@ impl Store {
 }
 
 /// Counts the writable layers being made just now.
-struct Creating<'a>(&'a AtomicU64);
+struct Creating<'a> {
+    count: &'a AtomicU64,
+}
 
 impl<'a> Creating<'a> {
     fn begin(count: &'a AtomicU64) -> Self {
         count.fetch_add(1, Ordering::SeqCst);
-        Self(count)
+        Self { count }
     }
 }
 
 impl Drop for Creating<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
+        self.count.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -313,9 +315,9 @@ fn changes_below(
             mark_parents(&path, changes);
             continue;
         }
-        let is_folder = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
+        let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
         let same_directory = below.is_some_and(|below| {
-            is_folder
+            is_directory
                 && below.st_mode == stat.st_mode
                 && (below.st_mtime, below.st_mtime_nsec) == (stat.st_mtime, stat.st_mtime_nsec)
         });
@@ -324,7 +326,7 @@ fn changes_below(
             changes.insert(path.clone(), kind);
             mark_parents(&path, changes);
         }
-        if is_folder {
+        if is_directory {
             changes_below(upper, lower, &path, changes)?;
         }
     }
