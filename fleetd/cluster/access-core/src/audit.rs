@@ -9,15 +9,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::Role;
 
-/// What the log's keys in the store begin with. Only administrators and managers may read them.
+/// The prefix of the audit log's keys in the store. Only administrators and managers may read these keys.
 pub const PREFIX: &str = "/_rmachine/cluster/audit/";
-/// Follow [`PREFIX`].
+/// The parts of the log. In a key, the part follows [`PREFIX`].
 pub const PARTS: [&str; 6] = ["admin/", "user/", "refused/", "worker/", "ssh/", "store/"];
 /// How many entries each part keeps.
 pub const KEPT: i64 = 2500;
 /// How many entries are written at once. The store allows 128 operations in a transaction.
 pub const BATCH: usize = 100;
-/// In bytes.
+/// The maximum length of a text field, in bytes.
 const LONGEST_TEXT: usize = 200;
 const MAX_WAITING: usize = 2000;
 const REFUSALS_PER_MINUTE: usize = 60;
@@ -37,12 +37,12 @@ pub struct Entry {
     /// The id of the machine that got the request.
     pub machine: String,
     pub action: String,
-    /// Why it was refused, if it was.
+    /// The reason for the refusal, if the request was refused.
     pub refusal: Option<String>,
 }
 
 impl Entry {
-    /// Cuts its texts, and removes what could control a terminal.
+    /// Truncates the text fields, and removes characters that could control a terminal.
     pub fn sanitize(&mut self) {
         for text in [&mut self.user, &mut self.source, &mut self.action].into_iter().chain(&mut self.refusal)
         {
@@ -51,7 +51,7 @@ impl Entry {
         }
     }
 
-    /// Its key in the store. Within a part, keys sort by time.
+    /// Returns the entry's key in the store. Within a part of the log, keys sort by time.
     pub fn key(&self, is_from_worker: bool) -> String {
         let [admin, user, refused, worker, ssh, store] = PARTS;
         let part = match self.role {
@@ -72,7 +72,7 @@ pub struct Queue {
     waiting: VecDeque<Entry>,
     latest: i64,
     minute: i64,
-    /// By user, in that minute.
+    /// The number of refusals per user in the current minute.
     refusals: BTreeMap<String, usize>,
 }
 
@@ -110,7 +110,7 @@ impl Queue {
         self.waiting.iter().take(BATCH).cloned().collect()
     }
 
-    /// Removes those of a batch that has been stored.
+    /// Removes the entries of a batch that has been stored.
     pub fn confirm(&mut self, batch: &[Entry]) {
         self.waiting.retain(|entry| !batch.contains(entry));
     }
@@ -129,7 +129,11 @@ mod tests {
             ..Entry::default()
         };
         let mut queue = Queue::default();
-        assert_eq!((0..500).filter(|_| queue.push(refusal("a", 1))).count(), REFUSALS_PER_MINUTE);
+        let mut accepted = 0;
+        for _ in 0..500 {
+            accepted += usize::from(queue.push(refusal("a", 1)));
+        }
+        assert_eq!(accepted, REFUSALS_PER_MINUTE);
         assert!(queue.push(refusal("b", 1)));
         assert!(queue.batch().is_sorted_by(|a, b| a.key(false) < b.key(false)));
         assert!((1..5000).all(|minute| queue.push(refusal("a", minute * MINUTE))));

@@ -9,12 +9,12 @@ use swarm_api::{
     ContainerSpec, Mount, MountType, NetworkSpec, Privileges, SecurityProfile, ServiceSpec, TaskSpec,
 };
 
-/// A published port takes the traffic of the machine's own server.
+/// The ports of the machine's own servers. Publishing one of them would divert that server's traffic.
 const MACHINE_PORTS: [u32; 17] =
     [22, 68, 2376, 2377, 2379, 2380, 4789, 4790, 4792, 6443, 6444, 6445, 6446, 7655, 10250, 23761, 49153];
-/// Every container has these unless it drops them.
+/// The capabilities that every container has unless it drops them.
 const USUAL_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
-/// The others connect to sockets or read files of the host.
+/// The permitted log drivers. All other drivers connect to sockets or read files of the host.
 const LOG_DRIVERS: [&str; 5] = ["", "json-file", "local", "journald", "none"];
 const NETWORK_OPTIONS: [&str; 2] = ["encrypted", "com.docker.network.driver.mtu"];
 
@@ -30,7 +30,7 @@ pub struct Surroundings {
 }
 
 impl Surroundings {
-    /// Closes the volumes and secrets of those services that have access to a host. Call it once `overlays` is set.
+    /// Protects the volumes and secrets of services that have access to a host. `overlays` must be set first.
     pub fn protect<'a>(&mut self, services: impl Iterator<Item = &'a ServiceSpec>) {
         let privileged: Vec<_> = services.filter(|spec| self.check_service(spec).is_err()).collect();
         for container in privileged.iter().flat_map(|spec| &spec.task_template.container_spec) {
@@ -40,7 +40,7 @@ impl Surroundings {
         }
     }
 
-    /// The spec must name its networks by their ids.
+    /// Checks that the role `deploy` may manage a service. The spec must name its networks by id.
     pub fn check_service(&self, spec: &ServiceSpec) -> Result<(), String> {
         let ServiceSpec {
             task_template,
@@ -140,7 +140,8 @@ impl Surroundings {
     }
 }
 
-/// A name with a template may become any that begins as it does. An empty one is a new volume each time.
+/// Returns whether two names may refer to the same volume. A templated name matches any name with the same prefix. An
+/// empty name means a new volume each time.
 fn may_be_same(one: &str, other: &str) -> bool {
     let covers = |template: &str, name: &str| {
         template.split_once("{{").is_some_and(|(start, _)| name.starts_with(start.trim_end()))
@@ -159,7 +160,7 @@ fn check_privileges(privileges: &Privileges) -> Result<(), String> {
     require(app_armor.iter().all(is_default), "Privileges.AppArmor")
 }
 
-/// For a network that is to be created.
+/// Checks that the role `deploy` may create a network.
 pub fn check_network(spec: &NetworkSpec) -> Result<(), String> {
     let NetworkSpec {
         scope,
@@ -184,7 +185,7 @@ pub fn check_network(spec: &NetworkSpec) -> Result<(), String> {
         .try_for_each(|name| require(NETWORK_OPTIONS.contains(&name.as_str()), &format!("Options.{name}")))
 }
 
-/// For a network that is to be used or removed.
+/// Checks that the role `deploy` may use or remove a network.
 pub fn check_overlay(spec: &NetworkSpec) -> Result<(), String> {
     require(spec.driver == "overlay", "a Driver other than overlay")?;
     require(!spec.ingress, "Ingress")

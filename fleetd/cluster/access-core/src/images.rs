@@ -1,6 +1,6 @@
 //! Which images the role `deploy` may not replace, because what runs them has access to a host.
 //!
-//! An image counts by the last part of its name, without registry and tag: units often take those from variables.
+//! An image is identified by the last part of its name, because units often take registry and tag from variables.
 
 use std::collections::BTreeSet;
 
@@ -10,36 +10,39 @@ use swarm_api::{MountType, ServiceSpec};
 
 use crate::Role;
 
-/// The header of a load that tells the engine these names.
+/// The header that passes the protected names to the engine when an image is loaded.
 pub const HEADER: &str = "x-protected-images";
-/// What the host's `toolbox` runs by default.
+/// The image that the host's `toolbox` runs by default.
 const TOOLBOX: &str = "fedora";
 const LONGEST_NAME: usize = 255;
 
-/// The last parts of names.
+/// The protected images, each identified by the last part of its name.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Protected(BTreeSet<String>);
+#[serde(transparent)]
+pub struct Protected {
+    names: BTreeSet<String>,
+}
 
 impl Default for Protected {
     fn default() -> Self {
-        Self(BTreeSet::from([TOOLBOX.to_owned()]))
+        Self { names: BTreeSet::from([TOOLBOX.to_owned()]) }
     }
 }
 
 impl Protected {
-    /// Text that cannot name an image is left out.
+    /// Protects an image. Ignores text that cannot be an image name.
     pub fn add(&mut self, image: &str) {
         let name = last_part(image);
         let is_allowed =
             |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"._-".contains(&byte);
         if (1..=LONGEST_NAME).contains(&name.len()) && name.bytes().all(is_allowed) {
-            self.0.insert(name.to_owned());
+            self.names.insert(name.to_owned());
         }
     }
 
-    /// Another machine's answer is checked like any text.
+    /// Adds the names that another machine reported, validating each of them.
     pub fn merge(&mut self, other: &Self) {
-        other.0.iter().for_each(|name| self.add(name));
+        other.names.iter().for_each(|name| self.add(name));
     }
 
     pub fn add_service(&mut self, spec: &ServiceSpec) {
@@ -48,7 +51,8 @@ impl Protected {
         container.mounts.iter().filter(|it| it.kind == MountType::Image).for_each(|it| self.add(&it.source));
     }
 
-    /// Any word of a command that calls Docker may be the image, and any variable of such a unit.
+    /// Protects the images that a unit may run: every word of a command that calls Docker, and every variable of such a
+    /// unit.
     pub fn add_unit(&mut self, text: &str) {
         let text = text.replace("\\\n", " ");
         let settings = || text.lines().filter_map(|line| line.trim_start().split_once('='));
@@ -63,7 +67,7 @@ impl Protected {
         }
     }
 
-    /// The images of a Kubernetes object, at any depth.
+    /// Protects the images that a Kubernetes object names at any depth.
     pub fn add_workload(&mut self, object: &Value) {
         if let Some(image) = object["image"].as_str().or(object["image"]["reference"].as_str()) {
             self.add(image);
@@ -77,7 +81,7 @@ impl Protected {
 
     /// Fails with the refusal for a protected image.
     pub fn check(&self, image: &str) -> Result<(), String> {
-        if !self.0.contains(last_part(image)) {
+        if !self.names.contains(last_part(image)) {
             return Ok(());
         }
         let what =
@@ -87,7 +91,7 @@ impl Protected {
 
     /// The value of [`HEADER`].
     pub fn to_header(&self) -> String {
-        Vec::from_iter(self.0.iter().map(String::as_str)).join(",")
+        Vec::from_iter(self.names.iter().map(String::as_str)).join(",")
     }
 }
 

@@ -9,7 +9,8 @@ const READERS: &str = "rmachine:read";
 const RBAC: &str = "rbac.authorization.k8s.io";
 const POLICY_LABEL: &str = "pod-security.kubernetes.io/enforce";
 
-/// Whether a client's header, named in lower case, reaches the API server. Those that state an identity must not.
+/// Returns whether a client's header (in lower case) is forwarded to the API server. Headers that state an identity
+/// must not be.
 pub fn passes(header: &str) -> bool {
     const NAMES: [&str; 7] = [
         "accept",
@@ -44,7 +45,8 @@ pub fn namespace(name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": {POLICY_LABEL: "baseline"}}})
 }
 
-/// An existing namespace may hold privileged pods, so only an administrator gives it the policy.
+/// Checks that an existing namespace has the baseline policy. It may hold privileged pods, so only an administrator may
+/// add the policy.
 pub fn check_namespace(name: &str, namespace: &Value) -> Result<(), String> {
     if matches!(namespace["metadata"]["labels"][POLICY_LABEL].as_str(), Some("baseline" | "restricted")) {
         return Ok(());
@@ -55,7 +57,7 @@ pub fn check_namespace(name: &str, namespace: &Value) -> Result<(), String> {
     ))
 }
 
-/// The objects that give readers their rights, and deployers theirs in a namespace, each after its path.
+/// Returns the path and object of each binding that grants rights to readers, or to deployers in a namespace.
 pub fn bindings(namespace: Option<&str>) -> Vec<(String, Value)> {
     const NODES: &str = "rmachine:view-nodes";
     let object = |scope: &str, kind: &str, name: &str, mut fields: Value| {

@@ -32,7 +32,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// Each role may do all that the one before it may.
+/// A user's role. Each role includes the rights of the roles before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
@@ -68,7 +68,8 @@ impl FromStr for Role {
     }
 }
 
-/// SHA-256 in hexadecimal digits. It names a CA by its certificate in DER, and a token by its secret.
+/// Returns the SHA-256 digest in hexadecimal. The digest of a DER certificate identifies a CA, and that of a secret
+/// identifies a token.
 pub fn digest(bytes: &[u8]) -> String {
     hex::encode(Sha256::digest(bytes))
 }

@@ -7,14 +7,15 @@ use time::OffsetDateTime;
 
 use crate::users::{DAY, Users};
 
-/// Begins the last word of such a line. Our ssh server ends the connections of one that disappears.
+/// The prefix of the last word in an administrator's line. When such a line disappears, our ssh server closes the key's
+/// connections.
 const MARK: &str = "rmachine-user=";
 /// The type of an Ed25519 key, and the part of its encoding that is the same for all.
 const KEY_START: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI";
-/// The characters that follow.
+/// The number of characters after [`KEY_START`].
 const KEY_REST: usize = 43;
 
-/// The key without its comment, so that it can add neither options nor lines.
+/// Extracts the key without its comment, so that the input can inject neither options nor lines.
 pub(crate) fn public_key(line: &str) -> Result<String, String> {
     let rest =
         line.strip_prefix(KEY_START).and_then(|rest| rest.split_whitespace().next()).unwrap_or_default();

@@ -24,13 +24,13 @@ pub enum Api {
     /// An engine's own port, which has the routes of [`Api::Docker`].
     Engine,
     Kubernetes,
-    /// Its routes are the names of its requests.
+    /// kubed's API, whose routes are the names of its requests.
     Kubed,
     Ssh,
 }
 
 impl Api {
-    /// The TCP ports at which a manager serves it.
+    /// Returns the TCP ports on which a manager serves this API.
     pub fn ports(self) -> &'static [u16] {
         match self {
             Self::Docker | Self::Fleet => &[49153, 2377],
@@ -49,13 +49,13 @@ impl Api {
 #[non_exhaustive]
 pub struct Row {
     pub api: Api,
-    /// The least role that may; `None` if no user may.
+    /// The lowest role that may send these requests, or `None` if no user may.
     pub role: Option<Role>,
-    /// Whether the keys in the storage path that created the cluster allow them.
+    /// Whether the keys in the storage path that created the cluster allow these requests.
     pub is_open_to_creator: bool,
-    /// Whether a worker's certificate allows them, for another machine than itself.
+    /// Whether a worker's certificate allows these requests for a machine other than itself.
     pub is_open_to_workers: bool,
-    /// For the manual.
+    /// The description of the row in the manual.
     pub summary: &'static str,
     /// Each method is followed by its paths. `*` stands for one segment, and `**` for one or more.
     routes: &'static str,
@@ -180,7 +180,7 @@ impl Row {
         self.role.is_some_and(|least| role >= least)
     }
 
-    /// Each method with the pattern of a path.
+    /// Returns the routes as pairs of method and path pattern.
     pub fn routes(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let mut method = "";
         self.routes.split_whitespace().filter_map(move |word| {
@@ -193,7 +193,8 @@ impl Row {
     }
 }
 
-/// Fails with a message that names the role which the request needs. The routes of machines refuse an administrator themselves.
+/// Checks that a role may send a request. The error names the required role. Routes meant only for machines reject
+/// administrators in their own handlers.
 pub fn permit(role: Role, api: Api, method: &str, path: &str) -> Result<(), String> {
     if role == Admin {
         return Ok(());

@@ -14,7 +14,7 @@ use crate::{Role, digest, ssh};
 /// The document's key in the store.
 pub const KEY: &str = "/_rmachine/cluster/public/users";
 pub(crate) const DAY: i64 = 86_400;
-/// What distinguishes the serial number of a user's certificate: `rmuser01` in hexadecimal digits.
+/// The prefix of the serial number of every user certificate: `rmuser01` in hexadecimal.
 const ID_PREFIX: &str = "726d757365723031";
 /// These limits keep the document below the store's limit for a value.
 const MAX_USERS: usize = 400;
@@ -36,7 +36,7 @@ pub fn is_id(serial: &str) -> bool {
 #[serde(default)]
 #[non_exhaustive]
 pub struct Users {
-    /// By id.
+    /// The current users, by id.
     pub present: BTreeMap<String, User>,
     /// The ids of former users.
     pub removed: BTreeSet<String>,
@@ -48,11 +48,11 @@ pub struct Users {
 pub struct User {
     #[serde(flatten)]
     pub terms: NewUser,
-    /// Seconds since 1970 at which its token and its latest certificate expire.
+    /// The time at which the user's token and latest certificate expire, in seconds since 1970.
     pub valid_until: i64,
-    /// The digest of the CA under which it was added.
+    /// The digest of the CA under which the user was added.
     authority: String,
-    /// The digest of its token's secret, until that is spent.
+    /// The digest of the token's secret, until the token is spent.
     token: Option<String>,
     pub(crate) ssh_keys: Vec<String>,
     /// Counts logins and renewals. Of two copies, the one with the larger number is newer.
@@ -63,11 +63,12 @@ pub struct User {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum State {
-    /// Its token has not been used yet.
+    /// The user's token has not been used yet.
     Invited,
     Active,
     Expired,
-    /// A rotation ends all credentials, because the thief of the former CA's key may have added users.
+    /// The user was added under a former CA. A rotation invalidates all credentials, because a thief of the old key may
+    /// have added users.
     FormerCa,
 }
 
@@ -83,7 +84,7 @@ impl fmt::Display for State {
 }
 
 impl User {
-    /// `authority` is the digest of the cluster's CA.
+    /// Returns the user's state. `authority` is the digest of the cluster's CA.
     pub fn state(&self, authority: &str, now: i64) -> State {
         if self.authority != authority {
             State::FormerCa
@@ -96,7 +97,7 @@ impl User {
         }
     }
 
-    /// Whether a machine that trusts these CAs admits it.
+    /// Returns whether a machine that trusts the CAs in `roots` admits the user.
     pub fn is_active(&self, roots: &[String], now: i64) -> bool {
         roots.iter().any(|root| self.state(root, now) == State::Active)
     }
@@ -114,7 +115,7 @@ impl Users {
         self.present.is_empty() && self.removed.is_empty()
     }
 
-    /// Adds what only the other copy knows. Between records of the same version, this one's stays.
+    /// Adds the changes that only `other` has. If two records have the same version, the record in `self` wins.
     pub fn merge(&mut self, other: &Self) {
         self.removed.extend(other.removed.iter().cloned());
         // One number that is not valid would keep the managers from signing any revocation list.
@@ -127,7 +128,7 @@ impl Users {
         self.present.retain(|id, _| !self.removed.contains(id));
     }
 
-    /// By name.
+    /// Lists the users, sorted by name.
     pub fn list(&self, authority: &str, now: i64) -> Vec<Listed> {
         let listed = |user: &User| {
             let NewUser { name, role, namespace, reusable, .. } = user.terms.clone();
@@ -139,7 +140,7 @@ impl Users {
         all
     }
 
-    /// Adds a user, who replaces one of the same name unless that one is active.
+    /// Adds a user. An existing user of the same name is replaced, unless that user is active.
     pub fn add(
         &mut self,
         id: &str,
@@ -209,7 +210,8 @@ impl Users {
         }
     }
 
-    /// Returns the ids that end. A caller who is not a user holds the cluster's own keys, and so remains an administrator.
+    /// Removes a user and returns the revoked ids. A caller who is not a user holds the cluster's own keys, and so
+    /// remains an administrator.
     pub fn remove(
         &mut self,
         name: &str,
@@ -228,7 +230,8 @@ impl Users {
         Ok(self.take(name))
     }
 
-    /// The backup of another cluster can give a name a second record.
+    /// Removes all records with this name and returns their ids. Restoring another cluster's backup can give a name a
+    /// second record.
     fn take(&mut self, name: &str) -> Vec<String> {
         let named = self.present.iter().filter(|(_, user)| user.terms.name == name);
         let ids: Vec<String> = named.map(|(id, _)| id.clone()).collect();

@@ -65,7 +65,7 @@ fn default_life() -> i64 {
 }
 
 impl NewUser {
-    /// With a token that works once, and a credential for 90 days.
+    /// Creates a user with a single-use token and a credential that is valid for 90 days.
     pub fn new(name: &str, role: Role) -> Self {
         Self { name: name.to_owned(), role, namespace: None, life_seconds: default_life(), reusable: false }
     }
@@ -106,11 +106,11 @@ pub struct Listed {
     pub state: State,
     pub namespace: Option<String>,
     pub reusable: bool,
-    /// Seconds since 1970.
+    /// The expiry time, in seconds since 1970.
     pub valid_until: i64,
 }
 
-/// `POST login`.
+/// The body of `POST login`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -128,7 +128,7 @@ pub struct LoginRequest {
 #[non_exhaustive]
 pub struct Grant {
     pub user: NewUser,
-    /// In PEM.
+    /// The user's certificate, in PEM.
     pub certificate: String,
 }
 

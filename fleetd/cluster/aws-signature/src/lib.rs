@@ -3,18 +3,19 @@
 use ring::digest::{SHA256, digest};
 use ring::hmac;
 
-/// Its value is signed in place of the body's digest.
+/// The header whose value is signed in place of the body's digest.
 pub const PAYLOAD_HEADER: &str = "x-amz-content-sha256";
 
 /// The parts of a request that are signed. The protocol fixes this list.
 pub struct Signed<'a> {
     pub method: &'a str,
-    /// As it is sent. In a query, each parameter has `=`, is percent-encoded, and is sorted by its name.
+    /// The path and query as they are sent. Query parameters must contain `=`, be percent-encoded, and be sorted by
+    /// name.
     pub path: &'a str,
-    /// With names in lower case, sorted.
+    /// The headers, sorted by their lower-case names.
     pub headers: &'a [(&'static str, String)],
     pub body: &'a [u8],
-    /// As in `x-amz-date`.
+    /// The time of the request, in the format of `x-amz-date`.
     pub time: &'a str,
     pub region: &'a str,
     pub service: &'a str,

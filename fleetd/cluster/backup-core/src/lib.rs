@@ -3,9 +3,9 @@
 //! Each manager keeps snapshots of the store on its own disk, and the leader also uploads encrypted ones. Nothing records what has
 //! been done: the names in the directory and in the bucket say it, so a restart, a new leader or a restore loses no state.
 //!
-//! Each upload's name has two ids. The *swarm's* goes with the data: a new cluster that has a lost one's settings uploads nothing
-//! until a restore has given it that id. The *uploader's* stays with the machines: a cluster counts and deletes only its own uploads,
-//! because nothing tells a restored copy whether the original still runs.
+//! Each upload's name contains two ids. The *swarm id* belongs to the data: a new cluster with the settings of a lost
+//! cluster uploads nothing until a restore has given it that id. The *uploader id* belongs to the machines: a cluster
+//! counts and deletes only its own uploads, because a restored copy cannot know whether the original still runs.
 
 pub mod names;
 pub mod report;

@@ -15,34 +15,34 @@ const ARCHIVE: &str = ".tar.gz.age";
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Backup {
-    /// When it was begun, in seconds since 1970.
+    /// The time at which the backup began, in seconds since 1970.
     pub time: i64,
     pub name: String,
-    /// In bytes.
+    /// The size in bytes.
     pub size: u64,
 }
 
 impl Backup {
-    /// `None` unless the name is one of [`file`].
+    /// Parses a file name. Returns `None` unless it has the format of [`file`].
     #[must_use]
     pub fn of_file(name: &str, size: u64) -> Option<Self> {
         Some(Self { time: parse(name.strip_suffix(SNAPSHOT)?)?, name: name.to_owned(), size })
     }
 
-    /// `None` unless the name is one of [`object`].
+    /// Parses an object name. Returns `None` unless it has the format of [`object`].
     #[must_use]
     pub fn of_object(name: &str, size: u64) -> Option<Self> {
         let [time, ..] = parts(name)?;
         Some(Self { time: parse(time)?, name: name.to_owned(), size })
     }
 
-    /// The id of the swarm whose data an upload has.
+    /// Returns the id of the swarm whose data the upload contains.
     #[must_use]
     pub fn swarm(&self) -> Option<&str> {
         parts(&self.name).map(|[_, swarm, _]| swarm)
     }
 
-    /// The id of the cluster that has uploaded it.
+    /// Returns the id of the cluster that uploaded the backup.
     #[must_use]
     pub fn uploader(&self) -> Option<&str> {
         parts(&self.name).map(|[.., uploader]| uploader)

@@ -10,21 +10,21 @@ use crate::names::Backup;
 #[non_exhaustive]
 pub struct Report {
     pub disk: Target,
-    /// Only the manager that uploads has this.
+    /// The state of the uploads. Only the uploading manager reports it.
     pub bucket: Option<Target>,
-    /// The backups on its disk.
+    /// The backups on the manager's disk.
     pub files: Vec<Backup>,
     /// A backup that was requested has not ended yet.
     pub is_busy: bool,
 }
 
-/// The state of the backups to one place.
+/// The state of the backups to one destination.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Target {
     /// The time of the newest backup, in seconds since 1970.
     pub newest: Option<i64>,
-    /// A sentence, if a backup has failed or is late.
+    /// A message if a backup has failed or is late.
     pub problem: Option<String>,
 }
 

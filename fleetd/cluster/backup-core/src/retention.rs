@@ -15,19 +15,20 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// `free` is what an ordinary user could fill.
+    /// Describes a file system. `free` is the space available to an ordinary user.
     #[must_use]
     pub fn new(total: u64, free: u64) -> Self {
         Self { total, free }
     }
 
-    /// What all backups together may take.
+    /// Returns the number of bytes that all backups together may use.
     #[must_use]
     pub fn budget(self) -> u64 {
         self.total / 10
     }
 
-    /// The backups to delete before `size` bytes are written. If that would not be enough, it fails, and all stay.
+    /// Returns the backups to delete before `size` bytes are written. Fails if deleting them would not free enough
+    /// space.
     pub fn make_room(self, backups: &[Backup], size: u64) -> Result<&[Backup], String> {
         let reserve = self.budget().min(MAX_RESERVE);
         let mut free = self.free;
@@ -46,7 +47,8 @@ impl Disk {
     }
 }
 
-/// The backups to delete once the one named `new` is complete. That one stays, even if a wrong clock has dated others later.
+/// Returns the backups to delete once the backup `new` is complete. `new` is always kept, even if a wrong clock gave
+/// others a later date.
 #[must_use]
 pub fn expired<'a>(backups: &'a [Backup], new: &str, keep: usize, budget: u64) -> Vec<&'a Backup> {
     let mut used = backups.iter().find(|backup| backup.name == new).map_or(0, |backup| backup.size);

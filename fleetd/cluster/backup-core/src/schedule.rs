@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use crate::report::Target;
 
-/// A backup that has been due for so long is a problem.
+/// The time after which an overdue backup is reported as a problem.
 const LATE: Duration = Duration::from_mins(30);
 const BOOT_GRACE: Duration = Duration::from_mins(5);
 const FIRST_RETRY: Duration = Duration::from_secs(30);
 const LONGEST_RETRY: Duration = Duration::from_mins(30);
-/// Another manager's clock may be ahead by so many seconds.
+/// The number of seconds by which another manager's clock may be ahead.
 const CLOCK_SKEW: i64 = 300;
 
 /// The state of the backups to one place. `now` is in seconds since 1970, and `uptime` is the time since the machine booted.
@@ -28,7 +28,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Takes note of the backups that exist. One that a wrong clock has dated in the future must not hold up the next.
+    /// Records the existing backups. A backup that a wrong clock dated in the future does not delay the next backup.
     pub fn found(&mut self, times: impl IntoIterator<Item = i64>, now: i64) {
         let newest = times.into_iter().filter(|time| *time <= now + CLOCK_SKEW).max();
         if newest != self.newest {
@@ -67,15 +67,15 @@ impl Schedule {
         }
     }
 
-    /// `place` completes the words "the backup to".
+    /// Reports the state of the backups. In messages, `destination` follows the words "the backup to".
     #[must_use]
-    pub fn report(&self, place: &str, uptime: Duration) -> Target {
+    pub fn report(&self, destination: &str, uptime: Duration) -> Target {
         let waited =
             self.due_since.map_or(Duration::ZERO, |since| self.backlog + uptime.saturating_sub(since));
         let problem = match &self.failure {
-            Some(reason) => Some(format!("the backup to {place} failed: {reason}")),
+            Some(reason) => Some(format!("the backup to {destination} failed: {reason}")),
             None if waited >= LATE && uptime >= BOOT_GRACE => {
-                Some(format!("the backup to {place} is {} minutes late", waited.as_secs() / 60))
+                Some(format!("the backup to {destination} is {} minutes late", waited.as_secs() / 60))
             }
             None => None,
         };

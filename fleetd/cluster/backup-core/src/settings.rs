@@ -29,11 +29,11 @@ pub struct Settings {
 #[non_exhaustive]
 pub struct Upload {
     pub bucket: Bucket,
-    /// A public key of age.
+    /// The age public key for which backups are encrypted.
     pub recipient: String,
 }
 
-/// A place at a provider of S3, with the credentials for it.
+/// A location at an S3 provider, with its credentials.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -49,7 +49,9 @@ pub struct Bucket {
 /// `s3://BUCKET/PREFIX`. It has only characters that need no escaping in a URL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Location(String);
+pub struct Location {
+    path: String,
+}
 
 impl Default for Settings {
     fn default() -> Self {
@@ -58,7 +60,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Says what is wrong with them, as far as that needs no network.
+    /// Validates the settings without using the network.
     pub fn check(&self) -> Result<(), String> {
         if !self.every.is_zero() {
             check_interval(self.every)?;
@@ -90,13 +92,13 @@ impl Upload {
 }
 
 impl Bucket {
-    /// At AWS, in the region that most other providers accept too.
+    /// Creates a bucket at AWS, in the region that most other providers accept too.
     #[must_use]
     pub fn new(location: Location, access_key_id: String, secret_access_key: String) -> Self {
         Self { location, endpoint: None, region: "us-east-1".into(), access_key_id, secret_access_key }
     }
 
-    /// Says which part could not be put into a request.
+    /// Checks that every field can be used in a request. The error names the invalid field.
     pub fn check(&self) -> Result<(), String> {
         if self.endpoint.as_deref().is_some_and(|endpoint| !is_origin(endpoint)) {
             return Err(
@@ -127,19 +129,19 @@ impl Location {
     /// The bucket's name.
     #[must_use]
     pub fn bucket(&self) -> &str {
-        self.0.split_once('/').map_or(&self.0, |(bucket, _)| bucket)
+        self.path.split_once('/').map_or(&self.path, |(bucket, _)| bucket)
     }
 
     /// The key of the object with this name.
     #[must_use]
     pub fn key(&self, name: &str) -> String {
-        self.0.split_once('/').map_or_else(|| name.to_owned(), |(_, prefix)| format!("{prefix}/{name}"))
+        self.path.split_once('/').map_or_else(|| name.to_owned(), |(_, prefix)| format!("{prefix}/{name}"))
     }
 
-    /// The place above this one and the last part, unless it is a whole bucket.
+    /// Splits the location into its parent and its last segment. Returns `None` for a whole bucket.
     #[must_use]
     pub fn split_last(&self) -> Option<(Self, &str)> {
-        self.0.rsplit_once('/').map(|(parent, last)| (Self(parent.to_owned()), last))
+        self.path.rsplit_once('/').map(|(parent, last)| (Self { path: parent.to_owned() }, last))
     }
 }
 
@@ -153,7 +155,7 @@ impl FromStr for Location {
                 "`{text}` is not a valid place for backups: write s3://BUCKET/PREFIX, with letters, digits, `.`, `_` and `-`"
             ));
         }
-        Ok(Self(path.to_owned()))
+        Ok(Self { path: path.to_owned() })
     }
 }
 
@@ -173,7 +175,7 @@ impl From<Location> for String {
 
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "s3://{}", self.0)
+        write!(f, "s3://{}", self.path)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::encryption::{self, PrivateKeys};
 const SNAPSHOT: &str = "store.db";
 const AUTHORITY: &str = "ca.pem";
 const KUBERNETES: &str = "store.db.kubernetes";
-/// More than the store's quota.
+/// The size limit in bytes, which is above the store's quota.
 const MAX_SIZE: u64 = 20 << 30;
 
 /// The keys without which the secrets in a snapshot cannot be read.
@@ -49,7 +49,7 @@ pub(crate) fn pack<W: Write>(
     Ok(archive.into_inner()?.finish()?.finish()?)
 }
 
-/// The snapshot and its keys.
+/// Decrypts an archive, and returns the snapshot and its keys.
 pub fn unpack(input: impl Read, private: &PrivateKeys) -> Result<(Vec<u8>, Keys)> {
     let mut plain = private.decrypt(input)?;
     let mut snapshot = Vec::new();

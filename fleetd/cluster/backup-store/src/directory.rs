@@ -15,7 +15,7 @@ use kv_client::Client;
 use crate::archive::{self, Keys};
 use crate::snapshot;
 
-/// The oldest first.
+/// Lists the backups, oldest first.
 pub fn list() -> Result<Vec<Backup>> {
     let backup =
         |entry: &DirEntry| Backup::of_file(entry.file_name().to_str()?, entry.metadata().ok()?.len());
@@ -49,7 +49,7 @@ pub async fn pack(client: &Client, keys: Keys, recipient: String) -> Result<File
     packing.await?.context("could not encrypt the backup")
 }
 
-/// The time since the directory was created, which happens now if it is missing.
+/// Returns the age of the backup directory, creating the directory if it is missing.
 pub fn age() -> Result<Duration> {
     prepare()?;
     let metadata = fs::metadata(DIRECTORY)?;

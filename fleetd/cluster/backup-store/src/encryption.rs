@@ -7,20 +7,22 @@ use age::{DecryptError, Decryptor, Encryptor, Identity, IdentityFile, Recipient}
 use anyhow::{Result, bail};
 
 /// The private keys in a file of `age-keygen`, or of [`generate`].
-pub struct PrivateKeys(Vec<Box<dyn Identity + Send + Sync>>);
+pub struct PrivateKeys {
+    identities: Vec<Box<dyn Identity + Send + Sync>>,
+}
 
 impl PrivateKeys {
-    /// Fails unless there is at least one. The error quotes nothing.
+    /// Parses a key file, which must contain at least one key. The error never quotes the file.
     pub fn parse(text: &str) -> Result<Self> {
         match IdentityFile::from_buffer(text.as_bytes()).map(|file| file.into_identities()) {
-            Ok(Ok(identities)) if !identities.is_empty() => Ok(Self(identities)),
+            Ok(Ok(identities)) if !identities.is_empty() => Ok(Self { identities }),
             _ => bail!("it must have a line that begins with AGE-SECRET-KEY-, and otherwise only comments"),
         }
     }
 
-    /// The content is known to be complete only once it has been read to its end.
+    /// Returns a decrypting reader. Truncation is detected only when the reader reaches the end.
     pub(crate) fn decrypt(&self, input: impl Read) -> Result<impl Read> {
-        let identities = self.0.iter().map(|identity| identity.as_ref() as &dyn Identity);
+        let identities = self.identities.iter().map(|identity| identity.as_ref() as &dyn Identity);
         match Decryptor::new(input)?.decrypt(identities) {
             Err(DecryptError::NoMatchingKeys) => bail!("it was encrypted for another key"),
             reader => Ok(reader?),
@@ -42,7 +44,7 @@ pub fn check_recipient(recipient: &str) -> Result<()> {
     parse_recipient(recipient).map(drop)
 }
 
-/// The caller must `finish` the stream.
+/// Returns an encrypting writer, on which the caller must call `finish`.
 pub(crate) fn encrypt<W: Write>(recipient: &str, output: W) -> Result<age::stream::StreamWriter<W>> {
     let recipient = parse_recipient(recipient)?;
     Ok(Encryptor::with_recipients(std::iter::once(recipient.as_ref()))?.wrap_output(output)?)

@@ -21,7 +21,7 @@ use tokio_util::io::ReaderStream;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 const STALLED: &str = "the server has stopped responding";
-/// What S3 accepts in one request.
+/// The largest object that S3 accepts in one request, in bytes.
 const MAX_OBJECT: u64 = 5 << 30;
 const MAX_DOCUMENT: u64 = 8 << 20;
 const MAX_PAGES: usize = 100;
@@ -29,7 +29,7 @@ const BUFFER: usize = 64 << 10;
 const PROBE: &str = "rmachine-probe";
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// A client for one place in a bucket.
+/// A client for one location in a bucket.
 pub struct S3 {
     http: reqwest::Client,
     endpoint: Url,
@@ -37,7 +37,7 @@ pub struct S3 {
 }
 
 impl S3 {
-    /// It trusts the CAs of the computer that it runs on.
+    /// Creates a client that trusts the system's CAs.
     pub fn new(bucket: &Bucket) -> Result<Self> {
         bucket.check().map_err(anyhow::Error::msg)?;
         let endpoint = bucket.endpoint.clone().unwrap_or_else(|| default_endpoint("s3", &bucket.region));
@@ -94,7 +94,7 @@ impl S3 {
         copy(self.call(Method::GET, &self.path(name)).await?, output, MAX_OBJECT).await
     }
 
-    /// Succeeds for an object that does not exist, too.
+    /// Deletes an object. Succeeds even if the object does not exist.
     pub async fn delete(&self, name: &str) -> Result<()> {
         self.call(Method::DELETE, &self.path(name))
             .await
@@ -134,7 +134,7 @@ impl S3 {
     }
 }
 
-/// Leaves the file at its start.
+/// Computes the file's digest, and rewinds the file.
 async fn digest_of(file: &mut tokio::fs::File) -> Result<String> {
     let mut hash = Sha256::new();
     let mut buffer = vec![0; BUFFER];

@@ -13,11 +13,12 @@ use tokio::time::timeout;
 
 /// The extension that is added to a file's name until it is complete.
 pub(crate) const PART: &str = "part";
-/// For each piece. Before the first, the member copies its whole store.
+/// The timeout for each chunk of a snapshot. The member copies its whole store before it sends the first chunk.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(600);
 const MAX_PIECE: usize = 64 << 20;
 
-/// Replaces `path` by a snapshot, never by half of one. `reserve` gets its size before anything is written, and may refuse.
+/// Atomically replaces `path` with a snapshot. `reserve` is called with the size before anything is written, and may
+/// fail.
 pub async fn save(client: &Client, path: &Path, reserve: impl FnOnce(u64) -> Result<()>) -> Result<()> {
     let part = path.with_added_extension(PART);
     let failed = || format!("could not write {}", part.display());

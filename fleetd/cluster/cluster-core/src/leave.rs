@@ -3,7 +3,8 @@
 
 use crate::{Kind, Role};
 
-/// Why a node should not leave without `--force`. `managers` is how many it knows of, including itself.
+/// Returns the reason why a node should not leave without `--force`. `managers` counts the known managers, including
+/// the node itself.
 #[must_use]
 pub fn objection(kind: Kind, role: Role, managers: usize) -> Option<String> {
     let consequence = match (managers, kind) {
@@ -18,7 +19,7 @@ pub fn objection(kind: Kind, role: Role, managers: usize) -> Option<String> {
     })
 }
 
-/// What became of the request to be expelled.
+/// The outcome of a node's request to be expelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {
@@ -42,8 +43,8 @@ pub enum Next {
     Erase,
 }
 
-/// A manager tries again while the swarm has a quorum to lose: the store refuses the removal until a successor that has
-/// just joined is in step.
+/// Decides the next step of a leaving node. A manager retries while the swarm has a quorum, because the store refuses
+/// the removal until a newly joined successor has caught up.
 #[must_use]
 pub fn next(role: Role, notice: Notice) -> Next {
     match (role, notice) {

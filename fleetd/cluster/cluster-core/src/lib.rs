@@ -23,7 +23,7 @@ pub mod roles;
 #[cfg(test)]
 mod simulation;
 
-/// What a node is in its cluster.
+/// A node's role in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Role {
@@ -34,7 +34,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// The role in the next certificate of a node that has this one.
+    /// Returns the role for the node's next certificate, given its current role.
     #[must_use]
     pub fn next(self, assigned: Option<Self>) -> Self {
         assigned.unwrap_or(self)

@@ -10,26 +10,26 @@ use crate::Kind;
 #[non_exhaustive]
 pub struct Member {
     pub id: u64,
-    /// Empty until the member has started.
+    /// The member's name, which is empty until the member has started.
     pub name: String,
     pub peer_urls: Vec<String>,
     pub is_learner: bool,
 }
 
 impl Member {
-    /// From an entry of etcd's member list.
+    /// Creates a member from an entry of etcd's member list.
     #[must_use]
     pub fn new(id: u64, name: String, peer_urls: Vec<String>, is_learner: bool) -> Self {
         Self { id, name, peer_urls, is_learner }
     }
 
-    /// Whether another member has taken its URL, and it has not reported a new one.
+    /// Returns whether this member lost its URL to another member and has not reported a new URL.
     #[must_use]
     pub fn is_displaced(&self) -> bool {
         self.is_at(&nowhere(self.id))
     }
 
-    /// Whether its peers reach it at this URL.
+    /// Returns whether `url` is a peer URL of this member.
     #[must_use]
     pub fn is_at(&self, url: &str) -> bool {
         self.peer_urls.iter().any(|it| it == url)
@@ -40,24 +40,25 @@ impl Member {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
-    /// With this peer URL.
+    /// Adds a learner with this peer URL.
     AddLearner(String),
-    /// The store refuses this until the learner has caught up.
+    /// Promotes a learner. The store refuses until the learner has caught up.
     Promote(u64),
-    /// The store refuses this if the other voters would be without a quorum.
+    /// Removes a member. The store refuses if the other voters would lose their quorum.
     Remove(u64),
-    /// Gives a member another peer URL. The store refuses one that another member has.
+    /// Changes a member's peer URL. The store refuses a URL that another member has.
     Update(u64, String),
 }
 
-/// A node's member. That of a standalone node is named by the node's id once it has started, since its address may
-/// pass to another node.
+/// Finds a node's member. Once started, a standalone node's member is found by the node id, since its address may pass
+/// to another node.
 #[must_use]
 pub fn find<'a>(members: &'a [Member], kind: Kind, id: &str, url: &str) -> Option<&'a Member> {
     members.iter().find(|it| it.name == id || (kind == Kind::Hosted || it.name.is_empty()) && it.is_at(url))
 }
 
-/// The id of a node's member, where machines have claimed theirs. A claim outranks a URL, which may have changed hands.
+/// Finds the id of a node's member using the machines' claims. A claim takes precedence over a URL, which may have
+/// passed to another machine.
 #[must_use]
 pub fn find_by_claims(
     members: &[Member],
@@ -71,7 +72,7 @@ pub fn find_by_claims(
     claimed.or_else(|| find(&free, kind, id, url)).map(|it| it.id)
 }
 
-/// As [`add_node`], but a member that another machine has claimed loses only the URL.
+/// Adds a node like [`add_node`], except that a member claimed by another machine loses only its URL.
 #[must_use]
 pub fn add_beside_claims(
     members: &[Member],
@@ -90,8 +91,8 @@ fn is_anothers(claims: &BTreeMap<String, u64>, id: &str, member: u64) -> bool {
     claims.iter().any(|(machine, claimed)| *claimed == member && machine != id)
 }
 
-/// Moves a member to the URL at which it listens. One that is still listed there gives way first, or else two members
-/// could never exchange their addresses.
+/// Moves a member to the URL at which it listens. Any other member listed at that URL is moved away first, so that two
+/// members can swap addresses.
 #[must_use]
 pub fn relocate(members: &[Member], id: u64, url: &str) -> Vec<Change> {
     if !members.iter().any(|it| it.id == id && !it.is_at(url)) {
@@ -101,7 +102,7 @@ pub fn relocate(members: &[Member], id: u64, url: &str) -> Vec<Change> {
     displaced.chain([Change::Update(id, url.to_owned())]).collect()
 }
 
-/// Each member needs a URL of its own. Calls to this one fail at once, without a packet or a name query.
+/// Returns a unique placeholder URL for a member. Calls to it fail at once, without sending a packet or a DNS query.
 fn nowhere(id: u64) -> String {
     format!("unixs://address-unknown-{id:x}:0")
 }
@@ -130,7 +131,7 @@ pub fn add_machine(members: &[Member], name: &str, url: &str) -> Vec<Change> {
     changes
 }
 
-/// Lets a member vote, unless it does.
+/// Promotes a member, unless it already votes.
 #[must_use]
 pub fn promote(members: &[Member], id: u64) -> Vec<Change> {
     let votes = members.iter().any(|it| it.id == id && !it.is_learner);

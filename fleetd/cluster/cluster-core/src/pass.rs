@@ -1,4 +1,5 @@
-//! One pass that brings a node in step with its swarm: stores, roots, certificate, role, lock and vote.
+//! One pass that synchronizes a node with its swarm: store addresses, root certificates, certificate, role, lock and
+//! vote.
 //!
 //! The node performs each step and reports what it observed, which decides the next ones. Every step can be repeated,
 //! so a pass that fails half way is dropped and a new one begins.
@@ -22,17 +23,17 @@ pub enum Step {
     FollowStores,
     /// Trust the swarm's root certificates.
     FollowRoots,
-    /// Observes [`Observation::Certificate`].
+    /// Check the node's certificate. Observes [`Observation::Certificate`].
     CheckCertificate,
     /// Remove the node's own member from the store, if it still has one.
     Resign,
     /// Sign the node's next certificate with the CA's key. Observes [`Observation::Issued`].
     SignCertificate,
-    /// Request it from a manager. Observes [`Observation::Issued`].
+    /// Request the next certificate from a manager. Observes [`Observation::Issued`].
     RequestCertificate,
     /// Store the new certificate and use it.
     UseCertificate,
-    /// Wait: the change of voters follows a member's removal, and needs its vote.
+    /// Wait for the change of voters that follows the member's removal, because that change needs the member's vote.
     AwaitHandover,
     /// Replace the credentials, including the CA's key, and start again: the store authorizes a connection by the
     /// certificate that opened it. This ends the pass of a hosted node.
@@ -45,21 +46,21 @@ pub enum Step {
     Report,
     /// List the node as a manager.
     Enlist,
-    /// Add its member to the store.
+    /// Add the node's member to the store.
     AddLearner,
-    /// Start its member.
+    /// Start the node's member.
     StartStore,
-    /// Update its member's address, if that has changed.
+    /// Update the address of the node's member, if it has changed.
     Relocate,
-    /// Observes [`Observation::Member`].
+    /// Look up the node's member. Observes [`Observation::Member`].
     FindMember,
-    /// Let its member vote. Observes [`Observation::Promoted`].
+    /// Make the node's member a voter. Observes [`Observation::Promoted`].
     Promote,
-    /// Send requests to its own member from now on.
+    /// Send requests to the node's own member from now on.
     PreferOwn,
     /// Wait for what follows a demotion or a removal. Observes [`Observation::Desired`].
     ConfirmRole,
-    /// Stop its member and delete the data.
+    /// Stop the node's member and delete its data.
     EraseStore,
     /// Fail the pass: this manager is not a member of the store.
     Fail,
@@ -81,14 +82,14 @@ pub enum Observation {
     Desired { is_manager: bool },
 }
 
-/// What a node has of its own member of the store.
+/// The state of a node's own member of the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Store {
     Absent,
     /// A standalone node has added its member, which does not run.
     Added,
-    /// It runs on a standalone node; on a hosted one its data exists.
+    /// The member is running (standalone node), or its data exists (hosted node).
     Present,
 }
 
@@ -108,12 +109,12 @@ impl Pass {
         Self { kind, steps: [Step::Revive].into(), last: Step::Revive, observed: None }
     }
 
-    /// Takes what the last step found.
+    /// Records the observation of the last step.
     pub fn observe(&mut self, observation: Observation) {
         self.observed = Some(observation);
     }
 
-    /// The next step, once the last one has succeeded. `role` is the one in which the node runs now.
+    /// Returns the next step, once the last step has succeeded. `role` is the node's current role.
     pub fn next_step(&mut self, role: Role, store: Store) -> Option<Step> {
         if self.steps.is_empty() {
             let node =
@@ -180,7 +181,7 @@ impl Node {
         }
     }
 
-    /// For a node whose certificate is as it should be.
+    /// Plans the steps of a node whose certificate is up to date.
     fn with_certificate(&self) -> Vec<Step> {
         use Step::*;
         if self.is_hosted {
@@ -197,7 +198,8 @@ impl Node {
         [&[Prepare, NoteCertificate, FollowLock, FollowRevocations], start, &[Relocate, FindMember]].concat()
     }
 
-    /// The member of a machine whose role was never changed is rmachine's to add and remove.
+    /// Plans the changes to a hosted node's member. If the machine's role was never changed, rmachine adds and removes
+    /// the member instead.
     fn hosted_vote(&self, member: Option<Member>, assigned: Option<Role>) -> Vec<Step> {
         use Step::*;
         match (member, assigned) {
@@ -212,10 +214,11 @@ impl Node {
     }
 }
 
-/// A demotion may have unlisted the node just before it added its member, and no manager finds an unlisted voter.
+/// The steps of a promotion. The node is listed again first, because a demotion may have just unlisted it, and managers
+/// cannot find an unlisted voter.
 const PROMOTION: &[Step] = &[Step::Enlist, Step::Promote];
 
-/// `steps`, after `first` if that applies.
+/// Returns `steps`, preceded by `first` if `applies` is true.
 fn after(applies: bool, first: &[Step], steps: &[Step]) -> Vec<Step> {
     [if applies { first } else { &[] }, steps].concat()
 }
@@ -225,7 +228,7 @@ mod tests {
     use super::Step::*;
     use super::*;
 
-    /// The pass of a node that is in step.
+    /// Returns the steps of a node that is up to date.
     fn idle(kind: Kind, role: Role) -> Vec<Step> {
         let member = (role == Role::Manager).then(|| Member::new(1, "a".into(), Vec::new(), false));
         let store = if member.is_some() { Store::Present } else { Store::Absent };

@@ -12,23 +12,23 @@ use crate::quorum::is_majority;
 pub enum Step {
     /// If the node is listed, remove its member from the store.
     RemoveMember,
-    /// Take it off the list of managers, if [`Step::RemoveMember`] found it there.
+    /// Remove the node from the list of managers, if [`Step::RemoveMember`] found it there.
     Unlist,
-    /// Set the role in its spec.
+    /// Set the role in the node's spec.
     Desire(Role),
-    /// Set the role of its next certificate.
+    /// Set the role of the node's next certificate.
     Assign(Role),
-    /// Leave its role to its certificate.
+    /// Clear the assigned role, so that the node's certificate decides.
     Unassign,
-    /// Revoke its certificates.
+    /// Revoke the node's certificates.
     Revoke,
-    /// Stop waiting for its heartbeat.
+    /// Stop waiting for the node's heartbeat.
     MarkDown,
-    /// Delete its listing, its assigned role and its report.
+    /// Delete the node's listing, assigned role and report.
     Forget,
 }
 
-/// For a node that leaves. It stays in the list of nodes, as a worker that is down.
+/// The steps for a node that leaves. It stays in the list of nodes, as a worker that is down.
 pub const EXPEL: &[Step] = &[
     Step::RemoveMember,
     Step::Unlist,
@@ -38,10 +38,11 @@ pub const EXPEL: &[Step] = &[
     Step::MarkDown,
 ];
 
-/// For `docker node rm`. The node may have been demoted only a moment ago.
+/// The steps of `docker node rm`. The node may have been demoted only a moment ago.
 pub const REMOVE: &[Step] = &[Step::RemoveMember, Step::Unlist, Step::Revoke, Step::Forget];
 
-/// For a hosted machine that an administrator removes or admits again: it has the role of its next certificate.
+/// Returns the steps for a hosted machine that an administrator removes or readmits. Its next certificate then
+/// determines its role.
 #[must_use]
 pub fn reset(assigned: Role) -> &'static [Step] {
     match assigned {
@@ -50,8 +51,8 @@ pub fn reset(assigned: Role) -> &'static [Step] {
     }
 }
 
-/// The leader's steps, by machine, that bring assigned roles in line with desired ones. A machine without an assigned
-/// role is rmachine's to add and remove.
+/// Returns the leader's steps, per machine, that make the assigned roles match the desired roles. Machines without an
+/// assigned role are left to rmachine.
 ///
 /// A demoted manager leaves the store before it learns of its new role, so that it never stops while it votes.
 /// Promotions come first, because the store refuses to remove its last voter until there is a successor.
@@ -79,20 +80,22 @@ pub fn align(
     plan
 }
 
-/// Whether the managers keep a quorum when this machine is demoted. `listed` says of each whether it is reachable.
+/// Returns whether the managers keep a quorum if `machine` is demoted. `listed` maps each manager to whether it is
+/// reachable.
 #[must_use]
 pub fn can_spare(machine: &str, listed: &BTreeMap<String, bool>) -> bool {
     let reachable = listed.iter().filter(|(other, is_reachable)| *other != machine && **is_reachable).count();
     !listed.contains_key(machine) || is_majority(reachable, listed.len() - 1)
 }
 
-/// Why a machine cannot be demoted while these are desired as managers: a swarm keeps at least one.
+/// Returns the reason why `machine` cannot be demoted, given the desired `managers`: a swarm needs at least one
+/// manager.
 #[must_use]
 pub fn objection_to_demotion(machine: &str, managers: &[&str]) -> Option<&'static str> {
     (managers == [machine]).then_some("attempting to demote the last manager of the swarm")
 }
 
-/// Why the node with this id cannot be removed: only workers are, and without `force` only those that are down.
+/// Returns the reason why a node cannot be removed. It must be a worker and, without `force`, it must be down.
 #[must_use]
 pub fn objection_to_removal(id: &str, desired: Role, is_up: bool, force: bool) -> Option<String> {
     match desired {

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 pub enum Managers {
     /// The machines at these addresses.
     Listed(Vec<Ipv4Addr>),
-    /// So many of those that arrive first.
+    /// The given number of machines that arrive first.
     First(usize),
 }
 
@@ -34,13 +34,13 @@ pub enum Managers {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Peer {
-    /// Its machine id. Every empty disk gets a new one.
+    /// The peer's machine id. Every empty disk gets a new id.
     pub id: String,
-    /// Where the other machines reach it.
+    /// The address at which other machines reach the peer.
     pub address: Ipv4Addr,
-    /// Whether it remembers anything after a restart.
+    /// Whether the peer keeps its state across a restart.
     pub has_disk: bool,
-    /// The fingerprint of its cluster's CA.
+    /// The CA fingerprint of the peer's cluster.
     pub cluster: Option<String>,
 }
 
@@ -105,10 +105,10 @@ impl Search {
     }
 }
 
-/// The cluster of those peers that are in one.
+/// Returns the cluster that the peers belong to, ignoring peers without a cluster.
 ///
 /// # Errors
-/// Two of them are in different clusters.
+/// Two peers are in different clusters.
 pub fn agreed_cluster(peers: &[Peer]) -> Result<Option<&str>, String> {
     let mut members = peers.iter().filter_map(|peer| Some((peer.address, peer.cluster.as_deref()?)));
     let Some((first, cluster)) = members.next() else { return Ok(None) };

@@ -242,7 +242,8 @@ impl Agent<'_> {
             .collect())
     }
 
-    /// Where other machines may be. It also keeps this one listed. The token service may fail once some are known.
+    /// Returns the possible addresses of other machines, and keeps this machine listed. Once some addresses are known,
+    /// a failure of the token service is tolerated.
     async fn addresses(&mut self, machine: &Machine) -> Result<Vec<Ipv4Addr>> {
         let own = machine.peer.address;
         let mut outcome = Ok(());

@@ -104,7 +104,7 @@ fn tls() -> Result<Tls> {
     Ok(Tls::from_files(&ca, Some(&cert), Some(&key))?)
 }
 
-/// Puts assignments in place of those to the same keys.
+/// Writes assignments to a file, replacing existing assignments to the same keys.
 fn set(file: &str, assignments: &str) -> Result<()> {
     let key = |line: &str| line.split('=').next().unwrap_or_default().trim().to_owned();
     let old = Path::new(file).exists().then(|| text_input::read(file)).transpose();

@@ -22,5 +22,5 @@ pub use settings::{Settings, address_of};
 pub use token::Token;
 
 const FLEET_PORT: u16 = 49153;
-/// For one request to a daemon or to the token service.
+/// The timeout of one request to a daemon or to the token service.
 const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);

@@ -14,7 +14,7 @@ use crate::{REQUEST_TIMEOUT, Settings};
 
 const RECORD: &str = "/var/lib/fleet/discovery.json";
 
-/// What survives a restart. Each step ends by saving it, and is repeated if it did not get that far.
+/// The state that survives a restart. Each step saves it last, so an interrupted step is repeated.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Machine {
     pub(crate) peer: Peer,
@@ -25,17 +25,17 @@ pub(crate) struct Machine {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Stage {
-    /// It is in no cluster.
+    /// The machine is not in a cluster.
     Searching,
-    /// It has a worker's certificate, and has yet to start fleetd.
+    /// The machine has a worker's certificate, and has yet to start fleetd.
     Joining,
-    /// It has created the CA, and has yet to start the store and fleetd.
+    /// The machine has created the CA, and has yet to start the store and fleetd.
     Bootstrapping,
-    /// It waits for enough workers to choose the other managers from.
+    /// The machine waits for enough workers to choose the other managers from.
     Choosing,
     /// These machines are still to be promoted.
     Promoting(Vec<String>),
-    /// It does nothing more, even if it is removed from the cluster.
+    /// Discovery is over, and does not resume even if the machine is removed from the cluster.
     Done,
 }
 
@@ -48,8 +48,8 @@ impl Machine {
         }
     }
 
-    /// Gives the host an id and a name of its own. The firmware's UUID will not do: machines share it, and an
-    /// empty disk must not pass for the member that was on it.
+    /// Gives the host a unique id and name. The firmware's UUID is unsuitable: machines may share it, and a wiped
+    /// machine must not be mistaken for the former member.
     pub(crate) async fn create(settings: &Settings) -> Result<Self> {
         let address = own_address(settings).await?;
         let has_disk = has_disk()?;
@@ -92,7 +92,7 @@ impl Machine {
     }
 }
 
-/// A listed address of this machine, or else the one from which it reaches the list or the token service.
+/// Returns this machine's listed address, or else its source address towards the listed machines or the token service.
 pub(crate) async fn own_address(settings: &Settings) -> Result<Ipv4Addr> {
     // This only looks up the route.
     let source_for = |address: &Ipv4Addr| {
@@ -118,7 +118,7 @@ pub(crate) async fn own_address(settings: &Settings) -> Result<Ipv4Addr> {
     }
 }
 
-/// Without a disk, the image keeps `/var` in memory.
+/// Returns whether `/var` is on a disk. Without a disk, the image keeps it in memory.
 fn has_disk() -> Result<bool> {
     let mounts = fs::read_to_string("/proc/mounts").context("could not read /proc/mounts")?;
     Ok(!mounts.lines().any(|mount| mount.split(' ').skip(1).take(2).eq(["/var", "tmpfs"])))

@@ -10,7 +10,7 @@ use crate::{REQUEST_TIMEOUT, Settings};
 
 const MAX_RESPONSE: usize = 16 << 20;
 
-/// Chooses among the peers that are ready workers of this machine's cluster; `None` while there are too few.
+/// Chooses new managers among the ready workers of this machine's cluster. Returns `None` while there are too few.
 pub(crate) async fn choose(
     settings: &Settings,
     own: &Peer,

@@ -25,16 +25,16 @@ pub struct Settings {
     pub expires: i64,
     /// How many managers a new cluster gets. Without a token, they are the first `addresses`.
     pub managers: usize,
-    /// Where other machines may be.
+    /// The addresses at which to look for other machines.
     pub addresses: Vec<Ipv4Addr>,
-    /// Lists further addresses.
+    /// A discovery token that lists further addresses.
     pub token: Option<Token>,
     /// The fingerprint of the CA, if the cluster exists already.
     pub authority: Option<String>,
 }
 
 impl Settings {
-    /// With a new secret. It still needs addresses or a token.
+    /// Creates settings with a new secret. The caller must still add addresses or a token.
     #[must_use]
     pub fn new(cluster: String, managers: usize, expires: i64) -> Self {
         let secret = rand::random();
@@ -61,7 +61,7 @@ impl Settings {
         read().with_context(|| format!("could not use {}", path.display()))
     }
 
-    /// Fails if no cluster can result.
+    /// Fails if these settings cannot produce a cluster.
     pub fn check(&self) -> Result<()> {
         if self.authority.is_some() {
             return Ok(());
@@ -76,7 +76,8 @@ impl Settings {
         Ok(())
     }
 
-    /// By this computer's clock. The managers' clocks decide whether a machine is admitted.
+    /// Returns whether the secret has expired by the local clock. The managers' clocks decide whether a machine is
+    /// admitted.
     #[must_use]
     pub fn is_expired(&self) -> bool {
         OffsetDateTime::now_utc().unix_timestamp() >= self.expires

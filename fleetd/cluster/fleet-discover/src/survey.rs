@@ -21,12 +21,12 @@ use tokio::time::timeout;
 
 use crate::{FLEET_PORT, Settings};
 
-/// Where machines answer.
+/// The TCP port on which machines answer surveys.
 pub const PORT: u16 = 7655;
 const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE: u64 = 4096;
 const MAX_CONNECTIONS: usize = 128;
-/// As many as one range of a list may have.
+/// The address limit of a survey, which equals the largest range in a discovery list.
 const MAX_ADDRESSES: usize = 4096;
 const REQUEST: &[u8] = b"rmachine discovery 1 request";
 const RESPONSE: &[u8] = b"rmachine discovery 1 response";
@@ -35,13 +35,13 @@ const RESPONSE: &[u8] = b"rmachine discovery 1 response";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Answer {
-    /// Its id, address and cluster.
+    /// The machine's id, address and cluster.
     pub peer: Peer,
-    /// Its host name.
+    /// The machine's host name.
     pub name: String,
-    /// Whether it holds the CA's key.
+    /// Whether the machine holds the CA's key.
     pub is_manager: bool,
-    /// The public key of its ssh server, or empty.
+    /// The public key of the machine's ssh server, or empty.
     pub host_key: String,
 }
 
@@ -83,7 +83,7 @@ async fn query(key: &hmac::Key, address: SocketAddr) -> Option<Answer> {
     verify(key, &nonce, &response)
 }
 
-/// Answers with the latest value until it is dropped.
+/// Answers surveys with the latest value of `answer`, until the future is dropped.
 pub(crate) async fn serve(settings: &Settings, listener: TcpListener, answer: watch::Receiver<Answer>) {
     let serve_one = |stream, _| {
         let exchange = timeout(TIMEOUT, respond(key(settings), stream, answer.clone()));

@@ -52,7 +52,7 @@ impl Token {
         Ok(self.claimant().await?.as_deref() == Some(id))
     }
 
-    /// The id that has claimed it.
+    /// Returns the id of the machine that has claimed the token.
     pub async fn claimant(&self) -> Result<Option<String>> {
         let url = self.claim_url();
         let (status, _, text) = fetch(Method::GET, &url, None, None, REQUEST_TIMEOUT).await?;

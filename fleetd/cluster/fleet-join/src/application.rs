@@ -10,14 +10,16 @@ use time::{Duration, OffsetDateTime};
 use crate::authority::params;
 use crate::{Authority, Pair, PkiError};
 
-/// Where the cluster keeps its own keys.
+/// The prefixes of the cluster's own keys.
 const RESERVED: [&str; 4] = ["/_coreos.com/", "/_rmachine/", "/registry/", "com.coreos.airlock/"];
-/// X.520's limit for the attribute that holds it.
+/// X.520's length limit for the attribute that holds the prefix.
 const LONGEST_PREFIX: usize = 1024;
 
 /// A prefix that may be given to an application: it ends with `/`, and has none of the cluster's own keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ApplicationPrefix(String);
+pub struct ApplicationPrefix {
+    text: String,
+}
 
 impl FromStr for ApplicationPrefix {
     type Err = String;
@@ -37,21 +39,21 @@ impl FromStr for ApplicationPrefix {
         if !text.ends_with('/') {
             return Err(format!("it would also open `{text}2/`: use `{text}/`"));
         }
-        Ok(Self(text.to_owned()))
+        Ok(Self { text: text.to_owned() })
     }
 }
 
 impl fmt::Display for ApplicationPrefix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.text)
     }
 }
 
 impl Authority {
-    /// A certificate with a key, for reading and writing below `prefix`.
+    /// Issues a certificate and key that allow reading and writing below `prefix`.
     ///
     /// # Errors
-    /// When no key can be created.
+    /// The key could not be generated.
     pub fn issue_to_application(
         &self,
         name: &str,
@@ -61,7 +63,7 @@ impl Authority {
     ) -> Result<Pair, PkiError> {
         let mut params = params(name, self.organization(), Some("application"), now, life);
         let attribute = DnType::CustomDnType(Application::PREFIX_ATTRIBUTE.to_vec());
-        params.distinguished_name.push(attribute, prefix.0.as_str());
+        params.distinguished_name.push(attribute, prefix.text.as_str());
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::Other(Application::USAGE.to_vec())];
         let key = KeyPair::generate().map_err(PkiError::MakeKey)?;
         let cert = params.signed_by(&key, self.issuer()).map_err(PkiError::Sign)?;

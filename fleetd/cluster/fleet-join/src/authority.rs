@@ -1,4 +1,4 @@
-//! The cluster's authority: makes itself, reads itself, signs members and issues people's certificates.
+//! The cluster's CA, which signs the certificates of members and issues those of users.
 
 use std::net::IpAddr;
 
@@ -17,7 +17,7 @@ use crate::{JoinToken, MemberRole, PkiError, READ_ONLY, Secret};
 pub const MEMBER_LIFE: Duration = Duration::days(90);
 const AUTHORITY_LIFE: Duration = Duration::days(20 * 365);
 const PERSON_LIFE: Duration = Duration::days(1080);
-/// Clocks of machines may be behind by this much.
+/// How far certificates are backdated, to allow for machines whose clocks are behind.
 const BACKDATE: Duration = Duration::hours(1);
 
 /// A certificate and its key, both PEM.
@@ -25,7 +25,7 @@ const BACKDATE: Duration = Duration::hours(1);
 pub struct Pair {
     /// The certificate.
     pub cert: String,
-    /// Its key, PKCS #8. Secret.
+    /// The private key, in PKCS #8.
     pub key: String,
 }
 
@@ -35,7 +35,7 @@ impl std::fmt::Debug for Pair {
     }
 }
 
-/// For whom a person's certificate is.
+/// The rights that a user's certificate grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
     /// May do everything.
@@ -44,7 +44,7 @@ pub enum Holder {
     ReadOnly,
 }
 
-/// A cluster's authority.
+/// A cluster's CA.
 pub struct Authority {
     pair: Pair,
     organization: String,
@@ -58,10 +58,10 @@ impl std::fmt::Debug for Authority {
 }
 
 impl Authority {
-    /// A new authority of the cluster called `organization`.
+    /// Creates a CA for the cluster named `organization`.
     ///
     /// # Errors
-    /// When no key can be made.
+    /// The key could not be generated.
     pub fn create(organization: &str, now: OffsetDateTime) -> Result<Self, PkiError> {
         let mut params = params("cluster authority", organization, None, now, AUTHORITY_LIFE);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -71,10 +71,10 @@ impl Authority {
         Self::load(&cert.pem(), &key.serialize_pem())
     }
 
-    /// The authority of these PEM texts; of several certificates the first counts.
+    /// Loads a CA from PEM. If `cert` holds several certificates, the first is used.
     ///
     /// # Errors
-    /// One of them is unreadable, or they do not belong together.
+    /// The certificate or the key is invalid, or they do not match.
     pub fn load(cert: &str, key: &str) -> Result<Self, PkiError> {
         let cert = canonical_pem(cert)?;
         let keys = KeyPair::from_pem(key).map_err(PkiError::ReadKey)?;
@@ -91,7 +91,7 @@ impl Authority {
         Ok(Self { pair: Pair { cert, key: key.to_owned() }, organization, issuer })
     }
 
-    /// Certificate and key.
+    /// Returns the CA's certificate and key.
     #[must_use]
     pub fn pair(&self) -> &Pair {
         &self.pair
@@ -101,23 +101,23 @@ impl Authority {
         &self.issuer
     }
 
-    /// Name of the cluster.
+    /// Returns the name of the cluster.
     #[must_use]
     pub fn organization(&self) -> &str {
         &self.organization
     }
 
-    /// The token with this secret.
+    /// Returns this CA's join token for `secret`.
     #[must_use]
     pub fn token(&self, secret: Secret) -> JoinToken {
         JoinToken { authority: digest_of(&self.pair.cert), secret }
     }
 
-    /// Signs a machine's request. Of the request only the key counts: id, names and role are what the
-    /// caller has made sure of.
+    /// Signs a machine's request. Only the key is taken from the request; the caller must have verified the id, names
+    /// and role.
     ///
     /// # Errors
-    /// The request is none, or a name cannot stand in a certificate.
+    /// The request is invalid, or a name is not allowed in a certificate.
     pub fn sign(
         &self,
         request_pem: &str,
@@ -137,10 +137,10 @@ impl Authority {
         canonical_pem(&cert.pem())
     }
 
-    /// A certificate with a key for a person or program; it can never serve as a machine.
+    /// Issues a certificate and key for a person or program. A machine can never use the certificate as its identity.
     ///
     /// # Errors
-    /// When no key can be made.
+    /// The key could not be generated.
     pub fn issue(&self, name: &str, holder: Holder, now: OffsetDateTime) -> Result<Pair, PkiError> {
         let unit = match holder {
             Holder::Admin => None,
@@ -154,18 +154,18 @@ impl Authority {
     }
 }
 
-/// SHA-256 of a certificate in canonical PEM form: what a token names the authority by.
+/// Returns the SHA-256 of a certificate in canonical PEM form. Tokens identify the CA by this digest.
 #[must_use]
 pub fn digest_of(canonical: &str) -> [u8; 32] {
     let digest = ring::digest::digest(&ring::digest::SHA256, canonical.as_bytes());
     digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
-/// The first certificate of a PEM text in the one form that digests are taken of: no headers, lines
-/// of 64, a line feed at each end.
+/// Returns the first certificate of a PEM text in the canonical form used for digests: no headers, and lines of 64
+/// characters that each end with a line feed.
 ///
 /// # Errors
-/// It holds no certificate.
+/// The text contains no certificate.
 pub fn canonical_pem(text: &str) -> Result<String, PkiError> {
     let der = first_certificate(text)?;
     let body = base64::engine::general_purpose::STANDARD.encode(&der);
@@ -200,7 +200,8 @@ fn alternative_names(names: &[String]) -> Result<Vec<SanType>, PkiError> {
     Ok(alternatives)
 }
 
-/// Labels of letters, digits, dashes and underscores: no wildcards, for a machine has its own names only.
+/// Returns whether `name` consists of labels of letters, digits, dashes and underscores. Wildcards are rejected,
+/// because a machine may have only its own names.
 fn is_host_name(name: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())

@@ -1,4 +1,4 @@
-//! The joiner's and the member's side on the network: join, renew, leave. Every call has a deadline.
+//! The client side of joining, renewing and leaving. Every call has a deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::{JoinToken, MemberRole, PkiError, SigningRequest, canonical_pem, dige
 
 const BASE: &str = "/fleet/v1";
 const LONGEST_ANSWER: usize = 256 * 1024;
-/// One member that does not answer must not use up the time for the others.
+/// The connect timeout per member, so that an unresponsive member leaves time for the others.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
 /// A request to become a member.
@@ -26,13 +26,13 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 pub struct JoinOrder<'a> {
     /// Members to try, `host:port`, in this order.
     pub members: &'a [String],
-    /// The invitation.
+    /// The join token.
     pub token: &'a JoinToken,
     /// Id of this machine.
     pub machine_id: &'a str,
     /// Host names and addresses that the certificate is to carry.
     pub names: &'a [String],
-    /// For everything together.
+    /// The timeout for the whole join.
     pub limit: Duration,
 }
 
@@ -41,28 +41,28 @@ pub struct JoinOrder<'a> {
 pub struct RenewOrder<'a> {
     /// Members to try, `host:port`, in this order.
     pub members: &'a [String],
-    /// Where the present certificate lies.
+    /// The directory of the current certificate.
     pub identity: &'a crate::Identity,
     /// Id of this machine.
     pub machine_id: &'a str,
-    /// Host names and addresses that the certificate is to carry; none: those of the present one.
+    /// The host names and addresses for the certificate. If empty, the current names are kept.
     pub names: &'a [String],
-    /// For everything together.
+    /// The timeout for the whole operation.
     pub limit: Duration,
 }
 
-/// What a member has.
+/// The credentials of a member.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Joined {
-    /// The authority's certificate, PEM.
+    /// The CA certificate, in PEM.
     pub authority: String,
-    /// The member's own, PEM.
+    /// The member's certificate, in PEM.
     pub certificate: String,
-    /// Its key, PEM; made on board.
+    /// The member's private key, in PEM. It is generated locally.
     pub key: String,
-    /// What it is.
+    /// The member's role.
     pub role: MemberRole,
-    /// The authority's key, PEM; managers only.
+    /// The CA's key, in PEM. Only managers receive it.
     pub authority_key: Option<String>,
 }
 
@@ -72,23 +72,23 @@ impl std::fmt::Debug for Joined {
     }
 }
 
-/// Why it did not work.
+/// An error while joining, renewing or leaving.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// The member is another cluster's, or the connection is intercepted.
     #[error("{member} is not of the cluster that the token invites to: its CA's digest differs")]
     WrongAuthority {
-        /// Who answered.
+        /// The address of the member that answered.
         member: String,
     },
-    /// The cluster said no.
+    /// The cluster rejected the request.
     #[error("{member} refused: {message}")]
     Refused {
-        /// Who answered.
+        /// The address of the member that answered.
         member: String,
         /// The HTTP status.
         code: u16,
-        /// Its reason.
+        /// The reason that the member gave.
         message: String,
     },
     /// No member answered properly.
@@ -97,17 +97,17 @@ pub enum JoinError {
     /// No member was named.
     #[error("no member was named: give host:port of one")]
     NoMembers,
-    /// No key, or a useless answer.
+    /// The key could not be generated, or the response was unusable.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The files of the present certificate.
+    /// The files of the current certificate could not be used.
     #[error(transparent)]
     Identity(#[from] crate::IdentityError),
 }
 
-/// What may be tried again with another member, and what may not.
+/// A failed attempt, classified by whether another member is worth trying.
 enum Attempt {
-    Elsewhere(String),
+    TryNext(String),
     Final(JoinError),
 }
 
@@ -117,32 +117,32 @@ impl From<JoinError> for Attempt {
     }
 }
 
-/// How the members' authority is known.
+/// How the cluster's CA is verified.
 enum Trust {
-    /// By its digest.
+    /// The CA must match the digest in the token.
     Token(JoinToken),
-    /// From before.
+    /// The CA certificate is already known.
     Known(CertificateDer<'static>),
 }
 
 /// One request that any member can answer.
 struct Call {
     trust: Trust,
-    /// The certificate to show.
+    /// The client certificate to present.
     own: Option<Own>,
     method: Method,
     path: String,
     body: Vec<u8>,
 }
 
-/// Who answered, what, and by which authority.
+/// A response, with the member that sent it and the CA that verified the connection.
 struct Answered {
     member: String,
     reply: Vec<u8>,
     authority: CertificateDer<'static>,
 }
 
-/// Becomes a member: tries one after the other until one signs.
+/// Joins the cluster, trying each member in turn until one signs the certificate.
 ///
 /// # Errors
 /// A member refused (wrong, rotated or expired token), is not of this cluster, or none answered.
@@ -164,7 +164,7 @@ pub async fn join(order: &JoinOrder<'_>) -> Result<Joined, JoinError> {
     joined(send_to_any(order.members, order.limit, &call).await?, request.key)
 }
 
-/// Requests the next certificate, with a new key; the present one is the proof.
+/// Requests a new certificate with a new key, authenticating with the current certificate.
 ///
 /// # Errors
 /// A member refused (this machine was removed), or none answered.
@@ -226,7 +226,7 @@ async fn send_to_any(members: &[String], limit: Duration, call: &Call) -> Result
         match tokio::time::timeout_at(deadline, call.send(member)).await {
             Ok(Ok(answered)) => return Ok(answered),
             Ok(Err(Attempt::Final(error))) => return Err(error),
-            Ok(Err(Attempt::Elsewhere(reason))) => failures.push(format!("{member}: {reason}")),
+            Ok(Err(Attempt::TryNext(reason))) => failures.push(format!("{member}: {reason}")),
             Err(_) => {
                 failures.push(format!("{member}: no answer within {limit:?} altogether"));
                 break;
@@ -249,11 +249,11 @@ impl Call {
     }
 }
 
-/// The authority's certificate, over TLS that nothing can be said of yet, if the token names it.
+/// Fetches the CA certificate over unverified TLS, and accepts it only if it matches the token.
 async fn trusted_authority(member: &str, token: &JoinToken) -> Result<CertificateDer<'static>, Attempt> {
     let path = format!("{BASE}/join/authority");
     let reply = send(member, unchecked(), Method::GET, &path, Vec::new()).await?;
-    let reply: AuthorityReply = understood(&reply).map_err(Attempt::Elsewhere)?;
+    let reply: AuthorityReply = understood(&reply).map_err(Attempt::TryNext)?;
     let authority = canonical_pem(&reply.authority).map_err(JoinError::from)?;
     if digest_of(&authority) != token.authority {
         return Err(JoinError::WrongAuthority { member: member.to_owned() }.into());
@@ -262,7 +262,8 @@ async fn trusted_authority(member: &str, token: &JoinToken) -> Result<Certificat
     Ok(CertificateDer::from_pem_slice(authority.as_bytes()).map_err(unreadable).map_err(JoinError::from)?)
 }
 
-/// The certificate must be of the authority that the conversation was checked by, whatever is said.
+/// Builds the credentials from a response. The certificate must come from the CA that verified the connection,
+/// whichever CA the response names.
 fn joined(answered: Answered, key: String) -> Result<Joined, JoinError> {
     let Answered { member, reply, authority } = answered;
     let reply: JoinReply =
@@ -292,26 +293,26 @@ async fn send(
     path: &str,
     body: Vec<u8>,
 ) -> Result<Vec<u8>, Attempt> {
-    let elsewhere = |error: &dyn std::fmt::Display| Attempt::Elsewhere(error.to_string());
+    let try_next = |error: &dyn std::fmt::Display| Attempt::TryNext(error.to_string());
     let stream = tokio::time::timeout(CONNECT_LIMIT, connect(member))
         .await
-        .map_err(|_| Attempt::Elsewhere(format!("no connection within {CONNECT_LIMIT:?}")))?
-        .map_err(|error| elsewhere(&error))?;
+        .map_err(|_| Attempt::TryNext(format!("no connection within {CONNECT_LIMIT:?}")))?
+        .map_err(|error| try_next(&error))?;
     // The certificate is checked by its issuer only: a member may be reached under any address.
-    let name = ServerName::IpAddress(stream.peer_addr().map_err(|error| elsewhere(&error))?.ip().into());
-    let stream = dial::tls(stream, config, name).await.map_err(|error| elsewhere(&error))?;
+    let name = ServerName::IpAddress(stream.peer_addr().map_err(|error| try_next(&error))?.ip().into());
+    let stream = dial::tls(stream, config, name).await.map_err(|error| try_next(&error))?;
     let request = Request::builder()
         .method(method)
         .uri(path)
         .header(http::header::HOST, member)
         .header(http::header::CONTENT_TYPE, "application/json")
         .body(Bytes::from(body))
-        .map_err(|error| elsewhere(&error))?;
-    let answer = net_transport::client::exchange(stream, request).await.map_err(|error| elsewhere(&error))?;
+        .map_err(|error| try_next(&error))?;
+    let answer = net_transport::client::exchange(stream, request).await.map_err(|error| try_next(&error))?;
     let status = answer.status();
     let body = net_transport::body::read(answer.into_body(), LONGEST_ANSWER)
         .await
-        .map_err(|error| elsewhere(&error))?;
+        .map_err(|error| try_next(&error))?;
     if status.is_success() {
         return Ok(body.to_vec());
     }
@@ -322,7 +323,7 @@ async fn send(
         .unwrap_or_else(|| status.to_string());
     // A store that does not answer may answer another member; a refusal is the cluster's.
     if status.is_server_error() || status == StatusCode::NOT_FOUND {
-        return Err(Attempt::Elsewhere(message));
+        return Err(Attempt::TryNext(message));
     }
     Err(JoinError::Refused { member: member.to_owned(), code: status.as_u16(), message }.into())
 }
@@ -347,7 +348,7 @@ fn config_with(authority: &CertificateDer<'static>, own: Option<Own>) -> Result<
     Ok(Arc::new(config))
 }
 
-/// What comes this way is compared with the token's digest.
+/// Returns a TLS config that does not verify the server. The caller compares the response with the token's digest.
 fn unchecked() -> Arc<ClientConfig> {
     Arc::new(net_tls::client(ServerCheck::Any).with_no_client_auth())
 }

@@ -1,9 +1,9 @@
 //! A member's certificates on its disk.
 //!
-//! `identity.pem` (certificate and key in one file, so that both change at once) is the truth; `ca.pem`,
-//! `cert.pem` and `key.pem` say the same for daemons that want them apart, `ca-key.pem` is there on
-//! managers. Everything is written aside, synced and renamed; what is secret has mode 0600. A directory with
-//! the set-group-ID bit shares `key.pem` with its group, whose users call `etcdctl`.
+//! `identity.pem` is authoritative. It holds certificate and key, so that both change at once. `ca.pem`, `cert.pem` and
+//! `key.pem` serve daemons that need separate files, and managers also have `ca-key.pem`. Each file is written under a
+//! temporary name, synced and renamed. Secrets have mode 0600. A directory with the set-group-ID bit shares `key.pem`
+//! with its group, whose users call `etcdctl`.
 
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
@@ -24,45 +24,45 @@ pub struct Identity {
 /// Why the files could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// Reading.
+    /// A file could not be read.
     #[error("could not read {}", path.display())]
     Read {
-        /// Which file.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// Writing.
+    /// A file could not be written.
     #[error("could not write {}", path.display())]
     Write {
-        /// Which file.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// Not what it should be.
+    /// A file lacks the expected content.
     #[error("{} holds no {what}; remove the directory and join again", path.display())]
     Damaged {
-        /// Which file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is missing.
+        /// The content that is missing.
         what: &'static str,
     },
 }
 
-/// From when to when a certificate is valid.
+/// The validity period of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// First moment.
+    /// The start of the validity period.
     pub from: OffsetDateTime,
-    /// Last moment.
+    /// The end of the validity period.
     pub until: OffsetDateTime,
 }
 
 impl Validity {
-    /// Less than a third of its life is left: time to renew it.
+    /// Returns whether the certificate is due for renewal: less than a third of its lifetime is left.
     #[must_use]
     pub fn is_old(&self, now: OffsetDateTime) -> bool {
         self.until - now < (self.until - self.from) / 3
@@ -70,25 +70,25 @@ impl Validity {
 }
 
 impl Identity {
-    /// In this directory, which need not be there yet.
+    /// Returns the identity stored in `dir`, which need not exist yet.
     #[must_use]
     pub fn at(dir: impl Into<PathBuf>) -> Self {
         Self { dir: dir.into() }
     }
 
-    /// Has this machine joined?
+    /// Returns whether this machine has joined a cluster.
     #[must_use]
     pub fn exists(&self) -> bool {
         self.path("identity.pem").exists()
     }
 
-    /// Path of one of its files.
+    /// Returns the path of a file in the directory.
     #[must_use]
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
 
-    /// Writes what a join or a renewal brought.
+    /// Saves the credentials from a join or a renewal.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -108,7 +108,7 @@ impl Identity {
     /// Reads the certificate and its key.
     ///
     /// # Errors
-    /// They cannot be read, or are damaged.
+    /// The certificate or the key is unreadable or damaged.
     pub fn load(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), IdentityError> {
         let path = self.path("identity.pem");
         let bytes =
@@ -123,7 +123,7 @@ impl Identity {
     /// Reads the authority's certificate.
     ///
     /// # Errors
-    /// It cannot be read, or is damaged.
+    /// The CA certificate is unreadable or damaged.
     pub fn authority(&self) -> Result<CertificateDer<'static>, IdentityError> {
         let path = self.path("ca.pem");
         let bytes =
@@ -132,10 +132,10 @@ impl Identity {
             .map_err(|_| IdentityError::Damaged { path, what: "certificate" })
     }
 
-    /// From when to when the certificate is valid.
+    /// Returns the certificate's validity period.
     ///
     /// # Errors
-    /// As [`Identity::load`].
+    /// [`Identity::load`] fails.
     pub fn validity(&self) -> Result<Validity, IdentityError> {
         let (chain, _) = self.load()?;
         let damaged = || IdentityError::Damaged { path: self.path("identity.pem"), what: "certificate" };
@@ -148,7 +148,7 @@ impl Identity {
     }
 }
 
-/// From when to when a certificate (DER) is valid.
+/// Returns the validity period of a DER certificate.
 #[must_use]
 pub(crate) fn validity(certificate: &[u8]) -> Option<Validity> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
@@ -156,10 +156,10 @@ pub(crate) fn validity(certificate: &[u8]) -> Option<Validity> {
     Some(Validity { from: validity.not_before.to_datetime(), until: validity.not_after.to_datetime() })
 }
 
-/// Replaces a file as a whole, also across a power cut.
+/// Replaces a file atomically, even across a power cut.
 ///
 /// # Errors
-/// It cannot be written.
+/// The file cannot be written.
 pub fn write_durably(path: &Path, bytes: &[u8], mode: u32) -> std::io::Result<()> {
     replace_file::replace(path, bytes, mode, Durability::Synced)
 }

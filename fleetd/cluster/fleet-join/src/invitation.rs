@@ -1,7 +1,7 @@
-//! An invitation of one machine, good once: what an unattended machine is given by its config.
-//! An eavesdropper may at most become that machine, before it does, which then shows.
+//! A single-use invitation for one machine, which an unattended machine gets in its config. At worst, an eavesdropper
+//! can join as that machine first, which is noticed when the machine tries to join.
 //!
-//! As of every token, the store holds the digest of the secret only.
+//! As with every token, the store holds only the digest of the secret.
 
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
@@ -9,18 +9,18 @@ use time::OffsetDateTime;
 use crate::record::TokenRefusal;
 use crate::{MemberRole, Secret};
 
-/// What the store knows of an invitation; it lies under the digest of the secret.
+/// An invitation in the store, keyed by the digest of its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Invitation {
-    /// The machine that is meant.
+    /// The id of the invited machine.
     #[serde(rename = "machineID")]
     pub machine_id: String,
-    /// What it becomes.
+    /// The role that the machine gets.
     pub role: MemberRole,
-    /// The names and addresses of its certificate, whatever it requests.
+    /// The names and addresses for the machine's certificate, regardless of what it requests.
     pub names: Vec<String>,
-    /// Seconds since 1970 after which it is refused.
+    /// The expiry time, in seconds since 1970.
     pub expires: i64,
 }
 
@@ -28,7 +28,7 @@ impl Invitation {
     /// Checks a machine that showed the secret.
     ///
     /// # Errors
-    /// Why it is refused.
+    /// The invitation has expired or is for another machine.
     pub fn check(&self, machine_id: &str, now: OffsetDateTime) -> Result<(), TokenRefusal> {
         if self.machine_id != machine_id {
             return Err(TokenRefusal::OtherMachine);
@@ -41,7 +41,7 @@ impl Invitation {
 }
 
 impl Secret {
-    /// SHA-256 of the secret, in hexadecimal digits: what the store may know.
+    /// Returns the SHA-256 of the secret in hexadecimal, which is safe to store.
     #[must_use]
     pub fn digest(&self) -> String {
         let digest = ring::digest::digest(&ring::digest::SHA256, &self.0);

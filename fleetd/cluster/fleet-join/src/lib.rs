@@ -1,18 +1,17 @@
-//! How a machine becomes a member of a cluster, and how members stay it.
+//! How a machine joins a cluster and renews its membership.
 //!
-//! A [`JoinToken`] (`SWMTKN-1-<digest>-<secret>`, Docker's text format) names the cluster's authority by
-//! its digest and proves that its holder was invited. The joiner asks any member for the authority's
-//! certificate over TLS that it cannot check yet, compares the digest, and only then sends the secret,
-//! over TLS that it can check: no third party can answer for the cluster. It makes its key on
-//! board and sends a signing request; the member's answer is a certificate with the machine's id,
-//! names, addresses and [`MemberRole`]. Before that runs out it requests the next one, with the present
-//! one as its proof.
+//! A [`JoinToken`] (`SWMTKN-1-<digest>-<secret>`, Docker's format) identifies the cluster's CA by its digest and proves
+//! that its holder was invited. The joining machine fetches the CA certificate from any member over unverified TLS and
+//! compares the digest. Only then does it send the secret, over verified TLS, so no third party can impersonate the
+//! cluster. The machine generates its key locally and sends a signing request. The member returns a certificate with
+//! the machine's id, names, addresses and [`MemberRole`]. Before the certificate expires, the machine uses it to
+//! request a new one.
 //!
 //! The authority's key is on the managers' disks only. The store holds a token's secret sealed under
 //! it ([`TokenRecord`]), so that neither a worker nor a copy of the store can invite a machine.
 //!
-//! Tokens, authority and records are values to values: time and randomness come in. [`client`] is the
-//! part that speaks over a network, [`Identity`] the part that knows the files.
+//! Tokens, the CA and records are pure: time and randomness are arguments. [`client`] uses the network, and
+//! [`Identity`] reads and writes the files.
 
 mod application;
 mod authority;
@@ -43,28 +42,28 @@ pub use wire::{
     RotateRequest, TokenReply,
 };
 
-/// Why something about certificates could not be done.
+/// An error in an operation on certificates or keys.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     /// A key could not be made.
     #[error("could not create a key")]
     MakeKey(#[source] rcgen::Error),
-    /// A key that is none.
+    /// A key could not be parsed.
     #[error("the CA's key is unreadable")]
     ReadKey(#[source] rcgen::Error),
-    /// A certificate that is none.
+    /// A certificate could not be parsed.
     #[error("the certificate is unreadable: {0}")]
     ReadCertificate(String),
-    /// The key is of another certificate.
+    /// The key does not match the certificate.
     #[error("the CA's key does not belong to its certificate")]
     KeyOfAnother,
-    /// A signing request that is none, or whose sender does not hold the key.
+    /// A signing request is invalid, or its sender does not hold the key.
     #[error("the signing request is not valid")]
     Request(#[source] rcgen::Error),
-    /// A name cannot stand in a certificate.
+    /// A name is not allowed in a certificate.
     #[error("`{}` cannot be used in a certificate: it is neither an address nor a host name", .0.escape_debug())]
     Name(String),
-    /// A serial number that is none.
+    /// A serial number is invalid.
     #[error("`{0}` is not a valid serial number in hexadecimal digits")]
     Serial(String),
     /// Signing failed.

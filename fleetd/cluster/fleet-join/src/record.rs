@@ -1,5 +1,5 @@
-//! What the store holds of a token: enough for any member to check one that is presented, but only for
-//! the authority's holder to show it.
+//! The stored form of a token. Any member can verify a token with it, but only a holder of the CA's key can recover the
+//! token.
 
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
@@ -7,7 +7,7 @@ use time::OffsetDateTime;
 use crate::seal::{SealError, open, seal};
 use crate::{Authority, JoinToken, MemberRole, Secret};
 
-/// Rotated tokens that are still told apart from invented ones.
+/// How many rotated tokens are remembered, to distinguish them from unknown tokens.
 const REMEMBERED: usize = 16;
 
 /// A role's token in the store.
@@ -17,10 +17,10 @@ pub struct TokenRecord {
     pub sealed: String,
     /// SHA-256 of the secret, in hexadecimal digits.
     pub digest: String,
-    /// Seconds since 1970 after which it is refused; never when it is not there.
+    /// The expiry time in seconds since 1970, or `None` if the token never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<i64>,
-    /// Digests of those that it replaced, the latest first.
+    /// The digests of the tokens that this token replaced, latest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired: Vec<String>,
 }
@@ -28,25 +28,25 @@ pub struct TokenRecord {
 /// Why a token is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenRefusal {
-    /// It was never one of this cluster.
+    /// The token never belonged to this cluster.
     #[error("the join token is wrong: its secret is not one of this cluster")]
     Unknown,
-    /// It was one once.
+    /// The token was replaced by a rotation.
     #[error("the join token was rotated and is no longer valid: ask an administrator for the present one")]
     Rotated,
-    /// Its time is over.
+    /// The token has expired.
     #[error("the join token expired at {0}: ask an administrator for a new one")]
     Expired(String),
-    /// It invites one machine, and this is another.
+    /// The token invites a different machine.
     #[error("the join token invites another machine")]
     OtherMachine,
-    /// It is another cluster's.
+    /// The token belongs to another cluster.
     #[error("the join token is of another cluster: its digest is not this CA's")]
     OtherCluster,
 }
 
 impl TokenRefusal {
-    /// Its time was over at that second since 1970.
+    /// Creates the error for a token that expired at `at`, in seconds since 1970.
     pub(crate) fn expired(at: i64) -> Self {
         let at = OffsetDateTime::from_unix_timestamp(at).ok();
         let at = at.and_then(|at| at.format(&time::format_description::well_known::Rfc3339).ok());
@@ -55,7 +55,7 @@ impl TokenRefusal {
 }
 
 impl TokenRecord {
-    /// A new token in place of `old`, if there is one. `random` must be fresh: the secret, then the nonce.
+    /// Creates a token that replaces `old`, if any. `random` must be fresh; it supplies the secret and then the nonce.
     #[must_use]
     pub fn create(
         authority: &Authority,
@@ -81,19 +81,19 @@ impl TokenRecord {
         }
     }
 
-    /// The token itself, for those who hold the authority's key.
+    /// Decrypts the token with the CA's key.
     ///
     /// # Errors
-    /// It was sealed under another key.
+    /// The token was sealed under another key.
     pub fn reveal(&self, authority: &Authority, role: MemberRole) -> Result<JoinToken, SealError> {
         let secret = open(authority, role.as_str(), &self.sealed)?;
         Ok(authority.token(Secret(secret.try_into().map_err(|_| SealError)?)))
     }
 
-    /// Checks a secret that was shown.
+    /// Verifies a secret that a client presented.
     ///
     /// # Errors
-    /// Why it is refused.
+    /// The token is unknown, rotated or expired.
     pub fn check(&self, secret: &Secret, now: OffsetDateTime) -> Result<(), TokenRefusal> {
         // Comparing digests gives away nothing about the secret, however long it takes.
         let shown = secret.digest();

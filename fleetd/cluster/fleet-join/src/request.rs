@@ -1,14 +1,14 @@
-//! The joiner's side of a certificate: a key that never leaves the machine, and a request for it.
+//! The key of a joining machine, which never leaves the machine, and the signing request for that key.
 
 use rcgen::{CertificateParams, DnType, KeyPair};
 
 use crate::PkiError;
 
-/// A key made on board and the request that proves it is held.
+/// A locally generated key, and the signing request that proves possession of it.
 pub struct SigningRequest {
-    /// The request, PEM; goes to a member.
+    /// The signing request in PEM, which is sent to a member.
     pub request: String,
-    /// The key, PEM; stays here.
+    /// The private key in PEM, which stays on this machine.
     pub key: String,
 }
 
@@ -19,10 +19,10 @@ impl std::fmt::Debug for SigningRequest {
 }
 
 impl SigningRequest {
-    /// With a new key.
+    /// Generates a key and a signing request.
     ///
     /// # Errors
-    /// When no key can be made.
+    /// The key could not be generated.
     pub fn create(machine_id: &str) -> Result<Self, PkiError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();

@@ -1,4 +1,4 @@
-//! Certificates that are good no more although their time is not over: those of machines that were removed.
+//! Revokes the unexpired certificates of removed machines.
 
 use rcgen::{CertificateRevocationListParams, RevokedCertParams, SerialNumber};
 use serde::{Deserialize, Serialize};
@@ -6,21 +6,21 @@ use time::{Duration, OffsetDateTime};
 
 use crate::{Authority, PkiError};
 
-/// Lists are made anew whenever there is something new; an old one need not expire.
+/// The lifetime of a revocation list. Every change produces a new list, so old lists need not expire.
 const LIST_LIFE: Duration = Duration::days(20 * 365);
 
-/// One certificate of a member, by what a revocation list names it by.
+/// A member's certificate, as a revocation list identifies it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Issued {
     /// Serial number, in hexadecimal digits.
     pub serial: String,
-    /// Seconds since 1970 at which it runs out.
+    /// The expiry time, in seconds since 1970.
     pub valid_until: i64,
 }
 
 impl Issued {
-    /// Reads it from a certificate (DER).
+    /// Reads the serial number and expiry time of a DER certificate.
     #[must_use]
     pub fn of(certificate: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
@@ -30,10 +30,10 @@ impl Issued {
 }
 
 impl Authority {
-    /// The list (PEM) of these serial numbers. Of two lists, the one with the larger number is newer.
+    /// Signs a revocation list (PEM) for these serial numbers. Of two lists, the one with the larger number is newer.
     ///
     /// # Errors
-    /// A serial number is none, or signing failed.
+    /// A serial number is invalid, or signing failed.
     pub fn revocation_list(
         &self,
         serials: &[String],

@@ -27,7 +27,7 @@ pub fn names_of(certificate: &[u8]) -> Vec<String> {
     names.value.general_names.iter().filter_map(name).collect()
 }
 
-/// What a machine is in a cluster.
+/// A machine's role in a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MemberRole {
@@ -38,10 +38,10 @@ pub enum MemberRole {
 }
 
 impl MemberRole {
-    /// Both.
+    /// All roles.
     pub const ALL: [Self; 2] = [Self::Worker, Self::Manager];
 
-    /// The organisational unit in its certificates, as in Docker's swarm.
+    /// Returns the organisational unit in this role's certificates, as in Docker's swarm.
     #[must_use]
     pub fn organizational_unit(self) -> &'static str {
         match self {
@@ -77,7 +77,7 @@ impl FromStr for MemberRole {
     }
 }
 
-/// What a certificate of the cluster's authority makes of its holder.
+/// The role that a certificate of the cluster's CA gives its holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertificateRole {
     /// A person or program that may do everything.
@@ -86,16 +86,16 @@ pub enum CertificateRole {
     ReadOnly,
     /// A machine.
     Machine {
-        /// Its id.
+        /// The machine's id.
         id: String,
-        /// What it is in the cluster.
+        /// The machine's role in the cluster.
         role: MemberRole,
     },
 }
 
 impl CertificateRole {
-    /// Reads it from a certificate (DER) whose signature was checked; nothing for one that cannot be read, or an
-    /// application's.
+    /// Reads the role from a DER certificate whose signature was verified. Returns `None` if the certificate is
+    /// unreadable or belongs to an application.
     #[must_use]
     pub fn of(certificate: &[u8]) -> Option<Self> {
         if net_tls::Application::of(certificate).is_some() {

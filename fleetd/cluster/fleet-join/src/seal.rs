@@ -9,7 +9,7 @@ use crate::Authority;
 
 const PURPOSE: &[u8] = b"fleet join token";
 
-/// Why a sealed secret stays closed.
+/// A sealed secret could not be decrypted.
 #[derive(Debug, thiserror::Error)]
 #[error("the stored token was sealed under another CA's key; rotate it")]
 pub struct SealError;
@@ -21,7 +21,7 @@ fn key(authority: &Authority) -> LessSafeKey {
     LessSafeKey::new(UnboundKey::from(material))
 }
 
-/// Seals for one use, named by `context`; the nonce must never come twice.
+/// Encrypts a secret for the purpose named by `context`. The nonce must never be reused.
 pub(crate) fn seal(authority: &Authority, context: &str, secret: &[u8], nonce: [u8; NONCE_LEN]) -> String {
     let mut bytes = secret.to_vec();
     let aad = Aad::from(context.as_bytes());
@@ -31,7 +31,7 @@ pub(crate) fn seal(authority: &Authority, context: &str, secret: &[u8], nonce: [
     STANDARD.encode([nonce.as_slice(), &bytes].concat())
 }
 
-/// Opens what was sealed under the same key and for the same use.
+/// Decrypts a secret that was sealed with the same key and `context`.
 pub(crate) fn open(authority: &Authority, context: &str, sealed: &str) -> Result<Vec<u8>, SealError> {
     let bytes = STANDARD.decode(sealed).map_err(|_| SealError)?;
     let (nonce, rest) = bytes.split_first_chunk::<NONCE_LEN>().ok_or(SealError)?;

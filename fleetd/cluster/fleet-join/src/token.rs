@@ -26,32 +26,32 @@ impl fmt::Debug for Secret {
 pub struct JoinToken {
     /// SHA-256 of the authority's certificate.
     pub authority: [u8; 32],
-    /// What proves the invitation.
+    /// The secret that proves that the holder was invited.
     pub secret: Secret,
 }
 
-/// Why a text is no token.
+/// An error while parsing a join token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Not of the form at all.
+    /// The text does not have the format of a token.
     #[error(
         "this is not a valid join token: one looks like SWMTKN-1-<{DIGEST_DIGITS} digits>-<{SECRET_DIGITS} digits>"
     )]
     Form,
-    /// Of a form that came later.
+    /// The token has a newer format version.
     #[error("join tokens of version {0} are not understood; this program knows version {VERSION}")]
     Version(String),
-    /// A part has not its length.
+    /// A part of the token has the wrong length.
     #[error("the {part} of the join token has {has} digits instead of {wants}: was it copied whole?")]
     Length {
-        /// Which part.
+        /// The name of the part.
         part: &'static str,
-        /// Its length.
+        /// The actual length.
         has: usize,
-        /// The length it should have.
+        /// The expected length.
         wants: usize,
     },
-    /// A part is no number, or too large a one.
+    /// A part of the token is not a number, or is too large.
     #[error("the {0} of the join token is damaged: ask for it again")]
     Digits(&'static str),
 }
@@ -64,7 +64,7 @@ impl fmt::Display for JoinToken {
 }
 
 impl Secret {
-    /// Its digits, as in a token.
+    /// Returns the secret in base 36, as it appears in a token.
     #[must_use]
     pub fn text(&self) -> String {
         to_base36(&self.0, SECRET_DIGITS)
@@ -90,7 +90,7 @@ impl FromStr for JoinToken {
     }
 }
 
-/// The number that these bytes are, most significant first, in so many digits.
+/// Formats a big-endian number in base 36, with exactly `digits` digits.
 fn to_base36(bytes: &[u8], digits: usize) -> String {
     let mut number = bytes.to_vec();
     let mut text = vec![b'0'; digits];
@@ -113,8 +113,10 @@ fn from_base36<const N: usize>(text: &str, wants: usize, part: &'static str) -> 
     }
     let mut number = [0u8; N];
     for digit in text.chars() {
-        let lower = !digit.is_ascii_uppercase();
-        let digit = digit.to_digit(36).filter(|_| lower).ok_or(TokenError::Digits(part))?;
+        if digit.is_ascii_uppercase() {
+            return Err(TokenError::Digits(part));
+        }
+        let digit = digit.to_digit(36).ok_or(TokenError::Digits(part))?;
         let mut carry = digit;
         for byte in number.iter_mut().rev() {
             let value = u32::from(*byte) * 36 + carry;
@@ -132,7 +134,7 @@ fn from_base36<const N: usize>(text: &str, wants: usize, part: &'static str) -> 
 mod tests {
     use super::*;
 
-    /// From Docker's manual.
+    /// A token from Docker's manual.
     const DOCKERS: &str =
         "SWMTKN-1-49nj1cmql0jkz5s954yi3oex3nedyz0fb0xx14ie39trti4wxv-8vxv8rssmk743ojnwacrr2e7c";
 

@@ -1,4 +1,4 @@
-//! What goes over the fleet API below `/fleet/v1/join`.
+//! The messages of the fleet API below `/fleet/v1/join`.
 //!
 //! | request | who may | body → answer |
 //! | --- | --- | --- |
@@ -18,11 +18,11 @@ use crate::{Issued, MemberRole};
 /// The authority, to be compared with a token's digest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthorityReply {
-    /// Its certificate in canonical PEM form.
+    /// The CA certificate, in canonical PEM form.
     pub authority: String,
 }
 
-/// A machine wants to be a member.
+/// A machine's request to join the cluster.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct JoinRequest {
@@ -33,22 +33,22 @@ pub struct JoinRequest {
     pub machine_id: String,
     /// Host names and addresses for the certificate.
     pub names: Vec<String>,
-    /// PKCS #10, PEM.
+    /// The PKCS #10 signing request, in PEM.
     pub request: String,
 }
 
-/// A member wants its next certificate.
+/// A member's request for a new certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RenewRequest {
-    /// Host names and addresses for the certificate; none: those of the present one.
+    /// The host names and addresses for the certificate. If empty, the current names are kept.
     #[serde(default)]
     pub names: Vec<String>,
-    /// PKCS #10, PEM.
+    /// The PKCS #10 signing request, in PEM.
     pub request: String,
 }
 
-/// The machine is a member.
+/// The response that gives a member its credentials.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct JoinReply {
@@ -56,7 +56,7 @@ pub struct JoinReply {
     pub authority: String,
     /// The member's certificate, PEM.
     pub certificate: String,
-    /// What the machine is now.
+    /// The machine's role.
     pub role: MemberRole,
     /// The authority's key, PEM; for managers only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -75,21 +75,21 @@ impl std::fmt::Debug for JoinRequest {
     }
 }
 
-/// How a new token is to be.
+/// A request to rotate a token.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RotateRequest {
-    /// Seconds that it is valid; for ever when not given.
+    /// The token's lifetime in seconds. If absent, the token never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_seconds: Option<u32>,
 }
 
-/// The tokens.
+/// The cluster's join tokens.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenReply {
-    /// For workers.
+    /// The join token for workers.
     pub worker: String,
-    /// For managers.
+    /// The join token for managers.
     pub manager: String,
 }
 
@@ -99,25 +99,25 @@ impl std::fmt::Debug for TokenReply {
     }
 }
 
-/// One machine is to be admitted, once.
+/// A request for a single-use invitation for one machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct InviteRequest {
     /// Id of the machine.
     #[serde(rename = "machineID")]
     pub machine_id: String,
-    /// What it is to be.
+    /// The role that the machine gets.
     pub role: MemberRole,
-    /// Host names and addresses for its certificate.
+    /// The host names and addresses for the machine's certificate.
     pub names: Vec<String>,
-    /// Seconds that the invitation is good.
+    /// The invitation's lifetime, in seconds.
     pub valid_seconds: u32,
 }
 
-/// The invitation.
+/// The response to an [`InviteRequest`].
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InviteReply {
-    /// A join token that works once, for that machine.
+    /// A join token that works once, for the invited machine.
     pub token: String,
 }
 
@@ -131,22 +131,22 @@ impl std::fmt::Debug for InviteReply {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Member {
-    /// Its id.
+    /// The machine's id.
     #[serde(rename = "machineID")]
     pub machine_id: String,
-    /// What it is.
+    /// The machine's role.
     pub role: MemberRole,
-    /// Names and addresses in its certificate.
+    /// The names and addresses in the machine's certificate.
     pub names: Vec<String>,
-    /// Seconds since 1970 at which its certificate runs out.
+    /// The expiry time of the machine's certificate, in seconds since 1970.
     pub valid_until: i64,
-    /// Its certificates that have not run out: what is revoked when it is removed.
+    /// The machine's unexpired certificates, which are revoked when it is removed.
     #[serde(default)]
     pub certificates: Vec<Issued>,
 }
 
 impl Member {
-    /// The same with one more certificate, without those that have run out.
+    /// Adds a certificate to the member, and drops its expired certificates.
     #[must_use]
     pub fn holding(mut self, issued: Issued, now: i64) -> Self {
         self.certificates.retain(|it| it.valid_until > now && it.serial != issued.serial);
@@ -156,9 +156,9 @@ impl Member {
     }
 }
 
-/// All of them.
+/// The list of all members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberPage {
-    /// By id.
+    /// The members, sorted by id.
     pub members: Vec<Member>,
 }

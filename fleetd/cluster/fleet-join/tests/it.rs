@@ -1,4 +1,4 @@
-//! A machine's way to its certificate, without a network.
+//! Tests how a machine gets its certificate, without a network.
 
 use fleet_join::{
     Authority, CertificateRole, Holder, Identity, Joined, MEMBER_LIFE, MemberRole, SigningRequest,

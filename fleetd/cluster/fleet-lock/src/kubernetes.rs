@@ -5,11 +5,12 @@ use kv_client::Client;
 
 use crate::error::Error;
 
-/// What both kinds of keys begin with.
+/// The common prefix of [`NODES`] and [`DRAINED`].
 pub const PREFIX: &str = "/_rmachine/kubernetes/";
-/// Followed by a node's name. The value is the id of its machine.
+/// The prefix of the keys that map a node's name to the id of its machine.
 pub const NODES: &str = "/_rmachine/kubernetes/node/";
-/// Followed by a machine's id. It exists from the moment that its pods have left until its node is ready for new ones.
+/// The prefix that marks a machine, by id, as drained. The key exists from when the pods have left until the node is
+/// ready for new pods.
 pub const DRAINED: &str = "/_rmachine/kubernetes/drained/";
 
 /// Whether the node of a machine is drained; `None` for a machine that is not a node.

@@ -30,7 +30,7 @@ pub use hostos_api::update::PROTOCOL_HEADER;
 pub use routes::Request;
 pub use swarm::Slots;
 
-/// Answers requests from the store; it keeps nothing itself.
+/// A stateless handler that answers requests from the store.
 pub struct Coordinator<'a> {
     registry: &'a Registry,
     now: u64,
@@ -44,7 +44,7 @@ impl<'a> Coordinator<'a> {
         Self { registry, now, slots: Some(Slots::default()) }
     }
 
-    /// For a cluster that is a swarm. While its state is not known, no lock is granted or released.
+    /// Makes the coordinator wait for swarm tasks too. If `slots` is `None`, no lock is granted or released.
     #[must_use]
     pub fn with_swarm(self, slots: Option<Slots>) -> Self {
         Self { slots, ..self }

@@ -11,7 +11,7 @@ use crate::restart::Restart;
 use crate::stored::Stored;
 use crate::{Coordinator, Slots, kubernetes, quorum};
 
-/// airlock's value.
+/// A semaphore, in the format that airlock stores.
 #[derive(Serialize, Deserialize)]
 struct Semaphore {
     total_slots: usize,
@@ -122,7 +122,7 @@ impl Coordinator<'_> {
         Ok(())
     }
 
-    /// A machine that was removed from the cluster will never release its lock itself.
+    /// Releases the locks of machines that were removed from the cluster, since they will never do so themselves.
     pub(crate) async fn release_removed(&self) -> Result<(), Error> {
         for restart in self.restarts().await?.value {
             if restart.address.is_some() && self.registry.is_removed(&restart.holder.client.id).await? {

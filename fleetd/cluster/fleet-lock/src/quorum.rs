@@ -9,8 +9,8 @@ use crate::error::Error;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Fails if the machine at `address` has a voting member, and no majority serves without it and those in `restarting`.
-/// A sole member may always restart: waiting would not help it.
+/// Fails if the machine at `address` has a voting member that the quorum needs while the machines in `restarting` are
+/// down. A sole member may always restart, since waiting would not help.
 pub(crate) async fn check(client: &Client, address: &str, restarting: &[&str]) -> Result<(), Error> {
     let mut voters = client.members().await?;
     voters.retain(|member| !member.is_learner);
@@ -41,7 +41,7 @@ fn runs_on(member: &pb::Member, address: &str) -> bool {
     urls.any(|url| url.host().is_some_and(|host| host.trim_matches(['[', ']']) == address))
 }
 
-/// A linearizable read succeeds only on a member that has a leader and has caught up.
+/// Probes a member with a linearizable read, which succeeds only if the member has a leader and has caught up.
 async fn serves(client: &Client, member: &pb::Member) -> bool {
     let config = Config {
         tls: client.tls().cloned(),

@@ -8,24 +8,24 @@ use crate::Slots;
 
 /// Seconds that units get to start elsewhere, and again to return. A broken unit must not stop all updates.
 const UNIT_TIMEOUT: u64 = 300;
-/// Seconds after which a unit without a place is taken to have none.
+/// The number of seconds after which an unscheduled unit is assumed to fit no machine.
 const SCHEDULE_TIMEOUT: u64 = 10;
 
-/// What is known of a holder of the lock.
+/// The stored state of a lock holder's restart.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Restart {
     pub(crate) holder: Holder,
-    /// Its address, if it is a machine of the cluster.
+    /// The holder's address, if it is a machine of the cluster.
     pub(crate) address: Option<String>,
-    /// The drain is ours to begin and end, and not an administrator's.
+    /// Whether this restart, rather than an administrator, begins and ends the drain.
     pub(crate) drains: bool,
-    /// The units that were active on it.
+    /// The units that were active on the machine.
     units: Vec<String>,
-    /// The global ones among them, which stay.
+    /// The global units among `units`, which do not move.
     global_units: Vec<String>,
-    /// The slots whose swarm tasks ran on it. A server of 0.3.0 does not record them.
+    /// The slots whose swarm tasks ran on the machine. Version 0.3.0 does not record them.
     slots: Option<Vec<String>>,
-    /// When it first reported that it is back.
+    /// The time at which the machine first reported that it is back.
     pub(crate) returned: Option<u64>,
 }
 
@@ -54,12 +54,15 @@ impl Restart {
 
     /// A unit that is still on its way to another machine.
     pub(crate) fn moving_unit(&self, cluster: &Snapshot, now: u64) -> Option<&String> {
+        if !self.waits_for_drain(now) {
+            return None;
+        }
         let waited = now.saturating_sub(self.holder.since);
-        let is_moving = |unit: &&String| match place(cluster, unit) {
+        let is_moving = |unit: &&String| match scheduled_machine(cluster, unit) {
             Some(machine) => machine == self.holder.client.id || !is_active(cluster, unit, machine),
             None => waited < SCHEDULE_TIMEOUT && !self.global_units.contains(unit),
         };
-        self.launched_units(cluster).find(is_moving).filter(|_| self.waits_for_drain(now))
+        self.launched_units(cluster).find(is_moving)
     }
 
     pub(crate) fn waits_for_drain(&self, now: u64) -> bool {
@@ -72,22 +75,31 @@ impl Restart {
 
     /// A unit that does not run again after the restart.
     pub(crate) fn missing_unit(&self, cluster: &Snapshot, now: u64) -> Option<&String> {
+        if !self.waits_for_return(now) {
+            return None;
+        }
         let is_missing = |unit: &&String| {
-            !is_active(cluster, unit, place(cluster, unit).unwrap_or(&self.holder.client.id))
+            !is_active(cluster, unit, scheduled_machine(cluster, unit).unwrap_or(&self.holder.client.id))
         };
-        self.launched_units(cluster).find(is_missing).filter(|_| self.waits_for_return(now))
+        self.launched_units(cluster).find(is_missing)
     }
 
     /// A swarm task that has not stopped yet, or whose replacement is still starting.
     pub(crate) fn moving_task(&self, slots: &Slots, now: u64) -> Option<String> {
+        if !self.waits_for_drain(now) {
+            return None;
+        }
         let mut own = self.own_slots(slots).into_iter();
-        own.find(|name| slots.is_moving(name, &self.holder.client.id)).filter(|_| self.waits_for_drain(now))
+        own.find(|name| slots.is_moving(name, &self.holder.client.id))
     }
 
     /// A swarm task that does not run again after the restart.
     pub(crate) fn missing_task(&self, slots: &Slots, now: u64) -> Option<String> {
+        if !self.waits_for_return(now) {
+            return None;
+        }
         let mut own = self.own_slots(slots).into_iter();
-        own.find(|name| slots.is_missing(name)).filter(|_| self.waits_for_return(now))
+        own.find(|name| slots.is_missing(name))
     }
 
     fn own_slots(&self, slots: &Slots) -> Vec<String> {
@@ -98,7 +110,7 @@ impl Restart {
         }
     }
 
-    /// Without those that a user has stopped or destroyed meanwhile.
+    /// Returns the machine's units, except those that a user has since stopped or destroyed.
     fn launched_units<'a>(&'a self, cluster: &Snapshot) -> impl Iterator<Item = &'a String> {
         self.units.iter().filter(|name| {
             let unit = name.parse::<fleet_unit::UnitName>().ok().and_then(|name| cluster.units.get(&name));
@@ -107,7 +119,7 @@ impl Restart {
     }
 }
 
-fn place<'a>(cluster: &'a Snapshot, unit: &str) -> Option<&'a str> {
+fn scheduled_machine<'a>(cluster: &'a Snapshot, unit: &str) -> Option<&'a str> {
     cluster.machine_of(&unit.parse().ok()?)
 }
 

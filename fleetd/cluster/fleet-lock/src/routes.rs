@@ -1,4 +1,4 @@
-//! From a request to its handler, and the handlers that only store or list.
+//! Routes requests, and implements the handlers that only store or list.
 
 use hostos_api::update::{
     ErrorBody, LockClient, LockRequest, Overview, PROTOCOL_HEADER, Rejection, Status, is_valid_name,
@@ -13,15 +13,15 @@ use crate::{Coordinator, quorum};
 /// An authenticated request.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// Its method.
+    /// The HTTP method.
     pub method: &'a Method,
-    /// Its path below [`hostos_api::update::BASE_PATH`], without a leading slash.
+    /// The path below [`hostos_api::update::BASE_PATH`], without a leading slash.
     pub path: &'a str,
-    /// Its headers.
+    /// The request headers.
     pub headers: &'a HeaderMap,
-    /// Its body.
+    /// The request body.
     pub body: &'a [u8],
-    /// The machine that sent it; `None` for an administrator.
+    /// The machine that sent the request, or `None` for an administrator.
     pub machine: Option<&'a str>,
 }
 
@@ -49,7 +49,7 @@ impl Request<'_> {
 }
 
 impl Coordinator<'_> {
-    /// The status and the JSON body of the answer.
+    /// Handles a request, and returns the status and JSON body of the response.
     pub async fn answer(&self, request: Request<'_>) -> (StatusCode, String) {
         match self.route(request).await {
             Ok(body) => (StatusCode::OK, body),

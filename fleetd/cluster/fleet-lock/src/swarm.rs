@@ -9,22 +9,24 @@ use swarm_core::State;
 /// The slots of all services but jobs, at one moment.
 #[derive(Debug, Default)]
 #[non_exhaustive]
-pub struct Slots(BTreeMap<String, Slot>);
+pub struct Slots {
+    by_name: BTreeMap<String, Slot>,
+}
 
 #[derive(Debug, Default)]
 struct Slot {
-    /// The machine of its present task, if that runs.
+    /// The machine of the slot's current task, if the task is running.
     running_on: Option<String>,
-    /// Its present task has a machine, and does not run yet.
+    /// Whether the slot's current task has a machine but is not running yet.
     is_starting: bool,
-    /// Machines that may still have a running container of it.
+    /// The machines that may still run a container of this slot.
     occupied: BTreeSet<String>,
-    /// Machines on which a task of it was stopped for the machine's sake.
+    /// The machines from which a task of this slot was evicted.
     evicted_from: BTreeSet<String>,
 }
 
 impl Slots {
-    /// Leaves out those that a user has removed, scaled away or drained.
+    /// Collects the swarm's slots, except those that a user has removed, scaled away or drained.
     #[must_use]
     pub fn of(state: &State) -> Self {
         let mut slots = BTreeMap::<String, Slot>::new();
@@ -50,7 +52,7 @@ impl Slots {
                 (false, _) => {}
             }
         }
-        Self(slots)
+        Self { by_name: slots }
     }
 
     /// The slots that may still have a running container on a machine.
@@ -67,16 +69,17 @@ impl Slots {
         self.names(|slot| slot.evicted_from.contains(machine))
     }
 
-    /// False for one that has stopped and fits no other machine.
+    /// Returns whether a slot is still moving off the machine `from`. A stopped slot that fits no other machine is not
+    /// moving.
     pub(crate) fn is_moving(&self, name: &str, from: &str) -> bool {
-        self.0.get(name).is_some_and(|slot| slot.occupied.contains(from) || slot.is_starting)
+        self.by_name.get(name).is_some_and(|slot| slot.occupied.contains(from) || slot.is_starting)
     }
 
     pub(crate) fn is_missing(&self, name: &str) -> bool {
-        self.0.get(name).is_some_and(|slot| slot.running_on.is_none())
+        self.by_name.get(name).is_some_and(|slot| slot.running_on.is_none())
     }
 
     fn names(&self, holds: impl Fn(&Slot) -> bool) -> Vec<String> {
-        self.0.iter().filter(|(_, slot)| holds(slot)).map(|(name, _)| name.clone()).collect()
+        self.by_name.iter().filter(|(_, slot)| holds(slot)).map(|(name, _)| name.clone()).collect()
     }
 }

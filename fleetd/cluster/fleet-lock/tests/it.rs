@@ -59,7 +59,7 @@ impl Cluster {
         self.registry.client().put(key, value).await.unwrap();
     }
 
-    /// Machines a and b, with a unit on a.
+    /// Creates the machines `a` and `b`, with a unit on `a`.
     async fn populate(&self) {
         self.put("/f/machine/a", r#"{"public_ip":"127.0.0.1","hostname":"alpha"}"#).await;
         self.put("/f/machine/b", r#"{"public_ip":"127.0.0.2"}"#).await;

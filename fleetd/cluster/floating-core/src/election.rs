@@ -1,8 +1,9 @@
 //! One manager's part in the election for one address.
 //!
-//! Every manager broadcasts beacons. When the holder's are late, the others probe the address by ARP, and the fittest
-//! takes it only if nothing answers. A kernel answers while its daemon is slow, so load moves no address, and neither is
-//! one taken from another host. Time is counted in ticks, so a manager's own stall is held against no other.
+//! Every manager broadcasts beacons. When the holder's beacons are late, the other managers probe the address by ARP,
+//! and the fittest takes it only if nothing answers. A kernel answers even while its daemon is slow, so load never
+//! moves an address, and an address is never taken from another host. Time is counted in ticks, so a stalled manager
+//! does not mistake its own stall for a peer's silence.
 //!
 //! Each claim has a higher term than all that the manager has heard of, and of two holders the lower term yields. A
 //! planned move is such a claim: the address is on both machines for a tick, and never on none.
@@ -17,7 +18,8 @@ use crate::frame::Mac;
 
 /// The pause between two calls of [`Election::tick`], and the unit of the counts below.
 pub const TICK: Duration = Duration::from_millis(250);
-/// The kernel removes an address that is not renewed for so long. A daemon that stood still as long starts a new election.
+/// The time after which the kernel removes an address that was not renewed. A daemon that stalled this long starts a
+/// new election.
 pub const LIFETIME: Duration = Duration::from_secs(10);
 
 const HOLDER_INTERVAL: u64 = 2;
@@ -26,18 +28,19 @@ const STANDBY_INTERVAL: u64 = 4;
 const LATE: u64 = 5;
 /// Silence after which the fittest manager claims the address.
 const VACANT: u64 = 10;
-/// Each further manager waits so much longer.
+/// The additional ticks that each lower-ranked manager waits.
 const STAGGER: u64 = 2;
-/// How often others must have been heard while the address was probed in vain.
+/// How often other hosts must be heard while the probes for the address go unanswered.
 const CONFIRMATIONS: u64 = 3;
 /// Silence after which a peer no longer has a rank.
 const ABSENT: u64 = 8;
 const CUT_OFF: u64 = 20;
 /// How long a holder that must give the address up waits for a successor.
 const HANDOVER: u64 = 8;
-/// Managers recover from a common problem one after the other, which is no reason to move the address.
+/// The ticks that fitness gets to settle. Managers recover from a shared problem one after the other, which should not
+/// move the address.
 const SETTLED: u64 = 40;
-/// A neighbour may have missed the first announcements.
+/// The ticks between repeated announcements, for neighbours that missed the first ones.
 const ANNOUNCE_INTERVAL: u64 = 20;
 const FIRST_ANNOUNCEMENTS: u64 = 4;
 /// How long peers and other hosts are remembered; longer than [`LIFETIME`].
@@ -48,11 +51,11 @@ const MAX_PEERS: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Fitness {
-    /// It is stopping, removed or cut off, and holds nothing.
+    /// The manager is stopping, removed or cut off, and holds no address.
     Unable = 0,
     /// The last resort: a problem that all managers share must not take the services off the network.
     Unhealthy = 1,
-    /// It is about to restart.
+    /// The manager is about to restart.
     Drained = 2,
     /// Nothing is wrong.
     Ready = 3,
@@ -63,11 +66,11 @@ pub enum Fitness {
 pub struct Beacon {
     pub(crate) fitness: Fitness,
     pub(crate) holds: bool,
-    /// Of its claim, or else the highest that it has heard of.
+    /// The term of the manager's claim, or else the highest term that it has seen.
     pub(crate) term: u64,
 }
 
-/// What has arrived from another host.
+/// A frame received from another host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Heard {
@@ -79,13 +82,13 @@ pub enum Heard {
     Witness,
 }
 
-/// What to send.
+/// A message to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Message {
     /// This manager's beacon.
     Beacon(Beacon),
-    /// Who has the address?
+    /// An ARP probe for the floating address.
     Probe,
     /// An ARP request to each witness.
     CallWitnesses,
@@ -120,7 +123,7 @@ pub struct Election {
 }
 
 impl Election {
-    /// `holds` is true if the kernel still has the address from the previous daemon.
+    /// Starts an election. `holds` is true if the kernel still has the address from the previous daemon.
     #[must_use]
     pub fn new(mac: Mac, holds: bool) -> Self {
         Self {
@@ -163,7 +166,7 @@ impl Election {
         (self.now - heard_at < MEMORY && !self.peers.contains_key(&mac)).then_some(mac)
     }
 
-    /// Takes note of a frame. Pass all that have arrived before each tick.
+    /// Records a received frame. Pass all pending frames before each tick.
     pub fn hear(&mut self, heard: Heard) {
         self.contact_at = self.now;
         match heard {
@@ -195,7 +198,8 @@ impl Election {
         }
     }
 
-    /// Decides. Apply [`Election::holds`] before sending the messages. The only manager of a cluster is never cut off.
+    /// Advances the election by one tick, and returns the messages to send. Apply [`Election::holds`] before sending
+    /// them. A cluster's only manager is never cut off.
     pub fn tick(&mut self, fitness: Fitness, is_only_manager: bool) -> Vec<Message> {
         let before = self.own;
         if is_only_manager {

@@ -12,28 +12,30 @@ use crate::election::{Beacon, Fitness, Heard, Message};
 pub const ARP: u16 = 0x0806;
 /// The EtherType of beacons, which IEEE 802 leaves to local use.
 pub const BEACON: u16 = 0x88B5;
-/// Of every frame that is sent, and of the part of a frame that is read. It is Ethernet's minimum.
+/// The length of every sent frame, and the number of bytes read from a received frame. It is Ethernet's minimum.
 pub const LENGTH: usize = 60;
 
 const MAGIC: &[u8] = b"rmfloat1";
-/// Ethernet, IPv4, and the lengths of their addresses.
+/// The start of an ARP packet: the codes for Ethernet and IPv4, and their address lengths.
 const ARP_HEAD: &[u8] = &[0, 1, 8, 0, 6, 4];
 const REQUEST: u8 = 1;
 const REPLY: u8 = 2;
 
 /// A hardware address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Mac([u8; 6]);
+pub struct Mac {
+    octets: [u8; 6],
+}
 
 impl From<[u8; 6]> for Mac {
     fn from(bytes: [u8; 6]) -> Self {
-        Self(bytes)
+        Self { octets: bytes }
     }
 }
 
 impl fmt::Display for Mac {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.map(|byte| format!("{byte:02x}")).join(":"))
+        f.write_str(&self.octets.map(|byte| format!("{byte:02x}")).join(":"))
     }
 }
 
@@ -41,9 +43,9 @@ impl fmt::Display for Mac {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Station {
-    /// Of its card on that link.
+    /// The MAC address of the manager's card on the link.
     pub mac: Mac,
-    /// Of all its cards. A second one on the link answers its own probes.
+    /// The MAC addresses of all the manager's cards. A second card on the link answers the manager's own probes.
     pub cards: Vec<Mac>,
     /// The router and the other managers.
     pub witnesses: Vec<Ipv4Addr>,
@@ -52,7 +54,7 @@ pub struct Station {
 }
 
 impl Station {
-    /// With one card and no witnesses.
+    /// Creates a station with one card and no witnesses.
     #[must_use]
     pub fn new(mac: Mac, own: Ipv4Addr, floating: Ipv4Addr) -> Self {
         Self { mac, cards: vec![mac], witnesses: Vec::new(), own, floating }
@@ -78,10 +80,10 @@ impl Station {
         }
     }
 
-    /// `None` for a frame that does not concern this election.
+    /// Decodes a frame. Returns `None` if it does not concern this election.
     #[must_use]
     pub fn decode(&self, frame: &[u8]) -> Option<Heard> {
-        let source = Mac(field(frame, 6)?);
+        let source = Mac { octets: field(frame, 6)? };
         if self.cards.contains(&source) {
             return None;
         }
@@ -107,15 +109,15 @@ impl Station {
     }
 
     fn arp(&self, operation: u8, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
-        let target_mac = if operation == REPLY { self.mac.0 } else { [0; 6] };
+        let target_mac = if operation == REPLY { self.mac.octets } else { [0; 6] };
         self.frame(
             ARP,
-            &[ARP_HEAD, &[0, operation], &self.mac.0, &sender.octets(), &target_mac, &target.octets()],
+            &[ARP_HEAD, &[0, operation], &self.mac.octets, &sender.octets(), &target_mac, &target.octets()],
         )
     }
 
     fn frame(&self, kind: u16, body: &[&[u8]]) -> Vec<u8> {
-        let mut frame = [&[0xFF; 6][..], &self.mac.0, &kind.to_be_bytes(), &body.concat()].concat();
+        let mut frame = [&[0xFF; 6][..], &self.mac.octets, &kind.to_be_bytes(), &body.concat()].concat();
         frame.resize(LENGTH, 0);
         frame
     }
@@ -130,7 +132,7 @@ mod tests {
     use super::*;
 
     fn station(number: u8, floating: u8) -> Station {
-        Station::new(Mac([number; 6]), [192, 0, 2, number].into(), [192, 0, 2, floating].into())
+        Station::new(Mac { octets: [number; 6] }, [192, 0, 2, number].into(), [192, 0, 2, floating].into())
     }
 
     #[test]
@@ -138,7 +140,7 @@ mod tests {
         let beacon = Beacon { fitness: Fitness::Drained, holds: true, term: 258 };
         let frame = station(1, 50).encode(Message::Beacon(beacon)).concat();
         assert_eq!(&frame[12..36], b"\x88\xB5rmfloat1\xC0\0\x02\x32\x02\x01\0\0\0\0\0\0\x01\x02");
-        assert_eq!(station(2, 50).decode(&frame), Some(Heard::Beacon(Mac([1; 6]), beacon)));
+        assert_eq!(station(2, 50).decode(&frame), Some(Heard::Beacon(Mac { octets: [1; 6] }, beacon)));
         assert_eq!(station(1, 50).decode(&frame), None);
         assert_eq!(station(2, 51).decode(&frame), None);
         assert!((0..36).all(|length| station(2, 50).decode(&frame[..length]).is_none()));
@@ -147,7 +149,7 @@ mod tests {
     #[test]
     fn an_announcement_is_a_use_of_the_address_and_a_probe_is_not() {
         let heard = |message| station(2, 50).decode(&station(1, 50).encode(message)[0]);
-        assert_eq!(heard(Message::Announce), Some(Heard::InUse(Mac([1; 6]))));
+        assert_eq!(heard(Message::Announce), Some(Heard::InUse(Mac { octets: [1; 6] })));
         assert_eq!(heard(Message::Probe), None);
     }
 }

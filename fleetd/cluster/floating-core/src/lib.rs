@@ -14,7 +14,7 @@ mod simulation;
 
 use std::net::Ipv4Addr;
 
-/// In the store, followed by an address. The value is empty.
+/// The prefix of the store's keys for floating addresses. Each key ends with an address, and its value is empty.
 pub const PREFIX: &str = "/_rmachine/cluster/address/";
 
 /// The holder has the address on its loopback interface, under this label. `getifaddrs` gives it as the interface's name.

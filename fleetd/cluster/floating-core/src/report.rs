@@ -1,4 +1,4 @@
-//! What each manager reports at `GET /fleet/v1/addresses`, and what the reports of all amount to.
+//! Each manager's report at `GET /fleet/v1/addresses`, and the summary of all reports.
 
 use std::net::Ipv4Addr;
 
@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 pub struct Report {
     /// The floating address.
     pub address: Ipv4Addr,
-    /// Whether this manager has it.
+    /// Whether this manager holds the address.
     pub holds: bool,
-    /// What keeps this manager from holding it, or from holding it alone.
+    /// The reason why this manager cannot hold the address, or is not its only holder.
     pub problem: Option<String>,
 }
 
 impl Report {
-    /// See the fields.
+    /// Creates a report for one address.
     #[must_use]
     pub fn new(address: Ipv4Addr, holds: bool, problem: Option<String>) -> Self {
         Self { address, holds, problem }
@@ -31,13 +31,13 @@ impl Report {
 pub struct Summary {
     /// The floating address.
     pub address: Ipv4Addr,
-    /// The name of its machine, if there is exactly one.
+    /// The name of the machine that holds the address, if exactly one does.
     pub holder: Option<String>,
-    /// Why clients may not reach it.
+    /// The reason why clients may not reach the address.
     pub problem: Option<String>,
 }
 
-/// In the order of the addresses. Each report comes with the name of its machine.
+/// Summarizes the reports, sorted by address. Each report is paired with the name of its machine.
 #[must_use]
 pub fn summarize(mut reports: Vec<(String, Report)>) -> Vec<Summary> {
     reports.sort_by_key(|(_, report)| report.address);

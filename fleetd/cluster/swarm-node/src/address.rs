@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::EntryRequest;
 
-/// The port of a swarm where none is named.
+/// The default port of a swarm.
 pub const DEFAULT_PORT: u16 = 2377;
 
 /// Every machine has this address in the NAT of QEMU and VirtualBox, where no other machine reaches it.
@@ -27,17 +27,18 @@ pub struct Addresses {
 struct Interface {
     name: String,
     address: IpAddr,
-    /// Neither loopback nor a bridge of the engine.
+    /// Whether the interface is neither loopback nor a bridge of the engine.
     external: bool,
-    /// Has a device of its own.
+    /// Whether the interface has a device of its own.
     physical: bool,
 }
 
 impl Addresses {
-    /// Completes what a client sent. A node that joins advertises the address that leads to its manager.
+    /// Resolves the addresses in a request, filling in defaults. A joining node advertises the address that leads to
+    /// its manager.
     ///
     /// # Errors
-    /// With Docker's messages, on some of which the client adds a hint.
+    /// An address cannot be resolved. The messages are Docker's, because its client adds a hint to some of them.
     pub async fn resolve(request: &EntryRequest) -> Result<Self> {
         let mut towards_manager = None;
         for manager in &request.remote_addrs {
@@ -89,7 +90,7 @@ impl Addresses {
 pub(crate) struct Network {
     pub(crate) interface: String,
     pub(crate) address: Ipv4Addr,
-    /// `None` for a single address, and on the engine's default bridges.
+    /// The broadcast address. It is `None` for a single address and on the engine's default bridges.
     pub(crate) broadcast: Option<Ipv4Addr>,
 }
 
@@ -109,7 +110,7 @@ pub(crate) fn own_addresses() -> Result<Vec<IpAddr>> {
     Ok(interfaces()?.iter().map(|it| it.address).collect())
 }
 
-/// What to add when a manager cannot be reached from a local virtual machine.
+/// Returns the hint for an error when a manager cannot be reached from a local virtual machine.
 #[must_use]
 pub fn advice() -> &'static str {
     if own_addresses().is_ok_and(|all| all.contains(&BEHIND_NAT)) {
@@ -194,7 +195,7 @@ fn interfaces() -> Result<Vec<Interface>> {
     Ok(nix::ifaddrs::getifaddrs().context("could not list network interfaces")?.filter_map(convert).collect())
 }
 
-/// Connecting a datagram socket sends nothing.
+/// Returns the local address that leads to `host`. It connects a datagram socket, which sends nothing.
 async fn source_towards(host: &str) -> Option<IpAddr> {
     let target = *kv_client::resolve::lookup(host).await.ok()?.first()?;
     let any = if target.is_ipv4() { IpAddr::from([0u8; 4]) } else { IpAddr::from([0u8; 16]) };

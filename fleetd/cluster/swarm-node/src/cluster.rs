@@ -32,14 +32,20 @@ const ROLES: &str = "/_rmachine/cluster/public/role/";
 const REPORTS: &str = "/_rmachine/cluster/report/";
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Reads and writes these keys. Every call fails when the store does not answer.
+/// Access to the membership keys. Every call fails if the store does not answer.
 #[derive(Clone)]
 pub struct Cluster(pub Client);
 
 impl Cluster {
+    /// Returns the client of the store.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.0
+    }
+
     /// The record, with its revision as the swarm's version.
     pub async fn record(&self) -> Result<Option<Record>> {
-        let Some(pair) = self.0.get(RECORD).await? else { return Ok(None) };
+        let Some(pair) = self.client().get(RECORD).await? else { return Ok(None) };
         let mut record: Record = parse(&pair)?;
         record.swarm.version.index = pair.mod_revision.try_into()?;
         Ok(Some(record))
@@ -52,12 +58,12 @@ impl Cluster {
             op::put(RECORD, serde_json::to_vec(record)?),
             op::put(ROOTS, serde_json::to_vec(&record.roots())?),
         ];
-        Ok(self.0.txn(Txn::new().when([unchanged]).then(writes)).await?.succeeded)
+        Ok(self.client().txn(Txn::new().when([unchanged]).then(writes)).await?.succeeded)
     }
 
     /// The trusted root certificates; the first one signs.
     pub async fn roots(&self) -> Result<Vec<String>> {
-        parse(&self.0.get(ROOTS).await?.context("the swarm has no root certificate yet")?)
+        parse(&self.client().get(ROOTS).await?.context("the swarm has no root certificate yet")?)
     }
 
     /// The managers by machine id.
@@ -74,7 +80,7 @@ impl Cluster {
         self.put(MANAGERS, machine, &address).await
     }
 
-    /// The members of the store by the machines that have claimed them. Releases up to 0.4.0 claim none.
+    /// Returns the id of the store member that each machine has claimed. Releases up to 0.4.0 make no claims.
     pub(crate) async fn claims(&self) -> Result<BTreeMap<String, u64>> {
         self.table(MEMBERS).await
     }
@@ -88,15 +94,15 @@ impl Cluster {
 
     /// Takes a manager off the list.
     pub async fn remove_manager(&self, machine: &str) -> Result<()> {
-        Ok(self.0.delete(format!("{MANAGERS}{machine}")).await.map(drop)?)
+        Ok(self.client().delete(format!("{MANAGERS}{machine}")).await.map(drop)?)
     }
 
-    /// The role that a machine is to have; `None` for a hosted one whose role was never changed.
+    /// Returns a machine's assigned role, or `None` for a hosted machine whose role was never changed.
     pub async fn role(&self, machine: &str) -> Result<Option<MemberRole>> {
-        self.0.get(format!("{ROLES}{machine}")).await?.as_ref().map(parse).transpose()
+        self.client().get(format!("{ROLES}{machine}")).await?.as_ref().map(parse).transpose()
     }
 
-    /// The same of all nodes.
+    /// Returns the assigned roles of all nodes.
     pub async fn roles(&self) -> Result<BTreeMap<String, MemberRole>> {
         self.table(ROLES).await
     }
@@ -106,21 +112,23 @@ impl Cluster {
         self.put(ROLES, machine, &role).await
     }
 
-    /// Leaves a machine's role to its certificate.
+    /// Clears a machine's assigned role, so that its certificate decides.
     pub async fn clear_role(&self, machine: &str) -> Result<()> {
-        Ok(self.0.delete(format!("{ROLES}{machine}")).await.map(drop)?)
+        Ok(self.client().delete(format!("{ROLES}{machine}")).await.map(drop)?)
     }
 
-    /// Where the store serves clients. A manager is listed before it votes, and may soon be the only voter.
+    /// Returns the store's client addresses. They include managers that do not vote yet, since such a manager may soon
+    /// be the only voter.
     pub async fn stores(&self) -> Result<Vec<SocketAddr>> {
-        let mut stores = voters::addresses(&self.0).await?;
+        let mut stores = voters::addresses(self.client()).await?;
         stores.extend(self.managers().await?.iter().map(|(machine, at)| voters::ports(machine, *at).clients));
         stores.sort();
         stores.dedup();
         Ok(stores)
     }
 
-    /// What the nodes trust. Only those report that can follow a change of their role, the root or the lock.
+    /// Returns the nodes' trust reports. A node reports only if it can follow a change of its role, the root or the
+    /// lock.
     pub async fn reports(&self) -> Result<BTreeMap<String, TrustReport>> {
         self.table(REPORTS).await
     }
@@ -134,13 +142,13 @@ impl Cluster {
     pub async fn forget(&self, machine: &str) -> Result<()> {
         let deletes =
             [MANAGERS, MEMBERS, ROLES, REPORTS].map(|prefix| op::delete(format!("{prefix}{machine}")));
-        Ok(self.0.txn(Txn::new().then(deletes)).await.map(drop)?)
+        Ok(self.client().txn(Txn::new().then(deletes)).await.map(drop)?)
     }
 
     /// Signals whenever the record or a public key may have changed, until it is cancelled.
     pub async fn watch(&self, changed: &watch::Sender<()>) {
         loop {
-            if let Ok((_, mut watcher)) = self.0.read_and_watch(WatchOptions::prefix(PUBLIC)).await {
+            if let Ok((_, mut watcher)) = self.client().read_and_watch(WatchOptions::prefix(PUBLIC)).await {
                 changed.send_replace(());
                 while watcher.next().await.is_ok() {
                     changed.send_replace(());
@@ -151,15 +159,15 @@ impl Cluster {
     }
 
     async fn put(&self, prefix: &str, machine: &str, value: &impl Serialize) -> Result<()> {
-        Ok(self.0.put(format!("{prefix}{machine}"), serde_json::to_vec(value)?).await.map(drop)?)
+        Ok(self.client().put(format!("{prefix}{machine}"), serde_json::to_vec(value)?).await.map(drop)?)
     }
 
-    /// Skips what is unreadable: one worker's report must not stop the managers.
+    /// Reads all values below a prefix. Skips unreadable values, so that one worker's report cannot stop the managers.
     async fn table<T: DeserializeOwned>(&self, prefix: &'static str) -> Result<BTreeMap<String, T>> {
         let row = |pair: &KeyValue| {
             Some((str::from_utf8(&pair.key[prefix.len()..]).ok()?.to_owned(), parse(pair).ok()?))
         };
-        Ok(self.0.get_prefix(prefix).await?.kvs.iter().filter_map(row).collect())
+        Ok(self.client().get_prefix(prefix).await?.kvs.iter().filter_map(row).collect())
     }
 }
 

@@ -14,11 +14,12 @@ use tokio::sync::watch;
 
 use crate::kvd::Ports;
 
-/// The node's own and six others: any majority of up to eleven managers has one among the first six.
+/// The number of endpoints: the node's own member and six others. With up to eleven managers, any six include a member
+/// of every majority.
 const SLOTS: u16 = 7;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Follows each refusal until a member has been reached. At a boot, every caller would otherwise go through all slots five
-/// times a second, with the CPU that the machine's own member needs to start.
+/// The delay after each refused connection, until a member has been reached. Without it, every caller would try all
+/// slots five times a second at boot, using the CPU that the local member needs to start.
 const STARTUP_DELAY: Duration = Duration::from_millis(100);
 
 /// A client that follows `own` and `others`.
@@ -53,7 +54,8 @@ pub fn client(
     Client::new(config)
 }
 
-/// Keeps the client with the node's own member if that serves, so that it never waits for a manager that is lost.
+/// Directs the client to the node's own member if that member is serving, so that requests never wait for a lost
+/// manager.
 pub async fn prefer_own(client: &Client) {
     if let Ok(Ok(_)) = tokio::time::timeout(PROBE_TIMEOUT, client.pinned(0).get("health")).await {
         client.prefer_first();

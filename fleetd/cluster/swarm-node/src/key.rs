@@ -1,5 +1,5 @@
-//! Symmetric keys (ChaCha20-Poly1305). The unlock key seals a manager's credentials, the authority's key among
-//! them seals the data key, and the data key seals secrets.
+//! Symmetric keys (ChaCha20-Poly1305). The unlock key seals a manager's credentials, which include the CA's key. The
+//! CA's key seals the data key, and the data key seals secrets.
 
 use anyhow::{Context as _, Result};
 use base64::Engine as _;
@@ -12,35 +12,37 @@ const PREFIX: &str = "SWMKEY-1-";
 
 /// 256 secret bits.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Key([u8; 32]);
+pub struct Key {
+    bytes: [u8; 32],
+}
 
 impl Key {
-    /// A new one.
+    /// Generates a random key.
     #[must_use]
     pub fn random() -> Self {
-        Self(rand::random())
+        Self { bytes: rand::random() }
     }
 
-    /// The one that all holders of this authority's private key derive.
+    /// Derives a key from the CA's private key. All holders of that private key get the same result.
     pub(crate) fn of(authority: &Authority) -> Self {
         let salt = hmac::Key::new(hmac::HMAC_SHA256, b"swarm data key");
         let tag = hmac::sign(&salt, authority.pair().key.trim().as_bytes());
-        Self(tag.as_ref().try_into().expect("SHA-256 has 32 bytes"))
+        Self { bytes: tag.as_ref().try_into().expect("SHA-256 has 32 bytes") }
     }
 
     /// Reads Docker's text of an unlock key.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        BASE64.decode(text.trim().strip_prefix(PREFIX)?).ok()?.try_into().ok().map(Self)
+        BASE64.decode(text.trim().strip_prefix(PREFIX)?).ok()?.try_into().ok().map(|bytes| Self { bytes })
     }
 
     /// The text that [`Key::parse`] reads.
     #[must_use]
     pub fn text(&self) -> String {
-        format!("{PREFIX}{}", BASE64.encode(self.0))
+        format!("{PREFIX}{}", BASE64.encode(self.bytes))
     }
 
-    /// Encrypts for one purpose, which is needed to open it again.
+    /// Encrypts `plain`. Decryption needs the same `purpose`.
     #[must_use]
     pub fn seal(&self, purpose: &str, plain: &[u8]) -> Vec<u8> {
         let (nonce, mut bytes) = (rand::random::<[u8; NONCE_LEN]>(), plain.to_vec());
@@ -50,10 +52,10 @@ impl Key {
         [&nonce[..], &bytes].concat()
     }
 
-    /// Decrypts.
+    /// Decrypts the output of [`Key::seal`].
     ///
     /// # Errors
-    /// It was sealed under another key or for another purpose, or was changed.
+    /// The data was sealed under another key or for another purpose, or was modified.
     pub fn open(&self, purpose: &str, sealed: &[u8]) -> Result<Vec<u8>> {
         let plain = sealed.split_first_chunk().and_then(|(nonce, rest)| {
             let (nonce, mut bytes) = (Nonce::assume_unique_for_key(*nonce), rest.to_vec());
@@ -71,7 +73,9 @@ impl Key {
     }
 
     fn cipher(&self) -> LessSafeKey {
-        LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &self.0).expect("the length is the cipher's"))
+        LessSafeKey::new(
+            UnboundKey::new(&CHACHA20_POLY1305, &self.bytes).expect("the length is the cipher's"),
+        )
     }
 }
 

@@ -29,7 +29,7 @@ pub struct Ports {
     pub peers: SocketAddr,
 }
 
-/// How it is started.
+/// The settings with which kvd is started.
 pub struct Launcher {
     pub program: PathBuf,
     pub directories: Directories,
@@ -48,7 +48,7 @@ pub struct Kvd {
 }
 
 impl Kvd {
-    /// Stops it and waits for that.
+    /// Stops kvd and waits for it to exit.
     pub async fn stop(self) {
         drop(self.stop);
         let _ = self.supervisor.await;
@@ -56,10 +56,10 @@ impl Kvd {
 }
 
 impl Launcher {
-    /// Returns once kvd listens. `force_new_cluster` makes it the only member.
+    /// Starts kvd and waits until it listens. `force_new_cluster` makes it the only member.
     ///
     /// # Errors
-    /// It does not come up.
+    /// kvd fails to start.
     pub async fn start(self, force_new_cluster: bool) -> Result<Kvd> {
         state::write(&self.directories.tls("rules.json"), crate::rules::RULES)?;
         let mut child = self.spawn(force_new_cluster).await?;
@@ -148,7 +148,7 @@ fn free_ports() -> std::io::Result<Ports> {
     Ok(Ports { clients: clients.local_addr()?, peers: peers.local_addr()? })
 }
 
-/// SIGTERM lets a leader hand over.
+/// Stops kvd with SIGTERM, which lets a leader hand over.
 async fn terminate(mut child: Child) {
     if let Some(pid) = child.id() {
         let _ = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGTERM);

@@ -31,7 +31,7 @@ pub fn new_id() -> String {
     swarm_api::format_id(rand::random())
 }
 
-/// Names a root certificate, given in canonical PEM form.
+/// Returns the fingerprint of a root certificate in canonical PEM form.
 #[must_use]
 pub fn fingerprint(root: &str) -> String {
     hex::encode(fleet_join::digest_of(root))
@@ -52,7 +52,7 @@ pub fn certificates_in(bundle: &str) -> Vec<String> {
         .collect()
 }
 
-/// A manager's certificate for itself, with a new key.
+/// Issues a manager's own certificate, with a new key.
 pub fn certify(
     authority: &Authority,
     id: &str,

@@ -1,6 +1,6 @@
 //! The swarm's settings and keys, and the rotation of its root certificate.
 //!
-//! A rotation takes three steps, each once every node has reported the one before, so that any two nodes accept
+//! A rotation has three steps. Each begins once every node has reported the previous step, so that any two nodes accept
 //! each other at all times:
 //!
 //! | roots (the first signs) | nodes |
@@ -9,8 +9,7 @@
 //! | new, old | renew their certificates |
 //! | new | drop the old root |
 //!
-//! A root is rotated in three steps (trust both, sign with the new one, drop the old one), each after all nodes
-//! have reported. That needs no cross-signing, and any two nodes accept each other throughout.
+//! This needs no cross-signing.
 
 use anyhow::{Context as _, Result, bail};
 use base64::Engine as _;
@@ -25,24 +24,24 @@ const DATA_KEY: &str = "the data key";
 const UNLOCK_KEY: &str = "the unlock key";
 const ROOT_KEY: &str = "the root's key";
 
-/// What managers share. Without an authority's private key it reveals no other key.
+/// The settings and keys that managers share. The keys can be read only with a CA's private key.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Record {
-    /// As the API shows it, without tokens. `TLSInfo` is the old root's until a rotation is complete.
+    /// The swarm as the API shows it, without tokens. `TLSInfo` describes the old root until a rotation is complete.
     pub swarm: Swarm,
-    /// Made by `docker swarm init`, not by rmachine.
+    /// Whether `docker swarm init`, rather than rmachine, created the swarm.
     pub standalone: bool,
     roots: Vec<Root>,
-    /// Sealed under the data key.
+    /// The unlock key, sealed under the data key.
     unlock_key: Option<String>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Root {
     certificate: String,
-    /// Sealed under this root's private key.
+    /// The data key, sealed under this root's private key.
     data_key: String,
-    /// Sealed under the data key; only during a rotation.
+    /// This root's private key, sealed under the data key. It is present only during a rotation.
     private_key: Option<String>,
 }
 
@@ -64,7 +63,7 @@ impl Root {
 }
 
 impl Record {
-    /// Of a new swarm, with a new data key.
+    /// Creates the record of a new swarm, with a new data key.
     #[must_use]
     pub fn new(mut swarm: Swarm, authority: &Authority, standalone: bool) -> Self {
         let data_key = Key::random();
@@ -84,7 +83,7 @@ impl Record {
     /// The key that seals secrets.
     ///
     /// # Errors
-    /// The authority is not one of this swarm.
+    /// The CA does not belong to this swarm.
     pub fn data_key(&self, own: &Authority) -> Result<Key> {
         let root = self.roots.iter().find(|root| root.certificate == own.pair().cert);
         let root =
@@ -92,10 +91,10 @@ impl Record {
         Key::parse(&Key::of(own).open_text(DATA_KEY, &root.data_key)?).context("the data key is damaged")
     }
 
-    /// The authorities of [`Record::roots`], at least one, for a manager that has one of them.
+    /// Returns the CAs of [`Record::roots`], of which there is at least one. `own` must be among them.
     ///
     /// # Errors
-    /// As [`Record::data_key`].
+    /// The CA `own` does not belong to this swarm.
     pub fn authorities(&self, own: &Authority) -> Result<Vec<Authority>> {
         let data_key = self.data_key(own)?;
         let load = |root: &Root| {
@@ -105,7 +104,7 @@ impl Record {
         self.roots.iter().map(load).collect()
     }
 
-    /// What managers lock their credentials with, if they do.
+    /// Returns the key with which managers lock their credentials, if autolock is on.
     ///
     /// # Errors
     /// The data key is another swarm's.
@@ -128,7 +127,7 @@ impl Record {
     /// Begins a rotation, unless `new` is a root already.
     ///
     /// # Errors
-    /// One is in progress, or the two roots could not be told apart.
+    /// A rotation is in progress, or the two roots are indistinguishable.
     pub fn begin_rotation(&mut self, old: &Authority, new: &Authority) -> Result<()> {
         if self.roots().contains(&new.pair().cert) {
             return Ok(());
@@ -158,7 +157,7 @@ impl Record {
         Ok(())
     }
 
-    /// The same for a caller that has the swarm's data key instead of its authority.
+    /// Makes `new` the only root at once, for a caller that has the swarm's data key but not its CA.
     pub fn seal_under(&mut self, new: &Authority, data_key: &Key) {
         self.roots = vec![Root::new(new, data_key, false)];
         self.swarm.tls_info = tls_info(&new.pair().cert);

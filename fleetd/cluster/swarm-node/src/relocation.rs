@@ -1,7 +1,8 @@
 //! What happens when a host loses the address of its node, as with a new DHCP lease.
 //!
-//! An address that was chosen automatically, or by the name of an interface, is chosen again. One that was given
-//! stays, and is reported. That takes a record of which addresses the host once had: behind NAT it never has its own.
+//! An address that was chosen automatically or by interface name is chosen again. An explicit address is kept, and its
+//! loss is reported. This requires a record of the addresses that the host once had, because behind NAT a host never
+//! has its advertised address.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -13,7 +14,7 @@ use crate::address::{Addresses, own_addresses};
 use crate::state::{Directories, write};
 use crate::wire::EntryRequest;
 
-/// The flags of `init` or `join`, and what they came to then.
+/// The address flags of `init` or `join`, and the addresses that they first resolved to.
 #[derive(Serialize, Deserialize)]
 struct Choice {
     listen: String,
@@ -62,7 +63,7 @@ pub async fn choose_again(
     Some(next)
 }
 
-/// Adds those of a node's addresses to the record that the host has now.
+/// Records which of a node's addresses the host currently has.
 pub fn note_local(record: &Path, addresses: &[IpAddr]) -> Result<()> {
     let (host, known) = (own_addresses()?, recorded(record));
     let local = addresses.iter().filter(|it| host.contains(it) || known.contains(it));

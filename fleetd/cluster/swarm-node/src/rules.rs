@@ -1,5 +1,5 @@
-//! The rules by which kvd keeps workers from what is not theirs: brings those of an older cluster up to date, and
-//! checks that a store enforces them.
+//! The rules by which kvd restricts workers. This module upgrades the rules of an older cluster, and checks that a
+//! store enforces them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,9 +20,9 @@ pub const CONFINED_WORKERS: &str = "/_rmachine/cluster/confined-workers";
 pub(crate) const OF_A_CLUSTER: &str = "ETCD_TRUSTED_CA_FILE=/var/lib/fleet/tls/ca.pem";
 const RULES_VARIABLE: &str = "ETCD_CLIENT_CERT_RULES_FILE=";
 const SWARM_KEYS: &str = "/_rmachine/swarm/*";
-/// What the rules close since those of swarm mode were added: Kubernetes' keys, and whatever rmachine stores next.
+/// The keys that were restricted after swarm mode was added: Kubernetes' keys, and all future keys of rmachine.
 const LATER_KEYS: [&str; 3] = ["/registry/*", "compact_rev_key", "/_rmachine/*"];
-/// A unit runs as root on any machine, so it can read any secret.
+/// The keys of units. They are restricted because a unit runs as root on any machine, and so can read any secret.
 const UNIT_KEYS: [&str; 3] =
     ["/_coreos.com/fleet/unit/*", "/_coreos.com/fleet/global/*", "/_coreos.com/fleet/previous/*"];
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -108,7 +108,7 @@ pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
 /// Tries each member of the store with a worker's certificate, deleting keys that do not exist.
 ///
 /// # Errors
-/// A member allows it. One that does not answer passes.
+/// A member allows the deletion. A member that does not answer passes the check.
 pub async fn verify(client: &Client, authority: &Authority) -> Result<()> {
     let tls = worker_tls(authority)?;
     for url in client.members().await?.into_iter().flat_map(|member| member.client_ur_ls) {

@@ -20,7 +20,7 @@ const ANSWER: &str = "rmachine member\n";
 const ROUNDS: usize = 3;
 const ROUND_TIME: Duration = Duration::from_millis(250);
 const MAX_ANSWERS: usize = 4096;
-/// Limits what a flood of requests costs.
+/// The pause between answers, which limits the cost of a flood of requests.
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// What a host claims to be.
@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(2);
 #[non_exhaustive]
 pub struct Hint {
     pub machine: String,
-    /// Whether it has a member of the store.
+    /// Whether the host runs a member of the store.
     pub has_store: bool,
     /// Where the answer came from.
     pub address: Ipv4Addr,
@@ -85,7 +85,7 @@ fn answer(request: &[u8], machine: &str, has_store: bool) -> Option<String> {
     (request.starts_with(REQUEST) && answer.len() <= request.len()).then_some(answer)
 }
 
-/// Later releases may add lines.
+/// Parses an answer. Additional lines are allowed, since later releases may add some.
 fn parse(datagram: &[u8], address: Ipv4Addr) -> Option<Hint> {
     let mut lines = str::from_utf8(datagram).ok()?.strip_prefix(ANSWER)?.lines();
     Some(Hint { machine: lines.next()?.to_owned(), has_store: lines.next()?.parse().ok()?, address })

@@ -1,6 +1,7 @@
-//! Lets `$(rmachine ip NAME)` stand in `docker swarm init` and `join` on local QEMU machines.
+//! Makes `$(rmachine ip NAME)` usable in `docker swarm init` and `join` on local QEMU machines.
 //!
-//! That prints 127.0.0.1, where the workstation reaches a machine. Other machines reach it on rmachine's switch.
+//! `rmachine ip` prints 127.0.0.1, where the workstation reaches a machine. Other machines reach it on rmachine's
+//! switch.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -14,8 +15,8 @@ use crate::wire::EntryRequest;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// On such a machine, puts its address on the switch in place of 127.0.0.1 as the advertised one, and the neighbours
-/// that listen in place of a manager's. The token's digest then picks the right swarm among them.
+/// Replaces 127.0.0.1 in a request on a local QEMU machine. The advertised address becomes the machine's address on the
+/// switch, and a manager's address becomes all listening neighbours. The token's digest then selects the right swarm.
 pub async fn translate(request: &mut EntryRequest) -> Result<()> {
     let Some(own) = address_on_switch(&own_addresses()?) else { return Ok(()) };
     for address in [&mut request.listen_addr, &mut request.advertise_addr, &mut request.data_path_addr] {
@@ -37,7 +38,7 @@ fn address_on_switch(host: &[IpAddr]) -> Option<Ipv4Addr> {
         IpAddr::V4(address) if matches!(address.octets(), [10, 67, 0, _] | [10, 66, _, _]) => Some(*address),
         _ => None,
     };
-    host.iter().find_map(on_switch).filter(|_| host.contains(&BEHIND_NAT))
+    if host.contains(&BEHIND_NAT) { host.iter().find_map(on_switch) } else { None }
 }
 
 fn loopback_port(address: &str) -> Option<u16> {

@@ -82,7 +82,7 @@ fn check_pools(pools: &[String], subnet_size: u32) -> Result<(), String> {
     Ok(())
 }
 
-/// A spec as it is stored: defaults for what is zero, and without an authority's certificate and key.
+/// Prepares a spec for storage: replaces zero values with defaults, and removes the CA's certificate and key.
 ///
 /// # Errors
 /// A setting is invalid.
@@ -119,10 +119,10 @@ fn default<T: Default + PartialEq>(field: &mut T, value: T) {
     }
 }
 
-/// The authority that the user brings, else a new one.
+/// Returns the CA that the user supplied, or else a new CA.
 ///
 /// # Errors
-/// The user's cannot sign certificates and revocation lists.
+/// The user's CA cannot sign certificates and revocation lists.
 pub fn authority(config: &CaConfig) -> Result<Authority, ApiError> {
     let now = OffsetDateTime::now_utc();
     if config.signing_ca_cert.is_empty() && config.signing_ca_key.is_empty() {

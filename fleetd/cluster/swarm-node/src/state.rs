@@ -24,7 +24,7 @@ const PURPOSE: &str = "the node's state";
 /// A standalone node.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeState {
-    /// Both its node id and its machine id.
+    /// The node id, which is also the machine id.
     pub id: String,
     pub addresses: Addresses,
     /// Where the store served clients when it was last reached.
@@ -47,15 +47,15 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// From a join or a renewal.
+    /// Builds credentials from the result of a join or a renewal.
     #[must_use]
     pub fn new(joined: Joined, roots: Vec<String>) -> Self {
         let Joined { authority: issuer, certificate, key, role, authority_key: issuer_key } = joined;
         Self { role, roots, issuer, certificate, key, issuer_key }
     }
 
-    /// For a manager whose certificate is not valid now, or lacks its address: another one, which it signs itself.
-    /// No store would let it in to renew it in the usual way.
+    /// Signs a new certificate for a manager whose certificate is not valid now or lacks its address. The store would
+    /// reject such a manager, so it cannot renew in the usual way.
     pub fn revived(&self, id: &str, address: Option<IpAddr>) -> Result<Option<Self>> {
         let (_, pem) = x509_parser::pem::parse_x509_pem(self.certificate.as_bytes())?;
         let names = fleet_join::names_of(&pem.contents);
@@ -66,7 +66,7 @@ impl Credentials {
         }
     }
 
-    /// A manager's next credentials, for these names and with as long a life. `None` on a worker.
+    /// Signs a manager's next credentials for `names`, with the same lifetime. Returns `None` on a worker.
     pub(crate) fn signed_for(&self, id: &str, names: &[String]) -> Result<Option<Self>> {
         let (MemberRole::Manager, Some(key)) = (self.role, &self.issuer_key) else { return Ok(None) };
         let (_, pem) = x509_parser::pem::parse_x509_pem(self.certificate.as_bytes())?;
@@ -86,7 +86,7 @@ impl Credentials {
             .fold(self.issuer.clone(), |all, root| all + root)
     }
 
-    /// What a rotation needs to know of them.
+    /// Returns the trust report that a root rotation waits for.
     #[must_use]
     pub fn report(&self) -> TrustReport {
         TrustReport {
@@ -100,9 +100,9 @@ impl Credentials {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stored {
-    /// Without autolock.
+    /// The unencrypted state, used without autolock.
     Plain(Box<NodeState>),
-    /// Sealed under the unlock key.
+    /// The state, sealed under the unlock key.
     Locked(String),
 }
 
@@ -121,9 +121,9 @@ pub fn unlock(sealed: &str, key: &Key) -> Option<NodeState> {
 /// The two directories of a standalone node. Errors name the file.
 #[derive(Clone, Debug)]
 pub struct Directories {
-    /// Below the engine's data root.
+    /// The persistent directory, below the engine's data root.
     pub state: PathBuf,
-    /// Below the engine's exec root.
+    /// The runtime directory, below the engine's exec root.
     pub run: PathBuf,
 }
 
@@ -204,12 +204,12 @@ impl Directories {
         remove(&self.run.join("tls"))
     }
 
-    /// Removes what only a manager has.
+    /// Removes the files that only a manager has.
     pub fn erase_store(&self) -> Result<()> {
         remove(&self.store()).and(remove(&self.revocations()))
     }
 
-    /// Removes all files of the node. What a dockerd once kept in the same directory stays.
+    /// Removes all files of the node. Files that dockerd left in the same directory are kept.
     pub fn erase(&self) -> Result<()> {
         remove(&self.state.join("node.json"))?;
         self.erase_store().and(self.conceal()).and(remove(&self.run.join("units")))?;

@@ -73,7 +73,7 @@ pub async fn relocate(client: &Client, id: &str, address: SocketAddr) -> Result<
     apply(client, members::relocate(&all, member.id, &url(address))).await
 }
 
-/// Records that a member is a hosted machine's, and that it is at that machine's address.
+/// Records that a member belongs to a hosted machine, and moves the member to that machine's address.
 pub async fn claim(client: &Client, id: &str, address: SocketAddr, member: u64) -> Result<()> {
     // A full store refuses this, and the next pass repeats it.
     if let Err(error) = Cluster(client.clone()).claim(id, member).await {
@@ -93,7 +93,7 @@ pub async fn remove(client: &Client, id: &str, address: SocketAddr) -> Result<()
     apply(client, Vec::from_iter(removal)).await
 }
 
-/// A node's member. That of a standalone node is named by its id, once it has started.
+/// Finds a node's member. Once started, a standalone node's member is named after the node id.
 pub async fn find(client: &Client, id: &str, address: SocketAddr) -> Result<Option<Member>> {
     let kind = if crate::is_standalone(id) { Kind::Standalone } else { Kind::Hosted };
     let all = client.members().await?;
@@ -102,7 +102,7 @@ pub async fn find(client: &Client, id: &str, address: SocketAddr) -> Result<Opti
     Ok(all.into_iter().find(|member| Some(member.id) == found))
 }
 
-/// As [`find`], in the terms of `cluster_core`.
+/// Returns the result of [`find`] as a `cluster_core` member.
 pub async fn observe(client: &Client, id: &str, address: SocketAddr) -> Result<Option<members::Member>> {
     Ok(convert(find(client, id, address).await?.as_slice()).pop())
 }

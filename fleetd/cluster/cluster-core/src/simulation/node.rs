@@ -21,7 +21,7 @@ pub(super) struct Node {
     pub(super) is_stale: bool,
     pub(super) has_ca_key: bool,
     store: Store,
-    /// The member whose data it has.
+    /// The id of the member whose data the node holds.
     pub(super) data: Option<u64>,
     pub(super) is_gone: bool,
     // In its memory.
@@ -29,11 +29,11 @@ pub(super) struct Node {
     pub(super) is_prepared: bool,
     pub(super) pass: Option<Pass>,
     issued: Role,
-    /// Its member has been removed, and the change of voters still needs it.
+    /// Whether the node's member was removed but is still needed for the change of voters.
     pub(super) owes_vote: bool,
     /// The manager that the user counts on to stay, while this node leaves.
     pub(super) leaving: Option<usize>,
-    /// Its request to leave, as it turns out unless it is accepted.
+    /// The outcome that the node's request to leave will have unless it is accepted.
     notice: Option<Notice>,
     pub(super) is_expelled: bool,
 }
@@ -99,7 +99,7 @@ impl World {
         outcome.map(|()| step)
     }
 
-    /// `None` if the step fails.
+    /// Performs one step. Returns `None` if the step fails.
     fn perform(&mut self, at: usize, step: Step, pass: &mut Pass) -> Option<()> {
         use Step::*;
         let is_local =
@@ -159,7 +159,8 @@ impl World {
         Some(())
     }
 
-    /// Without data, it becomes the member that was added for it, if that is still there.
+    /// Starts the node's store. A store without data becomes the member that was added for the node, if that member
+    /// still exists.
     pub(super) fn start_store(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         node.store = Store::Present;
@@ -170,7 +171,7 @@ impl World {
         }
     }
 
-    /// A user whose `leave` is interrupted repeats it.
+    /// Crashes a node. The user repeats an interrupted `leave`.
     pub(super) fn crash(&mut self, at: usize) {
         self.log.push(format!("n{at} crashes"));
         self.end_jobs(at);
@@ -182,7 +183,7 @@ impl World {
         (0..self.nodes.len()).filter(|other| *other != at && self.nodes[*other].is_listed).collect()
     }
 
-    /// Sends the request or acts on its outcome; `None` while it waits for that.
+    /// Sends the request to leave, or acts on its outcome. Returns `None` while the outcome is pending.
     fn continue_leaving(&mut self, at: usize) -> Option<String> {
         require(self.jobs.iter().all(|job| job.cause != Cause::Leave(at)))?;
         let Some(failure) = self.nodes[at].notice.take() else {

@@ -61,7 +61,11 @@ impl World {
         let votes = self.member(at).is_some_and(|it| !it.is_learner);
         let may_be_adding =
             !votes && (node.certified == Role::Manager || node.assigned == Some(Role::Manager));
-        if let Some(by) = by.filter(|_| is_permitted && self.is_free(at) && !may_be_adding) {
+        if let Some(by) = by
+            && is_permitted
+            && self.is_free(at)
+            && !may_be_adding
+        {
             self.log.push(format!("remove n{at}"));
             self.begin(by, Cause::Removal, roles::REMOVE.iter().map(|step| (at, *step)).collect());
         }
@@ -86,7 +90,7 @@ impl World {
         (0..self.nodes.len()).filter(move |it| *it != at).filter(stays)
     }
 
-    /// It has not left, and is not about to.
+    /// Returns whether the node has neither left nor begun to leave.
     fn is_free(&self, at: usize) -> bool {
         let node = &self.nodes[at];
         !node.is_gone && !node.is_revoked && node.leaving.is_none() && !self.is_planned(at, Step::Revoke)

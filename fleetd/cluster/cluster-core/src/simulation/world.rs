@@ -12,9 +12,9 @@ pub(super) struct World {
     pub(super) nodes: Vec<Node>,
     pub(super) members: Vec<Member>,
     pub(super) jobs: Vec<Job>,
-    /// The process that performs a step when this has counted down to 0 crashes, and starts again.
+    /// The number of steps until the acting process crashes and restarts.
     pub(super) crash_after: Option<usize>,
-    /// Printed when a test fails.
+    /// The history, which is printed when a test fails.
     pub(super) log: Vec<String>,
     last_id: u64,
 }
@@ -35,7 +35,7 @@ pub(super) enum Cause {
 }
 
 impl World {
-    /// A swarm that is in step, with its managers first.
+    /// Creates a converged swarm, in which the managers come first.
     pub(super) fn new(kind: Kind, managers: usize, workers: usize) -> Self {
         let mut world = Self::default();
         for at in 0..managers {
@@ -61,7 +61,7 @@ impl World {
         self.has_quorum_without(None)
     }
 
-    /// Independent of the rule under test.
+    /// Checks for a quorum without member `id`, independently of the rule under test.
     fn has_quorum_without(&self, id: Option<u64>) -> bool {
         let voters = self.members.iter().filter(|it| !it.is_learner && Some(it.id) != id);
         voters.map(|it| if self.serves(it) { 1 } else { -1 }).sum::<i32>() > 0
@@ -75,7 +75,7 @@ impl World {
         self.nodes[at].has_ca_key && self.reaches_store(at)
     }
 
-    /// `None` if the store refuses one of the changes.
+    /// Applies changes to the members. Returns `None` if the store refuses a change.
     pub(super) fn change(&mut self, changes: &[Change]) -> Option<()> {
         for change in changes {
             match *change {
@@ -114,7 +114,8 @@ impl World {
         self.jobs.push(Job { by, steps, cause, was_listed: false });
     }
 
-    /// One step of a manager's work. One that has none becomes the leader, if no other is at work as such.
+    /// Performs one step of a manager's job. An idle manager becomes the leader, unless another manager is acting as
+    /// leader.
     pub(super) fn step_manager(&mut self, by: usize) {
         let Some(index) = self.jobs.iter().position(|job| job.by == by) else {
             if self.can_manage(by) && self.jobs.iter().all(|job| job.cause != Cause::Alignment) {
@@ -133,7 +134,7 @@ impl World {
         self.finish_step(by, had_quorum, format!("n{by}: {step:?} n{at} -> {outcome:?}"));
     }
 
-    /// Until the manager has finished one job.
+    /// Runs a manager until it has finished one job.
     pub(super) fn run_manager(&mut self, by: usize) {
         self.step_manager(by);
         while self.jobs.iter().any(|job| job.by == by) {
@@ -201,7 +202,7 @@ impl World {
         self.crash_after = self.crash_after.and_then(|steps| steps.checked_sub(1));
     }
 
-    /// Runs all processes in turn until they are in step, for a limited time.
+    /// Runs all processes in turn until they converge, for a limited time.
     pub(super) fn settle(&mut self) {
         for _ in 0..300 {
             if self.jobs.is_empty() && self.difference().is_none() {
@@ -214,7 +215,7 @@ impl World {
         }
     }
 
-    /// Ends all faults. The swarm must then get in step, and stay so.
+    /// Ends all faults, and checks that the swarm converges and stays converged.
     pub(super) fn converge(&mut self) {
         self.crash_after = None;
         self.power_on();

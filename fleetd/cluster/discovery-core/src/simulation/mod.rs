@@ -16,7 +16,7 @@ struct Machine {
     peer: Peer,
     is_on: bool,
     is_manager: bool,
-    /// It has bootstrapped the cluster, and has not chosen the other managers yet.
+    /// Whether the machine has bootstrapped the cluster but not yet chosen the other managers.
     must_choose: bool,
     promotions: Vec<String>,
     memory: Memory,

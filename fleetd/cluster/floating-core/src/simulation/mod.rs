@@ -14,10 +14,10 @@ struct Machine {
     inbox: Vec<Heard>,
     /// Ticks until its kernel removes the address.
     lifetime: u32,
-    /// Ticks until its daemon runs again, and since it last did.
+    /// The ticks until the stalled daemon runs again.
     stall: u32,
     idle: u32,
-    /// The router is in segment 0.
+    /// The machine's network segment. The router is in segment 0.
     segment: usize,
     is_deaf: bool,
 }
@@ -114,7 +114,7 @@ impl World {
         self.route.is_some_and(|index| self.machines[index].lifetime > 0 && self.machines[index].segment == 0)
     }
 
-    /// There must be exactly one, and the router must know it.
+    /// Returns the holder, asserting that there is exactly one and that the router knows it.
     #[track_caller]
     fn holder(&self) -> usize {
         let holders: Vec<_> = (0..self.machines.len()).filter(|it| self.machines[*it].lifetime > 0).collect();
@@ -127,7 +127,7 @@ impl World {
     }
 }
 
-/// Runs a story in settled worlds. It gets the holder.
+/// Runs `story` in a settled world for each seed, passing it the holder.
 fn for_each_seed(story: impl Fn(&mut World, usize)) {
     let number = |name, default| std::env::var(name).map_or(default, |it| it.parse::<u64>().unwrap());
     let first = number("FLOATING_SEED", 0);

@@ -16,7 +16,7 @@ use crate::state::{Credentials, remove, write};
 const PRIVATE: [&str; 3] = ["ca-key.pem", "identity.pem", "key.pem"];
 const JOURNAL: &str = "pending.json";
 const SEALED: &str = "locked";
-/// Outside a rotation, further roots in `ca.pem` are the administrator's.
+/// The file that marks a rotation. Without it, additional roots in `ca.pem` belong to the administrator.
 const ROTATING: &str = "rotating";
 const PURPOSE: &str = "the machine's credentials";
 
@@ -83,7 +83,8 @@ impl Keys {
         self.replay().map(|()| true)
     }
 
-    /// With autolock, the new key stays in memory until the next [`Keys::save`] seals it.
+    /// Stores credentials without the unlock key. With autolock, the new key stays in memory until the next
+    /// [`Keys::save`] seals it.
     pub(crate) fn save_without_unlock_key(&self, credentials: &Credentials) -> Result<()> {
         let directory = if self.is_sealed() { &self.memory } else { &self.disk };
         write(&directory.join(JOURNAL), &serde_json::to_string(credentials)?)?;

@@ -1,7 +1,7 @@
 //! Notices that a machine has lost its address in the cluster, and puts its new one into its settings and certificate.
 //!
-//! That takes a note of the interface that had the address: behind NAT none ever has it, and the address of an interface
-//! that leads elsewhere would be of no use. Nothing here needs the store.
+//! This requires a record of the interface that had the address: behind NAT no interface ever has it, and an address on
+//! another network would be useless. Nothing here needs the store.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -13,7 +13,7 @@ use super::{services, settings};
 use crate::address::{BEHIND_NAT, Network, networks};
 use crate::state::write;
 
-/// Beside the keys, so that it goes when the machine leaves its cluster.
+/// The name of the address record. It is stored beside the keys, so it is deleted when the machine leaves its cluster.
 const NOTE: &str = ".address.json";
 const MAX_FORMER: usize = 16;
 
@@ -23,7 +23,7 @@ struct Note {
     /// The machine's address when an interface last had it.
     address: Option<Ipv4Addr>,
     interface: String,
-    /// Identifies the subnet of that address.
+    /// The broadcast address, which identifies the subnet of `address`.
     broadcast: Option<Ipv4Addr>,
     /// The successor that was chosen last, which the host may lose before it is seen again.
     next: Option<Ipv4Addr>,
@@ -44,7 +44,8 @@ pub fn successor(present: Ipv4Addr) -> Result<Option<Ipv4Addr>> {
     Ok(next)
 }
 
-/// Changes the settings, and restarts the store with them. fleetd's own comes last, so an interrupted change is repeated.
+/// Changes the address in the settings, and restarts the store. fleetd's own setting changes last, so an interrupted
+/// change is repeated.
 pub async fn change(old: Ipv4Addr, new: Ipv4Addr) -> Result<()> {
     let mut note = Note::load();
     note.former.retain(|address| *address != old);
@@ -64,7 +65,8 @@ pub fn has_moved() -> bool {
     !Note::load().former.is_empty()
 }
 
-/// The names for the next certificate of a machine that has moved to `address`, unless `certified` has that.
+/// Returns the names for the next certificate of a machine that has moved to `address`, or `None` if `certified`
+/// already includes the address.
 #[must_use]
 pub fn names_after_move(certified: &[String], address: IpAddr) -> Option<Vec<String>> {
     Note::load().names_after_move(certified, address)
@@ -103,7 +105,7 @@ impl Note {
         write(&Keys::default().path(NOTE), &serde_json::to_string(self)?)
     }
 
-    /// Notes where the host has `present`, or returns its successor.
+    /// Records which interface has the address `present`. If the host has lost that address, returns its successor.
     fn observe(&mut self, present: Ipv4Addr, host: &[Network]) -> Option<Ipv4Addr> {
         if let Some(own) = host.iter().find(|network| network.address == present) {
             self.address = Some(present);

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use tokio::process::Command;
 
 const STORE: &str = "/var/lib/kv";
-/// More than a service has to stop by default.
+/// The timeout for `systemctl`, which is longer than a service's default stop timeout.
 const TIMEOUT: Duration = Duration::from_secs(100);
 
 /// Whether a member of the store has run here.
@@ -16,7 +16,7 @@ pub fn has_store() -> bool {
     Path::new(STORE).exists()
 }
 
-/// Starts the member unless it runs, and at every boot.
+/// Starts the member if it is not running, and enables it at boot.
 pub async fn start_store() -> Result<()> {
     // Without keys, or as a removed member, it may have reached its start limit.
     let _ = systemctl("reset-failed kv.service").await;
@@ -28,7 +28,7 @@ pub(crate) async fn restart_store() -> Result<()> {
     systemctl("try-restart kv.service").await
 }
 
-/// Its units and tasks keep running.
+/// Restarts fleetd. Its units and tasks keep running.
 pub async fn restart_fleet() -> Result<()> {
     systemctl("restart fleet.service").await
 }
@@ -44,7 +44,7 @@ pub async fn erase_store() -> Result<()> {
     crate::state::remove(Path::new(STORE))
 }
 
-/// Has the calling fleetd stopped for good.
+/// Stops and disables the calling fleetd.
 pub async fn disable_fleet() -> Result<()> {
     systemctl("disable fleet.service").await?;
     systemctl("stop --no-block fleet.service").await

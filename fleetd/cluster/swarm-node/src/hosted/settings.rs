@@ -41,7 +41,7 @@ pub(super) fn set_address(address: Ipv4Addr) -> Result<()> {
     edit(FLEET, &[], &[format!("public_ip = {address}")])
 }
 
-/// Changes what kvd advertises, and those variables for units that have the old address.
+/// Replaces the old address in kvd's advertised URLs and in the variables for units.
 pub(super) fn replace_address(old: Ipv4Addr, new: Ipv4Addr) -> Result<()> {
     if Path::new(KV).exists() {
         edit(KV, &[], &advertised(new.into()))?;
@@ -78,7 +78,7 @@ pub fn configure_store(name: &str, address: IpAddr, initial_cluster: &str) -> Re
     rules::upgrade(Path::new("/etc"))
 }
 
-/// What rmachine gives a machine that it creates as a manager.
+/// Returns the store settings that rmachine gives a new manager.
 fn store_defaults(address: IpAddr) -> Vec<String> {
     let any = super::ports([0; 4].into());
     let mut lines = vec![
@@ -99,7 +99,7 @@ fn store_defaults(address: IpAddr) -> Vec<String> {
     lines
 }
 
-/// Removes the assignments to `dropped`, and puts `lines` in place of those to the same keys.
+/// Removes the assignments to the keys in `dropped`, and writes `lines`, replacing assignments to the same keys.
 fn edit(file: &str, dropped: &[&str], lines: &[String]) -> Result<()> {
     fn key(line: &str) -> &str {
         line.split('=').next().unwrap_or_default().trim()

@@ -21,7 +21,7 @@ use crate::{search, state, voters};
 const IDENTITY: &str = "/var/lib/kv/member/identity.json";
 const HINTS: &str = "/var/lib/kv/member/hints.json";
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Of the answers to one search. The next search tries others.
+/// The maximum number of answers tried per search. The next search tries others.
 const MAX_HINTS: usize = 32;
 
 /// The id of this machine's member, once that has started.
@@ -34,7 +34,7 @@ pub fn own_member() -> Option<u64> {
     Some(serde_json::from_slice::<Identity>(&std::fs::read(IDENTITY).ok()?).ok()?.member_id)
 }
 
-/// The other members, by their ids, that are at the `known` addresses or on the network of the machine's `own`.
+/// Finds the other members, by id, at the `known` addresses or on the network of the address `own`.
 pub async fn find(own: Ipv4Addr, known: &[SocketAddr], tls: &Tls) -> Result<BTreeMap<u64, IpAddr>> {
     let hints =
         spawn_blocking(move || search::members(Some(own))).await?.context("could not search the network")?;
@@ -81,7 +81,8 @@ async fn member_at(address: IpAddr, tls: Tls) -> Result<u64> {
     Ok(Client::new(config)?.status().await?.header.context("its status has no header")?.member_id)
 }
 
-/// A worker has a certificate for its address too, and must not get the store's log by answering a search.
+/// Connects to `address` and verifies that the peer is a manager. A worker also has a certificate for its address, and
+/// must not get the store's log by answering a search.
 async fn connect_to_manager(address: SocketAddr, tls: Tls) -> io::Result<Stream> {
     let stream = TcpStream::connect(address).await?;
     let stream = TlsConnector::from(tls.for_protocol(b"h2")).connect(address.ip().into(), stream).await?;
