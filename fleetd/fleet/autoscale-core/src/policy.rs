@@ -7,7 +7,7 @@ use metrics_api::{Endpoint, ParseError, Selector};
 
 use crate::target::{Measure, Target};
 
-/// A setting's label is this, a dot and its name.
+/// The prefix of autoscaling labels. A dot and the setting's name follow it.
 pub const LABEL: &str = "rmachine.autoscale";
 const KEYS: [&str; 9] =
     ["min", "max", "cpu", "memory", "metric", "metric-target", "metric-url", "interval", "down-delay"];
@@ -25,7 +25,7 @@ pub fn settings_of_labels<'a>(labels: impl IntoIterator<Item = (&'a String, &'a 
     labels.into_iter().filter_map(setting).collect()
 }
 
-/// Why settings are not a policy.
+/// An error in the settings of a policy.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
     #[error("`{0}` is not a known setting: use {keys}", keys = KEYS.join(", "))]
@@ -42,7 +42,7 @@ pub enum PolicyError {
     IncompleteMetric,
 }
 
-/// Valid settings.
+/// A validated autoscaling policy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Policy {
     pub(crate) min: u32,
@@ -51,7 +51,7 @@ pub struct Policy {
     pub(crate) down_delay: Duration,
     /// The time between measurements; at least a second.
     pub interval: Duration,
-    /// What to fetch from each instance.
+    /// The metric to fetch from each instance.
     pub metric: Option<(Selector, Endpoint)>,
 }
 
@@ -128,7 +128,7 @@ fn duration(text: &str) -> Result<Duration, ParseError> {
     duration.ok_or_else(|| ParseError::new(text, "a duration of at least 1s, such as 30s or 5m"))
 }
 
-/// Less than 1 is refused: `0.7` is meant as 70%, and would scale to the maximum.
+/// Parses a percentage. Values below 1 are rejected: `0.7` is meant as 70%, but would scale to the maximum.
 fn percentage(text: &str) -> Option<f64> {
     positive(text.strip_suffix('%').unwrap_or(text)).filter(|percent| *percent >= 1.0)
 }

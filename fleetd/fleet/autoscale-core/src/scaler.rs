@@ -1,4 +1,5 @@
-//! Decides over time: up after two high measurements in a row, down only as far as the whole delay allows.
+//! Decides when to scale: up after two high measurements in a row, and down only to the highest need seen during the
+//! delay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::target::Assessment;
 pub const MAX_STEP: u32 = 100;
 /// A step may double the instances, or add this many.
 const SMALL_STEP: u32 = 4;
-/// Instances that start have no measurement for a round or two, which is not worth a report.
+/// The rounds that a problem must last before it is reported. Starting instances lack measurements for a round or two.
 const ROUNDS_BEFORE_REPORT: u32 = 4;
 
 /// The memory of one autoscaler. Losing it is safe: a new one waits out the whole delay before it scales down.
@@ -22,9 +23,9 @@ pub struct Scaler {
     readings: BTreeMap<String, Reading>,
     /// When each number of instances was last needed, within the delay.
     needed_at: BTreeMap<u32, Duration>,
-    /// What the previous round needed, unless it took a step.
+    /// The number of instances that the previous round needed, unless that round scaled.
     needed_before: u32,
-    /// The outcome of the previous round; any other number is a user's choice.
+    /// The number of instances after the previous round. A different number means that a user changed it.
     expected: Option<u32>,
     troubled_rounds: u32,
 }
@@ -36,18 +37,18 @@ pub struct Decision {
     pub step: Option<(u32, String)>,
     /// The mean load per instance, as in `CPU 95%, memory 20 MiB`.
     pub usage: String,
-    /// What an operator should look at. It has no measured figure, so it stays the same while its cause does.
+    /// A problem for an operator to look at. It contains no measurement, so the text changes only when the cause does.
     pub problem: Option<String>,
 }
 
 impl Scaler {
-    /// One that has measured nothing yet.
+    /// Creates a scaler without measurements.
     pub fn new(policy: Policy) -> Self {
         let (readings, needed_at) = Default::default();
         Self { policy, readings, needed_at, needed_before: 0, expected: None, troubled_rounds: 0 }
     }
 
-    /// What it scales by.
+    /// Returns the scaler's policy.
     pub fn policy(&self) -> &Policy {
         &self.policy
     }
@@ -57,7 +58,7 @@ impl Scaler {
         self.troubled_rounds = ROUNDS_BEFORE_REPORT;
     }
 
-    /// One round, at a monotonic time. `current` counts the requested instances, whether they run or not.
+    /// Runs one round at the monotonic time `now`. `current` counts the requested instances, whether or not they run.
     pub fn decide(&mut self, now: Duration, current: u32, readings: Vec<Reading>) -> Decision {
         let targets = self.policy.targets.iter();
         let all: Vec<Assessment> =
@@ -117,6 +118,6 @@ impl Scaler {
         let capped = is_capped.then(|| format!("the load needs more instances than the maximum of {max}"));
         let problem = all.iter().find_map(|assessment| assessment.gap.clone()).or(capped);
         self.troubled_rounds = if problem.is_some() { self.troubled_rounds.saturating_add(1) } else { 0 };
-        problem.filter(|_| self.troubled_rounds >= ROUNDS_BEFORE_REPORT)
+        if self.troubled_rounds >= ROUNDS_BEFORE_REPORT { problem } else { None }
     }
 }

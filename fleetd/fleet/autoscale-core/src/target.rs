@@ -1,4 +1,4 @@
-//! One target of a policy: what its instances carry, and how many that load needs.
+//! One target of a policy: the measured load, and the number of instances that this load needs.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use metrics_api::{Reading, rate};
 /// A load within this fraction of the target changes nothing.
 const TOLERANCE: f64 = 0.1;
 
-/// What one instance should carry.
+/// The load that one instance should carry.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Target {
     pub(crate) measure: Measure,
@@ -16,22 +16,22 @@ pub(crate) struct Target {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Measure {
-    /// Percent of the instance's limit, or of one core.
+    /// CPU usage, in percent of the instance's limit or of one core.
     Cpu,
-    /// Bytes.
+    /// Memory usage, in bytes.
     Memory,
-    /// Percent of the instance's limit.
+    /// Memory usage, in percent of the instance's limit.
     MemoryShare,
     /// The value of a gauge, or the rate of a counter.
     Metric(String),
 }
 
-/// What one target makes of a round of readings.
+/// The result of comparing a round of readings with one target.
 pub(crate) struct Assessment {
     pub(crate) needed: u32,
-    /// `CPU 95%`; `None` if no instance was measured.
+    /// The measured load, such as `CPU 95%`, or `None` if no instance was measured.
     pub(crate) usage: Option<String>,
-    /// `70%`.
+    /// The target as text, such as `70%`.
     pub(crate) target: String,
     /// Why an instance was not measured.
     pub(crate) gap: Option<String>,
@@ -100,7 +100,7 @@ impl Target {
     }
 }
 
-/// `load` is in instances at their target.
+/// Returns the number of instances needed. `load` is the total load divided by the target.
 fn needed(current: u32, load: f64, unmeasured: u32) -> u32 {
     let for_load = (load.ceil() as u32).max(1);
     if load > f64::from(current) * (1.0 + TOLERANCE) {

@@ -19,7 +19,7 @@ struct Service {
     instances: u32,
     /// How many instances find a machine.
     room: u32,
-    /// What each of them reports.
+    /// The reading that each instance reports.
     reading: Reading,
     decision: Decision,
 }
@@ -30,7 +30,7 @@ impl Service {
         Self { scaler: Scaler::new(policy(settings).unwrap()), instances, room: u32::MAX, reading, decision }
     }
 
-    /// A second in which the instances use so many cores together, and serve as many requests.
+    /// Simulates a second in which the instances together use `cores` cores and serve as many requests.
     fn round(&mut self, cores: f64) -> u32 {
         let used = self.reading.cpu_seconds.get_or_insert(0.0);
         *used += cores / f64::from(self.instances.min(self.room).max(1));

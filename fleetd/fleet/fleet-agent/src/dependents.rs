@@ -9,7 +9,7 @@ use crate::UnitStatus;
 
 /// A unit stops when one that it names in these settings is stopped.
 const SETTINGS: [&str; 6] = ["BindsTo", "BindTo", "PartOf", "Requires", "Requisite", "StopPropagatedFrom"];
-/// A unit's start starts those that it names in these settings.
+/// Starting a unit also starts the units that it names in these settings.
 const PULLING: [&str; 5] = ["BindsTo", "BindTo", "Requires", "Upholds", "Wants"];
 const PULLED_BY: [(&str, &str); 3] =
     [("Install", "RequiredBy"), ("Install", "UpheldBy"), ("Install", "WantedBy")];
@@ -17,7 +17,7 @@ const PULLED_BY: [(&str, &str); 3] =
 /// The dependencies among a machine's units.
 #[derive(Debug)]
 pub struct Dependents<'a> {
-    /// By the name of the unit that they depend on.
+    /// The direct dependents of each unit, by that unit's name.
     direct: BTreeMap<String, Vec<&'a UnitName>>,
 }
 
@@ -32,13 +32,15 @@ impl<'a> Dependents<'a> {
         Self::by_settings(&PULLING, &PULLED_BY, units)
     }
 
-    /// Reads the dependencies by which one start must wait for another: it causes it, or is ordered after it.
+    /// Reads the dependencies by which a start waits for another start, because it triggers that start or is ordered
+    /// after it.
     pub fn waiting(units: impl IntoIterator<Item = (&'a UnitName, &'a UnitOptions)>) -> Self {
         let inverse = [&PULLED_BY[..], &[("Unit", "Before")]].concat();
         Self::by_settings(&[&PULLING[..], &["After"]].concat(), &inverse, units)
     }
 
-    /// `inverse` are the sections and settings by which a unit gives another one such a dependency on itself.
+    /// Reads the dependencies in the given settings. `inverse` lists the sections and settings that declare them in the
+    /// opposite direction.
     fn by_settings(
         settings: &[&str],
         inverse: &[(&str, &str)],
@@ -67,7 +69,7 @@ impl<'a> Dependents<'a> {
         Self { direct }
     }
 
-    /// Those that depend on `unit`, directly or through others.
+    /// Returns the units that depend on `unit`, directly or indirectly.
     #[must_use]
     pub fn of(&self, unit: &UnitName) -> BTreeSet<&'a UnitName> {
         let (mut found, mut pending) = (BTreeSet::new(), vec![unit]);
@@ -87,7 +89,7 @@ pub(crate) fn named_in(name: &UnitName, options: &UnitOptions, setting: &str) ->
     words_of(name, options, "Unit", setting)
 }
 
-/// The names that mount units have if a unit needs them for its paths.
+/// Returns the names of the mount units that a unit may need for its paths.
 fn possible_mounts(name: &UnitName, options: &UnitOptions) -> Vec<String> {
     let mut mounts = Vec::new();
     for (section, setting, base) in [
@@ -116,7 +118,7 @@ fn words_of(name: &UnitName, options: &UnitOptions, section: &str, setting: &str
 
 /// Whether a dependent with these options and this status is to start again with `dependency`, which is about to stop.
 ///
-/// One that has ended well beside a running dependency stays down, and so does a one-shot job.
+/// A dependent that exited successfully while the dependency was running stays stopped, and so does a one-shot job.
 #[must_use]
 pub fn returns_with(options: &UnitOptions, status: &UnitStatus, dependency: &UnitStatus) -> bool {
     let runs =

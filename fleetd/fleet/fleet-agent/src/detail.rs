@@ -8,12 +8,12 @@ use fleet_unit::UnitOptions;
 pub struct Detail {
     /// Microseconds since 1970 at which the unit came to its state; 0 when that is not known.
     pub since: u64,
-    /// Why it does not run; empty when there is nothing to say.
+    /// The reason why the unit is not running, or empty.
     pub reason: String,
 }
 
 impl Detail {
-    /// Of a unit that was started, and has had no other state than `inactive` so far.
+    /// Returns the detail for a unit that was started but has never left the state `inactive`.
     pub(crate) fn never_ran() -> Self {
         let reason = "a unit that it requires failed, or a condition in its [Unit] section is not met";
         Self { since: 0, reason: reason.to_owned() }
@@ -23,7 +23,7 @@ impl Detail {
 /// How a service ended.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct End {
-    /// `success`, `exit-code`, `timeout`, ...
+    /// systemd's result, such as `success`, `exit-code` or `timeout`.
     pub(crate) result: String,
     /// How the main process ended, if it was started.
     pub(crate) main: Option<MainEnd>,
@@ -38,7 +38,7 @@ pub(crate) enum MainEnd {
 
 /// Exit status of a process whose program could not be executed, as systemd numbers it.
 const EXEC: i32 = 203;
-/// Further ones of processes that never came to their program, and what is at fault.
+/// The other exit statuses of processes that failed before `exec`, each with its cause.
 const BEFORE_EXEC: [(i32, &str); 5] = [
     (200, "its WorkingDirectory= cannot be entered"),
     (209, "its StandardOutput= cannot be opened"),
@@ -48,7 +48,7 @@ const BEFORE_EXEC: [(i32, &str); 5] = [
 ];
 
 impl End {
-    /// The reason, if it is one. `text` is the unit's file, `exists` knows the machine's programs.
+    /// Explains the failure, if there was one. `text` is the unit file, and `exists` checks whether a program exists.
     pub(crate) fn reason(&self, text: &str, exists: &dyn Fn(&str) -> bool) -> String {
         let plain = match self.result.as_str() {
             "" | "success" => return String::new(),
@@ -99,7 +99,7 @@ impl End {
     }
 }
 
-/// The programs of a step whose failure counts, where they are named by their path.
+/// Returns the programs in the setting `key` that are given by path and whose failure is not ignored.
 fn programs(text: &str, key: &str) -> Vec<String> {
     let Ok(options) = UnitOptions::parse(text) else { return Vec::new() };
     let commands = options.values("Service", key);
@@ -108,7 +108,7 @@ fn programs(text: &str, key: &str) -> Vec<String> {
     counted.map(|it| it.path).collect()
 }
 
-/// Does the machine have this program? One that cannot be looked at is not said to be missing.
+/// Returns whether the program exists. A path that cannot be inspected counts as existing.
 pub(crate) fn program_exists(path: &str) -> bool {
     std::path::Path::new(path).try_exists().unwrap_or(true)
 }

@@ -1,7 +1,7 @@
 //! The host's own supervisor, over its control socket.
 //!
-//! Two connections: one for questions, one for events, so that an answer is never behind a queue of
-//! unread events. Each is opened when first needed and anew after an error.
+//! There is one connection for requests and one for events, so that a response never queues behind unread events. Each
+//! is opened on first use and again after an error.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use crate::detail::{End, MainEnd, program_exists};
 use crate::{Detail, ManagerError, UnitManager, UnitStatus};
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
-/// A unit may take its `TimeoutStopSec` to stop; 90 s is its default.
+/// The timeout of a stop. It exceeds the default `TimeoutStopSec` of 90 s.
 const STOP_LIMIT: Duration = Duration::from_secs(100);
 
 /// A connection to the supervisor.
@@ -30,7 +30,7 @@ pub struct HostosManager {
 }
 
 impl HostosManager {
-    /// Of the supervisor that listens on this socket, usually [`units_api::SOCKET`].
+    /// Creates a client of the supervisor at `socket`, usually [`units_api::SOCKET`].
     #[must_use]
     pub fn new(socket: &Path) -> Self {
         Self {
@@ -81,7 +81,7 @@ impl HostosManager {
         Ok(answer.units.unwrap_or_default().into_iter().next().unwrap_or_default())
     }
 
-    /// Why a unit that is loaded badly cannot be used.
+    /// Returns the reason why a unit failed to load.
     async fn load_error(&mut self, name: &UnitName) -> Result<String, ManagerError> {
         let answer = self.request(Method::Show { unit: name.to_string() }, ANSWER_LIMIT).await?;
         Ok(answer.properties.unwrap_or_default().remove("LoadError").unwrap_or_default())
@@ -181,7 +181,9 @@ impl UnitManager for HostosManager {
             let warnings = state.warnings.iter().map(|warning| format!("; {warning}"));
             return Ok(Detail { since, reason: warnings.fold(why, |text, warning| text + &warning) });
         }
-        if let Some(reason) = self.refused.get(name).filter(|_| state.active == "inactive") {
+        if let Some(reason) = self.refused.get(name)
+            && state.active == "inactive"
+        {
             return Ok(Detail { since, reason: reason.clone() });
         }
         if since == 0 && state.active == "inactive" {

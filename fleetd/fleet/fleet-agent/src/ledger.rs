@@ -1,5 +1,5 @@
-//! Which units of the cluster this machine has loaded, in a file beside them: a daemon that starts
-//! again learns what it left running. It lies on /run, as the units do: a reboot forgets both.
+//! A file that records which fleet units this machine has loaded, so that a restarted daemon knows what it left
+//! running. Like the units, the file is in `/run`, so a reboot clears both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,9 +18,9 @@ const MANAGER_FILE: &str = "ledger.manager";
 pub struct Ledger {
     path: PathBuf,
     units: BTreeMap<UnitName, Loaded>,
-    /// Units that the stop of others interrupted, each with those of them that have not been started since.
+    /// The units interrupted by the stop of other units, each with the causes that have not been started since.
     interrupted: BTreeMap<UnitName, BTreeSet<String>>,
-    /// Kept here because the store no longer has the text of a unit that is to leave.
+    /// The ordering of each unit. It is kept here because the store no longer has the text of a departing unit.
     orders: BTreeMap<UnitName, Order>,
     revived: BTreeSet<UnitName>,
     /// The instance of the unit manager that has the units.
@@ -39,40 +39,40 @@ struct Entry {
     revived: bool,
 }
 
-/// Why the ledger could not be kept.
+/// An error while reading or writing the ledger.
 #[derive(Debug, thiserror::Error)]
 pub enum LedgerError {
-    /// Reading.
+    /// The file could not be read.
     #[error("could not read {}", path.display())]
     Read {
         /// The ledger's file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// Not what this program writes.
+    /// The file is not a valid ledger.
     #[error("{} is damaged; remove it to forget which units this machine has loaded", path.display())]
     Damaged {
         /// The ledger's file.
         path: PathBuf,
-        /// Where.
+        /// The parse error.
         source: serde_json::Error,
     },
-    /// Writing.
+    /// The file could not be written.
     #[error("could not write {}", path.display())]
     Write {
         /// The ledger's file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
 }
 
 impl Ledger {
-    /// Opens the ledger in a directory, which is made if need be.
+    /// Opens the ledger in a directory, creating the directory if necessary.
     ///
     /// # Errors
-    /// A ledger that cannot be read or is damaged.
+    /// The ledger is unreadable or damaged.
     pub fn open(dir: &Path) -> Result<Self, LedgerError> {
         let path = dir.join("ledger.json");
         let write = |source| LedgerError::Write { path: path.clone(), source };
@@ -101,13 +101,13 @@ impl Ledger {
         Ok(ledger)
     }
 
-    /// What the machine has.
+    /// Returns the units loaded on this machine.
     #[must_use]
     pub fn units(&self) -> &BTreeMap<UnitName, Loaded> {
         &self.units
     }
 
-    /// A unit was loaded with this content.
+    /// Records that a unit was loaded with this content.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -143,7 +143,7 @@ impl Ledger {
         order::sort_for_start(names, &self.orders);
     }
 
-    /// A unit was loaded, started or stopped.
+    /// Records that a unit was loaded, started or stopped.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -159,8 +159,9 @@ impl Ledger {
         self.write()
     }
 
-    /// A unit's start is about to be requested. Until [`Self::set`] confirms it, the unit counts both as launched and as
-    /// resumable: a daemon that takes over cannot know whether the request arrived, and must repeat it or stop the unit.
+    /// Records that a unit's start is about to be requested. Until [`Self::set`] confirms the start, the unit counts as
+    /// both launched and resumable: a restarted daemon cannot know whether the request arrived, and must repeat it or
+    /// stop the unit.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -172,7 +173,7 @@ impl Ledger {
         self.write()
     }
 
-    /// A unit was unloaded.
+    /// Records that a unit was unloaded.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -184,8 +185,8 @@ impl Ledger {
         self.write()
     }
 
-    /// A unit that is only loaded was started again, because it ran before an update. Unless it is a job, it is meant to
-    /// keep running: if it ends, a rollback must start it too.
+    /// Records that a merely loaded unit was started again because it ran before an update. Unless it is a job, it
+    /// should keep running, so a rollback must start it too if it has ended.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -200,13 +201,13 @@ impl Ledger {
         self.revived.contains(name)
     }
 
-    /// Whether the unit is to start again once others have.
+    /// Returns whether the unit is waiting to restart after the units that interrupted it.
     #[must_use]
     pub fn is_interrupted(&self, name: &UnitName) -> bool {
         self.interrupted.contains_key(name)
     }
 
-    /// `dependent` is to start again; with a `cause`, after the next start of that.
+    /// Records that `dependent` must start again. If `cause` is given, it starts after the next start of `cause`.
     ///
     /// # Errors
     /// The file cannot be written.

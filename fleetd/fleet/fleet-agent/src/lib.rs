@@ -1,6 +1,5 @@
-//! What a machine does to run the units it is to run: the plan (pure), the ledger of what it has
-//! loaded, and the unit manager that does the work. It reads no store: the caller says what is
-//! desired.
+//! Runs a machine's assigned units: a pure plan, a ledger of loaded units, and the unit manager that does the work.
+//! This crate reads no store; the caller supplies the desired state.
 
 mod dependents;
 mod detail;

@@ -10,44 +10,43 @@ use crate::Detail;
 /// A unit's state in systemd's words.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UnitStatus {
-    /// LOAD.
+    /// The load state, such as `loaded`.
     pub load: String,
-    /// ACTIVE.
+    /// The active state, such as `active`.
     pub active: String,
-    /// SUB.
+    /// The sub-state, such as `running`.
     pub sub: String,
-    /// The job that is being done for it (`start`, `stop`, `restart`, …), or empty.
+    /// The unit's current job (`start`, `stop`, `restart`, …), or empty.
     pub job: String,
 }
 
 /// Why a request to the manager failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ManagerError {
-    /// It cannot be reached.
+    /// The manager cannot be reached.
     #[error("the unit manager at {at} does not answer")]
     Unreachable {
-        /// Its socket.
+        /// The manager's socket.
         at: String,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// It took too long.
+    /// The manager did not answer in time.
     #[error("the unit manager did not answer to `{what}` within its limit")]
     Timeout {
-        /// The request.
+        /// The request that timed out.
         what: String,
     },
-    /// It refused.
+    /// The manager rejected the request.
     #[error("{0}")]
     Refused(String),
-    /// It spoke nonsense.
+    /// The manager sent an invalid response.
     #[error("the unit manager answered something that is not understood: {0}")]
     Protocol(String),
 }
 
-/// Loads, starts and stops units. Starting and stopping are requested, not waited for: how it went is
-/// reported by the states.
+/// Loads, starts and stops units. Starts and stops are only requested; the units' states report the outcome.
 pub trait UnitManager: Send {
     /// Writes a unit's file and loads it; an `[Install]` section is honoured.
     fn load(&mut self, name: &UnitName, text: &str) -> impl Future<Output = Result<(), ManagerError>> + Send;
@@ -55,8 +54,8 @@ pub trait UnitManager: Send {
     /// Stops a unit and removes its file; returns when it has stopped.
     fn unload(&mut self, name: &UnitName) -> impl Future<Output = Result<(), ManagerError>> + Send;
 
-    /// Requests a start. `fence` grows whenever the unit comes to a machine: of two machines that run it,
-    /// the one with the lower fence has lost it and does not know yet. 0 for units that run everywhere.
+    /// Requests a start. `fence` grows each time the unit is assigned to a machine. If two machines run the unit, the
+    /// one with the lower fence is stale. Global units have the fence 0.
     fn start(&mut self, name: &UnitName, fence: i64)
     -> impl Future<Output = Result<(), ManagerError>> + Send;
 
@@ -69,8 +68,8 @@ pub trait UnitManager: Send {
         names: &[UnitName],
     ) -> impl Future<Output = Result<Vec<UnitStatus>, ManagerError>> + Send;
 
-    /// Since when a unit is in its state, and why it does not run. A manager that knows no more than the
-    /// states says nothing.
+    /// Returns when a unit entered its state, and why it is not running. The default implementation returns an empty
+    /// detail.
     fn detail(&mut self, _name: &UnitName) -> impl Future<Output = Result<Detail, ManagerError>> + Send {
         std::future::ready(Ok(Detail::default()))
     }
@@ -80,12 +79,13 @@ pub trait UnitManager: Send {
         std::future::ready(Ok(0))
     }
 
-    /// A number that changes when the manager starts again without the states of its units; none if it has no such number.
+    /// Returns a number that changes when the manager restarts and loses its units' states, or `None` if it has no such
+    /// number.
     fn instance(&mut self) -> impl Future<Output = Result<Option<u64>, ManagerError>> + Send {
         std::future::ready(Ok(None))
     }
 
-    /// Returns when some unit may have changed its state since the last call; after an error, states
-    /// are to be queried again.
+    /// Waits until a unit may have changed state since the last call. After an error, the caller must query the states
+    /// again.
     fn changed(&mut self) -> impl Future<Output = Result<(), ManagerError>> + Send;
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::dependents::named_in;
 
-/// What one unit says of its place.
+/// The ordering constraints of one unit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Order {
@@ -25,7 +25,7 @@ impl Order {
     }
 }
 
-/// Sorts by the number of units that come earlier, directly or not: each has more of them than its predecessors.
+/// Sorts units by their number of direct and indirect predecessors, which puts each unit after its predecessors.
 pub(crate) fn sort_for_start(names: &mut [UnitName], orders: &BTreeMap<UnitName, Order>) {
     if names.len() < 2 {
         return;

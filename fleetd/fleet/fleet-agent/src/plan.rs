@@ -1,4 +1,4 @@
-//! From what is desired and what is loaded to what is to be done, in the order to do it.
+//! Compares the desired and the loaded units, and returns the tasks to perform, in order.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +7,9 @@ use fleet_unit::{TargetState, UnitName};
 /// A unit that the machine is to have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Desired {
-    /// Hash of its content.
+    /// The hash of the unit's content.
     pub hash: String,
-    /// `Loaded` or `Launched`.
+    /// The target state: `Loaded` or `Launched`.
     pub target: TargetState,
 }
 
@@ -18,25 +18,25 @@ pub struct Desired {
 pub struct Loaded {
     /// Hash of the content that was loaded.
     pub hash: String,
-    /// Its start was requested, and no stop since.
+    /// Whether a start was requested and no stop has followed.
     pub launched: bool,
 }
 
-/// One step. The order of the variants is the order of the steps: what must go goes first, and all
-/// units of a pass are written before the first of them starts, so that they find each other.
+/// One step of a plan. Steps run in the order of the variants: units are unloaded first, and all files are written
+/// before any unit starts, so that units find their dependencies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Task {
-    /// Stop it, and remove its file.
+    /// Stop the unit and remove its file.
     Unload(UnitName),
-    /// Write its file.
+    /// Write the unit's file.
     Load(UnitName),
-    /// Stop it; its file stays.
+    /// Stop the unit but keep its file.
     Stop(UnitName),
-    /// Start it.
+    /// Start the unit.
     Start(UnitName),
 }
 
-/// What to do. A unit whose content changed is unloaded and loaded anew.
+/// Returns the tasks that turn `loaded` into `desired`. A unit whose content changed is unloaded and loaded again.
 #[must_use]
 pub fn plan(desired: &BTreeMap<UnitName, Desired>, loaded: &BTreeMap<UnitName, Loaded>) -> Vec<Task> {
     let mut tasks = Vec::new();

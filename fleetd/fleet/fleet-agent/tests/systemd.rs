@@ -1,9 +1,9 @@
-//! The manager against a real systemd, the first process of namespaces of its own, over its private
-//! socket and over a real message bus. Everything that it could write to is private to these: /tmp, /var,
-//! /etc and /run above all.
+//! Tests the manager against a real systemd, over its private socket and over a real message bus. systemd runs as PID 1
+//! of its own namespaces, with private copies of everything that it could write to, above all /tmp, /var, /etc and
+//! /run.
 //!
-//! systemd accepts no client at its private socket whose process it cannot see, so each test is run by this
-//! program run again inside.
+//! systemd's private socket accepts only processes that systemd can see, so each test runs this program again inside
+//! the namespaces.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -18,7 +18,8 @@ use test_kit::{Wait, equal};
 const LIMIT: Duration = Duration::from_secs(20);
 const WAIT: Wait = Wait::up_to(LIMIT).every_ms(100);
 
-/// Private directories, only the targets that a boot needs, nothing that cleans up or configures.
+/// The boot script. It sets up private directories and only the targets that a boot needs, with no unit that cleans up
+/// or configures.
 const BOOT: &str = r#"
 set -e
 mount --make-rprivate /
@@ -66,7 +67,7 @@ struct Systemd {
 }
 
 impl Systemd {
-    /// Nothing, and a line saying so, where it cannot run.
+    /// Starts systemd. If it cannot run here, prints a notice and returns `None`.
     fn start() -> Option<Self> {
         let root = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"]
             .map(PathBuf::from)
@@ -159,10 +160,10 @@ async fn until(manager: &mut SystemdManager, unit: &UnitName, load: &str, active
     .await;
 }
 
-/// Set inside, to the directory of the units.
+/// The variable that holds the unit directory. It is set only inside the namespaces.
 const INSIDE: &str = "FLEET_SYSTEMD_UNITS";
 
-/// Runs this test inside.
+/// Runs a test inside systemd's namespaces.
 fn with_systemd<F: Future<Output = ()>>(test: &str, story: impl FnOnce(PathBuf) -> F) {
     if let Some(units) = std::env::var_os(INSIDE) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -1,4 +1,5 @@
-//! `autoscale` (ours): the autoscalers of a cluster. The store holds them in the same shape.
+//! The `autoscale` resource, an extension to fleet's API: the autoscalers of a cluster. The store holds them in the
+//! same format.
 
 use std::collections::BTreeMap;
 
@@ -8,21 +9,21 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AutoscalerList {
-    /// By name.
+    /// The autoscalers, sorted by name.
     pub autoscalers: Vec<Autoscaler>,
 }
 
-/// A policy, and what came of it.
+/// An autoscaling policy and its results.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Autoscaler {
-    /// Of the template or service.
+    /// The name of the template or service.
     pub name: String,
-    /// Which of the two.
+    /// Whether a template or a service is scaled.
     pub kind: Kind,
-    /// Its settings as the user wrote them; also the body of `PUT autoscale/TEMPLATE`.
+    /// The settings as the user wrote them. They are also the body of `PUT autoscale/TEMPLATE`.
     pub policy: BTreeMap<String, String>,
-    /// How many are requested.
+    /// The requested number of instances.
     pub instances: u32,
     /// The latest mean load per instance. Only the leader knows it; it is not stored.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -56,13 +57,13 @@ pub enum Kind {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Step {
-    /// Unix time.
+    /// The time of the step, in seconds since 1970.
     pub time: u64,
-    /// Instances before.
+    /// The number of instances before the step.
     pub from: u32,
-    /// Instances after.
+    /// The number of instances after the step.
     pub to: u32,
-    /// As in `CPU 95% is above the target of 70%`.
+    /// The reason for the step, such as `CPU 95% is above the target of 70%`.
     pub reason: String,
 }
 

@@ -1,4 +1,4 @@
-//! fleet's HTTP API v1: the shapes it carries, its page tokens and its paths. No server, no client.
+//! The types, page tokens and paths of fleet's HTTP API v1. This crate has neither a server nor a client.
 //!
 //! Empty fields are left out, as fleet leaves them out: clients test for their presence.
 
@@ -16,33 +16,33 @@ use serde::{Deserialize, Serialize};
 pub use page::{PageToken, PageTokenError};
 pub use read::read;
 
-/// Where the API is served; the second is fleet's older name for it.
+/// The base paths of the API. The second is fleet's older path.
 pub const BASE_PATHS: [&str; 2] = ["/fleet/v1", "/v1-alpha"];
 
-/// The trailer after the journal or the status of a unit: how the program ended that wrote it.
+/// The HTTP trailer with the exit code of the program that wrote a unit's journal or status.
 pub const EXIT_CODE: &str = "fleet-exit-code";
 
 fn is_empty<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// A unit, as stored and as it is.
+/// A unit with its desired and current state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Unit {
-    /// `inactive`, `loaded` or `launched`: what was reached.
+    /// The current state: `inactive`, `loaded` or `launched`.
     #[serde(skip_serializing_if = "is_empty")]
     pub current_state: String,
-    /// The same words: what is desired.
+    /// The desired state: `inactive`, `loaded` or `launched`.
     #[serde(skip_serializing_if = "is_empty")]
     pub desired_state: String,
-    /// The machine that it is assigned to.
+    /// The machine that the unit is assigned to.
     #[serde(rename = "machineID", skip_serializing_if = "is_empty")]
     pub machine_id: String,
-    /// Its name.
+    /// The unit's name.
     #[serde(skip_serializing_if = "is_empty")]
     pub name: String,
-    /// Its content.
+    /// The unit's content.
     #[serde(skip_serializing_if = "is_empty")]
     pub options: Vec<UnitOption>,
 }
@@ -59,26 +59,26 @@ pub struct UnitPage {
     pub units: Vec<Unit>,
 }
 
-/// What a unit is on one machine, in systemd's words.
+/// A unit's systemd state on one machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct UnitState {
-    /// Hash of the content that runs there.
+    /// The hash of the unit's content on that machine.
     #[serde(skip_serializing_if = "is_empty")]
     pub hash: String,
-    /// Which machine.
+    /// The id of the machine.
     #[serde(rename = "machineID", skip_serializing_if = "is_empty")]
     pub machine_id: String,
     /// Name of the unit.
     #[serde(skip_serializing_if = "is_empty")]
     pub name: String,
-    /// `active`, `failed`, …
+    /// The active state, such as `active` or `failed`.
     #[serde(skip_serializing_if = "is_empty")]
     pub systemd_active_state: String,
-    /// `loaded`, `not-found`, …
+    /// The load state, such as `loaded` or `not-found`.
     #[serde(skip_serializing_if = "is_empty")]
     pub systemd_load_state: String,
-    /// `running`, `dead`, …
+    /// The sub-state, such as `running` or `dead`.
     #[serde(skip_serializing_if = "is_empty")]
     pub systemd_sub_state: String,
 }
@@ -99,19 +99,19 @@ pub struct UnitStatePage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Machine {
-    /// Its id.
+    /// The machine's id.
     #[serde(skip_serializing_if = "is_empty")]
     pub id: String,
-    /// Its metadata, configured and set at run time.
+    /// The machine's metadata, both configured and set at run time.
     #[serde(skip_serializing_if = "is_empty")]
     pub metadata: BTreeMap<String, String>,
-    /// Where it says it can be reached.
+    /// The address that the machine advertises.
     #[serde(rename = "primaryIP", skip_serializing_if = "is_empty")]
     pub primary_ip: String,
-    /// Its host name (ours, not fleet's).
+    /// The machine's host name (an extension to fleet's API).
     #[serde(skip_serializing_if = "is_empty")]
     pub hostname: String,
-    /// It keeps no unit and gets none (ours).
+    /// Whether the machine is being drained of units (an extension to fleet's API).
     #[serde(skip_serializing_if = "is_empty")]
     pub draining: bool,
 }
@@ -131,9 +131,9 @@ pub struct MachinePage {
 /// One change of `PATCH machines`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetadataPatch {
-    /// `add`, `replace` or `remove`.
+    /// The operation: `add`, `replace` or `remove`.
     pub op: String,
-    /// `/MACHINE/metadata/KEY`.
+    /// The path to change: `/MACHINE/metadata/KEY`.
     pub path: String,
     /// The value to set, in either of the forms that fleet's manual and fleet's code ask for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -144,9 +144,9 @@ pub struct MetadataPatch {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum PatchValue {
-    /// `"ssd"`, as in the manual.
+    /// The form in fleet's manual: `"ssd"`.
     Plain(String),
-    /// `{"value": "ssd"}`, as in the code.
+    /// The form in fleet's code: `{"value": "ssd"}`.
     Object {
         /// The value.
         value: String,
@@ -154,7 +154,7 @@ pub enum PatchValue {
 }
 
 impl PatchValue {
-    /// The value itself.
+    /// Returns the value, whichever form it has.
     #[must_use]
     pub fn as_str(&self) -> &str {
         match self {
@@ -166,7 +166,7 @@ impl PatchValue {
 /// Why a request was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorReply {
-    /// The only field.
+    /// The error's status and message.
     pub error: ErrorBody,
 }
 
@@ -175,81 +175,81 @@ pub struct ErrorReply {
 pub struct ErrorBody {
     /// The HTTP status.
     pub code: u16,
-    /// One sentence.
+    /// The error message, as one sentence.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
-/// Why a unit is where it is (ours, not fleet's).
+/// The explanation of a unit's placement (an extension to fleet's API).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Why {
     /// Name of the unit.
     pub name: String,
-    /// One sentence, with counts.
+    /// A sentence that explains the placement, with counts of machines.
     pub explanation: String,
-    /// The machine that it is assigned to.
+    /// The machine that the unit is assigned to.
     #[serde(rename = "machineID", skip_serializing_if = "is_empty")]
     pub machine_id: String,
     /// How many live machines there are.
     pub machines: usize,
-    /// How many of them would do.
+    /// The number of machines that could run the unit.
     pub eligible: usize,
-    /// How the unit is on each machine that has it; nothing from a fleetd that does not say.
+    /// A report for each machine that has the unit, or `None` if the fleetd sends no reports.
     #[serde(skip_serializing_if = "is_empty")]
     pub reports: Option<Vec<UnitReport>>,
 }
 
-/// How a unit is on one machine, and why (ours).
+/// A unit's state on one machine, with the reason (an extension to fleet's API).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct UnitReport {
-    /// Which machine.
+    /// The id of the machine.
     #[serde(rename = "machineID", skip_serializing_if = "is_empty")]
     pub machine_id: String,
-    /// Hash of the content that it has there.
+    /// The hash of the unit's content on that machine.
     #[serde(skip_serializing_if = "is_empty")]
     pub hash: String,
-    /// For programs.
+    /// The state in machine-readable form.
     pub outcome: Outcome,
-    /// For people: unit, machine, since when, and the reason.
+    /// A message that names the unit, the machine, the time and the reason.
     pub sentence: String,
 }
 
-/// What came of a unit on a machine.
+/// The outcome of a unit on a machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// It is not to run.
+    /// The unit is loaded and not meant to run.
     Loaded,
-    /// It is on its way.
+    /// The unit is starting.
     Starting,
-    /// It runs.
+    /// The unit is running.
     Running,
-    /// It ran, and ended well.
+    /// The unit ran and exited successfully.
     Finished,
-    /// It failed; perhaps it is tried again.
+    /// The unit failed, and may be restarted.
     Failed,
-    /// It is being stopped, or something that this version does not know.
+    /// The unit is stopping, or is in a state that this version does not know.
     #[default]
     #[serde(other)]
     Other,
 }
 
-/// Something that happened in the cluster (ours): one JSON object a line on the event stream.
+/// An event in the cluster (an extension to fleet's API). The event stream has one JSON object per line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClusterEvent {
     /// Revision of the store.
     pub revision: i64,
-    /// `unit`, `schedule`, `state`, `machine` or `autoscale`.
+    /// The kind of object: `unit`, `schedule`, `state`, `machine` or `autoscale`.
     pub kind: String,
-    /// `set` or `removed`; of an autoscaler also `scaled`, `problem` or `recovered`.
+    /// The action: `set` or `removed`, and for an autoscaler also `scaled`, `problem` or `recovered`.
     pub action: String,
-    /// Name of the unit, if it concerns one.
+    /// The name of the affected unit, if any.
     #[serde(skip_serializing_if = "is_empty")]
     pub unit: String,
-    /// The machine, if it concerns one.
+    /// The id of the affected machine, if any.
     #[serde(rename = "machineID", skip_serializing_if = "is_empty")]
     pub machine_id: String,
     /// The new state, in words.

@@ -1,35 +1,35 @@
 //! Page tokens: base64url of two little-endian 16-bit numbers, the limit and the page.
 //!
-//! fleet's quirk is kept: when the number of items is an exact multiple of the limit, an empty last
-//! page is announced. Its overflow past 65,535 items is not.
+//! As in fleet, an empty last page is announced when the number of items is an exact multiple of the limit. fleet's
+//! overflow past 65,535 items is not reproduced.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{URL_SAFE, URL_SAFE_NO_PAD};
 
-/// Which page of how many items.
+/// A page number and a page size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageToken {
     /// Items on a page.
     pub limit: u16,
-    /// From 1.
+    /// The page number, starting at 1.
     pub page: u16,
 }
 
 /// Why a token is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PageTokenError {
-    /// No base64, or not four bytes.
+    /// The token is not the base64 encoding of four bytes.
     #[error("malformed nextPageToken")]
     Malformed,
-    /// Page 0.
+    /// The token names page 0.
     #[error("token page must be greater than zero")]
     PageZero,
-    /// A limit other than the server's.
+    /// The token's limit differs from the server's limit.
     #[error("token limit must be {expected}")]
     Limit {
         /// The server's `token_limit`.
         expected: u16,
-        /// The token's.
+        /// The limit in the token.
         found: u16,
     },
 }
@@ -41,7 +41,7 @@ impl PageToken {
         Self { limit, page: 1 }
     }
 
-    /// The text in a query.
+    /// Encodes the token for a query string.
     #[must_use]
     pub fn encode(self) -> String {
         let [a, b] = self.limit.to_le_bytes();
@@ -49,10 +49,10 @@ impl PageToken {
         URL_SAFE.encode([a, b, c, d])
     }
 
-    /// Reads a text from a query.
+    /// Decodes a token from a query string.
     ///
     /// # Errors
-    /// A token that this server did not make.
+    /// The token is not one that this server would issue.
     pub fn decode(text: &str, limit: u16) -> Result<Self, PageTokenError> {
         let bytes =
             URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).map_err(|_| PageTokenError::Malformed)?;

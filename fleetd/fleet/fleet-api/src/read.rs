@@ -1,5 +1,5 @@
-//! Bodies of requests as Go reads them: names of fields in any case. fleet's own clients write `Value`
-//! where its manual says `value`.
+//! Parses request bodies as Go does, with case-insensitive field names. fleet's own clients write `Value` where its
+//! manual says `value`.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -11,7 +11,7 @@ const NAMES: [&str; 9] =
 /// Reads a body.
 ///
 /// # Errors
-/// No JSON, or another shape.
+/// The body is not JSON, or does not match `T`.
 pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, serde_json::Error> {
     serde_json::from_value(with_our_names(serde_json::from_slice(body)?))
 }

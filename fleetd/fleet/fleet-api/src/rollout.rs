@@ -1,4 +1,5 @@
-//! `rollouts/NAME` (ours): `PUT` begins or continues the rolling update of a template or unit, and `GET` follows it.
+//! The `rollouts/NAME` resource, an extension to fleet's API. `PUT` begins or continues the rolling update of a
+//! template or unit, and `GET` reports its progress.
 
 use fleet_unit::UnitOptions;
 use serde::{Deserialize, Serialize};
@@ -12,7 +13,7 @@ pub struct Update {
     pub options: UnitOptions,
     /// How long each unit gets to start.
     pub wait_seconds: u64,
-    /// The content that is replaced does not become the previous version.
+    /// Whether this is a rollback, in which the replaced content does not become the previous version.
     #[serde(default)]
     pub rollback: bool,
     /// Instances that keep their content.
@@ -28,25 +29,25 @@ impl Update {
     }
 }
 
-/// The response to both methods.
+/// The response to `PUT` and `GET`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct Progress {
     /// The hash of the new content.
     pub hash: String,
-    /// False once it has finished or failed.
+    /// Whether the rollout has neither finished nor failed.
     pub running: bool,
-    /// How many units were outdated when it began.
+    /// The number of units that were outdated when the rollout began.
     pub total: usize,
     /// The units that have passed their check, in that order.
     pub updated: Vec<String>,
-    /// The units that still have another content, in the order of their turns.
+    /// The units that are still outdated, in the order in which they will be updated.
     pub pending: Vec<String>,
-    /// What did not stop it, oldest first.
+    /// The problems that did not stop the rollout, oldest first.
     pub warnings: Vec<String>,
-    /// Why it has stopped.
+    /// The reason why the rollout has stopped.
     pub failure: Option<String>,
-    /// The failure is that of a unit which an earlier run had updated.
+    /// Whether the failed unit was updated by an earlier run.
     pub failed_again: bool,
 }

@@ -10,12 +10,12 @@ use crate::records::{self, Records};
 /// The events from the first call of [`Events::next`] on.
 pub struct Events {
     feed: Feed,
-    /// `None` until they are loaded.
+    /// The autoscalers' records, or `None` until they are loaded.
     records: Option<Records>,
 }
 
 impl Events {
-    /// Reads nothing yet.
+    /// Creates the stream without reading from the store.
     pub fn new(registry: &Registry) -> Self {
         Self { feed: Feed::new(registry.client().clone(), records::key(registry, "")), records: None }
     }

@@ -58,7 +58,8 @@ pub async fn run(
     }
 }
 
-/// The condition that this machine still leads, and the cluster; `None` if another leads.
+/// Returns a transaction condition that holds while this machine leads, and the cluster's state. Returns `None` if
+/// another machine leads.
 async fn leadership(
     registry: &Registry,
     machine: &str,

@@ -22,15 +22,15 @@ pub trait Machines: Sync {
 
 /// A unit or a task.
 pub(crate) struct Instance {
-    /// As in its machine's readings.
+    /// The instance's id in its machine's readings.
     pub(crate) id: String,
-    /// As in messages.
+    /// The instance's name in messages.
     pub(crate) name: String,
-    /// `None` unless it runs.
+    /// The instance's machine, or `None` if it is not running.
     pub(crate) machine: Option<String>,
 }
 
-/// An instance that cannot be measured gets a reading with nothing but the reason.
+/// Collects the readings. An instance that cannot be measured gets a reading that holds only the reason.
 pub(crate) async fn measure(
     machines: &impl Machines,
     snapshot: &Snapshot,

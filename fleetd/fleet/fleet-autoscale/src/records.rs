@@ -85,7 +85,7 @@ pub(crate) struct Record {
     pub(crate) autoscaler: Autoscaler,
 }
 
-/// By template name or service id.
+/// The autoscalers' records, by template name or service id.
 pub(crate) type Records = BTreeMap<String, Record>;
 
 /// Mirrors one change, and returns what was there before.

@@ -22,34 +22,39 @@ pub(crate) struct Job {
     pub(crate) id: String,
     pub(crate) kind: Kind,
     pub(crate) settings: Settings,
-    /// Or why the settings are invalid, as those of another release may be.
+    /// The scaler, or the reason why the settings are invalid. Another release may have written them.
     pub(crate) scaler: Result<Scaler, String>,
     pub(crate) due: Duration,
     pub(crate) usage: String,
 }
 
-/// What the autoscalers that are due at one time share.
+/// The state shared by the autoscalers that are due at the same time.
 pub(crate) struct Round<'a, M> {
     pub(crate) registry: &'a Registry,
     pub(crate) control: Option<&'a Control>,
     pub(crate) machines: &'a M,
     pub(crate) snapshot: Snapshot,
-    /// Holds while this machine leads.
+    /// A transaction condition that holds while this machine leads.
     pub(crate) fence: Compare,
     pub(crate) now: Duration,
 }
 
 impl<M: Machines> Round<'_, M> {
-    /// A transaction that loses against another writer is dropped: the next round starts from what that wrote.
+    /// Runs one round of a job. If another writer wins, the transaction is dropped and the next round starts from that
+    /// writer's record.
     pub(crate) async fn run(&self, job: &mut Job, old: Record) {
         let mut new = Autoscaler { kind: job.kind, policy: job.settings.clone(), ..old.autoscaler.clone() };
         let txn = match job.kind {
             Kind::Template => Some(self.scale_template(job, &mut new).await),
             Kind::Service => self.scale_service(job, &mut new).await,
         };
-        let Some(txn) = txn.filter(|_| new != old.autoscaler) else { return };
+        let Some(txn) = txn else { return };
+        if new == old.autoscaler {
+            return;
+        }
         if self.commit(&job.id, replace(txn, &key(self.registry, &job.id), old.revision, &new)).await
-            && let Some(step) = new.steps.last().filter(|_| new.steps != old.autoscaler.steps)
+            && new.steps != old.autoscaler.steps
+            && let Some(step) = new.steps.last()
         {
             tracing::info!(
                 name = new.name,
@@ -89,7 +94,7 @@ impl<M: Machines> Round<'_, M> {
         }
     }
 
-    /// `None` if the service has changed meanwhile.
+    /// Returns the transaction that scales a service, or `None` if the service has changed meanwhile.
     async fn scale_service(&self, job: &mut Job, record: &mut Autoscaler) -> Option<Txn> {
         let replicas = self.control?.replicas(&job.id)?;
         (record.name, record.instances) = (replicas.name, u32::try_from(replicas.count).ok()?);

@@ -26,7 +26,8 @@ pub(crate) struct Template<'a> {
     name: UnitName,
     unit: &'a StoredUnit,
     snapshot: &'a Snapshot,
-    /// With the machines that they run on. The last go first: those that do not run, then the highest numbers.
+    /// The instances and their machines. Scaling down removes from the end: first those not running, then the highest
+    /// numbers.
     instances: Vec<(&'a UnitName, Option<&'a String>)>,
 }
 
@@ -73,7 +74,7 @@ impl<'a> Template<'a> {
     }
 }
 
-/// Only the machine that a unit is assigned to speaks for it.
+/// Returns the machine on which a unit runs. Only the report of its assigned machine counts.
 fn running_on<'a>(snapshot: &'a Snapshot, unit: &UnitName) -> Option<&'a String> {
     let reports =
         snapshot.states.range((unit.clone(), String::new())..).take_while(|((name, _), _)| name == unit);

@@ -41,7 +41,7 @@ impl Client {
         self.call(request.with_body(serde_json::to_vec(unit)?)).await.map(drop)
     }
 
-    /// Replaces a unit without making the replaced content its previous one. An older fleetd does that all the same.
+    /// Replaces a unit without saving the replaced content as its previous version. An older fleetd saves it anyway.
     pub async fn roll_back(&self, unit: &Unit) -> Result<(), Error> {
         let request = Request::new(Method::PUT, &format!("/units/{}?rollback=true", unit.name));
         self.call(request.with_body(serde_json::to_vec(unit)?)).await.map(drop)
@@ -115,7 +115,7 @@ impl Client {
         self.get("/join/tokens").await
     }
 
-    /// Replaces the token of a role, and returns those of both roles.
+    /// Rotates the token of a role, and returns the tokens of both roles.
     pub async fn rotate_token(
         &self,
         role: MemberRole,
@@ -136,7 +136,7 @@ impl Client {
         self.call(Request::remove_machine(machine, force)).await.map(drop)
     }
 
-    /// `split` returns the items of a page and the token of the next.
+    /// Fetches all pages of a list. `split` returns a page's items and the token of the next page.
     async fn all_pages<P: DeserializeOwned, T>(
         &self,
         first: &str,

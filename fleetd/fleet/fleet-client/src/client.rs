@@ -33,7 +33,7 @@ impl From<serde_json::Error> for Error {
     }
 }
 
-/// One fleetd.
+/// A client of one fleetd.
 pub struct Client {
     remote: Remote,
     name: String,
@@ -43,7 +43,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Errors call it `name`. `timeout` applies to the head of a response, and again to a body that does not stream.
+    /// Creates a client. `name` identifies the fleetd in errors. `timeout` applies to the head of a response, and again
+    /// to a body that does not stream.
     pub fn new(remote: Remote, name: String, timeout: Duration) -> Self {
         Self { remote, name, timeout, on_request: |_, _| {} }
     }

@@ -14,17 +14,17 @@ pub struct Request {
     pub method: Method,
     /// The whole path and the query, encoded.
     pub target: String,
-    /// JSON, or empty.
+    /// The JSON body, or empty.
     pub body: Bytes,
 }
 
 impl Request {
-    /// `path` is below the API's prefix, as `/units?nextPageToken=…`.
+    /// Creates a request. `path` is relative to the API's prefix, as in `/units?nextPageToken=…`.
     pub fn new(method: Method, path: &str) -> Self {
         Self::verbatim(method, &format!("{BASE}{path}"))
     }
 
-    /// For any route of fleetd's port: `target` gets no prefix.
+    /// Creates a request for any route on fleetd's port. No prefix is added to `target`.
     pub fn verbatim(method: Method, target: &str) -> Self {
         Self { method, target: target.to_owned(), body: Bytes::new() }
     }
@@ -37,7 +37,7 @@ impl Request {
         Self { body: json.into(), ..self }
     }
 
-    /// What is wrong with a machine; by default with the one that is called.
+    /// Requests the problems of `machine`, or by default of the machine that receives the request.
     pub fn health(machine: Option<&str>) -> Self {
         Self::get(&machine.map_or_else(|| "/health".to_owned(), |id| format!("/health?machineID={id}")))
     }

@@ -11,11 +11,11 @@ use crate::{Machine, MachineId};
 /// A unit as the scheduler sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnitSpec {
-    /// Its name.
+    /// The unit's name.
     pub name: UnitName,
-    /// Where it may run.
+    /// The unit's placement constraints.
     pub placement: Placement,
-    /// Its target state.
+    /// The unit's target state.
     pub target: TargetState,
 }
 
@@ -39,7 +39,7 @@ impl MachineEntry {
 pub(crate) struct UnitEntry {
     pub(crate) spec: UnitSpec,
     pub(crate) slot: Option<Slot>,
-    /// The store says that it runs on a machine that is not (or no longer) in the cluster.
+    /// The machine that the store assigns the unit to, if that machine is not in the cluster.
     pub(crate) lost_machine: Option<MachineId>,
 }
 
@@ -50,7 +50,7 @@ pub struct Cluster {
     pub(crate) by_id: BTreeMap<MachineId, Slot>,
     pub(crate) units: BTreeMap<UnitName, UnitEntry>,
     pub(crate) by_load: ByLoad,
-    /// Machines by a pair of their metadata.
+    /// The machines, indexed by metadata key and value.
     pub(crate) by_pair: HashMap<(String, String), ByLoad>,
     pub(crate) conflicts: GlobIndex,
     pub(crate) replaces: GlobIndex,
@@ -105,7 +105,7 @@ impl Cluster {
         }
     }
 
-    /// A machine joined or changed.
+    /// Adds or updates a machine.
     pub fn set_machine(&mut self, machine: Machine) {
         self.wake_unschedulable();
         match self.by_id.get(&machine.id) {
@@ -152,7 +152,7 @@ impl Cluster {
         }
     }
 
-    /// A machine is gone. Its units stay assigned to it until a pass decides otherwise.
+    /// Removes a machine. Its units stay assigned to it until a pass decides otherwise.
     pub fn remove_machine(&mut self, id: &MachineId) {
         let Some(&slot) = self.by_id.get(id) else { return };
         for name in self.entry(slot).units.clone() {
@@ -168,7 +168,7 @@ impl Cluster {
         self.wake_unschedulable();
     }
 
-    /// A unit is new, or its options or its target state changed.
+    /// Adds a unit, or updates its options and target state.
     pub fn set_unit(&mut self, spec: UnitSpec) {
         let name = spec.name.clone();
         if self.units.get(&name).is_some_and(|unit| unit.spec == spec) {
@@ -211,7 +211,7 @@ impl Cluster {
         }
     }
 
-    /// A unit was destroyed.
+    /// Removes a destroyed unit.
     pub fn remove_unit(&mut self, name: &UnitName) {
         self.detach(name);
         let Some(unit) = self.units.remove(name) else { return };
@@ -233,7 +233,7 @@ impl Cluster {
         self.wake_unschedulable();
     }
 
-    /// The store says where a unit is assigned.
+    /// Records a unit's assignment as read from the store.
     pub fn set_assignment(&mut self, name: &UnitName, machine: Option<&MachineId>) {
         if !self.units.contains_key(name)
             || (self.machine_of(name) == machine && self.is_attached_if(machine, name))

@@ -1,24 +1,24 @@
-//! Why a unit is where it is, or nowhere: a sentence a person can act on.
+//! Explains a unit's placement, or why it has none, in a sentence that a user can act on.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::MachineId;
 
-/// What keeps a unit from a machine, or from all.
+/// A reason why a unit cannot run on one machine, or on any machine.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Obstacle {
     /// The machine is being drained.
     Draining,
-    /// `MachineID` names another.
+    /// `MachineID` names another machine.
     OtherMachine,
     /// The machine's metadata lacks `key=value|value`.
     Metadata(String),
     /// A `MachineOf` peer runs elsewhere.
     PeerElsewhere(String),
-    /// One of the two units there does not want the other.
+    /// The unit conflicts with the named unit on the machine.
     Conflict(String),
-    /// A unit there replaces this one.
+    /// The named unit on the machine replaces this unit.
     ReplacedBy(String),
     /// Not enough memory is free.
     Memory,
@@ -26,29 +26,39 @@ pub enum Obstacle {
     Cpu,
     /// A `MachineOf` peer has no machine yet (no single machine is at fault).
     PeerUnscheduled(String),
-    /// `MachineID` names a machine that is not there.
+    /// `MachineID` names a machine that is not in the cluster.
     MachineGone(String),
-    /// A unit that has a machine, and this one, each replace the other: the one that came first stays.
+    /// This unit and an already placed unit replace each other. The placed unit stays.
     Rival(String),
 }
 
 impl Obstacle {
-    /// What `count` machines do, in words.
-    fn sentence(&self, count: usize) -> String {
+    /// Describes the obstacle without a subject, as in "lacks free memory". Returns `None` if the obstacle is not a
+    /// property of a machine.
+    #[must_use]
+    pub fn machine_predicate(&self) -> Option<String> {
+        if matches!(self, Self::PeerUnscheduled(_) | Self::MachineGone(_) | Self::Rival(_)) {
+            return None;
+        }
+        Some(self.sentence("", 1).trim_start().to_owned())
+    }
+
+    /// Describes the obstacle for `count` machines, which the sentence calls `subject`.
+    fn sentence(&self, subject: &str, count: usize) -> String {
         let s = if count == 1 { "s" } else { "" };
         match self {
-            Self::Draining => format!("{count} {} draining", if count == 1 { "is" } else { "are" }),
+            Self::Draining => format!("{subject} {} draining", if count == 1 { "is" } else { "are" }),
             Self::OtherMachine => {
-                format!("{count} {} not the one it names", if count == 1 { "is" } else { "are" })
+                format!("{subject} {} not the one it names", if count == 1 { "is" } else { "are" })
             }
-            Self::Metadata(wanted) => format!("{count} lack{s} {wanted}"),
+            Self::Metadata(wanted) => format!("{subject} lack{s} {wanted}"),
             Self::PeerElsewhere(peer) => {
-                format!("{count} do{} not run {peer}", if count == 1 { "es" } else { "" })
+                format!("{subject} do{} not run {peer}", if count == 1 { "es" } else { "" })
             }
-            Self::Conflict(unit) => format!("{count} conflict{s} with {unit}"),
-            Self::ReplacedBy(unit) => format!("{count} run{s} {unit}, which replaces it"),
-            Self::Memory => format!("{count} lack{s} free memory"),
-            Self::Cpu => format!("{count} lack{s} free CPU"),
+            Self::Conflict(unit) => format!("{subject} conflict{s} with {unit}"),
+            Self::ReplacedBy(unit) => format!("{subject} run{s} {unit}, which replaces it"),
+            Self::Memory => format!("{subject} lack{s} free memory"),
+            Self::Cpu => format!("{subject} lack{s} free CPU"),
             Self::PeerUnscheduled(peer) => format!("its peer {peer} has no machine"),
             Self::MachineGone(id) => format!("machine {id} is not in the cluster"),
             Self::Rival(unit) => format!("it and {unit} replace each other"),
@@ -57,13 +67,9 @@ impl Obstacle {
 }
 
 impl fmt::Display for Obstacle {
-    /// As said of the one machine that a unit is on.
+    /// Describes the obstacle for the machine that a unit is on.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sentence = self.sentence(1);
-        match sentence.strip_prefix("1 ") {
-            Some(rest) => write!(f, "its machine {rest}"),
-            None => f.write_str(&sentence),
-        }
+        f.write_str(&self.sentence("its machine", 1))
     }
 }
 
@@ -74,14 +80,14 @@ pub struct Explanation {
     pub machine: Option<MachineId>,
     /// How many machines there are.
     pub machines: usize,
-    /// How many of them would do.
+    /// The number of machines that could run the unit.
     pub eligible: usize,
-    /// What kept the others out, with the number of machines for each.
+    /// The obstacles on the other machines, each with its number of machines.
     pub obstacles: BTreeMap<Obstacle, usize>,
 }
 
 impl Explanation {
-    /// Machines, and what keeps how many of them from the unit.
+    /// Describes how many machines there are, and how many of them each obstacle excludes.
     #[must_use]
     pub fn counts(&self) -> String {
         let mut text = format!("{} machine{}", self.machines, if self.machines == 1 { "" } else { "s" });
@@ -92,7 +98,7 @@ impl Explanation {
         obstacles.sort_by(|a, b| b.1.cmp(a.1).then(a.0.cmp(b.0)));
         for (index, (obstacle, count)) in obstacles.into_iter().enumerate() {
             text.push_str(if index == 0 { ": " } else { ", " });
-            text.push_str(&obstacle.sentence(*count));
+            text.push_str(&obstacle.sentence(&count.to_string(), *count));
         }
         text
     }

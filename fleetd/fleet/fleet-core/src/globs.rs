@@ -1,5 +1,5 @@
-//! Which machines hold a unit that declares a glob, and which hold a unit that it matches, kept up
-//! to date, so that a conflict is one look-up and not a walk over all units.
+//! An index of the units that declare or match each glob, by machine. It makes a conflict check one look-up instead of
+//! a walk over all units.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -20,13 +20,14 @@ struct Glob {
 #[derive(Debug, Default)]
 pub(crate) struct GlobIndex {
     globs: HashMap<String, Glob>,
-    /// Globs by what stands before their first special character: a name is looked up by its prefixes.
+    /// The globs, by the literal prefix before their first special character. A name is looked up by each of its
+    /// prefixes.
     by_prefix: HashMap<String, Vec<String>>,
 }
 
 impl GlobIndex {
-    /// A unit that declares `glob` exists. Returns whether the glob is new: its matches must then be
-    /// recorded with [`Self::place`] for every unit that has a machine.
+    /// Records that a unit declares `glob`. Returns whether the glob is new, in which case its matches must be recorded
+    /// with [`Self::place`] for every placed unit.
     pub(crate) fn declare(&mut self, glob: &str) -> bool {
         let entry = self.globs.entry(glob.to_owned()).or_default();
         entry.declared_by += 1;
@@ -37,7 +38,7 @@ impl GlobIndex {
         true
     }
 
-    /// Such a unit is gone.
+    /// Records that a unit which declared `glob` is gone.
     pub(crate) fn withdraw(&mut self, glob: &str) {
         let Some(entry) = self.globs.get_mut(glob) else { return };
         entry.declared_by -= 1;
@@ -54,7 +55,7 @@ impl GlobIndex {
         }
     }
 
-    /// `unit`, which declares `declared`, now runs on a machine.
+    /// Records that `unit`, which declares the globs in `declared`, runs on a machine.
     pub(crate) fn place(&mut self, unit: &str, declared: &[String], slot: Slot) {
         for glob in self.matching(unit) {
             self.note_match(&glob, unit, slot);
@@ -66,14 +67,14 @@ impl GlobIndex {
         }
     }
 
-    /// The glob, new to the index, matches a unit that runs on a machine.
+    /// Records that a newly indexed glob matches a unit on a machine.
     pub(crate) fn note_match(&mut self, glob: &str, unit: &str, slot: Slot) {
         if let Some(entry) = self.globs.get_mut(glob) {
             entry.matches.entry(slot).or_default().push(unit.to_owned());
         }
     }
 
-    /// It no longer does.
+    /// Records that `unit` no longer runs on a machine.
     pub(crate) fn displace(&mut self, unit: &str, declared: &[String], slot: Slot) {
         for glob in self.matching(unit) {
             if let Some(entry) = self.globs.get_mut(&glob) {
@@ -100,12 +101,12 @@ impl GlobIndex {
             .collect()
     }
 
-    /// A unit other than `unit` on the machine that the glob matches.
+    /// Returns a unit on the machine, other than `unit`, that matches the glob.
     pub(crate) fn matched_on(&self, glob: &str, slot: Slot, unit: &str) -> Option<&str> {
         other(self.globs.get(glob)?.matches.get(&slot)?, unit)
     }
 
-    /// A unit other than `unit` on the machine that declares the glob.
+    /// Returns a unit on the machine, other than `unit`, that declares the glob.
     pub(crate) fn declared_on(&self, glob: &str, slot: Slot, unit: &str) -> Option<&str> {
         other(self.globs.get(glob)?.declarers.get(&slot)?, unit)
     }

@@ -28,12 +28,12 @@ impl ByLoad {
         self.by_count.len()
     }
 
-    /// Fewest units first; among equals the smallest id.
+    /// Returns the machines with the fewest units first. Ties go to the smallest id.
     pub(crate) fn emptiest_first(&self) -> impl Iterator<Item = &MachineId> {
         self.by_count.iter().map(|(_, id)| id)
     }
 
-    /// Most units first; among equals the smallest id.
+    /// Returns the machines with the most units first. Ties go to the smallest id.
     pub(crate) fn fullest_first(&self) -> impl Iterator<Item = &MachineId> {
         let first_with = |count| (count, MachineId(String::new()));
         let below = move |count: &usize| Some(self.by_count.range(..first_with(*count)).next_back()?.0);
@@ -42,7 +42,7 @@ impl ByLoad {
             .map(|(_, id)| id)
     }
 
-    /// Smallest reserved share first, then fewest units.
+    /// Returns the machines with the smallest reserved share first. Ties go to the fewest units.
     pub(crate) fn least_reserved_first(&self) -> impl Iterator<Item = &MachineId> {
         self.by_share.iter().map(|(_, _, id)| id)
     }

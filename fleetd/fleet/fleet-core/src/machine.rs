@@ -5,7 +5,7 @@ use std::fmt;
 
 use fleet_unit::Resources;
 
-/// The id of a machine: 32 hexadecimal digits by custom, any text by contract.
+/// The id of a machine. It is usually 32 hexadecimal digits, but any text is allowed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MachineId(pub String);
 
@@ -21,15 +21,15 @@ impl From<&str> for MachineId {
     }
 }
 
-/// What a live machine says of itself.
+/// The properties that a live machine reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Machine {
-    /// Its id.
+    /// The machine's id.
     pub id: MachineId,
-    /// Its metadata, configured and set at run time.
+    /// The machine's metadata, both configured and set at run time.
     pub metadata: BTreeMap<String, String>,
-    /// What units may reserve on it; nothing means that it does not say, and everything fits.
+    /// The resources that units may reserve. If the machine reports none, every unit fits.
     pub capacity: Option<Resources>,
-    /// It keeps no unit and gets none.
+    /// Whether the machine is being drained of units.
     pub draining: bool,
 }

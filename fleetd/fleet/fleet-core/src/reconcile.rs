@@ -1,4 +1,4 @@
-//! All units that something changed for: what to write so that the cluster is in its target state.
+//! Computes the writes that bring all changed units to their target state.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,30 +8,30 @@ use fleet_unit::{TargetState, UnitName};
 use crate::schedule::{is_circular, obstacle, schedule};
 use crate::{Cluster, Decision, Explanation, MachineId, Obstacle};
 
-/// One thing to write.
+/// One decision of the scheduler.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// The unit runs on this machine from now on.
     Assign {
-        /// Which unit.
+        /// The unit to assign.
         unit: UnitName,
-        /// Its new machine.
+        /// The unit's new machine.
         machine: MachineId,
     },
     /// The unit leaves its machine.
     Unassign {
-        /// Which unit.
+        /// The unit to unassign.
         unit: UnitName,
-        /// The machine it had.
+        /// The machine that the unit leaves.
         machine: MachineId,
-        /// Why.
+        /// The reason why the unit leaves.
         reason: Reason,
     },
-    /// The unit waits: no machine will do.
+    /// The unit waits, because no machine is eligible.
     Wait {
-        /// Which unit.
+        /// The waiting unit.
         unit: UnitName,
-        /// Why.
+        /// The reasons why no machine is eligible.
         why: Explanation,
     },
 }
@@ -39,15 +39,15 @@ pub enum Action {
 /// Why a unit leaves its machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// Its target state is inactive.
+    /// The unit's target state is inactive.
     Inactive,
-    /// Globals are no business of the scheduler.
+    /// The unit is global, and the scheduler does not assign global units.
     Global,
     /// The machine is gone.
     MachineLost,
-    /// The machine will no longer do.
+    /// The machine is no longer eligible.
     Obstacle(Obstacle),
-    /// Another unit that replaces it came.
+    /// The named unit arrived and replaces this unit.
     ReplacedBy(String),
 }
 
@@ -63,9 +63,8 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Decides about every unit that was touched since the last pass, and takes its own decisions for
-/// done, so that each is made in sight of those before it. Nothing is ever moved for a better place:
-/// a unit leaves its machine only when it must.
+/// Decides on every unit that changed since the last pass. Each decision is applied to `cluster` at once, so later
+/// decisions take it into account. There is no rebalancing: a unit leaves its machine only when it must.
 pub fn reconcile(cluster: &mut Cluster) -> Vec<Action> {
     let mut actions = Vec::new();
     let mut waiting = Vec::new();

@@ -1,4 +1,4 @@
-//! One unit: which machines will do, and which of them it gets.
+//! Finds the eligible machines for one unit, and chooses one of them.
 //!
 //! Machines are tried in the strategy's order, among those with the unit's rarest metadata, up to the first
 //! eligible one.
@@ -12,19 +12,19 @@ use crate::globs::Slot;
 use crate::load::ByLoad;
 use crate::{Explanation, MachineId, Obstacle};
 
-/// What becomes of a unit.
+/// The result of scheduling a unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// It gets this machine.
+    /// The unit is placed on this machine.
     Place(MachineId),
-    /// No machine will do, and why.
+    /// No machine is eligible, for these reasons.
     Unschedulable(Explanation),
 }
 
 /// Chooses a machine for a unit that has none (or is about to lose its own).
 ///
-/// Looks at as few machines as it can: it walks them in the order of the strategy and takes the
-/// first that will do. Only when none does are all of them counted, for the explanation.
+/// Tries the machines in the strategy's order and takes the first eligible machine. Only if there is none are all
+/// machines counted, for the explanation.
 #[must_use]
 pub fn schedule(cluster: &Cluster, unit: &UnitSpec) -> Decision {
     if let Some(global) = cluster_wide_obstacle(cluster, unit) {
@@ -41,7 +41,7 @@ pub fn schedule(cluster: &Cluster, unit: &UnitSpec) -> Decision {
 }
 
 impl Cluster {
-    /// Why a unit is where it is, or nowhere; nothing when the cluster does not know the unit.
+    /// Explains a unit's placement, or why it has none. Returns `None` for an unknown unit.
     #[must_use]
     pub fn explain(&self, name: &UnitName) -> Option<Explanation> {
         let unit = self.units.get(name)?;
@@ -58,10 +58,10 @@ impl Cluster {
     }
 }
 
-/// Whether a machine runs its copy of a global unit, or what keeps it from that. The cluster must know the unit.
+/// Checks whether a machine runs its copy of a global unit. The cluster must know the unit.
 ///
 /// # Errors
-/// The obstacle.
+/// An obstacle keeps the unit off the machine.
 pub fn runs_global(cluster: &Cluster, unit: &UnitSpec, machine: &MachineId) -> Result<(), Obstacle> {
     match cluster.by_id.get(machine) {
         None => Err(Obstacle::MachineGone(machine.0.clone())),
@@ -87,7 +87,7 @@ fn cluster_wide_obstacle(cluster: &Cluster, unit: &UnitSpec) -> Option<Obstacle>
     rival(cluster, unit).map(|rival| Obstacle::Rival(rival.to_owned()))
 }
 
-/// A unit that has a machine, and that replaces this one as this one replaces it.
+/// Returns a placed unit that both replaces `unit` and is replaced by it.
 fn rival<'a>(cluster: &'a Cluster, unit: &UnitSpec) -> Option<&'a str> {
     if unit.placement.replaces.is_empty() {
         return None;
@@ -173,8 +173,8 @@ fn explain(cluster: &Cluster, unit: &UnitSpec) -> Explanation {
     explanation
 }
 
-/// What keeps a unit from a machine: the first filter that says no, cheapest first. The unit itself,
-/// where it already runs there, is no obstacle to itself.
+/// Returns the first obstacle that keeps a unit off a machine, checking the cheapest first. A unit that already runs
+/// there is not an obstacle to itself.
 pub(crate) fn obstacle(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> {
     mismatch(cluster, unit, slot)
         .or_else(|| conflict_with_global(cluster, unit, slot))
@@ -249,7 +249,7 @@ fn conflict(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> 
     replaced_by.map(Obstacle::ReplacedBy)
 }
 
-/// Two units that replace each other: neither sends the other away.
+/// Returns whether two units replace each other, in which case neither evicts the other.
 pub(crate) fn is_circular(cluster: &Cluster, unit: &UnitSpec, other: &str) -> bool {
     let replaces = |spec: &UnitSpec, name: &str| {
         spec.placement.replaces.iter().any(|glob| fleet_unit::glob_matches(glob, name))

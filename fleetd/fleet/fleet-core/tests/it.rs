@@ -1,5 +1,5 @@
-//! The scheduler against scripts (`scripts/*.txt`), against laws (random clusters), and timed.
-//! `UPDATE_SCRIPTS=1` writes what happens into the scripts, for a person to review.
+//! Tests the scheduler with scripts (`scripts/*.txt`), with invariants on random clusters, and for speed.
+//! `UPDATE_SCRIPTS=1` writes the actual output into the scripts, for review.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -32,7 +32,7 @@ fn machine(id: &str, facts: &BTreeMap<String, String>) -> Machine {
     Machine { id: id.into(), metadata, capacity, draining }
 }
 
-/// One command of a script; what it answers is compared with the `>` lines below it.
+/// Runs one command of a script. Its output is compared with the `>` lines below it.
 fn run(cluster: &mut Cluster, line: &str) -> String {
     let mut words = line.split_whitespace();
     let (keyword, rest) = (words.next().unwrap_or_default(), words.clone().collect::<Vec<_>>());
@@ -224,7 +224,7 @@ proptest! {
     }
 }
 
-/// The shape of the aim: 5,000 machines, 50,000 units, with a constraint, a reservation, conflicts.
+/// Measures the target scale: 5,000 machines and 50,000 units, with a constraint, a reservation and conflicts.
 #[test]
 fn ten_thousand_placements_a_second() {
     let (machines, units) = if cfg!(debug_assertions) { (500, 5_000) } else { (5_000, 50_000) };

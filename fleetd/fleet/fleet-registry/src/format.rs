@@ -11,14 +11,14 @@ pub const FORMAT: u32 = 1;
 /// Why the keys must not be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
-    /// A later release has changed them.
+    /// A later release has changed the format of the keys.
     #[error(
         "the cluster's data has format {found} (key {key}), this release knows up to {FORMAT}: upgrade this machine"
     )]
     Newer {
-        /// Where the version stands.
+        /// The key that holds the format version.
         key: String,
-        /// Its value.
+        /// The version that was found.
         found: String,
     },
     /// The version could not be read.
@@ -30,7 +30,7 @@ impl Registry {
     /// Checks that this release may use the keys.
     ///
     /// # Errors
-    /// It may not, or the store does not answer.
+    /// The format is too new, or the store does not answer.
     pub async fn check_format(&self) -> Result<(), FormatError> {
         let key = format!("{}format", self.keys.all());
         let Some(pair) = self.client.get(key.clone()).await.map_err(RegistryError::from)? else {

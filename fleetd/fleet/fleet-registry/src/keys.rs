@@ -8,13 +8,13 @@ use fleet_unit::UnitName;
 /// fleet's own prefix.
 pub const DEFAULT_PREFIX: &str = "/_coreos.com/fleet";
 
-/// Makes keys below a prefix and takes them apart.
+/// Builds and parses the keys below a prefix.
 #[derive(Clone, Debug)]
 pub struct Keys {
     prefix: String,
 }
 
-/// What a key is about.
+/// A parsed key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Key {
     /// `unit/NAME`
@@ -52,98 +52,98 @@ impl Keys {
         Self { prefix: format!("{}/", prefix.trim_end_matches('/')) }
     }
 
-    /// What all keys begin with.
+    /// Returns the prefix of all keys.
     #[must_use]
     pub fn all(&self) -> &str {
         &self.prefix
     }
 
-    /// The range (first key, end) that holds units, machines, schedule, states and settings, and neither who may
-    /// join nor who did: workers may not read that. Global units are in the range as units.
+    /// Returns the range (first key, end) of the units, machines, schedule, states and settings. It excludes the join
+    /// keys, which workers may not read. Global units appear in it as ordinary units.
     #[must_use]
     pub fn fleet(&self) -> (String, String) {
         // `join/` and `global/` sort before `machine/`, and nothing after `unit/`: `0` follows the slash.
         (self.machines(), format!("{}unit0", self.prefix))
     }
 
-    /// All units.
+    /// Returns the prefix of all units.
     #[must_use]
     pub fn units(&self) -> String {
         format!("{}unit/", self.prefix)
     }
 
-    /// All units that run everywhere.
+    /// Returns the prefix of the global units.
     #[must_use]
     pub fn globals(&self) -> String {
         format!("{}global/", self.prefix)
     }
 
-    /// What one machine is to run.
+    /// Returns the prefix of one machine's assignments.
     #[must_use]
     pub fn schedule_of(&self, machine: &str) -> String {
         format!("{}schedule/{machine}/", self.prefix)
     }
 
-    /// What all machines are to run.
+    /// Returns the prefix of all assignments.
     #[must_use]
     pub fn schedule(&self) -> String {
         format!("{}schedule/", self.prefix)
     }
 
-    /// All machines.
+    /// Returns the prefix of all machine records.
     #[must_use]
     pub fn machines(&self) -> String {
         format!("{}machine/", self.prefix)
     }
 
-    /// All states.
+    /// Returns the prefix of all unit states.
     #[must_use]
     pub fn states(&self) -> String {
         format!("{}state/", self.prefix)
     }
 
-    /// The states of one machine.
+    /// Returns the prefix of one machine's unit states.
     #[must_use]
     pub fn states_of(&self, machine: &str) -> String {
         format!("{}state/{machine}/", self.prefix)
     }
 
-    /// What was set for a machine at run time.
+    /// Returns the prefix of one machine's run-time settings.
     #[must_use]
     pub fn settings_of(&self, machine: &str) -> String {
         format!("{}{machine}/", self.settings())
     }
 
-    /// What is set at run time, for all machines.
+    /// Returns the prefix of all machines' run-time settings.
     #[must_use]
     pub fn settings(&self) -> String {
         format!("{}setting/", self.prefix)
     }
 
-    /// All machines that have joined.
+    /// Returns the prefix of the machines that have joined.
     #[must_use]
     pub fn members(&self) -> String {
         format!("{}join/member/", self.prefix)
     }
 
-    /// All invitations that are still unused.
+    /// Returns the prefix of the unused invitations.
     #[must_use]
     pub fn invitations(&self) -> String {
         format!("{}join/invitation/", self.prefix)
     }
 
-    /// Certificates that were revoked.
+    /// Returns the prefix of the revoked certificates.
     #[must_use]
     pub fn revoked(&self) -> String {
         format!("{}join/revoked/", self.prefix)
     }
 
-    /// Exists while all valid certificates of a machine are known to be a worker's.
+    /// Returns the key that exists while all valid certificates of a machine are known to be worker certificates.
     pub(crate) fn only_worker(&self, id: &str) -> String {
         format!("{}join/only-worker/{id}", self.prefix)
     }
 
-    /// The election of the scheduler.
+    /// Returns the name of the scheduler's election.
     #[must_use]
     pub fn scheduler(&self) -> String {
         format!("{}scheduler", self.prefix)
@@ -170,7 +170,7 @@ impl Keys {
         }
     }
 
-    /// What a key is about; nothing for keys of others.
+    /// Parses a key. Returns `None` for a key that is not the registry's.
     #[must_use]
     pub fn parse(&self, key: &[u8]) -> Option<Key> {
         let text = std::str::from_utf8(key).ok()?.strip_prefix(&self.prefix)?;

@@ -20,9 +20,9 @@
 //! | `update/rollout/NAME` | the latest rolling update of a template or unit | until that is destroyed |
 //! | `autoscale/NAME` | an autoscaler; `fleet-autoscale` manages these | until removed |
 //!
-//! A machine watches `schedule/ITS-ID/`, `setting/ITS-ID/` and `global/` only, so that a change wakes the one machine it
-//! concerns. All that a machine writes hangs on its one lease. The scheduler writes in transactions
-//! that fail when it no longer leads.
+//! A machine watches only `schedule/ITS-ID/`, `setting/ITS-ID/` and `global/`, so that a change wakes only the affected
+//! machine. All keys that a machine writes are attached to its single lease. The scheduler writes in transactions that
+//! fail when it no longer leads.
 
 mod format;
 mod keys;

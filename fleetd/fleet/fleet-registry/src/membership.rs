@@ -1,16 +1,16 @@
 //! Who may join, who has joined, who was removed.
 
 use fleet_join::{Invitation, Issued, Member, MemberRole, Secret, TokenRecord};
-use kv_client::{Txn, compare, op};
+use kv_client::{ErrorKind, Txn, compare, op};
 
 use crate::registry::{json, read};
 use crate::{Key, MachineRecord, Registry, RegistryError};
 
-/// How often a removal is tried against renewals.
+/// How often a removal is attempted when it conflicts with renewals.
 const TRIES: u32 = 4;
 
 impl Registry {
-    /// The present token of a role, and the revision that it came with (0 when there is none).
+    /// Returns a role's current token and its revision, which is 0 if there is no token.
     ///
     /// # Errors
     /// The store does not answer.
@@ -19,7 +19,7 @@ impl Registry {
         Ok((pair.as_ref().and_then(read), pair.as_ref().map_or(0, |pair| pair.mod_revision)))
     }
 
-    /// Puts a token in place of the one of that revision; returns false if another writer was faster.
+    /// Replaces a token that is still at the given revision. Returns false if another writer was faster.
     ///
     /// # Errors
     /// The store does not answer.
@@ -34,8 +34,7 @@ impl Registry {
         Ok(self.client.txn(txn.then([op::put(key, json(record))])).await?.succeeded)
     }
 
-    /// Invites a machine, and takes back what invited it before and what is too old (`now`: seconds since
-    /// 1970).
+    /// Invites a machine, and deletes its earlier invitations and all expired ones. `now` is in seconds since 1970.
     ///
     /// # Errors
     /// The store does not answer.
@@ -55,7 +54,7 @@ impl Registry {
         Ok(())
     }
 
-    /// The invitation that a secret belongs to, and the revision that it came with.
+    /// Returns the invitation for a secret, and its revision.
     ///
     /// # Errors
     /// The store does not answer.
@@ -83,8 +82,8 @@ impl Registry {
         Ok(answer.kvs.iter().filter_map(read).collect())
     }
 
-    /// Lets a machine in, or notes its next certificate. One that was removed is forgiven only if
-    /// `again`; returns whether it is in.
+    /// Admits a machine, or records its new certificate. A removed machine is readmitted only if `again` is set.
+    /// Returns whether the machine is a member.
     ///
     /// # Errors
     /// The store does not answer.
@@ -104,7 +103,7 @@ impl Registry {
         Ok(self.client.txn(txn).await?.succeeded)
     }
 
-    /// Was this machine removed?
+    /// Returns whether a machine was removed from the cluster.
     ///
     /// # Errors
     /// The store does not answer.
@@ -112,7 +111,7 @@ impl Registry {
         Ok(self.client.get(self.keys.text(&Key::Removed(id.to_owned()))).await?.is_some())
     }
 
-    /// Is this machine there now?
+    /// Returns whether a machine is currently registered.
     ///
     /// # Errors
     /// The store does not answer.
@@ -120,7 +119,7 @@ impl Registry {
         Ok(self.client.get(self.keys.text(&Key::Machine(id.to_owned()))).await?.is_some())
     }
 
-    /// What a machine reports of itself, while it is there.
+    /// Returns a machine's record, if the machine is registered.
     ///
     /// # Errors
     /// The store does not answer.
@@ -128,15 +127,18 @@ impl Registry {
         Ok(self.client.get(self.keys.text(&Key::Machine(id.to_owned()))).await?.as_ref().and_then(read))
     }
 
-    /// Whether the store's rules close units to this client. Changes nothing: no unit has an empty name.
+    /// Returns whether the store's rules forbid this client to change units. The probe deletes the empty name, which no
+    /// unit has.
     pub async fn units_are_closed(&self) -> bool {
-        self.client
-            .delete(self.keys.units())
-            .await
-            .is_err_and(|it| it.to_string().contains("permission denied"))
+        match self.client.delete(self.keys.units()).await {
+            Err(kv_client::Error::Etcd(kind)) => kind == ErrorKind::PermissionDenied,
+            // kvd appends the rule to etcd's message, so only the code identifies its refusal.
+            Err(kv_client::Error::Status(status)) => status.code() == ErrorKind::PermissionDenied.code(),
+            _ => false,
+        }
     }
 
-    /// Notes a certificate that a member holds, if it is not known yet: one that rmachine made, say.
+    /// Records a member's certificate if it is not known yet, for example because rmachine issued it.
     ///
     /// # Errors
     /// The store does not answer.
@@ -159,11 +161,12 @@ impl Registry {
         self.put_member(&Member { certificates, ..member }.holding(issued, now), false).await.map(drop)
     }
 
-    /// Revokes the earlier certificates of a worker that has presented its newest one, unless they are known to be a
-    /// worker's too. A demotion cannot do this itself: the machine needs its manager's certificate to get the next.
+    /// Revokes a worker's earlier certificates once it has presented its newest, unless they are known to be worker
+    /// certificates too. A demotion cannot revoke them, because the machine needs its manager certificate to request
+    /// the next one.
     ///
     /// # Errors
-    /// The store does not answer, or the machine is given certificates all the time.
+    /// The store does not answer, or every attempt conflicts with a renewal.
     pub async fn revoke_former_role(&self, id: &str, presented: &Issued) -> Result<(), RegistryError> {
         let mark = self.keys.only_worker(id);
         let member_key = self.keys.text(&Key::Member(id.to_owned()));
@@ -197,7 +200,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Certificates that are good no more, and the store's revision.
+    /// Returns the revoked certificates and the store's revision.
     ///
     /// # Errors
     /// The store does not answer.
@@ -207,11 +210,11 @@ impl Registry {
         Ok((answer.kvs.iter().filter_map(read).collect(), revision))
     }
 
-    /// Removes a machine: it registers no more, its units run elsewhere, its settings are forgotten, its
-    /// certificates are revoked.
+    /// Removes a machine: bars it from registering, deletes its settings and revokes its certificates. Its units move
+    /// to other machines.
     ///
     /// # Errors
-    /// The store does not answer, or the machine is given certificates all the time.
+    /// The store does not answer, or every attempt conflicts with a renewal.
     pub async fn remove_machine(&self, id: &str) -> Result<(), RegistryError> {
         let text = |key: Key| self.keys.text(&key);
         let member_key = text(Key::Member(id.to_owned()));

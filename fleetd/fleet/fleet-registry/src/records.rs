@@ -12,33 +12,33 @@ use crate::RegistryError;
 /// A unit that was submitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredUnit {
-    /// Its content.
+    /// The unit's content.
     pub options: UnitOptions,
-    /// Its desired state.
+    /// The unit's desired state.
     pub target: TargetState,
 }
 
 /// A unit that a machine is to have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// Its content.
+    /// The unit's content.
     pub options: UnitOptions,
-    /// `loaded` or `launched`.
+    /// The target state: `loaded` or `launched`.
     pub target: TargetState,
-    /// The machine that had it before and lived when it was taken from it: the unit does not start here
-    /// while it is still reported there.
+    /// The unit's previous machine, if that machine was alive when the unit moved. The unit does not start here while
+    /// that machine still reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
 }
 
 impl Assignment {
-    /// Of a unit that no other machine has to let go of.
+    /// Creates an assignment that does not wait for a previous machine.
     #[must_use]
     pub fn new(options: UnitOptions, target: TargetState) -> Self {
         Self { options, target, from: None }
     }
 
-    /// Does it say the same to the machine, wherever the unit came from?
+    /// Returns whether two assignments are equal, ignoring the previous machine.
     #[must_use]
     pub fn says_the_same(&self, other: &Self) -> bool {
         self.options == other.options && self.target == other.target
@@ -48,50 +48,50 @@ impl Assignment {
 /// An [`Assignment`] read without its content.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct AssignmentTarget {
-    /// As there.
+    /// The target state: `loaded` or `launched`.
     pub target: TargetState,
-    /// As there.
+    /// The unit's previous machine, as in [`Assignment`].
     #[serde(default)]
     pub from: Option<String>,
 }
 
-/// What a machine says of itself.
+/// The record that a machine publishes about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MachineRecord {
-    /// Where it can be reached.
+    /// The address at which the machine can be reached.
     pub public_ip: String,
-    /// Its configured metadata.
+    /// The machine's configured metadata.
     pub metadata: BTreeMap<String, String>,
-    /// Version of its fleetd.
+    /// The version of the machine's fleetd.
     pub version: String,
-    /// Bytes that units may reserve; 0 when it does not say.
+    /// The bytes of memory that units may reserve, or 0 if unknown.
     pub memory: u64,
-    /// Thousandths of a CPU that units may reserve; 0 when it does not say.
+    /// The thousandths of a CPU that units may reserve, or 0 if unknown.
     pub milli_cpus: u64,
-    /// Where its API is served to other machines, `https://host:port`; empty when it is not.
+    /// The URL of the machine's API, `https://host:port`, or empty if it is not served to other machines.
     pub api: String,
-    /// It holds the authority's key and signs.
+    /// Whether the machine holds the CA's key and signs certificates.
     pub signs: bool,
-    /// Which boot of the machine this is; empty when it does not say.
+    /// The machine's boot id, or empty if unknown.
     pub boot: String,
-    /// Its host name; empty when it has none of its own.
+    /// The machine's host name, or empty if it has none of its own.
     pub hostname: String,
 }
 
 impl MachineRecord {
-    /// Does it speak of another machine, although that has the same id? A machine that was switched on again is
-    /// another until its former self has run out.
+    /// Returns whether two records with the same id belong to different machines. A rebooted machine counts as
+    /// different until its old registration expires.
     #[must_use]
     pub fn is_twin_of(&self, other: &Self) -> bool {
         !self.boot.is_empty() && !other.boot.is_empty() && self.boot != other.boot
     }
 
-    /// Why `own` cannot be registered while this is registered under its id. A machine that lost its power
-    /// finds itself until its old lease has expired: it has the same address and name.
+    /// Checks that `own` may replace this registration of the same id. After a power loss, a machine finds its own old
+    /// record, with the same address and name, until the old lease expires.
     ///
     /// # Errors
-    /// The registration is of another boot.
+    /// The existing registration belongs to another boot.
     pub fn makes_room_for(&self, own: &Self) -> Result<(), RegistryError> {
         if !self.is_twin_of(own) {
             return Ok(());
@@ -103,27 +103,27 @@ impl MachineRecord {
     }
 }
 
-/// What a unit is on a machine.
+/// A unit's state on one machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StateRecord {
-    /// LOAD, in systemd's words.
+    /// systemd's load state.
     pub load: String,
-    /// ACTIVE, in systemd's words.
+    /// systemd's active state.
     pub active: String,
-    /// SUB, in systemd's words.
+    /// systemd's sub-state.
     pub sub: String,
     /// Hash of the content.
     pub hash: String,
-    /// The machine has started it.
+    /// Whether the machine has started the unit.
     pub launched: bool,
-    /// Its start is queued behind other units.
+    /// Whether the unit's start is queued behind other units.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub waits: bool,
-    /// Microseconds since 1970 at which it came to this state, where it does not run; else 0.
+    /// The time at which the unit entered this state, in microseconds since 1970. It is 0 for a running unit.
     #[serde(skip_serializing_if = "is_zero")]
     pub since: u64,
-    /// Why it does not run.
+    /// The reason why the unit is not running.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }

@@ -1,4 +1,4 @@
-//! Reading and changing what users and machines own. What the scheduler owns is in `schedule`.
+//! Reads and writes the keys of users and machines. The scheduler's keys are handled in `schedule`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,25 +9,25 @@ use kv_client::{Client, KeyValue, LeaseKeeper, Txn, compare, op};
 use crate::store::Store;
 use crate::{Assignment, AssignmentTarget, Key, Keys, MachineRecord, Operations, StateRecord, StoredUnit};
 
-/// Why the registry could not do it.
+/// An error in an operation on the registry.
 #[derive(Debug, thiserror::Error)]
 pub enum RegistryError {
     /// The store did not answer, or refused.
     #[error("the request to the key-value store failed")]
     Store(#[from] kv_client::Error),
-    /// A watch on the store broke off for good.
+    /// A watch on the store failed permanently.
     #[error("the watch on the key-value store ended")]
     Watch(#[from] kv_client::WatchError),
-    /// Another writer was faster, again and again.
+    /// Every attempt conflicted with another writer.
     #[error("{what} changed under our hands, again and again; try again")]
     Contended {
-        /// What.
+        /// The object that could not be changed.
         what: String,
     },
     /// No such unit.
     #[error("unit does not exist")]
     NoUnit,
-    /// The scheduler's lead was taken by another.
+    /// Another scheduler has become the leader.
     #[error("this scheduler no longer leads")]
     Deposed,
     /// The machine was removed.
@@ -43,33 +43,33 @@ pub enum RegistryError {
     Restarted,
 }
 
-/// What became of a unit that was put.
+/// The result of writing a unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CreateOutcome {
-    /// It is new.
+    /// The unit is new.
     Created,
-    /// One of that name was there, with other options: it is replaced.
+    /// The unit replaced a unit with the same name and different options.
     Replaced,
-    /// Exactly this content was there; only the desired state may have changed.
+    /// The content was already stored; only the desired state may have changed.
     Unchanged,
 }
 
-/// Everything that a machine is to know.
+/// The desired state of one machine.
 #[derive(Clone, Debug, Default)]
 pub struct Desired {
-    /// The revision that it was read at; watch on from the next.
+    /// The revision of the read. A watch continues from the next revision.
     pub revision: i64,
-    /// Units scheduled on it.
+    /// The units scheduled on the machine.
     pub scheduled: BTreeMap<UnitName, Assignment>,
-    /// Units that run on every machine that will do.
+    /// The global units, which run on every eligible machine.
     pub global: BTreeMap<UnitName, Assignment>,
     /// Metadata set at run time; an empty value removes a configured one.
     pub metadata: BTreeMap<String, String>,
-    /// It is being drained.
+    /// Whether the machine is being drained.
     pub draining: bool,
-    /// It was removed from the cluster and is to run nothing.
+    /// Whether the machine was removed from the cluster and must run nothing.
     pub removed: bool,
-    /// What is registered under its id.
+    /// The record registered under the machine's id.
     pub registered: Option<MachineRecord>,
 }
 
@@ -80,7 +80,7 @@ pub struct Registry {
     pub(crate) keys: Keys,
 }
 
-/// How often a change is tried against others that change the same.
+/// How often a change is attempted when it conflicts with other writers.
 const TRIES: u32 = 8;
 
 impl Registry {
@@ -90,7 +90,7 @@ impl Registry {
         Self { client: Store::new(client), keys: Keys::new(prefix) }
     }
 
-    /// The names of its keys.
+    /// Returns the registry's key layout.
     #[must_use]
     pub fn keys(&self) -> &Keys {
         &self.keys
@@ -108,7 +108,7 @@ impl Registry {
         self.client.operations()
     }
 
-    /// One unit.
+    /// Reads one unit.
     ///
     /// # Errors
     /// The store does not answer.
@@ -117,8 +117,8 @@ impl Registry {
         Ok(pair.as_ref().and_then(read))
     }
 
-    /// The content that a template or a single unit had before it was replaced. Instances have none: their
-    /// template's is theirs.
+    /// Returns the content that a template or plain unit had before it was replaced. Instances use the previous content
+    /// of their template.
     ///
     /// # Errors
     /// The store does not answer.
@@ -127,7 +127,7 @@ impl Registry {
         Ok(pair.as_ref().and_then(read))
     }
 
-    /// Puts a unit: a new one, or another content under the same name.
+    /// Creates a unit, or replaces its content.
     ///
     /// # Errors
     /// The store does not answer, or others keep changing the same unit.
@@ -148,7 +148,7 @@ impl Registry {
     /// Replaces a unit but keeps its [`Registry::previous`] content, so that a rollback can be repeated.
     ///
     /// # Errors
-    /// As [`Registry::put_unit`].
+    /// The store does not answer, or other writers keep changing the unit.
     pub async fn roll_back(&self, name: &UnitName, unit: &StoredUnit) -> Result<(), RegistryError> {
         self.change_unit(name, Expects::BadVersion, |_| Ok(Some(unit.clone()))).await
     }
@@ -165,7 +165,7 @@ impl Registry {
         .await
     }
 
-    /// Forgets a unit; the scheduler takes it from its machine.
+    /// Deletes a unit. The scheduler then removes it from its machine.
     ///
     /// # Errors
     /// There is no such unit, or the store does not answer.
@@ -173,8 +173,8 @@ impl Registry {
         self.change_unit(name, Expects::Something, |old| old.map(|_| None).ok_or(RegistryError::NoUnit)).await
     }
 
-    /// Changes a unit, unless it has changed meanwhile. A caller that `expects` it to be new need not read it first:
-    /// most units that are put are.
+    /// Changes a unit by compare-and-swap. If the caller `expects` a new unit, which is the common case, the first read
+    /// is skipped.
     async fn change_unit(
         &self,
         name: &UnitName,
@@ -185,7 +185,7 @@ impl Registry {
             .await
     }
 
-    /// The same as a part of other transactions, one for each attempt.
+    /// Changes a unit as part of the caller's transaction, which is built again for each attempt.
     pub(crate) async fn change_unit_within(
         &self,
         attempts: impl IntoIterator<Item = Txn>,
@@ -205,7 +205,7 @@ impl Registry {
             // One that is not understood may have been anything.
             let was_global = found.is_some() && old.as_ref().is_none_or(|unit| is_global(name, unit));
             let is_kept = name.template().is_none() && !matches!(expects, Expects::BadVersion);
-            let replaced = old.as_ref().filter(|_| is_kept).map(|unit| unit.options.clone());
+            let replaced = if is_kept { old.as_ref().map(|unit| unit.options.clone()) } else { None };
             let new = change(old)?;
             let for_all = new.as_ref().and_then(|unit| global_assignment(name, unit));
             let mut ops = vec![
@@ -233,7 +233,7 @@ impl Registry {
         Err(RegistryError::Contended { what: format!("unit {name}") })
     }
 
-    /// Grants the lease that all of a machine's keys hang on.
+    /// Grants the lease to which all of a machine's keys are attached.
     ///
     /// # Errors
     /// The store does not answer.
@@ -241,7 +241,7 @@ impl Registry {
         Ok(self.client.lease(ttl).await?)
     }
 
-    /// Says that a machine is there, as long as its lease lives.
+    /// Registers a machine for the lifetime of its lease.
     ///
     /// # Errors
     /// The store does not answer, the lease is gone, the machine was removed, or another has its id.
@@ -293,7 +293,7 @@ impl Registry {
         Ok(stored.is_some_and(|pair| pair.lease == lease.id() && read(&pair).as_ref() == Some(record)))
     }
 
-    /// Takes a machine off the list of those that are there, with all that it reported of its units.
+    /// Deregisters a machine, and deletes the unit states that it reported.
     ///
     /// # Errors
     /// The store does not answer.
@@ -303,8 +303,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Publishes states of a machine's units, and withdraws those that are nothing, in as few writes as
-    /// the store allows.
+    /// Publishes the states of a machine's units in as few writes as the store allows. A state of `None` is deleted.
     ///
     /// # Errors
     /// The store does not answer, or the lease is gone.
@@ -347,7 +346,8 @@ impl Registry {
         Ok(states.collect())
     }
 
-    /// Sets or (with nothing) removes metadata of a machine at run time; it outlives the machine's lease.
+    /// Sets a machine's metadata at run time, or removes it if `value` is `None`. The change outlives the machine's
+    /// lease.
     ///
     /// # Errors
     /// The store does not answer.
@@ -371,8 +371,8 @@ impl Registry {
         Ok(())
     }
 
-    /// Does a machine still report this unit? It does until the unit has stopped there and its file is
-    /// gone, or until the machine's lease has run out.
+    /// Returns whether a machine still reports a unit. It does so until the unit has stopped and its file is gone, or
+    /// until the machine's lease expires.
     ///
     /// # Errors
     /// The store does not answer.
@@ -381,7 +381,7 @@ impl Registry {
         Ok(self.client.get(key).await?.is_some())
     }
 
-    /// What is scheduled on a machine now, each with the revision that it came or changed with.
+    /// Returns a machine's current assignments, each with the revision of its last change.
     ///
     /// # Errors
     /// The store does not answer.
@@ -397,7 +397,7 @@ impl Registry {
         Ok(scheduled.collect())
     }
 
-    /// What one machine is to know, at one revision.
+    /// Reads the desired state of one machine at a single revision.
     ///
     /// # Errors
     /// The store does not answer.
@@ -431,7 +431,7 @@ impl Registry {
 pub(crate) enum Expects {
     Nothing,
     Something,
-    /// Something that is not worth keeping as the previous version.
+    /// Content that should not be kept as the previous version.
     BadVersion,
 }
 
@@ -439,13 +439,13 @@ fn is_global(name: &UnitName, unit: &StoredUnit) -> bool {
     Placement::of(name, &unit.options).is_ok_and(|placement| placement.global)
 }
 
-/// What every machine is to know of a global unit that is not inactive.
+/// Returns the assignment that all machines get for a global unit, unless the unit is inactive.
 fn global_assignment(name: &UnitName, unit: &StoredUnit) -> Option<Assignment> {
     (is_global(name, unit) && !name.is_template() && unit.target != TargetState::Inactive)
         .then(|| Assignment::new(unit.options.clone(), unit.target))
 }
 
-/// Metadata set at run time goes before what is configured; an empty value removes it.
+/// Overrides configured metadata with a value set at run time. An empty value removes the key.
 pub fn override_metadata(metadata: &mut BTreeMap<String, String>, key: String, value: String) {
     if value.is_empty() {
         metadata.remove(&key);
@@ -454,8 +454,7 @@ pub fn override_metadata(metadata: &mut BTreeMap<String, String>, key: String, v
     }
 }
 
-/// The value of a pair; one that does not parse is logged and left out, so that one bad key does not
-/// stop a cluster.
+/// Parses a stored value. An invalid value is logged and skipped, so that one bad key does not stop a cluster.
 pub(crate) fn read<T: serde::de::DeserializeOwned>(pair: &KeyValue) -> Option<T> {
     match serde_json::from_slice(&pair.value) {
         Ok(value) => Some(value),

@@ -1,4 +1,4 @@
-//! The records of rolling updates. Their content is the caller's; each changes by compare-and-swap.
+//! The records of rolling updates. The caller defines their content, and each changes by compare-and-swap.
 
 use fleet_unit::{UnitName, UnitOptions};
 use kv_client::{Txn, compare, op};
@@ -24,8 +24,9 @@ impl Registry {
         Ok((pair.as_ref().and_then(read), pair.map_or(0, |pair| pair.mod_revision)))
     }
 
-    /// Writes a rollout that is still at `revision`, and returns whether it was. In the same transaction, `replacement`
-    /// gives a unit that still exists a new content; its flag keeps the unit's [`Registry::previous`] content.
+    /// Writes a rollout if it is still at `revision`, and returns whether it did. In the same transaction,
+    /// `replacement` changes the content of a unit that still exists. Its flag keeps the unit's [`Registry::previous`]
+    /// content.
     ///
     /// # Errors
     /// The store does not answer.

@@ -14,17 +14,17 @@ use crate::{Assignment, Key, Registry, RegistryError};
 
 /// Operations in one transaction; etcd allows 128.
 pub(crate) const OPS_PER_TXN: usize = 120;
-/// Bytes of units in one transaction, as far as one unit has no more; etcd allows 1.5 MiB.
+/// The bytes of unit content in one transaction, unless a single unit is larger. etcd allows 1.5 MiB.
 const BYTES_PER_TXN: usize = 512 << 10;
 
-/// The right to schedule, as long as it lasts.
+/// The scheduler's leadership.
 pub struct Lead {
     lease: LeaseKeeper,
     ownership: Ownership,
 }
 
 impl Lead {
-    /// Grows with every scheduler of the cluster: what fences an old one.
+    /// Returns the fencing token, which grows with every new leader.
     #[must_use]
     pub fn fence(&self) -> i64 {
         self.ownership.fence
@@ -41,7 +41,7 @@ impl Lead {
         self.lease.lost().await;
     }
 
-    /// Gives the lead to the next, at once.
+    /// Hands the leadership to the next candidate at once.
     pub async fn resign(self) {
         if let Err(error) = self.lease.revoke().await {
             tracing::debug!(%error, "could not resign; the lease will run out");
@@ -52,16 +52,16 @@ impl Lead {
 /// One change of the schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// Which unit.
+    /// The unit that moves.
     pub unit: UnitName,
-    /// The machine that loses it.
+    /// The machine that the unit leaves.
     pub from: Option<String>,
-    /// The machine that gets it, or hears of its new content or target state.
+    /// The machine that gets the unit, or gets its new content or target state.
     pub to: Option<(String, Assignment)>,
 }
 
 impl Registry {
-    /// Waits until this process leads the scheduling of the cluster; `who` is for people to read.
+    /// Waits until this process is the cluster's scheduler. `who` is a display name.
     ///
     /// # Errors
     /// The store does not answer, or the lease ran out while waiting.
@@ -71,7 +71,7 @@ impl Registry {
         Ok(Lead { lease, ownership })
     }
 
-    /// Who leads now, in its own words.
+    /// Returns the display name of the current leader.
     ///
     /// # Errors
     /// The store does not answer.
@@ -80,9 +80,8 @@ impl Registry {
         Ok(pair.as_ref().map(crate::registry::text))
     }
 
-    /// Writes moves, many in one transaction: a unit that changes machines is never on both. Those that leave a
-    /// machine go before those that only come, which then find its room free. What concerns one machine goes
-    /// together, so that its agent is woken once.
+    /// Writes moves in batched transactions, so that a moving unit is never assigned to two machines. Moves off a
+    /// machine come first and free its resources. Moves for the same machine are grouped, so that its agent wakes once.
     ///
     /// # Errors
     /// [`RegistryError::Deposed`] when another leads; then nothing of the failing transaction is written.
@@ -109,7 +108,7 @@ impl Registry {
         let (mut ops, mut bytes) = (Vec::with_capacity(2), 0);
         // The store refuses a transaction that names a key twice.
         let stays = change.from.as_deref() == change.to.as_ref().map(|(machine, _)| machine.as_str());
-        if let Some(from) = change.from.as_deref().filter(|_| !stays) {
+        if !stays && let Some(from) = change.from.as_deref() {
             ops.push(op::delete(key(from)));
         }
         if let Some((to, assignment)) = &change.to {

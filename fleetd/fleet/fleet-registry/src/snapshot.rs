@@ -15,15 +15,15 @@ use crate::{
 /// Units and machines as the store has them at one revision.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
-    /// The revision that it was read at; watch on from the next.
+    /// The revision of the read. A watch continues from the next revision.
     pub revision: i64,
     /// Units by name.
     pub units: BTreeMap<UnitName, StoredUnit>,
     /// Machines by id, metadata set at run time merged in.
     pub machines: BTreeMap<String, MachineRecord>,
-    /// (machine, unit) → assignment.
+    /// The assignments, by machine and unit.
     pub schedule: BTreeMap<(String, UnitName), Assignment>,
-    /// (unit, machine) → state.
+    /// The unit states, by unit and machine.
     pub states: BTreeMap<(UnitName, String), StateRecord>,
     /// Machines that are being drained.
     pub draining: BTreeSet<String>,

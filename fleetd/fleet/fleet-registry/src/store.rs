@@ -7,25 +7,25 @@ use std::time::Instant;
 use kv_client::pb::{RangeRequest, RangeResponse, TxnResponse};
 use kv_client::{Client, KeyValue, LeaseKeeper, Ownership, Result, Txn, WatchOptions, Watcher};
 
-/// Kinds of operations, as they are called in figures.
+/// The kinds of operations, as named in metrics.
 const KINDS: [&str; 4] = ["get", "set", "lease", "watch"];
 const GET: usize = 0;
 const SET: usize = 1;
 const LEASE: usize = 2;
 const WATCH: usize = 3;
-/// Keys in one response. The store counts the rest of the range for each page, so smaller ones cost more.
+/// The number of keys per page. The store counts the rest of the range for each page, so smaller pages cost more.
 const PAGE: i64 = 20_000;
 
 /// Requests to the store: their number, failures and total duration.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Operations {
-    /// `get`, `set`, `lease` or `watch`.
+    /// The kind of request: `get`, `set`, `lease` or `watch`.
     pub kind: &'static str,
-    /// How often.
+    /// The number of requests.
     pub count: u64,
-    /// How often it failed.
+    /// The number of failed requests.
     pub failed: u64,
-    /// Seconds.
+    /// The total duration of the requests, in seconds.
     pub seconds: f64,
 }
 
@@ -36,7 +36,7 @@ struct Counters {
     micros: AtomicU64,
 }
 
-/// A client that counts. Clones share connections and account.
+/// A client that counts its requests. Clones share connections and counters.
 #[derive(Clone)]
 pub(crate) struct Store {
     client: Client,
@@ -107,7 +107,7 @@ impl Store {
         self.counted(SET, self.client.delete(key)).await
     }
 
-    /// A transaction that only reads counts as one that writes.
+    /// Runs a transaction. It counts as a write even if it only reads.
     pub(crate) async fn txn(&self, txn: Txn) -> Result<TxnResponse> {
         self.counted(SET, self.client.txn(txn)).await
     }
@@ -120,7 +120,7 @@ impl Store {
         Ok(self.counted(WATCH, self.client.read_and_watch(options)).await?.1)
     }
 
-    /// Waiting for the lead takes as long as the leader lives: it is not counted.
+    /// Campaigns for leadership. This is not counted, because it lasts as long as the current leader does.
     pub(crate) async fn campaign(&self, name: &str, lease: &LeaseKeeper, who: String) -> Result<Ownership> {
         self.client.campaign(name, lease, who).await
     }

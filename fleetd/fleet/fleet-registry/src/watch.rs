@@ -6,7 +6,7 @@ use kv_client::{Event, EventType, WatchOptions, Watcher};
 use crate::registry::{read, text};
 use crate::{Assignment, Key, Keys, MachineRecord, Registry, RegistryError, StateRecord, StoredUnit};
 
-/// One change; nothing as the value means that it is gone.
+/// One change in the registry. A value of `None` means that the key was deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A unit was put or destroyed.
@@ -15,13 +15,13 @@ pub enum Change {
     Global(UnitName, Option<Assignment>),
     /// A unit came to a machine or left it.
     Schedule(String, UnitName, Option<Assignment>),
-    /// A machine came, changed or is lost.
+    /// A machine registered, changed or was lost.
     Machine(String, Option<MachineRecord>),
     /// A unit's state on a machine.
     State(String, UnitName, Option<StateRecord>),
     /// Metadata at run time: machine, key, value (empty removes a configured one).
     Metadata(String, String, Option<String>),
-    /// A machine is drained or not.
+    /// A machine's drain began or ended.
     Drain(String, bool),
     /// A machine was removed from the cluster, or admitted again.
     Removed(String, bool),
@@ -30,9 +30,9 @@ pub enum Change {
 /// Changes of one or more whole revisions.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
-    /// The store's revision with these.
+    /// The store's revision after these changes.
     pub revision: i64,
-    /// In the store's order.
+    /// The changes, in the store's order.
     pub changes: Vec<Change>,
 }
 
@@ -44,8 +44,8 @@ pub struct ChangeWatch {
 }
 
 impl Registry {
-    /// All that [`Registry::watch_all`] covers, as changes of an empty cluster. Unlike a snapshot, it keeps the metadata that was
-    /// set at run time apart from the machines' records, which later changes replace.
+    /// Returns everything that [`Registry::watch_all`] covers, as changes to an empty cluster. Unlike a snapshot, this
+    /// keeps run-time metadata separate from the machine records, which later changes replace.
     ///
     /// # Errors
     /// The store does not answer.
@@ -60,7 +60,7 @@ impl Registry {
     /// Watches all that a [`Snapshot`](crate::Snapshot) holds, from the revision after `revision`.
     ///
     /// # Errors
-    /// The store does not answer, or has forgotten that revision: take a new snapshot.
+    /// The store does not answer, or has compacted the revision. Take a new snapshot.
     pub async fn watch_all(&self, revision: i64) -> Result<ChangeWatch, RegistryError> {
         let (first, end) = self.keys.fleet();
         let range = WatchOptions { key: first.into(), range_end: end.into(), ..WatchOptions::default() };
@@ -70,7 +70,7 @@ impl Registry {
     /// Watches what is scheduled on a machine.
     ///
     /// # Errors
-    /// As [`Registry::watch_all`].
+    /// The store does not answer, or has compacted the revision.
     pub async fn watch_schedule_of(
         &self,
         machine: &str,
@@ -82,7 +82,7 @@ impl Registry {
     /// Watches the global units.
     ///
     /// # Errors
-    /// As [`Registry::watch_all`].
+    /// The store does not answer, or has compacted the revision.
     pub async fn watch_globals(&self, revision: i64) -> Result<ChangeWatch, RegistryError> {
         self.watch_prefix(self.keys.globals(), revision).await
     }
@@ -90,7 +90,7 @@ impl Registry {
     /// Watches what is set for a machine at run time.
     ///
     /// # Errors
-    /// As [`Registry::watch_all`].
+    /// The store does not answer, or has compacted the revision.
     pub async fn watch_settings_of(
         &self,
         machine: &str,
@@ -99,10 +99,10 @@ impl Registry {
         self.watch_prefix(self.keys.settings_of(machine), revision).await
     }
 
-    /// Signals when certificates were revoked, by changes that say nothing.
+    /// Watches for revocations of certificates. The reported changes are empty and serve only as a signal.
     ///
     /// # Errors
-    /// As [`Registry::watch_all`].
+    /// The store does not answer, or has compacted the revision.
     pub async fn watch_revoked(&self, revision: i64) -> Result<ChangeWatch, RegistryError> {
         self.watch_prefix(self.keys.revoked(), revision).await
     }
@@ -118,14 +118,14 @@ impl Registry {
 }
 
 impl ChangeWatch {
-    /// Reports no unit's state from now on: most changes of a busy cluster are not even read then, and
-    /// wake no task.
+    /// Makes the watch skip unit states. They are most of a busy cluster's changes, and are then neither parsed nor
+    /// wake a task.
     #[must_use]
     pub fn without_states(self) -> Self {
         Self { states: false, ..self }
     }
 
-    /// The next changes; waits as long as it takes.
+    /// Waits for the next changes, without a timeout.
     ///
     /// # Errors
     /// The watch cannot go on: take a new snapshot.

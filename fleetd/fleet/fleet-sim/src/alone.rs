@@ -9,7 +9,7 @@ use fleet_unit::{Placement, Resources, TargetState, UnitName, UnitOptions};
 /// and a reservation of memory.
 ///
 /// # Panics
-/// When a unit finds no place, which this fleet has room for.
+/// A unit is not placed, although the fleet has room for all units.
 #[must_use]
 pub fn placements_per_second(machines: usize, units: usize) -> f64 {
     let mut cluster = Cluster::default();

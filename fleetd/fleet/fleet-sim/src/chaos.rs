@@ -1,6 +1,6 @@
-//! A fleet whose ways to the store fail at random, while users keep changing their minds. What must hold:
-//! no unit is started by a machine that has lost it (its fence never falls), and once all is well again
-//! every unit that is to run does, on one machine.
+//! Injects random faults into the machines' connections to the store while users keep changing target states. A machine
+//! must never start a unit that it has lost (the fence never decreases). After the faults end, every launched unit must
+//! run on exactly one machine.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,45 +12,45 @@ use fleet_unit::{TargetState, UnitName, UnitOptions};
 use crate::fleet::Fleet;
 use crate::proxy::{Fault, Proxy};
 
-/// What is to be survived.
+/// The parameters of a fault injection run.
 #[derive(Clone, Debug)]
 pub struct Chaos {
-    /// The store, one endpoint.
+    /// A single endpoint of the store.
     pub store: String,
-    /// How many machines.
+    /// The number of machines.
     pub machines: usize,
-    /// How many units.
+    /// The number of units.
     pub units: usize,
     /// How long faults go on.
     pub lasts: Duration,
-    /// Same seed, same faults at the same times; the rest is the machine's doing.
+    /// The seed, which determines the faults and their times. All other timing depends on the host.
     pub seed: u64,
 }
 
-/// What happened.
+/// The results of a fault injection run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Survived {
-    /// Faults of ways to the store.
+    /// The number of injected connection faults.
     pub faults: usize,
     /// Changes of target states that the store accepted.
     pub wishes: usize,
-    /// From the last fault until all was as desired.
+    /// The time from the last fault until the fleet converged.
     pub healed: Duration,
 }
 
-/// Longer than a lease: a machine that is silent so long is given up.
+/// The longest fault. It outlasts a lease, so the machine is considered lost.
 const LONGEST_FAULT_MS: u64 = 12_000;
 const HEALS_WITHIN: Duration = Duration::from_secs(60);
-/// As short as a daemon's: a request that hangs is given up.
+/// The request timeout, which is as short as the daemon's.
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 
 impl Chaos {
-    /// Lets it happen.
+    /// Runs the fleet with injected faults.
     ///
     /// # Errors
-    /// What must hold does not.
+    /// An invariant is violated.
     pub async fn run(&self) -> Result<Survived> {
-        let mut random = Random(self.seed);
+        let mut random = Random { state: self.seed };
         let mut fleet = Fleet::new(std::slice::from_ref(&self.store))?;
         let users = fleet.connect()?;
         let mut ways = Vec::new();
@@ -144,12 +144,15 @@ async fn heals(fleet: &Fleet, desired: &BTreeMap<UnitName, TargetState>) -> Resu
     }
 }
 
-/// Knuth's generator: enough to choose faults by.
-struct Random(u64);
+/// Knuth's linear congruential generator, which is good enough for choosing faults.
+struct Random {
+    state: u64,
+}
 
 impl Random {
     fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % limit.max(1)
+        self.state =
+            self.state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.state >> 33) % limit.max(1)
     }
 }

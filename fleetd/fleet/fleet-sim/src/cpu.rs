@@ -1,9 +1,9 @@
-//! What a step costs in CPU time: steadier than the clock while others use the same processors.
+//! Measures CPU time, which is steadier than wall time on a shared host.
 
 /// Ticks in a second, as Linux counts them for programs.
 const TICKS: f64 = 100.0;
 
-/// CPU time that processes have used so far, in seconds; those that are gone count nothing.
+/// Returns the CPU seconds that these processes have used. Exited processes count as zero.
 pub(crate) fn used_by(processes: &[u32]) -> f64 {
     processes.iter().filter_map(|id| ticks(*id)).sum::<u64>() as f64 / TICKS
 }

@@ -17,22 +17,22 @@ use crate::manager::{Account, SimManager};
 
 /// Machines that share one connection to the store.
 const PER_CONNECTION: usize = 32;
-/// As the daemon's own default.
+/// The lease TTL, which equals the daemon's default.
 pub(crate) const TTL: Duration = Duration::from_secs(5);
 
-/// The machines that live.
+/// The live machines of the simulation.
 pub(crate) struct Fleet {
     endpoints: Vec<String>,
     /// fleet's `agent_ttl`.
     pub(crate) ttl: Duration,
     connections: Vec<Registry>,
-    /// Those of machines and schedulers, whose requests are counted.
+    /// The registries of machines and schedulers, whose requests are counted.
     counted: Vec<Registry>,
     machines: Vec<Option<JoinSet<()>>>,
-    /// What each machine says of itself; it never says anything else.
+    /// Each machine's record, which never changes.
     records: Vec<watch::Sender<MachineRecord>>,
     pub(crate) account: Arc<Account>,
-    /// In memory, as those on /run.
+    /// The directory of the ledgers. It is in memory, like `/run`.
     ledgers: tempfile::TempDir,
 }
 
@@ -72,7 +72,7 @@ impl Fleet {
         self.add_machine_on(self.connections[number / PER_CONNECTION].clone())
     }
 
-    /// A machine with its own way to the store.
+    /// Adds a machine with its own connection to the store.
     pub(crate) fn add_machine_on(&mut self, registry: Registry) -> Result<()> {
         let number = self.machines.len();
         let id = format!("sim-{number:05}");
@@ -98,14 +98,14 @@ impl Fleet {
         Ok(())
     }
 
-    /// Loses a machine with all that runs on it; its lease runs out by itself.
+    /// Kills a machine and its units, leaving its lease to expire.
     pub(crate) async fn lose_machine(&mut self, number: usize) {
         if let Some(mut tasks) = self.machines[number].take() {
             tasks.shutdown().await;
         }
     }
 
-    /// A scheduler of its own connection, that leads when no other does.
+    /// Starts a scheduler with its own connection. It leads when no other scheduler does.
     pub(crate) fn scheduler(&mut self, name: &str) -> Result<JoinSet<()>> {
         let connection = self.connect()?;
         self.counted.push(connection.clone());
@@ -118,7 +118,7 @@ impl Fleet {
         ["get", "set"].map(|kind| operations.iter().filter(|it| it.kind == kind).map(|it| it.count).sum())
     }
 
-    /// The same with its own way to the store.
+    /// Starts a scheduler that uses `registry`.
     pub(crate) fn scheduler_on(&self, name: &str, registry: Registry) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         let interval = Duration::from_secs(2);
@@ -160,13 +160,13 @@ impl Observer {
         self.running.len()
     }
 
-    /// The units that run on such machines.
+    /// Returns the units that run on the machines that `is_one` selects.
     pub(crate) fn on(&self, is_one: impl Fn(&str) -> bool) -> Vec<UnitName> {
         let on_one = |machines: &Vec<String>| machines.iter().any(|machine| is_one(machine));
         self.running.iter().filter(|(_, machines)| on_one(machines)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Watches until it is so, and returns how long that took.
+    /// Waits until the condition holds, and returns how long that took.
     pub(crate) async fn until(
         &mut self,
         what: &str,

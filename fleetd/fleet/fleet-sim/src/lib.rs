@@ -1,9 +1,8 @@
-//! Many machines in one process: real agents and real schedulers on a real store, only the unit
-//! managers keep account instead of processes. What is measured is scheduler, store and agents
-//! together, as the [`Figures`] say.
+//! Simulates many machines in one process. Agents, schedulers and the store are real; only the unit managers are fakes
+//! that run no processes. The [`Figures`] measure scheduler, store and agents together.
 //!
-//! The store is one that it starts itself (`--start kvd`), or one that is there and empty: it writes
-//! below fleet's usual prefix.
+//! The simulation starts its own store (`--start kvd`) or uses an existing store. That store must be empty, because the
+//! simulation writes below fleet's usual prefix.
 
 mod alone;
 mod chaos;
@@ -74,7 +73,7 @@ pub fn command() -> clap::Command {
     CommandLine::command()
 }
 
-/// Simulates and prints.
+/// Runs the simulation and prints its results.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let CommandLine { options, agent_ttl } = match CommandLine::try_parse_from(args) {

@@ -1,4 +1,4 @@
-//! A unit manager that keeps account instead of processes; a start takes 5 to 50 ms.
+//! A fake unit manager that records states instead of running processes. A start takes 5 to 50 ms.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 pub(crate) struct Account {
     running: Mutex<BTreeMap<UnitName, usize>>,
     doubles: AtomicUsize,
-    /// The highest fence that each unit was started with, and how often a lower one came after it.
+    /// The highest fence with which each unit was started.
     fences: Mutex<BTreeMap<UnitName, i64>>,
     stale: AtomicUsize,
 }
@@ -61,7 +61,7 @@ impl Account {
     }
 }
 
-/// One machine's manager. What runs ends with it, as on a machine that loses its power.
+/// One machine's unit manager. Dropping it ends all its units, like a power loss.
 pub(crate) struct SimManager {
     account: Arc<Account>,
     changed: Arc<Notify>,
@@ -82,7 +82,7 @@ impl SimManager {
         self.changed.notify_one();
     }
 
-    /// Some number of milliseconds from 5 to 50, the same in every run.
+    /// Returns a deterministic delay between 5 and 50 ms.
     fn start_delay(&mut self) -> Duration {
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         Duration::from_millis(5 + (self.seed >> 33) % 46)

@@ -1,4 +1,4 @@
-//! A way to the store that can be cut, silenced and slowed, for one machine.
+//! A proxy between one machine and the store, which can cut, stall or delay connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,21 +9,21 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// What the way does to what goes through it.
+/// The fault that the proxy injects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Nothing.
+    /// Traffic passes normally.
     #[default]
     None,
     /// Connections break, new ones are refused.
     Cut,
-    /// Connections stand, nothing goes through: as a cable that is pulled.
+    /// Connections stay open but pass no data, as with an unplugged cable.
     Silent,
-    /// Everything comes late.
+    /// All data is delayed by this duration.
     Slow(Duration),
 }
 
-/// A listener that forwards to the store; it ends with this value.
+/// A listener that forwards to the store until it is dropped.
 pub(crate) struct Proxy {
     endpoint: String,
     fault: watch::Sender<Fault>,
@@ -31,7 +31,7 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// To a store at `http://HOST:PORT`.
+    /// Starts a proxy for the store at `http://HOST:PORT`.
     pub(crate) async fn start(store: &str) -> Result<Self> {
         let store: Arc<str> = store.trim_start_matches("http://").into();
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;

@@ -18,33 +18,32 @@ const LIMIT: Duration = Duration::from_secs(300);
 /// Units that are submitted at the same time.
 const SUBMITTERS: usize = 64;
 
-/// What came out.
+/// The results of a simulation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Figures {
-    /// The scheduler alone, 5,000 machines and 50,000 units.
+    /// The placements per second of the scheduler alone, with 5,000 machines and 50,000 units.
     pub placements_per_s: f64,
-    /// From the first submission until the store says of every unit that it runs.
+    /// The seconds from the first submission until the store shows every unit as running.
     pub all_running_s: f64,
-    /// The same until 10, 50, 90 and 99 of 100 units run: the curve.
+    /// The seconds from the first submission until 10, 50, 90 and 99 percent of the units run.
     pub running_s: [f64; 4],
-    /// Reads and writes of machines and schedulers meanwhile, for each unit; its submission is one more.
+    /// The reads and writes per unit by machines and schedulers while the fleet fills, not counting the submission.
     pub requests_per_unit: [f64; 2],
-    /// CPU time meanwhile, in seconds: of the store, and of machines, schedulers and this simulation.
+    /// The CPU seconds used while the fleet fills: first by the store, then by machines, schedulers and the simulation.
     pub cpu_s: [f64; 2],
-    /// One unit in the full fleet, from submission to running: 99 of 100 are faster.
+    /// The 99th percentile of the time from submitting one unit to a full fleet until it runs.
     pub p99_ms: f64,
-    /// A tenth of the machines lost at once: from the loss (leases have still to run out) until every
-    /// unit runs again.
+    /// The seconds from losing a tenth of the machines until every unit runs again, including lease expiry.
     pub storm_s: f64,
-    /// The leading scheduler lost: from the loss until a unit runs that was submitted just then.
+    /// The seconds from losing the leading scheduler until a unit submitted at that moment runs.
     pub leader_loss_s: f64,
-    /// Units that were started while a machine that was given up still ran them: it lived, and was too
-    /// slow to keep its lease. On a computer with room for the simulation there are none.
+    /// The number of units started while still running on a machine that was too slow to keep its lease. It is zero on
+    /// a host with enough capacity.
     pub overlaps: usize,
 }
 
 impl Figures {
-    /// One JSON object.
+    /// Formats the results as one JSON object.
     #[must_use]
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("figures are numbers")
@@ -68,7 +67,7 @@ impl std::fmt::Display for Figures {
     }
 }
 
-/// Builds the fleet, fills it, hurts it, and measures.
+/// Builds the fleet, fills it with units, injects failures, and measures each step.
 ///
 /// # Errors
 /// The store does not answer or is not empty, a step takes too long, a unit was started by a machine
@@ -77,7 +76,7 @@ pub async fn simulate(options: &Options) -> Result<Figures> {
     simulate_with(options, TTL).await
 }
 
-/// The same with this `agent_ttl`.
+/// Runs the simulation with `ttl` as the `agent_ttl`.
 pub(crate) async fn simulate_with(options: &Options, ttl: Duration) -> Result<Figures> {
     let total = options.machines * options.units;
     let placements_per_s = placements_per_second(5000, options.alone);
@@ -143,7 +142,7 @@ async fn submit(registry: &Registry, names: &[UnitName]) -> Result<()> {
     Ok(())
 }
 
-/// Submits all units at once; returns when all run, and when these parts of them did.
+/// Submits all units at once. Returns the seconds until all of them run, and until 10, 50, 90 and 99 percent do.
 async fn fill(registry: &Registry, observer: &mut Observer, total: usize) -> Result<(f64, [f64; 4])> {
     let began = Instant::now();
     let submitting = {

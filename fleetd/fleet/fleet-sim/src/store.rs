@@ -10,7 +10,7 @@ use test_kit::free_port;
 const MEMBERS: usize = 3;
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// The members; they end, and their data goes, with this value.
+/// The members of the store. Dropping this stops them and deletes their data.
 pub(crate) struct Store {
     members: Vec<Child>,
     endpoints: Vec<String>,
@@ -18,7 +18,7 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Starts them and waits until each takes connections.
+    /// Starts the members and waits until each accepts connections.
     pub(crate) fn start(program: &Path, data: Option<&Path>) -> Result<Self> {
         let dir = match data {
             Some(parent) => tempfile::tempdir_in(parent)?,

@@ -9,7 +9,7 @@ use blocking_http::Request;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// What came back.
+/// An HTTP response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     /// The status.
@@ -30,7 +30,7 @@ impl Answer {
     /// The body as JSON.
     ///
     /// # Panics
-    /// When it is none.
+    /// The body is not valid JSON.
     #[must_use]
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {:?}", self.body))
@@ -55,7 +55,7 @@ pub fn call(socket: &Path, method: &str, path: &str, headers: &[&str], body: &st
     exchange(&mut stream, method, path, headers, body)
 }
 
-/// As [`call`], over a connection that is open already; it is used up by that.
+/// Sends one request like [`call`], consuming a connection that is already open.
 ///
 /// # Panics
 /// When the server does not speak HTTP.

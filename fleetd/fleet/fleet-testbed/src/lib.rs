@@ -1,8 +1,7 @@
-//! What tests of the fleet share: a real etcd on loopback ports of its own, a supervisor that speaks
-//! the real wire and keeps account instead of processes, plain HTTP over a unix socket.
+//! Shared fixtures for fleet's tests: a real etcd on its own loopback ports, a fake supervisor that speaks the real
+//! protocol, and plain HTTP over a Unix socket.
 //!
-//! Blocking and without a runtime: tests read from top to bottom. Everything that is started ends with
-//! its value.
+//! The fixtures block and need no runtime, so tests read from top to bottom. Dropping a fixture stops what it started.
 
 mod http;
 mod network;

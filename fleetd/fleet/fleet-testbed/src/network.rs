@@ -1,7 +1,7 @@
 //! Machines in network namespaces of their own, joined by a bridge in another: each can be cut off.
 //!
-//! Nothing outside the namespaces is touched; they go with the value. `ip netns exec` replaces itself
-//! by the program, so a signal to the command reaches the daemon.
+//! Nothing outside the namespaces is changed, and they are deleted on drop. `ip netns exec` replaces itself with the
+//! program, so a signal to the command reaches the daemon.
 
 use std::process::{Command, Stdio};
 
@@ -15,10 +15,10 @@ impl Network {
     /// The bridge's address, for the store.
     pub const HUB: &'static str = "10.77.0.1";
 
-    /// So many machines; nothing, and a line saying so, where namespaces cannot be made.
+    /// Creates a network of `machines` machines. If namespaces are unavailable, prints a notice and returns `None`.
     ///
     /// # Panics
-    /// When some of it can be made and some not.
+    /// Only part of the network could be created.
     #[must_use]
     pub fn start(machines: usize) -> Option<Self> {
         static COUNT: std::sync::atomic::AtomicUsize = std::sync::atomic::AtomicUsize::new(0);
@@ -67,24 +67,24 @@ impl Network {
         format!("10.77.0.{}", 10 + number)
     }
 
-    /// What a machine's commands stand behind.
+    /// Returns the command prefix that runs a program in a machine's namespace.
     #[must_use]
     pub fn behind(&self, number: usize) -> Vec<String> {
         ["ip", "netns", "exec", &self.of(number)].map(str::to_owned).to_vec()
     }
 
-    /// What the store's command stands behind.
+    /// Returns the command prefix that runs the store in the bridge's namespace.
     #[must_use]
     pub fn behind_hub(&self) -> Vec<String> {
         ["ip", "netns", "exec", &self.name].map(str::to_owned).to_vec()
     }
 
-    /// Pulls a machine's cable.
+    /// Disconnects a machine from the bridge.
     pub fn cut(&self, number: usize) {
         must(&["-n", &self.name, "link", "set", &format!("v{number}"), "down"]);
     }
 
-    /// Puts it back.
+    /// Reconnects a machine to the bridge.
     pub fn mend(&self, number: usize) {
         must(&["-n", &self.name, "link", "set", &format!("v{number}"), "up"]);
     }

@@ -1,10 +1,10 @@
-//! A supervisor that speaks the real wire and keeps account instead of processes.
+//! A fake supervisor that speaks the real protocol but runs no processes.
 //!
-//! It outlives the daemon that talks to it, as PID 1 does, and remembers every operation with its time: that
-//! is what tests check. A unit whose text has `ExecStart=/bin/false` fails, one with `Type=notify` never gets
-//! ready, and one with `ExecStart=/bin/echo` ends at once; every other one runs until it is stopped, or the unit in its `BindsTo=` is.
-//! The units in `Requires=` and `Also=` must exist, and a start starts the former too. One with `ExecStart=/bin/crash`
-//! has been restarted once more whenever it is looked at.
+//! Like PID 1, it outlives the daemon. It records every operation with its time, for tests to check. A unit with
+//! `ExecStart=/bin/false` fails, a unit with `Type=notify` never becomes ready, and a unit with `ExecStart=/bin/echo`
+//! ends at once. With `ExecStart=/bin/crash`, the restart count grows at every query. Any other unit runs until it or
+//! its `BindsTo=` unit is stopped. The units in `Requires=` and `Also=` must exist, and the units in `Requires=` are
+//! started too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -18,30 +18,32 @@ use units_api::{Answer, ErrorKind, FileText, JobState, Method, Request, UnitStat
 /// What was done to a unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OperationKind {
-    /// Its file was written.
+    /// The unit's file was written.
     Submitted,
-    /// It was started, and did not run before.
+    /// A stopped unit was started.
     Started,
-    /// It was stopped, and ran before.
+    /// A running unit was stopped.
     Stopped,
-    /// Its file was removed.
+    /// The unit's file was removed.
     Removed,
 }
 
 /// Something done to a unit.
 #[derive(Clone, Debug)]
 pub struct Operation {
-    /// When.
+    /// The time of the operation.
     pub at: Instant,
-    /// What.
+    /// The kind of operation.
     pub what: OperationKind,
-    /// To which unit.
+    /// The name of the unit.
     pub unit: String,
 }
 
 /// A supervisor; its threads end with the process.
 #[derive(Clone)]
-pub struct Supervisor(Arc<Mutex<State>>);
+pub struct Supervisor {
+    state: Arc<Mutex<State>>,
+}
 
 #[derive(Default)]
 struct State {
@@ -72,7 +74,7 @@ impl Supervisor {
     pub fn start(socket: &Path) -> Self {
         let listener =
             UnixListener::bind(socket).unwrap_or_else(|error| panic!("{}: {error}", socket.display()));
-        let supervisor = Self(Arc::default());
+        let supervisor = Self { state: Arc::default() };
         let accepting = supervisor.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -108,7 +110,7 @@ impl Supervisor {
         self.lock().units.get(unit)?.text.clone()
     }
 
-    /// A unit dies by itself.
+    /// Makes a unit fail.
     pub fn fail(&self, unit: &str) {
         let mut state = self.lock();
         if let Some(unit) = state.units.get_mut(unit) {
@@ -117,7 +119,7 @@ impl Supervisor {
         state.notify(unit);
     }
 
-    /// From now on this job is being done for a unit.
+    /// Sets the job that is reported for a unit.
     pub fn set_job(&self, unit: &str, job: &'static str) {
         self.lock().units.entry(unit.to_owned()).or_default().job = job;
     }
@@ -139,7 +141,7 @@ impl Supervisor {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("no holder of this lock panics")
+        self.state.lock().expect("no holder of this lock panics")
     }
 
     fn serve(&self, stream: &UnixStream) {

@@ -11,13 +11,13 @@ pub(crate) const DEFAULT: &str = "amd64";
 /// Our names and systemd's.
 const NAMES: [(&str, &str); 2] = [(DEFAULT, "x86-64"), ("arm64", "arm64")];
 
-/// What a value of the metadata means. Users may have set it in their own words.
+/// Normalizes a value of the `arch` metadata, which users may have spelled in their own way.
 pub(crate) fn of_machine(value: &str) -> &'static str {
     if ["arm64", "aarch64"].contains(&value) { "arm64" } else { DEFAULT }
 }
 
-/// The one architecture on which the unit's conditions and assertions can hold; `None` if it may start on any.
-/// For a unit that starts on none, its conditions as they are written.
+/// Returns the only architecture that the unit's conditions and assertions allow, or `None` if they allow any. If they
+/// allow none, returns the conditions as written.
 pub(crate) fn required(options: &UnitOptions) -> Option<String> {
     let starts = |systemd: &str| ["Condition", "Assert"].iter().all(|kind| may_hold(options, kind, systemd));
     match NAMES.map(|(own, systemd)| starts(systemd).then_some(own)) {
@@ -30,7 +30,8 @@ pub(crate) fn required(options: &UnitOptions) -> Option<String> {
     }
 }
 
-/// All plain conditions must hold, and one of those that begin with `|`. An empty one removes all before it.
+/// Returns whether the conditions can hold on `architecture`. All plain conditions must hold, and at least one `|`
+/// condition. An empty condition resets the list.
 fn may_hold(options: &UnitOptions, kind: &str, architecture: &str) -> bool {
     let (mut all, mut any) = (true, None);
     for option in options.section("Unit") {

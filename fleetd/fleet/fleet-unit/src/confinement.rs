@@ -11,7 +11,7 @@ use crate::{UnitOption, UnitOptions};
 
 const ROLE_KEY: &str = "rmachine.role";
 const OPTION: &str = "MachineMetadata";
-/// A comparison: further values for the key cannot widen it, as they would a pair.
+/// The requirement. It is a comparison, because further values for the key could widen a `key=value` pair.
 const REQUIREMENT: &str = "rmachine.role==worker";
 
 /// Adds a machine's role to the metadata by which units are placed.

@@ -1,15 +1,15 @@
-//! What is odd about a unit's text although a cluster takes it: lines that are skipped, settings that systemd
-//! does not know, demands that demand nothing.
+//! Warnings about a unit file that a cluster accepts: skipped lines, settings unknown to systemd, and requirements
+//! without effect.
 
 use unit_file::{Spelling, UnitFile, spelling};
 
 use crate::placement::SECTION;
 use crate::{Metadata, UnitName};
 
-/// What makes a service one that can be started: systemd refuses it without any of these.
+/// systemd refuses to start a service that has none of these settings.
 const STARTS: [&str; 3] = ["ExecStart", "ExecStop", "SuccessAction"];
 
-/// A sentence for each oddity, most with its line. Nothing for a text that is refused as a whole.
+/// Returns the warnings for a unit file, most with a line number. A file that is rejected entirely has no warnings.
 #[must_use]
 pub fn lint(name: &UnitName, text: &str) -> Vec<String> {
     let Ok(file) = UnitFile::parse(text) else { return Vec::new() };

@@ -1,6 +1,6 @@
-//! What a unit asks of a machine's metadata. `key=value`: one key with several values means any of them,
-//! several keys mean all of them. `key>=7` and the like compare numbers, `key!=value` and `key==value`
-//! words; each comparison must hold.
+//! A unit's requirements on a machine's metadata. With `key=value`, every key must match, and any of a key's values may
+//! match. `key>=7` and the like compare numbers, while `key!=value` and `key==value` compare strings. Every comparison
+//! must hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,12 +8,12 @@ use std::fmt;
 use crate::UnitOptions;
 use crate::architecture::{self, ARCH_KEY};
 
-/// What a machine's metadata must be.
+/// The requirements on a machine's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
     /// The values that each key may have.
     pub any_of: BTreeMap<String, BTreeSet<String>>,
-    /// What must hold besides.
+    /// The comparisons that must also hold.
     pub comparisons: BTreeSet<Comparison>,
 }
 
@@ -33,11 +33,11 @@ enum Operator {
     Is,
     Below,
     Above,
-    /// From `ConditionArchitecture`.
+    /// A requirement derived from `ConditionArchitecture`.
     Architecture,
 }
 
-/// Those of two characters first: the others are their beginnings.
+/// The operators. Two-character operators come first, because the others are their prefixes.
 const OPERATORS: [(&str, Operator); 6] = [
     ("<=", Operator::AtMost),
     (">=", Operator::AtLeast),
@@ -47,18 +47,18 @@ const OPERATORS: [(&str, Operator); 6] = [
     (">", Operator::Above),
 ];
 
-/// A pair that cannot be understood.
+/// An invalid `MachineMetadata` item.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetadataError {
-    /// Not one `=` with something on both sides.
+    /// The item does not have the form `key=value`.
     #[error(
         "MachineMetadata `{0}` is not `key=value`; write several as MachineMetadata=\"a=b\" \"c=d\" or on lines of their own"
     )]
     NotAPair(String),
-    /// An order between words.
+    /// An ordering operator is used with a value that is not a number.
     #[error("MachineMetadata `{0}` compares with what is not a whole number")]
     NotANumber(String),
-    /// A quote without its end.
+    /// A quote is not closed.
     #[error("MachineMetadata `{0}` has a quote that does not end")]
     OpenQuote(String),
 }
@@ -67,7 +67,7 @@ impl Metadata {
     /// Reads the values of all `MachineMetadata=` lines.
     ///
     /// # Errors
-    /// The first pair that is none.
+    /// An item is invalid. The first such item is reported.
     pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<Self, MetadataError> {
         let mut wanted = Self::default();
         for line in lines {
@@ -104,7 +104,7 @@ impl Metadata {
         items(line).ok()?.into_iter().find(|item| has_no_value(item))
     }
 
-    /// Whether a machine with this metadata will do.
+    /// Returns whether a machine's metadata meets the requirements.
     #[must_use]
     pub fn fits(&self, machine: &BTreeMap<String, String>) -> bool {
         self.missing(machine).is_none()
@@ -130,7 +130,7 @@ impl Metadata {
 }
 
 impl Comparison {
-    /// Nothing when the item holds no operator.
+    /// Parses a comparison. Returns `None` if the item has no operator.
     fn parse(item: &str) -> Result<Option<Self>, MetadataError> {
         let found = OPERATORS.iter().find_map(|(text, operator)| Some((item.split_once(text)?, *operator)));
         let Some(((key, wanted), operator)) = found else { return Ok(None) };
@@ -144,7 +144,8 @@ impl Comparison {
         Ok(Some(Self { key: key.to_owned(), operator, wanted: wanted.to_owned() }))
     }
 
-    /// As fleet: what is no number is neither more nor less than one.
+    /// Returns whether the value `has` satisfies the comparison. As in fleet, a non-numeric value fails every numeric
+    /// comparison.
     fn holds(&self, has: &str) -> bool {
         let order = || Some(has.parse::<i64>().ok()?.cmp(&self.wanted.parse::<i64>().ok()?));
         match self.operator {
@@ -166,7 +167,7 @@ impl fmt::Display for Comparison {
     }
 }
 
-/// `ip=`, `ram>=`: a key, an operator, and nothing after it.
+/// Returns whether an item ends after its operator, as `ip=` and `ram>=` do.
 fn has_no_value(item: &str) -> bool {
     let key = item.trim_end_matches(['=', '<', '>', '!']);
     key.len() < item.len() && !key.is_empty() && !key.contains(['=', '<', '>', '!', ' '])
@@ -208,7 +209,7 @@ mod tests {
         }
     }
 
-    /// A real unit's template was filled in with nothing: as in fleet it runs.
+    /// A real unit had an empty value substituted into its template. As in fleet, it still runs.
     #[test]
     fn a_key_without_a_value_demands_nothing() {
         for line in ["ip=", "\"ip=\"", "ram>=", "zone!=", "zone=="] {

@@ -24,18 +24,20 @@ const TYPES: [&str; 13] = [
 
 /// A valid unit name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct UnitName(String);
+pub struct UnitName {
+    text: String,
+}
 
 /// Why a text is not a valid unit name, in fleet's words.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// No text at all.
+    /// The name is empty.
     #[error("unit name cannot be empty")]
     Empty,
-    /// Over 256 bytes.
+    /// The name is longer than 256 bytes.
     #[error("unit name exceeds maximum length ({LONGEST})")]
     TooLong,
-    /// No dot that would begin the type.
+    /// The name has no dot, and so no type.
     #[error("unit name must contain \".\"")]
     NoType,
     /// The dot is the last character.
@@ -56,34 +58,34 @@ impl UnitName {
     /// The whole name.
     #[must_use]
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     /// The name without its type: `web@1` of `web@1.service`.
     #[must_use]
     pub fn stem(&self) -> &str {
-        self.0.rsplit_once('.').map_or(self.0.as_str(), |(stem, _)| stem)
+        self.text.rsplit_once('.').map_or(self.text.as_str(), |(stem, _)| stem)
     }
 
     /// The type: `service` of `web@1.service`.
     #[must_use]
     pub fn unit_type(&self) -> &str {
-        self.0.rsplit_once('.').map_or("", |(_, unit_type)| unit_type)
+        self.text.rsplit_once('.').map_or("", |(_, unit_type)| unit_type)
     }
 
-    /// What is before the `@`, or the stem.
+    /// Returns the part before the `@`, or the stem if there is no `@`.
     #[must_use]
     pub fn prefix(&self) -> &str {
         self.stem().split_once('@').map_or(self.stem(), |(prefix, _)| prefix)
     }
 
-    /// What is between `@` and the type; empty for a template; nothing without an `@`.
+    /// Returns the part between the `@` and the type. It is empty for a template, and `None` without an `@`.
     #[must_use]
     pub fn instance(&self) -> Option<&str> {
         self.stem().split_once('@').map(|(_, instance)| instance)
     }
 
-    /// `web@.service`: not to be run itself, only through its instances.
+    /// Returns whether this is a template such as `web@.service`, which runs only through its instances.
     #[must_use]
     pub fn is_template(&self) -> bool {
         self.instance() == Some("")
@@ -93,13 +95,13 @@ impl UnitName {
     #[must_use]
     pub fn template(&self) -> Option<UnitName> {
         let instance = self.instance()?;
-        (!instance.is_empty()).then(|| UnitName(format!("{}@.{}", self.prefix(), self.unit_type())))
+        (!instance.is_empty()).then(|| UnitName { text: format!("{}@.{}", self.prefix(), self.unit_type()) })
     }
 
     /// The instance of this template with that name.
     ///
     /// # Errors
-    /// When the instance holds a character that a name must not.
+    /// The instance contains a character that is not allowed in a name.
     pub fn with_instance(&self, instance: &str) -> Result<UnitName, NameError> {
         format!("{}@{instance}.{}", self.prefix(), self.unit_type()).parse()
     }
@@ -153,13 +155,13 @@ impl FromStr for UnitName {
         if stem.starts_with('@') {
             return Err(NameError::StartsWithAt);
         }
-        Ok(Self(name.to_owned()))
+        Ok(Self { text: name.to_owned() })
     }
 }
 
 impl fmt::Display for UnitName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.text)
     }
 }
 

@@ -9,9 +9,9 @@ use unit_file::UnitFile;
 pub struct UnitOption {
     /// Section without brackets.
     pub section: String,
-    /// Key.
+    /// The name of the option.
     pub name: String,
-    /// Value, continuation lines joined.
+    /// The value, with continuation lines joined.
     pub value: String,
 }
 
@@ -21,11 +21,11 @@ pub struct UnitOption {
 pub struct UnitOptions(pub Vec<UnitOption>);
 
 impl UnitOptions {
-    /// Reads a unit file as systemd does: a line that is no section, option or comment is skipped
-    /// ([`crate::lint`] names it).
+    /// Parses a unit file as systemd does. A line that is not a section, option or comment is skipped; [`crate::lint`]
+    /// reports it.
     ///
     /// # Errors
-    /// The text cannot be a unit file: a section header without its end, a NUL byte.
+    /// The text has an unterminated section header or a NUL byte.
     pub fn parse(text: &str) -> Result<Self, unit_file::ParseError> {
         let file = UnitFile::parse(text)?;
         let option =
@@ -33,7 +33,7 @@ impl UnitOptions {
         Ok(Self(file.assignments.into_iter().map(option).collect()))
     }
 
-    /// The same options with the line ends of a clean file: a client may have read one with CRLF.
+    /// Converts CRLF line ends in the options, which a client may have read from a file, to Unix line ends.
     #[must_use]
     pub fn with_unix_line_ends(self) -> Self {
         let clean = |text: String| {
@@ -97,7 +97,7 @@ impl UnitOptions {
         text
     }
 
-    /// The same unit, whatever the order of its sections? A client may have sorted options by section.
+    /// Returns whether two units are equal regardless of the order of their sections, which a client may have sorted.
     #[must_use]
     pub fn same_as(&self, other: &Self) -> bool {
         self == other || self.to_text() == other.to_text()

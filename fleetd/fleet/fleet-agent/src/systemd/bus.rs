@@ -1,6 +1,6 @@
-//! The way to systemd: its private socket, which is there also where no message bus runs and which
-//! only its own user may use, or else the message bus. A connection lives for one operation: systemd
-//! writes signals to every client of its private socket, so none may lie there unread.
+//! Connects to systemd through its private socket, or else through the message bus. The private socket exists even
+//! without a bus, but only systemd's own user may use it. A connection lasts for one operation, because systemd sends
+//! signals to every client of that socket and they must not pile up unread.
 //!
 //! The D-Bus messages are our own: only ten methods are called, with strings, lists and flags, and zbus would add
 //! ten crates and features of syn and serde that rebuild the whole workspace.
@@ -29,25 +29,25 @@ const BUS: Callee<'_> = Callee {
     path: "/org/freedesktop/DBus",
     interface: "org.freedesktop.DBus",
 };
-/// Says who it is by what the kernel says of it, which needs no word; all in one write, as nothing
-/// that the other end could answer would change what is said next.
+/// The handshake, which authenticates with the socket's peer credentials. It is sent in one write, because no reply
+/// would change the following lines.
 const HANDSHAKE: &[u8] = b"\0AUTH EXTERNAL\r\nDATA\r\nBEGIN\r\n";
-/// What it answers to that ends with this line.
+/// The start of the last line of a successful handshake reply.
 const WELCOME: &str = "OK ";
 
-/// Why a call came to nothing.
+/// An error in a call to systemd.
 #[derive(Debug)]
 pub(super) enum CallError {
     /// systemd knows no unit of that name.
     NoSuchUnit(String),
-    /// It refused for another reason, in its own words.
+    /// systemd rejected the call for another reason, with this message.
     Refused(String),
-    /// It was not reached, or not understood.
+    /// systemd was unreachable, or its reply was invalid.
     Other(ManagerError),
 }
 
 impl CallError {
-    /// For what need not be done any more if systemd will not do it.
+    /// Treats a refusal as success, for operations that are unnecessary if systemd refuses them.
     pub(super) fn unless_refused(self) -> Result<(), Self> {
         match self {
             Self::NoSuchUnit(_) | Self::Refused(_) => Ok(()),
@@ -79,13 +79,13 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
-    /// To the machine's systemd.
+    /// Returns the sockets of the system's systemd.
     pub(super) fn of_system() -> Self {
         let bus = bus_socket("DBUS_SYSTEM_BUS_ADDRESS").unwrap_or("/run/dbus/system_bus_socket".into());
         Self { private: Some("/run/systemd/private".into()), bus: Some(bus) }
     }
 
-    /// To the systemd of the user that this program runs as.
+    /// Returns the sockets of the current user's systemd.
     pub(super) fn of_user() -> Self {
         let directory = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).unwrap_or_else(|| {
             let user = std::fs::metadata("/proc/self").map_or(0, |own| own.uid());
@@ -95,12 +95,12 @@ impl Sockets {
         Self { private: Some(directory.join("systemd/private")), bus: Some(bus) }
     }
 
-    /// Over this message bus only.
+    /// Uses only the message bus at `socket`.
     pub(super) fn bus(socket: &Path) -> Self {
         Self { private: None, bus: Some(socket.to_owned()) }
     }
 
-    /// A connection.
+    /// Connects to systemd.
     pub(super) async fn open(&self) -> Result<Connection, CallError> {
         let opened = tokio::time::timeout(CONNECT_LIMIT, self.connect()).await;
         opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|source| {
@@ -131,7 +131,7 @@ impl Sockets {
     }
 }
 
-/// The socket that an environment's variable names as the bus; other transports are not for machines.
+/// Returns the bus socket that an environment variable names. Only Unix sockets are supported.
 fn bus_socket(variable: &str) -> Option<PathBuf> {
     let addresses = std::env::var(variable).ok()?;
     let mut paths = addresses.split(';').filter_map(|address| address.strip_prefix("unix:path="));
@@ -144,7 +144,7 @@ pub(super) struct Connection {
     stream: UnixStream,
     over_bus: bool,
     serial: u32,
-    /// What came and was not looked at yet.
+    /// Received bytes that have not been parsed yet.
     received: Vec<u8>,
     /// Signals that came before an answer.
     signals: VecDeque<Message>,
@@ -207,7 +207,7 @@ impl Connection {
         self.call_method(unit, "Get", &[Argument::Text(interface), Argument::Text(name)]).await
     }
 
-    /// From now on signals are kept, and come when they are asked for.
+    /// Subscribes to signals, which are queued until they are read.
     pub(super) async fn listen(&mut self) -> Result<(), CallError> {
         self.listens = true;
         if !self.over_bus {
@@ -220,7 +220,7 @@ impl Connection {
         self.call("Subscribe", &[]).await.map(drop)
     }
 
-    /// The next signal. May be given up at any time.
+    /// Waits for the next signal. Cancel safe.
     pub(super) async fn signal(&mut self) -> Result<Message, CallError> {
         loop {
             if let Some(signal) = self.signals.pop_front() {
@@ -283,7 +283,7 @@ impl Connection {
     }
 }
 
-/// What an error says to whom it may concern.
+/// Converts a D-Bus error message to a [`CallError`].
 fn call_error(method: &str, error: &Message) -> CallError {
     let text = error.reader("s").and_then(|mut reader| reader.text()).unwrap_or_else(|_| error.error.clone());
     let reason = format!("{method}: {}", text.trim_end_matches('.'));

@@ -1,8 +1,8 @@
-//! systemd, for machines that are not ours, spoken to over D-Bus as its manual page
-//! org.freedesktop.systemd1(5) says: `bus` connects, `wire` encodes, `signals` reads notifications.
+//! The unit manager for hosts that run systemd. It uses D-Bus as org.freedesktop.systemd1(5) describes: `bus` connects,
+//! `wire` encodes, and `signals` reads notifications.
 //!
-//! Unit files lie in fleet's units directory and are linked into systemd for as long as the machine is
-//! up, as fleet does. Nothing outside that directory is written by this program itself.
+//! As in fleet, unit files are kept in fleet's units directory and linked into systemd until the next boot. This
+//! program itself writes nothing outside that directory.
 
 mod bus;
 mod signals;
@@ -20,21 +20,21 @@ use bus::{CallError, Connection, SYSTEMD, Sockets};
 use signals::{Signal, job_ended, parse_signal};
 use wire::Argument::{Flag, Text, Texts};
 
-/// A unit may take its `TimeoutStopSec` to stop; 90 s is its default.
+/// The timeout of a stop. It exceeds the default `TimeoutStopSec` of 90 s.
 const STOP_LIMIT: Duration = Duration::from_secs(100);
-/// Links and enablings end with the machine's uptime.
+/// The `runtime` argument: units stay linked and enabled only until the next boot.
 const RUNTIME: wire::Argument<'_> = Flag(true);
-/// Files of others are not overwritten.
+/// The `force` argument: other programs' files are not overwritten.
 const FORCE: wire::Argument<'_> = Flag(false);
 /// Interfaces of a unit's object.
 const UNIT: &str = "org.freedesktop.systemd1.Unit";
 const SERVICE: &str = "org.freedesktop.systemd1.Service";
 /// `CLD_EXITED`: the process ended by itself.
 const EXITED: i32 = 1;
-/// A job in the way is replaced.
+/// The job mode: a conflicting job is replaced.
 const MODE: wire::Argument<'_> = Text("replace");
 
-/// systemd of the machine or of a user.
+/// A unit manager backed by the system's or a user's systemd.
 pub struct SystemdManager {
     directory: PathBuf,
     ways: Sockets,
@@ -42,13 +42,13 @@ pub struct SystemdManager {
 }
 
 impl SystemdManager {
-    /// With unit files in this directory; `user`: the instance of the user that this program runs as.
+    /// Creates a manager that keeps unit files in `directory`. With `user`, it uses the current user's systemd.
     #[must_use]
     pub fn new(directory: &Path, user: bool) -> Self {
         Self::reached(directory, if user { Sockets::of_user() } else { Sockets::of_system() })
     }
 
-    /// The systemd that is on the message bus of this socket, and no other.
+    /// Creates a manager that reaches systemd only through the message bus at `socket`.
     #[must_use]
     pub fn on_bus(directory: &Path, socket: &Path) -> Self {
         Self::reached(directory, Sockets::bus(socket))
@@ -211,7 +211,7 @@ impl UnitManager for SystemdManager {
     }
 }
 
-/// Requests a stop on a connection that listens; returns when the unit has stopped.
+/// Stops a unit and waits until it has stopped. The connection must be subscribed to signals.
 async fn stopped(systemd: &mut Connection, name: &UnitName) -> Result<(), CallError> {
     let answer = systemd.call("StopUnit", &[Text(name.as_str()), MODE]).await?;
     let job = answer.reader("o")?.text()?;
@@ -228,8 +228,8 @@ async fn stopped(systemd: &mut Connection, name: &UnitName) -> Result<(), CallEr
     }
 }
 
-/// The states in an answer that lists units: after its name and description come three states, and
-/// then what it follows, its object, and its job's number, type and object.
+/// Parses the states in a list of units. Each entry has a name, a description, three states, the followed unit, the
+/// object path, and the job's id, type and path.
 fn listed(answer: &wire::Message) -> Result<Vec<UnitStatus>, wire::Malformed> {
     answer.reader("a(ssssssouso)")?.structures(|unit| {
         let (_name, _description) = (unit.text()?, unit.text()?);

@@ -7,15 +7,15 @@ const UNITS: &str = "/org/freedesktop/systemd1/unit/";
 /// What a signal reports.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Signal {
-    /// This unit.
+    /// The named unit may have changed.
     Unit(String),
-    /// Any unit: the unit files were read again.
+    /// Any unit may have changed, because the unit files were reloaded.
     All,
-    /// Nothing that a state depends on.
+    /// No unit state is affected.
     Nothing,
 }
 
-/// What a signal reports.
+/// Returns which units a signal affects.
 pub(super) fn parse_signal(signal: &Message) -> Signal {
     if let Some(escaped) = signal.path.strip_prefix(UNITS) {
         return Signal::Unit(unescape(escaped));
@@ -37,7 +37,7 @@ pub(super) fn parse_signal(signal: &Message) -> Signal {
 pub(super) struct Ended {
     pub(super) job: String,
     unit: String,
-    /// `done` when all went well.
+    /// The job's result, which is `done` on success.
     pub(super) result: String,
 }
 

@@ -1,8 +1,8 @@
-//! D-Bus messages as bytes, as far as systemd is asked with them: calls with texts, lists of texts and
-//! flags; answers, errors and signals with what they say. Both ends are on one machine, so numbers are
-//! in its own byte order. The specification's chapters: "Type System", "Message Protocol".
+//! Encodes and decodes the D-Bus messages needed for systemd: calls with strings, string arrays and booleans, and
+//! replies, errors and signals. Both ends are on one machine, so numbers are in native byte order. See "Type System"
+//! and "Message Protocol" in the specification.
 
-/// What a call says.
+/// An argument of a call.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Argument<'a> {
     Text(&'a str),
@@ -18,12 +18,12 @@ pub(super) const SIGNAL: u8 = 4;
 
 const ORDER: u8 = if cfg!(target_endian = "big") { b'B' } else { b'l' };
 const VERSION: u8 = 1;
-/// Kind, flags, lengths, serial number, and the length of the fields.
+/// The size of the fixed header: type, flags, body length, serial number and length of the header fields.
 const FIXED: usize = 16;
-/// The protocol's own limit.
+/// The protocol's size limit for a message.
 const LONGEST: usize = 128 << 20;
 
-/// Names of header fields.
+/// The codes of header fields.
 const PATH: u8 = 1;
 const INTERFACE: u8 = 2;
 const MEMBER: u8 = 3;
@@ -32,12 +32,12 @@ const REPLY_SERIAL: u8 = 5;
 const DESTINATION: u8 = 6;
 const SIGNATURE: u8 = 8;
 
-/// Bytes that are no message.
+/// The bytes are not a valid message.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no D-Bus message: {0}")]
 pub(super) struct Malformed(&'static str);
 
-/// To whom a call goes.
+/// The recipient of a call.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Callee<'a> {
     pub(super) destination: &'a str,
@@ -45,7 +45,7 @@ pub(super) struct Callee<'a> {
     pub(super) interface: &'a str,
 }
 
-/// A call, ready to be sent.
+/// Encodes a method call.
 pub(super) fn call(serial: u32, callee: Callee<'_>, method: &str, arguments: &[Argument<'_>]) -> Vec<u8> {
     let (mut body, mut signature) = (Writer::default(), String::new());
     for argument in arguments {
@@ -64,8 +64,8 @@ pub(super) fn call(serial: u32, callee: Callee<'_>, method: &str, arguments: &[A
             }
         }
     }
-    let mut message = Writer(vec![ORDER, CALL, 0, VERSION]);
-    message.number(u32::try_from(body.0.len()).expect("requests are short"));
+    let mut message = Writer { bytes: vec![ORDER, CALL, 0, VERSION] };
+    message.number(u32::try_from(body.bytes.len()).expect("requests are short"));
     message.number(serial);
     message.array(8, |fields| {
         fields.field(PATH, "o", callee.path);
@@ -74,21 +74,21 @@ pub(super) fn call(serial: u32, callee: Callee<'_>, method: &str, arguments: &[A
         fields.field(MEMBER, "s", method);
         if !signature.is_empty() {
             fields.align(8);
-            fields.0.push(SIGNATURE);
+            fields.bytes.push(SIGNATURE);
             fields.signature("g");
             fields.signature(&signature);
         }
     });
     message.align(8);
-    message.0.extend(body.0);
-    message.0
+    message.bytes.extend(body.bytes);
+    message.bytes
 }
 
-/// A message that came.
+/// A received message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Message {
     pub(super) kind: u8,
-    /// The call that it answers.
+    /// The serial number of the call that this message answers.
     pub(super) answers: u32,
     pub(super) path: String,
     pub(super) member: String,
@@ -98,7 +98,7 @@ pub(super) struct Message {
 }
 
 impl Message {
-    /// The first message of these bytes and its length; nothing when it is not whole yet.
+    /// Parses the first message in `bytes`, and returns it with its length. Returns `None` if it is incomplete.
     pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Self, usize)>, Malformed> {
         if bytes.len() < FIXED {
             return Ok(None);
@@ -153,7 +153,7 @@ impl Message {
         Ok(())
     }
 
-    /// Reads what it says, which must be of these types.
+    /// Returns a reader for the body, which must have this signature.
     pub(super) fn reader(&self, signature: &str) -> Result<Reader<'_>, Malformed> {
         if self.signature == signature {
             return Ok(Reader { bytes: &self.body, at: 0 });
@@ -163,44 +163,46 @@ impl Message {
 }
 
 #[derive(Default)]
-struct Writer(Vec<u8>);
+struct Writer {
+    bytes: Vec<u8>,
+}
 
 impl Writer {
     fn align(&mut self, to: usize) {
-        self.0.resize(self.0.len().next_multiple_of(to), 0);
+        self.bytes.resize(self.bytes.len().next_multiple_of(to), 0);
     }
 
     fn number(&mut self, number: u32) {
         self.align(4);
-        self.0.extend(number.to_ne_bytes());
+        self.bytes.extend(number.to_ne_bytes());
     }
 
     fn text(&mut self, text: &str) {
         self.number(u32::try_from(text.len()).expect("requests are short"));
-        self.0.extend(text.as_bytes());
-        self.0.push(0);
+        self.bytes.extend(text.as_bytes());
+        self.bytes.push(0);
     }
 
     fn signature(&mut self, signature: &str) {
-        self.0.push(u8::try_from(signature.len()).expect("signatures are short"));
-        self.0.extend(signature.as_bytes());
-        self.0.push(0);
+        self.bytes.push(u8::try_from(signature.len()).expect("signatures are short"));
+        self.bytes.extend(signature.as_bytes());
+        self.bytes.push(0);
     }
 
-    /// An array's length does not count what aligns its first element.
+    /// Writes an array. Its length excludes the padding before the first element.
     fn array(&mut self, alignment: usize, elements: impl FnOnce(&mut Self)) {
         self.number(0);
-        let length_at = self.0.len() - 4;
+        let length_at = self.bytes.len() - 4;
         self.align(alignment);
-        let begins = self.0.len();
+        let begins = self.bytes.len();
         elements(self);
-        let length = u32::try_from(self.0.len() - begins).expect("requests are short");
-        self.0[length_at..length_at + 4].copy_from_slice(&length.to_ne_bytes());
+        let length = u32::try_from(self.bytes.len() - begins).expect("requests are short");
+        self.bytes[length_at..length_at + 4].copy_from_slice(&length.to_ne_bytes());
     }
 
     fn field(&mut self, name: u8, kind: &str, value: &str) {
         self.align(8);
-        self.0.push(name);
+        self.bytes.push(name);
         self.signature(kind);
         self.text(value);
     }
@@ -234,13 +236,13 @@ impl Reader<'_> {
         Ok(u32::from_ne_bytes(self.take(4)?.try_into().expect("four bytes")))
     }
 
-    /// A number of eight bytes.
+    /// Reads a 64-bit number.
     pub(super) fn long(&mut self) -> Result<u64, Malformed> {
         self.align(8)?;
         Ok(u64::from_ne_bytes(self.take(8)?.try_into().expect("eight bytes")))
     }
 
-    /// The value of a property begins with its type, which must be this one.
+    /// Reads the type at the start of a variant, which must equal `signature`.
     pub(super) fn variant(&mut self, signature: &str) -> Result<&mut Self, Malformed> {
         if self.signature()? == signature {
             return Ok(self);
@@ -248,7 +250,7 @@ impl Reader<'_> {
         Err(Malformed("a property is of another type"))
     }
 
-    /// A text, or the path of an object.
+    /// Reads a string or an object path.
     pub(super) fn text(&mut self) -> Result<String, Malformed> {
         let length = self.number()? as usize;
         self.ended(length)
@@ -267,7 +269,7 @@ impl Reader<'_> {
         text.map_err(|_| Malformed("a text is not UTF-8"))
     }
 
-    /// One structure.
+    /// Reads one structure.
     pub(super) fn structure<T>(
         &mut self,
         fields: impl FnOnce(&mut Self) -> Result<T, Malformed>,
@@ -322,7 +324,7 @@ mod tests {
         assert_eq!((other.member.as_str(), length), ("Other", two.len() - bytes.len()));
     }
 
-    /// No bytes make it panic, and a changed byte is never read beyond the message.
+    /// The parser never panics, and never reads beyond a corrupted message.
     #[test]
     fn damage_is_reported() {
         let bytes = call(7, TO, "Do", &[Argument::Texts(&["one", "two"])]);

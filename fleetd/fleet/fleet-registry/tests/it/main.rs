@@ -12,7 +12,7 @@ use fleet_registry::{
 use fleet_unit::{TargetState, UnitName, UnitOptions};
 use test_kit::{Etcd, Wait};
 
-/// A store for one test; nothing (and a line saying so) where no etcd is installed.
+/// Starts a store for one test. If etcd is not installed, prints a notice and returns `None`.
 async fn store() -> Option<(Etcd, Registry)> {
     let etcd = Etcd::start()?;
     let mut config = kv_client::Config::new([etcd.endpoint().to_owned()]);

@@ -1,5 +1,5 @@
-//! The rules that rmachine's clusters give their store (kvd's `--client-cert-rules-file`) close to workers what they
-//! should, key by key: who adds a kind of key decides here who may use it.
+//! Checks, key by key, what the store rules of rmachine's clusters (kvd's `--client-cert-rules-file`) allow workers.
+//! Each new kind of key needs its access decided here.
 
 use fleet_join::{MemberRole, READ_ONLY};
 use fleet_registry::{DEFAULT_PREFIX, Key, Keys};
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 const RULES: &str = include_str!("../../../../../machine/machine-core/src/store-rules.json");
 
-/// Whether the holder of a certificate of this unit and with the common name `m1` may (read, write) a key.
+/// Returns whether a certificate with this organisational unit and the common name `m1` may (read, write) a key.
 fn may(unit: &str, key: &str) -> (bool, bool) {
     let rules: Vec<Value> = serde_json::from_str(RULES).expect("JSON");
     let rule = rules.iter().find(|rule| rule["organizational_unit"] == unit).expect("a rule for the unit");

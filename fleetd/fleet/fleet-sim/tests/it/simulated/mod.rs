@@ -1,7 +1,7 @@
-//! The reconcile loops of a whole fleet under fault injection: real schedulers, agents and clients on turmoil's network,
-//! under its clock, on a store in memory. All that goes wrong is drawn from one seed: ways to the store that
-//! are cut, one way or both, or that hold back what was said; daemons and machines that crash; a store that
-//! is gone for seconds; users who change their minds all the while. What must hold:
+//! The reconcile loops of a whole fleet under fault injection. Real schedulers, agents and clients use turmoil's
+//! network and clock, and an in-memory store. One seed determines all faults: connections to the store that are delayed
+//! or cut in one or both directions, crashes of daemons and machines, and outages of the store. Users keep changing
+//! units meanwhile. The invariants are:
 //!
 //! - no unit is started by a machine that has lost it: its fence never falls;
 //! - no unit is started while it runs elsewhere, but on a machine that was given up since it got it;
@@ -26,18 +26,22 @@ use world::World;
 const MACHINES: usize = 4;
 const UNITS: usize = 12;
 const FAULT_PERIOD: Duration = Duration::from_secs(120);
-/// From the last fault until all must be as desired: a lease, a patient scheduler, and what they wait.
+/// The time allowed for convergence after the last fault. It covers a lease, the scheduler's grace period and their
+/// delays.
 const HEALS_WITHIN: Duration = Duration::from_secs(60);
-/// Longer than a lease: a machine that is silent so long is given up.
+/// The longest fault. It outlasts a lease, so the machine is considered lost.
 const LONGEST_FAULT_MS: u64 = 12_000;
 
-/// Knuth's generator: enough to choose faults by.
-struct Dice(u64);
+/// Knuth's linear congruential generator, which is good enough for choosing faults.
+struct Dice {
+    state: u64,
+}
 
 impl Dice {
     fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % limit
+        self.state =
+            self.state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.state >> 33) % limit
     }
 }
 
@@ -50,7 +54,7 @@ enum Fault {
     Crashed(String),
 }
 
-/// A run with faults and what is known of it outside.
+/// A run with injected faults, and the test's view of its state.
 struct FaultRun<'a> {
     sim: Sim<'a>,
     world: World,
@@ -69,7 +73,7 @@ fn unit(number: u64) -> UnitName {
     format!("unit-{number}.service").parse().expect("a valid name")
 }
 
-/// Every third unit shares no machine with the others of its kind; some run anywhere.
+/// Returns a unit's content. Every third unit conflicts with the others of its kind; some run anywhere.
 fn content(number: u64, version: u64) -> UnitOptions {
     let apart = if number.is_multiple_of(3) { "[X-Fleet]\nConflicts=unit-[0369].service\n" } else { "" };
     let text = format!("[Service]\nExecStart=/bin/sleep {version}\n{apart}");
@@ -96,7 +100,7 @@ impl FaultRun<'_> {
         Self {
             sim,
             world,
-            dice: Dice(seed),
+            dice: Dice { state: seed },
             faults: Vec::new(),
             desired: BTreeMap::new(),
             draining: BTreeSet::new(),
@@ -113,7 +117,7 @@ impl FaultRun<'_> {
         assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     }
 
-    /// Users reach the store whatever happens: their changes are in it at once.
+    /// Applies users' changes directly to the store, regardless of faults.
     fn users_change_their_minds(&mut self) {
         let number = self.dice.below(UNITS as u64);
         let name = unit(number);

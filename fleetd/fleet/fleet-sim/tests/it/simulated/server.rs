@@ -39,7 +39,7 @@ impl Store {
         self.core.lock().expect("no holder of this lock panics")
     }
 
-    /// Does something to it, and notifies the watchers.
+    /// Applies `work` to the store, and notifies the watchers.
     pub(crate) fn change<T>(&self, work: impl FnOnce(&mut Core) -> T) -> T {
         let done = work(&mut self.look());
         self.changed.send_replace(());
@@ -60,7 +60,7 @@ impl Store {
         let (send, receive) = mpsc::channel(64);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                if send.send(Ok::<_, io::Error>(Incoming(stream))).await.is_err() {
+                if send.send(Ok::<_, io::Error>(Incoming { stream })).await.is_err() {
                     return;
                 }
             }
@@ -79,7 +79,9 @@ pub(crate) fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }
 
-struct Incoming(TcpStream);
+struct Incoming {
+    stream: TcpStream,
+}
 
 impl Connected for Incoming {
     type ConnectInfo = ();
@@ -92,7 +94,7 @@ impl AsyncRead for Incoming {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, buffer)
+        Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
@@ -102,15 +104,15 @@ impl AsyncWrite for Incoming {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
+        Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
+        Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 

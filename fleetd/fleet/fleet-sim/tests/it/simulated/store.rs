@@ -1,5 +1,5 @@
-//! A store of one member in memory: etcd's revisions, leases and transactions, as far as a fleet uses
-//! them. Pure: the time comes in.
+//! An in-memory store of one member, with the parts of etcd's revisions, leases and transactions that fleet uses. Time
+//! is passed in as an argument.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -91,7 +91,7 @@ impl Core {
         RangeResponse { header: self.header(), more: (found.len() as i64) < count, count, kvs: found }
     }
 
-    /// Nothing when a lease that is named is gone.
+    /// Applies a transaction. Returns `None` if it names a lease that is gone.
     pub(crate) fn txn(&mut self, request: &TxnRequest) -> Option<TxnResponse> {
         let succeeded = request.compare.iter().all(|compare| self.holds(compare));
         let ops = if succeeded { &request.success } else { &request.failure };
@@ -187,7 +187,7 @@ impl Core {
         self.last_lease
     }
 
-    /// The seconds that it lives now; 0 when it is gone.
+    /// Renews a lease. Returns its TTL in seconds, or 0 if it is gone.
     pub(crate) fn renew(&mut self, id: i64, now: Duration) -> i64 {
         let Some(lease) = self.leases.get_mut(&id) else { return 0 };
         lease.until = now + lease.ttl;
@@ -208,13 +208,13 @@ impl Core {
         over.into_iter().for_each(|id| self.revoke(id));
     }
 
-    /// It served nobody for a while: as etcd, it gives every lease its whole life again.
+    /// Gives every lease its full TTL again, as etcd does after an outage.
     pub(crate) fn restarted(&mut self, now: Duration) {
         self.leases.values_mut().for_each(|lease| lease.until = now + lease.ttl);
     }
 }
 
-/// As in every request of etcd's: one key, a range, or all from a key on.
+/// Returns whether `key` is in an etcd range: a single key, an interval, or all keys from `from` on.
 fn is_in(key: &[u8], from: &[u8], end: &[u8]) -> bool {
     match end {
         [] => key == from,

@@ -16,9 +16,9 @@ use turmoil::net::TcpStream;
 
 use super::server::{PORT, Store, now};
 
-/// As the daemon's own default.
+/// The lease TTL, which equals the daemon's default.
 const TTL: Duration = Duration::from_secs(5);
-/// As short as a daemon's: a request that hangs is given up.
+/// The request timeout, which is as short as the daemon's.
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 
 /// What all machines did.
@@ -31,11 +31,11 @@ pub(crate) struct World {
 
 #[derive(Default)]
 struct Inner {
-    /// Of each machine: its units, and the fences of those that run. A fence is the store's revision when
-    /// the unit was given to the machine.
+    /// Each machine's units, with the fence of each running unit. A fence is the store revision at which the unit was
+    /// assigned.
     units: BTreeMap<String, BTreeMap<UnitName, Option<i64>>>,
-    /// Units that run on a machine that was given up, while others run them: they cannot be stopped before
-    /// the machine comes back.
+    /// Units that still run on a lost machine although they have moved. They cannot be stopped until that machine
+    /// returns.
     orphans: BTreeSet<(String, UnitName)>,
     fences: BTreeMap<UnitName, i64>,
     /// How often each machine lost its power.
@@ -55,12 +55,12 @@ impl World {
         self.inner.lock().expect("no holder of this lock panics")
     }
 
-    /// What must never happen and did.
+    /// Returns the violations of invariants.
     pub(crate) fn wrong(&self) -> Vec<String> {
         self.inner().wrong.clone()
     }
 
-    /// Starts, and those of them that took over from a machine that was given up while it lived.
+    /// Returns the number of starts, and how many of them took over from a live machine that was considered lost.
     pub(crate) fn starts(&self) -> (usize, usize) {
         let inner = self.inner();
         (inner.starts, inner.handed_over)
@@ -72,7 +72,7 @@ impl World {
         inner.units.iter().filter(|(_, units)| runs(units)).map(|(machine, _)| machine.clone()).collect()
     }
 
-    /// It loses its power: nothing runs there any more, and nothing is remembered.
+    /// Cuts a machine's power, which ends its units and clears its state.
     pub(crate) fn power_cut(&self, machine: &str) {
         let mut inner = self.inner();
         inner.units.remove(machine);
@@ -138,7 +138,7 @@ impl World {
         }
     }
 
-    /// A daemon's own way to the store.
+    /// Opens a daemon's own connection to the store.
     pub(crate) fn registry() -> Registry {
         let mut config = kv_client::Config::new([format!("http://kv:{PORT}")]);
         config.request_timeout = REQUEST_LIMIT;
@@ -180,7 +180,7 @@ impl World {
     }
 }
 
-/// What runs units on a machine; the daemon comes and goes beside it.
+/// A machine's unit manager, which outlives restarts of the daemon.
 struct Supervisor {
     world: World,
     machine: String,
