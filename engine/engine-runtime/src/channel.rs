@@ -8,7 +8,7 @@ use engine_shim::wire::{self, HEADER, Kind, Reply, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
-/// A shim answers anything but `Wait` within this, even on a busy machine.
+/// The timeout for every shim request except `Wait`. It is long enough for a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Channel {
@@ -35,7 +35,7 @@ impl Channel {
         self.socket.write_all(&wire::message(Kind::Request, &payload)).await
     }
 
-    /// The next reply; stream messages cannot come before it.
+    /// Reads the next reply. No stream message can precede a reply.
     pub(crate) async fn reply(&mut self) -> io::Result<Reply> {
         let (kind, payload) = read_message(&mut self.socket).await?;
         if kind != Kind::Reply {

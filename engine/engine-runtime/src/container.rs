@@ -1,4 +1,4 @@
-//! One container with a living shim.
+//! A container whose shim is running.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use crate::error::{At, RuntimeError};
 use crate::stream::{Chunk, SessionStream, Streams};
 use engine_types::limits::{Resources, Stats};
 
-/// A prepared or running container. Cheap to clone; all clones are the same.
+/// A prepared or running container. Clones are cheap and refer to the same container.
 #[derive(Clone)]
 pub struct Container {
     inner: Arc<Inner>,
@@ -58,7 +58,7 @@ impl Container {
         &self.inner.id
     }
 
-    /// The first process, in the host's PID namespace.
+    /// Returns the PID of the container's first process, in the host's PID namespace.
     #[must_use]
     pub fn pid(&self) -> i32 {
         self.inner.pid
@@ -85,7 +85,7 @@ impl Container {
         self.call(&Request::Abandon).await.map(drop)
     }
 
-    /// Joins the program's streams from now on. Before `start`, no byte is missed.
+    /// Attaches to the program's streams. A client that attaches before `start` misses no output.
     pub async fn attach(&self, streams: Streams) -> Result<SessionStream, RuntimeError> {
         self.stream(Request::Attach {
             exec: None,
@@ -97,7 +97,7 @@ impl Container {
         .map(|(stream, _)| stream)
     }
 
-    /// Runs a further process; its pid and, if any stream was requested, its streams.
+    /// Runs an additional process in the container. Returns its PID, and its streams if any were requested.
     pub async fn exec(
         &self,
         spec: ExecSpec,
@@ -114,7 +114,7 @@ impl Container {
         Ok((pid, streams.any().then_some(stream)))
     }
 
-    /// How an exec session stands: running, or its exit.
+    /// Returns the exit status of an exec session, or `None` while the session is running.
     pub async fn exec_state(&self, id: &str) -> Result<Option<Exit>, RuntimeError> {
         match self.call(&Request::ExecState { id: id.into() }).await? {
             Reply::State { exit, .. } => Ok(exit),
@@ -143,12 +143,12 @@ impl Container {
         self.call(&Request::Signal { exec: exec.map(Into::into), signal }).await.map(drop)
     }
 
-    /// After the log file was moved away: go on in a new one.
+    /// Reopens the log file, after the old file was moved away.
     pub async fn reopen_log(&self) -> Result<(), RuntimeError> {
         self.call(&Request::ReopenLog).await.map(drop)
     }
 
-    /// Resolves when the container has ended; for any number of waiters.
+    /// Waits until the container has exited. Any number of callers may wait.
     pub async fn wait(&self) -> Exit {
         let mut exit = self.inner.exit.clone();
         match exit.wait_for(Option::is_some).await {
@@ -157,7 +157,7 @@ impl Container {
         }
     }
 
-    /// The exit, if it has come.
+    /// Returns the exit status, if the container has exited.
     #[must_use]
     pub fn exit(&self) -> Option<Exit> {
         self.inner.exit.borrow().clone()
@@ -168,7 +168,7 @@ impl Container {
         self.exit().is_none()
     }
 
-    /// Stops all processes where they are.
+    /// Freezes all processes of the container.
     pub async fn pause(&self) -> Result<(), RuntimeError> {
         self.freeze(true).await
     }
@@ -177,7 +177,7 @@ impl Container {
         self.freeze(false).await
     }
 
-    /// Whether its processes are frozen now.
+    /// Returns whether the container's processes are frozen.
     #[must_use]
     pub fn is_paused(&self) -> bool {
         self.inner.cgroup.is_frozen()
@@ -201,12 +201,12 @@ impl Container {
         })
     }
 
-    /// Changes limits while it runs.
+    /// Changes the limits of the running container.
     pub fn update(&self, resources: &Resources) -> Result<(), RuntimeError> {
         self.inner.cgroup.update(resources)
     }
 
-    /// For the limits that [`Resources`] has no field for.
+    /// Returns the container's cgroups, for setting limits that [`Resources`] has no field for.
     #[must_use]
     pub fn cgroup(&self) -> &CgroupSet {
         &self.inner.cgroup
@@ -216,7 +216,8 @@ impl Container {
         self.inner.cgroup.stats()
     }
 
-    /// Of [`Self::stats`], only the total CPU time and the memory's use, limit and details: a fifth of the files.
+    /// Returns only total CPU time and memory usage, limit and details. Reads a fifth of the files that [`Self::stats`]
+    /// reads.
     #[must_use]
     pub fn usage(&self) -> Stats {
         self.inner.cgroup.usage()
@@ -232,7 +233,7 @@ impl Container {
         self.inner.cgroup.kill_all()
     }
 
-    /// How often it was out of memory.
+    /// Returns how many times the container ran out of memory.
     #[must_use]
     pub fn memory_shortages(&self) -> u64 {
         status::memory_shortages(&self.inner.spec.cgroup)
@@ -248,13 +249,14 @@ impl Container {
         Ok(root)
     }
 
-    /// `/proc/PID/ns/net` and its like, for others to join.
+    /// Returns a namespace path such as `/proc/PID/ns/net`, which other containers can join.
     #[must_use]
     pub fn namespace(&self, name: &str) -> PathBuf {
         PathBuf::from(format!("/proc/{}/ns/{name}", self.inner.pid))
     }
 
-    /// On a task, because a caller that is cancelled would leave its reply for the next one.
+    /// Sends a request to the shim in a separate task. Otherwise a cancelled caller's reply would go to the next
+    /// caller.
     async fn call(&self, request: &Request) -> Result<Reply, RuntimeError> {
         let (inner, request) = (self.inner.clone(), request.clone());
         let call = tokio::spawn(async move { inner.control.lock().await.call(&request).await });
@@ -300,7 +302,7 @@ pub(crate) async fn watch_end(mut channel: Channel, state: PathBuf, sender: watc
     sender.send_replace(Some(exit));
 }
 
-/// The exit of a container whose shim is gone: what it wrote, or that it was killed.
+/// Returns the exit status of a container whose shim is gone: the status that the shim stored, or else a kill.
 pub(crate) fn lost(state: &Path) -> Exit {
     if let Some(exit) = read_exit(state) {
         return exit;

@@ -10,7 +10,7 @@ pub enum RuntimeError {
     /// `exec: "nosuch": executable file not found in $PATH`.
     #[error("{message}")]
     Start {
-        /// 126, 127, or 128 for anything but the program itself.
+        /// The exit code: 126 or 127 if the program could not be executed, and 128 for any other failure.
         code: i32,
         message: String,
     },
@@ -41,7 +41,7 @@ pub enum RuntimeError {
     },
     #[error("cannot {what}: {why}")]
     Unsupported { what: String, why: String },
-    /// Every failure of a teardown that went on regardless.
+    /// All errors of a teardown, which continues after each error.
     #[error("left behind: {}", .0.join("; "))]
     Cleanup(Vec<String>),
 }

@@ -1,10 +1,8 @@
 //! The shim's program, sealed in memory.
 //!
-//! A container can get hold of the file behind `/proc/PID/exe` of the process
-//! that enters it. So shims never run from a file that can be written: the
-//! program is copied once into a memory file whose contents are sealed. That is
-//! done when the first one is wanted: an engine that just started has better to do.
-//! A program on squashfs, as in our image, needs no copy: that filesystem has no way to write.
+//! A container can open the file behind `/proc/PID/exe` of a process that enters it, so shims never run from a writable
+//! file. The program is copied once into a sealed memory file. The copy is made when the first shim is needed, to keep
+//! the engine's start fast. A program on squashfs, as in our image, needs no copy, because squashfs is read-only.
 
 use std::fs::File;
 use std::io;
@@ -20,8 +18,8 @@ const SQUASHFS_MAGIC: i64 = 0x7371_7368;
 /// Where the shim's program comes from.
 #[derive(Debug, Clone, Default)]
 pub enum ShimProgram {
-    /// `engine-shim` beside the running program, or above it (test binaries);
-    /// else the running program itself, called by that name (hostbox).
+    /// Uses `engine-shim` in the running program's directory, or above it for test binaries. Otherwise runs the current
+    /// program (hostbox) under that name.
     #[default]
     Sibling,
     File(PathBuf),

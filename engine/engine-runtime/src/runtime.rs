@@ -1,4 +1,4 @@
-//! Where containers are prepared, found again, and removed.
+//! Prepares, adopts and removes containers.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ const SHIM_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The paths and the shim that a [`Runtime`] uses.
 #[derive(Debug, Clone)]
 pub struct RuntimeConfig {
-    /// One directory per container comes below; on a tmpfs such as `/run/docker/shim`.
+    /// The parent of each container's state directory. It is on a tmpfs, for example `/run/docker/shim`.
     pub state_dir: PathBuf,
     pub shim: ShimProgram,
     /// Parent of the containers' cgroups, e.g. `docker`.
@@ -37,15 +37,15 @@ pub struct RuntimeConfig {
 pub struct Runtime {
     config: RuntimeConfig,
     program: SealedProgram,
-    /// Started when it is first needed.
+    /// The thread that spawns shims, started on first use.
     spawner: Mutex<Option<Spawner>>,
     cgroups: Cgroups,
 }
 
-/// What an engine finds of a container after it was away.
+/// The state in which a restarted engine finds a container.
 #[derive(Debug)]
 pub enum Adopted {
-    /// Set up, never started.
+    /// The container was set up but never started.
     Prepared(Container),
     Running(Container),
     Exited(Exit),
@@ -60,13 +60,14 @@ impl Runtime {
         Ok(Self { config, program, spawner: Mutex::default(), cgroups })
     }
 
-    /// The hierarchy found here: what limits can be honoured.
+    /// Returns the host's cgroup hierarchies, which determine the supported limits.
     #[must_use]
     pub fn cgroups(&self) -> &Cgroups {
         &self.cgroups
     }
 
-    /// Does what the first container would otherwise wait for. That container's start reports a failure.
+    /// Performs the one-time setup that would otherwise delay the first container. Any error is reported when that
+    /// container starts.
     pub fn warm_up(&self) {
         if let Err(error) = self.with_spawner(|_| Ok(())) {
             tracing::debug!(%error, "could not prepare for spawning shims");
@@ -85,8 +86,8 @@ impl Runtime {
         self.cgroups.create(id, None, resources)
     }
 
-    /// The same below a parent of the container's own: a clean path from the root of the hierarchies. What is made
-    /// so is removed by [`Runtime::remove_below`].
+    /// Creates and limits the container's cgroups below a custom parent, which is a normalised path from the hierarchy
+    /// root. Remove them with [`Runtime::remove_below`].
     pub fn make_cgroup_below(
         &self,
         parent: Option<&str>,
@@ -102,7 +103,8 @@ impl Runtime {
         self.prepare_with_secrets(spec, &[]).await
     }
 
-    /// The same with further variables, as `NAME=VALUE`. They override the spec's, and are written to no file.
+    /// Prepares a container with extra `NAME=VALUE` environment variables. They override the spec's variables and are
+    /// never written to a file.
     pub async fn prepare_with_secrets(
         &self,
         spec: &Spec,
@@ -116,7 +118,8 @@ impl Runtime {
         self.prepare_with(spec, &[], Some(options)).await
     }
 
-    /// Every start comes here: Docker's containers, build steps and pods. So does any step that follows from the spec.
+    /// Prepares any kind of container: Docker containers, build steps and pods. Setup that depends only on the spec
+    /// belongs here.
     async fn prepare_with(
         &self,
         spec: &Spec,
@@ -199,7 +202,7 @@ impl Runtime {
         Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect())
     }
 
-    /// Finds a container again: connects to its shim, or reads what it left.
+    /// Adopts an existing container by connecting to its shim, or by reading the files that the shim left.
     pub async fn adopt(&self, id: &str) -> Result<Adopted, RuntimeError> {
         let state = self.state(id);
         let spec_path = state.join(SPEC_FILE);
@@ -235,7 +238,7 @@ impl Runtime {
         }
     }
 
-    /// When a container's program was started, as its shim noted.
+    /// Returns the shim's record of the start of a container's program.
     #[must_use]
     pub fn started(&self, id: &str) -> Option<Started> {
         serde_json::from_slice(&std::fs::read(self.state(id).join(STARTED_FILE)).ok()?).ok()
@@ -247,7 +250,7 @@ impl Runtime {
         self.remove_below(None, id).await
     }
 
-    /// The same for a container whose cgroup has a parent of its own.
+    /// Removes the cgroups and state directory of an exited container that has a custom cgroup parent.
     pub async fn remove_below(&self, parent: Option<&str>, id: &str) -> Result<(), RuntimeError> {
         let mut left = Vec::new();
         if let Err(error) = self.cgroups.remove(id, parent).await {

@@ -21,7 +21,7 @@ use tokio::io::unix::AsyncFd;
 /// The program's descriptor on the thread and in its children.
 const PROGRAM: i32 = 3;
 
-/// The thread ends with this handle.
+/// A handle to the thread that spawns shims. Dropping the handle ends the thread.
 pub(crate) struct Spawner {
     socket: OwnedFd,
     commands: Sender<Command>,
@@ -29,7 +29,7 @@ pub(crate) struct Spawner {
 }
 
 impl Spawner {
-    /// `mount_point` is any directory.
+    /// Starts the spawner thread. `mount_point` may be any directory.
     pub(crate) fn start(program: &Path, mount_point: &Path) -> io::Result<Self> {
         let stdout = empty_namespace::create(mount_point).or_else(|error| {
             tracing::debug!(%error, "containers start from a copy of the host's mounts");
@@ -55,7 +55,7 @@ impl Spawner {
         Ok(Self { socket, commands, children })
     }
 
-    /// Returns once the shim's program is loaded. It is reaped whenever it ends.
+    /// Spawns a shim and returns once its program is loaded. The shim is reaped when it exits.
     pub(crate) fn spawn(&self, state: &OsStr, env: Vec<(String, &String)>, stdin: OwnedFd) -> io::Result<()> {
         let mut command = Command::new(format!("/proc/self/fd/{PROGRAM}"));
         command.arg0("engine-shim").arg(state).env_clear().envs(env);
@@ -87,7 +87,7 @@ fn receive_stdin_and_spawn(mut command: Command) -> io::Result<Child> {
     command.stdin(stdin.ok_or(io::ErrorKind::InvalidData)?).stderr(Stdio::null()).spawn()
 }
 
-/// Becomes readable when the process ends.
+/// Returns a descriptor that becomes readable when the process exits.
 #[allow(unsafe_code, reason = "tokio asks for a promise about the descriptor")]
 fn watch(child: &Child) -> io::Result<AsyncFd<OwnedFd>> {
     let process = sys::pidfd_open(child.id().cast_signed())?;

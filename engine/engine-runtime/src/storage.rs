@@ -15,9 +15,10 @@ use crate::error::RuntimeError;
 
 /// Where the root file system comes from.
 enum Root {
-    /// It is not mounted.
+    /// The layers of a root that is not mounted.
     Layers(Rootfs),
-    /// A running container has: the same layers must not be mounted twice. Its mount namespace.
+    /// The mount namespace of a running container. Its root is reused, because the same layers must not be mounted
+    /// twice.
     Of(PathBuf),
 }
 
@@ -28,7 +29,7 @@ pub fn mount_root(rootfs: &Rootfs, mounts: &[Mount], mount_point: &Path) -> Resu
 }
 
 impl Container {
-    /// The same for a container that runs: its own root, and these mounts.
+    /// Mounts the running container's root and the given mounts in a private mount namespace.
     pub fn mount_storage(&self, mounts: &[Mount], mount_point: &Path) -> Result<SafeRoot, RuntimeError> {
         mount(Root::Of(self.namespace("mnt")), mounts, mount_point)
     }

@@ -29,7 +29,7 @@ impl Streams {
 /// A piece of a session's output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Chunk {
-    /// Also everything a terminal prints.
+    /// Standard output, or any output of a terminal.
     Stdout(Vec<u8>),
     Stderr(Vec<u8>),
     /// The last chunk: how the process ended.
@@ -61,8 +61,8 @@ impl SessionStream {
 }
 
 impl OutputStream {
-    /// The next piece. An error when the shim is gone without an exit. Not
-    /// cancel-safe: keep the future, or own the stream in a task.
+    /// Reads the next chunk. Fails if the shim is gone without sending an exit status. Not cancel-safe: keep the
+    /// future, or own the stream in a task.
     pub async fn next(&mut self) -> io::Result<Chunk> {
         let (kind, payload) = read_message(&mut self.socket).await?;
         match kind {
@@ -84,8 +84,7 @@ impl InputStream {
         Ok(())
     }
 
-    /// No more input. Closes the program's stdin, if it closes with its first
-    /// client (`StdinOnce`) or belongs to an exec session.
+    /// Ends the input. This closes the stdin of an exec session, or of a container with `StdinOnce`.
     pub async fn finish(&mut self) -> io::Result<()> {
         self.socket.write_all(&wire::message(Kind::StdinEof, &[])).await
     }

@@ -28,8 +28,8 @@ pub(crate) fn fork_beside(cgroup: &Cgroup, first_process: i32) -> Result<Option<
     })
 }
 
-/// A single-threaded process that moves itself through `tasks` skips the kernel's global lock, which costs ten
-/// milliseconds by `cgroup.procs`.
+/// Joins the v1 cgroups through `tasks`. A single-threaded process thus avoids the kernel's global lock, which costs
+/// ten milliseconds with `cgroup.procs`.
 pub(crate) fn join_v1(cgroup: &Cgroup) -> Result<(), Failure> {
     for dir in &cgroup.v1 {
         let file = dir.join("tasks");
@@ -38,9 +38,9 @@ pub(crate) fn join_v1(cgroup: &Cgroup) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The directories for the container's `/sys/fs/cgroup`: its own, those of v1 first.
+/// Returns the container's own cgroup directories, v1 first, to mount at its `/sys/fs/cgroup`.
 ///
-/// On v2 without a cgroup namespace it is the whole hierarchy, in which programs look up `/proc/self/cgroup`.
+/// On v2 without a cgroup namespace, returns the whole hierarchy, because programs resolve `/proc/self/cgroup` in it.
 pub(crate) fn shown(spec: &Spec) -> Vec<&Path> {
     let Cgroup { v1, v2, path, .. } = &spec.cgroup;
     if v1.is_empty() && spec.namespaces.cgroup == Namespace::Host {
@@ -49,7 +49,7 @@ pub(crate) fn shown(spec: &Spec) -> Vec<&Path> {
     v1.iter().chain(v2).map(PathBuf::as_path).collect()
 }
 
-/// Where the hierarchy is mounted in which `dir` is the cgroup `path`.
+/// Returns a hierarchy's mount point, given a cgroup's directory `dir` and its `path` within the hierarchy.
 pub(crate) fn hierarchy_root<'a>(dir: &'a Path, path: &str) -> Option<&'a Path> {
     let depth = Path::new(path).components().filter(|part| matches!(part, Component::Normal(_))).count();
     dir.ancestors().nth(depth)

@@ -1,8 +1,7 @@
-//! The container's first process, from its birth to the exec of its program.
+//! The container's first process, from the clone to the exec of its program.
 //!
-//! Runs in the clone. It reports to the shim over a packet socket how far it got:
-//! [`PREPARED`] with warnings and the terminal's master, then, after the shim's
-//! go, either nothing (exec closes the socket) or [`FAILED`].
+//! This code runs in the child and reports to the shim over a packet socket. It first sends [`PREPARED`] with warnings
+//! and the terminal's master. Once the shim lets it start, either exec closes the socket or the child sends [`FAILED`].
 //!
 //! Exec sessions take the same steps: [`leave_shim`], [`prepare`] and [`Ready::exec`].
 
@@ -21,11 +20,11 @@ use crate::spec::{Namespace, Process, Spec};
 use crate::sys;
 use crate::user::User;
 
-/// Everything stands; the rest of the packet is a JSON list of warnings.
+/// The tag of the packet that reports a complete setup. A JSON list of warnings follows.
 pub(crate) const PREPARED: u8 = b'P';
-/// It went wrong; the rest is a [`FailedPacket`].
+/// The tag of the packet that reports a failure. A [`FailedPacket`] follows.
 pub(crate) const FAILED: u8 = b'F';
-/// The shim's go.
+/// The packet with which the shim lets the program start.
 pub(crate) const GO: u8 = b'G';
 
 #[derive(Serialize, Deserialize)]
@@ -34,14 +33,15 @@ pub(crate) struct FailedPacket {
     pub message: String,
 }
 
-/// What the clone brings along from the shim.
+/// The resources that the child inherits from the shim.
 pub(crate) struct Inherited {
     pub socket: OwnedFd,
     pub stdio: Stdio,
     pub joined: Joined,
     /// The state directory, over which the root is mounted in this namespace.
     pub mount_point: std::path::PathBuf,
-    /// With the empty namespace, the clone is still in the host's mount namespace, and must mount nothing there.
+    /// The empty mount namespace. If it is set, the child is still in the host's mount namespace and must mount nothing
+    /// there.
     pub empty: Option<OwnedFd>,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct Joined {
 }
 
 impl Joined {
-    /// Opens what the spec wants joined. The pid namespace is the shim's business.
+    /// Opens the namespaces that the spec joins. The PID namespace is left out, because the shim enters it.
     pub(crate) fn open(spec: &Spec) -> Result<Self, Failure> {
         let wanted = [
             (&spec.namespaces.net, libc::CLONE_NEWNET),
@@ -78,7 +78,7 @@ impl Joined {
     }
 }
 
-/// The new process's whole life in our code.
+/// Sets up the new process and runs its program.
 pub(crate) fn run(spec: &Spec, pod: Option<&PodOptions>, inherited: Inherited) -> ! {
     let socket = inherited.socket.try_clone();
     let failure = match set_up_and_exec(spec, pod, inherited) {
@@ -91,7 +91,7 @@ pub(crate) fn run(spec: &Spec, pod: Option<&PodOptions>, inherited: Inherited) -
     sys::exit_now(failure.code)
 }
 
-/// Hands the terminal's master, if there is one, over to the shim.
+/// Reports the completed setup to the shim, and passes the terminal's master if there is one.
 pub(crate) fn report_prepared(
     socket: &OwnedFd,
     warnings: &[String],
@@ -245,7 +245,7 @@ fn become_root_of_user_namespace(socket: &OwnedFd) -> Result<(), Failure> {
     sys::set_uid(0).during(|| "becoming user 0 of the user namespace".into())
 }
 
-/// A network of its own has nothing but the loopback, which programs expect to be up.
+/// Brings up the loopback interface of a new network namespace, as programs expect.
 fn set_up_loopback(spec: &Spec) -> Result<(), Failure> {
     if !matches!(spec.namespaces.net, Namespace::New) {
         return Ok(());
@@ -282,8 +282,8 @@ fn wire_terminal(slave: &OwnedFd, size: Option<(u16, u16)>, owner: u32) -> Resul
     Ok(())
 }
 
-/// Makes the pipes the standard streams, owned by the user so that
-/// `/dev/stdout` can be opened again. What is absent is the container's null.
+/// Installs the pipes as the standard streams, owned by the user so that `/dev/stdout` can be reopened. A stream
+/// without a pipe uses the container's `/dev/null`.
 fn wire_pipes(root: &SafeRoot, stdio: Stdio, user: &User) -> Result<(), Failure> {
     let during = || "setting up the standard streams".to_owned();
     for (number, stream) in [stdio.stdin, stdio.stdout, stdio.stderr].into_iter().enumerate() {

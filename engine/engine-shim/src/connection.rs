@@ -1,4 +1,4 @@
-//! One client of the shim: bytes in, bytes out, and what it is for.
+//! A client's connection to the shim, with its input and output buffers.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::wire::{self, HEADER, Kind};
 
-/// Bytes waiting for a slow client before its session is read no further.
+/// The number of bytes queued for a slow client at which the shim stops reading the session's output.
 pub(crate) const BACKLOG: usize = 1024 * 1024;
 
 pub(crate) struct Connection {
@@ -15,11 +15,11 @@ pub(crate) struct Connection {
     input: Vec<u8>,
     output: Vec<u8>,
     sent: usize,
-    /// Which session's stream this is, and what of it.
+    /// The session and the streams that this connection is attached to.
     pub stream: Option<StreamOf>,
-    /// Waits for the container's end.
+    /// Whether the client is waiting for the container to exit.
     pub waiting: bool,
-    /// Nothing more is taken from it; goes when all is sent.
+    /// Whether the connection accepts no more input, and closes once its output is sent.
     pub closing: bool,
     pub broken: bool,
 }
@@ -92,7 +92,7 @@ impl Connection {
         }
     }
 
-    /// Takes what the client sent; false when it is gone.
+    /// Reads the client's input. Returns false if the client has disconnected.
     pub(crate) fn fill(&mut self, buffer: &mut [u8]) -> bool {
         match (&self.socket).read(buffer) {
             Ok(0) => false,

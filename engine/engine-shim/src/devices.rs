@@ -1,4 +1,4 @@
-//! `/dev`: a tmpfs with the standard nodes, made by number on a handle.
+//! Creates `/dev`: a tmpfs with the standard device nodes, created by device number through a descriptor.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -29,7 +29,7 @@ pub(crate) fn mount_dev(root: &SafeRoot) -> Result<OwnedFd, Failure> {
     Ok(dev)
 }
 
-/// Creates the nodes and links. For each name a mount wins over a `--device`, and that over the standard entry.
+/// Creates the nodes and links. For each name, a mount overrides a `--device`, which overrides the standard entry.
 pub(crate) fn populate(spec: &Spec, root: &SafeRoot, dev: &OwnedFd) -> Result<(), Failure> {
     // Terminals always come from the container's own devpts.
     for device in spec.devices.iter().filter(|device| device.path != "/dev/ptmx") {
@@ -82,8 +82,8 @@ fn unless_present(created: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// A devpts of its own. Group 5 is `tty` everywhere; a user namespace without
-/// it goes without.
+/// Creates a private devpts with group 5, which is `tty` everywhere. Omits the group if the user namespace does not map
+/// it.
 pub(crate) fn new_devpts() -> io::Result<OwnedFd> {
     let attributes = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC;
     match sys::new_mount("devpts", "source=devpts,newinstance,ptmxmode=0666,mode=0620,gid=5", attributes) {

@@ -1,9 +1,10 @@
 //! A mount namespace with nothing in it, which containers copy instead of the host's.
 //!
-//! The host's has a mount for each container's network. Copying and then dropping those, and `pivot_root`'s walk over
-//! all processes, make a start slower with every container that runs. So the engine creates this namespace once and
-//! passes it to each shim as its stdout. A container's first process opens what it needs of the host as detached mounts,
-//! enters a copy, and mounts its root over the empty one. Nothing of the host is ever in that copy.
+//! The host's namespace has a mount for each container's network. Copying and dropping these mounts, and `pivot_root`'s
+//! walk over all processes, make a start slower with every running container. The engine therefore creates the empty
+//! namespace once and passes it to each shim as stdout. A container's first process opens the host paths it needs as
+//! detached mounts, enters a copy of the empty namespace, and mounts its root there. The copy never contains the host's
+//! tree.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -44,7 +45,7 @@ fn move_this_thread(mount_point: &Path) -> io::Result<OwnedFd> {
     Ok(namespace)
 }
 
-/// The namespace that the engine has passed, if any. `null` takes its place.
+/// Takes the namespace that the engine passed as stdout, if any, and replaces stdout with `null`.
 pub(crate) fn take_inherited(null: &OwnedFd) -> io::Result<Option<OwnedFd>> {
     if sys::file_system_magic(sys::standard(1)).ok() != Some(NSFS_MAGIC) {
         return Ok(None);
@@ -72,7 +73,7 @@ pub(crate) fn may_have_caused(failure: &Failure) -> bool {
     failure.message.ends_with(&sys::errno_text(&io::Error::from_raw_os_error(libc::ELOOP)))
 }
 
-/// Moves this process into a copy of its own.
+/// Moves this process into a private copy of `namespace`.
 pub(crate) fn enter_copy(namespace: OwnedFd) -> io::Result<()> {
     sys::setns(namespace.as_fd(), libc::CLONE_NEWNS)?;
     sys::unshare(libc::CLONE_NEWNS)

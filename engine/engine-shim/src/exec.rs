@@ -1,4 +1,4 @@
-//! A further process in a running container.
+//! Runs an additional process in a running container.
 
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -61,8 +61,8 @@ fn enter_and_exec(
     child::prepare(&exec.process, Built { root, terminal }, stdio, socket, warnings)?.exec()
 }
 
-/// All but the pid namespace, into which the shim cloned us already. Joining
-/// one that is the host's own anyway does no harm.
+/// Returns the flags of the namespaces to join. The PID namespace is omitted, because the shim has cloned this process
+/// into it. Joining a namespace that is shared with the host is harmless.
 fn namespaces(spec: &Spec) -> i32 {
     let base = libc::CLONE_NEWNS
         | libc::CLONE_NEWNET

@@ -4,18 +4,18 @@ use std::io;
 
 use crate::sys;
 
-/// The exit code Docker reports, and the sentence.
+/// A failed start, with the exit code and message that Docker reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     pub code: i32,
     pub message: String,
 }
 
-/// The program could not be found.
+/// The exit code for a program that was not found.
 pub const NOT_FOUND: i32 = 127;
-/// The program could not be executed.
+/// The exit code for a program that could not be executed.
 pub const NOT_EXECUTABLE: i32 = 126;
-/// Anything else before the program ran.
+/// The exit code for any other failure before the program ran.
 pub const SETUP: i32 = 128;
 
 impl Failure {
@@ -23,13 +23,13 @@ impl Failure {
         Self { code, message: message.into() }
     }
 
-    /// `what: permission denied`
+    /// Creates a failure with a message such as `what: permission denied`.
     pub fn io(what: impl std::fmt::Display, error: &io::Error) -> Self {
         Self::new(SETUP, format!("{what}: {}", sys::errno_text(error)))
     }
 }
 
-/// Puts what was being done before an error.
+/// Prefixes an error with the operation that failed.
 pub trait During<T> {
     fn during(self, what: impl FnOnce() -> String) -> Result<T, Failure>;
 }

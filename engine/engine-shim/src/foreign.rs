@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 
 const NATIVE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
-/// The cause and the remedy, if that is why the kernel refused `path`.
+/// Returns the cause and the remedy if the kernel rejected `path` because of its architecture.
 pub(crate) fn explain(path: &[u8]) -> Option<String> {
     let mut head = head_of(path)?;
     if let Some(line) = head.strip_prefix(b"#!") {
@@ -16,7 +16,7 @@ pub(crate) fn explain(path: &[u8]) -> Option<String> {
     advice(architecture(&head)?, NATIVE)
 }
 
-/// As much as the kernel looks at.
+/// Reads the start of a file, as far as the kernel examines it for an exec.
 fn head_of(path: &[u8]) -> Option<Vec<u8>> {
     let mut head = Vec::new();
     File::open(OsStr::from_bytes(path)).ok()?.take(256).read_to_end(&mut head).ok()?;

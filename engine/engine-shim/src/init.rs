@@ -87,7 +87,7 @@ fn serve(main: i32, to_group: bool, signals: &sys::SignalSet) -> ! {
     }
 }
 
-/// As a shell reports it.
+/// Converts a wait status to the exit code that a shell would report.
 pub(crate) fn exit_code(status: i32) -> i32 {
     if libc::WIFSIGNALED(status) { 128 + libc::WTERMSIG(status) } else { libc::WEXITSTATUS(status) }
 }

@@ -1,4 +1,4 @@
-//! From a spec to a prepared first process.
+//! Creates a container's first process from its spec.
 //!
 //! The seccomp filter is loaded last, so a user's profile needs to allow only `capset` and `execve` for the shim.
 
@@ -18,8 +18,8 @@ const PACKET: usize = 64 * 1024;
 #[derive(Default)]
 pub(crate) struct Ends {
     pub master: Option<OwnedFd>,
-    /// Held while the process runs. Otherwise the master would report its end whenever no process has the terminal
-    /// open, and systemd opens `/dev/console` only to write a line.
+    /// The terminal's slave, kept open while the process runs. Otherwise the master would report EOF whenever no
+    /// process has the terminal open, and systemd opens `/dev/console` only to write a line.
     pub slave: Option<OwnedFd>,
     pub stdin: Option<OwnedFd>,
     pub stdout: Option<OwnedFd>,
@@ -108,7 +108,7 @@ impl Prepared {
         }
     }
 
-    /// Lets it run; returns once the program was exec'd.
+    /// Lets the process continue, and waits until it has executed its program.
     pub(crate) fn start(&self) -> Result<(), Failure> {
         sys::send_packet(self.socket.as_fd(), &[GO], None).during(|| "starting the program".into())?;
         self.await_exec()
@@ -150,7 +150,7 @@ fn new_namespaces(spec: &Spec) -> i32 {
         .fold(user, |flags, (_, flag)| flags | flag)
 }
 
-/// While held, new children are born into another pid namespace.
+/// A guard that makes new children start in another PID namespace until it is dropped.
 pub(crate) struct EnteredPids {
     original: Option<OwnedFd>,
 }

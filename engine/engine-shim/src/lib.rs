@@ -1,4 +1,4 @@
-//! The process that stands beside each container.
+//! The process that supervises one container.
 //!
 //! `engined` spawns one `engine-shim` per container. It is single-threaded and
 //! small, outlives `engined`, and owns what must not be lost when the daemon
@@ -56,7 +56,7 @@ pub use rootfs::{mount_root, open_source, propagation_flags};
 
 const IGNORED_SIGNALS: [i32; 4] = [libc::SIGPIPE, libc::SIGHUP, libc::SIGINT, libc::SIGTERM];
 
-/// `engine-shim STATE-DIRECTORY`, with a control socket as stdin, and perhaps the [`empty_namespace`] as stdout.
+/// Runs `engine-shim STATE-DIRECTORY`. Stdin is a control socket, and stdout may be the [`empty_namespace`].
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let [_, state] = args.as_slice() else {
         eprintln!(
@@ -86,8 +86,8 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Makes this a process of its own: no inherited descriptor, no session, no
-/// dump for others to read, adopter of orphans.
+/// Detaches this process from the engine: closes inherited descriptors, starts a new session, disables dumps and
+/// becomes a subreaper.
 fn prepare_process(state: &Path) -> Result<(OwnedFd, Option<OwnedFd>), (&'static str, std::io::Error)> {
     sys::close_from(3);
     let control = sys::take_inherited(0).map_err(|e| ("stdin is not a control socket", e))?;

@@ -58,7 +58,7 @@ impl LogWriter {
         Self { file, partial: [Vec::new(), Vec::new()], out: Vec::new(), clock: Clock::default() }
     }
 
-    /// Takes a piece of output as it was read.
+    /// Logs a chunk of output, which need not consist of whole lines.
     pub(crate) fn write(&mut self, stream: Stream, mut bytes: &[u8]) {
         let Some(file) = &mut self.file else { return };
         self.clock.read();
@@ -112,7 +112,7 @@ struct LogFile {
     size: u64,
     max_size: u64,
     max_file: u32,
-    /// `,"attrs":{…}` or nothing.
+    /// The encoded `,"attrs":{…}` field, or empty if there are no attributes.
     attrs: Vec<u8>,
 }
 
@@ -196,7 +196,7 @@ impl LogFile {
         Ok(())
     }
 
-    /// Best effort: a failed rename keeps the current file growing.
+    /// Rotates the log files. If a rename fails, the current file keeps growing.
     fn rotate(&mut self) {
         let numbered = |n: u32| PathBuf::from(format!("{}.{n}", self.path.display()));
         if self.max_file < 2 {
@@ -221,7 +221,7 @@ impl LogFile {
     }
 }
 
-/// A terminal's carriage return is dropped with the newline, as containerd does.
+/// Appends one entry in the CRI's format. Drops a terminal's carriage return with the newline, as containerd does.
 fn cri_entry(out: &mut Vec<u8>, clock: &mut Clock, stream: Stream, line: &[u8]) {
     let complete = line.strip_suffix(b"\n").map(|text| text.strip_suffix(b"\r").unwrap_or(text));
     clock.write_next(out);
@@ -265,7 +265,7 @@ fn escape(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&bytes[start..]);
 }
 
-/// Where the first byte is that cannot be copied as it is.
+/// Returns the index of the first byte that cannot be copied unchanged.
 fn next_special(bytes: &[u8]) -> Option<usize> {
     const BLOCK: usize = 16;
     let is_special = |byte: u8| {

@@ -10,7 +10,7 @@ use crate::rootpath::{NETWORK_FILES, SafeRoot};
 use crate::spec::Mount;
 use crate::sys;
 
-/// As in the kernel. Mounting reports a target with more.
+/// The kernel's limit on symbolic links in one path. A target with more links fails when it is mounted.
 const MAX_LINKS: u32 = 40;
 
 /// The indices of `mounts`, in the order in which to mount them into `root`.
@@ -41,7 +41,7 @@ pub fn mount_order(root: &SafeRoot, mounts: &[Mount]) -> Vec<usize> {
     order
 }
 
-/// Where `path` leads from `base`. It need not exist.
+/// Resolves `path` relative to `base`, following links. The path need not exist.
 fn resolve(
     mut base: PathBuf,
     path: &Path,

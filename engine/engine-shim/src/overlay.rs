@@ -1,8 +1,7 @@
-//! The layered root, as a mount that is nowhere yet.
+//! Creates the container's overlay root as a detached mount.
 //!
-//! The layers are handed to the kernel one by one where it can take them so
-//! (`lowerdir+`, Linux 6.5); before, through `/proc/self/fd` names, which are
-//! short enough for a hundred layers in the one page the old call has.
+//! Layers are passed one at a time if the kernel supports `lowerdir+` (Linux 6.5). Older kernels get `/proc/self/fd`
+//! names, which are short enough to fit a hundred layers into the single page of options that `mount(2)` accepts.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -10,17 +9,18 @@ use std::path::{Path, PathBuf};
 
 use crate::sys;
 
-/// Off whatever the kernel's defaults are: a moved directory must be whole in the upper layer, which images are
-/// made from, and not an attribute that points into a lower one.
+/// Options that are turned off regardless of the kernel's defaults. Images are made from the upper layer, so it must
+/// hold a renamed directory in full, not a redirect to a lower layer.
 const FIXED_OPTIONS: [(&str, &str); 3] = [("redirect_dir", "off"), ("metacopy", "off"), ("index", "off")];
 
-/// Mounts `lower` (topmost first) under `upper`. `volatile` skips every sync; a caller that mounts so again has
-/// had no power cut since, or does not mind.
+/// Mounts `lower` (topmost first) under `upper`. `volatile` skips every sync, so reuse a volatile layer only if there
+/// was no power loss since, or if losing data is acceptable.
 pub fn mount(lower: &[PathBuf], upper: &Path, work: &Path, volatile: bool) -> io::Result<OwnedFd> {
     mount_with(lower, upper, work, volatile, true)
 }
 
-/// Without `may_attach`, it fails rather than use the old call, which changes the caller's mount namespace.
+/// Mounts the overlay. Falls back to `mount(2)`, which changes the caller's mount namespace, only if `may_attach` is
+/// set.
 pub(crate) fn mount_with(
     lower: &[PathBuf],
     upper: &Path,
@@ -44,7 +44,7 @@ pub(crate) fn mount_with(
     }
 }
 
-/// Whether a kernel of this release should; one that does not say is tried.
+/// Returns whether this kernel release supports `lowerdir+`. Assumes support if the release cannot be parsed.
 fn takes_layers_one_by_one(release: &str) -> bool {
     let mut numbers = release.split(['.', '-']).map_while(|word| word.parse::<u32>().ok());
     numbers.next().zip(numbers.next()).is_none_or(|version| version >= (6, 5))
@@ -100,8 +100,8 @@ fn mount_by_numbers(
     mount_the_old_way(&old_options(&lower, &name(&upper), &name(&work), volatile), mount_point)
 }
 
-/// The old call needs a place, which is left again at once. It must be a real path: a name in `/proc/self/fd` still
-/// leads to the directory beneath the mount.
+/// Mounts the overlay with `mount(2)` and detaches it at once. `mount_point` must be a real path, because a name in
+/// `/proc/self/fd` still refers to the directory beneath the mount.
 fn mount_the_old_way(options: &str, mount_point: &Path) -> io::Result<OwnedFd> {
     let data = sys::c_string(options)?;
     if data.count_bytes() >= 4096 {
@@ -114,7 +114,7 @@ fn mount_the_old_way(options: &str, mount_point: &Path) -> io::Result<OwnedFd> {
     tree
 }
 
-/// What the old call takes: everything in one string.
+/// Builds the single option string that `mount(2)` takes.
 fn old_options(lower: &str, upper: &str, work: &str, volatile: bool) -> String {
     let fixed: String = FIXED_OPTIONS.iter().map(|(option, value)| format!(",{option}={value}")).collect();
     let volatile = if volatile { ",volatile" } else { "" };

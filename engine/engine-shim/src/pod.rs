@@ -1,4 +1,4 @@
-//! What is different in a pod of Kubernetes, and the pod's sandbox.
+//! The options for containers in a Kubernetes pod, and the pod's sandbox.
 //!
 //! A sandbox holds the namespaces and the `/dev/shm` that a pod's containers join. It needs no image: its only process
 //! is a fork of the shim on an empty root, without privileges or descriptors, which reaps orphans until it is stopped.
@@ -29,8 +29,8 @@ const SANDBOX_USER: u32 = 65535;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PodOptions {
-    /// Run no program. Of the spec, only these count: namespaces, host names, sysctls, cgroup, `shm_size` and
-    /// `oom_score_adj`.
+    /// Whether this is the sandbox, which runs no program. A sandbox uses only the spec's namespaces, host names,
+    /// sysctls, cgroup, `shm_size` and `oom_score_adj`.
     pub sandbox: bool,
     /// A log file in the format of the CRI, instead of the spec's log.
     pub log: Option<PathBuf>,
@@ -47,7 +47,7 @@ impl PodOptions {
         Self { log, ..Self::default() }
     }
 
-    /// From the state directory, which is the working directory.
+    /// Reads the options from the state directory, which is the working directory.
     pub(crate) fn read() -> Result<Option<Self>, Failure> {
         let text = match std::fs::read(POD_FILE) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -58,7 +58,7 @@ impl PodOptions {
     }
 }
 
-/// The life of a sandbox's process, once it is in its namespaces and cgroups.
+/// Runs a sandbox's process, which is already in its namespaces and cgroups.
 pub(crate) fn run_sandbox(
     spec: &Spec,
     socket: &OwnedFd,

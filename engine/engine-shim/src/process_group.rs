@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use crate::sys;
 
-/// How long parents have to reap, all together. The shim does nothing else meanwhile.
+/// The total time that parents get to reap their children. The shim does nothing else meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_micros(200);
-/// Deeper descendants are killed together with their parents.
+/// The depth beyond which descendants are killed together with their parents.
 const MAX_DEPTH: u32 = 16;
 
 /// Kills the group of `leader`, a child of ours that has not been reaped.
@@ -63,7 +63,7 @@ impl Group {
         Err(io::ErrorKind::TimedOut.into())
     }
 
-    /// The members that the main thread of `parent` has started, including zombies.
+    /// Returns the process group's members that the main thread of `parent` has started, including zombies.
     fn children(&self, parent: i32) -> Vec<i32> {
         let list =
             std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).unwrap_or_default();

@@ -77,8 +77,7 @@ fn rlimit_number(name: &str) -> Option<u32> {
     Some(number)
 }
 
-/// Lowers or raises the chance of being killed for memory. Lowering below the
-/// engine's own needs a capability it may lack; then a warning.
+/// Sets `oom_score_adj`. Returns a warning if the engine lacks the capability to set a score below its own.
 pub(crate) fn set_oom_score(score: Option<i32>) -> Option<String> {
     const FILE: &str = "/proc/self/oom_score_adj";
     let score = score?;
@@ -93,10 +92,10 @@ pub(crate) fn set_oom_score(score: Option<i32>) -> Option<String> {
 /// What a process does once it has dropped its privileges.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Then {
-    /// It keeps the container's capabilities up to `execve`, which takes them from all users but root. Under
-    /// `no_new_privs` a program gets its file capabilities only that way.
+    /// The process executes a program. It keeps the container's capabilities until `execve` clears them for non-root
+    /// users. Under `no_new_privs`, a program gets its file capabilities only this way.
     Exec,
-    /// It stays in our code.
+    /// The process continues in the shim's code without an exec.
     Stay,
 }
 
@@ -149,7 +148,7 @@ pub(crate) fn drop_privileges<T>(
     Ok(prepared)
 }
 
-/// The engine may lack capabilities itself; those cannot be given on.
+/// Returns the capabilities that this process holds. It cannot pass on capabilities that the engine lacks.
 fn held() -> Result<u64, Failure> {
     let mut held = 0;
     let header: [u32; 2] = [0x2008_0522, 0];
@@ -171,7 +170,7 @@ fn unpack_filter(packed: &[u64]) -> Vec<libc::sock_filter> {
         .collect()
 }
 
-/// Changes to the working directory, which may not be a way out of the root.
+/// Changes to the working directory, which must not lead outside the root.
 pub(crate) fn enter_directory(root: BorrowedFd<'_>, cwd: &str) -> Result<(), Failure> {
     let cwd = if cwd.is_empty() { "/" } else { cwd };
     let failed = || format!("chdir to cwd (\"{cwd}\") set in config.json failed");
@@ -205,12 +204,13 @@ impl Program {
         Ok(Self { path, args: strings(&process.args)?, env: strings(&env)? })
     }
 
-    /// Runs it in place of this process; returns only a failure.
+    /// Replaces this process with the program. Returns only on failure.
     pub(crate) fn exec(&self) -> Failure {
         self.failure(&sys::exec(&self.path, &self.args, &self.env))
     }
 
-    /// The same, but a script without `#!` goes to the shell, as with `execvp`, which Docker's init uses.
+    /// Executes the program, or passes it to the shell if it is a script without `#!`. This matches `execvp`, which
+    /// Docker's init uses.
     pub(crate) fn exec_or_interpret(&self) -> Failure {
         let error = sys::exec(&self.path, &self.args, &self.env);
         if error.raw_os_error() == Some(libc::ENOEXEC)
@@ -236,7 +236,7 @@ impl Program {
     }
 }
 
-/// The environment: later entries of a name win, `HOME` is filled in.
+/// Builds the environment. A later entry overrides an earlier entry of the same name, and `HOME` is added if missing.
 pub(crate) fn environment(process: &Process, home: &str) -> Vec<String> {
     fn key(entry: &str) -> &str {
         entry.split_once('=').map_or(entry, |(key, _)| key)
@@ -252,7 +252,7 @@ pub(crate) fn environment(process: &Process, home: &str) -> Vec<String> {
     result
 }
 
-/// Finds a program as Go's `exec.LookPath` does, with its words.
+/// Finds a program as Go's `exec.LookPath` does, with the same error messages.
 fn look_up(name: &str, search: &str) -> Result<CString, Failure> {
     if name.is_empty() {
         return Err(Failure::new(NOT_FOUND, "exec: \"\": executable file not found in $PATH"));

@@ -20,7 +20,7 @@ use crate::{devices, mount_order, user_mounts};
 
 pub(crate) const HARDENED: u64 = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC;
 
-/// What later steps need of the finished root.
+/// The handles to the finished root that later steps need.
 pub(crate) struct Built {
     pub root: SafeRoot,
     /// The terminal's master, to be given to the shim.
@@ -52,15 +52,16 @@ impl Sources {
     }
 }
 
-/// What every root is made of, mounted nowhere yet.
+/// The detached mounts that every root is built from.
 pub(crate) struct Base {
     tree: OwnedFd,
-    /// What the container sees of each hierarchy, those of v1 first.
+    /// The container's view of each cgroup hierarchy, v1 first.
     cgroups: Vec<OwnedFd>,
 }
 
 impl Base {
-    /// `may_attach`: this process is in a mount namespace of its own, and may use a mount point for a moment.
+    /// Opens the root and the cgroup mounts. `may_attach` means that this process has its own mount namespace and may
+    /// use a temporary mount point.
     pub(crate) fn open(spec: &Spec, may_attach: bool) -> Result<Self, Failure> {
         let tree = open_root(&spec.rootfs, may_attach)?;
         let shown = if spec.standard_mounts.cgroup { crate::cgroup::shown(spec) } else { Vec::new() };
@@ -70,7 +71,7 @@ impl Base {
     }
 }
 
-/// A copy of what a bind mount shows, mounted nowhere yet.
+/// Returns a detached copy of a bind mount's source.
 pub fn open_source(mount: &Mount) -> Result<OwnedFd, Failure> {
     if !mount.subpath.is_empty() {
         return open_subpath(mount);
@@ -79,7 +80,8 @@ pub fn open_source(mount: &Mount) -> Result<OwnedFd, Failure> {
         .during(|| format!("error mounting \"{}\" to rootfs at \"{}\"", mount.source.display(), mount.target))
 }
 
-/// A part of a volume. Other containers may change the volume meanwhile: what was opened is what is mounted.
+/// Opens a subpath of a volume. The opened handle is mounted, so concurrent changes by other containers cannot redirect
+/// the mount.
 fn open_subpath(mount: &Mount) -> Result<OwnedFd, Failure> {
     let shown = mount.source.join(&mount.subpath);
     let top = sys::openat2(sys::CWD, &mount.source, libc::O_PATH | libc::O_DIRECTORY, 0, 0);
@@ -162,12 +164,12 @@ pub(crate) fn build(
     Ok(Built { root, terminal })
 }
 
-/// Whether a mount of the user's takes the place of this standard one.
+/// Returns whether a user's mount replaces the standard mount at `target`.
 pub(crate) fn is_replaced(spec: &Spec, target: &str) -> bool {
     spec.mounts.iter().any(|mount| mount.target.trim_end_matches('/') == target)
 }
 
-/// The root file system, mounted nowhere yet.
+/// Returns the root file system as a detached mount.
 pub fn mount_root(rootfs: &Rootfs) -> Result<OwnedFd, Failure> {
     open_root(rootfs, true)
 }
@@ -261,7 +263,8 @@ fn mount_cgroups(
     set_mount_attributes(tmpfs.as_fd(), readonly, 0, false).during(during)
 }
 
-/// `/sys/fs/cgroup/cpu,cpuacct/docker/ID` without `/docker/ID` ends in the name.
+/// Returns a hierarchy's name, such as `cpu,cpuacct` for the directory `/sys/fs/cgroup/cpu,cpuacct/docker/ID` and the
+/// path `/docker/ID`.
 fn hierarchy_name(dir: &Path, path: &str) -> Option<String> {
     crate::cgroup::hierarchy_root(dir, path)?.file_name().map(|name| name.to_string_lossy().into_owned())
 }
@@ -313,7 +316,7 @@ pub(crate) fn new_shm(spec: &Spec) -> io::Result<OwnedFd> {
     new_mount("tmpfs", &format!("source=shm,mode=1777,size={size}"), HARDENED)
 }
 
-/// A terminal from the container's `/dev/pts`, both ends by descriptor.
+/// Opens both ends of a new terminal from the container's `/dev/pts`.
 pub(crate) fn open_terminal(root: &SafeRoot) -> Result<Terminal, Failure> {
     const DEVPTS_MAGIC: i64 = 0x1cd1;
     let devpts = root.handle("dev/pts").during(|| "opening /dev/pts".into())?;
@@ -330,7 +333,7 @@ pub(crate) fn open_terminal(root: &SafeRoot) -> Result<Terminal, Failure> {
     Ok(Terminal { master, slave })
 }
 
-/// The path with `.`, `..` and doubled slashes worked out on paper.
+/// Normalises `.`, `..` and repeated slashes without accessing the file system.
 pub(crate) fn lexical(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
@@ -398,7 +401,7 @@ fn existing(root: &SafeRoot, path: &str) -> io::Result<Option<OwnedFd>> {
     }
 }
 
-/// A working directory that is missing is made, as Docker does.
+/// Creates the working directory if it is missing, as Docker does.
 fn make_cwd(root: &SafeRoot, cwd: &str) -> Result<(), Failure> {
     if cwd.is_empty() || cwd == "/" {
         return Ok(());
@@ -431,7 +434,8 @@ pub(crate) fn set_sysctls(spec: &Spec, proc: &OwnedFd) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `net.ipv4.conf.eth0/100.forwarding`: dots separate, and a slash stands for a dot within a name.
+/// Converts a key such as `net.ipv4.conf.eth0/100.forwarding` to a path. Dots separate names, and a slash stands for a
+/// dot within a name.
 fn sysctl_path(key: &str) -> String {
     let swap = |c| match c {
         '.' => '/',

@@ -18,7 +18,7 @@ const INSIDE: u64 = sys::RESOLVE_IN_ROOT | sys::RESOLVE_NO_MAGICLINKS;
 const MAX_STEPS: u32 = 512;
 pub(crate) const NETWORK_FILES: [&str; 3] = ["/etc/hostname", "/etc/hosts", "/etc/resolv.conf"];
 
-/// A directory that nothing resolved through it can leave.
+/// A root directory that confines every path resolved through it.
 #[derive(Debug)]
 pub struct SafeRoot {
     dir: OwnedFd,
@@ -27,7 +27,7 @@ pub struct SafeRoot {
 }
 
 impl SafeRoot {
-    /// The directory at `path`, which must be trustworthy itself.
+    /// Opens the directory at `path` as a root. The path itself must be trusted.
     pub fn open(path: &Path) -> io::Result<Self> {
         Ok(Self::from_fd(sys::openat2(sys::CWD, path, libc::O_PATH | libc::O_DIRECTORY, 0, 0)?))
     }
@@ -37,7 +37,7 @@ impl SafeRoot {
         Self { dir, _namespace: None }
     }
 
-    /// A root whose mounts live as long as `namespace` is held.
+    /// Creates a root that holds `namespace` open, which keeps the root's mounts alive.
     #[must_use]
     pub fn with_namespace(dir: OwnedFd, namespace: OwnedFd) -> Self {
         Self { dir, _namespace: Some(namespace) }
@@ -48,7 +48,7 @@ impl SafeRoot {
         sys::openat2(self.dir.as_fd(), inside(path.as_ref()), flags, mode, INSIDE)
     }
 
-    /// A handle to what is at `path`, without opening it for reading.
+    /// Returns a handle to the file at `path`, without opening the file for reading.
     pub fn handle(&self, path: impl AsRef<Path>) -> io::Result<OwnedFd> {
         self.open_file(path, libc::O_PATH, 0)
     }
@@ -58,7 +58,7 @@ impl SafeRoot {
         self.open_file(path, libc::O_PATH | libc::O_NOFOLLOW, 0)
     }
 
-    /// A handle to the directory `path`, of which no part is a symbolic link.
+    /// Opens the directory `path`. Fails if any component is a symbolic link.
     pub fn real_directory(&self, path: impl AsRef<Path>) -> io::Result<OwnedFd> {
         let resolve = INSIDE | sys::RESOLVE_NO_SYMLINKS;
         sys::openat2(self.dir.as_fd(), inside(path.as_ref()), libc::O_PATH | libc::O_DIRECTORY, 0, resolve)
@@ -80,12 +80,12 @@ impl SafeRoot {
         Ok(bytes)
     }
 
-    /// Opens the directory `path`, making what is missing (mode 0755), also behind a dangling link.
+    /// Opens the directory `path`, creating missing components with mode 0755, even behind a dangling link.
     pub fn make_directory(&self, path: impl AsRef<Path>) -> io::Result<OwnedFd> {
         self.make(path.as_ref(), Entry::Directory, &mut 0)
     }
 
-    /// A handle to the file `path`, made empty if missing, with its directories.
+    /// Returns a handle to the file `path`. If it is missing, creates an empty file and its parent directories.
     pub fn make_file(&self, path: impl AsRef<Path>) -> io::Result<OwnedFd> {
         self.make(path.as_ref(), Entry::File, &mut 0)
     }
@@ -157,7 +157,7 @@ impl AsFd for SafeRoot {
     }
 }
 
-/// `openat2` wants a path relative to the directory; the root itself is ".".
+/// Makes a path relative to the root, as `openat2` requires. The root itself becomes ".".
 fn inside(path: &Path) -> &Path {
     let path = path.strip_prefix("/").unwrap_or(path);
     if path.as_os_str().is_empty() { Path::new(".") } else { path }

@@ -1,4 +1,4 @@
-//! The shim's one loop: streams, clients, children, until the container is over.
+//! The shim's event loop, which serves streams, clients and children until the container has exited.
 //!
 //! Single-threaded and level-triggered: each round polls what can make
 //! progress, so a client that does not read stops only its own session (once
@@ -21,14 +21,14 @@ use crate::status;
 use crate::sys::{self, PollFd};
 use crate::wire::{Kind, Reply, Request};
 
-/// Clients that do not take the last bytes are dropped after this.
+/// The time that clients get to read the remaining output before they are disconnected.
 const LINGER: Duration = Duration::from_secs(30);
-/// Ended exec sessions remembered for their exit code.
+/// The number of finished exec sessions whose exit codes are kept.
 const REMEMBERED: usize = 256;
-/// Moving to another cgroup can take the kernel ten milliseconds, in which a
-/// short program would have ended: so not at once.
+/// The delay before the shim leaves the engine's cgroup. The move can take ten milliseconds, longer than a short
+/// program runs.
 const LEAVE_SERVICE_AFTER: Duration = Duration::from_millis(100);
-/// How long a program that was never started waits for an engine, when the one that made it is gone.
+/// How long a prepared program waits for a new engine after the engine that prepared it is gone.
 const UNCLAIMED: Duration = Duration::from_secs(10);
 const STORE_RETRY: Duration = Duration::from_secs(1);
 const BUFFER: usize = 256 * 1024;
@@ -46,11 +46,11 @@ pub(crate) struct Server {
     signals: OwnedFd,
     started: bool,
     leave_service_at: Option<Instant>,
-    /// Since when no engine is there to start the program.
+    /// The time since which no engine has been connected to start the program.
     unclaimed_since: Option<Instant>,
-    /// Set once the container is over: when to stop waiting for clients.
+    /// The deadline for clients to finish, set once the container has exited.
     linger_until: Option<Instant>,
-    /// Set while the exit could not be stored: when to try again.
+    /// The time of the next attempt to store the exit status, after a failed attempt.
     store_exit_at: Option<Instant>,
     buffer: Vec<u8>,
 }
@@ -125,8 +125,9 @@ impl Server {
         }
     }
 
-    /// While this fails, as on a full `/run`, the shim stays and answers for the exit. Otherwise an engine that was away
-    /// would report a kill. An engine that has the exit removes the state directory, which ends the attempts.
+    /// Stores the exit status. While that fails, as on a full `/run`, the shim keeps running and serves the status
+    /// itself; otherwise a restarted engine would report a kill. The attempts end when an engine has received the
+    /// status and removed the state directory.
     fn store_exit(&mut self) {
         let Some(exit) = &self.sessions[MAIN].exit else { return };
         self.store_exit_at = match status::store_exit(exit) {
@@ -288,7 +289,7 @@ impl Server {
         self.forget_old_execs();
     }
 
-    /// Reads on until the streams are empty; false when a client holds it up.
+    /// Reads until the session's streams are empty. Returns false if a slow client prevents that.
     fn drain(&mut self, index: usize) -> bool {
         for stream in [Stream::Stdout, Stream::Stderr] {
             loop {

@@ -10,12 +10,12 @@ use crate::log::{LogWriter, Stream};
 use crate::sys;
 use crate::wire::Exit;
 
-/// Most stdin bytes kept for a program that does not read.
+/// The maximum number of stdin bytes buffered for a program that does not read.
 pub(crate) const STDIN_ROOM: usize = 256 * 1024;
-/// What a pipe holds at first.
+/// The initial capacity of a pipe.
 const PIPE: usize = 64 * 1024;
-/// What the pipe of a program that fills it is made to hold, so that it and the shim take turns less often. Not for
-/// all from the start: the kernel gives users whose pipes hold too much only tiny ones, containers' programs included.
+/// The capacity to which a full pipe is enlarged, to reduce switches between the program and the shim. Pipes do not
+/// start this large, because once a user exceeds the kernel's quota, all its new pipes are tiny, even in containers.
 const LARGE_PIPE: i32 = 512 * 1024;
 /// How long a terminal may hold back its last output after the program's end.
 const TERMINAL_GRACE: Duration = Duration::from_millis(250);
@@ -26,14 +26,14 @@ const CHILDREN_GRACE: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy)]
 pub(crate) enum Linger {
     No,
-    /// As with dockerd, so that `docker exec sh -c 'server &'` returns.
+    /// The session waits briefly, as with dockerd, so that `docker exec sh -c 'server &'` returns.
     Briefly,
-    /// As with containerd.
+    /// The session waits until its output is closed, as with containerd.
     UntilClosed,
 }
 
 pub(crate) struct Session {
-    /// Empty for the container's own program.
+    /// The exec session's ID, or empty for the container's own program.
     pub id: String,
     pub pid: i32,
     ends: Ends,
@@ -46,17 +46,17 @@ pub(crate) struct Session {
     enlarged: [bool; 2],
     ended: Option<(i32, Instant)>,
     pub linger: Linger,
-    /// False once its process group was found empty: the number may then be reused.
+    /// Whether the process group still has members. The ID of an empty group may be reused.
     has_group: bool,
     pub exit: Option<Exit>,
 }
 
-/// What reading a stream came to.
+/// The result of reading a stream.
 pub(crate) enum Output {
     Bytes(usize),
-    /// Nothing now.
+    /// No data is available yet.
     Empty,
-    /// Nothing ever again.
+    /// The stream has ended.
     Closed,
 }
 
@@ -85,7 +85,7 @@ impl Session {
         first.into_iter().chain(second)
     }
 
-    /// Where stdin bytes wait to go, if any do.
+    /// Returns the stdin descriptor if input is queued for it.
     pub(crate) fn stdin_wanted(&self) -> Option<&OwnedFd> {
         if self.stdin_queue.is_empty() {
             None
@@ -105,7 +105,7 @@ impl Session {
         }
     }
 
-    /// Closes stdin once what is queued has been written. A terminal has no end.
+    /// Closes stdin once the queued input is written. A terminal is not closed.
     pub(crate) fn end_stdin(&mut self) {
         self.stdin_ending = true;
         self.flush_stdin();
@@ -130,7 +130,7 @@ impl Session {
         }
     }
 
-    /// Reads once from a stream, into the log too.
+    /// Reads once from a stream, and copies the data to the log.
     pub(crate) fn read(&mut self, stream: Stream, buffer: &mut [u8]) -> Output {
         let Some(fd) = (match stream {
             Stream::Stdout => self.ends.master.as_ref().or(self.ends.stdout.as_ref()),
@@ -168,7 +168,7 @@ impl Session {
         Output::Closed
     }
 
-    /// The process was reaped with this wait status.
+    /// Records the wait status of the reaped process.
     pub(crate) fn reaped(&mut self, status: i32) {
         self.ended.get_or_insert((status, Instant::now()));
         self.ends.slave = None;
@@ -182,7 +182,7 @@ impl Session {
         self.ended.map(|(status, _)| status)
     }
 
-    /// Whether its process has ended, and it waits for the output of others.
+    /// Returns whether the session's process has exited while other processes still hold its output open.
     pub(crate) fn is_lingering(&self) -> bool {
         let Some((_, ended_at)) = self.ended else { return false };
         let has_open_pipe = self.ends.stdout.is_some() || self.ends.stderr.is_some();
@@ -193,17 +193,18 @@ impl Session {
         }
     }
 
-    /// To be called often between the end of the process and that of the session.
+    /// Checks whether the process group is empty. Call this often between the exit of the process and the end of the
+    /// session.
     pub(crate) fn check_group(&mut self) {
         self.has_group = self.has_group && sys::kill(-self.pid, 0).is_ok();
     }
 
-    /// Ended, and may a stream that is empty now be taken as finished?
+    /// Returns whether the process has exited and an empty stream may be treated as finished.
     pub(crate) fn drained_when_empty(&self) -> bool {
         self.ended.is_some_and(|(_, at)| self.ends.master.is_none() || at.elapsed() > TERMINAL_GRACE)
     }
 
-    /// Closes everything; the exit is final.
+    /// Closes all streams and records the final exit status.
     pub(crate) fn conclude(&mut self, exit: Exit) {
         self.close(Stream::Stdout);
         self.close(Stream::Stderr);
@@ -220,7 +221,7 @@ impl Session {
         }
     }
 
-    /// Signals the process; it cannot have been replaced, as only we reap it.
+    /// Signals the process. Its PID cannot have been reused, because only the shim reaps it.
     pub(crate) fn signal(&self, signal: i32) -> io::Result<()> {
         if self.is_running() {
             sys::kill(self.pid, signal)
@@ -229,7 +230,7 @@ impl Session {
         }
     }
 
-    /// Kills the process with those that it started; it leads their process group.
+    /// Kills the process and the process group that it leads.
     pub(crate) fn kill_group(&mut self) -> io::Result<()> {
         self.linger = Linger::No;
         if self.is_running() {

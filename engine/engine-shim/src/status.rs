@@ -1,5 +1,5 @@
-//! What the shim leaves behind in its state directory, for an engine that was
-//! away: who started, how it ended. Written to a new file and renamed.
+//! The files in which the shim records a container's start and exit for a restarted engine. Each file is replaced
+//! atomically.
 
 use std::io;
 
@@ -13,7 +13,7 @@ pub fn exit_of(wait_status: i32) -> Exit {
     Exit { code: exit_code(wait_status), signal, finished_at: sys::now(), ..Exit::default() }
 }
 
-/// Relative to the working directory, which is the state directory.
+/// Writes the exit status to the state directory, which is the working directory.
 pub(crate) fn store_exit(exit: &Exit) -> io::Result<()> {
     replace(STATUS_FILE, &serde_json::to_vec(exit)?)
 }
@@ -39,7 +39,7 @@ fn replace(name: &str, bytes: &[u8]) -> io::Result<()> {
     replace_file::replace(name.as_ref(), bytes, 0o666, replace_file::Durability::Unsynced)
 }
 
-/// When a process started, in the kernel's ticks since boot: with its number, its identity.
+/// Returns a process's start time in ticks since boot. Together with the PID, it identifies the process.
 pub fn start_of(pid: i32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The command, in parentheses, may hold anything; fields count from its end.
@@ -56,8 +56,8 @@ pub fn was_out_of_memory(cgroup: &Cgroup) -> bool {
         .any(|path| counter(&path, &["oom_kill"]) > 0)
 }
 
-/// How often this cgroup was out of memory: programs the kernel killed for it, and one more while it may not
-/// kill any and lets them wait.
+/// Returns the cgroup's number of OOM kills, plus one while processes wait for memory because the OOM killer is
+/// disabled.
 pub fn memory_shortages(cgroup: &Cgroup) -> u64 {
     let count = |path: std::path::PathBuf| counter(&path, &["oom_kill", "under_oom"]);
     let v1 = cgroup

@@ -2,10 +2,10 @@
 
 use crate::sys;
 
-/// Writes the current time; the second's text is kept between calls.
+/// Formats the current time, caching the text of the current second.
 #[derive(Default)]
 pub struct Clock {
-    /// What `write_next` writes.
+    /// The time that `write_next` writes next.
     next: i64,
     second: i64,
     text: Vec<u8>,
@@ -23,7 +23,8 @@ impl Clock {
         self.next = sys::now();
     }
 
-    /// Writes that time, a nanosecond later for each line: log collectors drop equal lines with equal times.
+    /// Writes the time that was last read, adding a nanosecond for each line. Log collectors drop equal lines with
+    /// equal times.
     pub(crate) fn write_next(&mut self, out: &mut Vec<u8>) {
         self.write(out, self.next);
         self.next += 1;
@@ -51,7 +52,7 @@ impl Clock {
     }
 }
 
-/// `2026-11-21T23:10:15`
+/// Formats a Unix time like `2026-11-21T23:10:15`.
 fn second_text(second: i64) -> String {
     let (days, rest) = (second.div_euclid(86_400), second.rem_euclid(86_400));
     // Days are counted in years that begin in March, so that the leap day is last.

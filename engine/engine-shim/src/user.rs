@@ -3,7 +3,7 @@
 //!
 //! Pure: the two files come in as text. No NSS, no host users.
 
-/// The answer.
+/// A resolved user, with its groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct User {
     pub uid: u32,
@@ -13,7 +13,7 @@ pub(crate) struct User {
     pub home: String,
 }
 
-/// User and group that `user` (as above) is in a container with these files.
+/// Resolves a `--user` value to a UID and GID, given the container's passwd and group files.
 pub fn owner(user: &str, passwd: &str, group: &str) -> Result<(u32, u32), String> {
     resolve(user, &[], passwd, group).map(|found| (found.uid, found.gid))
 }

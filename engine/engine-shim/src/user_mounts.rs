@@ -67,7 +67,8 @@ fn set_options(mount: &Mount, tree: &OwnedFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether the mount names a permitted place in `/proc`. Any other place there would defeat the masks, and is an error.
+/// Returns whether the mount targets a permitted path in `/proc`. Any other path in `/proc` would defeat the masks, and
+/// is an error.
 fn may_cover_proc(mount: &Mount, source_is_proc: impl Fn() -> bool) -> Result<bool, Failure> {
     let why = match lexical(&mount.target).as_str() {
         "/proc" if source_is_proc() => return Ok(true),
@@ -91,7 +92,8 @@ fn is_on_proc(file: &OwnedFd) -> bool {
     sys::file_system_magic(file.as_fd()).is_ok_and(|magic| magic == PROC_MAGIC)
 }
 
-/// The container would not see a mount over its root, and its exec sessions nothing else.
+/// Returns whether `target` is the root. A mount over the root would be invisible to the container, and would hide
+/// everything else from its exec sessions.
 fn is_root(root: &SafeRoot, target: &OwnedFd) -> io::Result<bool> {
     let identity = |file| sys::fstat(file).map(|stat| (stat.st_dev, stat.st_ino));
     Ok(identity(root.as_fd())? == identity(target.as_fd())?)

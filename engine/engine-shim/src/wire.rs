@@ -1,4 +1,4 @@
-//! The conversation with a shim, over `shim.sock` in its state directory.
+//! The protocol between engine and shim, spoken over `shim.sock` in the state directory.
 //!
 //! A message is one byte of kind, four bytes of length (little endian) and the
 //! payload. A connection starts with [`Kind::Request`]s, each answered by one
@@ -11,10 +11,10 @@ use crate::spec::ExecSpec;
 
 /// Longest payload either side accepts.
 pub const MAX_PAYLOAD: usize = 4 * 1024 * 1024;
-/// Bytes before each payload.
+/// The size of the header before each payload.
 pub const HEADER: usize = 5;
 
-/// What a message is.
+/// The type of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -47,14 +47,14 @@ impl Kind {
     }
 }
 
-/// The head of a message of `len` payload bytes.
+/// Encodes the header of a message with `len` payload bytes.
 #[must_use]
 pub fn header(kind: Kind, len: usize) -> [u8; HEADER] {
     let len = u32::try_from(len).unwrap_or(u32::MAX).to_le_bytes();
     [kind as u8, len[0], len[1], len[2], len[3]]
 }
 
-/// A whole message.
+/// Encodes a message with its header.
 #[must_use]
 pub fn message(kind: Kind, payload: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(HEADER + payload.len());
@@ -63,7 +63,7 @@ pub fn message(kind: Kind, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Kind and payload length, or what is wrong with these five bytes.
+/// Parses a header into the message's kind and payload length.
 pub fn parse_header(bytes: [u8; HEADER]) -> Result<(Kind, usize), String> {
     let kind = Kind::from_byte(bytes[0]).ok_or_else(|| format!("unknown message kind {}", bytes[0]))?;
     let len = u32::from_le_bytes([bytes[1], bytes[2], bytes[3], bytes[4]]) as usize;
@@ -79,9 +79,9 @@ pub fn parse_header(bytes: [u8; HEADER]) -> Result<(Kind, usize), String> {
 pub enum Request {
     /// Let the prepared program run. Answered when it was exec'd, or failed.
     Start,
-    /// Where the container stands.
+    /// Query the container's state.
     State,
-    /// Answered when the container has ended.
+    /// Wait until the container has exited.
     Wait,
     /// Turn this connection into the container's (or an exec session's) stream.
     Attach {
@@ -98,7 +98,7 @@ pub enum Request {
         stdout: bool,
         stderr: bool,
     },
-    /// State of an exec session, also after its end.
+    /// Query the state of a running or finished exec session.
     ExecState {
         id: String,
     },
@@ -107,7 +107,7 @@ pub enum Request {
         rows: u16,
         columns: u16,
     },
-    /// A signal by number, to the container's or the exec session's process.
+    /// Send a signal to the process of the container or of an exec session.
     Signal {
         exec: Option<String>,
         signal: i32,
@@ -118,7 +118,7 @@ pub enum Request {
     Abandon,
 }
 
-/// The answers.
+/// The shim's reply to a request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "snake_case")]
 pub enum Reply {
@@ -150,16 +150,16 @@ pub enum Reply {
 /// How a process ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exit {
-    /// 0-255; 128+n when killed by signal n.
+    /// The exit code from 0 to 255. A process killed by signal n has 128+n.
     pub code: i32,
-    /// The signal that killed it.
+    /// The signal that killed the process.
     #[serde(default)]
     pub signal: Option<i32>,
     #[serde(default)]
     pub oom_killed: bool,
-    /// Nanoseconds since 1970.
+    /// The exit time in nanoseconds since 1970.
     pub finished_at: i64,
-    /// Set when the program never ran.
+    /// The error message, if the program never ran.
     #[serde(default)]
     pub error: Option<String>,
 }
@@ -171,18 +171,19 @@ pub const STARTED_FILE: &str = "started.json";
 pub const SPEC_FILE: &str = "spec.json";
 pub const SOCKET_FILE: &str = "shim.sock";
 
-/// The variable of a shim's own environment that holds a secret `NAME=VALUE` for its program. They are numbered from 0.
+/// Returns the name of the shim's environment variable that carries a secret `NAME=VALUE` for the program. Secrets are
+/// numbered from 0.
 #[must_use]
 pub fn secret_variable(number: usize) -> String {
     format!("SECRET_{number}")
 }
 
-/// What a shim notes down once its program runs.
+/// The record that a shim writes once its program runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Started {
-    /// The container's first process, in the host's numbers.
+    /// The PID of the container's first process, in the host's PID namespace.
     pub pid: i32,
-    /// Field 22 of `/proc/PID/stat`, so that a reused number is noticed.
+    /// The process's start time (field 22 of `/proc/PID/stat`), which reveals a reused PID.
     pub pid_start: u64,
     pub shim_pid: i32,
     pub started_at: i64,

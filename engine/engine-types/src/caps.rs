@@ -2,7 +2,7 @@
 
 pub use capability_names::{COUNT, NAMES, number};
 
-/// What Docker gives a container that requests nothing else.
+/// The capabilities that Docker gives a container by default.
 pub const DEFAULT: [&str; 14] = [
     "CHOWN",
     "DAC_OVERRIDE",
@@ -20,12 +20,12 @@ pub const DEFAULT: [&str; 14] = [
     "AUDIT_WRITE",
 ];
 
-/// All names, `CAP_CHOWN` first.
+/// Returns the names of all capabilities, starting with `CAP_CHOWN`.
 pub fn all() -> impl Iterator<Item = String> {
     NAMES.iter().map(|name| format!("CAP_{name}"))
 }
 
-/// One bit for each name; unknown names are left out.
+/// Converts capability names to a bit mask, ignoring unknown names.
 #[must_use]
 pub fn mask<'a>(names: impl IntoIterator<Item = &'a String>) -> u64 {
     names.into_iter().filter_map(|name| number(name)).fold(0, |mask, bit| mask | 1 << bit)

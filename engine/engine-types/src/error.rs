@@ -15,12 +15,12 @@ pub struct Error {
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
-    /// For the statuses that have no constructor of their own.
+    /// Creates an error with a status that has no dedicated constructor.
     pub fn new(status: StatusCode, message: impl Into<String>) -> Error {
         Error { status, message: message.into() }
     }
 
-    /// From a status as a number; an invalid one counts as 500.
+    /// Creates an error from a numeric HTTP status. An invalid status becomes 500.
     pub fn with_code(status: u16, message: impl Into<String>) -> Error {
         Error::new(StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), message)
     }
@@ -50,7 +50,7 @@ impl Error {
         Error::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }
 
-    /// 500, with an error and its causes in one line.
+    /// Creates a 500 error whose message has `error` and its causes on one line.
     pub fn from_error(error: &dyn std::error::Error) -> Error {
         Error::internal(chain(error))
     }

@@ -1,7 +1,7 @@
 //! Values that the engine's core shares with its runtime, image store and networks.
 //!
-//! They live below all of these, so that `engine-core` decides about containers without depending on a crate that
-//! can start one.
+//! This crate is a dependency of all those crates, so that `engine-core` can decide about containers without depending
+//! on code that starts them.
 
 pub mod caps;
 pub mod error;

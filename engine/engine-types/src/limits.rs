@@ -1,4 +1,4 @@
-//! What a container may use, and what it has used: values only.
+//! Data types for a container's resource limits and usage.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,36 +6,36 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resources {
-    /// Bytes.
+    /// The memory limit in bytes.
     pub memory: Option<u64>,
-    /// Bytes, soft.
+    /// The soft memory limit in bytes.
     pub memory_reservation: Option<u64>,
     /// Memory plus swap in bytes; -1 is unlimited swap.
     pub memory_swap: Option<i64>,
-    /// 0-100; v1 only.
+    /// The swappiness from 0 to 100. Only cgroup v1 supports it.
     pub memory_swappiness: Option<u64>,
     pub oom_kill_disable: bool,
-    /// Relative weight, 1024 is normal (v1 scale on both versions).
+    /// The relative CPU weight, on the v1 scale for both cgroup versions. The default is 1024.
     pub cpu_shares: Option<u64>,
-    /// Microseconds.
+    /// The CPU scheduling period in microseconds.
     pub cpu_period: Option<u64>,
-    /// Microseconds per period.
+    /// The CPU time allowed per period, in microseconds.
     pub cpu_quota: Option<i64>,
     /// CPUs in billionths (`--cpus`); used when quota is unset.
     pub nano_cpus: Option<u64>,
     pub cpuset_cpus: String,
     pub cpuset_mems: String,
-    /// `None`, 0 and -1 mean unlimited.
+    /// The maximum number of processes. `None`, 0 and -1 mean unlimited.
     pub pids: Option<i64>,
-    /// 10-1000.
+    /// The relative I/O weight, from 10 to 1000.
     pub blkio_weight: Option<u16>,
     pub blkio_read_bps: Vec<BlkioDevice>,
     pub blkio_write_bps: Vec<BlkioDevice>,
     pub blkio_read_iops: Vec<BlkioDevice>,
     pub blkio_write_iops: Vec<BlkioDevice>,
-    /// Allowed beyond the standard ones; ignored when `all_devices`.
+    /// The devices allowed in addition to the standard devices. Ignored if `all_devices` is set.
     pub devices: Vec<DeviceRule>,
-    /// Privileged: no device is refused.
+    /// Whether every device is allowed, as in a privileged container.
     pub all_devices: bool,
 }
 
@@ -50,11 +50,11 @@ pub struct BlkioDevice {
 /// A device the container may use. `None` numbers mean any.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct DeviceRule {
-    /// `a`, `b` or `c`.
+    /// The device type: `a` (all), `b` (block) or `c` (character).
     pub kind: char,
     pub major: Option<u32>,
     pub minor: Option<u32>,
-    /// Letters out of `rwm`.
+    /// The allowed access: any of `r` (read), `w` (write) and `m` (mknod).
     pub access: String,
 }
 
@@ -62,26 +62,26 @@ pub struct DeviceRule {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stats {
-    /// Nanoseconds.
+    /// The total CPU time in nanoseconds.
     pub cpu_total: u64,
     pub cpu_user: u64,
     pub cpu_system: u64,
-    /// Per CPU; empty on v2.
+    /// The time used on each CPU. Empty on cgroup v2.
     pub per_cpu: Vec<u64>,
     pub cpu_periods: u64,
     pub cpu_throttled_periods: u64,
     pub cpu_throttled_time: u64,
     pub memory_usage: u64,
     pub memory_max_usage: u64,
-    /// The host's memory when unlimited.
+    /// The memory limit, or the host's total memory if there is no limit.
     pub memory_limit: u64,
     pub memory_failcnt: u64,
-    /// `memory.stat`, key by key.
+    /// The values in `memory.stat`, by key.
     pub memory_stats: std::collections::BTreeMap<String, u64>,
     pub pids: u64,
-    /// `None` is `max`.
+    /// The maximum number of processes, or `None` if there is no limit.
     pub pids_limit: Option<u64>,
-    /// (major, minor, operation, bytes)
+    /// The bytes transferred per device, as (major, minor, operation, bytes).
     pub io_bytes: Vec<(u64, u64, String, u64)>,
     pub io_operations: Vec<(u64, u64, String, u64)>,
     /// True when read from a unified hierarchy.
@@ -89,7 +89,7 @@ pub struct Stats {
 }
 
 impl Resources {
-    /// Microseconds per period: as given, or worked out from `nano_cpus`.
+    /// Returns the CPU quota in microseconds per period, either as given or derived from `nano_cpus`.
     pub fn quota(&self) -> Option<i64> {
         match (self.cpu_quota, self.nano_cpus) {
             (Some(quota), _) if quota != 0 => Some(quota),

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
-/// A container's place in a network.
+/// A container's attachment to a network.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Endpoint {
@@ -17,9 +17,9 @@ pub struct Endpoint {
     pub address6: Option<Ipv6Addr>,
     pub prefix6: u8,
     pub gateway6: Option<Ipv6Addr>,
-    /// Further addresses that the user chose, for neighbours only: 169.254.0.0/16 and fe80::/64.
+    /// Additional link-local addresses that the user chose, from 169.254.0.0/16 and fe80::/64.
     pub link_local: Vec<IpAddr>,
-    /// `02:42:ac:11:00:02`
+    /// The MAC address, such as `02:42:ac:11:00:02`.
     pub mac: String,
     /// The interface on the host, `veth` and 7 digits.
     pub host_interface: String,
@@ -30,7 +30,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Its addresses with their prefix lengths, that of IPv4 first.
+    /// Returns the endpoint's addresses with their prefix lengths, IPv4 first.
     pub fn addresses(&self) -> impl Iterator<Item = (IpAddr, u8)> + use<> {
         let v4 = self.address.map(|address| (IpAddr::V4(address), self.prefix));
         let v6 = self.address6.map(|address| (IpAddr::V6(address), self.prefix6));
@@ -43,7 +43,7 @@ impl Endpoint {
     }
 }
 
-/// Which default routes lead by an endpoint.
+/// The default routes that go through an endpoint.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DefaultRoutes {
     pub ipv4: bool,
@@ -56,7 +56,7 @@ pub struct PublishedPort {
     pub protocol: Protocol,
     pub host_ip: IpAddr,
     pub host_port: u16,
-    /// Of the other family than `host_ip` where a relay carries the connections.
+    /// The container's address. Its family differs from that of `host_ip` if a relay forwards the connections.
     pub container_ip: IpAddr,
     pub container_port: u16,
     /// The bridge behind which the container sits.
@@ -80,7 +80,7 @@ impl std::fmt::Display for Protocol {
 }
 
 impl Protocol {
-    /// Its number in an IP header.
+    /// Returns the protocol's number in an IP header.
     pub fn number(self) -> u8 {
         match self {
             Self::Tcp => 6,
@@ -99,7 +99,7 @@ pub struct Link {
     pub port: u16,
 }
 
-/// What a container opens.
+/// The firewall openings of one container.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Openings {
     pub ports: Vec<PublishedPort>,
@@ -113,7 +113,7 @@ impl Openings {
     }
 }
 
-/// Docker's: `02:42` and the four bytes of the address, for IPv6 its last four.
+/// Derives a MAC address as Docker does: `02:42` followed by the last four bytes of the IP address.
 #[must_use]
 pub fn mac_of(address: impl Into<IpAddr>) -> String {
     let [a, b, c, d] = match address.into() {

@@ -56,11 +56,11 @@ pub struct RunConfig {
     pub shell: Option<Vec<String>>,
 }
 
-/// `{}`, the value of Docker's sets.
+/// The empty object `{}`, which Docker uses as the value in maps that represent sets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Empty {}
 
-/// A health check; durations in nanoseconds, absent = inherit.
+/// A health check. Durations are in nanoseconds, and absent fields are inherited.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename(deserialize = "v1.HealthcheckConfig"), rename_all = "PascalCase", default)]
 pub struct Healthcheck {
@@ -82,7 +82,7 @@ fn is_zero(value: &i64) -> bool {
     *value == 0
 }
 
-/// JSON null reads as the default, as Go's decoder has it.
+/// Deserialises JSON null as the default value, as Go's decoder does.
 pub fn null_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: serde::Deserializer<'de>,

@@ -1,4 +1,4 @@
-//! What a shim is to run: the container, in kernel terms.
+//! The description of a container that a shim runs, in kernel terms.
 //!
 //! `engined` writes a [`Spec`] as `spec.json` into the container's state
 //! directory. Everything that needs knowledge of images, networks or policy has
@@ -10,18 +10,18 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// One container.
+/// The complete description of one container for its shim.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Spec {
-    /// The 64 hexadecimal digits of the container.
+    /// The container's ID of 64 hexadecimal digits.
     pub id: String,
     pub rootfs: Rootfs,
     pub process: Process,
     pub hostname: String,
     pub domainname: String,
     pub namespaces: Namespaces,
-    /// Set up in this order, after the standard ones of [`Mounts`].
+    /// The user's mounts, set up in this order after the standard [`Mounts`].
     pub mounts: Vec<Mount>,
     /// Which standard mounts (`/proc`, `/dev`, `/sys` …) the root gets.
     pub standard_mounts: Mounts,
@@ -30,7 +30,7 @@ pub struct Spec {
     pub masked_paths: Vec<String>,
     pub readonly_paths: Vec<String>,
     pub readonly_rootfs: bool,
-    /// `net.ipv4.ip_forward` → `1`; written through a private procfs.
+    /// The sysctl values by name, such as `net.ipv4.ip_forward`. They are written through a private procfs.
     pub sysctl: BTreeMap<String, String>,
     pub cgroup: Cgroup,
     pub log: Log,
@@ -38,7 +38,7 @@ pub struct Spec {
     pub init: bool,
     /// How the root mount propagates: `private` (default), `slave`, `shared`.
     pub root_propagation: Propagation,
-    /// What stdin is.
+    /// Whether stdin is open, and when it closes.
     pub stdin: Stdin,
 }
 
@@ -47,19 +47,20 @@ pub struct Spec {
 #[serde(default)]
 pub struct Process {
     pub args: Vec<String>,
-    /// `KEY=value`, in order; `HOME` is added from the container's passwd if absent.
+    /// The environment as ordered `KEY=value` entries. If `HOME` is absent, it is taken from the container's passwd
+    /// file.
     pub env: Vec<String>,
-    /// Empty means `/`. Created if missing, except for exec.
+    /// The working directory; empty means `/`. It is created if missing, except for an exec session.
     pub cwd: String,
     /// Docker's `--user`: empty, `name`, `uid`, `name:group`, `uid:gid`.
     pub user: String,
     /// Docker's `--group-add`: names or numbers.
     pub groups: Vec<String>,
     pub tty: bool,
-    /// Rows and columns, when known at start.
+    /// The terminal's rows and columns, if known at the start.
     pub console_size: Option<(u16, u16)>,
-    /// `CAP_CHOWN` or `CHOWN`. Bounding set always; permitted and effective
-    /// only while the user is root, as Docker does.
+    /// Capability names, such as `CAP_CHOWN` or `CHOWN`. They always form the bounding set. As in Docker, they are
+    /// permitted and effective only for root.
     pub capabilities: Vec<String>,
     pub no_new_privileges: bool,
     pub rlimits: Vec<Rlimit>,
@@ -67,7 +68,7 @@ pub struct Process {
     /// A classic BPF program, one instruction per number:
     /// `code << 48 | jt << 40 | jf << 32 | k`. Empty means unconfined.
     pub seccomp: Vec<u64>,
-    /// `newinstance` terminals get this owner group; Docker uses 5.
+    /// The name of an AppArmor profile.
     pub apparmor: Option<String>,
 }
 
@@ -77,7 +78,7 @@ pub struct Process {
 pub enum Rootfs {
     /// An overlay, mounted in the container's mount namespace only.
     Overlay {
-        /// Topmost first.
+        /// The read-only layers, topmost first.
         lower: Vec<PathBuf>,
         upper: PathBuf,
         work: PathBuf,
@@ -104,11 +105,11 @@ pub struct Namespaces {
     pub ipc: Namespace,
     pub uts: Namespace,
     pub cgroup: Namespace,
-    /// `None`: the engine's own user namespace.
+    /// The user namespace. `None` means the engine's own.
     pub user: Option<UserNamespace>,
 }
 
-/// One namespace.
+/// Whether a namespace is new, shared with the host, or joined.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Namespace {
@@ -131,15 +132,15 @@ pub struct UserNamespace {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Mounts {
-    /// Bytes of `/dev/shm`; 0 means 64 MiB.
+    /// The size of `/dev/shm` in bytes. 0 means 64 MiB.
     pub shm_size: u64,
     /// Mount this directory on `/dev/shm` instead of a tmpfs of its own (host ipc).
     pub shm_from: Option<PathBuf>,
-    /// Mount the `/dev/shm` of this mount namespace there (`--ipc=container:`).
+    /// The mount namespace whose `/dev/shm` the container shares (`--ipc=container:`).
     pub shm_of: Option<PathBuf>,
-    /// Leave `/dev/shm` alone (`--ipc=none` has none).
+    /// Whether to omit the `/dev/shm` mount (`--ipc=none`).
     pub no_shm: bool,
-    /// `/sys` and `/sys/fs/cgroup` writable, for privileged containers.
+    /// Whether `/sys` and `/sys/fs/cgroup` are writable, as in privileged containers.
     pub writable_sys: bool,
     /// Show the cgroup tree at `/sys/fs/cgroup`.
     pub cgroup: bool,
@@ -171,14 +172,15 @@ pub struct Mount {
     /// Absolute path in the container; resolved inside its root, symlinks and all.
     pub target: String,
     pub readonly: bool,
-    /// Read-only with all that is mounted below the source, where the kernel can.
+    /// Whether the source's submounts are read-only too, if the kernel supports that.
     pub readonly_below: bool,
-    /// What of the source is mounted; no link in it leads out of the source. Empty: all.
+    /// The path within the source to mount, or empty for the whole source. Links in this path cannot lead outside the
+    /// source.
     pub subpath: String,
-    /// Bind without what is mounted below the source.
+    /// Whether the bind mount omits the source's submounts.
     pub non_recursive: bool,
     pub propagation: Propagation,
-    /// tmpfs only: `size=…,mode=…,uid=…,gid=…`.
+    /// The options of a tmpfs: `size=…,mode=…,uid=…,gid=…`.
     pub data: String,
     pub noexec: bool,
     pub nosuid: bool,
@@ -212,7 +214,7 @@ pub enum Propagation {
 pub struct Device {
     /// Path in the container, below `/dev` or elsewhere.
     pub path: String,
-    /// `c`, `b` or `p`.
+    /// The node type: `c` (character), `b` (block) or `p` (FIFO).
     pub kind: char,
     pub major: u32,
     pub minor: u32,
@@ -225,9 +227,9 @@ pub struct Device {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rlimit {
-    /// `nofile`, `core`, `nproc` … as Docker spells them.
+    /// The limit's name as Docker spells it, such as `nofile`, `core` or `nproc`.
     pub name: String,
-    /// -1 is unlimited.
+    /// The soft limit. -1 means unlimited.
     pub soft: i64,
     pub hard: i64,
 }
@@ -241,10 +243,10 @@ pub struct Cgroup {
     pub v1: Vec<PathBuf>,
     /// The directory in the unified hierarchy.
     pub v2: Option<PathBuf>,
-    /// `/docker/ID`, as seen from the hierarchies' roots.
+    /// The cgroup's path from the root of each hierarchy, such as `/docker/ID`.
     pub path: String,
-    /// `tasks` or `cgroup.procs` files the shim itself moves to, once the
-    /// program runs, so that the end of the engine's service spares it.
+    /// The `tasks` or `cgroup.procs` files that the shim joins once the program runs, so that it survives a stop of the
+    /// engine's service.
     pub shim_files: Vec<PathBuf>,
 }
 
@@ -262,7 +264,7 @@ pub enum Log {
         /// Files kept, the current one included; at least 1.
         #[serde(default)]
         max_file: u32,
-        /// Written into each line as `attrs` when not empty.
+        /// The attributes written to each log line as `attrs`, if there are any.
         #[serde(default)]
         attrs: BTreeMap<String, String>,
     },
@@ -271,12 +273,12 @@ pub enum Log {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stdin {
-    /// `/dev/null`, or a terminal without input.
+    /// Stdin is `/dev/null`, or a terminal without input.
     #[default]
     Closed,
-    /// Stays open as clients come and go.
+    /// Stdin stays open as clients attach and detach.
     Open,
-    /// Closes when the first client that attached it leaves.
+    /// Stdin closes when the first client that attached to it detaches.
     Once,
 }
 

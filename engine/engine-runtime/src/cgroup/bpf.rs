@@ -14,7 +14,7 @@ use engine_types::limits::DeviceRule;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Instruction {
     code: u8,
-    /// Destination in the low, source in the high four bits.
+    /// The destination register in the low four bits, and the source register in the high four.
     registers: u8,
     offset: i16,
     immediate: i32,
@@ -193,7 +193,7 @@ mod tests {
         assert_eq!(run(&program, char, 2, 8, 1), 0, "not the same kind");
     }
 
-    /// The kernel's verifier takes it; needs a unified hierarchy to attach to.
+    /// Checks that the kernel's verifier accepts the program. Requires a unified hierarchy to attach it to.
     #[test]
     fn the_kernel_accepts_and_obeys_it() {
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();

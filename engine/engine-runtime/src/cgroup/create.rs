@@ -79,7 +79,8 @@ fn inherit(dir: &Path, file: &str) -> Result<String, RuntimeError> {
     Ok(value)
 }
 
-/// From the root down to the parent of `dir`, which is `path` in its hierarchy.
+/// Enables the controllers in each cgroup from the root down to the parent of `dir`. `path` is the name of `dir` within
+/// its hierarchy.
 pub(super) fn enable_controllers(dir: &Path, path: &str, controllers: &[&str]) {
     let above: Vec<&Path> = dir.ancestors().skip(1).take(path.matches('/').count()).collect();
     for dir in above.into_iter().rev() {
@@ -87,8 +88,8 @@ pub(super) fn enable_controllers(dir: &Path, path: &str, controllers: &[&str]) {
     }
 }
 
-/// One by one, as a single refused name would refuse them all. What stays off
-/// shows later, when a limit is requested that needs it.
+/// Enables the controllers one at a time, because one rejected name would fail the whole write. A controller that stays
+/// disabled causes an error only when a limit needs it.
 fn enable_for_children(dir: &Path, controllers: &[&str]) {
     let file = dir.join("cgroup.subtree_control");
     let on = std::fs::read_to_string(&file).unwrap_or_default();
@@ -97,7 +98,7 @@ fn enable_for_children(dir: &Path, controllers: &[&str]) {
     }
 }
 
-/// Through one descriptor; cgroups-rs would open the file for each rule.
+/// Writes all device rules through one descriptor. cgroups-rs would reopen the file for each rule.
 fn restrict_devices(dir: &Path, allowed: &[DeviceRule]) -> io::Result<()> {
     fs::write(dir.join("devices.deny"), "a")?;
     let mut file = File::create(dir.join("devices.allow"))?;

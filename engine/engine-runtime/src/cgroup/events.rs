@@ -22,7 +22,8 @@ impl EventFile {
         }
     }
 
-    /// Waits until it may have changed since the last call. Returns at once the first time, and always without the file.
+    /// Waits until the file may have changed since the last call. Returns at once on the first call, or if the host
+    /// lacks the file.
     pub async fn changed(&self) {
         if let Some(file) = &self.file
             && let Ok(mut readiness) = file.ready(Interest::PRIORITY).await

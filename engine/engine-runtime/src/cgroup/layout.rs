@@ -1,4 +1,4 @@
-//! Which hierarchies are mounted where.
+//! Finds the mount points of the cgroup hierarchies.
 
 use std::path::PathBuf;
 
@@ -7,12 +7,12 @@ use engine_shim::spec::Cgroup;
 /// One v1 hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hierarchy {
-    /// `cpu`, `cpuacct`; for a named one `name=systemd`.
+    /// The controller names, such as `cpu` and `cpuacct`, or `name=systemd` for a named hierarchy.
     pub(crate) controllers: Vec<String>,
     pub(crate) root: PathBuf,
 }
 
-/// All hierarchies of this host. v2 alone: `v1` is empty.
+/// All cgroup hierarchies of this host. On a host with only cgroup v2, `v1` is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Layout {
     pub(crate) v1: Vec<Hierarchy>,
@@ -74,8 +74,8 @@ impl Layout {
         self.v1.iter().any(|hierarchy| hierarchy.controllers.iter().any(|name| name == controller))
     }
 
-    /// Where shims go, so that the end of the engine's service spares them. Only
-    /// the hierarchy a service manager kills by matters.
+    /// Returns the cgroup files that shims join in order to survive a stop of the engine's service. Only the hierarchy
+    /// that the service manager uses for killing matters.
     pub(crate) fn shim_files(&self, parent: &str) -> Vec<PathBuf> {
         let named = self.v1.iter().find(|hierarchy| hierarchy.controllers[0].starts_with("name="));
         let (root, file) = match (named, &self.unified) {
@@ -97,7 +97,7 @@ pub(super) fn v1_dir<'a>(spec: &'a Cgroup, controller: &str) -> Option<&'a PathB
     })
 }
 
-/// Where the files of a controller are. On a host without it, nothing can be read or written there.
+/// Returns the directory of a controller's files. If the host lacks the controller, all access to the directory fails.
 pub(super) fn controller_dir(spec: &Cgroup, controller: &str) -> PathBuf {
     v1_dir(spec, controller).or(spec.v2.as_ref()).cloned().unwrap_or_else(|| "/dev/null".into())
 }

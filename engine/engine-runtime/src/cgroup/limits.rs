@@ -98,7 +98,8 @@ fn throttle(dir: PathBuf, v2: bool, resources: &Resources) -> Result<()> {
     Ok(())
 }
 
-/// The file depends on the I/O scheduler, and may be absent; cgroups-rs knows only the first.
+/// Sets the I/O weight. The file's name depends on the I/O scheduler, and the file may be absent. cgroups-rs knows only
+/// one of the names.
 fn io_weight(dir: &Path, resources: &Resources) -> std::result::Result<(), RuntimeError> {
     let Some(weight) = positive(resources.blkio_weight.map(u64::from)) else { return Ok(()) };
     let files = [
@@ -114,7 +115,8 @@ fn positive(number: Option<u64>) -> Option<u64> {
     number.filter(|number| *number > 0)
 }
 
-/// 2..=262144 onto 1..=10000 as runc does: the default of one, 1024, is the default of the other, 100.
+/// Maps CPU shares (2..=262144) to a v2 weight (1..=10000) as runc does. The default of 1024 shares becomes the default
+/// weight of 100.
 fn weight_of_shares(shares: u64) -> u64 {
     match shares {
         0..=2 => 1,

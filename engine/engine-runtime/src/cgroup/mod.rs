@@ -33,7 +33,7 @@ use layout::{controller_dir, v1_dir};
 pub use events::EventFile;
 pub(crate) use layout::Layout;
 
-/// The hierarchies found here, and where containers go in them.
+/// The host's cgroup hierarchies, and the parent cgroup of containers.
 #[derive(Debug, Clone)]
 pub struct Cgroups {
     layout: Layout,
@@ -50,7 +50,7 @@ pub struct CgroupSet {
 const REMOVAL: Duration = Duration::from_secs(5);
 
 impl Cgroups {
-    /// Looks at this process's mounts.
+    /// Detects the hierarchies from this process's mount table.
     pub fn detect(parent: &str) -> Result<Self, RuntimeError> {
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").at("read", "/proc/self/mountinfo")?;
         let layout = Layout::parse(&mounts).ok_or_else(|| RuntimeError::Unsupported {
@@ -60,19 +60,19 @@ impl Cgroups {
         Ok(Self { layout, parent: parent.trim_matches('/').to_owned() })
     }
 
-    /// 1 or 2, as `docker info` reports it; hybrid counts as 1.
+    /// Returns the cgroup version as `docker info` reports it. A hybrid host counts as version 1.
     #[must_use]
     pub fn version(&self) -> u8 {
         if self.layout.v1.is_empty() { 2 } else { 1 }
     }
 
-    /// Is `memory`, `cpu`, `pids`, `cpuset`, `blkio` … there?
+    /// Returns whether the host has a controller, such as `memory`, `cpu` or `pids`.
     #[must_use]
     pub fn has(&self, controller: &str) -> bool {
         self.layout.has(controller)
     }
 
-    /// Below `parent`, or where all containers go.
+    /// Creates a container's cgroups below `parent`, or below the default parent.
     pub(crate) fn create(
         &self,
         id: &str,
@@ -129,13 +129,13 @@ impl Cgroups {
 }
 
 impl CgroupSet {
-    /// Changes when the container reaches its memory limit, or a process is killed for it.
+    /// Returns the event file that changes when the container reaches its memory limit or a process is OOM-killed.
     #[must_use]
     pub fn memory_events(&self) -> EventFile {
         EventFile::open(self.spec.v2.as_deref(), "memory.events")
     }
 
-    /// What the shim needs to know, for [`engine_shim::spec::Spec::cgroup`].
+    /// Returns the cgroup paths for the shim's [`engine_shim::spec::Spec::cgroup`].
     #[must_use]
     pub fn spec(&self) -> Cgroup {
         self.spec.clone()
@@ -161,7 +161,8 @@ impl CgroupSet {
         if self.is_v1() { stats::read_v1(&self.spec) } else { stats::read_v2(&self.spec) }
     }
 
-    /// The unified directory if there is one, else the v1 directory that lists them best.
+    /// Returns the directory that lists the container's processes: the unified directory, or else the most suitable v1
+    /// directory.
     fn process_dir(&self) -> Option<&PathBuf> {
         self.spec.v2.as_ref().or_else(|| v1_dir(&self.spec, "pids").or(self.spec.v1.first()))
     }
@@ -230,7 +231,7 @@ fn collect_pids(dir: &Path, pids: &mut Vec<i32>) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes a cgroup; only if that fails are there groups inside it to look for.
+/// Removes a cgroup. Looks for nested cgroups only if the first attempt fails.
 fn remove_tree(dir: &Path) -> io::Result<()> {
     let remove = || match std::fs::remove_dir(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

@@ -30,7 +30,8 @@ impl CgroupSet {
         if self.write_if_present(name, value)? || is_met { Ok(()) } else { Err(unsupported(name, NO_FILE)) }
     }
 
-    /// False if the controller, which the name starts with, has no such file here.
+    /// Writes a controller's file. Returns false if the controller, which is the first part of `name`, lacks the file
+    /// on this host.
     fn write_if_present(&self, name: &str, value: &str) -> Result<bool, RuntimeError> {
         let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._".contains(&byte));
         let Some((controller, _)) = name.split_once('.').filter(|(first, _)| is_plain && !first.is_empty())

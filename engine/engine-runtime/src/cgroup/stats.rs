@@ -121,7 +121,7 @@ fn of(pairs: &[(String, u64)], key: &str) -> u64 {
 
 type DeviceValue = (u64, u64, String, u64);
 
-/// `8:0 Read 123`
+/// Parses a file of lines such as `8:0 Read 123`.
 fn device_lines(path: &Path) -> Vec<DeviceValue> {
     let line = |line: &str| {
         let mut words = line.split_whitespace();
@@ -136,7 +136,7 @@ fn device_lines(path: &Path) -> Vec<DeviceValue> {
     text(path).lines().filter_map(line).collect()
 }
 
-/// `8:0 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=0 dios=0`
+/// Parses lines such as `8:0 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=0 dios=0`.
 fn io_v2(text: &str) -> (Vec<DeviceValue>, Vec<DeviceValue>) {
     let (mut bytes, mut operations) = (Vec::new(), Vec::new());
     for line in text.lines() {

@@ -2,8 +2,8 @@
 
 use std::sync::LazyLock;
 
-/// A system call interface, in the order of the columns of `calls.txt`. x32 shares x86-64's
-/// [`audit`](Abi::audit) value and has numbers above all of its, so filters treat its calls as unknown.
+/// A system call ABI, in the column order of `calls.txt`. x32 has the same [`audit`](Abi::audit) value as x86-64 but
+/// higher call numbers, so filters treat x32 calls as unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Abi {
     X86_64,
@@ -12,10 +12,10 @@ pub(super) enum Abi {
     Arm,
 }
 
-/// 32-bit Arm numbers its private calls from here.
+/// The number of the first private system call on 32-bit Arm.
 pub(super) const FIRST_PRIVATE: u32 = 0x000f_0000;
 
-/// Sorted by name.
+/// Each system call's name and its number in each ABI, sorted by name.
 static CALLS: LazyLock<Vec<(&str, [Option<u32>; 4])>> = LazyLock::new(|| {
     let rows = include_str!("calls.txt").lines().skip(1).filter_map(|line| line.split_once(' '));
     rows.map(|(name, numbers)| {
@@ -29,7 +29,7 @@ impl Abi {
     #[cfg(test)]
     pub(super) const ALL: [Abi; 4] = [Abi::X86_64, Abi::I386, Abi::Aarch64, Abi::Arm];
 
-    /// This program's own.
+    /// The ABI that this program was compiled for.
     pub(super) const NATIVE: Abi = if cfg!(target_arch = "aarch64") { Abi::Aarch64 } else { Abi::X86_64 };
 
     /// The 32-bit interface that the same kernel serves.
@@ -40,7 +40,7 @@ impl Abi {
         }
     }
 
-    /// `AUDIT_ARCH_*`
+    /// Returns the ABI's `AUDIT_ARCH_*` value.
     pub(super) fn audit(self) -> u32 {
         match self {
             Abi::X86_64 => 0xc000_003e,
@@ -50,7 +50,7 @@ impl Abi {
         }
     }
 
-    /// `None` if this interface lacks the call.
+    /// Returns the number of a system call, or `None` if this ABI lacks the call.
     pub(super) fn number(self, name: &str) -> Option<u32> {
         let row = CALLS.binary_search_by_key(&name, |(name, _)| name).ok()?;
         CALLS[row].1[self as usize]

@@ -1,9 +1,10 @@
-//! From a policy to a classic BPF program.
+//! Compiles a seccomp policy into a classic BPF program.
 
 use super::instruction::*;
 use super::policy::{Condition, Table};
 
-/// A foreign architecture kills the process: nothing is known about its calls.
+/// Compiles the tables into one filter. A call from any other architecture kills the process, because its numbers are
+/// unknown.
 pub(super) fn compile(tables: &[Table]) -> Vec<Instruction> {
     let mut program = vec![op(LOAD, 0, 0, ARCHITECTURE)];
     for table in tables {
@@ -17,8 +18,8 @@ pub(super) fn compile(tables: &[Table]) -> Vec<Instruction> {
     program
 }
 
-/// A binary search for the call's number, then each verdict once. Loading a filter runs it for every number, so a
-/// start pays for the length of the average path.
+/// Emits a binary search for the call number, followed by each verdict once. The kernel runs a new filter for every
+/// call number, so the average path length adds to a container's start time.
 fn section(table: &Table) -> Vec<Instruction> {
     const ALLOWED: usize = 0;
     const REFUSED: usize = 1;
@@ -49,7 +50,8 @@ fn section(table: &Table) -> Vec<Instruction> {
     out
 }
 
-/// The calls from a number up to the next run, and the offset of their verdict.
+/// A range of consecutive call numbers, and the offset of their common verdict. The range ends where the next run
+/// starts.
 struct Run {
     first: u32,
     verdict: usize,

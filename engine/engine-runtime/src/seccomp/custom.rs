@@ -1,4 +1,5 @@
-//! From a user's profile to a BPF program for the native architecture, and for 32-bit Arm if the profile lists it.
+//! Compiles a user's profile into a BPF program for the native architecture, and for 32-bit Arm if the profile lists
+//! it.
 //!
 //! A call of any other architecture kills the process. That includes i386, whose `socketcall` and `ipc` would get around
 //! the rules for the calls that they stand for.
@@ -9,13 +10,14 @@ use super::abi::{Abi, FIRST_PRIVATE};
 use super::instruction::*;
 use super::profile::{Action, Comparison, Operator, Profile, ProfileError, Rule};
 
-/// From here on the numbers are those of x32, which would get around the rules.
+/// The first x32 call number. x32 calls would bypass the rules.
 const X32: u32 = 0x4000_0000;
-/// Stands for a jump past the current alternative until its length is known.
+/// A placeholder for a jump past the current alternative, used until the alternative's length is known.
 const MISMATCH: u8 = u8::MAX;
 
 impl Profile {
-    /// The filter for a process with these capabilities on this kernel release. As in Docker, `{}` means none.
+    /// Compiles the filter for a process with these capabilities on this kernel release. As in Docker, the profile `{}`
+    /// means no filter.
     pub fn compile(&self, capabilities: &[String], kernel: &str) -> Result<Vec<u64>, ProfileError> {
         let program = self.program(Abi::NATIVE, capabilities, kernel);
         if program.len() > libc::BPF_MAXINSNS as usize {
@@ -64,7 +66,7 @@ impl Profile {
 /// The alternatives of each call, by its number, with their verdicts.
 type Calls<'a> = BTreeMap<u32, Vec<(&'a [Comparison], u32)>>;
 
-/// Names that this architecture lacks are skipped: one profile serves all of them.
+/// Groups rules by call number. Skips calls that this architecture lacks, because one profile serves all architectures.
 fn rules_by_call<'a>(abi: Abi, rules: &[&'a Rule]) -> Calls<'a> {
     let mut calls = Calls::new();
     for &rule in rules {
@@ -77,7 +79,7 @@ fn rules_by_call<'a>(abi: Abi, rules: &[&'a Rule]) -> Calls<'a> {
     calls
 }
 
-/// Returns a verdict for each of these calls, and falls through for all others.
+/// Emits code that returns a verdict for each of `calls`, and falls through for other calls.
 fn decide(calls: Calls<'_>, default: u32, argument_bits: u64) -> Vec<Instruction> {
     let mut code = Vec::new();
     for (number, mut rules) in calls {
@@ -107,7 +109,7 @@ fn verdict(action: Action, errno: Option<u16>) -> u32 {
     }
 }
 
-/// Returns the verdict if all comparisons hold, of which there are six at most.
+/// Emits code that returns the verdict if all comparisons hold. There are at most six comparisons.
 fn alternative((comparisons, verdict): (&[Comparison], u32), argument_bits: u64) -> Vec<Instruction> {
     let mut code: Vec<_> =
         comparisons.iter().flat_map(|it| compare(it, argument_bits)).chain([give(verdict)]).collect();
@@ -119,7 +121,8 @@ fn alternative((comparisons, verdict): (&[Comparison], u32), argument_bits: u64)
     code
 }
 
-/// Falls through if it holds. Arguments have 64 bits and BPF has 32, so the upper halves decide first.
+/// Emits code that falls through if the comparison holds. Arguments have 64 bits and BPF has 32, so the upper halves
+/// are compared first.
 fn compare(comparison: &Comparison, argument_bits: u64) -> Vec<Instruction> {
     let halves = |value: u64| (((value & argument_bits) >> 32) as u32, value as u32);
     let (high, low) = halves(comparison.value);

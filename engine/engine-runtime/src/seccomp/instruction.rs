@@ -1,6 +1,6 @@
 //! Classic BPF, as far as system call filters need it.
 
-/// `struct sock_filter`
+/// One BPF instruction, the kernel's `struct sock_filter`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Instruction {
     pub(super) code: u16,
@@ -36,7 +36,7 @@ pub(super) fn give(value: u32) -> Instruction {
     op(RETURN, 0, 0, value)
 }
 
-/// As [`engine_shim::spec::Process::seccomp`] takes it.
+/// Packs a program into the format of [`engine_shim::spec::Process::seccomp`].
 pub(super) fn pack(program: &[Instruction]) -> Vec<u64> {
     program
         .iter()
@@ -44,7 +44,7 @@ pub(super) fn pack(program: &[Instruction]) -> Vec<u64> {
         .collect()
 }
 
-/// What the kernel would answer.
+/// Interprets a filter and returns the verdict that the kernel would reach.
 #[cfg(test)]
 pub(super) fn run(program: &[Instruction], architecture: u32, number: u32, argument: u64) -> u32 {
     let mut accumulator = 0;

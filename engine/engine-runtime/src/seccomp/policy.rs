@@ -1,42 +1,41 @@
-//! What is refused, as data.
+//! The system calls that the default filter denies.
 //!
-//! Every call up to [`Table::newest`] was looked at; those not named are
-//! harmless. Newer ones do not exist for the program (`ENOSYS`), so that it
-//! falls back to what it knew before.
+//! Every call up to [`Table::newest`] was reviewed, and calls that are not listed are harmless. Newer calls fail with
+//! `ENOSYS`, so that programs fall back to older calls.
 
 use super::abi::Abi;
 
 /// One architecture's calls.
 #[derive(Debug, Clone)]
 pub(super) struct Table {
-    /// `AUDIT_ARCH_*`
+    /// The architecture's `AUDIT_ARCH_*` value.
     pub(super) architecture: u32,
-    /// Refused with `EPERM`.
+    /// The calls that fail with `EPERM`.
     pub(super) refused: Vec<u32>,
     /// The last known call.
     pub(super) newest: u32,
     /// Calls that depend on an argument.
     pub(super) conditional: Vec<(u32, Condition)>,
-    /// `ENOSYS` although known: the caller shall use the older call.
+    /// Known calls that fail with `ENOSYS`, so that the program uses an older call instead.
     pub(super) hidden: Vec<u32>,
-    /// Allowed although far above [`Table::newest`], in ascending order.
+    /// The calls that are allowed although their numbers are far above [`Table::newest`], in ascending order.
     pub(super) private: Vec<u32>,
 }
 
-/// What the first argument must be like.
+/// A condition on a call's first argument.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Condition {
-    /// None of these bits.
+    /// The argument has none of these bits set.
     Without(u32),
-    /// One of these values.
+    /// The argument equals one of these values.
     OneOf(Vec<u32>),
-    /// None of these values.
+    /// The argument equals none of these values.
     NoneOf(Vec<u32>),
 }
 
 /// Namespace flags of `clone`.
 const NEW_NAMESPACES: u32 = 0x7e02_0000;
-/// Personalities: Linux, BSD-like 32-bit limits and the like, and the query.
+/// The allowed arguments of `personality`, including the value that only queries it.
 const PERSONALITIES: [u32; 5] = [0, 8, 0x20000, 0x20008, u32::MAX];
 /// Socket families with a large attack surface: kernel crypto and VM sockets.
 const FAMILIES: [u32; 2] = [38, 40];
@@ -55,10 +54,11 @@ const SYS_TTY_CONFIG: u64 = 1 << 26;
 const SYSLOG: u64 = 1 << 34;
 const PERFMON: u64 = 1 << 38;
 const BPF: u64 = 1 << 39;
-/// No capability lifts it.
+/// The capability mask of a call that no capability allows.
 const NEVER: u64 = 0;
 
-/// Each call, and the capabilities any of which allow it. An architecture skips the names that it lacks.
+/// Each denied call, with a mask of capabilities. Any capability in the mask allows the call. An architecture skips
+/// calls that it lacks.
 const REFUSED: &[(&str, u64)] = &[
     ("_sysctl", NEVER),
     ("acct", SYS_PACCT),
@@ -140,7 +140,7 @@ const REFUSED: &[(&str, u64)] = &[
 /// The private calls of 32-bit Arm that Docker allows. No C library starts without `set_tls`.
 const PRIVATE: [&str; 3] = ["breakpoint", "cacheflush", "set_tls"];
 
-/// `mseal`; what came after it does not exist for it.
+/// The number of `mseal`, the newest known call. Later calls fail with `ENOSYS`.
 const NEWEST: u32 = 462;
 
 /// The filter's table for a container with these capabilities.

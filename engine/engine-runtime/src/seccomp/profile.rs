@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::abi::Abi;
 
-/// A profile.
+/// A seccomp profile in Docker's format.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Profile {
@@ -131,7 +131,7 @@ impl Rule {
         self.name.iter().chain(self.names.iter().flatten())
     }
 
-    /// All of `includes` must hold, and none of `excludes`.
+    /// Returns whether the rule applies: all conditions in `includes` hold, and none in `excludes`.
     pub(super) fn applies(&self, native: Abi, capabilities: &[String], kernel: &str) -> bool {
         let go_arch = if native == Abi::Aarch64 { "arm64" } else { "amd64" };
         let tests = |selector: &Selector| -> Vec<bool> {
@@ -148,8 +148,8 @@ impl Rule {
             && !self.excludes.iter().flat_map(tests).any(|holds| holds)
     }
 
-    /// The rule matches if all comparisons of one of these hold. As in runc, a repeated argument makes each
-    /// comparison an alternative of its own.
+    /// Returns groups of comparisons. The rule matches if all comparisons of any group hold. As in runc, if an argument
+    /// is repeated, each comparison forms its own group.
     pub(super) fn alternatives(&self) -> Vec<&[Comparison]> {
         let all = self.args.as_deref().unwrap_or_default();
         let repeats =

@@ -21,8 +21,8 @@ struct MemoryMap {
     exe_fd: u32,
 }
 
-/// Shows other arguments and another environment than the process was started with. For programs that go on
-/// without an exec; the texts stay in memory for good.
+/// Replaces the arguments and environment that `/proc` shows, for a process that continues without an exec. The strings
+/// are never freed.
 pub fn set_command_line<'a>(args: impl Iterator<Item = &'a str>, env: &[String]) -> io::Result<()> {
     let mut text = Vec::new();
     for arg in args {
@@ -64,8 +64,8 @@ pub fn set_command_line<'a>(args: impl Iterator<Item = &'a str>, env: &[String])
     super::check(done.into()).map(drop)
 }
 
-/// Of `/proc/self/stat`: start and end of the code, start of the stack, start and end of the data, start of the
-/// heap. The name in parentheses may hold anything.
+/// Extracts these addresses from `/proc/self/stat`: code start and end, stack start, data start and end, and heap
+/// start. The process name in parentheses may contain any character.
 fn fields(stat: &str) -> Option<[u64; 6]> {
     let (_, after) = stat.rsplit_once(") ")?;
     let all: Vec<&str> = after.split(' ').collect();

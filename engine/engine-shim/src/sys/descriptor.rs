@@ -9,20 +9,20 @@ use rustix::pipe::PipeFlags;
 
 use super::{check, fstat};
 
-/// Makes every descriptor from `first` on close at exec.
+/// Sets close-on-exec on descriptor `first` and all higher descriptors.
 pub fn close_on_exec_from(first: u32) -> io::Result<()> {
     // SAFETY: only sets a flag; nothing is closed now.
     check(unsafe { libc::syscall(libc::SYS_close_range, first, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) })
         .map(drop)
 }
 
-/// Makes `fd` also known as number `number`, kept across exec.
+/// Duplicates `fd` to descriptor `number`, which stays open across exec.
 pub fn dup_to(fd: BorrowedFd<'_>, number: RawFd) -> io::Result<()> {
     // SAFETY: callers replace only the standard streams, or a number in a table that they have just unshared.
     check(c_long::from(unsafe { libc::dup2(fd.as_raw_fd(), number) })).map(drop)
 }
 
-/// A pipe: read end, write end.
+/// Creates a pipe and returns its read end and write end.
 pub fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
     Ok(rustix::pipe::pipe_with(PipeFlags::CLOEXEC)?)
 }
@@ -48,7 +48,7 @@ pub fn write(fd: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
 /// One entry of [`poll`].
 pub use libc::pollfd as PollFd;
 
-/// Waits for any of `entries`; at most `timeout` milliseconds, -1 for ever.
+/// Waits until any of `entries` is ready. `timeout` is in milliseconds, and -1 means no limit.
 pub fn poll(entries: &mut [PollFd], timeout: i32) -> io::Result<usize> {
     // SAFETY: pointer and length belong to `entries`.
     let ready = unsafe { libc::poll(entries.as_mut_ptr(), entries.len() as _, timeout) };

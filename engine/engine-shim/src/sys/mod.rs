@@ -37,7 +37,7 @@ pub(crate) use trace::*;
 /// The current directory, for the `*at` calls.
 pub const CWD: BorrowedFd<'static> = rustix::fs::CWD;
 
-/// An error from a negative return.
+/// Converts a negative return value into the error in `errno`.
 pub fn check(result: c_long) -> io::Result<c_long> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
@@ -48,12 +48,12 @@ fn owned(result: c_long) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// A C string; a NUL inside is an invalid argument.
+/// Converts text to a C string. An interior NUL yields `EINVAL`.
 pub fn c_string(text: impl AsRef<OsStr>) -> io::Result<CString> {
     CString::new(text.as_ref().as_bytes()).map_err(|_| io::Error::from_raw_os_error(libc::EINVAL))
 }
 
-/// Nanoseconds since 1970.
+/// Returns the current time in nanoseconds since 1970.
 pub fn now() -> i64 {
     match UNIX_EPOCH.elapsed() {
         Ok(elapsed) => elapsed.as_nanos() as i64,
@@ -61,7 +61,7 @@ pub fn now() -> i64 {
     }
 }
 
-/// The kernel's sentence for an error, as Go programs print it.
+/// Returns the message of an OS error as Go programs print it.
 pub fn errno_text(error: &io::Error) -> String {
     let Some(number) = error.raw_os_error() else { return error.to_string() };
     // SAFETY: strerror returns a valid string until the next call on this thread.
@@ -70,7 +70,7 @@ pub fn errno_text(error: &io::Error) -> String {
     chars.next().map_or_else(String::new, |first| first.to_lowercase().chain(chars).collect())
 }
 
-/// Where `byte` first is: libc's vectorised search, which std does not export.
+/// Returns the first index of `byte`, using libc's vectorised search, which std does not export.
 pub fn find_byte(bytes: &[u8], byte: u8) -> Option<usize> {
     // SAFETY: pointer and length belong to `bytes`; memchr only reads.
     let found = unsafe { libc::memchr(bytes.as_ptr().cast(), i32::from(byte), bytes.len()) };

@@ -1,4 +1,4 @@
-//! Mounts: the new interface by descriptors, and the old call for what that cannot say.
+//! The descriptor-based mount API, and `mount(2)` for operations that the API lacks.
 
 use std::ffi::{CStr, OsStr, c_ulong};
 use std::io;
@@ -16,7 +16,7 @@ pub const MOUNT_ATTR_NOSUID: u64 = 0x2;
 pub const MOUNT_ATTR_NODEV: u64 = 0x4;
 pub const MOUNT_ATTR_NOEXEC: u64 = 0x8;
 
-/// A file system context.
+/// Creates a context for a new file system of this type.
 pub fn fsopen(kind: &str) -> io::Result<OwnedFd> {
     Ok(rustix::mount::fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?)
 }
@@ -29,7 +29,7 @@ pub fn fsconfig_flag(fs: &OwnedFd, key: &str) -> io::Result<()> {
     Ok(rustix::mount::fsconfig_set_flag(fs, key)?)
 }
 
-/// Makes the file system described by the context and mounts it nowhere yet.
+/// Creates the file system that the context describes, and returns it as a detached mount.
 pub fn fsmount(fs: &OwnedFd, attributes: u64) -> io::Result<OwnedFd> {
     rustix::mount::fsconfig_create(fs)?;
     let attributes = MountAttrFlags::from_bits_retain(attributes as u32);
@@ -48,8 +48,8 @@ pub fn new_mount(kind: &str, options: &str, attributes: u64) -> io::Result<Owned
     fsmount(&fs, attributes)
 }
 
-/// A mount of another mount namespace. The kernel clones only what is mounted in one's own, so this thread
-/// goes there and comes back: it must share its root with no other, and stand on the root of its namespace.
+/// Clones a mount from another mount namespace. The kernel clones only mounts of the current namespace, so this thread
+/// enters the other namespace and returns. The thread's root must be unshared, and must be the root of its namespace.
 pub fn clone_tree_of(namespace: &Path, path: &str) -> io::Result<OwnedFd> {
     let open = |path: &Path, flags: i32| openat2(CWD, path, flags, 0, 0);
     let own = open(Path::new("/proc/thread-self/ns/mnt"), libc::O_RDONLY)?;
@@ -71,7 +71,7 @@ pub fn clone_tree(dir: BorrowedFd<'_>, path: impl AsRef<Path>, recursive: bool) 
     Ok(rustix::mount::open_tree(dir, path, flags)?)
 }
 
-/// Puts a detached mount onto the opened place.
+/// Attaches a detached mount at the opened target.
 pub fn attach_mount(mount: BorrowedFd<'_>, target: BorrowedFd<'_>) -> io::Result<()> {
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
     Ok(rustix::mount::move_mount(mount, c"", target, c"", flags)?)
@@ -110,7 +110,7 @@ pub fn set_mount_attributes(
     .map(drop)
 }
 
-/// The old mount call, for what the new interface cannot say.
+/// Calls `mount(2)`, for operations that the descriptor-based API lacks.
 pub fn mount(source: &CStr, target: &CStr, kind: &CStr, flags: c_ulong, data: &CStr) -> io::Result<()> {
     Ok(rustix::mount::mount(source, target, kind, MountFlags::from_bits_retain(flags as u32), data)?)
 }
@@ -127,7 +127,7 @@ pub fn pivot_to_current_directory() -> io::Result<()> {
     std::env::set_current_dir("/")
 }
 
-/// Takes the mount at `path` out of the tree; it ends with its last user.
+/// Unmounts `path` lazily. The mount is released when its last user closes it.
 pub fn detach(path: &CStr) -> io::Result<()> {
     Ok(rustix::mount::unmount(path, UnmountFlags::DETACH)?)
 }

@@ -13,9 +13,9 @@ use super::{CWD, check};
 
 /// Refuse to leave the directory: `..` and absolute links stay inside.
 pub const RESOLVE_IN_ROOT: u64 = 0x10;
-/// Refuse what would leave the directory.
+/// Rejects paths that would leave the directory.
 pub const RESOLVE_BENEATH: u64 = 0x08;
-/// Refuse `/proc/PID/fd` and its like.
+/// Rejects magic links such as `/proc/PID/fd/N`.
 pub const RESOLVE_NO_MAGICLINKS: u64 = 0x02;
 pub const RESOLVE_NO_SYMLINKS: u64 = 0x04;
 pub const RESOLVE_NO_XDEV: u64 = 0x01;
@@ -88,7 +88,7 @@ pub fn file_system_magic(fd: BorrowedFd<'_>) -> io::Result<i64> {
     Ok(rustix::fs::fstatfs(fd)?.f_type)
 }
 
-/// May the current (effective) user execute this file?
+/// Checks that the effective user may execute this file.
 pub fn may_execute(path: &CStr) -> io::Result<()> {
     Ok(rustix::fs::accessat(CWD, path, Access::EXEC_OK, AtFlags::EACCESS)?)
 }

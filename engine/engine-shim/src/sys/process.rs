@@ -1,4 +1,4 @@
-//! Processes: making them, their namespaces, their names, their end.
+//! System calls that create, name, signal and reap processes, and change their namespaces.
 
 use std::ffi::{CStr, CString, c_long, c_ulong};
 use std::io;
@@ -13,10 +13,10 @@ use super::check;
 
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
-/// What [`clone3`] should make new.
+/// The namespaces and cgroup of a process that [`clone3`] creates.
 #[derive(Default)]
 pub struct CloneRequest<'a> {
-    /// `CLONE_NEW*`
+    /// The `CLONE_NEW*` flags of the namespaces to create.
     pub namespaces: i32,
     /// A directory of a unified hierarchy to start in.
     pub cgroup: Option<BorrowedFd<'a>>,
@@ -88,7 +88,7 @@ pub fn kill(pid: i32, signal: i32) -> io::Result<()> {
     check(c_long::from(unsafe { libc::kill(pid, signal) })).map(drop)
 }
 
-/// `None` if there is no such process.
+/// Returns a process's group ID, or `None` if there is no such process.
 pub(crate) fn process_group(pid: i32) -> Option<i32> {
     // SAFETY: no pointers.
     Some(unsafe { libc::getpgid(pid) }).filter(|group| *group >= 0)
@@ -115,7 +115,7 @@ pub fn set_domainname(name: &str) -> io::Result<()> {
     Ok(rustix::system::setdomainname(name.as_bytes())?)
 }
 
-/// `prctl` with one number.
+/// Calls `prctl` with one integer argument.
 pub fn prctl(option: i32, argument: c_ulong) -> io::Result<()> {
     // SAFETY: only used with options that take numbers.
     check(c_long::from(unsafe { libc::prctl(option, argument, 0, 0, 0) })).map(drop)
@@ -135,7 +135,7 @@ pub fn set_umask(mask: u32) -> u32 {
     rustix::process::umask(Mode::from_bits_retain(mask)).bits()
 }
 
-/// Executes a program; returns only the reason it could not.
+/// Executes a program. Returns only on failure.
 pub fn exec(path: &CStr, args: &[CString], env: &[CString]) -> io::Error {
     let pointers = |strings: &[CString]| {
         strings.iter().map(|s| s.as_ptr()).chain([std::ptr::null()]).collect::<Vec<_>>()

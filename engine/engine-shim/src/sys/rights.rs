@@ -61,7 +61,7 @@ pub fn get_capabilities(header: &[u32; 2], data: &mut [u32; 6]) -> io::Result<()
 
 /// Joins the session keyring of this name, which is created if necessary, and lets root find it again.
 pub(crate) fn join_session_keyring(name: &str) -> io::Result<()> {
-    /// Everything for its possessor; view, read, search and link for its owner.
+    /// All permissions for the keyring's possessor; view, read, search and link for its owner.
     const PERMISSIONS: c_long = 0x3f1b_0000;
     let name = c_string(name)?;
     // SAFETY: name outlives the call.
@@ -71,7 +71,7 @@ pub(crate) fn join_session_keyring(name: &str) -> io::Result<()> {
     check(unsafe { libc::syscall(libc::SYS_keyctl, libc::KEYCTL_SETPERM, keyring, PERMISSIONS) }).map(drop)
 }
 
-/// Does this process run as user 0?
+/// Returns whether the effective user is root.
 pub fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }

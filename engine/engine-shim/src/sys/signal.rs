@@ -1,4 +1,4 @@
-//! Signals: as descriptors, ignored, blocked, waited for.
+//! System calls that block, ignore and wait for signals.
 
 use std::ffi::c_long;
 use std::io;
@@ -24,7 +24,7 @@ pub fn reset_signals() {
     restore_signals(1..=64);
 }
 
-/// Unblocks all signals, and gives these their default action.
+/// Unblocks all signals, and resets `signals` to their default action.
 pub fn restore_signals(signals: impl IntoIterator<Item = i32>) {
     // SAFETY: an empty set and default actions; the process has one thread.
     unsafe {
@@ -67,7 +67,7 @@ pub fn block_all_signals() -> io::Result<SignalSet> {
     }
 }
 
-/// The next blocked signal.
+/// Waits for the next blocked signal in `set`.
 pub fn wait_signal(set: &SignalSet) -> Option<i32> {
     // SAFETY: the set is valid, no details are requested.
     let signal = unsafe { libc::sigwaitinfo(&raw const set.raw, std::ptr::null_mut()) };

@@ -1,4 +1,4 @@
-//! Terminals: their other side, their size, and whose controlling terminal they are.
+//! System calls that open a terminal's slave, set its size, and make it the controlling terminal.
 
 use std::ffi::c_long;
 use std::io;
@@ -31,7 +31,7 @@ pub fn set_window_size(fd: BorrowedFd<'_>, rows: u16, columns: u16) -> io::Resul
     Ok(rustix::termios::tcsetwinsize(fd, size)?)
 }
 
-/// A new session; stdin, if a terminal, becomes its controlling terminal.
+/// Starts a new session. If stdin is a terminal, it becomes the controlling terminal.
 pub fn setsid_and_terminal() {
     // SAFETY: no pointers; stealing the terminal from our own parent needs privilege, which is held here.
     unsafe {

@@ -31,7 +31,7 @@ pub(crate) fn stop_signal(pid: i32) -> io::Result<Option<i32>> {
     }
 }
 
-/// If `pid` is a dead tracee, lets its parent see that.
+/// If `pid` is a dead tracee, releases it so that its parent can reap it.
 pub(crate) fn release_to_parent(pid: i32) {
     if let Ok(pid) = positive_pid(pid) {
         // This fails for a process that is not a tracee, which needs no release.

@@ -8,7 +8,7 @@ use engine_runtime::{Resources, Streams};
 
 use crate::rig::{Rig, collect, rig};
 
-/// The image's root, to be made nasty before the first mount.
+/// Returns the image's root, where a test adds hostile files before the first mount.
 fn image(rig: &Rig) -> std::path::PathBuf {
     rig.path("lower")
 }

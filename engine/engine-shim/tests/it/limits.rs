@@ -1,4 +1,4 @@
-//! Limits hold, are reported, and can be changed; everything can be frozen.
+//! Tests that limits are enforced, reported and updated, and that containers can be frozen.
 
 use std::time::Duration;
 

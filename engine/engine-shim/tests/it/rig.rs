@@ -17,10 +17,10 @@ pub(crate) struct Rig {
     next: AtomicU32,
 }
 
-/// What Docker gives a container.
+/// Docker's default capabilities.
 pub(crate) use engine_shim::caps::DEFAULT as CAPABILITIES;
 
-/// `None`, with the reason printed, where containers cannot be made.
+/// Creates a test runtime. Prints the reason and returns `None` if this host cannot run containers.
 pub(crate) fn rig() -> Option<Rig> {
     if !engine_shim::sys::is_root() {
         must_run::skip("needs root");
@@ -113,7 +113,7 @@ impl Rig {
         }
     }
 
-    /// `sh -c SCRIPT`
+    /// Returns a spec that runs `sh -c SCRIPT`.
     pub(crate) fn shell(&self, script: &str) -> Spec {
         self.spec(&["sh", "-c", script])
     }
@@ -135,7 +135,7 @@ impl Rig {
         prepared
     }
 
-    /// Runs it to its end: output of both streams and the exit.
+    /// Runs a container to completion, and returns its output and exit status.
     pub(crate) async fn run(&self, mut spec: Spec) -> Result<Outcome, RuntimeError> {
         let container = self.prepare(&mut spec).await?;
         self.run_prepared(container).await
@@ -190,7 +190,7 @@ impl Outcome {
 }
 
 impl Drop for Rig {
-    /// The parents of the cgroups made here are empty now, or a test failed.
+    /// Removes the parent cgroups, which are empty unless a test failed.
     fn drop(&mut self) {
         let Ok(hierarchies) = std::fs::read_dir("/sys/fs/cgroup") else { return };
         let roots = hierarchies.flatten().map(|entry| entry.path()).chain(["/sys/fs/cgroup".into()]);

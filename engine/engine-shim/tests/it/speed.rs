@@ -1,6 +1,5 @@
-//! What the steps cost. Printed for the record; the bars are far above what even
-//! a machine with ten busy builds needs, to catch a wrong turn (a poll, a lost
-//! wake-up) only.
+//! Measures and prints the duration of each step. The limits are generous even for a very busy machine, and catch only
+//! mistakes such as polling or a lost wake-up.
 
 use std::time::{Duration, Instant};
 
