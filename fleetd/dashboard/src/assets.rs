@@ -15,7 +15,7 @@ use crate::reply::{self, Reply};
 struct Asset {
     path: &'static str,
     content_type: &'static str,
-    /// Name and text, each after what it needs while it loads.
+    /// The name and text of each source file, with dependencies first.
     sources: &'static [(&'static str, &'static str)],
 }
 
@@ -57,7 +57,7 @@ const ASSETS: [Asset; 4] = [
 
 impl Asset {
     fn text(&self) -> String {
-        let directory = std::env::var_os("DASHBOARD_PAGE").filter(|_| cfg!(debug_assertions));
+        let directory = if cfg!(debug_assertions) { std::env::var_os("DASHBOARD_PAGE") } else { None };
         let mut text = String::new();
         for (name, embedded) in self.sources {
             let edited =

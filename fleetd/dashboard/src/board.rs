@@ -1,7 +1,7 @@
 //! Turns observations into a sequence of immutable boards, and their differences into events.
 //!
-//! All rows are derived anew for each board, so none can go stale. That happens on a thread of its own: on a member
-//! it must never delay the renewal of a lease.
+//! All rows are derived again for each board, so none can go stale. This runs on its own thread, because on a member it
+//! must never delay the renewal of a lease.
 //!
 //! Each browser is sent the difference from what it last received, so a slow one needs no queue.
 
@@ -27,7 +27,7 @@ pub(crate) struct Board {
     pub(crate) events: VecDeque<Arc<Event>>,
 }
 
-/// A row came to a state; `status.since` is when.
+/// A change of a row's state, at the time `status.since`.
 #[derive(Serialize)]
 pub(crate) struct Event {
     pub(crate) number: u64,
@@ -39,7 +39,7 @@ pub(crate) struct Event {
     status: Status,
 }
 
-/// The thread ends when all senders are dropped.
+/// Starts the thread that builds boards. It ends when all senders are dropped.
 pub(crate) fn start() -> (mpsc::Sender<Observation>, watch::Receiver<Arc<Board>>) {
     let (sender, mut observations) = mpsc::channel(1024);
     let (boards, receiver) = watch::channel(Arc::<Board>::default());
@@ -82,7 +82,7 @@ impl Board {
         next
     }
 
-    /// Also dates a state whose source does not.
+    /// Records an event if a row has changed. Also timestamps a state whose source gives no time.
     fn record_changes(&mut self, old: Option<&Row>, row: &mut Row, now: Option<Millis>) {
         let status = &mut row.status;
         if let Some(old) =

@@ -12,25 +12,27 @@ use serde::de::DeserializeOwned;
 use crate::error::{Error, Result};
 
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// Stopping a container includes its grace period.
+/// The timeout of a request that changes something. It covers the grace period of a stopping container.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_BODY: usize = 64 << 20;
 const MAX_KEPT: usize = 4;
 
 /// The address of an HTTP server, with the credentials for it.
-pub struct Endpoint(Remote);
+pub struct Endpoint {
+    remote: Remote,
+}
 
 impl Endpoint {
-    /// `address` is `HOST:PORT`. It connects on first use.
+    /// Creates a client for `HOST:PORT`, which connects on first use.
     #[must_use]
     pub fn new(address: &str, tls: Option<Tls>) -> Self {
-        Self(Remote::at(address.to_owned(), tls, None, MAX_KEPT, CONNECT_TIMEOUT))
+        Self { remote: Remote::at(address.to_owned(), tls, None, MAX_KEPT, CONNECT_TIMEOUT) }
     }
 
     /// A server that the dialer reaches by this name.
     pub(crate) fn dialed(name: &str, dialer: Dialer) -> Self {
-        Self(Remote::at(format!("http://{name}:0"), None, Some(dialer), MAX_KEPT, CONNECT_TIMEOUT))
+        Self { remote: Remote::at(format!("http://{name}:0"), None, Some(dialer), MAX_KEPT, CONNECT_TIMEOUT) }
     }
 
     pub(crate) async fn call_fleet(&self, request: fleet_client::Request) -> Result<Response<Incoming>> {
@@ -49,12 +51,12 @@ impl Endpoint {
     }
 
     pub(crate) fn disconnect(&self) {
-        self.0.disconnect();
+        self.remote.disconnect();
     }
 
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Incoming>> {
         let limit = if request.method() == Method::GET { READ_TIMEOUT } else { CHANGE_TIMEOUT };
-        within(limit, async { self.0.send(request).await.map_err(Error::unreachable) }).await
+        within(limit, async { self.remote.send(request).await.map_err(Error::unreachable) }).await
     }
 }
 

@@ -49,7 +49,8 @@ impl Loopback {
         Self::bind_on(None, port, topology, write).await
     }
 
-    /// The same, with links to the ports of containers and, with `write`, buttons that start machines.
+    /// Opens the port like [`Self::bind`], and adds links to the ports of containers. With `write`, it also adds
+    /// buttons that start machines.
     ///
     /// # Errors
     /// The port cannot be opened.
@@ -141,7 +142,7 @@ impl Server {
     }
 }
 
-/// Any port will do, so that `ssh -L` may use another.
+/// Returns whether `host` is a loopback host. Any port is accepted, so that `ssh -L` may use a different port.
 fn is_loopback(host: &str) -> bool {
     host.parse::<Authority>().is_ok_and(|it| ["127.0.0.1", "localhost", "[::1]"].contains(&it.host()))
 }

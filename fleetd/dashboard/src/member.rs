@@ -1,7 +1,7 @@
 //! The page on fleetd's port, below `/dashboard/`. It costs nothing until a browser opens it.
 //!
-//! The page calls fleet's API directly, with the browser's certificate. Engines and keys are reached with the
-//! member's, so those are for administrators only.
+//! The page calls fleet's API directly, with the browser's certificate. Engines and keys are reached with the member's
+//! certificate, so only administrators may use them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -36,10 +36,19 @@ pub struct MemberSetup {
 
 /// The dashboard of one fleetd. Clones share it.
 #[derive(Clone, Default)]
-pub struct Member(Arc<Mutex<(Weak<Dashboard>, JoinSet<()>)>>);
+pub struct Member {
+    running: Arc<Mutex<Running>>,
+}
+
+#[derive(Default)]
+struct Running {
+    dashboard: Weak<Dashboard>,
+    /// The task that keeps the dashboard alive. Dropping the set aborts it.
+    _task: JoinSet<()>,
+}
 
 impl Member {
-    /// Whether a request is for the dashboard, as a browser's for `/` is.
+    /// Returns whether a request is for the dashboard. This includes a browser's request for `/`.
     pub fn serves<B>(request: &Request<B>) -> bool {
         let path = request.uri().path();
         let wants_html =
@@ -47,7 +56,8 @@ impl Member {
         path.starts_with(PATH) || path == "/dashboard" || path == "/" && wants_html
     }
 
-    /// Answers a client whose certificate, and [site](crate::is_from_another_site), the caller has checked.
+    /// Handles a request. The caller must have checked the client's certificate and
+    /// [site](crate::is_from_another_site).
     pub async fn handle(
         &self,
         role: &CertificateRole,
@@ -68,8 +78,8 @@ impl Member {
     }
 
     fn running(&self, setup: MemberSetup) -> Arc<Dashboard> {
-        let mut slot = lock(&self.0);
-        if let Some(dashboard) = slot.0.upgrade() {
+        let mut slot = lock(&self.running);
+        if let Some(dashboard) = slot.dashboard.upgrade() {
             return dashboard;
         }
         let topology = watch::Sender::new(setup.topology());
@@ -87,7 +97,7 @@ impl Member {
                 () = kept.until_idle(IDLE_LIMIT) => {}
             }
         };
-        *slot = (Arc::downgrade(&dashboard), JoinSet::from_iter([task]));
+        *slot = Running { dashboard: Arc::downgrade(&dashboard), _task: JoinSet::from_iter([task]) };
         dashboard
     }
 }
@@ -103,7 +113,7 @@ impl MemberSetup {
         Topology { machines: BTreeMap::new(), cluster, notice: notice.into() }
     }
 
-    /// Adds machines as they register. One that is lost stays until it is removed.
+    /// Adds machines as they register. A lost machine stays until it is removed.
     async fn follow_machines(&self, topology: &watch::Sender<Topology>) -> Result<(), RegistryError> {
         let add = |id: String, record| {
             let machine = Arc::new(self.machine(&id, record));

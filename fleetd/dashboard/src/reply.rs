@@ -14,10 +14,10 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::error::Error;
 
-/// What goes back to a browser.
+/// A response to a browser.
 pub type Reply = Response<BoxBody<Bytes, Infallible>>;
 
-/// With trusted types the browser itself refuses to parse a string as markup.
+/// The content security policy. With trusted types, the browser itself refuses to parse a string as markup.
 const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                       require-trusted-types-for 'script'";
 const BINARY: &str = "application/octet-stream";

@@ -19,15 +19,15 @@ use crate::{Endpoint, Status};
 
 /// How long one member has to answer before the next is tried too.
 const HEAD_START: Duration = Duration::from_millis(700);
-/// No more members are tried for one request.
+/// The maximum number of members tried for one request.
 const MAX_ATTEMPTS: usize = 7;
-/// fleetd answers it without the store.
+/// A path that fleetd answers without the store.
 const PING: &str = "/discovery";
 
 /// Everything to show. Connections stay open for as long as an entry is the same `Arc`.
 #[derive(Clone, Default)]
 pub struct Topology {
-    /// By machine id, which is fleet's for a member. Other members of the cluster are shown without their containers.
+    /// The machines by id, which for a member is its fleet id. Members missing here are shown without their containers.
     pub machines: BTreeMap<String, Arc<Machine>>,
     /// The source of units and keys.
     pub cluster: Option<Arc<Cluster>>,
@@ -38,26 +38,27 @@ pub struct Topology {
 /// Finds out why a machine's engine does not answer; `None` if the machine seems to run. It may block.
 pub type Probe = Arc<dyn Fn() -> Option<Status> + Send + Sync>;
 
-/// A machine and the ways to it.
+/// A machine, and how to reach it.
 #[derive(Default)]
 pub struct Machine {
-    /// As commands take it.
+    /// The machine's name, as commands accept it.
     pub name: String,
-    /// The name of its driver, if rmachine manages it.
+    /// The name of the machine's driver, if rmachine manages the machine.
     pub driver: String,
-    /// Whether it should be registered in [`Topology::cluster`].
+    /// Whether the machine should be registered in [`Topology::cluster`].
     pub is_member: bool,
-    /// Its Docker API.
+    /// The machine's Docker API.
     pub engine: Option<Endpoint>,
-    /// The file that its console is written to.
+    /// The file that the machine's console is written to.
     pub console: Option<PathBuf>,
-    /// Without one, a machine whose engine never answered is taken to have none.
+    /// Diagnoses an unresponsive engine. Without a probe, a machine whose engine never answered is assumed to have no
+    /// engine.
     pub probe: Option<Probe>,
 }
 
 /// A cluster's store and fleet API.
 pub struct Cluster {
-    /// As `--cluster` takes it; empty on a member.
+    /// The cluster's name as `--cluster` accepts it, or empty on a member.
     pub(crate) name: String,
     pub(crate) registry: Registry,
     pub(crate) fleet: Vec<Endpoint>,
@@ -67,7 +68,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster of rmachine's. `store` has one endpoint for each of its members.
+    /// Describes a cluster that rmachine manages. `store` has one endpoint for each member.
     #[must_use]
     pub fn new(name: &str, store: kv_client::Client, fleet: Vec<Endpoint>) -> Self {
         Self { name: name.to_owned(), ..Self::from_inside(Registry::new(store, DEFAULT_PREFIX), fleet) }
@@ -140,7 +141,7 @@ mod tests {
     use super::*;
     use crate::Reply;
 
-    /// A fleetd whose store takes three head starts for each read.
+    /// Starts a fake fleetd whose reads each take three times `HEAD_START`.
     async fn slow_member(reads: &'static AtomicUsize) -> Endpoint {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = Endpoint::new(&listener.local_addr().unwrap().to_string(), None);

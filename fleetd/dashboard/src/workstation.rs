@@ -12,7 +12,7 @@ pub trait Workstation: Send + Sync {
     /// Starts a machine, or resumes it, and returns when it is ready.
     ///
     /// # Errors
-    /// The message for the page.
+    /// The action failed. The message is shown on the page.
     fn power(&self, machine: &str, action: PowerAction) -> Result<(), String>;
 
     /// What needs attention in the Kubernetes of a cluster, if it has one.
@@ -24,28 +24,28 @@ pub trait Workstation: Send + Sync {
 /// A pod or node that needs attention, or Kubernetes as a whole.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KubernetesProblem {
-    /// That of a pod.
+    /// The namespace, if this is a pod.
     pub namespace: Option<String>,
-    /// Empty for the whole.
+    /// The name of the pod or node, or empty for Kubernetes as a whole.
     pub name: String,
-    /// The node that it is, or is on; or empty.
+    /// The node itself or the pod's node. It may be empty.
     pub node: String,
-    /// What is wrong.
+    /// The description of the problem.
     pub status: Status,
 }
 
-/// What brings a machine back.
+/// An action that makes a machine run again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PowerAction {
-    /// It is off.
+    /// Start a machine that is off.
     Start,
-    /// It is paused.
+    /// Resume a paused machine.
     Resume,
 }
 
 impl PowerAction {
-    /// The command of rmachine that does it.
+    /// Returns the rmachine command for this action.
     #[must_use]
     pub fn verb(self) -> &'static str {
         match self {
@@ -55,11 +55,11 @@ impl PowerAction {
     }
 }
 
-/// The way to the published TCP ports of a machine.
+/// How the published TCP ports of a machine are reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PortAccess {
-    /// Each has its own number at this host name or address.
+    /// Each port is reachable under its own number at this host name or address.
     Direct(String),
     /// These ports of the machine are forwarded from these addresses. The others are closed.
     Forwarded(Vec<(u16, SocketAddr)>),

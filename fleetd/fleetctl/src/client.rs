@@ -45,10 +45,10 @@ pub(crate) fn from_flags(global: &Global) -> Result<Client, CliError> {
     let limit = limit + Duration::try_from_secs_f64(more).unwrap_or_default();
     let (transport, shown) = match &global.tunnel {
         Some(tunnel) => (
-            through_ssh(global, tunnel, way_of(global)?)?,
+            through_ssh(global, tunnel, transport_of(global)?)?,
             format!("{} (through ssh on {tunnel})", global.endpoint),
         ),
-        None => (way_of(global)?, global.endpoint.clone()),
+        None => (transport_of(global)?, global.endpoint.clone()),
     };
     let transport = Arc::new(transport);
     let remote = Remote::new(0, move || Box::pin(connect(Arc::clone(&transport))));
@@ -98,7 +98,7 @@ fn refuse_etcd(global: &Global) -> Result<(), CliError> {
     Ok(())
 }
 
-fn way_of(global: &Global) -> Result<Transport, CliError> {
+fn transport_of(global: &Global) -> Result<Transport, CliError> {
     let mut endpoints = global.endpoint.split(',');
     let endpoint = endpoints.next().unwrap_or_default();
     if endpoints.next().is_some() {

@@ -1,5 +1,8 @@
 //! Why a command failed, in a sentence, with what to do next where there is something to do.
 
+/// The standard library's suffix for `EACCES`. `fleet_client::Error::Unreachable` holds its cause only as text.
+const EACCES_SUFFIX: &str = "(os error 13)";
+
 /// Every way in which a command fails.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
@@ -41,7 +44,7 @@ impl CliError {
     pub(crate) fn hint(&self) -> Option<&'static str> {
         match self {
             Self::Fleet(fleet_client::Error::Unreachable { reason, .. })
-                if reason.contains("(os error 13)") =>
+                if reason.contains(EACCES_SUFFIX) =>
             {
                 Some("you may not open fleetd's socket; try sudo")
             }

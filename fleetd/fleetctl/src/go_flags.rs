@@ -32,17 +32,21 @@ pub(crate) fn translated(args: Vec<OsString>, mut root: Command) -> Vec<OsString
         };
         let long = if name.chars().count() == 1 { format!("-{name}") } else { format!("--{name}") };
         if !known.get_action().takes_values() {
-            match value.map(truth) {
+            match value.map(parse_bool) {
                 None | Some(Some(true)) => translated.push(long.into()),
                 Some(Some(false)) => {}
                 // clap says what is wrong with it.
                 Some(None) => translated.push(format!("{long}={}", value.unwrap_or_default()).into()),
             }
         } else if let Some(value) = value {
-            let value =
-                truth(value).filter(|_| is_truth(known)).map_or(value.to_owned(), |it| it.to_string());
+            let value = match parse_bool(value) {
+                Some(boolean) if is_boolean(known) => boolean.to_string(),
+                _ => value.to_owned(),
+            };
             translated.push(format!("{long}={value}").into());
-        } else if is_truth(known) && args.peek().is_none_or(|next| next.to_str().and_then(truth).is_none()) {
+        } else if is_boolean(known)
+            && args.peek().is_none_or(|next| next.to_str().and_then(parse_bool).is_none())
+        {
             translated.push(format!("{long}=true").into());
         } else {
             translated.push(long.into());
@@ -56,8 +60,7 @@ pub(crate) fn translated(args: Vec<OsString>, mut root: Command) -> Vec<OsString
 }
 
 fn definition<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
-    let mut letters = name.chars();
-    let letter = letters.next().filter(|_| letters.next().is_none());
+    let letter = name.parse::<char>().ok();
     command.get_arguments().find(|arg| match letter {
         Some(_) => arg.get_short() == letter,
         None => arg.get_long_and_visible_aliases().is_some_and(|names| names.contains(&name)),
@@ -79,12 +82,12 @@ fn takes_all_words(command: &Command) -> bool {
 }
 
 /// Is its value a truth value? Go lets such a flag stand alone.
-fn is_truth(arg: &Arg) -> bool {
+fn is_boolean(arg: &Arg) -> bool {
     let values = arg.get_possible_values();
-    values.len() == 2 && values.iter().all(|value| truth(value.get_name()).is_some())
+    values.len() == 2 && values.iter().all(|value| parse_bool(value.get_name()).is_some())
 }
 
-fn truth(text: &str) -> Option<bool> {
+fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
@@ -111,7 +114,10 @@ mod tests {
         for command in std::iter::once(&root).chain(root.get_subcommands()) {
             let before = if command.get_name() == "fleetctl" { "" } else { command.get_name() };
             for arg in command.get_arguments() {
-                let Some(long) = arg.get_long().filter(|_| command.get_name() != "help") else { continue };
+                if command.get_name() == "help" {
+                    continue;
+                }
+                let Some(long) = arg.get_long() else { continue };
                 let value = if arg.get_action().takes_values() { "=true" } else { "" };
                 let expected = format!("{before} --{long}{value}");
                 assert_eq!(of(&format!("{before} -{long}{value}")), expected.trim_start());

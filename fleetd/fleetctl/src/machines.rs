@@ -9,11 +9,13 @@ use crate::error::CliError;
 const FEWEST_DIGITS: usize = 8;
 
 /// The machines of the cluster.
-pub(crate) struct Machines(Vec<Machine>);
+pub(crate) struct Machines {
+    all: Vec<Machine>,
+}
 
 impl Machines {
     pub(crate) async fn of(client: &Client) -> Result<Self, CliError> {
-        Ok(Self(client.machines().await?))
+        Ok(Self { all: client.machines().await? })
     }
 
     /// The machine with this name, or else this address, or else an id that is or begins so.
@@ -27,7 +29,8 @@ impl Machines {
             &|it| digits.len() >= FEWEST_DIGITS && it.id.starts_with(digits),
         ];
         for is_meant in matches {
-            let found: Vec<&Machine> = self.0.iter().filter(|it| !word.is_empty() && is_meant(it)).collect();
+            let found: Vec<&Machine> =
+                self.all.iter().filter(|it| !word.is_empty() && is_meant(it)).collect();
             match found.as_slice() {
                 [] => {}
                 [one] => return Ok(one),
@@ -44,23 +47,23 @@ impl Machines {
     }
 
     pub(crate) fn all(&self) -> &[Machine] {
-        &self.0
+        &self.all
     }
 
     pub(crate) fn by_id(&self, id: &str) -> Option<&Machine> {
-        self.0.iter().find(|it| it.id == id)
+        self.all.iter().find(|it| it.id == id)
     }
 
     /// The machine's host name; its id where it has no name, or shares it.
     pub(crate) fn called<'a>(&'a self, id: &'a str) -> &'a str {
         let name = self.by_id(id).map(|it| it.hostname.as_str()).filter(|name| !name.is_empty());
-        let is_its_own = |name: &&str| self.0.iter().filter(|it| it.hostname == *name).count() == 1;
+        let is_its_own = |name: &&str| self.all.iter().filter(|it| it.hostname == *name).count() == 1;
         name.filter(is_its_own).unwrap_or(id)
     }
 
     /// Does another machine than this take units?
     pub(crate) fn has_other_than(&self, id: &str) -> bool {
-        self.0.iter().any(|it| it.id != id && !it.draining)
+        self.all.iter().any(|it| it.id != id && !it.draining)
     }
 }
 
@@ -75,14 +78,16 @@ mod tests {
             hostname: hostname.into(),
             ..Machine::default()
         };
-        Machines(vec![
-            machine("c7e50aeb2c014de39bba7343068e61d5", "10.0.0.1", "a"),
-            machine("70ae9973c7424de39bba7343068e61d5", "10.0.0.2", "c"),
-            machine("70ae9973ffff4de39bba7343068e61d5", "10.0.0.3", "web.example.com"),
-            machine("m4", "10.0.0.4", "twin"),
-            machine("m5", "10.0.0.5", "twin"),
-            machine("deadbeefdeadbeefdeadbeefdeadbeef", "10.0.0.6", "c7e50aeb"),
-        ])
+        Machines {
+            all: vec![
+                machine("c7e50aeb2c014de39bba7343068e61d5", "10.0.0.1", "a"),
+                machine("70ae9973c7424de39bba7343068e61d5", "10.0.0.2", "c"),
+                machine("70ae9973ffff4de39bba7343068e61d5", "10.0.0.3", "web.example.com"),
+                machine("m4", "10.0.0.4", "twin"),
+                machine("m5", "10.0.0.5", "twin"),
+                machine("deadbeefdeadbeefdeadbeefdeadbeef", "10.0.0.6", "c7e50aeb"),
+            ],
+        }
     }
 
     /// `c` is the name of one machine and the beginning of another's id.

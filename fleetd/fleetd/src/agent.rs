@@ -114,8 +114,10 @@ impl<M: UnitManager> Agent<M> {
 
     /// Whether it has units that it should not have, for they run elsewhere by now.
     async fn was_removed(&mut self) -> bool {
-        let has_units = !self.ledger.units().is_empty();
-        let Some(neighbours) = self.neighbours.as_mut().filter(|_| has_units) else { return false };
+        if self.ledger.units().is_empty() {
+            return false;
+        }
+        let Some(neighbours) = self.neighbours.as_mut() else { return false };
         let removed = neighbours.say_removed().await;
         if removed {
             tracing::warn!(machine = %self.machine, "this machine was removed from the cluster: its units stop");
@@ -365,7 +367,9 @@ impl<M: UnitManager> Agent<M> {
                     }
                 }
                 self.note_launched(name, is_launched(name))?;
-                if let Some(loaded) = contents.get(name).filter(|_| !is_launched(name)) {
+                if let Some(loaded) = contents.get(name)
+                    && !is_launched(name)
+                {
                     self.ledger.revive(name, &loaded.options)?;
                 }
             }

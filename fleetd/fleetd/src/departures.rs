@@ -15,11 +15,13 @@ const LONGEST_STOP: Duration = Duration::from_secs(3600);
 
 /// By unit, the oldest first.
 #[derive(Default)]
-pub(crate) struct Departures(BTreeMap<UnitName, Vec<(String, Instant)>>);
+pub(crate) struct Departures {
+    by_unit: BTreeMap<UnitName, Vec<(String, Instant)>>,
+}
 
 impl Departures {
     pub(crate) fn add(&mut self, unit: &UnitName, machine: &str) {
-        self.0.entry(unit.clone()).or_default().push((machine.to_owned(), Instant::now()));
+        self.by_unit.entry(unit.clone()).or_default().push((machine.to_owned(), Instant::now()));
     }
 
     /// Has each unit that arrives wait for the earliest machine that still reports it, and records those that leave.
@@ -28,13 +30,13 @@ impl Departures {
         moves: &mut [Move],
         registry: &Registry,
     ) -> Result<(), RegistryError> {
-        self.0.retain(|_, left| left.last().is_some_and(|(_, time)| time.elapsed() < LONGEST_STOP));
+        self.by_unit.retain(|_, left| left.last().is_some_and(|(_, time)| time.elapsed() < LONGEST_STOP));
         for Move { unit, from, to } in moves {
             if let Some((machine, assignment)) = to {
                 if from.as_ref() == Some(machine) {
                     continue;
                 }
-                for (former, _) in self.0.remove(unit).unwrap_or_default() {
+                for (former, _) in self.by_unit.remove(unit).unwrap_or_default() {
                     if former != *machine && registry.is_told_of(&former, unit).await? {
                         self.add(unit, &former);
                         assignment.from = Some(former);

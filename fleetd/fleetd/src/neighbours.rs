@@ -8,7 +8,7 @@ use http_body_util::BodyExt as _;
 use tokio::time::Instant;
 
 use crate::api::peer::PeerRequest;
-use crate::api::{Api, NO_MEMBER};
+use crate::api::{Api, is_removal_notice};
 use crate::config::Config;
 
 const LIMIT: Duration = Duration::from_secs(3);
@@ -57,6 +57,6 @@ impl Neighbours {
         let asked = PeerRequest::get(address, "/fleet/v1/machines").send(identity).await;
         let Ok((StatusCode::FORBIDDEN, body)) = asked else { return false };
         let Ok(body) = body.collect().await;
-        String::from_utf8_lossy(&body.to_bytes()).contains(NO_MEMBER)
+        is_removal_notice(&String::from_utf8_lossy(&body.to_bytes()))
     }
 }

@@ -21,12 +21,14 @@ const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// `None` until the store has answered once. Clones share the list.
 #[derive(Clone, Default)]
-pub(crate) struct Revoked(watch::Sender<Option<BTreeSet<String>>>);
+pub(crate) struct Revoked {
+    serials: watch::Sender<Option<BTreeSet<String>>>,
+}
 
 impl Revoked {
     /// Fails unless the certificate is known not to be revoked.
     pub(crate) async fn check(&self, serial: &str) -> Result<(), String> {
-        let mut list = self.0.subscribe();
+        let mut list = self.serials.subscribe();
         if timeout(FIRST_READ_TIMEOUT, list.wait_for(Option::is_some)).await.is_err() {
             return Err("this certificate cannot be checked: the store does not answer".into());
         }
@@ -39,7 +41,11 @@ impl Revoked {
     /// Returns once the certificate is revoked.
     pub(crate) async fn until_listed(&self, serial: &str) {
         // `self` holds the sender, so the channel cannot close.
-        let _ = self.0.subscribe().wait_for(|all| all.as_ref().is_some_and(|all| all.contains(serial))).await;
+        let _ = self
+            .serials
+            .subscribe()
+            .wait_for(|all| all.as_ref().is_some_and(|all| all.contains(serial)))
+            .await;
     }
 }
 
@@ -62,7 +68,7 @@ async fn follow_copy(api: &Api, client: &Client) -> Result<()> {
     let (_, mut watcher) = client.read_and_watch(WatchOptions::prefix(PUBLISHED)).await?;
     loop {
         let published = client.get_prefix(PUBLISHED).await?.kvs;
-        api.revoked.0.send_replace(Some(published.iter().map(serial_of).collect()));
+        api.revoked.serials.send_replace(Some(published.iter().map(serial_of).collect()));
         watcher.next().await?;
     }
 }
@@ -71,7 +77,7 @@ async fn follow_registry(api: &Api, client: &Client) -> Result<()> {
     let (mut revoked, revision) = api.registry.revoked().await?;
     let mut watcher = api.registry.watch_revoked(revision).await?;
     loop {
-        api.revoked.0.send_replace(Some(revoked.iter().map(|it| it.serial.clone()).collect()));
+        api.revoked.serials.send_replace(Some(revoked.iter().map(|it| it.serial.clone()).collect()));
         if !revoked.is_empty() {
             let published: BTreeSet<_> =
                 client.get_prefix(PUBLISHED).await?.kvs.iter().map(serial_of).collect();

@@ -68,9 +68,10 @@ async fn campaign(
             Ok(lead) => {
                 tracing::info!(machine = %machine, fence = lead.fence(), "scheduler leads");
                 metrics.leads();
-                let patience = grace.saturating_sub(troubled.elapsed());
-                let swarm =
-                    control.clone().map(|control| Leader::new(control, lead.ownership().clone(), patience));
+                let remaining_grace = grace.saturating_sub(troubled.elapsed());
+                let swarm = control
+                    .clone()
+                    .map(|control| Leader::new(control, lead.ownership().clone(), remaining_grace));
                 let ended = schedule(&registry, &lead, interval, troubled + grace, &metrics, swarm).await;
                 troubled = Instant::now();
                 metrics.leads_no_more();

@@ -193,9 +193,11 @@ impl View {
         let unit = self.units.get(&name)?;
         let machine = self.cluster.machine_of(&name).map(|id| id.0.clone());
         let is = self.assigned.get(&name);
-        let to = machine
-            .filter(|_| unit.target != TargetState::Inactive)
-            .map(|machine| (machine, Assignment::new(unit.options.clone(), unit.target)));
+        let to = if unit.target == TargetState::Inactive {
+            None
+        } else {
+            machine.map(|machine| (machine, Assignment::new(unit.options.clone(), unit.target)))
+        };
         let is_so = match (is, &to) {
             (Some((on, says)), Some((machine, should))) => on == machine && says.says_the_same(should),
             (None, None) => true,

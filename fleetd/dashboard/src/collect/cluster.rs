@@ -22,7 +22,7 @@ pub(super) type Registered = watch::Sender<BTreeSet<String>>;
 
 const KUBERNETES_INTERVAL: Duration = Duration::from_secs(5);
 const AUTOSCALER_INTERVAL: Duration = Duration::from_secs(3);
-/// Between two machines, so that a large cluster costs no more in a second than a small one.
+/// The pause between the disk polls of two machines, which keeps the request rate independent of the cluster's size.
 const DISK_PAUSE: Duration = Duration::from_millis(250);
 
 impl Collector {

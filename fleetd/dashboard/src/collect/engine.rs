@@ -21,7 +21,7 @@ use crate::{Endpoint, Machine, Millis, now};
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_EVENT: usize = 4 << 20;
-/// Of events that have arrived together, for which a container is inspected once.
+/// The maximum number of events in a batch. Each container is inspected once per batch.
 const MAX_BATCH: usize = 1000;
 
 /// The part of `docker inspect` that the page shows.
@@ -45,7 +45,7 @@ impl Container {
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct NetworkSettings {
-    /// By the container's port, as `80/tcp`.
+    /// The port bindings, keyed by container port such as `80/tcp`.
     pub(crate) ports: Option<BTreeMap<String, Option<Vec<PortBinding>>>>,
 }
 
@@ -106,7 +106,9 @@ impl Collector {
             if last_seen != before {
                 (lost, next_probe) = (Instant::now(), Instant::now());
             }
-            if let Some(probe) = machine.probe.clone().filter(|_| Instant::now() >= next_probe) {
+            if Instant::now() >= next_probe
+                && let Some(probe) = machine.probe.clone()
+            {
                 let status = tokio::task::spawn_blocking(move || probe()).await.unwrap_or_default();
                 self.report_engine(&id, EngineChange::Probed(status)).await;
                 // A probe may be a request to a cloud, which limits their rate.
@@ -165,7 +167,7 @@ impl Collector {
         Err(Error::unreachable("the connection was closed"))
     }
 
-    /// Of this event and of those that have arrived with it.
+    /// Returns the containers affected by `first` and by the events that arrived with it.
     fn changed_containers(&self, first: Event, stream: &mut Messages) -> BTreeSet<String> {
         let arrived = std::iter::from_fn(|| stream.next_valid::<Event>().now_or_never()?.ok()?);
         let events = std::iter::once(first).chain(arrived).take(MAX_BATCH);

@@ -1,4 +1,4 @@
-//! Polls what each fleetd reports as wrong with its machine. Those with an address here answer without a quorum too.
+//! Polls each fleetd for the problems of its machine. A directly reachable fleetd answers even without a quorum.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::{Cluster, Endpoint};
 
 const INTERVAL: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Of the machines that are reached through another, in one round.
+/// The maximum number of machines that one round polls through another machine.
 const MAX_RELAYED: usize = 12;
 
 impl Collector {

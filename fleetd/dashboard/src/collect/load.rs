@@ -18,11 +18,13 @@ const MAX_DELAY: Duration = Duration::from_secs(30);
 
 /// Whether the store answers promptly. Clones share it.
 #[derive(Clone)]
-pub(crate) struct StoreLoad(watch::Sender<bool>);
+pub(crate) struct StoreLoad {
+    is_prompt: watch::Sender<bool>,
+}
 
 impl Default for StoreLoad {
     fn default() -> Self {
-        Self(watch::Sender::new(true))
+        Self { is_prompt: watch::Sender::new(true) }
     }
 }
 
@@ -33,7 +35,7 @@ impl StoreLoad {
         let mut read = std::pin::pin!(registry.client().get(registry.keys().scheduler()));
         let answer = timeout(SLOW, &mut read).await;
         let is_prompt = matches!(answer, Ok(Ok(_)));
-        self.0.send_replace(is_prompt);
+        self.is_prompt.send_replace(is_prompt);
         if answer.is_err() {
             // The next probe must not queue up behind this one.
             let _ = read.await;
@@ -42,16 +44,16 @@ impl StoreLoad {
     }
 
     pub(super) fn is_prompt(&self) -> bool {
-        *self.0.borrow()
+        *self.is_prompt.borrow()
     }
 
     /// Waits until the store can take another request.
     pub(super) async fn admit(&self) {
-        let _ = timeout(MAX_DELAY, self.0.subscribe().wait_for(|is_prompt| *is_prompt)).await;
+        let _ = timeout(MAX_DELAY, self.is_prompt.subscribe().wait_for(|is_prompt| *is_prompt)).await;
     }
 }
 
-/// The pauses between attempts at something expensive: they double, until an attempt has lasted.
+/// The pause between attempts at an expensive operation. It doubles until an attempt keeps working for a while.
 pub(crate) struct Backoff {
     delay: Duration,
     started: Instant,
@@ -62,13 +64,14 @@ impl Backoff {
         Self { delay: RETRY_DELAY, started: Instant::now() }
     }
 
-    /// Call it when an attempt has failed.
+    /// Pauses after a failed attempt.
     pub(crate) async fn wait(&mut self) {
         sleep(self.next_delay(self.started.elapsed())).await;
         self.started = Instant::now();
     }
 
-    /// The same for a read of the store. One that failed during an outage is repeated as soon as that is over.
+    /// Pauses after a failed read of the store. A read that failed during an outage is retried as soon as the outage
+    /// ends.
     pub(super) async fn wait_for(&mut self, store: &StoreLoad, was_prompt: bool) {
         if was_prompt {
             self.wait().await;
@@ -108,10 +111,10 @@ mod tests {
     async fn requests_wait_while_the_store_is_slow() {
         let load = StoreLoad::default();
         assert!(load.admit().now_or_never().is_some());
-        load.0.send_replace(false);
+        load.is_prompt.send_replace(false);
         let mut waiting = std::pin::pin!(load.admit());
         assert!((&mut waiting).now_or_never().is_none());
-        load.0.send_replace(true);
+        load.is_prompt.send_replace(true);
         assert!(waiting.now_or_never().is_some());
     }
 }

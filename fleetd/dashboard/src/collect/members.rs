@@ -19,13 +19,13 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct StoreMember {
     pub(crate) listed: pb::Member,
-    /// `None` if it does not answer.
+    /// The member's status, or `None` if it does not answer.
     pub(crate) report: Option<MemberReport>,
 }
 
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct MemberReport {
-    /// The id of its leader, or 0.
+    /// The id of the member's leader, or 0.
     pub(crate) leader: u64,
     pub(crate) bytes: i64,
     pub(crate) errors: Vec<String>,
@@ -71,7 +71,8 @@ fn with_report(member: &pb::Member, answers: &[Answer]) -> StoreMember {
     StoreMember { listed: member.clone(), report }
 }
 
-/// A machine's settings do not name the members that joined after it. Returns whether there are new clients.
+/// Adds clients for members that joined later and are therefore missing from the machine's settings. Returns whether it
+/// added any.
 fn add_clients(clients: &mut BTreeMap<String, Client>, store: &Client, members: &[StoreMember]) -> bool {
     let before = clients.len();
     for url in members.iter().filter(|it| it.report.is_none()).flat_map(|it| &it.listed.client_ur_ls) {

@@ -1,4 +1,4 @@
-//! One task for each source. A task reports what it sees, and that it sees nothing, and tries again for ever.
+//! One task per data source. Each task reports its observations and its failures, and retries forever.
 
 mod cluster;
 pub(crate) mod engine;
@@ -19,9 +19,9 @@ use crate::observed::Observation;
 use crate::{Cluster, Machine, Topology, Workstation};
 
 pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Each takes about three of the 1,024 descriptors that a process has by default.
+/// The maximum number of engines to follow. Each takes about three of a process's default 1,024 descriptors.
 const MAX_ENGINES: usize = 200;
-/// Served by engines and by fleetd.
+/// The path of the metrics history, which both engines and fleetd serve.
 const HISTORY: &str = "/metrics/history";
 const DISK_QUERY: &str = "kind=machine&seconds=30";
 const DISK_INTERVAL: Duration = Duration::from_secs(20);
@@ -42,7 +42,9 @@ impl Collector {
 
     async fn report_disk(&self, machine: &str, history: History) {
         let used = history.series.first().and_then(|series| series.disk.iter().flatten().next_back());
-        if let Some(used) = used.filter(|_| history.disk_total > 0) {
+        if let Some(used) = used
+            && history.disk_total > 0
+        {
             let percent = (f64::from(*used) * 100.0 / history.disk_total as f64) as u8;
             self.report(Observation::Disk(machine.to_owned(), percent)).await;
         }

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use engine_client::Request;
+use engine_node_api::DISK_FULL;
 use serde::Deserialize;
 use swarm_api::{Node, Service, Task};
 use tokio::time::{sleep, timeout};
@@ -15,7 +16,7 @@ use crate::Endpoint;
 use crate::error::Result;
 use crate::observed::{EngineChange, Observation};
 
-/// For changes that nothing signals.
+/// The polling interval, which catches changes that produce no event.
 const INTERVAL: Duration = Duration::from_secs(5);
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
@@ -54,8 +55,8 @@ struct SwarmInfo {
 impl Info {
     /// The node's error, and the warning of a full disk.
     fn problem(&self) -> String {
-        let warnings = self.warnings.iter().flatten().filter_map(|it| it.strip_prefix("WARNING: "));
-        let disks = warnings.filter(|it| it.starts_with("The disk of "));
+        let warnings = self.warnings.iter().flatten().filter(|it| it.starts_with(DISK_FULL));
+        let disks = warnings.filter_map(|it| it.strip_prefix("WARNING: "));
         [self.swarm.error.as_str()].into_iter().chain(disks).collect::<Vec<_>>().join(" ").trim().to_owned()
     }
 }

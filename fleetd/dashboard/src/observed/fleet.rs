@@ -1,4 +1,5 @@
-//! A mirror of fleet's registry that remembers lost machines. It keeps the scheduler's own index, for its reasons.
+//! A mirror of fleet's registry that remembers lost machines. It maintains the scheduler's index too, to explain
+//! placements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ pub(crate) struct Fleet {
     /// Why the registry cannot be read.
     pub(crate) error: Option<String>,
     pub(crate) index: Cluster,
-    /// The lost ones too.
+    /// All machines by id, including lost machines.
     pub(crate) machines: BTreeMap<String, MachineRecord>,
     /// When each lost machine's registration ended.
     pub(crate) lost: BTreeMap<String, Millis>,
@@ -23,14 +24,14 @@ pub(crate) struct Fleet {
     pub(crate) draining: BTreeSet<String>,
     /// Every unit, with its description.
     pub(crate) units: BTreeMap<UnitName, String>,
-    /// By unit and machine.
+    /// The unit states, by unit and machine.
     pub(crate) states: BTreeMap<UnitName, BTreeMap<String, StateRecord>>,
     pub(crate) schedule: BTreeMap<UnitName, String>,
-    /// The former machine of each unit that has lost its own and found no other.
+    /// The former machine of each unit that lost its machine and has not been placed again.
     pub(crate) displaced: BTreeMap<UnitName, String>,
     /// The name of the container that a unit's `ExecStart=` runs.
     pub(crate) containers: BTreeMap<UnitName, String>,
-    /// What was set at run time, by machine and key. An empty value removes a configured one.
+    /// The metadata set at run time, by machine and key. An empty value removes a configured value.
     metadata: BTreeMap<String, BTreeMap<String, String>>,
 }
 
@@ -127,7 +128,10 @@ impl Fleet {
     }
 
     fn index_machine(&mut self, id: &str) {
-        let Some(record) = self.machines.get(id).filter(|_| self.is_registered(id)) else { return };
+        if !self.is_registered(id) {
+            return;
+        }
+        let Some(record) = self.machines.get(id) else { return };
         let capacity = Resources { memory: record.memory, milli_cpus: record.milli_cpus };
         self.index.set_machine(Machine {
             id: id.into(),

@@ -1,4 +1,4 @@
-//! The last word of every source. It outlives the source, so that what is unreachable stays on the page.
+//! The latest report of every source. It is kept when the source fails, so that unreachable things stay on the page.
 
 mod fleet;
 
@@ -14,12 +14,12 @@ use crate::collect::swarm::{Swarm, SwarmReading};
 use crate::{KubernetesProblem, Millis, PortAccess, Status, Topology};
 pub(crate) use fleet::Fleet;
 
-/// A disk that is fuller, in percent, needs attention.
+/// The disk usage, in percent, above which a disk needs attention.
 const FULL_DISK: u8 = 90;
 
 /// What a collector reports. The strings before a value are machine ids.
 pub(crate) enum Observation {
-    /// With the machines whose engines are followed.
+    /// A new topology, and the machines whose engines are followed.
     Topology(Topology, BTreeSet<String>),
     Registry(Snapshot),
     RegistryChanged(Vec<Change>),
@@ -32,7 +32,7 @@ pub(crate) enum Observation {
     Swarm(String, SwarmReading),
     Disk(String, u8),
     Kubernetes(Vec<KubernetesProblem>),
-    /// Of all machines whose fleetd reports any.
+    /// The problems that fleetd reports, by machine.
     Problems(BTreeMap<String, Vec<Problem>>),
 }
 
@@ -50,14 +50,14 @@ pub(crate) enum EngineChange {
 pub(crate) struct Observed {
     pub(crate) topology: Topology,
     pub(crate) fleet: Fleet,
-    /// `None` until the first poll has ended.
+    /// The members of the store, or `None` until the first poll has ended.
     pub(crate) store_members: Option<Vec<StoreMember>>,
     pub(crate) store_is_slow: bool,
     pub(crate) autoscalers: Vec<Autoscaler>,
     pub(crate) engines: BTreeMap<String, Engine>,
-    /// Percent in use, by machine.
+    /// The usage of full disks in percent, by machine.
     pub(crate) full_disks: BTreeMap<String, u8>,
-    /// What fleetd reports, by machine.
+    /// The problems that fleetd reports, by machine.
     pub(crate) problems: BTreeMap<String, Vec<Problem>>,
     pub(crate) kubernetes: Vec<KubernetesProblem>,
 }
@@ -65,25 +65,25 @@ pub(crate) struct Observed {
 #[derive(Default)]
 pub(crate) struct Engine {
     pub(crate) connected: bool,
-    /// Why it does not answer; `None` also during the first attempt.
+    /// The reason why the engine does not answer. It is also `None` during the first attempt.
     pub(crate) error: Option<String>,
-    /// When it last answered, if it no longer does.
+    /// The time of the engine's last answer, if it no longer answers.
     pub(crate) last_seen: Option<Millis>,
     pub(crate) diagnosis: Option<Status>,
-    /// What it reports as wrong, in whole sentences.
+    /// The problem that the engine reports, in whole sentences.
     pub(crate) problem: String,
     pub(crate) containers: BTreeMap<String, Container>,
-    /// `None` on a member.
+    /// How the machine's published ports are reached, or `None` on a member.
     pub(crate) ports: Option<PortAccess>,
     pub(crate) swarm: Option<Swarm>,
-    /// `None` before the first reading.
+    /// Whether the last read of the swarm failed, or `None` before the first read.
     pub(crate) swarm_failed: Option<bool>,
     /// When `swarm` last changed.
     pub(crate) swarm_changed: Millis,
 }
 
 impl Observed {
-    /// Returns whether the rows may differ now.
+    /// Applies an observation, and returns whether the rows may have changed.
     pub(crate) fn apply(&mut self, observation: Observation, now: Millis) -> bool {
         match observation {
             Observation::Topology(topology, followed) => self.set_topology(topology, followed),
@@ -128,7 +128,7 @@ impl Observed {
         self.topology = topology;
     }
 
-    /// What people call a machine.
+    /// Returns a machine's display name.
     pub(crate) fn name_of<'a>(&'a self, id: &'a str) -> &'a str {
         let names = [
             self.topology.machines.get(id).map(|it| &it.name),
@@ -179,7 +179,7 @@ impl Engine {
     }
 }
 
-/// Returns whether the value differs.
+/// Stores `value` in `slot`, and returns whether that changed it.
 fn replace<T: PartialEq>(slot: &mut T, value: T) -> bool {
     std::mem::replace(slot, value) != *slot
 }

@@ -16,26 +16,26 @@ use crate::{Reply, reply};
 
 const PAGE_SIZE: usize = 200;
 const MAX_REVISIONS: usize = 20;
-/// Of a longer value only the beginning is sent.
+/// The number of bytes after which a value is truncated.
 const MAX_VALUE: usize = 64 << 10;
 
 #[derive(Default, Serialize)]
 struct Page {
     entries: Vec<Entry>,
-    /// `from` of the next page.
+    /// The `from` parameter for the next page.
     next: Option<String>,
 }
 
 #[derive(Serialize)]
 struct Entry {
     key: String,
-    /// `None` for a prefix.
+    /// The key's revision, or `None` for a prefix.
     revision: Option<i64>,
 }
 
 #[derive(Default, Serialize)]
 struct History {
-    /// Newest first.
+    /// The key's revisions, newest first.
     revisions: Vec<Revision>,
     compacted: bool,
 }
@@ -65,7 +65,7 @@ fn range_of(prefix: &Bytes) -> (Bytes, Bytes) {
     (prefix.clone().max(Bytes::from_static(&[0])), prefix_end(prefix))
 }
 
-/// Lists keys up to their next `/`. What lies below is skipped, however much it is.
+/// Lists keys up to their next `/`, skipping all deeper keys.
 pub(super) async fn list(store: &Client, uri: &Uri) -> Result<Reply> {
     let prefix = bytes_parameter(uri, "prefix")?;
     let (first, range_end) = range_of(&prefix);
@@ -95,7 +95,7 @@ pub(super) async fn list(store: &Client, uri: &Uri) -> Result<Reply> {
     Ok(reply::json(&Page { next: Some(hex::encode(from)), ..page }))
 }
 
-/// A byte at once, and one whenever something below the prefix has changed.
+/// Streams one byte at once, and another whenever a key below the prefix changes.
 pub(super) async fn watch(store: &Client, uri: &Uri) -> Result<Reply> {
     let (key, range_end) = range_of(&bytes_parameter(uri, "prefix")?);
     let mut watcher = store.watch(WatchOptions { key, range_end, ..WatchOptions::default() }).await?;

@@ -1,4 +1,4 @@
-//! What the page may request. The routes are private to it.
+//! The routes that the page requests. They are not a public API.
 //!
 //! | path | what |
 //! | --- | --- |
@@ -26,7 +26,7 @@ use crate::board::{self, Board};
 use crate::error::{Error, Result};
 use crate::{Cluster, Machine, PowerAction, Reply, Topology, Workstation, collect, reply};
 
-/// More than the store takes for a value.
+/// The size limit of a request, which is above the store's limit for a value.
 const MAX_REQUEST: usize = 2 << 20;
 
 /// What a browser may do.

@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::{Machine, Reply, reply};
 
 const NOT_RELAYED: Error = Error::Forbidden("the dashboard does not pass this call on");
-/// How much of a console's past is shown, in bytes.
+/// How much of a console's history is shown, in bytes.
 const CONSOLE_TAIL: u64 = 128 << 10;
 
 pub(super) async fn to_engine(
@@ -54,7 +54,7 @@ pub(super) async fn to_engine(
 }
 
 impl Dashboard {
-    /// `resource` is the path below `/fleet/v1/`.
+    /// Forwards a request to fleetd. `resource` is the path below `/fleet/v1/`.
     pub(crate) async fn relay_to_fleet(
         &self,
         access: Access,

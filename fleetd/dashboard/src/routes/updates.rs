@@ -11,7 +11,7 @@ use crate::board::{Board, Event};
 use crate::rows::{Kind, Row, Summary};
 use crate::{Millis, Reply, now, reply};
 
-/// The page takes three missed heartbeats for a lost connection.
+/// The heartbeat interval. After three missed heartbeats, the page considers the connection lost.
 const HEARTBEAT: Duration = Duration::from_secs(3);
 
 #[derive(Serialize)]

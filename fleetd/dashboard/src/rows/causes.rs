@@ -46,7 +46,8 @@ fn find_roots<'a>(
     is_explained
 }
 
-/// A machine that is there, though short of disk space, does not explain why a unit waits.
+/// Returns whether `cause` explains `effect`. A registered machine that is only short of disk space does not explain
+/// why a unit waits.
 fn explains(cause: &Row, effect: &Row) -> bool {
     cause.kind != Kind::Machine
         || cause.traits.contains(&"absent")

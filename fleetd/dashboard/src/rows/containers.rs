@@ -1,4 +1,5 @@
-//! Containers, and the compose projects that they form. One that was stopped is as desired; one that failed is not.
+//! The rows of containers and their compose projects. A stopped container is in its desired state; a failed container
+//! is not.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +36,7 @@ pub(super) fn rows(observed: &Observed) -> Vec<Row> {
     all
 }
 
-/// By machine and container name.
+/// Returns the unit of each container, keyed by machine and container name.
 fn units_by_container(fleet: &Fleet) -> BTreeMap<(&str, &str), &str> {
     let mut units = BTreeMap::new();
     for (unit, container) in &fleet.containers {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use fleet_api::health::Problem;
+use fleet_api::health::{Problem, is_store_timeout};
 
 use super::{Health, Kind, Row, Status, pairs};
 use crate::Millis;
@@ -56,8 +56,8 @@ pub(super) fn members(observed: &Observed) -> impl Iterator<Item = &String> {
     ids(observed).into_iter().filter(|id| observed.topology.machines.get(*id).is_none_or(|it| it.is_member))
 }
 
-/// What a machine itself reports as wrong: by its fleetd, its engine, or its swarm node. That names the cause, where
-/// "lost" is only the effect.
+/// Returns the problem that a machine reports through its fleetd, engine or swarm node. Such a report names the cause,
+/// whereas "lost" is only the effect.
 fn reported(observed: &Observed, id: &str, outage: bool) -> Option<Status> {
     // The rows of the store say what is wrong with that.
     let is_own = |it: &&Problem| it.kind != "store" && !(outage && it.kind == "lag");
@@ -85,16 +85,19 @@ fn reported(observed: &Observed, id: &str, outage: bool) -> Option<Status> {
             &nodes.find(|it| it.id == node && it.status.state == swarm_api::NodeState::Ready)?.status.message
         }
     };
-    let is_one_slow_request =
-        ["does not have a leader", "(no answer in time)"].iter().any(|it| problem.contains(it));
+    let is_one_slow_request = is_store_timeout(problem);
     let is_explained = outage && observed.fleet.is_registered(id) || is_one_slow_request;
     (!problem.is_empty() && !is_explained).then(|| Status::new(Health::Failed, "unhealthy").because(problem))
 }
 
 fn sentence(text: &str) -> String {
     let mut letters = text.chars();
-    let first = letters.next().filter(|_| !text.starts_with("fleetd"));
-    first.map_or_else(|| format!("{text}."), |first| format!("{}{}.", first.to_uppercase(), letters.as_str()))
+    match letters.next() {
+        Some(first) if !text.starts_with("fleetd") => {
+            format!("{}{}.", first.to_uppercase(), letters.as_str())
+        }
+        _ => format!("{text}."),
+    }
 }
 
 /// Why a machine, or one of its daemons, is out of reach.
@@ -118,7 +121,9 @@ fn absence(observed: &Observed, id: &str, is_member: bool, outage: bool) -> Opti
     }
     let has_engine =
         last_seen.is_some() || observed.topology.machines.get(id).is_some_and(|it| it.probe.is_some());
-    if let Some(error) = engine.and_then(|it| it.error.as_ref()).filter(|_| has_engine) {
+    if let Some(error) = engine.and_then(|it| it.error.as_ref())
+        && has_engine
+    {
         let next = if is_member && !outage {
             "If it stops reporting to the cluster too, its units and tasks move."
         } else {

@@ -21,15 +21,15 @@ use crate::{Millis, PowerAction};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
-    /// It does not run, and is not meant to.
+    /// Not running, as desired.
     Idle,
-    /// It runs.
+    /// Running, as desired.
     Ok,
-    /// Its source does not answer; the state is the last one known.
+    /// The source does not answer, so the last known state is shown.
     Stale,
-    /// It is on its way, or will soon be in trouble. Needs attention.
+    /// In transition, or about to have a problem. Needs attention.
     Warning,
-    /// It is not as desired. Needs attention.
+    /// Not in the desired state. Needs attention.
     Failed,
 }
 
@@ -42,10 +42,10 @@ pub struct Status {
     reason: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     next: String,
-    /// `next` is something to do, and will not happen by itself.
+    /// Whether `next` is an action for the user, rather than something automatic.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     manual: bool,
-    /// The verb of the row's action that mends it.
+    /// The verb of the row's action that fixes the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     cure: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -53,13 +53,13 @@ pub struct Status {
 }
 
 impl Status {
-    /// `state` is a word or two in lower case.
+    /// Creates a status. `state` is a word or two in lower case.
     pub fn new(health: Health, state: impl Into<String>) -> Self {
         let (reason, next, manual, cure, since) = Default::default();
         Self { health, state: state.into(), reason, next, manual, cure, since }
     }
 
-    /// Adds why it is so.
+    /// Adds the reason for the state.
     #[must_use]
     pub fn because(self, reason: impl Into<String>) -> Self {
         Self { reason: reason.into(), ..self }
@@ -77,7 +77,7 @@ impl Status {
         Self { manual: true, ..self.next(remedy) }
     }
 
-    /// For a machine that this action brings back. The page offers it as a button, or shows its command.
+    /// Adds the action that brings the machine back. The page offers it as a button, or shows its command.
     #[must_use]
     pub fn cured_by(self, action: PowerAction) -> Self {
         self.cure(action.verb())
@@ -133,28 +133,29 @@ impl From<Kind> for &str {
 /// One thing on the page.
 #[derive(Debug, PartialEq, Serialize)]
 pub(crate) struct Row {
-    /// `KIND/KEY`; the key ends with what the thing's own API calls it.
+    /// The row's id, `KIND/KEY`. The key ends with the object's name in its own API.
     pub(crate) id: String,
     pub(crate) kind: Kind,
     pub(crate) name: String,
     #[serde(flatten)]
     pub(crate) status: Status,
-    /// The ids of its machines, the one in the worst state first; of a service, the manager to query.
+    /// The ids of the row's machines, worst state first. For a service, this is the manager to query.
     pub(crate) on: Vec<String>,
-    /// The id of the row that it is a part of.
+    /// The id of the parent row.
     #[serde(skip_serializing_if = "Option::is_none")]
     parent: Option<String>,
-    /// The ids of the rows whose problems explain this one's. Until [`causes::resolve`], those that might.
+    /// The ids of the rows whose problems explain this row's problem. Before [`causes::resolve`], they are only
+    /// candidates.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     causes: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     ports: Vec<ports::Port>,
     /// Labelled values for the panel and for columns.
     facts: Vec<(&'static str, String)>,
-    /// What decides the tabs and commands of its panel.
+    /// The flags that select the tabs and commands of the row's panel.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     traits: Vec<&'static str>,
-    /// What its autoscaler did.
+    /// The steps that the row's autoscaler took.
     #[serde(skip)]
     pub(crate) steps: Vec<Status>,
 }
@@ -177,7 +178,7 @@ impl Row {
         }
     }
 
-    /// Empty values are left out.
+    /// Adds a labelled value, unless the value is empty.
     fn fact(mut self, label: &'static str, value: impl Into<String>) -> Self {
         self.facts.extend(Some((label, value.into())).filter(|(_, value)| !value.is_empty()));
         self
@@ -203,10 +204,10 @@ impl Row {
     }
 }
 
-/// What concerns the whole page.
+/// The state of the page as a whole.
 #[derive(Default, Serialize)]
 pub(crate) struct Summary {
-    /// Empty on a member, `None` without a cluster.
+    /// The cluster's name. It is empty on a member, and `None` without a cluster.
     pub(crate) cluster: Option<String>,
     pub(crate) notice: String,
     /// Every source has answered or failed: before that the page does not claim that all is well.

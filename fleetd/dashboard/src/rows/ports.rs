@@ -9,12 +9,12 @@ use crate::PortAccess;
 use crate::collect::engine::Container;
 use crate::observed::Observed;
 
-/// A range of published ports has thousands.
+/// The maximum number of ports shown, since a published range can have thousands.
 const MAX_PORTS: usize = 32;
 
 #[derive(Debug, PartialEq, Serialize)]
 pub(super) struct Port {
-    /// `HOST:PORT`, or the machine's own port if there is no way to it from here.
+    /// The address as `HOST:PORT`, or the machine's own port if it is unreachable from here.
     pub(super) address: String,
     /// The container's port, as `80/tcp`.
     target: String,
@@ -22,7 +22,7 @@ pub(super) struct Port {
     pub(super) url: Option<String>,
 }
 
-/// On a member, machines are reached at the addresses that they advertise.
+/// Returns how a machine's ports are reached. On a member, this is the machine's advertised address.
 pub(super) fn access(observed: &Observed, machine: &str) -> PortAccess {
     let is_inside = observed.topology.cluster.as_ref().is_some_and(|it| it.is_inside());
     let advertised = observed.fleet.machines.get(machine).map(|it| &it.public_ip);
@@ -45,7 +45,7 @@ pub(super) fn of_container(container: &Container, access: &PortAccess) -> Vec<Po
     published.map(|((number, target), is_loopback)| port(number, target, is_loopback, access)).collect()
 }
 
-/// `is_loopback`: the machine publishes it on its own loopback address only.
+/// Describes a published port. `is_loopback` means that the machine publishes it only on its loopback address.
 pub(super) fn port(number: u16, target: &str, is_loopback: bool, access: &PortAccess) -> Port {
     let (inner, protocol) = target.split_once('/').unwrap_or((target, "tcp"));
     let address = match access {

@@ -34,7 +34,7 @@ pub(super) fn rows(observed: &Observed) -> Vec<Row> {
     rows
 }
 
-/// Row ids, by node id.
+/// Returns the row ids of the machines that are down, by node id.
 fn machines_down<'a>(observed: &Observed, swarm: &'a Swarm) -> BTreeMap<&'a str, String> {
     let mut down = swarm.nodes.iter().filter(|node| node.status.state == NodeState::Down).peekable();
     if down.peek().is_none() {

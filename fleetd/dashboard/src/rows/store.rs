@@ -56,7 +56,7 @@ pub(super) fn rows(observed: &Observed) -> Vec<Row> {
     members.iter().map(row).chain([store]).collect()
 }
 
-/// Why what the store last said may be out of date.
+/// Returns the reason why the data from the store may be out of date.
 pub(super) fn outage(observed: &Observed) -> Option<String> {
     let members = observed.store_members.as_ref()?;
     let (answering, voters) = votes(members);
@@ -85,7 +85,7 @@ fn leads(member: &StoreMember) -> bool {
     member.report.as_ref().is_some_and(|it| it.leader == member.listed.id)
 }
 
-/// `spare` is how many more voters may fail.
+/// Returns a member's status. `spare` is how many more voters may fail.
 fn member_status(member: &StoreMember, spare: Option<usize>) -> Status {
     match &member.report {
         None => Status::new(Health::Failed, "unreachable").because("It does not answer.").next(match spare {

@@ -1,4 +1,4 @@
-//! The judgements that the browser tests do not reach.
+//! Tests of the row states that the browser tests do not cover.
 
 use fleet_registry::{Assignment, Change, MachineRecord, Snapshot, StateRecord};
 use fleet_unit::{TargetState, UnitOptions};
@@ -124,7 +124,7 @@ fn a_machine_shows_the_cause_that_it_reports_until_that_ends() {
     assert_eq!(status_after(engine(EngineChange::Problem(String::new()))).unwrap().0, "running");
 }
 
-/// A cluster whose machines have these one-letter names and ids, and which is well.
+/// Returns a healthy cluster whose machines have these one-letter names and ids.
 fn cluster(names: &str) -> Observed {
     let machine = |name: char| crate::Machine { name: name.into(), is_member: true, ..Default::default() };
     let machines = names.chars().map(|name| (name.to_string(), machine(name).into())).collect();

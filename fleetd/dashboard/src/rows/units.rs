@@ -7,7 +7,7 @@ use fleet_unit::{TargetState, UnitName};
 use super::{Health, Kind, Row, Status, causes, machines};
 use crate::observed::Observed;
 
-/// In a larger cluster obstacles are counted and not listed by machine.
+/// The largest cluster for which obstacles are listed by machine rather than counted.
 const MAX_NAMED: usize = 6;
 /// How many pairs of a waiting unit and a machine are examined for one board.
 const MAX_CHECKS: usize = 100_000;
@@ -105,7 +105,7 @@ pub(super) fn reported(state: &StateRecord, target: TargetState) -> Status {
     status.since((state.since / 1000).try_into().ok())
 }
 
-/// The missing machines without which a unit has no place.
+/// Returns the missing machines on which an unplaced unit would fit.
 fn would_fit(
     observed: &Observed,
     unit: &UnitName,
@@ -124,7 +124,7 @@ fn would_fit(
     fitting.take(MAX_NAMED).map(|id| causes::machine(id)).collect()
 }
 
-/// With what keeps the registered machines from it.
+/// Returns the status of an unplaced unit, and the obstacles on the registered machines.
 fn unplaced(observed: &Observed, spec: &UnitSpec, explanations: &mut usize) -> (Status, Vec<Obstacle>) {
     if spec.target == TargetState::Inactive {
         return (Status::new(Health::Idle, "inactive"), Vec::new());
@@ -138,7 +138,7 @@ fn unplaced(observed: &Observed, spec: &UnitSpec, explanations: &mut usize) -> (
     };
     let obstacle = |machine: &Machine| {
         let obstacle = runs_global(index, spec, &machine.id).err()?;
-        let sentence = quote_names(obstacle.to_string().strip_prefix("its machine ")?, &obstacle);
+        let sentence = quote_names(&obstacle.machine_predicate()?, &obstacle);
         Some(format!("`{}` {sentence}", observed.name_of(&machine.id.0)))
     };
     let named =
@@ -154,7 +154,7 @@ fn unplaced(observed: &Observed, spec: &UnitSpec, explanations: &mut usize) -> (
     (status.next("It starts as soon as a machine fits."), explanation.obstacles.into_keys().collect())
 }
 
-/// Sets the name in an obstacle apart from the words around it.
+/// Quotes the name that an obstacle's text contains.
 fn quote_names(text: &str, obstacle: &Obstacle) -> String {
     let name = match obstacle {
         Obstacle::Metadata(name)

@@ -39,7 +39,8 @@ pub(crate) async fn submit(client: &Client, args: &SubmittingUnits) -> Result<u8
     refuse_signing(args)?;
     for arg in given(&args.units) {
         let unit = created(submitted(client, arg, replaceable(args, TargetState::Inactive)).await)?;
-        if let Some(unit) = unit.filter(|_| args.replace)
+        if args.replace
+            && let Some(unit) = unit
             && let Ok(name) = unit_name(&unit.name)
             && name.is_template()
         {

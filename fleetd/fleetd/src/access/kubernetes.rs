@@ -39,7 +39,9 @@ const PREPARED_FOR: Duration = Duration::from_secs(60);
 
 /// When the bindings of each namespace were last applied, and under `None` those of readers.
 #[derive(Default)]
-pub(super) struct Prepared(Mutex<BTreeMap<Option<String>, Instant>>);
+pub(super) struct Prepared {
+    times: Mutex<BTreeMap<Option<String>, Instant>>,
+}
 
 /// Whether this machine has an API server.
 pub(crate) fn is_installed() -> bool {
@@ -133,7 +135,7 @@ async fn splice(api: Api, client: OnUpgrade, server: OnUpgrade) {
 
 /// Creates the bindings of a user's role, and its namespace. The inner error says why that namespace cannot be given.
 async fn prepare(prepared: &Prepared, user: &NewUser) -> Result<Result<(), String>> {
-    let mut prepared = prepared.0.lock().await;
+    let mut prepared = prepared.times.lock().await;
     prepared.retain(|_, at| at.elapsed() < PREPARED_FOR);
     if prepared.contains_key(&user.namespace) {
         return Ok(Ok(()));

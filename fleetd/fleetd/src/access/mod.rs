@@ -219,18 +219,20 @@ impl Api {
 }
 
 /// Ends the users' connections when it is dropped.
-struct Keeper(Api);
+struct Keeper {
+    api: Api,
+}
 
 impl Drop for Keeper {
     fn drop(&mut self) {
-        self.0.access.is_abandoned.store(true, Ordering::Relaxed);
+        self.api.access.is_abandoned.store(true, Ordering::Relaxed);
     }
 }
 
 /// Follows the store, and writes files and the audit log, until it is cancelled.
 pub(crate) async fn keep(api: Api) {
-    let keeper = Keeper(api);
-    let api = &keeper.0;
+    let keeper = Keeper { api };
+    let api = &keeper.api;
     let following = async {
         loop {
             if let Err(error) = follow(api).await {

@@ -13,7 +13,9 @@ const PROBATION: Duration = Duration::from_secs(10);
 
 /// Of the launched services.
 #[derive(Default)]
-pub(super) struct Crashes(BTreeMap<UnitName, Watched>);
+pub(super) struct Crashes {
+    by_unit: BTreeMap<UnitName, Watched>,
+}
 
 struct Watched {
     hash: String,
@@ -29,7 +31,7 @@ impl Crashes {
         states: &mut BTreeMap<UnitName, StateRecord>,
         manager: &mut impl UnitManager,
     ) {
-        self.0.retain(|name, watched| {
+        self.by_unit.retain(|name, watched| {
             states.get(name).is_some_and(|it| it.launched && it.hash == watched.hash)
         });
         for (name, state) in
@@ -38,7 +40,7 @@ impl Crashes {
             let now = Instant::now();
             let new =
                 || Watched { hash: state.hash.clone(), restarts: None, unsettled_at: now, crashed_at: None };
-            let watched = self.0.entry(name.clone()).or_insert_with(new);
+            let watched = self.by_unit.entry(name.clone()).or_insert_with(new);
             if state.active == "activating" {
                 watched.unsettled_at = now;
             }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::Agent;
 
 /// So long a unit that leaves holds up all others, which may need its ports. `TimeoutStopSec` is 90 s by default.
-const PATIENCE: Duration = Duration::from_secs(100);
+const MAX_STOP_WAIT: Duration = Duration::from_secs(100);
 /// Between two attempts to unmount a busy filesystem.
 const UNMOUNT_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -68,7 +68,7 @@ impl<M: UnitManager> Agent<M> {
                 stopping.insert(name, began);
             }
         }
-        let all_wait = stopping.values().any(|began| began.elapsed() < PATIENCE);
+        let all_wait = stopping.values().any(|began| began.elapsed() < MAX_STOP_WAIT);
         tasks.retain(|task| match task {
             Task::Stop(_) => false,
             Task::Unload(name) | Task::Load(name) | Task::Start(name) => {

@@ -26,7 +26,7 @@ pub(super) fn sockets() -> io::Result<Vec<Socket>> {
 fn taken() -> Vec<OwnedFd> {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<RawFd>().ok());
     let are_ours = number("LISTEN_PID").is_some_and(|pid| pid.unsigned_abs() == std::process::id());
-    let count = number("LISTEN_FDS").filter(|_| are_ours).unwrap_or(0);
+    let count = if are_ours { number("LISTEN_FDS").unwrap_or(0) } else { 0 };
     #[expect(unsafe_code, reason = "the service manager names descriptors by number")]
     // SAFETY: these descriptors are open and ours alone: the manager says so of this very process, and this runs
     // once.

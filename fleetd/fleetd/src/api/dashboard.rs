@@ -27,7 +27,10 @@ pub(super) async fn serve(api: &Api, role: &CertificateRole, request: Request<In
         registry: api.registry.clone(),
         api: api.record.borrow().api.clone(),
         tls: api.identity().map(|identity| Tls::from_rustls(identity.client)),
-        engines: api.node().filter(|_| api.signer().signs()).as_ref().map(engine_dialer),
+        engines: match api.node() {
+            Some(node) if api.signer().signs() => Some(engine_dialer(&node)),
+            _ => None,
+        },
     };
     api.dashboard.handle(role, request, setup).await
 }

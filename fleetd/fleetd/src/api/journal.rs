@@ -21,15 +21,15 @@ use super::peer::{self, PeerRequest, streaming};
 use super::reply::{Reply, with_body};
 use super::{Api, query};
 
-const MOST_LINES: u32 = 100_000;
+const MAX_LINES: u32 = 100_000;
 /// A program that has closed its output is about to end.
 const ENDS_WITHIN: Duration = Duration::from_secs(5);
 
 impl Api {
     pub(super) async fn journal(&self, name: &str, request: &Request<Incoming>) -> Result<Reply, ApiError> {
         let lines = query(request, "lines").pop().unwrap_or_else(|| "10".to_owned());
-        let Some(lines) = lines.parse::<u32>().ok().filter(|lines| *lines <= MOST_LINES) else {
-            let message = format!("lines `{lines}` is not a valid number up to {MOST_LINES}");
+        let Some(lines) = lines.parse::<u32>().ok().filter(|lines| *lines <= MAX_LINES) else {
+            let message = format!("lines `{lines}` is not a valid number up to {MAX_LINES}");
             return Err(api_error(StatusCode::BAD_REQUEST, &message));
         };
         let output = query(request, "output").pop().unwrap_or_else(|| "short".to_owned());

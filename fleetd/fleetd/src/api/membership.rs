@@ -23,7 +23,7 @@ use super::{Api, Role, query};
 use crate::signer::Signer;
 
 pub(super) const LONGEST_BODY: usize = 64 * 1024;
-const MOST_NAMES: usize = 64;
+const MAX_NAMES: usize = 64;
 /// Every machine may call itself so.
 const OWN_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
@@ -239,7 +239,7 @@ impl Api {
 
     /// No machine gets a certificate in the name of another machine that is there.
     async fn check_names(&self, id: &str, names: &[String]) -> Result<(), ApiError> {
-        if names.len() > MOST_NAMES {
+        if names.len() > MAX_NAMES {
             let message = format!("{} names are too many for one machine", names.len());
             return Err(api_error(StatusCode::BAD_REQUEST, &message));
         }

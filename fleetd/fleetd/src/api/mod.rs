@@ -61,8 +61,14 @@ pub(crate) use listen::Identity;
 pub(crate) use listen::{CONNECTIONS, bind, bind_unix, serve_tls, serve_tls_connection};
 use reply::{Reply, error};
 
-/// The error for a machine that was removed. One that has lost sight of the store stops its units on it.
-pub(crate) const NO_MEMBER: &str = "is no member of the cluster any more";
+/// The error text for a removed machine. A machine that cannot reach the store stops its units when it gets this text.
+/// Released versions match it, so it is part of the protocol and must not change.
+const NO_MEMBER: &str = "is no member of the cluster any more";
+
+/// Returns whether a peer's error response says that this machine was removed from the cluster.
+pub(crate) fn is_removal_notice(response: &str) -> bool {
+    response.contains(NO_MEMBER)
+}
 
 /// The caller.
 #[derive(Clone, Debug, PartialEq, Eq)]

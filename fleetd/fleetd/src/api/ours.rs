@@ -71,21 +71,21 @@ impl Api {
 
 /// What the explanation of a unit needs of a snapshot, which its view consumes.
 pub(super) struct Facts {
-    place: Option<String>,
+    placement: Option<String>,
     reports: Vec<UnitReport>,
 }
 
 impl Facts {
     pub(super) fn of(snapshot: &Snapshot, name: &UnitName) -> Self {
-        Self { place: place(snapshot, name), reports: reports(snapshot, name) }
+        Self { placement: placement(snapshot, name), reports: reports(snapshot, name) }
     }
 
     pub(super) fn explain(self, view: &View, name: &UnitName) -> Option<Why> {
         let why = view.cluster.explain(name)?;
         Some(Why {
             name: name.to_string(),
-            explanation: match self.place {
-                Some(place) => format!("{place}: {}", why.counts()),
+            explanation: match self.placement {
+                Some(placement) => format!("{placement}: {}", why.counts()),
                 None => why.to_string(),
             },
             reports: Some(self.reports),
@@ -104,7 +104,7 @@ async fn why_service(control: &swarm_control::Control, name: &UnitName, view: &V
 }
 
 /// Where the unit is, or why it is on no single machine; nothing for one that the scheduler has to place.
-fn place(snapshot: &Snapshot, name: &UnitName) -> Option<String> {
+fn placement(snapshot: &Snapshot, name: &UnitName) -> Option<String> {
     if let Some(id) = snapshot.machine_of(name) {
         return Some(format!("scheduled on {}", called(snapshot, id)));
     }

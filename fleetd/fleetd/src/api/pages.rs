@@ -22,7 +22,9 @@ pub(super) struct Listings {
 }
 
 #[derive(Default)]
-pub(super) struct Latest<T>(Arc<Mutex<Option<Listing<T>>>>);
+pub(super) struct Latest<T> {
+    listing: Arc<Mutex<Option<Listing<T>>>>,
+}
 
 struct Listing<T> {
     filter: String,
@@ -33,18 +35,18 @@ struct Listing<T> {
 impl<T: Send + Sync + 'static> Latest<T> {
     /// The items that an earlier page with this filter came from, or newer ones.
     pub(super) fn resume(&self, token: PageToken, filter: &str) -> Option<Arc<[T]>> {
-        let latest = lock(&self.0);
+        let latest = lock(&self.listing);
         latest.as_ref().filter(|it| token.page > 1 && it.filter == filter).map(|it| Arc::clone(&it.items))
     }
 
     /// Takes in what was just read, and returns it.
     pub(super) fn keep(&self, filter: &str, revision: i64, items: Arc<[T]>) -> Arc<[T]> {
-        let mut latest = lock(&self.0);
+        let mut latest = lock(&self.listing);
         if items.len() <= SHORT {
             latest.take_if(|it| it.filter == filter);
         } else if latest.as_ref().is_none_or(|it| it.revision <= revision) {
             *latest = Some(Listing { filter: filter.to_owned(), revision, items: Arc::clone(&items) });
-            let slot = Arc::clone(&self.0);
+            let slot = Arc::clone(&self.listing);
             tokio::spawn(async move {
                 tokio::time::sleep(LIFETIME).await;
                 lock(&slot).take_if(|it| it.revision == revision);

@@ -149,15 +149,17 @@ pub(super) fn bad(reason: impl std::fmt::Display) -> ApiError {
 }
 
 /// Who runs what, by unit.
-struct Assigned<'a>(std::collections::BTreeMap<&'a UnitName, &'a str>);
+struct Assigned<'a> {
+    machines: std::collections::BTreeMap<&'a UnitName, &'a str>,
+}
 
 impl<'a> Assigned<'a> {
     fn of(snapshot: &'a Snapshot) -> Self {
-        Self(snapshot.schedule.keys().map(|(machine, name)| (name, machine.as_str())).collect())
+        Self { machines: snapshot.schedule.keys().map(|(machine, name)| (name, machine.as_str())).collect() }
     }
 
     fn unit(&self, snapshot: &Snapshot, name: &UnitName, unit: &StoredUnit) -> Unit {
-        let machine = self.0.get(name).copied().unwrap_or_default();
+        let machine = self.machines.get(name).copied().unwrap_or_default();
         let state = snapshot.states.get(&(name.clone(), machine.to_owned()));
         let current = match state {
             _ if machine.is_empty() => TargetState::Inactive,

@@ -40,7 +40,9 @@ impl Api {
         let request = fleet_lock::Request { method: &method, path, headers: &headers, body: &body, machine };
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let mut coordinator = Coordinator::new(&self.registry, now);
-        if let Some(node) = self.node().filter(|_| method == Method::POST) {
+        if method == Method::POST
+            && let Some(node) = self.node()
+        {
             coordinator = coordinator.with_swarm(node.control.read(|state| Ok(Slots::of(state))).await.ok());
         }
         let (status, answer) = coordinator.answer(request).await;

@@ -23,7 +23,9 @@ const REUSE: Duration = Duration::minutes(30);
 
 /// The configurations that are in use, each with the time at which its certificate was signed.
 #[derive(Default)]
-pub(crate) struct Certificates(Mutex<BTreeMap<Ipv4Addr, (OffsetDateTime, Arc<ServerConfig>)>>);
+pub(crate) struct Certificates {
+    by_address: Mutex<BTreeMap<Ipv4Addr, (OffsetDateTime, Arc<ServerConfig>)>>,
+}
 
 impl Certificates {
     /// The machine's own configuration with a certificate for `address`.
@@ -34,7 +36,7 @@ impl Certificates {
         address: Ipv4Addr,
     ) -> Result<Arc<ServerConfig>> {
         let now = OffsetDateTime::now_utc();
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, (signed, _)| (now - *signed).abs() < REUSE);
         if let Some((_, server)) = all.get(&address) {
             return Ok(Arc::clone(server));

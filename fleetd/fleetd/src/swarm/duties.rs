@@ -91,7 +91,7 @@ impl Node {
         if self.membership.api.registry.leader().await?.as_deref() != Some(self.machine()) {
             return Ok(IDLE_INTERVAL);
         }
-        let revision = self.membership.cluster.0.status().await?.header.unwrap_or_default().revision;
+        let revision = self.membership.cluster.client().status().await?.header.unwrap_or_default().revision;
         if *revisions == [revision; 2] {
             return Ok(IDLE_INTERVAL);
         }
@@ -147,7 +147,7 @@ impl Node {
                     if let Some(address) = listed
                         && (swarm_node::is_standalone(machine) || !registry.is_removed(machine).await?)
                     {
-                        voters::remove(&cluster.0, machine, address).await?;
+                        voters::remove(cluster.client(), machine, address).await?;
                     }
                 }
                 Step::Unlist if listed.is_none() => {}

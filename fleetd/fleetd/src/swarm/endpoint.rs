@@ -175,7 +175,7 @@ impl Nodes {
     async fn read(&self) -> Result<()> {
         let (fleet, settings, synchronised) = tokio::join!(
             self.membership.api.registry.snapshot(),
-            self.membership.cluster.0.get_prefix(SETTINGS),
+            self.membership.cluster.client().get_prefix(SETTINGS),
             self.control.read(|_| Ok(())),
         );
         let (fleet, settings, ()) = (fleet?, settings?, synchronised?);
@@ -197,7 +197,7 @@ impl Nodes {
     }
 
     async fn try_claim(&self, name: &str) -> Result<Claim> {
-        let client = &self.membership.cluster.0;
+        let client = self.membership.cluster.client();
         let lease = client.lease(CLAIM_TTL).await?;
         Ok(match client.try_lock(&format!("{NAMES}{name}"), &lease).await? {
             Some(_) => Claim::Held(Box::pin(async { drop(lease.revoke().await) })),

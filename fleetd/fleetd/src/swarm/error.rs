@@ -1,14 +1,12 @@
 //! Failures as Docker's clients get them. A store that does not answer is 503; what is unforeseen, 500.
 
+use fleet_api::health::NO_QUORUM;
 use http::StatusCode;
 use swarm_api::ApiError;
 
 use crate::api::reply::{self, Reply};
 
 pub(super) use anyhow::{Error, Result};
-
-pub(super) const NO_QUORUM: &str = "The swarm does not have a leader. It's possible that too few managers are online. Make sure \
-                         more than half of the managers are online.";
 
 /// An error with this status.
 pub(super) fn status(code: u16, message: impl std::fmt::Display) -> Error {

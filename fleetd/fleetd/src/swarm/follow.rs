@@ -42,7 +42,7 @@ impl Progress {
                 let observation = node.check_certificate(self.credentials()?).await?;
                 self.pass.observe(observation);
             }
-            Step::Resign => voters::remove(&cluster.0, id, address).await?,
+            Step::Resign => voters::remove(cluster.client(), id, address).await?,
             Step::SignCertificate | Step::RequestCertificate => {
                 let own = self.credentials()?;
                 let next = node.renew(own, step == Step::SignCertificate).await?;
@@ -53,15 +53,15 @@ impl Progress {
             Step::AwaitHandover => tokio::time::sleep(HANDOVER).await,
             Step::Enlist => cluster.add_manager(id, address).await?,
             Step::FindMember => {
-                let member = voters::observe(&cluster.0, id, address).await?;
+                let member = voters::observe(cluster.client(), id, address).await?;
                 let assigned = if node.membership.setup.standalone { None } else { cluster.role(id).await? };
                 self.pass.observe(Observation::Member { member, assigned: assigned.map(core_role) });
             }
             Step::Promote => {
-                let is_member = voters::promote(&cluster.0, id, address).await?;
+                let is_member = voters::promote(cluster.client(), id, address).await?;
                 self.pass.observe(Observation::Promoted { is_member });
             }
-            Step::PreferOwn => dial::prefer_own(&cluster.0).await,
+            Step::PreferOwn => dial::prefer_own(cluster.client()).await,
             Step::ConfirmRole => {
                 tokio::time::sleep(HANDOVER).await;
                 let role = node.control.nodes().await?.get(id).map(|it| it.spec.role);

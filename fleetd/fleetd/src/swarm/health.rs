@@ -46,7 +46,7 @@ impl Node {
             // Only to time it: a cluster's machine may run without our engine, and so without an agent.
             self.agent_problem().await;
             if self.is_locked_out().await {
-                let (socket, client) = (self.membership.engine_socket(), &self.membership.cluster.0);
+                let (socket, client) = (self.membership.engine_socket(), self.membership.cluster.client());
                 // Repeated in the next round.
                 let _ = departure::stop_tasks(&socket, self.machine(), client).await;
             }
@@ -97,7 +97,7 @@ impl Node {
         if !self.is_manager() {
             return None;
         }
-        let errors = store_errors(&self.membership.cluster.0).await?;
+        let errors = store_errors(self.membership.cluster.client()).await?;
         let (raised, causes): (Vec<_>, Vec<_>) =
             errors.iter().map(String::as_str).partition(|it| it.contains("alarm:"));
         let cause = if causes.is_empty() {
@@ -122,7 +122,8 @@ impl Node {
                 Some(format!("This node's agent has not registered, so the node gets no tasks. {LOG}"))
             }
             Ok(Ok(_)) => {
-                let lag = self.membership.cluster.0.lag().filter(|lag| lag.duration >= Lag::NOTABLE)?;
+                let lag =
+                    self.membership.cluster.client().lag().filter(|lag| lag.duration >= Lag::NOTABLE)?;
                 Some(format!("This node {lag}. It misses changes until it has caught up. {LOG}"))
             }
             Ok(Err(error)) => Some(cut_off(&error)),
@@ -138,7 +139,7 @@ impl Node {
     }
 
     async fn is_registered(&self) -> kv_client::Result<bool> {
-        swarm_agent::is_registered(self.machine(), &self.membership.cluster.0).await
+        swarm_agent::is_registered(self.machine(), self.membership.cluster.client()).await
     }
 
     /// A worker with an expired certificate will never hear that its tasks were replaced. They have been if a manager

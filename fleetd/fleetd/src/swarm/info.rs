@@ -3,18 +3,17 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use fleet_api::health::{NO_QUORUM, SLOW_STORE};
 use swarm_api::node_id;
 use swarm_node::wire::{Info, ManagerInfo, RemoteManager};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::error::{NO_QUORUM, classify};
+use super::error::classify;
 use super::{Node, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The same while the store has a leader. rmachine waits four seconds.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(3);
-const SLOW: &str = "This node does not reach the swarm's store (no answer in time), although that has a leader. A \
-                    manager may be overloaded.";
 const TWO_MANAGERS: &str = "WARNING: Running Swarm in a two-manager configuration. Both must run for the swarm to be \
                             managed: add a third manager, or demote one.";
 const PORT_TAKEN: &str = "WARNING: This manager cannot listen on port 2377; \"journalctl -u fleet\" says why. Until it \
@@ -70,12 +69,12 @@ impl Node {
     async fn explain_silence(&self) -> &'static str {
         let deadline = Instant::now() + SLOW_TIMEOUT;
         sleep(TIMEOUT).await;
-        let status = timeout_at(deadline, self.membership.cluster.0.status()).await;
+        let status = timeout_at(deadline, self.membership.cluster.client().status()).await;
         if !matches!(status, Ok(Ok(status)) if status.leader != 0) {
             return NO_QUORUM;
         }
         sleep_until(deadline).await;
-        SLOW
+        SLOW_STORE
     }
 
     async fn read_manager_info(&self) -> Result<ManagerInfo> {

@@ -12,7 +12,9 @@ impl Node {
     /// Whether its published ports are up to date: its engine runs, and its agent reaches the store.
     pub(crate) async fn follows_swarm(&self) -> bool {
         UnixStream::connect(self.membership.engine_socket()).await.is_ok()
-            && swarm_agent::is_registered(self.machine(), &self.membership.cluster.0).await.unwrap_or(false)
+            && swarm_agent::is_registered(self.machine(), self.membership.cluster.client())
+                .await
+                .unwrap_or(false)
     }
 
     pub(crate) fn is_removed(&self) -> bool {

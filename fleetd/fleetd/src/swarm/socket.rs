@@ -155,7 +155,7 @@ impl Node {
             ("POST", "/swarm/update") => return self.update(&request).await.map(|()| empty(StatusCode::OK)),
             ("POST", "/secrets/create") if !self.record().await?.standalone => {
                 let verified =
-                    swarm_node::rules::verify(&self.membership.cluster.0, &*self.authority()?).await;
+                    swarm_node::rules::verify(self.membership.cluster.client(), &*self.authority()?).await;
                 verified.map_err(ApiError::precondition)?;
             }
             _ => {}

@@ -10,7 +10,7 @@ use swarm_agent::departure;
 use swarm_node::hosted::services;
 
 use super::{Node, PEER_PATH, Result};
-use crate::api::NO_MEMBER;
+use crate::api::is_removal_notice;
 use crate::member::LeaseView;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -24,7 +24,7 @@ impl Node {
         while lease.wait_for(Option::is_some).await.is_ok() {
             self.removed.store(false, Ordering::Relaxed);
             tokio::select! {
-                () = swarm_agent::run_with_ttl(self.agent_config(), self.membership.cluster.0.clone(), ttl) => {}
+                () = swarm_agent::run_with_ttl(self.agent_config(), self.membership.cluster.client().clone(), ttl) => {}
                 () = self.until_removed(&lease) => {}
             }
             tracing::warn!("this node was removed from the swarm: its tasks stop");
@@ -45,7 +45,7 @@ impl Node {
         if self.lacks_engine() {
             return;
         }
-        let (socket, client) = (self.membership.engine_socket(), &self.membership.cluster.0);
+        let (socket, client) = (self.membership.engine_socket(), self.membership.cluster.client());
         let has_failed_disk = std::path::Path::new(filesystem_errors::FAILURE_FILE).exists();
         if has_failed_disk || services::is_shutting_down().await {
             self.stop_tasks().await;
@@ -58,7 +58,7 @@ impl Node {
     /// Returns whether none runs any more.
     pub(crate) async fn stop_tasks(&self) -> bool {
         let socket = self.membership.engine_socket();
-        let stopped = departure::stop_tasks(&socket, self.machine(), &self.membership.cluster.0).await;
+        let stopped = departure::stop_tasks(&socket, self.machine(), self.membership.cluster.client()).await;
         stopped.inspect_err(|error| tracing::info!(%error, "could not stop this node's tasks")).is_ok()
     }
 
@@ -101,7 +101,7 @@ impl Node {
     async fn was_removed(&self) -> bool {
         let answer =
             self.membership.call_manager(Method::GET, "/fleet/v1/join/authority", Bytes::new()).await;
-        answer.is_err_and(|error| error.to_string().contains(NO_MEMBER))
+        answer.is_err_and(|error| is_removal_notice(&error.to_string()))
     }
 
     /// For a daemon that is stopped: nothing of the swarm stays on a machine that has left the cluster.

@@ -123,7 +123,9 @@ fn replacing_all_daemons_stops_nothing() {
 }
 
 /// A control group like that of a service; it goes with this value.
-struct Service(PathBuf);
+struct Service {
+    cgroup: PathBuf,
+}
 
 impl Service {
     /// Nothing where none can be made.
@@ -132,7 +134,7 @@ impl Service {
         let root = roots.into_iter().find(|root| root.join("cgroup.controllers").exists())?;
         let group = root.join(format!("fleet-{}", std::process::id())).join(name);
         if std::fs::create_dir_all(&group).is_ok() {
-            return Some(Self(group));
+            return Some(Self { cgroup: group });
         }
         fleet_testbed::skip("needs a cgroup v2 that can be written");
         None
@@ -140,14 +142,14 @@ impl Service {
 
     /// Words that a command runs in it behind.
     fn behind(&self) -> Vec<String> {
-        let script = format!("echo 0 > {}/cgroup.procs && exec \"$@\"", self.0.display());
+        let script = format!("echo 0 > {}/cgroup.procs && exec \"$@\"", self.cgroup.display());
         ["sh", "-c", &script, "sh"].map(str::to_owned).into()
     }
 }
 
 impl Drop for Service {
     fn drop(&mut self) {
-        for group in self.0.ancestors().take(2) {
+        for group in self.cgroup.ancestors().take(2) {
             let _ = std::fs::remove_dir(group);
         }
     }

@@ -73,7 +73,9 @@ pub(super) async fn run(client: &Client, pattern: &str, args: &JournalArgs) -> R
         match result {
             Ok(some) => {
                 newest.insert(source.clone(), some.last().map_or(0, |(micros, _)| *micros));
-                lines.extend(some.into_iter().filter(|_| args.lines > 0));
+                if args.lines > 0 {
+                    lines.extend(some);
+                }
             }
             Err(error) => {
                 eprintln!("warning: {} on {} is missing: {error}", source.unit, source.machine);

@@ -67,7 +67,10 @@ impl EngineSocket {
     /// A failure costs swarm mode only.
     async fn enter(&mut self, phase: Phase) {
         self.phase.send_replace(phase);
-        let Some(directory) = self.directory.as_ref().filter(|_| self.server.is_empty()) else { return };
+        if !self.server.is_empty() {
+            return;
+        }
+        let Some(directory) = self.directory.as_ref() else { return };
         match listen(directory).await {
             Ok(listener) => {
                 let (phase, sender) = (self.phase.subscribe(), self.sender.clone());
@@ -151,7 +154,10 @@ impl EngineSocket {
     ) -> Result<()> {
         let by_hand =
             || status(409, "This node's daemons were configured by hand. Use \"fleetctl leave\" on it.");
-        let directory = self.directory.as_ref().filter(|_| is_managed(config)).ok_or_else(by_hand)?;
+        let directory = self.directory.as_ref().ok_or_else(by_hand)?;
+        if !is_managed(config) {
+            return Err(by_hand());
+        }
         leave::withdraw(session.map(|it| (it, config)), directory, socket::flag(request, "force")).await
     }
 

@@ -59,7 +59,7 @@ impl Follower {
 
     /// The task that finds the store's members for that client when they have moved.
     pub(crate) fn find_stores(&self, node: &Node, tls: Tls) -> impl Future<Output = ()> + use<> {
-        let client = node.membership.cluster.0.clone();
+        let client = node.membership.cluster.client().clone();
         super::moves::find_stores(client, tls, node.membership.setup.address.ip(), self.stores.clone())
     }
 
@@ -122,7 +122,7 @@ impl Follower {
                     if let Some(member) = stores::own_member() {
                         let membership = &node.membership;
                         voters::claim(
-                            &membership.cluster.0,
+                            membership.cluster.client(),
                             node.machine(),
                             membership.setup.address,
                             member,
@@ -133,7 +133,8 @@ impl Follower {
                 }
                 Step::AddLearner => {
                     let membership = &node.membership;
-                    voters::add(&membership.cluster.0, node.machine(), membership.setup.address).await?;
+                    voters::add(membership.cluster.client(), node.machine(), membership.setup.address)
+                        .await?;
                 }
                 Step::StartStore => self.start_learner(node).await?,
                 Step::EraseStore => services::erase_store().await?,
@@ -204,7 +205,7 @@ impl Follower {
     }
 
     async fn start_learner(&self, node: &Node) -> Result<()> {
-        let (client, address) = (&node.membership.cluster.0, node.membership.setup.address);
+        let (client, address) = (node.membership.cluster.client(), node.membership.setup.address);
         ensure!(self.keys.path("crl.pem").exists(), "kvd's revocation list is not written yet");
         let name = if self.config.hostname.is_empty() { node.machine() } else { &self.config.hostname };
         let initial = voters::initial_cluster(client, name, hosted::ports(address.ip()).peers).await?;

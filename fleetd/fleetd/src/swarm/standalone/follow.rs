@@ -99,10 +99,10 @@ impl Running {
             Step::FollowLock => self.follow_lock().await?,
             Step::FollowRevocations => self.follow_revocations().await?,
             Step::AddLearner => {
-                let initial = voters::add(&cluster.0, &self.state.id, address).await?;
+                let initial = voters::add(cluster.client(), &self.state.id, address).await?;
                 self.update(|state| state.initial_cluster = Some(initial))?;
             }
-            Step::Relocate => voters::relocate(&cluster.0, &self.state.id, address).await?,
+            Step::Relocate => voters::relocate(cluster.client(), &self.state.id, address).await?,
             Step::EraseStore => {
                 if let Some(kvd) = self.kvd.take() {
                     kvd.stop().await;
