@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::manifest::Flavor;
 
-/// The CPU architecture of a machine or a host image. The default is that of stored data which names none.
+/// The CPU architecture of a machine or a host image. The default applies to stored data that names no architecture.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
@@ -23,7 +23,7 @@ impl Arch {
     /// Every architecture that has images.
     pub const ALL: [Self; 2] = [Self::Amd64, Self::Arm64];
 
-    /// What this program was compiled for.
+    /// The architecture that this program was compiled for.
     pub const NATIVE: Self = if cfg!(target_arch = "aarch64") { Self::Arm64 } else { Self::Amd64 };
 
     /// The architecture that has this [`name`](Self::name).
@@ -32,7 +32,7 @@ impl Arch {
         Self::ALL.into_iter().find(|arch| arch.name() == name)
     }
 
-    /// Its name in manifests and messages, which is Debian's and Docker's too.
+    /// Returns the architecture's name in manifests and messages, which Debian and Docker use too.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -41,7 +41,7 @@ impl Arch {
         }
     }
 
-    /// Whether it is the one that stored data leaves out; for `skip_serializing_if`.
+    /// Returns whether this is amd64, which stored data omits. Used with `skip_serializing_if`.
     #[must_use]
     pub const fn is_amd64(&self) -> bool {
         matches!(self, Self::Amd64)
@@ -71,7 +71,7 @@ impl Arch {
         }
     }
 
-    /// What the names of UEFI programs end in, as in `bootx64.efi`.
+    /// Returns the suffix of UEFI program names, such as the `x64` in `bootx64.efi`.
     #[must_use]
     pub const fn efi_suffix(self) -> &'static str {
         match self {
@@ -89,7 +89,7 @@ impl Arch {
         }
     }
 
-    /// The emulator.
+    /// Returns the name of the QEMU program for this architecture.
     #[must_use]
     pub const fn qemu_program(self) -> &'static str {
         match self {
@@ -107,7 +107,7 @@ impl Arch {
         }
     }
 
-    /// The first serial port of that machine type, as the kernel's `console=` names it.
+    /// Returns the first serial port of QEMU's machine type, as the kernel's `console=` names it.
     #[must_use]
     pub const fn console(self) -> &'static str {
         match self {
@@ -116,7 +116,8 @@ impl Arch {
         }
     }
 
-    /// Where distributions install UEFI firmware for QEMU that needs no separate variable store. Debian's is first.
+    /// Returns the paths where distributions install QEMU's UEFI firmware, in builds that need no separate variable
+    /// store. Debian's path is first.
     #[must_use]
     pub const fn firmware(self) -> &'static [&'static str] {
         match self {

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 /// An unlisted file in the root of the filesystem, beside the shares.
 pub const FILE: &str = "changes";
 
-/// No encoded change is longer: two paths and the action.
+/// The maximum size of an encoded change: two paths and the action.
 pub const LARGEST: usize = 2 * 4096;
 
 /// The system call to make.
@@ -21,23 +21,23 @@ pub const LARGEST: usize = 2 * 4096;
 pub enum Action {
     /// Look the name up again, without an event.
     Revalidate = 0,
-    /// `mknod`.
+    /// Create a file with `mknod`.
     Create = 1,
-    /// `mkdir`.
+    /// Create a directory with `mkdir`.
     CreateDirectory = 2,
-    /// `unlink`.
+    /// Remove a file with `unlink`.
     Remove = 3,
-    /// `rmdir`.
+    /// Remove a directory with `rmdir`.
     RemoveDirectory = 4,
-    /// `rename`.
+    /// Move a file or directory with `rename`.
     Rename = 5,
-    /// Drop the cached content, with `IN_MODIFY`.
+    /// Drop the cached content, and raise `IN_MODIFY`.
     Modify = 6,
-    /// The same with `IN_MODIFY` and `IN_CLOSE_WRITE`.
+    /// Drop the cached content, and raise `IN_MODIFY` and `IN_CLOSE_WRITE`.
     Write = 7,
-    /// The same with `IN_CLOSE_WRITE`.
+    /// Drop the cached content, and raise `IN_CLOSE_WRITE`.
     Close = 8,
-    /// Fetch the attributes, with `IN_ATTRIB`.
+    /// Fetch the attributes, and raise `IN_ATTRIB`.
     Attributes = 9,
 }
 
@@ -59,23 +59,24 @@ impl Action {
 /// One change. Paths are relative to the root of the filesystem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// What to do.
+    /// The system call that replays the change.
     pub action: Action,
-    /// With which file.
+    /// The file that changed.
     pub path: PathBuf,
     /// The new name of a rename; otherwise empty.
     pub to: PathBuf,
 }
 
 impl Change {
-    /// The action's number, the path, a zero and the new name. Not JSON: file names need not be UTF-8.
+    /// Encodes the change as the action's number, the path, a NUL byte and the new name. JSON is not used because file
+    /// names need not be UTF-8.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         [&[self.action as u8], self.path.as_os_str().as_bytes(), &[0], self.to.as_os_str().as_bytes()]
             .concat()
     }
 
-    /// Nothing for an action of a newer release.
+    /// Decodes a change. Returns `None` for an action that only a newer release knows.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (number, paths) = bytes.split_first()?;

@@ -1,8 +1,8 @@
-//! How a machine gets at directories of the workstation: FUSE's messages over a virtio-serial port, one port for each
-//! directory. The kernel of the machine sends requests, a file server on the workstation answers, and a program on the machine
-//! (`hostos-directories`) carries the messages between the kernel and the port.
+//! The protocol by which a machine mounts the workstation's directories: FUSE messages over one virtio-serial port per
+//! directory. The machine's kernel sends requests, and a file server on the workstation responds. `hostos-directories`
+//! relays the messages between the kernel and the port.
 //!
-//! A port is a stream that outlives both ends, so each session begins anew:
+//! A port is a stream that outlives both ends, so each session starts with a handshake:
 //!
 //! ```text
 //! machine      -> workstation   PADDING zeros, MAGIC, 16 random bytes
@@ -16,53 +16,54 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How the names of the ports begin; a number follows.
+/// The prefix of the ports' names, which is followed by a number.
 pub const PORT_PREFIX: &str = "org.rmachine.directory.";
 
-/// Word of the kernel's command line that says how many directories there are: the engine waits for them.
+/// The kernel argument with the number of directories that the engine has to wait for.
 pub const KERNEL_ARGUMENT: &str = "rmachine.directories";
 
-/// Begins a session. None of FUSE's messages holds it by accident.
+/// The marker that starts a session. No FUSE message contains it by accident.
 pub const MAGIC: [u8; 16] = *b"\xffrmachine-dir/1\xff";
 
-/// Follows each message of the machine.
+/// The marker that follows each message from the machine.
 pub const END: [u8; 4] = *b"\xffEND";
 
-/// Bytes that one read or write carries.
+/// The maximum size of one read or write, in bytes.
 pub const LARGEST_TRANSFER: u32 = 128 * 1024;
 
-/// No message is longer: a write with its headers.
+/// The maximum size of a message: a write with its headers.
 pub const LARGEST_MESSAGE: usize = LARGEST_TRANSFER as usize + 4096;
 
-/// Zeros before a session: they fill whatever message was cut off.
+/// The number of zeros sent before a session, enough to complete any truncated message.
 pub const PADDING: usize = LARGEST_MESSAGE + END.len();
 
-/// A message of the machine's program instead of its kernel: the directory cannot be mounted. The reason follows the
+/// The opcode with which `hostos-directories` reports that the directory cannot be mounted. The reason follows the
 /// header as text.
 pub const OPCODE_REFUSED: u32 = 0xffff_0001;
-/// The machine passes [`NOTICE_INVALID_NAME`] on, so the server may let its kernel cache names for long.
+/// The opcode with which the machine announces that it forwards [`NOTICE_INVALID_NAME`]. The server may then let the
+/// machine's kernel cache names for a long time.
 pub const OPCODE_CAN_INVALIDATE: u32 = 0xffff_0002;
 /// FUSE's `NOTIFY_INVAL_ENTRY`. Writing it waits for pending requests, so it needs a thread of its own.
 pub const NOTICE_INVALID_NAME: i32 = 3;
 
-/// A notice for the machine's program instead of its kernel: a file was changed on the workstation. Its path below the
-/// mount follows the header. The program sets the file's time of change to [`NOTICE_TIME`], which notifies all who watch
-/// the file on the machine; the server knows that time and changes nothing.
+/// The notice to `hostos-directories` that a file changed on the workstation. The file's path below the mount follows
+/// the header. The program sets the file's modification time to [`NOTICE_TIME`], which notifies watchers on the
+/// machine. The server recognises that time and changes nothing.
 pub const NOTICE_CHANGED: i32 = 1000;
 
-/// Seconds since 1970, and nanoseconds: a time that no file has.
+/// A marker timestamp that no real file has, as seconds since 1970 and nanoseconds.
 pub const NOTICE_TIME: (i64, u32) = (0x0072_6d61_6368, 694_269_742);
 
-/// A notice for the machine's program: this is not the server that knows the session. Begin again.
+/// The notice to `hostos-directories` that the server does not know the session, so a new session must start.
 pub const NOTICE_RESTART: i32 = 1001;
 
-/// What the machine is to do with a port.
+/// How the machine should mount a port's directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
-    /// Where on the machine, an absolute path.
+    /// The absolute path of the mount point on the machine.
     pub target: String,
-    /// What `/proc/mounts` says it is.
+    /// The source that `/proc/mounts` shows.
     pub source: String,
-    /// Nothing can be changed through it.
+    /// Whether the mount is read-only.
     pub read_only: bool,
 }

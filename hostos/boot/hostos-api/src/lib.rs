@@ -1,5 +1,5 @@
-//! What a machine says to the one who made it: one JSON object a line on the virtio-serial port
-//! [`PORT_NAME`], written by `hostos-init`, read by `rmachine`.
+//! A machine's boot reports: one JSON object per line on the virtio-serial port [`PORT_NAME`]. `hostos-init` writes
+//! them, and `rmachine` reads them.
 //!
 //! The port is one way for now. A reader skips lines it does not understand, so a newer machine can
 //! report more than an older `rmachine` knows. Nothing secret ever travels here.
@@ -27,12 +27,12 @@ pub const PORT_NAME: &str = "org.rmachine.agent.0";
 /// Where QEMU's fw_cfg holds the Ignition config.
 pub const FW_CFG_CONFIG: &str = "opt/com.coreos/config";
 
-/// Where QEMU's fw_cfg holds a second config, for a machine whose state disk was another's or had another name: what it
-/// is called and proves itself by. It is applied once, also on a later boot than the first.
+/// Where QEMU's fw_cfg holds a second config with a new name and new keys, for a copied or renamed machine. That config
+/// is applied once, even after the first boot.
 pub const FW_CFG_IDENTITY: &str = "opt/org.rmachine/identity";
 
-/// Label of the filesystem that keeps a machine's state, and serial number of a blank disk that may
-/// get it.
+/// The label of the filesystem with a machine's state. A blank disk with this serial number may be formatted as the
+/// state disk.
 pub const STATE_DISK: &str = "rmachine-state";
 
 /// The start of the warning about a full state disk. Released machines and workstations depend on this text.
@@ -46,16 +46,16 @@ pub const UNIT_LOG_COMMAND: &str = "journalctl -u ";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stage {
-    /// PID 1 runs: early mounts are made.
+    /// PID 1 is running, and the early filesystems are mounted.
     Init,
     /// The kernel modules that every machine needs are loaded.
     Modules,
-    /// The state disk is found (made, grown) and mounted, or its absence is noted.
+    /// The state disk is mounted, after formatting or growing it if necessary, or the machine has no state disk.
     State,
     /// The network interface has an address.
     Network,
-    /// The Ignition config is fetched, validated and applied; before the network if nothing of it has to
-    /// be fetched.
+    /// The Ignition config is fetched, validated and applied. This stage precedes the network if nothing has to be
+    /// fetched.
     Ignition,
     /// The default target's units are queued.
     Units,
@@ -75,11 +75,11 @@ pub enum Stage {
 pub enum Report {
     /// A stage is done.
     Stage {
-        /// Which.
+        /// The stage that finished.
         stage: Stage,
         /// Milliseconds since the kernel started, by the guest's clock.
         uptime_ms: u64,
-        /// What a person may want to know of it, or empty.
+        /// Details of the stage for the user, or an empty string.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         detail: String,
     },
@@ -89,27 +89,27 @@ pub enum Report {
         uptime_ms: u64,
         /// Version of the image.
         version: String,
-        /// Addresses of the machine, loopback left out.
+        /// The machine's addresses, except for loopback.
         addresses: Vec<IpAddr>,
     },
     /// The machine will not get ready; it halts or waits for a new config.
     Failed(Failure),
-    /// Something is wrong, and the machine goes on without it.
+    /// Something failed, but the boot continues.
     Warning {
-        /// One sentence.
+        /// The warning, in one sentence.
         message: String,
     },
-    /// The kernel must be started with other arguments than it was: the machine restarts now, and what
-    /// starts it gives it these. It is sent once; nothing of its config is applied before.
+    /// The machine is restarting, and must be started with these changes to its kernel arguments. This report is sent
+    /// once, before any of the config is applied.
     Restart {
-        /// Words that the command line must have.
+        /// The arguments that the kernel command line must have.
         should_exist: Vec<String>,
-        /// Words that it must not have.
+        /// The arguments that the kernel command line must not have.
         should_not_exist: Vec<String>,
     },
     /// The machine is going down in an orderly way.
     Stopping {
-        /// The origin: `power button`, `systemctl poweroff`, …
+        /// The cause of the shutdown, such as `power button` or `systemctl poweroff`.
         reason: String,
     },
 }
@@ -120,7 +120,7 @@ pub enum Report {
 pub struct Failure {
     /// The stage that failed.
     pub stage: Stage,
-    /// What happened to what, in one sentence, with file, line and column where there is one.
+    /// What failed, in one sentence, with file, line and column if they apply.
     pub message: String,
     /// What to do next, in one sentence, or empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -128,7 +128,7 @@ pub struct Failure {
 }
 
 impl Report {
-    /// The line to write, with its newline.
+    /// Encodes the report as a line, including the newline.
     #[must_use]
     pub fn to_line(&self) -> String {
         let mut line = serde_json::to_string(self).expect("a report has only strings and numbers");
@@ -136,7 +136,7 @@ impl Report {
         line
     }
 
-    /// The report of a line, or nothing if this reader does not know it.
+    /// Decodes a line. Returns `None` for an unknown report.
     #[must_use]
     pub fn from_line(line: &str) -> Option<Self> {
         serde_json::from_str(line.trim()).ok()

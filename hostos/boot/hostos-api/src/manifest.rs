@@ -1,5 +1,5 @@
-//! The manifest of a release: what `images` writes beside kernel and initramfs, what `rmachine` and
-//! the machine itself verify before they trust them.
+//! The manifest of a release. `images` writes it beside the kernel and initramfs, and `rmachine` and the machine verify
+//! it before they trust those files.
 //!
 //! The architecture is among the features, as `arch=NAME`, and is amd64 if it is absent. A field of its own would be
 //! lost when release 0.2.0 publishes an image under another version, since that rewrites the manifest.
@@ -19,10 +19,11 @@ pub const SIGNATURE_FILE: &str = "manifest.json.sig";
 /// The only layout of a release that this version reads and writes.
 pub const FORMAT: u32 = 1;
 
-/// Among [`Manifest::features`]: machines take a new identity from [`crate::FW_CFG_IDENTITY`].
+/// The entry of [`Manifest::features`] for releases whose machines accept a new identity from
+/// [`crate::FW_CFG_IDENTITY`].
 pub const NEW_IDENTITY: &str = "new-identity";
 
-/// Among [`Manifest::features`], followed by the name of the architecture.
+/// The prefix of the entry of [`Manifest::features`] that names the architecture.
 const ARCH_PREFIX: &str = "arch=";
 
 /// The initramfs that the boot loader loads. It has disk drivers instead of the root.
@@ -52,7 +53,7 @@ pub enum Flavor {
 }
 
 impl Flavor {
-    /// Its name in manifests and paths.
+    /// Returns the flavor's name in manifests and paths.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -65,20 +66,20 @@ impl Flavor {
 /// One file of a release.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseFile {
-    /// Lower-case hex.
+    /// The file's SHA-256 digest, in lower-case hex.
     pub sha256: String,
-    /// Bytes.
+    /// The file's size in bytes.
     pub size: u64,
 }
 
 /// What a release directory holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// [`FORMAT`] of the release; a reader refuses others.
+    /// The release's layout version. Readers refuse any value but [`FORMAT`].
     pub format: u32,
-    /// Version of the userland, semver.
+    /// The semantic version of the userland.
     pub version: String,
-    /// Which computers it boots.
+    /// The kind of computer that the release boots.
     pub flavor: Flavor,
     /// `uname -r` of the kernel.
     pub kernel_version: String,
@@ -90,20 +91,20 @@ pub struct Manifest {
     pub initramfs: String,
     /// Every file of the release but the manifest and its signature, by name.
     pub files: BTreeMap<String, ReleaseFile>,
-    /// What its machines can do that those of older releases cannot, and its [architecture](Self::arch_name).
+    /// The capabilities that older releases lack, and the release's [architecture](Self::arch_name).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub features: Vec<String>,
 }
 
 impl Manifest {
-    /// The name of its architecture, which may be one that this release does not know.
+    /// Returns the name of the release's architecture, which this program may not know.
     #[must_use]
     pub fn arch_name(&self) -> &str {
         let named = self.features.iter().find_map(|feature| feature.strip_prefix(ARCH_PREFIX));
         named.unwrap_or(Arch::Amd64.name())
     }
 
-    /// Records its architecture.
+    /// Records the release's architecture.
     pub fn set_arch(&mut self, arch: Arch) {
         self.features.retain(|feature| !feature.starts_with(ARCH_PREFIX));
         self.features.push(format!("{ARCH_PREFIX}{arch}"));
@@ -118,7 +119,7 @@ impl Manifest {
     }
 }
 
-/// A release is for another architecture than the machine has.
+/// The error for a release whose architecture differs from the machine's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("image {version} is built for {found} and cannot run on an {needed} machine")]
 pub struct WrongArchError {

@@ -11,7 +11,7 @@ use crate::workstation::ADDRESS;
 /// Docker Desktop's names for the workstation.
 pub const WORKSTATION: [&str; 2] = ["host.docker.internal", "gateway.docker.internal"];
 
-/// Part of [`crate::workstation::Settings`].
+/// The workstation's search domains and host names, as part of [`crate::workstation::Settings`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

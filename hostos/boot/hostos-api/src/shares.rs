@@ -16,7 +16,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Among a manifest's features, and the value of [`crate::directories::KERNEL_ARGUMENT`] when the device is there.
+/// The manifest feature for virtiofs shares. It is also the value of [`crate::directories::KERNEL_ARGUMENT`] when the
+/// device is attached.
 pub const FEATURE: &str = "virtiofs";
 
 /// The device's tag, which is the source of its mounts.
@@ -25,42 +26,42 @@ pub const TAG: &str = "workstation";
 /// Name of the control channel's port.
 pub const PORT_NAME: &str = "org.rmachine.shares";
 
-/// No line is longer.
+/// The maximum length of a line, in bytes.
 pub const MAX_LINE: u64 = 16 << 20;
 
-/// From the workstation.
+/// A message from the workstation to the machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Order {
-    /// This is a new file server: say hello.
+    /// A new file server requests a [`Report::Hello`].
     Greet,
     /// Mount the root now, because a share will follow.
     Prepare,
-    /// Have these binds and no others.
+    /// Mount exactly these binds, and remove all others.
     Mount {
-        /// From the latest [`Report::Hello`]. Orders for an earlier boot may still be in the port.
+        /// The session of the latest [`Report::Hello`]. Orders for an earlier boot may still be in the port.
         session: u64,
-        /// Counts the orders.
+        /// The order's sequence number.
         serial: u64,
-        /// A bind comes before those inside it.
+        /// The desired binds. Each comes before the binds nested in it.
         binds: Vec<Bind>,
     },
     /// Files have changed on the workstation: fetch the notices.
     Changed,
 }
 
-/// From the machine.
+/// A message from the machine to the workstation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Report {
-    /// It waits for an [`Order::Mount`].
+    /// The machine is waiting for an [`Order::Mount`].
     Hello {
-        /// Differs for each start of its program.
+        /// An id that changes with each start of `hostos-directories`.
         session: u64,
     },
-    /// It has carried an [`Order::Mount`] out.
+    /// The machine has applied an [`Order::Mount`].
     Mounted {
-        /// That order's.
+        /// The sequence number of the applied order.
         serial: u64,
         /// Entries that are not mounted, each with the reason.
         failures: BTreeMap<u32, String>,
@@ -71,11 +72,11 @@ pub enum Report {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Bind {
-    /// Its name in the device's root.
+    /// The share's name in the device's root.
     pub entry: u32,
-    /// Where the machine has it, an absolute path.
+    /// The absolute path of the mount point on the machine.
     pub target: String,
-    /// Nothing can be changed through it.
+    /// Whether the share is read-only.
     pub read_only: bool,
 }
 
@@ -87,7 +88,7 @@ impl Bind {
     }
 }
 
-/// A message as it is sent. The first newline ends a line that an earlier writer left unfinished.
+/// Encodes a message as a line. A leading newline ends any line that an earlier writer left unfinished.
 #[must_use]
 pub fn line(message: &impl Serialize) -> Vec<u8> {
     [b"\n", serde_json::to_vec(message).unwrap_or_default().as_slice(), b"\n"].concat()

@@ -1,9 +1,9 @@
 //! Where a local machine offers its user's ssh agent to containers.
 
-/// What containers mount; the path is Docker Desktop's.
+/// The agent socket that containers mount, at the same path as in Docker Desktop.
 pub const SOCKET: &str = "/run/host-services/ssh-auth.sock";
 
-/// The socket unit that listens there, and the service that relays to [`UPSTREAM`].
+/// The name of the socket unit that listens on [`SOCKET`], and of the service that relays to [`UPSTREAM`].
 pub const UNIT: &str = "ssh-agent-relay";
 
 /// The socket unit starts only if this directory exists.

@@ -6,15 +6,15 @@
 /// The newest version that this release reads, and the one that it writes.
 pub const CURRENT: u32 = 1;
 
-/// Where the stamp is, in bytes from the start of the filesystem.
+/// The offset of the version stamp, in bytes from the start of the filesystem.
 pub const OFFSET: u64 = 512;
 
-/// At the very start of a state disk that has no complete filesystem yet. The next boot makes one.
+/// The marker at the start of a state disk whose filesystem is incomplete. The next boot formats such a disk.
 pub const UNFORMATTED: &[u8] = b"rmachine-state: being formatted\n";
 
 const PREFIX: &str = "rmachine-state-format ";
 
-/// The bytes that declare `version`.
+/// Encodes the stamp for `version`.
 #[must_use]
 pub fn stamp(version: u32) -> Vec<u8> {
     format!("{PREFIX}{version}\n").into_bytes()

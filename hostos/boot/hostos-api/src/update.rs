@@ -9,7 +9,7 @@
 //! | `DELETE /lock/HOLDER` | | the lock is released without waiting |
 //! | `PUT /rejected/DIGEST`, `DELETE /rejected/DIGEST` | [`Rejection`] | |
 //!
-//! Every answer but 200 is an [`ErrorBody`].
+//! Every response with a status other than 200 has an [`ErrorBody`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,25 +18,25 @@ use serde::{Deserialize, Serialize};
 
 /// Where fleetd serves these routes.
 pub const BASE_PATH: &str = "/fleet/v1/updates";
-/// Takes the restart lock.
+/// The route that takes the restart lock.
 pub const PRE_REBOOT: &str = "/v1/pre-reboot";
-/// Releases the restart lock.
+/// The route that releases the restart lock.
 pub const STEADY_STATE: &str = "/v1/steady-state";
 /// FleetLock requests carry this header with the value `true`.
 pub const PROTOCOL_HEADER: &str = "fleet-lock-protocol";
 /// The lock group of machines that name none.
 pub const DEFAULT_GROUP: &str = "default";
 
-/// Names one build of the host.
+/// The identifier of one build of the host image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseId {
-    /// The version in its manifest.
+    /// The version in the release's manifest.
     pub version: String,
-    /// SHA-256 of its manifest, in hex.
+    /// The SHA-256 digest of the release's manifest, in hex.
     pub digest: String,
 }
 
-/// As `rmachine image ls` names it.
+/// Formats the id as `rmachine image ls` shows it.
 impl fmt::Display for ReleaseId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{:.8}", self.version, self.digest)
@@ -46,9 +46,9 @@ impl fmt::Display for ReleaseId {
 /// A release that was rolled back and is not tried again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rejection {
-    /// The release.
+    /// The rejected release.
     pub release: ReleaseId,
-    /// Host name of the machine that tried it.
+    /// The host name of the machine that tried the release.
     pub machine: String,
     /// What went wrong, in one sentence.
     pub reason: String,
@@ -66,7 +66,7 @@ impl fmt::Display for Rejection {
 pub struct Status {
     /// The running release.
     pub release: ReleaseId,
-    /// The slot that it was booted from.
+    /// The slot that the machine booted from.
     pub slot: String,
     /// The running release has not passed its health check yet.
     pub on_trial: bool,
@@ -110,7 +110,7 @@ pub struct Overview {
 }
 
 impl Overview {
-    /// Why the cluster does not take `release`.
+    /// Returns the cluster's rejection of `release`, if there is one.
     #[must_use]
     pub fn rejection_of(&self, release: &ReleaseId) -> Option<&Rejection> {
         self.rejected.iter().find(|rejection| rejection.release.digest == release.digest)
@@ -120,11 +120,11 @@ impl Overview {
 /// A client that holds a restart lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
-    /// Its id and group.
+    /// The holder's id and lock group.
     pub client: LockClient,
-    /// Its host name, or its id if it is not a machine of the cluster.
+    /// The holder's host name, or its id if it is not a machine of the cluster.
     pub name: String,
-    /// When it took the lock, in seconds since 1970.
+    /// When the holder took the lock, in seconds since 1970.
     pub since: u64,
 }
 
@@ -140,7 +140,7 @@ pub struct LockRequest {
 pub struct LockClient {
     /// Any text that is unique to the client; ours send their machine id.
     pub id: String,
-    /// Each group has a lock of its own.
+    /// The client's lock group. Each group has its own lock.
     pub group: String,
 }
 
@@ -155,6 +155,6 @@ pub fn is_valid_name(name: &str) -> bool {
 pub struct ErrorBody {
     /// A stable identifier, such as `lock_held`.
     pub kind: String,
-    /// One sentence.
+    /// The error message, in one sentence.
     pub value: String,
 }

@@ -12,18 +12,19 @@ use serde::{Deserialize, Serialize};
 /// Where QEMU's fw_cfg holds the settings.
 pub const FW_CFG: &str = "opt/org.rmachine/workstation";
 
-/// The machine's copy of the message. Only root can read it.
+/// The path of the machine's copy of the settings. Only root can read it.
 pub const PATH: &str = "/run/hostos/workstation.json";
 
 /// The machine's copy of [`Settings::network`], in JSON. The workstation replaces it when its network changes.
 pub const NETWORK_PATH: &str = "/run/hostos/workstation-network.json";
-/// The TCP ports that other programs have on the workstation, as a JSON array. The engine does not choose those.
+/// The file that lists the TCP ports that other programs use on the workstation, as a JSON array. The engine avoids
+/// these ports.
 pub const TAKEN_PORTS_PATH: &str = "/run/hostos/workstation-ports.json";
 
 /// The workstation's loopback interface, as a machine on QEMU's user network reaches it.
 pub const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 2);
 
-/// The whole message.
+/// All settings that the workstation passes to a machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -34,22 +35,23 @@ pub struct Settings {
     pub ca_certificates: String,
     /// The contents of `certs.d`, by registry (`HOST[:PORT]`) and file name.
     pub registry_certificates: BTreeMap<String, BTreeMap<String, String>>,
-    /// Its search domains and hosts file.
+    /// The workstation's search domains and hosts file.
     pub names: crate::names::Names,
-    /// Whether containers may use its ssh agent.
+    /// Whether containers may use the workstation's ssh agent.
     pub ssh_agent: bool,
-    /// Its routes and name servers.
+    /// The workstation's routes and name servers.
     pub network: Network,
 }
 
-/// What QEMU's user network hides of the workstation's.
+/// The workstation's network settings that QEMU's user network hides from the machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 #[non_exhaustive]
 pub struct Network {
     /// Destinations that container networks should not cover, as address and prefix length.
     pub routes: Vec<(Ipv4Addr, u8)>,
-    /// The name servers after the one that QEMU queries, as the machine reaches them.
+    /// The workstation's name servers other than the first, which QEMU queries. The addresses are as the machine sees
+    /// them.
     pub name_servers: Vec<IpAddr>,
     /// The search domains, which a VPN may have changed since the machine's boot.
     pub search: Vec<String>,
@@ -68,16 +70,16 @@ impl Network {
 #[serde(default, rename_all = "kebab-case")]
 #[non_exhaustive]
 pub struct Proxy {
-    /// `HTTP_PROXY`.
+    /// The value of `HTTP_PROXY`.
     pub http: String,
-    /// `HTTPS_PROXY`.
+    /// The value of `HTTPS_PROXY`.
     pub https: String,
-    /// `NO_PROXY`.
+    /// The value of `NO_PROXY`.
     pub no_proxy: String,
 }
 
 impl Settings {
-    /// The settings in a message.
+    /// Parses the settings from JSON.
     pub fn parse(message: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(message)
     }

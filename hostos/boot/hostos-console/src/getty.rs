@@ -19,9 +19,9 @@ use passwd_file::User;
 use crate::password;
 use crate::terminal::Terminal;
 
-/// From a wrong password to the next prompt. It also hides whether the account exists.
+/// The delay between a wrong password and the next prompt. It also hides whether the account exists.
 const DELAY: Duration = Duration::from_secs(3);
-/// A prompt without an answer ends the program.
+/// The seconds after which an unanswered prompt ends the program.
 const IDLE_SECONDS: u32 = 60;
 const ATTEMPTS: usize = 5;
 
@@ -73,7 +73,8 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     Err(error).with_context(|| format!("cannot run {}", user.login_shell()))
 }
 
-/// Flatcar's `flatcar.autologin` is for all consoles, `flatcar.autologin=tty1` for one.
+/// Returns whether the kernel command line enables autologin on `line`. `flatcar.autologin` applies to all consoles,
+/// and `flatcar.autologin=tty1` to one.
 fn logs_in_automatically(command_line: &str, line: &str) -> bool {
     command_line.split_whitespace().any(|word| {
         let (key, value) = word.split_once('=').unwrap_or((word, line));
@@ -81,7 +82,7 @@ fn logs_in_automatically(command_line: &str, line: &str) -> bool {
     })
 }
 
-/// The name of the user who gave the right password.
+/// Prompts for a name and password, and returns the name if the password is right.
 fn authenticate(terminal: &mut Terminal, line: &str) -> io::Result<Option<String>> {
     let shadow = || fs::read_to_string("/etc/shadow");
     if !password::exists(&shadow()?) {

@@ -3,7 +3,8 @@
 use sha_crypt::{PasswordVerifier, ShaCrypt};
 use yescrypt::Yescrypt;
 
-/// Whether `password` opens the account. An empty or locked hash, or one of another scheme, opens nothing.
+/// Returns whether `password` is the user's password. A hash that is empty, locked or of an unsupported scheme never
+/// matches.
 pub(crate) fn opens(shadow: &str, user: &str, password: &[u8]) -> bool {
     hashes(shadow).find(|(name, _)| *name == user).is_some_and(|(_, hash)| matches(hash, password))
 }
@@ -37,7 +38,7 @@ mod tests {
 
     const PASSWORD: &[u8] = b"correct horse";
 
-    /// From mkpasswd, and the last from `openssl passwd -5`.
+    /// Hashes created by mkpasswd, except for the last, which is from `openssl passwd -5`.
     const HASHES: [&str; 7] = [
         "$y$j9T$YwGU8fqHEl0nH94XV8Afo0$CDrOl5XcD6kASJ3y2ExzUBkI8WadKWsAzz.xXJsO.p4",
         "$6$xPp1ceV6xqytCugo$aoJDDgWmicrWzf6tvtgEx2wrUaYW8xxvwO6ym9HIuUAI7XH5xLffI.fMFG6/ZgaS7LkTQ.5vU8et9MjKrVZ/E.",

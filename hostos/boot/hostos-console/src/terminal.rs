@@ -1,4 +1,4 @@
-//! The terminal of a login: taken from its earlier users, and handed to the next one.
+//! Takes a login's terminal away from its previous users, and hands it to the next user.
 #![allow(
     unsafe_code,
     reason = "a controlling terminal is taken and hung up by system calls without a wrapper"
@@ -24,7 +24,7 @@ pub(crate) struct Terminal {
 }
 
 impl Terminal {
-    /// Makes it the controlling terminal. No process of an earlier user can read a password from it afterwards.
+    /// Opens `path` as the controlling terminal. No process of a previous user can read a password from it afterwards.
     pub(crate) fn take(path: &Path, speed: Option<BaudRate>) -> io::Result<Self> {
         // A service leads its session already.
         let _ = nix::unistd::setsid();
@@ -66,7 +66,7 @@ impl Terminal {
         Ok(tcflush(&self.file, FlushArg::TCIFLUSH)?)
     }
 
-    /// Gives it to a user, with the usual modes.
+    /// Hands the terminal to a user, with the default modes.
     pub(crate) fn hand_over(self, uid: u32, gid: u32) -> io::Result<File> {
         console::reset(&self.file, None)?;
         fchown(&self.file, Some(uid), Some(gid))?;

@@ -85,7 +85,8 @@ pub(crate) fn run(options: Options) -> Result<ExitCode> {
     Ok(ExitCode::from(status?.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(130)))
 }
 
-/// Flatcar runs these files as scripts. Only their assignments are understood here.
+/// Reads the assignments in a settings file. Flatcar runs such a file as a script, but only assignments are understood
+/// here.
 fn read_settings(text: &str) -> Result<Vec<(String, String)>> {
     let mut settings = Vec::new();
     for (index, line) in text.lines().map(str::trim).enumerate() {
@@ -175,7 +176,7 @@ impl Plan {
     }
 }
 
-/// For this machine's engine, whatever the caller's `docker` talks to.
+/// Creates a `docker` command for this machine's engine, whichever engine the caller has configured.
 fn docker() -> Command {
     let mut docker = Command::new("/usr/bin/docker");
     for name in ["DOCKER_CONTEXT", "DOCKER_TLS", "DOCKER_TLS_VERIFY"] {

@@ -19,13 +19,13 @@ use crate::mount::{make_mount_point, not_created, unescape};
 const ROOT: &str = "/run/shares/root";
 const FLAGS: MsFlags = MsFlags::MS_NOSUID.union(MsFlags::MS_NODEV).union(MsFlags::MS_NOATIME);
 const NONE: Option<&str> = None;
-/// Each request costs a round trip, and carries up to 1 MiB.
+/// The read-ahead in KiB. It is large because each request costs a round trip and carries up to 1 MiB.
 const READ_AHEAD_KB: &str = "4096";
 
 /// What this program has mounted.
 #[derive(Default)]
 pub(crate) struct Binds {
-    /// A bind comes before those inside it.
+    /// The current binds. Each comes before the binds nested in it.
     mounted: Vec<Bind>,
     has_root: bool,
     /// Wakes the thread that replays the workstation's changes, and ends it when dropped.
@@ -33,7 +33,7 @@ pub(crate) struct Binds {
 }
 
 impl Binds {
-    /// Takes away what an earlier run left. Containers keep their mounts.
+    /// Removes the mounts that an earlier run left. Containers keep their mounts.
     pub(crate) fn new() -> Self {
         let mut binds = Self::default();
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
@@ -74,7 +74,7 @@ impl Binds {
         Ok(())
     }
 
-    /// Ends up with the `wanted` binds; returns the entries that failed.
+    /// Mounts and unmounts binds to match `wanted`. Returns the entries that failed.
     pub(crate) fn apply(&mut self, wanted: Vec<Bind>) -> BTreeMap<u32, String> {
         let kept = undisturbed(&self.mounted, &wanted);
         for bind in self.mounted.iter().rev().filter(|bind| !kept.contains(bind)) {
@@ -98,7 +98,7 @@ impl Binds {
     }
 }
 
-/// The binds that can stay: they are still wanted, and nothing comes or goes around them.
+/// Returns the binds that can stay mounted: they are still wanted, and no enclosing bind is added or removed.
 fn undisturbed(mounted: &[Bind], wanted: &[Bind]) -> Vec<Bind> {
     let going = mounted.iter().filter(|bind| !wanted.contains(bind));
     let changing: Vec<_> = going.chain(wanted.iter().filter(|bind| !mounted.contains(bind))).collect();
@@ -137,7 +137,8 @@ fn attach(bind: &Bind) -> Result<(), String> {
     Ok(())
 }
 
-/// An empty mount point of the other kind is replaced: the engine creates a directory for whatever it does not find.
+/// Creates a file or directory as a mount point. An empty mount point of the wrong type is replaced, because the engine
+/// creates a directory for any missing path.
 fn create_target(target: &Path, is_directory: bool) -> io::Result<()> {
     let is_in_share = |found: &fs::Metadata| fs::metadata(ROOT).is_ok_and(|root| root.dev() == found.dev());
     match fs::metadata(target) {

@@ -17,13 +17,13 @@ use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 pub(crate) use replay::replay;
 
-/// Changes that may wait.
+/// The maximum number of queued changes.
 const QUEUE: usize = 4096;
-/// For as long the kernel may believe that there is no file of a name.
+/// How long the kernel may cache the absence of a name.
 const FORGOTTEN: Duration = Duration::from_millis(1100);
 
-/// Takes paths below a mount until its sender is dropped. Not the thread that carries messages: it would wait for
-/// itself.
+/// Starts a thread that handles changed paths below a mount, until the returned sender is dropped. The thread that
+/// relays messages would deadlock if it did this work.
 pub(crate) fn follow(target: &str) -> SyncSender<PathBuf> {
     let (sender, changes) = sync_channel::<PathBuf>(QUEUE);
     let target = PathBuf::from(target);

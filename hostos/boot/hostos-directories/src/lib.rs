@@ -1,8 +1,8 @@
-//! Mounts directories of the workstation on a machine. With a virtiofs device it follows the orders of
-//! `hostos_api::shares`. Otherwise it finds the ports that carry them, also those that are plugged in later, and looks
-//! after each in a thread, as `hostos_api::directories` describes.
+//! Mounts the workstation's directories on a machine. With a virtiofs device, it follows the orders of
+//! `hostos_api::shares`. Otherwise it serves each directory's port in a thread, including hot-plugged ports, as
+//! `hostos_api::directories` describes.
 //!
-//! The files are the business of the machine's kernel and of a server on the workstation; nothing is known of them here.
+//! This crate knows nothing about the files. The machine's kernel and a server on the workstation handle them.
 
 mod binds;
 mod changes;
@@ -28,16 +28,16 @@ use sd_notify::NotifyState;
 
 const USAGE: &str = "Usage: hostos-directories\n\nMounts the directories that the workstation shares. directories.service runs it.";
 
-/// For the directories that belong to the machine from its start on: the engine waits for them, but not for ever.
+/// The longest time that the engine waits for the directories that are mounted at boot.
 const START_LIMIT: Duration = Duration::from_secs(10);
 
-/// Looks for the name of a port that was plugged in, and the time between them.
+/// How many times to check for the name of a hot-plugged port.
 const NAME_LOOKS: u32 = 20;
 const NAME_PAUSE: Duration = Duration::from_millis(50);
 
 const PORTS: &str = "/sys/class/virtio-ports";
 
-/// Runs until the machine goes down.
+/// Mounts and serves the shared directories until the machine shuts down.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     if let Some(argument) = args.get(1) {

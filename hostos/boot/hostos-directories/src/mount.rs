@@ -13,10 +13,10 @@ use nix::fcntl::OFlag;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 const FUSE: &str = "/dev/fuse";
-/// What `/proc/mounts` says of all of them.
+/// The filesystem type that `/proc/mounts` shows for these mounts.
 const KIND: &str = "fuse.rmachine";
 
-/// Mounts it; the holder of the file answers the kernel.
+/// Mounts a directory, and returns the FUSE device on which the caller must answer the kernel.
 pub(crate) fn attach(wanted: &Mount) -> Result<File, String> {
     let fuse = open_fuse().map_err(|error| format!("this machine's kernel has no FUSE: {error}"))?;
     let target = Path::new(&wanted.target);
@@ -40,7 +40,7 @@ pub(crate) fn not_created(target: &Path, error: &io::Error) -> String {
     }
 }
 
-/// Takes every mount of ours off a directory, also those whose server is gone. Containers keep what they have.
+/// Unmounts all our mounts from a directory, even if their server is gone. Containers keep their mounts.
 pub(crate) fn detach(target: &str) {
     let is_ours = || {
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
@@ -60,7 +60,8 @@ pub(crate) fn detach(target: &str) {
     }
 }
 
-/// `/home` leads to `/var/home`, and the kernel lists the latter. The directory itself may not answer any more.
+/// Resolves a mount point to the path that the kernel lists, such as `/var/home` for `/home`. The mounted directory
+/// itself may no longer respond.
 fn resolve(target: &Path) -> PathBuf {
     let parent = target.parent().and_then(|parent| parent.canonicalize().ok());
     match (parent, target.file_name()) {
@@ -69,7 +70,7 @@ fn resolve(target: &Path) -> PathBuf {
     }
 }
 
-/// The kernel writes spaces and the like as `\040`.
+/// Decodes the kernel's escapes in a mount point, such as `\040` for a space.
 pub(crate) fn unescape(mount_point: &str) -> String {
     let mut bytes = Vec::new();
     let mut rest = mount_point.as_bytes();

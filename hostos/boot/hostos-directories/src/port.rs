@@ -11,10 +11,10 @@ use hostos_api::directories::{LARGEST_MESSAGE, MAGIC, Mount, PADDING};
 use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-/// A port with what was read of it and not used yet.
+/// A port with a read buffer.
 pub(crate) struct Port {
     file: File,
-    /// What was read and not used yet lies between `start` and `end`.
+    /// The read buffer. The unconsumed bytes are between `start` and `end`.
     buffer: Vec<u8>,
     start: usize,
     end: usize,
@@ -65,7 +65,7 @@ impl Port {
         &self.buffer[self.start..self.end]
     }
 
-    /// Takes the next whole message, if it is there.
+    /// Takes the next message from the buffer, if the message is complete.
     pub(crate) fn message(&mut self) -> io::Result<Option<&[u8]>> {
         if self.unread().len() < 16 {
             return Ok(None);
@@ -81,7 +81,7 @@ impl Port {
         Ok(Some(&self.buffer[self.start - length..self.start]))
     }
 
-    /// Waits for bytes. An error once the other end is gone.
+    /// Waits for more bytes. Fails once the peer is gone.
     fn read_more(&mut self) -> io::Result<()> {
         while self.read()? == 0 {
             wait(self.fd(), PollFlags::POLLIN)?;
@@ -89,7 +89,7 @@ impl Port {
         Ok(())
     }
 
-    /// Reads what is there.
+    /// Reads the bytes that are available.
     pub(crate) fn read(&mut self) -> io::Result<usize> {
         // No message is longer than half of the buffer.
         if self.start == self.end || self.start >= LARGEST_MESSAGE {
@@ -106,7 +106,7 @@ impl Port {
         }
     }
 
-    /// Writes what there is room for.
+    /// Writes as many bytes as the port has room for.
     pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self.file.write(bytes) {
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => Ok(0),
@@ -126,7 +126,7 @@ impl Port {
     }
 }
 
-/// Waits until a port can be used. An error if no peer is at its other end.
+/// Waits until a port is ready. Fails if no peer is connected.
 fn wait(fd: BorrowedFd<'_>, wanted: PollFlags) -> io::Result<()> {
     let mut fds = [PollFd::new(fd, wanted)];
     poll(&mut fds, PollTimeout::NONE)?;

@@ -1,5 +1,5 @@
-//! Carries messages between the machine's kernel and a port, in one thread: the answer to one request is never held up
-//! by the next. A session ends with the server on the workstation, and a new one begins when there is another.
+//! Relays messages between the machine's kernel and a port, in one thread. A response is never held up by the next
+//! request. A session ends when the workstation's server does, and a new server starts a new session.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -21,11 +21,12 @@ use crate::changes;
 use crate::mount::{attach, detach};
 use crate::port::Port;
 
-/// Between two looks whether the workstation serves a port. The first come fast: a machine that starts waits.
+/// The pauses between checks for a server on the port. The first checks are frequent, because a booting machine is
+/// waiting.
 const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(1)];
 const FAST_LOOKS: u32 = 100;
 
-/// Serves a port until it is unplugged. Says so once its directory is mounted or cannot be.
+/// Serves a port until it is unplugged. Signals `decided` once the directory is mounted or has failed to mount.
 pub(crate) fn look_after(path: &Path, decided: &Sender<()>) {
     let mut looks = 0;
     while path.exists() {
@@ -41,7 +42,7 @@ pub(crate) fn look_after(path: &Path, decided: &Sender<()>) {
     }
 }
 
-/// One session, from its beginning to the end of the server.
+/// Serves one session, until the server exits.
 fn serve(mut port: Port, decided: &Sender<()>) -> io::Result<()> {
     let mount = port.greet()?;
     let Mount { target, source, .. } = &mount;

@@ -15,7 +15,7 @@ use crate::{NAME_LOOKS, NAME_PAUSE, PORTS, START_LIMIT, ports};
 
 static READY: Once = Once::new();
 
-/// Runs until the machine goes down.
+/// Applies the workstation's orders until the machine shuts down.
 pub(crate) fn follow() -> io::Result<()> {
     thread::Builder::new().spawn(|| {
         thread::sleep(START_LIMIT);

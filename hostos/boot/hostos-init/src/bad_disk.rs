@@ -1,9 +1,10 @@
 //! Reports filesystem errors, and takes a machine whose state disk has failed out of service.
 //!
-//! The kernel stops writing to the state disk at its first error, and only a boot can [`check`] it. So the machine keeps
-//! logins working with a [`spare`] copy of their files, stops its daemons, which makes a cluster move its work, and
-//! restarts. It stays up instead whenever a restart is unlikely to help. That needs no counter on the failing disk: it
-//! only restarts if the next boot will find the mark, and a boot that found one knows so.
+//! The kernel stops writing to the state disk at its first error, and only a boot can [`check`] the disk. So the
+//! machine keeps logins working with a [`spare`] copy of their files, stops its daemons so that a cluster moves their
+//! work, and restarts. It stays up if a restart is unlikely to help. No restart counter is needed on the failing disk:
+//! the machine restarts only if the next boot will find the error mark, and each boot remembers whether it found that
+//! mark.
 
 pub(crate) mod check;
 mod spare;
@@ -27,10 +28,10 @@ use crate::sleep::Sleep;
 use crate::state_disk::StateDisk;
 use crate::{keep, state, system, units};
 
-/// The kernel sends no event for an error that stops a filesystem.
+/// How often to check for errors. The kernel sends no event when an error stops a filesystem.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const COPY_INTERVAL: Duration = Duration::from_secs(30);
-/// For an administrator to object to the restart.
+/// The time that an administrator has to prevent the restart.
 const RESTART_DELAY: Duration = Duration::from_secs(60);
 /// A disk that fails again within this time after a repair is broken.
 const PROBATION: Duration = Duration::from_secs(24 * 3600);
@@ -69,7 +70,7 @@ pub(crate) async fn watch(reporter: &Reporter, mut disk: Option<StateDisk>, slee
     }
 }
 
-/// What the console shows above a login.
+/// Returns the disk warnings that the console shows above a login.
 pub(crate) fn warnings() -> Vec<String> {
     match fs::read_to_string(FAILURE_FILE) {
         Ok(text) => vec![text.trim_end().to_owned()],
@@ -82,7 +83,7 @@ pub(crate) fn warnings() -> Vec<String> {
 struct Copier {
     spare: Arc<Spare>,
     started: Option<Instant>,
-    /// A copy that waits for a slow disk, or for the server of a home directory.
+    /// The copy in progress, which may be waiting for a slow disk or for a home directory's server.
     pending: Option<JoinHandle<std::io::Result<Spare>>>,
     has_warned: bool,
 }
@@ -181,7 +182,7 @@ fn keep_logins(spare: &Spare, reporter: &Reporter) {
     }
 }
 
-/// One after the other: fleetd needs the engine to stop its tasks, and the store to sign off.
+/// Stops the daemons in order: fleetd needs the engine to stop its tasks, and needs the store to deregister.
 fn stop_daemons() {
     for unit in [units::FLEET, units::KV, "docker.socket", units::ENGINE] {
         let client = units_api::Client::connect(Path::new(units_api::SOCKET), Some(STOP_LIMIT));

@@ -1,7 +1,7 @@
-//! The way from a bare kernel to a machine that serves, step by step.
+//! The boot sequence, from a bare kernel to a ready machine.
 //!
-//! Only a config that has yet to be fetched makes the network a condition of booting. Any other is applied first,
-//! so the network follows its `.network` files from the start.
+//! The boot requires the network only if the config has to be fetched. Any other config is applied first, so that its
+//! `.network` files count from the start.
 //!
 //! Modules for the engine and containers are loaded once the machine is ready, or when the kernel requests them
 //! through our `modprobe`: under emulation, checking and linking them is a fifth of the work after PID 1. They are
@@ -43,21 +43,21 @@ use crate::{
 /// The time between a failure of the metadata service and the restart.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-/// The boot has failed when no further daemon has answered for so long.
+/// How long to wait for the next daemon to answer before the boot counts as failed.
 const DAEMON_LIMIT: Duration = scaled_timeout::DEFAULT;
-/// A daemon that answers within this time after that still makes the machine ready.
+/// How long after a failed boot a late daemon can still make the machine ready.
 const LATE_LIMIT: Duration = Duration::from_secs(1800);
 
-/// The first call to a machine that has just become ready has the processor for itself: loading a
+/// The delay before modules are loaded on a ready machine. It leaves the CPU to the first request, since loading a
 /// module cannot be interrupted.
 const FIRST_CALL: Duration = Duration::from_millis(500);
 
-/// As of `nice`.
+/// The `nice` value of the lowest priority.
 const LOWEST_PRIORITY: i32 = 19;
 
 const DAMAGED: &str = "the release is damaged: build or fetch it again";
 
-/// Boots the machine and keeps it running until it is to end.
+/// Boots the machine and runs it until shutdown.
 pub(crate) fn boot(reporter: &Reporter) -> ExitCode {
     match run(reporter) {
         Ok(mode) => {
@@ -101,7 +101,8 @@ fn run(reporter: &Reporter) -> Result<RebootMode, Failure> {
     units.run()
 }
 
-/// Everything up to the units: mounts, modules, state, config, network. Also returns the state disk.
+/// Performs the steps before the units: mounts, modules, state, config and network. Returns the network and the state
+/// disk.
 async fn prepare(reporter: &Reporter) -> Result<(Network, Option<StateDisk>), Failure> {
     early::mount_all().map_err(|error| failure(Stage::Init, &error, ""))?;
     kernel_log::start();
@@ -192,13 +193,13 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, Option<StateDisk>), Fa
     Ok((network, disk))
 }
 
-/// Runs what blocks on another thread; only a bug ends that without a result.
+/// Runs blocking work on another thread. Only a bug makes this fail.
 async fn blocking<T: Send + 'static>(work: fn() -> T) -> Result<T, Failure> {
     task::spawn_blocking(work).await.map_err(|error| failure(Stage::Ignition, &error, ""))
 }
 
-/// As systemd does: a container with a shared volume, such as a kubelet, makes mounts that others are to see. Who wants
-/// mounts of its own makes them in a namespace.
+/// Sets the mounts' propagation to shared, as systemd does. A container with a shared volume, such as a kubelet,
+/// creates mounts that others must see. A process that needs private mounts uses a namespace.
 fn share_mounts() -> nix::Result<()> {
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>)
 }
@@ -215,7 +216,7 @@ fn report_network(reporter: &Reporter, network: &Network) {
     reporter.stage(Stage::Network, detail);
 }
 
-/// For the units that read it from /etc/environment.
+/// Writes the machine's address to /etc/environment, where units read it.
 fn remember_address(reporter: &Reporter, online: &Online) {
     if online.address.is_ipv4()
         && online.prefix > 0
@@ -225,7 +226,7 @@ fn remember_address(reporter: &Reporter, online: &Online) {
     }
 }
 
-/// Says what came of the config, and starts from it.
+/// Reports the outcome of the config, and continues the boot from it.
 fn accept(reporter: &Reporter, outcome: Outcome) {
     kernel_arguments::settled();
     let fresh = matches!(outcome, Outcome::Applied { .. });
@@ -243,7 +244,7 @@ fn accept(reporter: &Reporter, outcome: Outcome) {
     units::apply_presets(fresh);
 }
 
-/// Why there is no machine of this config; or the machine restarts, which does not return.
+/// Converts a config's error into a boot failure. Does not return if the machine restarts instead.
 fn refused(reporter: &Reporter, state: &State, error: &ConfigError) -> Failure {
     if let ConfigError::Apply(ApplyError::KernelArguments { wanted, arguments }) = error {
         return kernel_arguments::request(reporter, state, arguments, wanted);
@@ -258,7 +259,8 @@ fn refused(reporter: &Reporter, state: &State, error: &ConfigError) -> Failure {
     failure(Stage::Ignition, error, hint)
 }
 
-/// Beside the units: says when the machine is ready, keeps its addresses, lets it sleep, waits for the power button.
+/// Runs alongside the units: reports readiness, maintains the addresses, lets the machine sleep and waits for the power
+/// button.
 async fn accompany(
     reporter: &Reporter,
     logins: &Logins,
@@ -345,7 +347,7 @@ async fn accompany(
     std::future::pending::<()>().await;
 }
 
-/// A machine whose daemons failed stays up, so that its owner can look inside.
+/// Reports the result of the boot. A machine whose daemons failed stays up, so that its owner can inspect it.
 fn report_result(reporter: &Reporter, result: Result<(), Failure>, address: Option<IpAddr>) {
     let report = result.map_or_else(Report::Failed, |()| Report::Ready {
         uptime_ms: system::uptime_ms(),
@@ -365,7 +367,7 @@ fn report_result(reporter: &Reporter, result: Result<(), Failure>, address: Opti
     reporter.send(report);
 }
 
-/// Once those who waited for the machine had their turn.
+/// Frees the memory of the root image, after the clients that waited for the boot have been served.
 async fn free_root_memory() {
     tokio::time::sleep(Duration::from_secs(3)).await;
     if let Ok(Err(error)) = task::spawn_blocking(root_image::move_to_disk).await {
@@ -378,7 +380,7 @@ fn describe(disk: &StateDisk) -> String {
     format!("{} MiB on {}{made}", disk.size / (1024 * 1024), disk.device.display())
 }
 
-/// Behind whatever waited for the machine: the first call to the engine comes now.
+/// Loads the remaining modules at a low priority, because the first request to the engine arrives now.
 fn load_idle_modules() -> Result<usize, modules::LoadModulesError> {
     let thread = thread::Builder::new().name("modules".to_owned()).spawn(|| {
         if let Err(error) = rustix::process::setpriority_process(None, LOWEST_PRIORITY) {
@@ -398,7 +400,7 @@ fn load_modules(list: &str) -> Result<usize, modules::LoadModulesError> {
     modules::load_list(&tree, &tree.join(format!("load.{list}")))
 }
 
-/// Waits until every expected service serves, or one of them has failed for good. Each answer restarts `limit`. Those
+/// Waits until every expected service is ready, or one has failed permanently. Each answer restarts `limit`. Services
 /// that have not answered stay in `waiting`.
 async fn wait_for_daemons(
     reporter: &Reporter,
@@ -438,7 +440,7 @@ async fn wait_for_daemons(
     Ok(())
 }
 
-/// Comes back once a daemon that does not notify answers.
+/// Waits until a daemon that does not use `sd_notify` answers, and returns its unit.
 async fn answers(unit: &'static str, address: IpAddr) -> &'static str {
     match unit {
         units::KV => ready::port(address, 2379).await,

@@ -46,7 +46,8 @@ pub fn update_ca_certificates(args: Vec<OsString>) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Returns how many certificates were added and removed, or `None` if the bundle is the administrator's own.
+/// Updates the CA bundle. Returns how many certificates were added and removed, or `None` if the administrator supplied
+/// the bundle.
 pub(crate) fn update(root: &Path, warn: &dyn Fn(String)) -> io::Result<Option<(usize, usize)>> {
     let (directory, path) = (root.join(DIRECTORY), root.join(BUNDLE));
     fs::create_dir_all(&directory)?;
@@ -93,7 +94,7 @@ fn changes(old: &str, new: &str) -> (usize, usize) {
     (new.difference(&old).count(), old.difference(&new).count())
 }
 
-/// Gives each anchor a link in the directory that our own programs read, and removes the links of those that are gone.
+/// Links each trust anchor into the directory that our programs read, and removes the links of deleted anchors.
 fn link_anchors(root: &Path, warn: &dyn Fn(String)) -> io::Result<()> {
     let (directory, anchors) = (root.join(DIRECTORY), ANCHORS.map(|anchors| root.join(anchors)));
     let mut linked = BTreeSet::new();

@@ -1,5 +1,5 @@
-//! The machine's clock: never before what it cannot be, right before anything is fetched, and kept
-//! right from then on.
+//! Manages the machine's clock: enforces a lower bound, sets the time before anything is fetched, and then keeps it
+//! synchronised.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,14 +11,13 @@ use nix::time::{ClockId, clock_settime};
 use tokio::sync::Notify;
 use x509_parser::pem::parse_x509_pem;
 
-/// How long a fetch waits for the right time. Without a time server in reach it goes on with what the
-/// clock shows, and certificates are judged by that.
+/// How long a fetch waits for a time server. After that, certificates are checked against the unsynchronised clock.
 const BEFORE_FETCH: Duration = Duration::from_secs(3);
 
-/// What this machine's engine shows its clients; the machine's creator put it there.
+/// The server certificate of this machine's engine, which the machine's creator installed.
 const CERTIFICATE: &str = "/etc/docker/server.pem";
 
-/// Exists while the clock is known to be right; systemd-timesyncd's file.
+/// The file that exists while the clock is synchronised, as with systemd-timesyncd.
 const SYNCHRONIZED: &str = "/run/systemd/timesync/synchronized";
 
 /// Sets a clock forward to when the machine last ran. Time servers may still set it back.
@@ -26,8 +25,8 @@ pub(crate) fn not_before_the_floor() {
     not_before(floor(), "this image was built or last ran");
 }
 
-/// The same, by the certificate that was made for this machine: a clock that is behind it would take
-/// the clients' certificates for ones of the future. Time servers may still set it back.
+/// Advances the clock to the start of this machine's certificate, so that clients' certificates do not seem to be from
+/// the future. Time servers may still set the clock back.
 pub(crate) fn not_before_the_certificate() {
     if let Some(made) = fs::read(CERTIFICATE).ok().and_then(|pem| made_at(&pem)) {
         not_before(made, "its certificate was made");
@@ -51,7 +50,7 @@ fn not_before(earliest: SystemTime, what: &str) {
     }
 }
 
-/// Sets the clock by a time server, if one is in reach, because certificates are about to be judged.
+/// Sets the clock from a time server, if one is reachable, because certificates are about to be verified.
 pub(crate) async fn set_before_fetch(network: &[String]) {
     let servers = Config::read().choose(network);
     if let Err(error) = set_once(&servers, &mut SystemClock, build_date(), BEFORE_FETCH).await {
@@ -59,7 +58,7 @@ pub(crate) async fn set_before_fetch(network: &[String]) {
     }
 }
 
-/// Keeps the clock right, for ever.
+/// Keeps the clock synchronised. Never returns.
 pub(crate) async fn keep_right(network: impl Fn() -> Vec<String>, woken: &Notify) {
     // Files may have come with the config: they are read once it is applied, that is now.
     let config = Config::read();

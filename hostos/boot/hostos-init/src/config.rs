@@ -1,7 +1,7 @@
-//! Finds the machine's config and has it applied, on the first boot only.
+//! Finds and applies the machine's config, on the first boot only.
 //!
-//! A state disk may come into another machine: a copy, an import, one that was renamed. That is announced with a
-//! second config, of nothing but the new identity, and that one is applied whenever it is another than the last.
+//! A state disk may move to another machine by a copy, an import or a rename. The machine then gets a second config
+//! with only its new identity. That config is applied whenever it differs from the last identity applied.
 
 use std::fs;
 use std::io;
@@ -15,16 +15,17 @@ use hostos_provision::{ApplyError, Drive, Layers, LoadError, RESULT_FILE, Root, 
 
 use crate::{keep, own_disk};
 
-/// A cloud's metadata service may come up after the machine.
+/// How long to wait for a cloud's metadata service, which may come up after the machine.
 const CLOUD_LIMIT: Duration = Duration::from_secs(60);
 
-/// Its name sorts last, so a file of the config for the same link takes precedence.
+/// The network file from the cloud's metadata. Its name sorts last, so the config's file for the same link takes
+/// precedence.
 const CLOUD_NETWORK: &str = "/etc/systemd/network/zz-cloud.network";
 
-/// Where the kernel shows what QEMU passes on.
+/// The directory in which the kernel exposes QEMU's fw_cfg entries.
 pub(crate) const FIRMWARE: &str = "/sys/firmware/qemu_fw_cfg/by_name";
 
-/// The identity that was taken last. It holds keys.
+/// The file with the last identity that was applied. It holds keys.
 const TAKEN: &str = "/var/lib/hostos/identity.ign";
 
 /// Why the config is not applied.
@@ -46,20 +47,20 @@ pub(crate) enum ConfigError {
     Remember(#[source] io::Error),
 }
 
-/// What came of the config.
+/// The outcome of looking for a config and applying it.
 pub(crate) enum Outcome {
-    /// There is none.
+    /// The machine has no config.
     None,
-    /// An earlier boot has applied it.
+    /// An earlier boot applied the config.
     Before,
-    /// An earlier boot has applied it, and the machine is another one since.
+    /// An earlier boot applied the config, and the machine now has a new identity.
     NewIdentity,
-    /// It is applied; these things in it deserve a look.
+    /// This boot applied the config, with these warnings.
     Applied { source: String, warnings: Vec<Diagnostic> },
 }
 
-/// A config for this one machine takes precedence over the one that its disk image was made with, and that of a
-/// reset over all.
+/// Finds the config. The config of a reset comes first, then a config for this machine, then the config in its disk
+/// image.
 fn find_source(command_line: &str) -> Result<Option<Layers>, ConfigError> {
     if let Some(found) = crate::takeover::config(command_line)? {
         return Ok(Some(found.into()));
@@ -75,7 +76,7 @@ fn find_source(command_line: &str) -> Result<Option<Layers>, ConfigError> {
     Ok(drive.with(own)?)
 }
 
-/// A drive that cannot be read fails the boot only if no other place can have a config.
+/// Finds a config drive. An unreadable drive fails the boot only if no other source can have a config.
 fn find_drive(command_line: &str) -> Result<Option<Drive>, ConfigError> {
     Drive::find().or_else(|error| {
         if own_disk::config()?.is_none() && Platform::of_machine(command_line, Path::new("/sys")).is_none() {
@@ -87,7 +88,7 @@ fn find_drive(command_line: &str) -> Result<Option<Drive>, ConfigError> {
     })
 }
 
-/// The units that apply a cloud's metadata, if the machine is in one.
+/// Returns the units that apply a cloud's metadata, if the machine runs in a cloud.
 pub(crate) fn metadata_units() -> &'static [&'static str] {
     if crate::takeover::ignores_provider(&crate::system::COMMAND_LINE) {
         return &[];
@@ -99,7 +100,7 @@ pub(crate) fn metadata_units() -> &'static [&'static str] {
     }
 }
 
-/// The user data of the cloud that the machine is in, if it is in one.
+/// Fetches the cloud's user data, if the machine runs in a cloud.
 fn from_cloud(command_line: &str) -> Result<Option<Source>, MetadataError> {
     let Some(platform) = Platform::of_machine(command_line, Path::new("/sys")) else {
         return Ok(None);
@@ -124,16 +125,16 @@ fn store_cloud_network(service: &Service) -> io::Result<()> {
 
 /// What is known of the config before there is a network.
 pub(crate) enum Early {
-    /// All.
+    /// The outcome is final.
     Settled(Outcome),
-    /// It, or a part of it, is to be fetched.
+    /// The config, or a part of it, has to be fetched.
     Remote,
-    /// No place has one so far, or only its vendor data has something to fetch.
+    /// No source has a config so far, or only the vendor data has something to fetch.
     Unknown,
 }
 
-/// Makes the machine what its config says, if that takes no network: so the network can be what the
-/// config declares from the start. Nothing is done if it takes one.
+/// Applies the config if that needs no network, so that the config's network settings count from the start. Otherwise
+/// changes nothing.
 pub(crate) fn apply_without_network() -> Result<Early, ConfigError> {
     if Path::new(RESULT_FILE).exists() {
         return take_identity().map(Early::Settled);
@@ -153,7 +154,7 @@ pub(crate) fn apply_without_network() -> Result<Early, ConfigError> {
     }
 }
 
-/// Makes the machine what its config says. Blocks while it fetches.
+/// Applies the config. Blocks while fetching.
 pub(crate) fn apply() -> Result<Outcome, ConfigError> {
     let command_line = std::fs::read_to_string("/proc/cmdline").unwrap_or_default();
     let found = match find_source(&command_line)? {
@@ -163,7 +164,7 @@ pub(crate) fn apply() -> Result<Outcome, ConfigError> {
     found.as_ref().map_or(Ok(Outcome::None), apply_source)
 }
 
-/// Becomes another machine, if that is requested and not done yet.
+/// Applies a new identity, if one is offered and has not been applied yet.
 fn take_identity() -> Result<Outcome, ConfigError> {
     let file = Path::new(FIRMWARE).join(FW_CFG_IDENTITY).join("raw");
     let Some(source) = hostos_provision::from_fw_cfg(&file)? else { return Ok(Outcome::Before) };
@@ -176,7 +177,8 @@ fn take_identity() -> Result<Outcome, ConfigError> {
     Ok(Outcome::NewIdentity)
 }
 
-/// Some faults of vendor data show only when it is merged or written, so such a failure is followed by an attempt without it.
+/// Applies a config's layers, and retries without the vendor data after a failure. Some faults of vendor data show only
+/// when it is merged or written.
 fn apply_source(layers: &Layers) -> Result<Outcome, ConfigError> {
     if let Some(rest) = layers.without_unavailable_vendor_data() {
         return apply_layers(&rest);

@@ -16,7 +16,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, WatchDescriptor};
 use nix::sys::socket::{self, AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType};
 
-/// Events come in bursts, as when a partition table is read again.
+/// The pause for collecting a burst of events, as when a partition table is reread.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Creates the links in the background, and keeps them current until the process ends.
@@ -108,7 +108,7 @@ struct Links {
 }
 
 impl Links {
-    /// Of two devices that claim a link, the first by name has it.
+    /// Updates the links of the changed devices. If two devices claim a link, the first by name gets it.
     fn update(&mut self, changed: &BTreeSet<String>) -> io::Result<()> {
         let mut affected = BTreeSet::new();
         for name in changed {
@@ -129,7 +129,7 @@ impl Links {
     }
 }
 
-/// Makes a link lead to a device, without a moment in which it is missing; or removes it.
+/// Points a link at a device atomically, or removes the link if `device` is `None`.
 fn point(link: &Path, device: Option<&str>) -> io::Result<()> {
     let target = device.map(|name| Path::new("../..").join(name));
     if fs::read_link(link).ok() == target {

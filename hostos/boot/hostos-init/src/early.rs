@@ -1,4 +1,4 @@
-//! Mounts that every program expects, and the cgroup tree with all its controllers on.
+//! Mounts the filesystems that every program expects, and the cgroup tree with all controllers enabled.
 
 use std::fs;
 use std::io;
@@ -10,10 +10,10 @@ use nix::mount::MsFlags;
 
 const CGROUP: &str = "/sys/fs/cgroup";
 
-/// Where PID 1 lives: a cgroup with processes in it may not hand controllers down.
+/// The cgroup of PID 1. It is a leaf, because a cgroup with processes cannot delegate controllers.
 const INIT_CGROUP: &str = "/sys/fs/cgroup/init.scope";
 
-/// Mounts what stage 1 left to do.
+/// Mounts the filesystems that stage 1 did not mount.
 pub(crate) fn mount_all() -> Result<(), MountError> {
     let restricted = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     let inert = restricted | MsFlags::MS_NOEXEC;
@@ -35,7 +35,7 @@ pub(crate) fn mount_all() -> Result<(), MountError> {
     Ok(())
 }
 
-/// After a boot by UEFI. The kernel requests the module.
+/// Mounts the firmware's variables after a UEFI boot. The kernel requests the module itself.
 pub(crate) fn mount_firmware_variables() {
     let inert = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     if Path::new(VARIABLES).exists()
@@ -45,7 +45,7 @@ pub(crate) fn mount_firmware_variables() {
     }
 }
 
-/// The names below /dev that shells and daemons expect. devtmpfs makes none of them.
+/// Creates the links below /dev that shells and daemons expect and devtmpfs does not provide.
 fn make_links() {
     let links = [
         ("fd", "/proc/self/fd"),
@@ -63,7 +63,7 @@ fn make_links() {
     }
 }
 
-/// Moves PID 1 into a leaf and hands every controller down.
+/// Moves PID 1 into a leaf cgroup, and delegates every controller.
 pub(crate) fn set_up_cgroups() -> io::Result<()> {
     fs::create_dir_all(INIT_CGROUP)?;
     fs::write(Path::new(INIT_CGROUP).join("cgroup.procs"), "1")?;
@@ -75,7 +75,7 @@ pub(crate) fn set_up_cgroups() -> io::Result<()> {
     Ok(())
 }
 
-/// Kernel settings that containers and a machine without an administrator need.
+/// Sets the kernel parameters that containers and an unattended machine need.
 pub(crate) fn set_kernel_parameters() {
     let settings = [
         ("net/ipv4/ip_forward", "1"),
@@ -100,8 +100,8 @@ pub(crate) fn set_kernel_parameters() {
     crate::settings::apply_early();
 }
 
-/// The kernel raises its reserve of free memory for huge pages to a tenth of a small machine's memory. This is the
-/// reserve that it has without them.
+/// Lowers the kernel's reserve of free memory to its size without huge pages. For huge pages, the kernel reserves a
+/// tenth of a small machine's memory.
 fn lower_memory_reserve() {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total = text
@@ -113,8 +113,8 @@ fn lower_memory_reserve() {
     }
 }
 
-/// The kernel keeps 1/256 of the memory free below 16 MiB, for devices that reach no further. The cloud kernel has no
-/// drivers for such devices.
+/// Releases the memory that the kernel keeps free for devices that can address only the first 16 MiB, which is 1/256 of
+/// all memory. The cloud kernel has no drivers for such devices.
 fn release_isa_reserve() {
     if crate::system::kernel_release().contains("-cloud-")
         && let Err(error) = fs::write("/proc/sys/vm/lowmem_reserve_ratio", "0")
@@ -123,7 +123,7 @@ fn release_isa_reserve() {
     }
 }
 
-/// In KiB, of a machine's memory in KiB: as `init_per_zone_wmark_min` of the kernel has it.
+/// Computes the reserve from the total memory, both in KiB, as the kernel's `init_per_zone_wmark_min` does.
 fn memory_reserve(total: u64) -> u64 {
     (total * 16).isqrt().clamp(128, 262_144)
 }

@@ -10,7 +10,7 @@ use crate::report::Reporter;
 
 const DROP_INS: &str = "/run/systemd/system/sshd.socket.d";
 
-/// Before the first unit starts.
+/// Checks and applies these files of /etc. Must run before the first unit starts.
 pub(crate) fn apply(reporter: &Reporter) {
     for problem in etc_files::problems(&Disk) {
         reporter.warn(problem.to_string());

@@ -1,4 +1,4 @@
-//! The end of a boot that cannot go on: one sentence for everyone who listens, then power off.
+//! Ends a failed boot: reports the reason in one sentence, then powers off.
 
 use std::error::Error;
 use std::fs;
@@ -12,12 +12,13 @@ use nix::sys::reboot::RebootMode;
 use crate::report::Reporter;
 use crate::{keep, own_disk, recovery, system};
 
-/// A failure of `stage` with what to do about it.
+/// Creates a failure of `stage`, with a hint for the user.
 pub(crate) fn failure(stage: Stage, error: &dyn Error, hint: &str) -> Failure {
     Failure { stage, message: error_causes::with_causes(error), hint: hint.to_owned() }
 }
 
-/// Says why and powers the machine off; an update on trial or a takeover restarts into the old system instead.
+/// Reports the failure and powers the machine off. An update on trial or a takeover restarts into the old system
+/// instead.
 pub(crate) fn give_up(reporter: &Reporter, failure: Failure) -> ! {
     console::say(&format!("rmachine: failed: {}", failure.message));
     if !failure.hint.is_empty() {
@@ -40,28 +41,28 @@ pub(crate) fn give_up(reporter: &Reporter, failure: Failure) -> ! {
     system::end(RebootMode::RB_POWER_OFF)
 }
 
-/// Where the reason of a failed boot waits for the next one.
+/// The file that stores the reason of a failed boot for the next boot.
 const RECORD: &str = "/var/lib/hostos/last-failure";
 
-/// Keeps the reason over the power off; a machine without a state disk cannot.
+/// Stores the reason of a failure for the next boot. A machine without a state disk loses it.
 fn remember(failure: &Failure) {
     // Without /var there is nowhere to; the console has said it.
     let _ = keep::replace(Path::new(RECORD), &failure.message);
 }
 
-/// A boot that ends for a good reason leaves no record of a bad one.
+/// Removes the record of a failure, for a boot that ends deliberately.
 pub(crate) fn forget() {
     let _ = fs::remove_file(RECORD);
 }
 
-/// The reason of the boot before this one, reported once.
+/// Takes the reason why the previous boot failed, so that it is reported only once.
 pub(crate) fn last() -> Option<String> {
     let text = fs::read_to_string(RECORD).ok()?;
     let _ = fs::remove_file(RECORD);
     Some(text)
 }
 
-/// Makes a panic of PID 1 a failure like any other instead of a dead machine without a word.
+/// Reports a panic of PID 1 like any other failure, so that the machine does not die silently.
 pub(crate) fn report_panics(reporter: &Reporter) {
     let reporter = reporter.clone();
     std::panic::set_hook(Box::new(move |info| {

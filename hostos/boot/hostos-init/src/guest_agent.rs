@@ -24,10 +24,10 @@ use self::commands::Agent;
 use crate::report::{PORTS, find_port};
 
 const PORT_NAME: &str = "org.qemu.guest_agent.0";
-/// It occurs in no JSON text.
+/// The byte that resynchronises the stream. It occurs in no JSON text.
 const DELIMITER: u8 = 0xFF;
 const MAX_REQUEST: usize = 256 << 10;
-/// Without a client, reading the port returns at once.
+/// The pause between reads of the port, which return immediately while no client is connected.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The unit to start, if the hypervisor expects an agent.

@@ -1,4 +1,4 @@
-//! What a machine is called: its name, and the number by which it knows itself.
+//! Sets a machine's host name and machine id.
 
 use std::fs;
 use std::io::{self, Read as _};
@@ -8,14 +8,14 @@ use crate::keep;
 
 const MACHINE_ID: &str = "/etc/machine-id";
 
-/// The maker's number of this machine; QEMU's `-uuid`.
+/// The file with the manufacturer's UUID for this machine, which QEMU sets with `-uuid`.
 pub(crate) const PRODUCT: &str = "/sys/class/dmi/id/product_uuid";
 
-/// The number that many cheap boards share, in both byte orders.
+/// The placeholder UUID that many cheap boards share, in both byte orders.
 const PLACEHOLDERS: [&str; 2] = ["03000200040005000006000700080009", "00020003000400050006000700080009"];
 
-/// Gives the machine a number if it has none. One that a disk will keep is random, since makers' numbers are not always
-/// unique. Without a disk, only the hardware can give the same number at each boot.
+/// Creates the machine id if it is missing. An id that is stored on disk is random, since manufacturers' UUIDs are not
+/// always unique. Without a disk, the id comes from the hardware, so that it is the same at each boot.
 pub(crate) fn ensure_machine_id(is_kept: bool) -> io::Result<()> {
     let now = fs::read_to_string(MACHINE_ID).unwrap_or_default();
     if plain(&now).is_some() {
@@ -30,7 +30,7 @@ pub(crate) fn ensure_machine_id(is_kept: bool) -> io::Result<()> {
     keep::replace(Path::new(MACHINE_ID), &format!("{id}\n"))
 }
 
-/// A maker's number, with a card's address in front if it is known to be shared.
+/// Makes a manufacturer's UUID unique. A known placeholder gets a MAC address at its front.
 fn distinct(id: String, mac: impl FnOnce() -> Option<String>) -> String {
     if !PLACEHOLDERS.contains(&id.as_str()) {
         return id;
@@ -38,7 +38,8 @@ fn distinct(id: String, mac: impl FnOnce() -> Option<String>) -> String {
     mac().and_then(|mac| plain(&format!("{}{}", mac.replace(':', ""), &id[12..]))).unwrap_or(id)
 }
 
-/// A number of 128 bits as 32 digits; makers who leave it out write only zeros or only ones.
+/// Converts a UUID to 32 hex digits. Returns `None` for all zeros or all ones, which manufacturers write when they set
+/// no UUID.
 fn plain(text: &str) -> Option<String> {
     let id = text.trim().replace('-', "").to_ascii_lowercase();
     let digits = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -55,7 +56,7 @@ fn random() -> io::Result<String> {
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// The name in /etc/hostname, else the one that is offered, else `localhost`.
+/// Sets the host name from /etc/hostname, or else to `offered`, or else to `localhost`.
 pub(crate) fn name_machine(offered: Option<&str>) {
     let chosen = fs::read_to_string("/etc/hostname").unwrap_or_default();
     let name = [chosen.trim(), offered.unwrap_or_default(), "localhost"]

@@ -1,4 +1,5 @@
-//! A boot as the installer: it uses no disk, starts only the ssh server, and answers the search of workstations.
+//! The installer mode of a boot. It uses no disk, starts only the ssh server, and answers workstations that search for
+//! installers.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -11,9 +12,9 @@ use crate::system::COMMAND_LINE;
 
 const HOST_KEY: &str = "/etc/ssh/ssh_host_ed25519_key.pub";
 const LOGIN_KEYS: &str = "/root/.ssh/authorized_keys.d/ignition";
-/// More would not fit into an answer.
+/// The number of network cards that fit into a response.
 const MAX_CARDS: usize = 16;
-/// Between two answers, so that a flood of requests leaves the CPU to the installation.
+/// The pause between two responses, so that a flood of requests leaves the CPU to the installation.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Whether this boot is the installer.
@@ -26,7 +27,7 @@ pub(crate) fn replaces_a_system() -> bool {
     is_running() && hostos_stage1::watchdog::trial_seconds().is_some()
 }
 
-/// The lines that the consoles show of it.
+/// Returns the installer's banner for the consoles.
 pub(crate) fn banner() -> String {
     let flags = if replaces_a_system() { "--hostos" } else { "-d metal" };
     let mut lines = vec![format!("This is the installer. It waits for `rmachine create {flags}`.")];
@@ -34,7 +35,7 @@ pub(crate) fn banner() -> String {
     lines.join("\n")
 }
 
-/// Answers on a thread that ends with the process. The ssh server must be listening.
+/// Answers workstations' searches on a thread that ends with the process. The ssh server must be listening.
 pub(crate) fn answer_searches() -> io::Result<()> {
     if replaces_a_system() {
         // Its address is known, and faces the internet.

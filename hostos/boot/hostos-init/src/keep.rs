@@ -5,12 +5,12 @@ use std::{fs, io};
 
 use replace_file::Durability;
 
-/// Puts `text` at `path`, with its directory made if it is missing.
+/// Writes `text` to `path`, creating the directory if it is missing.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     replace_with_mode(path, text.as_bytes(), 0o644)
 }
 
-/// The same for what only root may read.
+/// Replaces a file that only root may read.
 pub(crate) fn replace_secret(path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace_with_mode(path, bytes, 0o600)
 }

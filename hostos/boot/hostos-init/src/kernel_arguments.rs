@@ -1,4 +1,4 @@
-//! Kernel arguments that the config wants and the kernel was not started with.
+//! Handles kernel arguments that the config requests but the running kernel lacks.
 //!
 //! The machine restarts once for them. On its own disk it stores them for the boot loader. Otherwise it requests them
 //! on the report port, and rmachine starts it again with them. The restart is noted on the state disk, so that it never
@@ -23,8 +23,8 @@ use crate::{failure, keep, own_disk, system};
 
 const REQUESTED: &str = "/var/lib/hostos/kernel-arguments-asked";
 
-/// Requests a start with the arguments, or says why that would be of no use. `wanted` is the whole
-/// command line that would be right.
+/// Requests a restart with the arguments, or explains why a restart would not help. `wanted` is the whole desired
+/// command line.
 pub(crate) fn request(
     reporter: &Reporter,
     state: &State,
@@ -70,7 +70,7 @@ pub(crate) fn request(
     system::end(RebootMode::RB_AUTOBOOT)
 }
 
-/// The arguments are right: a later config may request others.
+/// Notes that the arguments are now correct, so that a later config may request another restart.
 pub(crate) fn settled() {
     // Mostly there is none.
     let _ = fs::remove_file(REQUESTED);

@@ -1,7 +1,7 @@
 //! PID 1 of a machine: mounts, modules, state disk, network, config, then the units.
 //!
-//! [`run`] never returns while it is PID 1. A machine either becomes what its config declares or
-//! says in one sentence, on the console and to the one who made it, why it does not.
+//! [`run`] never returns while it is PID 1. A machine either reaches the state that its config declares, or reports why
+//! not, on the console and to its creator.
 
 mod bad_disk;
 mod boot;
@@ -55,7 +55,7 @@ pub use kernel_settings::sysctl;
 
 use crate::report::Reporter;
 
-/// Becomes PID 1. As any other process it says so and fails.
+/// Runs as PID 1. Fails with a message in any other process.
 #[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     // Kernel parameters that the kernel does not know arrive as arguments: they are not for PID 1.

@@ -1,4 +1,4 @@
-//! What the consoles show of a running machine, and the wait for someone who wants to log in.
+//! Shows the machine's details on its consoles, and waits for a user to log in.
 //!
 //! No login runs on an idle machine. PID 1 holds each console open, and starts its unit when Enter is pressed.
 //! It writes to each console directly and without blocking, because `/dev/console` is only one of them and may not
@@ -24,12 +24,13 @@ use crate::{bad_disk, installer, system};
 
 const INVITATION: &str = "Press Enter to log in.";
 
-/// For a unit to start. One that cannot is not tried more often than this.
+/// The time that a login's unit gets to start. A failing unit is retried at most once in this time.
 const START_LIMIT: Duration = Duration::from_secs(3);
 /// Keeps a noisy line from starting logins back to back.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The engine's interfaces, which lead to containers only, and the label of a floating address.
+/// The prefixes of interfaces whose addresses are not shown: the engine's interfaces, which lead only to containers,
+/// and the label of a floating address.
 const INTERNAL: [&str; 5] = ["docker", "br-", "veth", "kube", "lo:"];
 const MAX_ADDRESSES: usize = 12;
 
@@ -40,7 +41,7 @@ pub(crate) struct Logins {
 }
 
 impl Logins {
-    /// Leaves out a console whose unit is masked: another program may want to read from it.
+    /// Lists the consoles. A console whose unit is masked is omitted, because another program may want to read from it.
     pub(crate) fn new() -> Self {
         let is_masked = |name: String| {
             fs::read_link(Path::new("/etc/systemd/system").join(name))

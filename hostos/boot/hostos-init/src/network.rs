@@ -1,4 +1,4 @@
-//! The machine's network: as its `.network` files declare, else an address for every link.
+//! Configures the machine's network from its `.network` files. Without such files, every link gets an address.
 
 use std::fs;
 use std::io;
@@ -12,22 +12,24 @@ use scaled_timeout::scaled;
 use crate::keep;
 use crate::report::Reporter;
 
-/// How long the first address may take.
+/// How long to wait for the first address.
 const FIRST_ADDRESS: Duration = Duration::from_secs(45);
 
-/// How long a machine without any card waits for one and its address, if it cannot boot without.
+/// How long a machine that needs the network but has no card waits for a card and its address.
 const FIRST_CARD: Duration = Duration::from_secs(20);
 
-/// Whether a boot can go on without an address.
+/// Whether a boot can continue without an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
     /// The machine's config is still to be fetched.
     Required,
-    /// The units start all the same, and the links keep trying: a switch may come back after the machines.
+    /// The units start without an address, and the links keep trying, since a switch may come back later than the
+    /// machines.
     Wanted,
 }
 
-/// Has an address when it returns, unless no link must have one or `need` allows to go on without.
+/// Brings the network up and waits for an address. Succeeds without an address if no link requires one, or if `need`
+/// allows that.
 pub(crate) async fn bring_up(
     reporter: &Reporter,
     need: Need,
@@ -37,7 +39,7 @@ pub(crate) async fn bring_up(
     Ok((configuration, network))
 }
 
-/// Does it again if a config that came over the network declares another network than it came over.
+/// Reconfigures the network if a fetched config declares different network settings.
 pub(crate) async fn obey(
     reporter: &Reporter,
     old: Configuration,
@@ -102,10 +104,10 @@ pub(crate) fn write_environment(private: IpAddr) -> io::Result<()> {
 }
 
 const ENVIRONMENT: &str = "/etc/environment";
-/// The address that was written last: a line with another one is its author's, and stays.
+/// The file with the address that was last written. A line with a different address was set by the user, and is kept.
 const WRITTEN: &str = "/var/lib/hostos/environment-address";
 
-/// The file with this address in it; nothing if it is right already.
+/// Returns the text of /etc/environment updated with `address`, or `None` if nothing changes.
 fn environment(text: &str, written: &str, address: IpAddr) -> Option<String> {
     let mut fresh = String::new();
     let names = ["COREOS_PRIVATE_IPV4", "COREOS_PUBLIC_IPV4"];

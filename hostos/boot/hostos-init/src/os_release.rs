@@ -10,7 +10,7 @@ use nix::mount::{MsFlags, mount};
 const ORIGINAL: &str = "/usr/lib/os-release";
 const CORRECTED: &str = "/run/os-release";
 
-/// Does nothing for a release that has the version of its build.
+/// Corrects the version in `/etc/os-release`, if the published version differs from the build's.
 pub(crate) fn correct() -> io::Result<()> {
     let command_line = fs::read_to_string("/proc/cmdline")?;
     let version =

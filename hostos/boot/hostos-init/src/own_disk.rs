@@ -14,7 +14,7 @@ use update_core::{Boot, Outcome, kernel_argument, paths};
 use crate::system::COMMAND_LINE;
 use crate::{keep, wipe};
 
-/// What the loader passed on; `None` if the kernel came from outside.
+/// Returns the boot loader's parameters, or `None` if the machine did not boot from its own disk.
 pub(crate) fn boot() -> Option<Boot> {
     Boot::parse(&COMMAND_LINE)
 }
@@ -68,7 +68,7 @@ pub(crate) fn reset_config() -> Result<Option<Source>, DiskError> {
     Ok(bytes.map(|bytes| Source { bytes, name: "reset.ign on the boot disk".into() }))
 }
 
-/// Has the loader pass these arguments from the next boot on, to this release and later ones.
+/// Makes the boot loader pass these arguments from the next boot on, to this and later releases.
 pub(crate) fn set_kernel_arguments(arguments: &KernelArguments) -> Result<(), DiskError> {
     let split = |line: &str| line.split_whitespace().map(str::to_owned).collect();
     open(paths::BOOT_DISK)?.change_state(|state| {
@@ -96,7 +96,7 @@ pub(crate) fn is_on_trial() -> bool {
     })
 }
 
-/// Ends the trial: the next boot is the old release's, and finds `reason`.
+/// Ends the trial as failed. The old release boots next, and finds `reason`.
 pub(crate) fn fail_trial(reason: &str) {
     // Both need a disk that this boot may not have found. The loader's count then has the same effect.
     if let Err(error) = keep::replace(&Path::new(paths::STATE_DIRECTORY).join(paths::TRIAL_FAILURE), reason) {

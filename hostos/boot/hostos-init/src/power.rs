@@ -24,10 +24,10 @@ const BUTTONS: &[&str] = if cfg!(target_arch = "aarch64") {
     &["Power Button"]
 };
 
-/// A button that exists appears within this time.
+/// How long to wait for a power button to appear.
 const BUTTON_EXPECTED: Duration = Duration::from_secs(20);
 
-/// Arms all cards of an installed machine that can wake it.
+/// Enables Wake-on-LAN on all network cards of an installed machine that support it.
 pub(crate) fn arm_wake_on_lan() {
     if own_disk::boot().is_none() || kernel_argument(&COMMAND_LINE, "rmachine.wake_on_lan") == Some("0") {
         return;
@@ -39,7 +39,7 @@ pub(crate) fn arm_wake_on_lan() {
     }
 }
 
-/// Sends one message for each press. The thread ends with the receiver.
+/// Starts a thread that sends a message for each press of the power button. The thread ends with the receiver.
 pub(crate) fn watch() -> mpsc::Receiver<()> {
     let (presses, receiver) = mpsc::channel(1);
     let _ = std::thread::Builder::new()
@@ -70,7 +70,8 @@ fn read_presses(presses: &mpsc::Sender<()>) {
     }
 }
 
-/// `struct input_event`: 16 bytes of time, type, code, value.
+/// Returns whether a `struct input_event` is a press of the power key. The event has 16 bytes of time, then type, code
+/// and value.
 fn is_press(event: &[u8; 24]) -> bool {
     let kind = u16::from_le_bytes([event[16], event[17]]);
     let code = u16::from_le_bytes([event[18], event[19]]);

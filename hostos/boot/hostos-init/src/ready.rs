@@ -1,4 +1,4 @@
-//! Finds out when daemons that do not notify answer.
+//! Polls for the readiness of daemons that do not use `sd_notify`.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{sleep, timeout};
 
-/// Each try costs a machine that is starting some of the time that its daemons need.
+/// The pause between attempts. Each attempt takes CPU time from the starting daemons.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Waits until something listens on this port of the machine, on loopback or on `address`.

@@ -7,19 +7,19 @@ pub(crate) mod memory;
 
 use std::fs;
 
-/// The kernel needs about half a minute to report all free pages.
+/// The number of checks that a sweep lasts. The kernel needs about half a minute to report all free pages.
 const SWEEP_CHECKS: u32 = 4;
 
 /// The state between two checks.
 #[derive(Debug, Default)]
 pub(crate) struct Reclaimer {
     memory: memory::Watcher,
-    /// For so many more checks, fragments are returned too.
+    /// The number of remaining checks during which small free blocks are returned too.
     sweep_checks: u32,
 }
 
 impl Reclaimer {
-    /// To be called every ten seconds.
+    /// Returns unused disk blocks and memory if that is worthwhile. Call it every ten seconds.
     pub(crate) async fn check(&mut self) {
         if disk::is_due() {
             run("trim the state disk", disk::trim).await;
@@ -37,7 +37,7 @@ impl Reclaimer {
     }
 }
 
-/// For a machine that falls asleep. What it has written is on the disk afterwards.
+/// Returns all unused resources as the machine falls asleep. All written data is on the disk afterwards.
 pub(crate) async fn everything() {
     run("sync the state disk", disk::settle).await;
     run("return memory", memory::release_all).await;

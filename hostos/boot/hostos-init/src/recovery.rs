@@ -1,7 +1,8 @@
 //! Root shells without a password, on the consoles of a machine that does not start its units.
 //!
-//! `rmachine.rescue`, which the boot menu passes, gives one instead of the boot; `rmachine.recovery` gives one after a
-//! failed boot. Both are kernel arguments. A file would not do, as a config that fails writes none.
+//! The kernel argument `rmachine.rescue`, which the boot menu passes, starts a shell instead of the boot.
+//! `rmachine.recovery` starts a shell after a failed boot. A file could not request that, because a failing config
+//! writes no files.
 #![allow(unsafe_code, reason = "a controlling terminal is taken by ioctl in the child")]
 
 use std::fs::{self, File};
@@ -37,7 +38,7 @@ fn is_requested(argument: &str) -> bool {
     is_wanted(argument, &fs::read_to_string("/proc/cmdline").unwrap_or_default())
 }
 
-/// After a failed boot: runs a shell until it ends, and returns whether one was requested.
+/// Runs the recovery shell after a failed boot, if it was requested. Returns whether it was.
 pub(crate) fn offer() -> bool {
     let requested = is_requested(RECOVERY);
     if requested {
@@ -49,7 +50,8 @@ pub(crate) fn offer() -> bool {
     requested
 }
 
-/// Runs the rescue shell and restarts the machine, or returns at once. `no_state` is why /var is not mounted.
+/// Runs the rescue shell and restarts the machine, if that was requested. `no_state` is the reason why /var is not
+/// mounted.
 pub(crate) fn rescue_if_requested(no_state: Option<&Failure>) {
     if !is_requested(RESCUE) {
         return;
@@ -67,7 +69,7 @@ pub(crate) fn rescue_if_requested(no_state: Option<&Failure>) {
     system::end(RebootMode::RB_AUTOBOOT)
 }
 
-/// One on each console, until the first of them ends.
+/// Runs a shell on each console, until the first shell exits.
 fn run_shells(prompt: &str) {
     let mut terminals: Vec<_> = console::all()
         .iter()

@@ -20,10 +20,10 @@ use crate::system::uptime_ms;
 /// Where the kernel lists the virtio-serial ports.
 pub(crate) const PORTS: &str = "/sys/class/virtio-ports";
 
-/// More lines than a boot has; without a reader, further ones are dropped.
+/// The capacity of the queue, which exceeds the reports of one boot. Without a reader, further reports are dropped.
 const QUEUE: usize = 256;
 
-/// A port that exists appears within this time.
+/// How long to wait for the port to appear.
 const PORT_EXPECTED: Duration = Duration::from_secs(20);
 
 /// Hands reports to the thread that writes them.

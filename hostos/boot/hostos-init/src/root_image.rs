@@ -1,9 +1,8 @@
 //! Frees the memory that holds the compressed root: a machine with a state disk reads its root from a
 //! copy there instead.
 //!
-//! Each boot still starts from the release that it was given, so the copy is nothing that a boot
-//! depends on: it is compared, and written anew when it differs. It is also the first thing to go when
-//! the disk is full, see [`crate::space`].
+//! No boot depends on the copy. Each boot starts from the release that it was given, and rewrites the copy if it
+//! differs. The copy is also the first thing to be deleted when the disk is full; see [`crate::space`].
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek as _, SeekFrom, Write};
@@ -19,20 +18,19 @@ use crate::space;
 
 const COPY: &str = "/var/lib/hostos/root.squashfs";
 
-/// About the size of a root.
+/// The disk space to reserve, which is about the size of a root image.
 const RESERVE: u64 = 32 << 20;
 
-/// What is compared and copied at a time.
+/// The number of bytes compared or copied at a time.
 const CHUNK: usize = 256 * 1024;
 
-/// The machine is about to end.
+/// Whether the machine is shutting down.
 static ENDING: AtomicBool = AtomicBool::new(false);
 
-/// Held while the copy is written.
+/// The lock that is held while the copy is written.
 static COPYING: Mutex<()> = Mutex::new(());
 
-/// Puts the copy in the place of the image in memory. Blocks for as long as the disk needs, or until
-/// [`let_go`].
+/// Replaces the image in memory with the copy on disk. Blocks until that is done or [`let_go`] is called.
 pub(crate) fn move_to_disk() -> io::Result<()> {
     let _copying = copying();
     let mounts = fs::read_to_string("/proc/self/mounts")?;
@@ -51,7 +49,8 @@ pub(crate) fn move_to_disk() -> io::Result<()> {
     loopdev::change_backing(&device, &File::open(copy)?)
 }
 
-/// A root on a drive needs no copy, but a full disk needs its room. Unwritten blocks take none of the workstation's.
+/// Reserves the copy's space for a root on a drive, which needs no copy, so that a full disk has something to free.
+/// Unwritten blocks take no space on the workstation.
 fn reserve_room() -> io::Result<()> {
     let path = Path::new(COPY);
     if path.exists() || !space::is_room_for(RESERVE) {
@@ -72,13 +71,13 @@ fn copying() -> MutexGuard<'static, ()> {
     COPYING.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Gives the room of the copy back. Only before [`move_to_disk`], which puts it into use.
+/// Deletes the copy to free its space. Must be called before [`move_to_disk`], which starts using the copy.
 pub(crate) fn remove_copy() {
     // Mostly there is none.
     let _ = fs::remove_file(COPY);
 }
 
-/// The loop device below `/`.
+/// Returns the loop device that is mounted on `/`.
 fn root_device(mounts: &str) -> Option<PathBuf> {
     let root = mounts.lines().find_map(|line| {
         let (device, rest) = line.split_once(' ')?;
@@ -117,7 +116,7 @@ fn goes_on() -> io::Result<()> {
     if ENDING.load(Ordering::Relaxed) { Err(io::Error::other("the machine ends")) } else { Ok(()) }
 }
 
-/// Reads until the buffer is full or the file ends; fails once the machine ends.
+/// Reads until the buffer is full or the file ends. Fails once the machine is shutting down.
 fn fill(file: &mut File, buffer: &mut [u8]) -> io::Result<usize> {
     goes_on()?;
     // Of itself the kernel reads single pages here: stage 1 has the loop device read nothing ahead.

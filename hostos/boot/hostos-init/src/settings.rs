@@ -13,12 +13,12 @@ use crate::report::Reporter;
 const ROOT: &str = "/";
 const PARAMETERS: &str = "/proc/sys";
 
-/// Many parameters come with a module or an interface that is made once the machine is ready.
+/// How long to wait for missing parameters. Many appear with a module or an interface after the machine is ready.
 const APPEAR_WITHIN: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Sets what an earlier boot has left, before there is a network. What a config brings only now follows with
-/// [`apply`].
+/// Applies the settings from earlier boots, before the network starts. [`apply`] later applies the settings of a new
+/// config.
 pub(crate) fn apply_early() {
     // Whatever is wrong is said once, by the other one.
     drop(Parameters::read(Path::new(ROOT)).apply(Path::new(PARAMETERS), |_| {}));
@@ -89,7 +89,7 @@ fn load_modules(reporter: &Reporter) {
     }
 }
 
-/// The supervisor does not reap yet, so this may wait for a child.
+/// Loads a module. Waiting for the child is safe because the supervisor does not reap processes yet.
 fn load(name: &str, parameters: &str) -> Result<(), String> {
     let mut modprobe = Command::new("/usr/bin/modprobe");
     modprobe.arg(name).args(parameters.split_ascii_whitespace()).stdin(Stdio::null());
@@ -100,7 +100,7 @@ fn load(name: &str, parameters: &str) -> Result<(), String> {
     }
 }
 
-/// Options of a module that is in the kernel already. Those that it does not take any more come back.
+/// Sets the options of a module that is already loaded. Returns the options that can no longer be changed.
 fn set_loaded(modules: &Path, name: &str, parameters: &str) -> Vec<String> {
     let own = modules.join(name).join("parameters");
     if !own.is_dir() {
@@ -118,7 +118,7 @@ fn set_loaded(modules: &Path, name: &str, parameters: &str) -> Vec<String> {
     refused.map(str::to_owned).collect()
 }
 
-/// As the kernel shows it.
+/// Converts a boolean value to the form that the kernel shows.
 fn flag(value: &str) -> &str {
     match value {
         "1" | "y" | "Y" => "Y",

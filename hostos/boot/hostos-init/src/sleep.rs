@@ -18,7 +18,7 @@ use crate::report::Reporter;
 #[derive(Default)]
 pub(crate) struct Sleep {
     is_asleep: watch::Sender<bool>,
-    /// For the clock: the workstation may have been suspended until a moment ago.
+    /// Notifies the clock's task on waking, since the workstation may have been suspended.
     pub(crate) woken: Notify,
 }
 
@@ -29,7 +29,7 @@ impl Sleep {
         let _ = self.is_asleep.subscribe().wait_for(|is_asleep| !is_asleep).await;
     }
 
-    /// To be called once the machine has booted. Returns only if it is to stay awake.
+    /// Puts the booted machine to sleep and wakes it according to its use. Returns only if the machine must stay awake.
     pub(crate) async fn follow_use(&self, reporter: &Reporter) {
         if let Err(error) = self.follow(reporter).await {
             self.wake();

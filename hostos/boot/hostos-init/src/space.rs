@@ -1,5 +1,5 @@
-//! Warns when there is no room left for what the machine keeps, before something else fails of it in
-//! a less obvious way; and gives a machine that starts with a full disk the room that it needs itself.
+//! Warns when the state disk is full, before something else fails less obviously. Also frees enough space for a machine
+//! to boot with a full disk.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use crate::sleep::Sleep;
 const MIB: u64 = 1024 * 1024;
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// At the start of a boot: if the state disk is full, says so and gives up the copy of the root there,
-/// so that logs, daemons and an administrator have its room. Memory holds the root meanwhile.
+/// Deletes the root's copy and warns if the state disk is full at boot. That frees space for logs, daemons and an
+/// administrator. The root then stays in memory.
 pub(crate) fn make_room(reporter: &Reporter) {
     if let Some((free, size)) = room()
         && is_full(free, size)
@@ -24,12 +24,12 @@ pub(crate) fn make_room(reporter: &Reporter) {
     }
 }
 
-/// Whether so many bytes more leave the state disk with room to spare.
+/// Returns whether the state disk can take `bytes` more without counting as full.
 pub(crate) fn is_room_for(bytes: u64) -> bool {
     room().is_some_and(|(free, size)| free > bytes && !is_full(free - bytes, size))
 }
 
-/// Bytes of /var that are free, and all of them.
+/// Returns the free and total bytes of /var.
 fn room() -> Option<(u64, u64)> {
     let now = statvfs("/var").ok()?;
     // During a shutdown, this is the root filesystem below the unmounted state.
@@ -56,7 +56,7 @@ pub(crate) async fn watch(reporter: &Reporter, on_disk: bool, sleep: &Sleep) {
     }
 }
 
-/// A twentieth of a small disk, 256 MiB of a large one.
+/// Returns whether the free space is below a twentieth of a small disk, or below 256 MiB of a large disk.
 fn is_full(free: u64, size: u64) -> bool {
     free < (size / 20).min(256 * MIB)
 }

@@ -1,5 +1,5 @@
-//! What survives a reboot: /var and the writable layer of /etc, on the state disk, or in memory
-//! without one.
+//! Mounts the machine's state: /var and the writable layer of /etc. They are on the state disk, or in memory if there
+//! is no such disk.
 
 use std::fs;
 use std::io;
@@ -14,7 +14,7 @@ use crate::report::Reporter;
 use crate::root_image;
 use crate::state_disk::{self, DiskError, StateDisk};
 
-/// Why there is nowhere to write.
+/// Why the machine's state could not be mounted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateError {
     #[error(transparent)]
@@ -26,7 +26,7 @@ pub(crate) enum StateError {
 }
 
 impl StateError {
-    /// What to do about it.
+    /// Returns advice on how to fix the error.
     pub(crate) fn hint(&self) -> &'static str {
         match self {
             Self::Disk(DiskError::Newer { .. }) => {
@@ -41,12 +41,12 @@ impl StateError {
     }
 }
 
-/// Where state is.
+/// Where the machine's state is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum State {
-    /// It ends with the machine.
+    /// The state is in memory, and is lost at shutdown.
     Memory,
-    /// It stays.
+    /// The state persists on this disk.
     Disk(StateDisk),
 }
 
@@ -75,7 +75,8 @@ const VAR: &[(&str, u32)] = &[
     ("usrlocal/bin", 0o755),
 ];
 
-/// Where /data, /work and /workspace lead. A database may own one of them, so their permissions are left alone.
+/// The targets of the links /data, /work and /workspace. A database may own one of them, so their permissions are left
+/// alone.
 const USER_DIRECTORIES: [&str; 3] =
     ["/var/directories/data", "/var/directories/work", "/var/directories/workspace"];
 
@@ -94,7 +95,7 @@ pub(crate) fn mount_state(reporter: &Reporter) -> Result<State, StateError> {
     Ok(state)
 }
 
-/// Lets go of the disk, so that the next boot finds nothing to repair.
+/// Unmounts the state disk, so that the next boot finds nothing to repair.
 pub(crate) fn unmount() {
     root_image::let_go();
     nix::unistd::sync();
@@ -146,7 +147,7 @@ fn link(target: &str, at: &str) -> io::Result<()> {
     }
 }
 
-/// /etc of the image below, what was changed on this machine above.
+/// Mounts an overlay on /etc, with the image's files as the lower layer and this machine's changes as the upper layer.
 fn overlay_etc(layer: &Path) -> Result<(), StateError> {
     let (upper, work) = (layer.join("upper"), layer.join("work"));
     for dir in [&upper, &work] {

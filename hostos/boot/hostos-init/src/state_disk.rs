@@ -23,13 +23,13 @@ use crate::bad_disk::check::mount_checked;
 use crate::own_disk;
 use crate::report::Reporter;
 
-/// What is looked at to call a disk blank, at its start and at its end.
+/// The number of bytes at each end of a disk that are examined to decide whether it is blank.
 const BLANK: usize = 128 * 1024;
 
 /// `_IOW('f', 16, __u64)` of the kernel's <linux/ext4.h>.
 const EXT4_IOC_RESIZE_FS: libc::Ioctl = 0x4008_6610;
 
-/// Why a state disk that is there cannot be used.
+/// Why an existing state disk cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DiskError {
     #[error("cannot read the disk {}", device.display())]
@@ -56,15 +56,15 @@ pub(crate) enum DiskError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StateDisk {
     pub(crate) device: PathBuf,
-    /// Bytes.
+    /// The disk's size in bytes.
     pub(crate) size: u64,
-    /// Whether its filesystem was made just now.
+    /// Whether this boot created the disk's filesystem.
     pub(crate) fresh: bool,
-    /// Whether this boot found filesystem errors on it.
+    /// Whether this boot found filesystem errors on the disk.
     pub(crate) had_errors: bool,
 }
 
-/// Mounts the state disk on `at`; nothing if the machine has none.
+/// Mounts the state disk on `at`. Returns `None` if the machine has no state disk.
 pub(crate) fn mount(at: &Path, reporter: &Reporter) -> Result<Option<StateDisk>, DiskError> {
     let found = match own_disk::boot() {
         Some(boot) => Some(use_or_make(own_disk::prepare(&boot)?)?),
@@ -135,7 +135,7 @@ fn label(device: &Path) -> Option<String> {
     String::from_utf8(label).ok()
 }
 
-/// How many blocks the filesystem has, those of its own tables among them.
+/// Returns the filesystem's number of blocks, including metadata blocks.
 fn blocks(device: &Path) -> Option<u64> {
     let superblock = superblock(device)?;
     Some(u64::from(u32::from_le_bytes(superblock[4..8].try_into().ok()?)))
@@ -193,7 +193,7 @@ fn seconds() -> u32 {
     now.map_or(0, |since| u32::try_from(since.as_secs()).unwrap_or(u32::MAX))
 }
 
-/// Lets the filesystem mounted on `at` take the whole of `device`, a disk of `size` bytes.
+/// Grows the filesystem mounted on `at` to fill `device`, which has `size` bytes.
 fn grow(device: &Path, at: &Path, size: u64) -> io::Result<()> {
     let wanted = size / BLOCK_SIZE;
     // A group of blocks is the least that is worth the effort, and less may be left over anyway.

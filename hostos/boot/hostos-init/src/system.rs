@@ -1,4 +1,4 @@
-//! Small facts about the running machine, and its end.
+//! Basic facts about the running machine, and the final step of a shutdown.
 
 use std::fs;
 use std::sync::LazyLock;
@@ -20,12 +20,12 @@ pub(crate) fn uptime_ms() -> u64 {
     now.map_or(0, |now| u64::try_from(Duration::from(now).as_millis()).unwrap_or(u64::MAX))
 }
 
-/// `uname -r`.
+/// Returns the kernel's release, as `uname -r` prints it.
 pub(crate) fn kernel_release() -> String {
     fs::read_to_string("/proc/sys/kernel/osrelease").map(|text| text.trim().to_owned()).unwrap_or_default()
 }
 
-/// Ends the machine. Whatever must be on disk is there when this is called.
+/// Powers off, halts or restarts the machine. All data must already be on disk.
 pub(crate) fn end(mode: RebootMode) -> ! {
     sync();
     let _ = reboot(mode);

@@ -14,7 +14,7 @@ use update_core::paths;
 use crate::report::Reporter;
 use crate::{identity, keep, own_disk};
 
-/// The request, while it is being fulfilled.
+/// The file that holds the request while it is being fulfilled.
 const UNFINISHED: &str = "/var/lib/hostos/template-unfinished";
 /// The firmware's UUID at the last boot.
 const COMPUTER: &str = "/var/lib/hostos/computer";
@@ -33,7 +33,7 @@ pub(crate) fn at_shutdown() {
     }
 }
 
-/// Runs before the config is looked for.
+/// Finishes an interrupted template request. Must run before the search for a config.
 pub(crate) fn at_boot(reporter: &Reporter) {
     if own_disk::boot().is_none() {
         return;
@@ -46,7 +46,8 @@ pub(crate) fn at_boot(reporter: &Reporter) {
     notice_move(reporter);
 }
 
-/// Continues after an error and drops the request anyway: no later boot may remove the new identity.
+/// Removes the machine's identity. Continues after an error and always drops the request, so that no later boot removes
+/// a new identity.
 fn fulfil(request: &str) -> io::Result<BootDisk<Device>> {
     let mut result =
         keep::replace(Path::new(PRESET), "# Units stay enabled or disabled as they were in the template.\n");

@@ -1,4 +1,4 @@
-//! Runs the unit supervisor and listens to it.
+//! Runs the unit supervisor and receives its events.
 //!
 //! The daemons report when they serve (`sd_notify`). ssh starts with its first client, from `sshd.socket`.
 
@@ -15,35 +15,35 @@ use crate::keep;
 use crate::login::Logins;
 use crate::report::Reporter;
 
-/// What the machine is started for.
+/// The target that a boot starts.
 const TARGET: &str = "default.target";
 
 pub(crate) const ENGINE: &str = "docker.service";
-/// Its service starts with the first client, and takes none of a boot's time.
+/// The socket unit of the ssh server. The service starts with the first client, so it adds nothing to the boot time.
 pub(crate) const SSH: &str = "sshd.socket";
 pub(crate) const KV: &str = "kv.service";
 pub(crate) const FLEET: &str = "fleet.service";
-/// A machine that is open against its config is not ready.
+/// The unit that loads the firewall. A machine is not ready while its configured firewall is missing.
 pub(crate) const FIREWALL: &str = "iptables-restore.service";
 pub(crate) const FIREWALL6: &str = "ip6tables-restore.service";
 
-/// Daemons that say themselves when they serve. A kv says so as etcd does, once it has a leader, which may
-/// need other machines; the fleet agent starts after it.
+/// The daemons whose own readiness notification is awaited. kvd is not listed: like etcd, it notifies only once it has
+/// a leader, which may need other machines. The fleet agent starts after kvd.
 pub(crate) const NOTIFYING: [&str; 4] = [ENGINE, SSH, FIREWALL, FIREWALL6];
 
-/// What becomes of a unit.
+/// A change in a unit's state.
 #[derive(Debug)]
 pub(crate) enum UnitEvent {
-    /// It is active: a daemon that notifies does its work.
+    /// The unit is active. For a daemon that notifies, this means that it is ready.
     Active(String),
-    /// It is not, and will not be.
+    /// The unit has failed permanently.
     Failed(String),
 }
 
 /// A supervisor whose units are queued.
 pub(crate) struct Units {
     supervisor: Supervisor,
-    /// Services that the machine is not ready without.
+    /// The services that must be up before the machine is ready.
     pub(crate) expected: Vec<&'static str>,
 }
 
@@ -58,11 +58,11 @@ fn options() -> Options {
     options
 }
 
-/// Exists once presets were applied. A power cut before that has them applied again.
+/// The file that marks the presets as applied. If a power cut comes before it is written, they are applied again.
 const PRESETS_APPLIED: &str = "/var/lib/hostos/presets-applied";
 
-/// Links enabled units where a config or the image requests it: once, so that what an administrator
-/// disables stays so. `fresh` says that a config was applied just now.
+/// Enables the units that the config or the image requests. This happens once, so that units that an administrator
+/// disables stay disabled. `fresh` means that a config was just applied.
 pub(crate) fn apply_presets(fresh: bool) {
     let mark = Path::new(PRESETS_APPLIED);
     if mark.exists() && !fresh {
@@ -80,7 +80,7 @@ pub(crate) fn apply_presets(fresh: bool) {
 
 /// Queues everything that belongs to the machine's target.
 ///
-/// The receiver hears what becomes of them.
+/// The returned receiver gets the units' events.
 pub(crate) fn start(
     reporter: &Reporter,
     logins: Logins,
@@ -144,7 +144,7 @@ impl Units {
         self.supervisor.remote()
     }
 
-    /// Runs until the machine is to end.
+    /// Runs the supervisor until shutdown.
     pub(crate) fn run(mut self) -> Result<RebootMode, Failure> {
         match self.supervisor.run() {
             Ok(ShutdownAction::Reboot) => Ok(RebootMode::RB_AUTOBOOT),

@@ -19,12 +19,12 @@ use units_api::{Client, ClientError, Method};
 
 use crate::report::{Reporter, progress};
 
-/// A driver that finds its device does so within this time.
+/// How long to wait for a driver to find its watchdog device.
 const DEVICE_EXPECTED: Duration = Duration::from_secs(10);
 /// How long the disks may take to be written and unmounted after the supervisor has ended.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(600);
 
-/// On a trial boot, these are the software watchdog.
+/// The paths of the first watchdog, which is the software watchdog on a trial boot.
 const FIRST_DEVICE: [&str; 2] = ["/dev/watchdog0", "/dev/watchdog"];
 
 static DEVICE: Mutex<Option<File>> = Mutex::new(None);
@@ -74,7 +74,7 @@ pub(crate) fn without_trial_deadline<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Returns the timeout that the device has accepted.
+/// Starts the watchdog, and returns the timeout that the device accepted.
 fn arm(config: &Config, reporter: &Reporter) -> io::Result<Duration> {
     let path = wait_for_device(config)?;
     let named =
@@ -111,7 +111,7 @@ fn wait_for_device(config: &Config) -> io::Result<PathBuf> {
     }
 }
 
-/// The software watchdog is the deadline of an update on trial, and must not be fed.
+/// Finds the first hardware watchdog. The software watchdog is the deadline of an update on trial, and must not be fed.
 fn first_in_hardware() -> Option<PathBuf> {
     let hardware = fs::read_dir("/sys/class/watchdog").ok()?.flatten().filter(|entry| {
         fs::read_to_string(entry.path().join("identity")).is_ok_and(|name| name.trim() != "Software Watchdog")

@@ -15,7 +15,7 @@ use update_core::paths;
 
 use crate::{own_disk, power, system};
 
-/// Before the state is mounted. Does not return if the disk is to be erased.
+/// Performs a pending wipe before the state is mounted. Does not return if the disk is erased.
 pub(crate) fn at_boot(mut disk: BootDisk<Device>) -> Result<BootDisk<Device>, DiskError> {
     match disk.requested_wipe()? {
         Some(Wipe::Reset) => {
@@ -31,7 +31,7 @@ pub(crate) fn at_boot(mut disk: BootDisk<Device>) -> Result<BootDisk<Device>, Di
     Ok(disk)
 }
 
-/// Ends the machine after its state is unmounted, and first erases the disk if that is requested.
+/// Shuts the machine down after its state is unmounted. Erases the disk first if that was requested.
 ///
 /// The disk stays open: closing it would make [`crate::disk_links`] read it while the kernel shuts it down.
 pub(crate) fn at_shutdown(mode: RebootMode) -> ! {

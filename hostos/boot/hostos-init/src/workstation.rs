@@ -17,7 +17,7 @@ use crate::report::Reporter;
 /// An `EnvironmentFile` of docker.service.
 const ENGINE_ENVIRONMENT: &str = "/run/hostos/engine.env";
 
-/// After the config and the network, before the first unit starts.
+/// Applies the workstation's settings. Runs after the config and the network, and before the first unit starts.
 pub(crate) fn apply(reporter: &Reporter, network: &Network) {
     if let Err(error) = receive(reporter, network) {
         reporter.warn(format!("the workstation's settings are not applied: {error}"));
@@ -48,7 +48,7 @@ fn receive(reporter: &Reporter, network: &Network) -> io::Result<()> {
     Ok(())
 }
 
-/// Path, contents and mode of each file.
+/// Returns the path, contents and mode of each file to write.
 fn files(settings: &Settings) -> Vec<(String, String, u32)> {
     let mut files = vec![
         (ENGINE_ENVIRONMENT.to_owned(), settings.engine_environment(), 0o600),

@@ -23,11 +23,11 @@ const READING_TIME: Duration = Duration::from_secs(60);
 static CONSOLES: LazyLock<Vec<Console>> =
     LazyLock::new(|| choose(&fs::read_to_string("/proc/cmdline").unwrap_or_default(), has_screen()));
 
-/// One console.
+/// A screen or serial console.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Console {
     name: String,
-    /// Of a serial port.
+    /// The baud rate, if the console is a serial port.
     speed: Option<BaudRate>,
 }
 
@@ -37,7 +37,7 @@ pub fn all() -> &'static [Console] {
     &CONSOLES
 }
 
-/// For PID 1: shows a line on every console. Any other process prints it.
+/// Shows a line on every console. In a process other than PID 1, prints the line instead.
 pub fn say(line: &str) {
     if std::process::id() != 1 || !say_below(Path::new("/"), line) {
         let _ = writeln!(io::stderr(), "{line}");
@@ -60,7 +60,7 @@ pub fn say_below(root: &Path, line: &str) -> bool {
     any
 }
 
-/// Before a failed boot powers off: unlike a serial log, a screen goes dark then.
+/// Pauses before a failed boot powers off, so that the user can read the screen before it goes dark.
 pub fn leave_time_to_read() {
     if all().iter().any(Console::is_screen) {
         say(&format!("rmachine: powering off in {} seconds", READING_TIME.as_secs()));
@@ -127,19 +127,19 @@ pub fn speed(text: &str) -> Option<BaudRate> {
 }
 
 impl Console {
-    /// Its name below /dev.
+    /// Returns the console's name below /dev.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Otherwise it is a serial port.
+    /// Returns whether the console is a screen rather than a serial port.
     #[must_use]
     pub fn is_screen(&self) -> bool {
         self.name == SCREEN
     }
 
-    /// Opens and resets it. Fails for a serial port that the machine does not have.
+    /// Opens and resets the console. Fails for a serial port that the machine does not have.
     pub fn prepare(&self) -> io::Result<File> {
         let terminal = open(&Path::new("/dev").join(&self.name))?;
         reset(&terminal, self.speed)?;
@@ -161,7 +161,7 @@ fn choose(command_line: &str, has_screen: bool) -> Vec<Console> {
     consoles
 }
 
-/// The kernel has virtual terminals also without a screen.
+/// Returns whether the machine has a screen. The kernel has virtual terminals even without one.
 fn has_screen() -> bool {
     let is_display = |device: fs::DirEntry| {
         fs::read_to_string(device.path().join("class")).is_ok_and(|class| class.starts_with("0x03"))

@@ -18,7 +18,7 @@ use crate::modules;
 const BUSES: [&str; 11] =
     ["acpi", "pci", "virtio", "vmbus", "xen", "usb", "hid", "mmc", "scsi", "auxiliary", "platform"];
 
-/// Where the devices of a device tree are.
+/// The buses with the devices of a device tree.
 const BOARD_BUSES: &[&str] = if cfg!(target_arch = "aarch64") { &["amba", "mdio_bus"] } else { &[] };
 
 /// The CPU's model and features, which select the drivers of its sensors and of KVM.
@@ -27,14 +27,14 @@ const CPU: &str = "/sys/devices/system/cpu/modalias";
 /// The multicast group of the kernel's own events.
 const KERNEL_EVENTS: u32 = 1;
 
-/// Remembers the devices whose driver was looked for.
+/// A driver loader that remembers which devices it has handled.
 #[derive(Debug)]
 pub struct Drivers {
     tree: PathBuf,
     tried: BTreeSet<String>,
 }
 
-/// With the modules of the running kernel.
+/// Uses the modules of the running kernel.
 impl Default for Drivers {
     fn default() -> Self {
         let release = nix::sys::utsname::uname().map(|system| system.release().to_owned());
@@ -47,8 +47,8 @@ impl Drivers {
         Self { tree: tree.to_owned(), tried: BTreeSet::new() }
     }
 
-    /// Loads the drivers of new devices, and of the devices that those bring. A controller's disks may appear a moment
-    /// after its driver, so callers repeat this while they wait for one.
+    /// Loads the drivers of new devices, and of any devices that those drivers reveal. A controller's disks may appear
+    /// shortly after its driver, so callers repeat this while they wait for a disk.
     pub fn load_missing(&mut self) {
         loop {
             let mut devices = without_driver();
@@ -107,7 +107,8 @@ fn announces_device(event: &[u8]) -> bool {
     event.starts_with(b"add@") && event.split(|byte| *byte == 0).any(|field| field.starts_with(b"MODALIAS="))
 }
 
-/// The aliases of the devices that have no driver, and that of the CPU, which has several.
+/// Returns the aliases of the devices that have no driver. The CPU's alias is always included, because the CPU has
+/// several drivers.
 fn without_driver() -> Vec<String> {
     let buses = BUSES.iter().chain(BOARD_BUSES);
     let devices = buses.flat_map(|bus| fs::read_dir(format!("/sys/bus/{bus}/devices"))).flatten().flatten();
@@ -131,7 +132,7 @@ fn drivers_of<'a>(table: &'a str, devices: &[String]) -> Vec<&'a str> {
     drivers.filter(|(_, patterns)| patterns.split(' ').any(serves)).map(|(files, _)| files).collect()
 }
 
-/// From a line such as `dm_mod mapper/control c10:236`.
+/// Creates a device node from a line such as `dm_mod mapper/control c10:236`.
 fn create_node(line: &str) -> Option<()> {
     let (name, numbers) = line.split_once(' ')?.1.split_once(" c")?;
     let (major, minor) = numbers.split_once(':')?;

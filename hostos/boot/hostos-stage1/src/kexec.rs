@@ -16,7 +16,7 @@ use nix::sys::reboot::{RebootMode, reboot};
 
 /// The appended directory in the initramfs.
 const APPENDED: &str = "takeover";
-/// The kernel remounts in the background.
+/// How long to wait for a remount, which the kernel performs in the background.
 const REMOUNT_TIME: Duration = Duration::from_secs(3);
 
 /// Runs the command line of a process that is not PID 1.
@@ -51,7 +51,8 @@ pub(crate) fn receive() -> io::Result<()> {
     Ok(())
 }
 
-/// `kernel` and `initramfs` are files of `directory`. The whole initramfs is written beside it.
+/// Loads a kernel for kexec. `kernel` and `initramfs` are files in `directory`. The combined initramfs is written
+/// beside that directory.
 fn load(directory: &Path, kernel: &str, initramfs: &str, line: &str) -> io::Result<()> {
     let whole = directory.with_extension("initramfs");
     fs::copy(directory.join(initramfs), &whole)?;
@@ -75,7 +76,7 @@ fn load(directory: &Path, kernel: &str, initramfs: &str, line: &str) -> io::Resu
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Appends a `newc` cpio archive of the directory's files, without holding one in memory.
+/// Appends a `newc` cpio archive of the directory's files, without loading any file into memory.
 fn append(mut archive: File, directory: &Path) -> io::Result<()> {
     archive.seek(io::SeekFrom::End(0))?;
     write_header(&mut archive, APPENDED, 0o040_700, 0)?;
@@ -100,7 +101,7 @@ fn align(archive: &mut File) -> io::Result<()> {
     archive.write_all(&[0; 3][..(position.next_multiple_of(4) - position) as usize])
 }
 
-/// Starts the loaded kernel, for a system whose own init cannot. Its services are not stopped.
+/// Starts the loaded kernel directly, for a system whose init cannot do so. The system's services are not stopped.
 fn start() -> io::Result<()> {
     nix::unistd::sync();
     // This makes all filesystems read-only. Without it they replay their journals, should the old system return.

@@ -42,7 +42,7 @@ struct LoopConfig {
 /// A loop device that goes away by itself once nothing holds it open or mounted.
 #[derive(Debug)]
 pub struct LoopDevice {
-    /// Such as `/dev/loop0`.
+    /// The device's path, such as `/dev/loop0`.
     pub path: PathBuf,
     _open: File,
 }
@@ -73,21 +73,20 @@ pub(crate) fn attach_range(file: &Path, offset: u64, size: u64) -> io::Result<Lo
 }
 
 impl LoopDevice {
-    /// Turns read-ahead off. A page of a program costs the unpacking of its block;
-    /// reading ahead would have the next block unpacked as well, for nothing.
+    /// Turns read-ahead off. Reading a program's page decompresses a whole block, and read-ahead would needlessly
+    /// decompress the next block too.
     pub fn read_nothing_ahead(&self) -> io::Result<()> {
         read_nothing_ahead(&self.path)
     }
 }
 
-/// [`LoopDevice::read_nothing_ahead`] for any disk.
+/// Turns read-ahead off for any disk; see [`LoopDevice::read_nothing_ahead`].
 pub fn read_nothing_ahead(device: &Path) -> io::Result<()> {
     let name = device.file_name().unwrap_or_default();
     fs::write(Path::new("/sys/block").join(name).join("queue/read_ahead_kb"), "0")
 }
 
-/// Puts `file` in the place of the file behind a read-only loop device that is in use. It must hold the
-/// same bytes.
+/// Replaces the backing file of a read-only loop device that is in use. `file` must hold the same bytes.
 pub fn change_backing(device: &Path, file: &File) -> io::Result<()> {
     let device = File::open(device)?;
     // SAFETY: the argument is the number of a descriptor that is open for the time of the call.

@@ -1,6 +1,6 @@
 //! Loads kernel modules from a list that `images` has already ordered by dependency.
 //!
-//! This one knows no parameters; `modprobe` of the userland does.
+//! This loader supports no module parameters, unlike the userland's `modprobe`.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -11,27 +11,27 @@ use nix::kmod::{ModuleInitFlags, finit_module};
 /// Why a list of modules could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadModulesError {
-    /// The list itself.
+    /// The list of modules could not be read.
     #[error("cannot read the module list {}", path.display())]
     ReadList {
-        /// The list.
+        /// The path of the list.
         path: PathBuf,
-        /// Why.
+        /// The error from reading the list.
         source: std::io::Error,
     },
-    /// One module of it.
+    /// A module could not be loaded.
     #[error("cannot load the kernel module {}", path.display())]
     Load {
-        /// The module.
+        /// The path of the module.
         path: PathBuf,
-        /// Why.
+        /// The error from loading the module.
         source: std::io::Error,
     },
 }
 
-/// Loads every module that `list` names, one path below `tree` a line, in that order.
+/// Loads the modules in `list`, in order. Each line is a path below `tree`.
 ///
-/// A module that is already there counts as loaded. Returns how many were loaded now.
+/// Modules that are already loaded are skipped. Returns the number of newly loaded modules.
 pub fn load_list(tree: &Path, list: &Path) -> Result<usize, LoadModulesError> {
     let text = fs::read_to_string(list)
         .map_err(|source| LoadModulesError::ReadList { path: list.to_owned(), source })?;

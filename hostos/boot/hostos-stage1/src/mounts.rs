@@ -1,4 +1,4 @@
-//! Mounts of the early boot, each with a sentence when it fails.
+//! Mounts filesystems in the early boot, with readable errors.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,16 +13,16 @@ pub struct MountError {
     pub what: String,
     /// The mount point.
     pub at: PathBuf,
-    /// Why.
+    /// The underlying I/O error.
     pub source: std::io::Error,
 }
 
-/// Mounts a filesystem that the kernel makes itself (proc, tmpfs, …), making the mount point first.
+/// Mounts a virtual filesystem such as proc or tmpfs, creating the mount point first.
 pub fn mount_virtual(kind: &str, at: &str, flags: MsFlags, data: &str) -> Result<(), MountError> {
     mount_at(Some(Path::new(kind)), Path::new(at), Some(kind), flags, Some(data))
 }
 
-/// Mounts `what` on `at`, which is made if the filesystem below it can be written.
+/// Mounts `what` on `at`. Creates the mount point if its filesystem is writable.
 pub fn mount_at(
     what: Option<&Path>,
     at: &Path,
@@ -41,7 +41,7 @@ pub fn mount_at(
     mount(what, at, kind, flags, data).map_err(|errno| fail(errno.into()))
 }
 
-/// The three filesystems that everything else needs: /dev, /proc and /sys.
+/// Mounts /dev, /proc and /sys, which everything else needs.
 pub fn mount_basics() -> Result<(), MountError> {
     let restricted = MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC | MsFlags::MS_NODEV;
     mount_virtual("devtmpfs", "/dev", MsFlags::MS_NOSUID, "mode=0755")?;

@@ -16,7 +16,7 @@ use update_core::Boot;
 use crate::drivers::Drivers;
 use crate::loopdev::{self, LoopDevice};
 
-/// USB disks and RAID controllers take their time.
+/// How long to wait for the disk. USB disks and RAID controllers are slow to appear.
 const APPEAR_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -28,7 +28,7 @@ pub enum OwnDiskError {
         "the boot disk did not appear: attach it by virtio or NVMe, or use the metal image, which has more drivers"
     )]
     Missing,
-    /// It cannot be read or written.
+    /// The boot disk cannot be read or written.
     #[error("cannot use the boot disk {}", .0.display())]
     Unusable(PathBuf, #[source] DiskError),
 }
@@ -67,9 +67,9 @@ pub fn find_root_drive(tree: &Path) -> Result<PathBuf, OwnDiskError> {
 
 /// Starts a few large reads in place of the thousand scattered ones that a boot would wait for.
 fn read_ahead(disk: &File, root: Extent) {
-    /// The programs come first in a root, before firmware and modules.
+    /// The number of bytes to prefetch. Programs come first in a root, before firmware and modules.
     const PROGRAMS: u64 = 28 << 20;
-    /// The kernel cuts a longer request short.
+    /// The size of each request. The kernel truncates larger requests.
     const STEP: u32 = 1 << 20;
     for offset in (root.start..root.start + root.size.min(PROGRAMS)).step_by(STEP as usize) {
         // Only slower without.

@@ -26,7 +26,8 @@ pub fn switch_root(new: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes what lies on the device `only` below `dir`; a leftover costs memory, not the boot.
+/// Deletes everything below `dir` that is on the device `only`. Errors are ignored, since a leftover file only wastes
+/// memory.
 fn delete_below(dir: &Path, only: u64) {
     let Ok(entries) = fs::read_dir(dir) else { return };
     for entry in entries.flatten() {

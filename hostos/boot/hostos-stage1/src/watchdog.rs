@@ -13,7 +13,7 @@ use nix::kmod::{ModuleInitFlags, finit_module};
 
 use crate::modules;
 
-/// No other watchdog driver is loaded before ours.
+/// The software watchdog's device. No other watchdog driver is loaded earlier.
 const DEVICE: &str = "watchdog0";
 
 /// The seconds that the loader grants this boot, if it is a trial.

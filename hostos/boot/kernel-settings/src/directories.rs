@@ -1,5 +1,5 @@
-//! Directories of configuration files that override each other: of several files with one name the first directory's
-//! counts, and all are read in the order of their names.
+//! Reads directories of configuration files that override each other. If several files have the same name, the first
+//! directory wins. Files are read in the order of their names.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 
 use crate::Problem;
 
-/// An administrator's first, then those of this boot, then the system's.
+/// The parent directories in order of precedence: the administrator's, this boot's, then the system's.
 const ABOVE: [&str; 4] = ["etc", "run", "usr/local/lib", "usr/lib"];
 
-/// The files `*.conf` of a kind such as `sysctl.d`, in the order in which to read them. An empty file or a link to
-/// /dev/null is there to hide another one.
+/// Lists the `*.conf` files of a kind such as `sysctl.d`, in reading order. An empty file or a link to /dev/null masks
+/// a file of the same name.
 pub(crate) fn files(root: &Path, kind: &str) -> Vec<PathBuf> {
     let mut by_name: BTreeMap<String, PathBuf> = BTreeMap::new();
     for above in ABOVE {
@@ -25,7 +25,7 @@ pub(crate) fn files(root: &Path, kind: &str) -> Vec<PathBuf> {
     by_name.into_values().filter(|path| fs::metadata(path).map_or(true, |meta| meta.is_file())).collect()
 }
 
-/// The lines of a file that are neither empty nor comments, each with its place. What cannot be read is a problem.
+/// Returns a file's lines with their locations, without empty lines and comments. Adds a read error to `problems`.
 pub(crate) fn lines(path: &Path, problems: &mut Vec<Problem>) -> Vec<(String, String)> {
     let shown = path.display().to_string();
     match text_input::read(path) {
@@ -37,7 +37,7 @@ pub(crate) fn lines(path: &Path, problems: &mut Vec<Problem>) -> Vec<(String, St
     }
 }
 
-/// Those of a text.
+/// Returns a text's lines with their locations, without empty lines and comments.
 pub(crate) fn content(text: &str, shown: &str) -> Vec<(String, String)> {
     let lines = text.lines().enumerate().map(|(index, line)| (format!("{shown}:{}", index + 1), line.trim()));
     lines

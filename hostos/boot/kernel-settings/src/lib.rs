@@ -17,9 +17,9 @@ pub use program::sysctl;
 /// A line that has no effect, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// File and line.
+    /// The file name and line number.
     pub place: String,
-    /// What is wrong with it.
+    /// What is wrong with the line.
     pub message: String,
 }
 

@@ -1,10 +1,10 @@
-//! `modules-load.d` and `modprobe.d`: which modules to load at boot, and what they are given.
+//! Reads `modules-load.d` and `modprobe.d`: the modules to load at boot, and their parameters.
 
 use std::path::Path;
 
 use crate::{Problem, directories};
 
-/// The modules that the files of `modules-load.d` below a root and the kernel's command line name.
+/// Returns the modules listed in `modules-load.d` below `root` and on the kernel command line.
 #[must_use]
 pub fn modules_to_load(root: &Path, command_line: &str) -> (Vec<String>, Vec<Problem>) {
     let mut problems = Vec::new();
@@ -25,7 +25,7 @@ pub fn modules_to_load(root: &Path, command_line: &str) -> (Vec<String>, Vec<Pro
     (names, problems)
 }
 
-/// What `modprobe.d` says of modules.
+/// The module settings in `modprobe.d`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ModuleOptions {
     options: Vec<(String, String)>,
@@ -35,7 +35,7 @@ pub struct ModuleOptions {
 }
 
 impl ModuleOptions {
-    /// From the files below a root.
+    /// Reads the files of `modprobe.d` below `root`.
     #[must_use]
     pub fn read(root: &Path) -> Self {
         let mut all = Self::default();
@@ -81,7 +81,7 @@ impl ModuleOptions {
         own.map(|(_, options)| options.as_str()).collect::<Vec<_>>().join(" ")
     }
 
-    /// A module that is loaded only when it is requested by its own name.
+    /// Returns whether a module is blacklisted, so that it is loaded only when requested by its own name.
     #[must_use]
     pub fn is_blacklisted(&self, module: &str) -> bool {
         self.blacklist.contains(&normal(module))
@@ -96,7 +96,7 @@ impl ModuleOptions {
     }
 }
 
-/// Modules are named with `-` and `_` alike.
+/// Normalises a module's name, in which `-` and `_` are equivalent.
 fn normal(name: &str) -> String {
     name.replace('-', "_")
 }

@@ -8,30 +8,30 @@ use unit_file::glob;
 
 use crate::{Problem, directories};
 
-/// One assignment.
+/// An assignment to one kernel parameter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parameter {
-    /// Below `/proc/sys`: `net/ipv4/ip_forward`, perhaps with wildcards.
+    /// The path below `/proc/sys`, such as `net/ipv4/ip_forward`. It may have wildcards.
     pub path: String,
-    /// Nothing for a line that only takes a parameter out of patterns.
+    /// The value, or `None` for a line that only excludes a parameter from patterns.
     pub value: Option<String>,
-    /// Written with a `-` in front: a failure does not matter.
+    /// Whether the line starts with `-`, so that a failure is ignored.
     pub may_fail: bool,
-    /// File and line.
+    /// The file name and line number of the assignment.
     pub place: String,
 }
 
 /// A parameter that could not be set.
 #[derive(Debug)]
 pub struct ParameterError {
-    /// Which.
+    /// The assignment that failed.
     pub parameter: Parameter,
-    /// Why.
+    /// The error from writing the parameter.
     pub source: io::Error,
 }
 
 impl ParameterError {
-    /// The kernel has no such parameter, or not yet: many come with a module or a network interface.
+    /// Returns whether the kernel lacks the parameter. It may still appear with a module or a network interface.
     #[must_use]
     pub fn is_missing(&self) -> bool {
         self.source.kind() == io::ErrorKind::NotFound
@@ -46,7 +46,7 @@ impl std::fmt::Display for ParameterError {
     }
 }
 
-/// All assignments of some files; of two for one parameter only the later is kept.
+/// The assignments from a set of files. If a parameter is assigned twice, the later assignment wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parameters {
     list: Vec<Parameter>,
@@ -55,7 +55,7 @@ pub struct Parameters {
 }
 
 impl Parameters {
-    /// Those of `sysctl.d` below a root, then those of `/etc/sysctl.conf`.
+    /// Reads the assignments in `sysctl.d` below `root`, then those in `/etc/sysctl.conf`.
     #[must_use]
     pub fn read(root: &Path) -> Self {
         let mut all = Self::default();
@@ -65,7 +65,8 @@ impl Parameters {
         all
     }
 
-    /// The files of [`Parameters::read`]. On Debian a link in `sysctl.d` has `sysctl.conf` read last.
+    /// Lists the files that [`Parameters::read`] reads. `sysctl.conf` comes last, as Debian arranges with a link in
+    /// `sysctl.d`.
     pub(crate) fn files(root: &Path) -> Vec<PathBuf> {
         let mut files = directories::files(root, "sysctl.d");
         let old = root.join("etc/sysctl.conf");
@@ -101,8 +102,8 @@ impl Parameters {
         }
     }
 
-    /// Sets all of them below `sys`, which is `/proc/sys` on a machine. `set` sees each that was set. What could not
-    /// be set comes back, unless it may fail.
+    /// Sets all parameters below `sys`, which is `/proc/sys` on a machine. Calls `set` for each success. Returns the
+    /// failures, except for assignments that may fail.
     pub fn apply(&self, sys: &Path, mut set: impl FnMut(&Parameter)) -> Vec<ParameterError> {
         let mut failed = Vec::new();
         for parameter in &self.list {
@@ -129,13 +130,13 @@ impl Parameters {
         with_values.flat_map(each).collect()
     }
 
-    /// Only the given ones again, for what came with a module meanwhile.
+    /// Collects failed assignments for a retry, since a module may have added their parameters.
     #[must_use]
     pub fn only(errors: Vec<ParameterError>) -> Self {
         Self { list: errors.into_iter().map(|error| error.parameter).collect(), problems: Vec::new() }
     }
 
-    /// A pattern stands for what exists and has no line of its own.
+    /// Expands a pattern to the existing parameters that have no line of their own.
     fn expand(&self, sys: &Path, path: &str) -> Vec<String> {
         if !glob::is_pattern(path) {
             return vec![path.to_owned()];
@@ -158,7 +159,7 @@ impl Parameters {
 }
 
 impl Parameter {
-    /// `name = value`, also with `-` in front, or `-name` alone.
+    /// Parses `name = value`, `-name = value` or `-name`.
     pub(crate) fn parse(line: &str, place: &str) -> Option<Self> {
         let (may_fail, rest) = line.strip_prefix('-').map_or((false, line), |rest| (true, rest));
         let (name, value) = match rest.split_once('=') {
@@ -177,8 +178,8 @@ pub(crate) fn write(sys: &Path, path: &str, value: &str) -> io::Result<()> {
     io::Write::write_all(&mut file, format!("{value}\n").as_bytes())
 }
 
-/// The path of a name below `/proc/sys`. Whichever of `.` and `/` comes first separates; the other one is a part of a
-/// name then, and stands for the first: `net.ipv4.conf.eth0/200.forwarding` is of the interface `eth0.200`.
+/// Converts a parameter's name to its path below `/proc/sys`. Whichever of `.` and `/` comes first is the separator. In
+/// a dotted name, `/` means a literal dot: `net.ipv4.conf.eth0/200.forwarding` belongs to the interface `eth0.200`.
 pub(crate) fn path_of(name: &str) -> Option<String> {
     let swapped = |c| match c {
         '.' => '/',
@@ -195,7 +196,7 @@ pub(crate) fn path_of(name: &str) -> Option<String> {
         .then(|| path.to_owned())
 }
 
-/// The usual name of a path.
+/// Converts a parameter's path to its dotted name.
 pub(crate) fn name_of(path: &str) -> String {
     path.chars()
         .map(|c| {

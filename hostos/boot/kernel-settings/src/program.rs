@@ -84,7 +84,7 @@ pub fn sysctl(args: Vec<OsString>) -> ExitCode {
     ExitCode::from(u8::from(!done))
 }
 
-/// One call, with what it prints.
+/// One invocation of `sysctl`, with its output.
 struct Run {
     call: Call,
     root: PathBuf,
@@ -94,7 +94,7 @@ struct Run {
 }
 
 impl Run {
-    /// True if nothing went wrong.
+    /// Performs the whole invocation. Returns whether it succeeded.
     fn all(&mut self) -> bool {
         let words = std::mem::take(&mut self.call.words);
         if self.call.system {
@@ -115,7 +115,7 @@ impl Run {
         self.each(&words, Self::word)
     }
 
-    /// Does all of them, whatever becomes of one.
+    /// Calls `work` for every word, even after a failure.
     fn each(&mut self, words: &[String], work: fn(&mut Self, &str) -> bool) -> bool {
         let mut good = true;
         for word in words {
@@ -154,7 +154,7 @@ impl Run {
         }
     }
 
-    /// True if the failure does not count.
+    /// Handles an error for a parameter. Returns true if the error is ignored.
     fn failed(&mut self, path: &str, error: &io::Error, doing: &str) -> bool {
         if error.kind() == io::ErrorKind::NotFound {
             if !self.call.ignore {
@@ -253,7 +253,7 @@ impl Run {
         good
     }
 
-    /// `many`: what can only be written is passed over.
+    /// Shows one parameter. With `many`, a write-only parameter is skipped.
     fn show_one(&mut self, path: &str, many: bool) -> bool {
         let name = name_of(path);
         let fits = |pattern: &str| name.contains(pattern) || unit_file::glob::matches(pattern, &name);
@@ -294,7 +294,7 @@ impl Run {
 mod tests {
     use super::*;
 
-    /// Exit code, standard output, standard error.
+    /// Runs `sysctl`, and returns its success, standard output and standard error.
     fn run(sys: &Path, args: &[&str]) -> (bool, String, String) {
         let call = Call::try_parse_from(["sysctl"].iter().chain(args)).expect("valid arguments");
         let mut run = Run { call, root: sys.into(), sys: sys.into(), out: Vec::new(), errors: Vec::new() };
@@ -303,7 +303,7 @@ mod tests {
         (good, text(run.out), text(run.errors))
     }
 
-    /// As procps 4.0.2 answers the same calls.
+    /// The expected output is from procps 4.0.2.
     #[test]
     fn it_answers_as_procps_does() {
         let sys = tempfile::tempdir().expect("a temporary directory");

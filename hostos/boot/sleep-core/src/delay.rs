@@ -13,7 +13,7 @@ pub struct Delay {
 }
 
 impl Delay {
-    /// `None` if the machine never sleeps.
+    /// Returns the delay, or `None` if the machine never sleeps.
     #[must_use]
     pub fn duration(self) -> Option<Duration> {
         self.duration

@@ -13,17 +13,17 @@ pub use delay::Delay;
 pub use sleeper::{Sleeper, Transition};
 pub use usage::{is_request, is_work};
 
-/// Among the features of an image whose machines sleep.
+/// The manifest feature of images whose machines can sleep.
 pub const FEATURE: &str = "sleep";
 
 /// Where QEMU's fw_cfg holds the [`Delay`] as text, unless it is the default.
 pub const FW_CFG: &str = "opt/org.rmachine/sleep-after";
 
-/// The file with that text, in the machine's directory on the workstation.
+/// The file that stores the [`Delay`] in the machine's directory on the workstation.
 pub const FILE: &str = "sleep-after";
 
 impl Transition {
-    /// Its line among the boot reports, without the newline.
+    /// Returns the transition's line in the boot reports, without the newline.
     #[must_use]
     pub fn report(self) -> &'static str {
         match self {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-/// A machine falls asleep up to two of these parts of its delay late.
+/// The number of checks within one delay. A machine falls asleep up to two checks late.
 const CHECKS_PER_DELAY: u32 = 10;
 
-/// What PID 1 is to do, and to report.
+/// A change of the sleep state, which PID 1 performs and reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Transition {
@@ -24,14 +24,14 @@ pub struct Sleeper {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The work that was last seen may go on until just before the next observation.
+    /// The machine was in use at the last observation, and may stay so until just before the next.
     Used,
     UnusedSince(Duration),
     Asleep,
 }
 
 impl Sleeper {
-    /// Of a machine that has just booted.
+    /// Creates the state of a machine that has just booted.
     #[must_use]
     pub fn new(delay: Duration) -> Self {
         Self { delay, state: State::Used }
@@ -43,7 +43,8 @@ impl Sleeper {
         (self.state != State::Asleep).then(|| self.delay / CHECKS_PER_DELAY)
     }
 
-    /// `is_used`: there is work now, or a request came since the last observation.
+    /// Records an observation, and returns the transition that is due. `is_used` means that there is work now, or that
+    /// a request came since the last observation.
     pub fn observe(&mut self, now: Duration, is_used: bool) -> Option<Transition> {
         let (state, transition) = match (self.state, is_used) {
             (State::Asleep, true) => (State::Used, Some(Transition::Wake)),
@@ -63,7 +64,7 @@ impl Sleeper {
 mod tests {
     use super::*;
 
-    /// Second by second, with requests and the work that they start at random moments.
+    /// Simulates each second, with requests at random moments and the work that they start.
     #[test]
     fn in_random_histories_it_sleeps_neither_early_nor_late_nor_through_a_use() {
         for seed in 0..200_u64 {

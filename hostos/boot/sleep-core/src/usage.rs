@@ -1,14 +1,14 @@
 //! What counts as a use of the machine.
 
 const SSH_PORT: [u8; 2] = 22_u16.to_be_bytes();
-/// The session that forwards the ssh agent sends a shorter message every few seconds.
+/// The size limit of an ssh keepalive, which the session that forwards the ssh agent sends every few seconds.
 const MAX_SSH_KEEPALIVE: usize = 128;
 const SYN: u8 = 0x02;
 
-/// Whether a control group that has processes keeps the machine awake. `processes` counts its own.
+/// Returns whether a populated control group keeps the machine awake. `processes` counts the group's own processes.
 ///
-/// All do but those that only wait for requests. That covers containers, steps of builds, users' units, and the daemons
-/// of a cluster's member.
+/// Every group counts unless it only waits for requests. So containers, build steps, users' units and a cluster
+/// member's daemons all count.
 #[must_use]
 pub fn is_work(group: &str, processes: impl FnOnce() -> usize) -> bool {
     match group {

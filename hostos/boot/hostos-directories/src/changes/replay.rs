@@ -20,8 +20,9 @@ use nix::unistd::{UnlinkatFlags, unlinkat};
 
 const DIRECTORY: OFlag = OFlag::O_PATH.union(OFlag::O_DIRECTORY).union(OFlag::O_CLOEXEC);
 
-/// Replays what is waiting, and again whenever the doorbell rings, until its sender is dropped. `mount` is the root of
-/// the filesystem. The calling thread must do nothing else there: the server only pretends to obey it.
+/// Replays the pending changes now and on each message from `doorbell`, until the sender is dropped. `mount` is the
+/// filesystem's root. The calling thread must not use that filesystem otherwise, because the server only pretends to
+/// perform its requests.
 pub(crate) fn replay(mount: &Path, doorbell: &Receiver<()>) -> io::Result<()> {
     let root = open(mount, DIRECTORY, Mode::empty())?;
     let changes = File::open(mount.join(FILE))?;
@@ -68,7 +69,8 @@ fn apply(root: &OwnedFd, change: &Change) -> Result<(), Errno> {
     }
 }
 
-/// Outside the filesystem these calls would be real, so no symbolic link or mount may lead out of it.
+/// Opens the parent directory of `path`. No symbolic link or mount may lead out of the filesystem, where the replayed
+/// calls would change real files.
 fn parent<'a>(root: &OwnedFd, path: &'a Path) -> Result<(OwnedFd, &'a OsStr), Errno> {
     let (parent, name) = path.parent().zip(path.file_name()).ok_or(Errno::EINVAL)?;
     let inside =

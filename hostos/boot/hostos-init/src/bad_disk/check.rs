@@ -20,14 +20,14 @@ use crate::{keep, watchdog};
 
 const LOG: &str = "/var/log/e2fsck.log";
 const LARGEST_LOG: usize = 1 << 20;
-/// A serial console would slow down the repair of a badly damaged disk.
+/// The maximum number of e2fsck's lines to show. A serial console would slow down the repair of a badly damaged disk.
 const LINES_SHOWN: usize = 200;
 
-/// What the kernel arguments request.
+/// The check policy that the kernel arguments request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Policy {
     is_forced: bool,
-    /// The flag that answers e2fsck's questions; none if it is not to run.
+    /// The flag that answers e2fsck's questions, or `None` if e2fsck must not run.
     answer: Option<&'static str>,
     problems: Vec<String>,
 }
@@ -120,8 +120,8 @@ fn store(path: &str, text: &str) {
     }
 }
 
-/// Returns its exit code and output. It has no deadline, since a large disk may take hours. The supervisor does not
-/// reap yet, so this may wait for a child.
+/// Runs e2fsck, and returns its exit code and output. There is no deadline, since a large disk may take hours. Waiting
+/// for the child is safe because the supervisor does not reap processes yet.
 fn e2fsck(device: &Path, answer: &str) -> io::Result<(Option<i32>, String)> {
     let (reader, writer) = io::pipe()?;
     let mut child = Command::new("/usr/bin/e2fsck")
@@ -145,8 +145,8 @@ fn e2fsck(device: &Path, answer: &str) -> io::Result<(Option<i32>, String)> {
     Ok((child.wait()?.code(), output))
 }
 
-/// Whether the superblock records an error. It is read from the disk itself: the kernel's copy also has a mark that
-/// could not be written.
+/// Returns whether the superblock on the disk records an error. The kernel's cached copy is bypassed, because it may
+/// have a mark that could not be written.
 pub(super) fn is_marked(device: &Path) -> bool {
     /// The offsets of `s_state` and `s_error_count` on the disk.
     const STATE: usize = 1024 + 0x3A;

@@ -19,19 +19,19 @@ use nix::mount::MsFlags;
 
 pub(super) const JOURNAL: &str = "/var/log/journal";
 const STAGING: &str = "/run/hostos/spare";
-/// The CA bundle is larger than all the rest.
+/// The directory that is not copied, because its CA bundle is larger than everything else.
 const LEFT_OUT: &str = "/etc/ssl/certs";
-/// sshd and sudo read no larger file.
+/// The size limit of one file. sshd and sudo read no larger file.
 const LARGEST_FILE: u64 = 1 << 20;
-/// Of the whole copy, in which each entry counts as at least a page.
+/// The size limit of the whole copy, in which each entry counts as at least a page.
 const LARGEST_COPY: u64 = 32 << 20;
-/// Of one user's keys, so that no user can exhaust the whole.
+/// The size limit of one user's keys, so that no user can fill the whole copy.
 const LARGEST_KEYS: u64 = 1 << 20;
 const PAGE: u64 = 4096;
 
 #[derive(Default)]
 pub(super) struct Spare {
-    /// A directory sorts before its entries.
+    /// The copied files by path. A directory sorts before its entries.
     entries: BTreeMap<PathBuf, (Metadata, Content)>,
     size: u64,
 }
@@ -44,7 +44,7 @@ enum Content {
 }
 
 impl Spare {
-    /// A new copy. Only the files that have changed since this one are read.
+    /// Creates an up-to-date copy, reading only the files that have changed.
     pub(super) fn renewed(&self) -> io::Result<Self> {
         let mut new = Self::default();
         new.add_tree(Path::new("/etc"), self, LARGEST_COPY)?;
@@ -71,7 +71,7 @@ impl Spare {
             .try_for_each(|name| self.add_tree(&directory.join(name), old, limit))
     }
 
-    /// Adds what `path` leads to, with the directories above it. Returns its real path, if it exists.
+    /// Adds the target of `path` and its parent directories. Returns the canonical path, if the target exists.
     fn add_resolved(&mut self, path: &Path, old: &Self) -> io::Result<Option<PathBuf>> {
         let Some(real) = unless_missing(path.canonicalize())? else { return Ok(None) };
         real.ancestors().try_for_each(|path| self.add(path, old))?;
@@ -183,7 +183,7 @@ impl Files for Recorder {
     }
 }
 
-/// Fails unless the file is still the expected one: its copy gets that one's owner.
+/// Reads a file. Fails if it no longer matches `expected`, whose owner the copy will get.
 fn read(path: &Path, expected: &Metadata) -> io::Result<Vec<u8>> {
     let file = fs::File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
     if version(&file.metadata()?) != version(expected) {

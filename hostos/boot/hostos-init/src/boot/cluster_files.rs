@@ -1,4 +1,4 @@
-//! The certificate by which a cluster's machine speaks to its store: the machine's administrators may use it too.
+//! Lets a machine's administrators use the certificate with which the machine connects to its cluster's store.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -7,7 +7,7 @@ use std::path::Path;
 
 const DIRECTORY: &str = "/var/lib/fleet/tls";
 
-/// User `core`'s own group, which the supervisor takes for administrators as well.
+/// The primary group of the user `core`, whose members the supervisor also treats as administrators.
 const GROUP: u32 = 500;
 
 /// Lets the group read the key; files that are renewed later get the group from their directory.

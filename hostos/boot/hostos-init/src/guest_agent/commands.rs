@@ -12,7 +12,7 @@ const SYNC_DELIMITED: &str = "guest-sync-delimited";
 struct Command {
     name: &'static str,
     arguments: &'static [&'static str],
-    /// It could wait for a frozen filesystem, which the agent would then never thaw.
+    /// Whether the command could block on a frozen filesystem, which the agent would then never thaw.
     may_block: bool,
     run: Run,
 }

@@ -18,7 +18,7 @@ mod ioctl {
 }
 
 struct Filesystem {
-    /// Below `/dev`.
+    /// The device's name below `/dev`.
     device: String,
     path: String,
     kind: String,
@@ -99,7 +99,7 @@ fn mounted() -> io::Result<Vec<Filesystem>> {
     Ok(parse(&String::from_utf8_lossy(&fs::read("/proc/self/mounts")?)))
 }
 
-/// Each filesystem once, at its first writable mount.
+/// Parses the mount table, listing each filesystem once, at its first writable mount.
 fn parse(mounts: &str) -> Vec<Filesystem> {
     let mut found: Vec<Filesystem> = Vec::new();
     for line in mounts.lines().filter_map(|line| line.strip_prefix("/dev/")) {

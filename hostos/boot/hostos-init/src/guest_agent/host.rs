@@ -74,7 +74,8 @@ pub(super) fn time() -> io::Result<Value> {
     Ok(u64::try_from(now.as_nanos()).map_err(io::Error::other)?.into())
 }
 
-/// Without a time, the hardware clock's counts: it has gone on while the machine was suspended.
+/// Sets the system time. The default is the time of the hardware clock, which keeps running while the machine is
+/// suspended.
 pub(super) fn set_time(nanoseconds: &Value) -> io::Result<Value> {
     let time = match serde_json::from_value(nanoseconds.clone())? {
         Some(nanoseconds) => Duration::from_nanos(nanoseconds),

@@ -10,13 +10,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use nix::sys::statvfs::statvfs;
 
 const STATE: &str = "/var";
-/// Less is not worth a trim.
+/// The minimum number of freed bytes that is worth a trim.
 const THRESHOLD: u64 = 16 << 20;
 
-/// Nothing on a machine that does not trim.
+/// The path of the write counter and its watcher, or `None` on a machine that does not trim.
 static WATCHER: Mutex<Option<(PathBuf, Watcher)>> = Mutex::new(None);
 
-/// Begins to watch the filesystem on `device`, if this is a machine of QEMU.
+/// Starts watching the filesystem on `device`, if the machine runs under QEMU.
 pub(crate) fn watch(device: &Path) {
     if !Path::new(crate::config::FIRMWARE).exists() {
         return;
@@ -34,14 +34,14 @@ pub(super) fn trim() -> io::Result<()> {
     hostos_stage1::trim::trim(Path::new(STATE)).map(drop)
 }
 
-/// Syncs and trims. Other filesystems are left out, since their server may be gone.
+/// Syncs and trims the state disk. Other filesystems are skipped, since their server may be gone.
 pub(super) fn settle() -> io::Result<()> {
     rustix::fs::syncfs(std::fs::File::open(STATE)?)?;
     let is_due = observe(|watcher, now| watcher.observe(now) | std::mem::take(&mut watcher.pending));
     if is_due { trim() } else { Ok(()) }
 }
 
-/// At shutdown, after a sync: what was removed just before would stay in the image of a stopped machine.
+/// Trims at shutdown, after a sync. Recently removed data would otherwise stay in the stopped machine's image.
 pub(crate) fn finish() {
     if observe(|watcher, now| watcher.pending || watcher.has_freed(now))
         && let Err(error) = trim()
@@ -58,7 +58,7 @@ fn watcher() -> MutexGuard<'static, Option<(PathBuf, Watcher)>> {
     WATCHER.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Bytes.
+/// The filesystem's counters at one moment, in bytes.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     written: u64,
@@ -81,7 +81,8 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// Whether to trim now: one check after blocks were freed, when the journal has committed that.
+    /// Returns whether to trim now. A trim comes one check after blocks were freed, when the journal has committed the
+    /// change.
     fn observe(&mut self, now: Sample) -> bool {
         let freed = self.has_freed(now);
         if freed {
@@ -90,7 +91,8 @@ impl Watcher {
         std::mem::replace(&mut self.pending, freed)
     }
 
-    /// What was written without making the filesystem fuller was removed again, or overwritten.
+    /// Returns whether enough blocks were freed. Data that was written without raising the usage must have been removed
+    /// or overwritten.
     fn has_freed(&self, now: Sample) -> bool {
         now.written + self.base.used >= self.base.written + now.used + THRESHOLD
     }
@@ -100,7 +102,7 @@ impl Watcher {
 mod tests {
     use super::*;
 
-    /// The checks, counted from 0, that trim. Samples are MiB written and used.
+    /// Returns the indices of the checks that trim. Each sample has the MiB written and the MiB used.
     fn trims(samples: &[(u64, u64)]) -> Vec<usize> {
         let mut watcher = Watcher { base: Sample { written: 0, used: 500 << 20 }, pending: false };
         let mut observe = |(written, used): (u64, u64)| {

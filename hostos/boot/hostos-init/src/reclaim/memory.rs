@@ -11,31 +11,31 @@ use super::read;
 
 const MIB: u64 = 1 << 20;
 const PAGE: u64 = 4096;
-/// Inactive cache that is left alone.
+/// The amount of inactive cache that is not dropped.
 const KEPT_CACHE: u64 = 32 * MIB;
-/// Less is not worth the work.
+/// The minimum amount of memory that is worth releasing.
 const THRESHOLD: u64 = 32 * MIB;
-/// A cache that grows by more between two checks is being filled.
+/// The growth between two checks above which the cache counts as filling.
 const GROWTH: u64 = 4 * MIB;
 const QUIET_CHECKS: u32 = 2;
 /// Free blocks of this order and above are reported.
 const REPORTED_ORDER: usize = 9;
-/// `VIRTIO_BALLOON_F_REPORTING`.
+/// The feature bit `VIRTIO_BALLOON_F_REPORTING`.
 const REPORTING_FEATURE: usize = 5;
 
-/// Bytes.
+/// The memory counters at one moment, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sample {
-    /// Less all that is mapped.
+    /// The inactive page cache, minus all mapped pages.
     inactive_cache: u64,
-    /// Dropped and read again since the boot.
+    /// The cache that was dropped and read again since the boot.
     refaulted: u64,
-    /// Free, in blocks that are too small to be reported.
+    /// The free memory in blocks that are too small to be reported.
     fragments: u64,
 }
 
 impl Sample {
-    /// Nothing if the machine cannot return memory.
+    /// Reads the counters. Returns `None` if the machine cannot return memory.
     pub(super) fn read() -> Option<Self> {
         let mut devices = fs::read_dir("/sys/bus/virtio/drivers/virtio_balloon").ok()?.flatten();
         let reports = |device: fs::DirEntry| {
@@ -62,14 +62,15 @@ impl Sample {
 
 #[derive(Debug, Default)]
 pub(super) struct Watcher {
-    /// What the last release could not return and what was read again, or less if there was less since.
+    /// The baseline: memory that the last release could not return, or that was read again. It drops whenever a later
+    /// sample is lower.
     floor: Sample,
     last_cache: u64,
     quiet_checks: u32,
 }
 
 impl Watcher {
-    /// If memory is to be released now, the bytes of cache to drop.
+    /// Returns the bytes of cache to drop, if memory should be released now.
     pub(super) fn observe(&mut self, now: Sample) -> Option<u64> {
         let grew = now.inactive_cache > std::mem::replace(&mut self.last_cache, now.inactive_cache) + GROWTH;
         self.quiet_checks = if grew { 0 } else { self.quiet_checks.saturating_add(1) };
@@ -107,7 +108,7 @@ pub(super) fn release_all() -> io::Result<()> {
     fs::write("/proc/sys/vm/compact_memory", "1")
 }
 
-/// Whether fragments are returned too. A busy machine would need them again at once.
+/// Sets whether small free blocks are returned too. A busy machine would need them again immediately.
 pub(crate) fn report_single_pages(is_wanted: bool) {
     let order = if is_wanted { 0 } else { REPORTED_ORDER };
     if let Err(error) =

@@ -1,4 +1,4 @@
-//! Observes the use of the machine: requests from the network, and control groups. It takes no part in serving either.
+//! Observes network requests and control groups to detect use of the machine, without interfering with either.
 
 use std::os::fd::OwnedFd;
 use std::{fs, io};
@@ -8,7 +8,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// Containers are below the first, and each unit has a group in the second.
+/// The parent cgroups of containers and of units, in that order.
 const PARENTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/system.slice"];
 
 /// Whether a container, a unit or a session keeps the machine awake.
@@ -23,11 +23,11 @@ pub(super) fn has_work() -> bool {
     })
 }
 
-/// Receives what happens from its creation on.
+/// A monitor of all activity since its creation.
 pub(super) struct Activity {
-    /// Gets a copy of each TCP segment for the machine, from any interface.
+    /// A socket that receives a copy of each TCP segment for the machine, from any interface.
     segments: AsyncFd<OwnedFd>,
-    /// Readable once a control group was created, or got its first process.
+    /// A descriptor that becomes readable when a control group is created or gets its first process.
     groups: AsyncFd<OwnedFd>,
 }
 
@@ -49,7 +49,7 @@ impl Activity {
         Ok(Self { segments: register(segments)?, groups: register(groups)? })
     }
 
-    /// Resolves at the next use.
+    /// Waits for the next use of the machine.
     pub(super) async fn next(&self) -> io::Result<()> {
         tokio::select! {
             request = self.request() => request,

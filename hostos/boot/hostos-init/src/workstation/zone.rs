@@ -7,9 +7,9 @@ use std::path::Path;
 
 use replace_file::Durability;
 
-/// In `/etc`: the zone that last came from the workstation. A machine with any other has a choice of its own.
+/// The file in `/etc` with the last time zone from the workstation. If the machine's zone differs, a user chose it.
 const INHERITED: &str = "timezone.workstation";
-/// Seen from `/etc`.
+/// The directory of time zones, relative to `/etc`.
 const ZONES: &str = "../usr/share/zoneinfo";
 
 pub(super) fn follow(etc: &Path, zone: &str) -> io::Result<()> {
