@@ -11,7 +11,7 @@ use crate::{SECTOR, both_orders, descriptor};
 
 const PRIMARY: usize = 16;
 const PATH_TABLES: [usize; 2] = [19, 20];
-/// Readers take the first 64 KiB for the descriptors.
+/// The sector of the first directory. Readers treat the first 64 KiB as volume descriptors.
 const FIRST_DIRECTORY: usize = 32;
 const DISK_SECTOR: usize = 512;
 const LONGEST_NAME: usize = 30;
@@ -20,7 +20,7 @@ const CATALOG: &str = "boot/boot.cat";
 const BIOS_IMAGE: &str = "boot/bios.img";
 const EFI_IMAGE: &str = "boot/efi.img";
 
-/// El Torito's platforms. The second is also the type of an EFI partition.
+/// El Torito's platform ids. The id for EFI is also the type of an EFI partition.
 const BIOS: u8 = 0;
 const EFI: u8 = 0xef;
 
@@ -89,7 +89,8 @@ fn write_descriptors(image: &mut [u8], label: &str, tree: &Tree<'_>) {
     put(image, (PRIMARY + 2) * SECTOR, b"\xffCD001\x01");
 }
 
-/// Each of the one or two entries has a platform, a sector of the CD, and the number of disk sectors to load.
+/// Builds the El Torito boot catalog. Each of its one or two entries has a platform, a sector of the CD, and the number
+/// of disk sectors to load.
 fn catalog(entries: &[(u8, usize, u16)]) -> Vec<u8> {
     let mut catalog = vec![0; 64 * entries.len()];
     for (index, (bytes, (platform, sector, count))) in catalog.chunks_mut(64).zip(entries).enumerate() {
@@ -111,7 +112,7 @@ fn catalog(entries: &[(u8, usize, u16)]) -> Vec<u8> {
     catalog
 }
 
-/// Writes into each stage of GRUB where the next one is. Its image is at `sector` already.
+/// Patches each stage of GRUB with the location of the next stage. GRUB's image must be at `sector` already.
 fn link_grub(image: &mut [u8], loader: &[u8], sector: usize) {
     let start = sector * SECTOR;
     let length = loader.len() - DISK_SECTOR;
@@ -130,7 +131,8 @@ fn link_grub(image: &mut [u8], loader: &[u8], sector: usize) {
     );
 }
 
-/// Some BIOSes boot only a disk with an active partition. That one has no type, since UEFI refuses partitions that overlap.
+/// Writes the partition table. Some BIOSes boot only a disk with an active partition. The active partition has no type,
+/// since UEFI refuses partitions that overlap.
 fn write_partitions(image: &mut [u8], efi_start: usize, efi_sectors: usize) {
     let partitions = [(0x80, 0, 0, image.len() / DISK_SECTOR), (0, EFI, efi_start, efi_sectors)];
     put(image, 440, b"RMCH");
@@ -145,7 +147,7 @@ fn write_partitions(image: &mut [u8], efi_start: usize, efi_sectors: usize) {
     put(image, 510, &[0x55, 0xaa]);
 }
 
-/// On a disk with 64 heads and 32 sectors a track.
+/// Converts a sector number to a CHS address, for a disk with 64 heads and 32 sectors per track.
 fn cylinder_head_sector(sector: usize) -> [u8; 3] {
     let cylinder = (sector / (64 * 32)).min(1023);
     [sector / 32 % 64, (sector % 32 + 1) | ((cylinder >> 8) << 6), cylinder].map(|field| field as u8)

@@ -6,11 +6,11 @@ mod tree;
 pub use bootable::bootable;
 
 const SECTOR: usize = 2048;
-/// The first sixteen sectors are reserved, then come the descriptors.
+/// The sector of the root directory, which follows sixteen reserved sectors and the descriptors.
 const ROOT: usize = 18;
 const DIRECTORY: u8 = 2;
 
-/// The image with this label, and in it a file below nested directories.
+/// Builds an image with this label that holds one file below the nested `directories`.
 #[must_use]
 pub fn iso(label: &str, directories: &[&str], name: &str, content: &[u8]) -> Vec<u8> {
     let file = ROOT + directories.len() + 1;
@@ -47,7 +47,7 @@ fn descriptor(label: &str, sectors: usize) -> Vec<u8> {
     bytes
 }
 
-/// An entry of a directory.
+/// Encodes a directory entry.
 fn record(name: &[u8], sector: usize, length: usize, flags: u8) -> Vec<u8> {
     let size = (33 + name.len()).next_multiple_of(2);
     let mut bytes = vec![u8::try_from(size).expect("names are short"), 0];
@@ -60,7 +60,7 @@ fn record(name: &[u8], sector: usize, length: usize, flags: u8) -> Vec<u8> {
     bytes
 }
 
-/// As this format writes numbers: little endian, then big endian.
+/// Encodes a number as ISO 9660 does: little endian, then big endian.
 fn both_orders(number: usize) -> [u8; 8] {
     let number = u32::try_from(number).expect("images are small");
     let (little, big) = (number.to_le_bytes(), number.to_be_bytes());

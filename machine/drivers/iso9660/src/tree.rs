@@ -14,9 +14,9 @@ const EXTENSION: &[u8] = b"ER\x12\x01\x0a\0\0\x01RRIP_1991A";
 pub(crate) struct Tree<'a> {
     /// In the order of a path table: by depth, then by parent and name.
     directories: Vec<&'a str>,
-    /// The first sector and the bytes of each.
+    /// The first sector and the size in bytes of each directory and file.
     extents: BTreeMap<&'a str, (usize, usize)>,
-    /// The first sector after them.
+    /// The first sector after all directories and files.
     pub(crate) end: usize,
 }
 
@@ -120,7 +120,7 @@ impl<'a> Tree<'a> {
     }
 }
 
-/// The directory and the name.
+/// Splits a path into its directory and its file name.
 fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }

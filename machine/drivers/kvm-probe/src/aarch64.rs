@@ -1,4 +1,4 @@
-//! One virtual machine that is created and closed again.
+//! The arm64 probe, which creates one virtual machine and closes it again.
 
 use std::path::Path;
 

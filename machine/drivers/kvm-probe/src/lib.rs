@@ -31,7 +31,7 @@ pub const DEADLINE: Duration = Duration::from_secs(2);
 pub struct Verdict {
     /// Whether to use KVM.
     pub usable: bool,
-    /// Why, in one sentence.
+    /// The reason for the verdict, in one sentence.
     pub reason: String,
 }
 

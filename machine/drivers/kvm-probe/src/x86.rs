@@ -1,4 +1,4 @@
-//! One virtual processor in real mode, one loop, one stopwatch.
+//! The x86 probe, which times a loop on one virtual CPU in real mode.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -11,7 +11,7 @@ use nix::time::{ClockId, clock_gettime};
 
 use crate::device::{CREATE_VM, call, fd, open, request};
 
-/// Times through the loop.
+/// The number of iterations of the loop.
 const TURNS: u32 = 300_000;
 const MEMORY: usize = 64 * 1024;
 
@@ -80,7 +80,7 @@ pub(crate) fn time_loop(device: &Path) -> Result<Duration, String> {
     }
 }
 
-/// Real mode: write to port 0x10, count ecx down to 0, write again, halt.
+/// Returns real-mode code that writes to port 0x10, counts ecx down to 0, writes to the port again and halts.
 fn program() -> Vec<u8> {
     let mut code = vec![0xE6, 0x10, 0x66, 0xB9];
     code.extend(TURNS.to_le_bytes());
@@ -115,7 +115,7 @@ impl Mapping {
         Self::map(length, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS, -1)
     }
 
-    /// The `kvm_run` structure of a processor.
+    /// Maps the `kvm_run` structure of a virtual CPU.
     fn of(processor: &OwnedFd, length: usize) -> Result<Self, String> {
         if length < 16 {
             return Err(format!("KVM shares only {length} bytes with a virtual CPU"));
@@ -139,7 +139,7 @@ impl Mapping {
         unsafe { ptr::copy_nonoverlapping(bytes.as_ptr(), self.address.cast::<u8>(), bytes.len()) };
     }
 
-    /// The field of that name in `struct kvm_run`.
+    /// Reads `exit_reason` from `struct kvm_run`.
     fn exit_reason(&self) -> u32 {
         // SAFETY: the mapping is at least 16 bytes long and page aligned; the kernel writes the
         // field before KVM_RUN returns.

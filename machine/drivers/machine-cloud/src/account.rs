@@ -20,7 +20,7 @@ pub(crate) fn recorded(machine: &MachineDir) -> Option<String> {
     Some(text.trim().to_owned()).filter(|account| !account.is_empty())
 }
 
-/// Fails unless the account lists something of the machine, or is the recorded one.
+/// Fails unless the current account lists a resource of the machine, or is the account recorded for the machine.
 pub(crate) fn verify(call: &Call<'_>, machine: &MachineDir, provider: &dyn Provider) -> ApiResult<()> {
     let timeout = crate::cleanup::may_appear_within(call, machine);
     if call.poll(timeout, || Ok(provider.knows(call, machine)?.then_some(())))?.is_some() {

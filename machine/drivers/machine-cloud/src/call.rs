@@ -13,9 +13,9 @@ pub(crate) const CANCEL_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeouts and intervals.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// One request, from the last progress of its upload.
+    /// The timeout of one request, counted from the last progress of its upload.
     pub request: Duration,
-    /// All attempts of one call.
+    /// The timeout for all attempts of one call together.
     pub call: Duration,
     /// The first delay between attempts.
     pub pause: Duration,
@@ -60,16 +60,16 @@ impl Default for Timing {
 /// The context of one operation.
 #[derive(Clone, Copy)]
 pub struct Call<'a> {
-    /// Ends every wait.
+    /// The cancellation flag, which ends every wait.
     pub cancel: &'a Cancel,
     /// Receives progress, if that is displayed.
     pub observer: Option<&'a dyn Observer>,
-    /// Its timeouts.
+    /// The operation's timeouts.
     pub timing: Timing,
 }
 
 impl<'a> Call<'a> {
-    /// For a driver's call.
+    /// Creates the context for a call of a driver.
     #[must_use]
     pub fn of(session: &Session<'a>, timing: Timing) -> Self {
         Self { cancel: session.cancel, observer: Some(session.observer), timing }
@@ -129,7 +129,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Polls for up to [`Timing::boot`]. `what` completes "waiting for".
+    /// Polls `query` for up to [`Timing::boot`]. In the timeout message, `what` follows "waiting for".
     pub fn wait_for<T>(&self, what: &str, query: impl FnMut() -> ApiResult<Option<T>>) -> ApiResult<T> {
         self.poll(self.timing.boot, query)?.ok_or_else(|| {
             let message = format!("timed out after {} s waiting for {what}", self.timing.boot.as_secs());

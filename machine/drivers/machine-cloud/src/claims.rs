@@ -1,7 +1,8 @@
 //! Resources that several machines use: an uploaded image, or the network of a cluster.
 //!
-//! They are tagged like a machine's own, with an id that follows from their name in place of the machine's. Before a
-//! machine creates or uses one, it *claims* that id by a file in its directory. `gc` spares whatever is claimed.
+//! Shared resources are tagged like a machine's own, but with an id derived from their name instead of the machine's
+//! id. Before a machine creates or uses such a resource, it *claims* that id with a file in its directory. `gc` spares
+//! claimed resources.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,14 +17,14 @@ use crate::{ApiError, ApiResult, Call, Owner};
 
 const CLAIM_PREFIX: &str = "uses-";
 
-/// The id for a name. Tags at providers depend on it.
+/// Derives the id of a shared resource from its name. Existing tags at providers depend on this derivation.
 #[must_use]
 pub fn id(name: &str) -> Uuid {
     let hash = digest(&SHA256, name.as_bytes());
     Builder::from_custom_bytes(*hash.as_ref().first_chunk().expect("a digest has 32 bytes")).into_uuid()
 }
 
-/// The owner that the machine has claimed, or would claim.
+/// Returns the owner tags of the shared resources with this id, without claiming them.
 pub fn owner(machine: &MachineDir, id: Uuid) -> Result<Owner, DriverError> {
     // A claim names its store, because a leftover machine is moved to a store of its own.
     let claimed_in = |dir: &Path| fs::read_to_string(file(dir, id)).ok()?.parse().ok();
@@ -72,8 +73,8 @@ pub(crate) fn file(machine: &Path, id: Uuid) -> PathBuf {
     machine.join(format!("{CLAIM_PREFIX}{id}"))
 }
 
-/// Returns what `find` finds, after `create` has sent its one request if that is needed. The caller holds a lock, and
-/// since the resource is listed by the end, the next holder finds it.
+/// Looks a shared resource up with `find`, and calls `create`, which sends one request, if it is missing. The caller
+/// holds a lock. The provider lists the resource before this returns, so the next lock holder finds it.
 pub fn find_or_create<T>(
     call: &Call<'_>,
     what: &str,

@@ -14,10 +14,10 @@ use machine_store::write_atomic;
 use crate::{ApiError, ApiResult, Call, Cloud};
 
 const FILE: &str = "cleanup.json";
-/// What drivers create before a server.
+/// The kinds of resource that drivers create before a server, and that cost nothing.
 const FREE_KINDS: [&str; 4] = ["key-pair", "security-group", "ssh_key", "upload"];
 
-/// Returns what `find` finds, and otherwise calls `create`, which sends one request.
+/// Looks a resource up with `find`, and calls `create`, which sends one request, if it is missing.
 pub fn create_once<T>(
     call: &Call<'_>,
     machine: &MachineDir,
@@ -63,7 +63,7 @@ pub(crate) fn may_have_server(machine: &MachineDir) -> bool {
     CleanupList::load(machine).requested.keys().any(|kind| !FREE_KINDS.contains(&kind.as_str()))
 }
 
-/// For how much longer all of the machine's resources may be missing from lists.
+/// Returns how much longer the provider may still list none of the machine's new resources.
 pub(crate) fn may_appear_within(call: &Call<'_>, machine: &MachineDir) -> Duration {
     let list = CleanupList::load(machine);
     list.requested.keys().map(|kind| list.may_appear_within(call, kind)).min().unwrap_or_default()
@@ -113,7 +113,7 @@ struct CleanupList {
 }
 
 impl CleanupList {
-    /// A damaged list counts as empty: resources are still found by their tags.
+    /// Loads the cleanup list. A damaged list counts as empty, since resources are still found by their tags.
     fn load(machine: &MachineDir) -> Self {
         let path = machine.dir.join(FILE);
         let requested = serde_json::from_slice(&std::fs::read(&path).unwrap_or_default()).unwrap_or_default();

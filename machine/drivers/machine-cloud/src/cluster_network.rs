@@ -18,7 +18,7 @@ use crate::{ApiResult, Call, Owner, claims};
 /// Keeps the names of resources below 64 characters.
 const MAX_NAME: usize = 40;
 
-/// A machine's reference to them, which is stored with its settings.
+/// A machine's reference to its cluster's shared resources, stored with the machine's settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ClusterNetwork {
@@ -27,7 +27,8 @@ pub struct ClusterNetwork {
 }
 
 impl ClusterNetwork {
-    /// That of a new machine: with the driver's flag, with `--hostos`, or if its cluster has one already.
+    /// Chooses the cluster network of a new machine. The machine gets one with the driver's flag, with `--hostos`, or
+    /// if its cluster has a network already.
     pub fn choose(
         request: &CreateRequest<'_>,
         driver: &str,
@@ -63,7 +64,7 @@ impl ClusterNetwork {
         format!("rmachine-{cluster:.MAX_NAME$}{}", Self::name_suffix(owner))
     }
 
-    /// The end of that name, in which the clusters of two stores differ.
+    /// Returns the suffix of the resources' name, which distinguishes the clusters of two stores.
     #[must_use]
     pub fn name_suffix(owner: Owner) -> String {
         format!("-{:08x}", owner.machine.as_fields().0 ^ owner.store.unwrap_or_default().as_fields().0)
@@ -112,7 +113,8 @@ impl ClusterNetwork {
         })?)
     }
 
-    /// For a provider that lists no network: fails if a finished machine is in it, which is then in another account.
+    /// Fails if the network has a fully created machine. Call this when the provider lists no network: such a machine
+    /// must then be in another account.
     pub fn check_is_new(&self, machine: &MachineDir) -> Result<(), DriverError> {
         let Some(user) = self.other_members(machine)?.into_iter().next() else { return Ok(()) };
         Err(DriverError::check(format!(
@@ -132,7 +134,7 @@ impl ClusterNetwork {
         Ok(names)
     }
 
-    /// For a firewall that is created although the cluster has machines.
+    /// Warns that rules were lost, when a firewall is created for a cluster that has machines already.
     pub fn warn_of_lost_rules(&self, call: &Call<'_>) {
         call.warn(format!(
             "the firewall was deleted, and its replacement has none of your rules and restrictions: see \
@@ -141,7 +143,8 @@ impl ClusterNetwork {
         ));
     }
 
-    /// `gc` removes leftover machines one by one, and the later ones still need their firewall.
+    /// Whether the machine is one of several leftover machines. `gc` removes them one by one, and the later ones still
+    /// need their firewall.
     fn is_one_of_several_leftovers(&self, machine: &MachineDir) -> Result<bool, DriverError> {
         let leftovers = main_store(machine)?
             .leftovers()
@@ -177,7 +180,7 @@ impl ClusterNetwork {
     }
 }
 
-/// A leftover machine has a store of its own, while the rest of its cluster may live on.
+/// Opens the main store. A leftover machine has a store of its own, while the rest of its cluster may still exist.
 fn main_store(machine: &MachineDir) -> Result<Store, DriverError> {
     Store::at(&machine.store)
         .and_then(|store| Store::at(store.main_root()))

@@ -57,8 +57,8 @@ pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// The text of the configuration file of a provider's own tool: the one that `named_by` names, or else `default` in the
-/// home directory. A missing file is empty.
+/// Reads the configuration file of a provider's own tool. Its path is in the variable `named_by`, or else is `default`
+/// in the home directory. A missing file counts as empty.
 pub fn tool_config(named_by: &str, default: &str) -> Result<String, DriverError> {
     let in_home = |path: &str| Some(PathBuf::from(variable("HOME")?).join(path));
     let path = match (variable(named_by), default.strip_prefix(".config/").zip(variable("XDG_CONFIG_HOME"))) {

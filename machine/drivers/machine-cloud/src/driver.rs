@@ -26,25 +26,25 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct ServerDriver {
     name: &'static str,
     provider: Box<dyn Provider>,
-    /// Reading the state updates its addresses.
+    /// The stored record. Reading the machine's state updates the addresses in it.
     record: RefCell<ServerRecord>,
-    /// A copy of the record's, which can be lent.
+    /// A copy of the record's server id, which can be borrowed without the `RefCell`.
     server_id: Option<String>,
     /// Whether this process began the create, and so has the credentials of the machine's account.
     is_creator: bool,
     timing: Timing,
-    /// To be stored before the first resource is created.
+    /// The secrets to store before the first resource is created.
     secrets: Secrets,
     /// The programs to install; `None` keeps those that the server has.
     hostbox: Option<PathBuf>,
     /// Whether this create replaces the server's Linux with our image, which has all programs.
     gets_our_image: bool,
-    /// What `--arch` says.
+    /// The value of `--arch`.
     requested_arch: Option<Arch>,
 }
 
 impl ServerDriver {
-    /// For a new machine. `settings` go into `config.json`; see [`crate::stored_settings`].
+    /// Creates the driver of a new machine. `settings` go into `config.json`; see [`crate::stored_settings`].
     pub fn new(
         name: &'static str,
         provider: impl Provider + 'static,
@@ -64,7 +64,7 @@ impl ServerDriver {
         }
     }
 
-    /// For a stored machine.
+    /// Loads the driver of a stored machine.
     pub fn load(
         name: &'static str,
         provider: impl Provider + 'static,
@@ -88,19 +88,19 @@ impl ServerDriver {
         }
     }
 
-    /// Changes its timeouts.
+    /// Sets the driver's timeouts.
     #[must_use]
     pub fn with_timing(self, timing: Timing) -> Self {
         Self { timing, ..self }
     }
 
-    /// For a create that is resumed, and so not checked again.
+    /// Sets the architecture for a resumed create, which does not run the checks again.
     pub(crate) fn with_arch(mut self, arch: Arch) -> Self {
         self.record.get_mut().set_arch(arch);
         self
     }
 
-    /// The provider's id of the server, once that has run.
+    /// Returns the provider's id of the server, which is known once the server has run.
     #[must_use]
     pub fn server_id(&self) -> Option<&str> {
         self.server_id.as_deref()
@@ -153,7 +153,8 @@ impl ServerDriver {
         })
     }
 
-    /// Reads the state before each attempt, because an attempt whose response was lost may have worked.
+    /// Requests a change of power state. Reads the state before each attempt, because an attempt whose response was
+    /// lost may have worked.
     fn request(&self, call: &Call<'_>, machine: &MachineDir, power: Power) -> ApiResult<()> {
         call.retry(|| {
             let server = self.server(call, machine)?;
@@ -181,7 +182,7 @@ impl ServerDriver {
         Shell::connect(machine, record.ssh()?, &record.ssh_user).ok()?.run(command).ok()
     }
 
-    /// The address from which the server sees this workstation's connections come.
+    /// Returns this workstation's address as the server sees it.
     fn workstation_address(&self, machine: &MachineDir) -> Option<IpAddr> {
         self.state(machine, self.timing.call).ok().filter(|state| *state == State::Running)?;
         let connection = self.run(machine, "echo $SSH_CONNECTION")?;

@@ -18,12 +18,12 @@ pub enum ApiError {
     Busy {
         /// What the provider returned.
         message: String,
-        /// The delay that it requested.
+        /// The delay that the provider requested.
         retry_after: Option<Duration>,
     },
     /// It is unknown whether the request had an effect.
     Lost(String),
-    /// Repeating does not help.
+    /// The request failed, and a retry would not help.
     Fatal(DriverError),
 }
 

@@ -43,7 +43,7 @@ impl ClusterFirewall<'_> {
         self.provider.rules(&self.call, self.machine, self.network)
     }
 
-    /// A rule that the user adds is the user's from then on.
+    /// Applies the user's change. A rule that the user adds is no longer removed automatically.
     pub(crate) fn change(&self, add: &Rules, remove: &Rules) -> ApiResult<()> {
         self.provider.change(&self.call, self.machine, self.network, add, remove)?;
         Ok(self.save(&(&self.admitted()? - &(add | remove)))?)

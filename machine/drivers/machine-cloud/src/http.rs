@@ -1,5 +1,5 @@
-//! One blocking, cancellable HTTP request with a timeout, which starts again while its body is being sent.
-//! Retries are in [`crate::Call`].
+//! Sends one blocking, cancellable HTTP request. Its timeout restarts whenever the upload makes progress. Retries are
+//! in [`crate::Call`].
 
 use std::io::Cursor;
 use std::path::Path;
@@ -34,13 +34,13 @@ pub struct Http {
 pub struct Request<'a> {
     /// Names the request in error messages.
     pub operation: &'a str,
-    /// In upper case.
+    /// The HTTP method, in upper case.
     pub method: &'a str,
     /// Path and query, below the endpoint.
     pub path: &'a str,
-    /// Names and values.
+    /// The names and values of the headers.
     pub headers: &'a [(&'static str, String)],
-    /// May be empty.
+    /// The request body, which may be empty.
     pub body: &'a [u8],
 }
 
@@ -58,7 +58,7 @@ pub struct Response {
 }
 
 impl Http {
-    /// With a `fingerprint`, that certificate is trusted and no other.
+    /// Creates a client. If a `fingerprint` is given, only that certificate is trusted.
     pub fn new(
         provider: &'static str,
         endpoint: &str,
@@ -72,7 +72,8 @@ impl Http {
         Self::trusting(provider, endpoint, tls::from_bundle(bundle)?)
     }
 
-    /// For a provider whose `RateLimit-Reset` is the time when all requests are back, not the next one.
+    /// Ignores `RateLimit-Reset`, for a provider that sets it to when the whole quota is restored instead of when the
+    /// next request is allowed.
     #[must_use]
     pub fn ignoring_rate_limit_reset(self) -> Self {
         Self { obeys_reset: false, ..self }
@@ -92,7 +93,7 @@ impl Http {
         })
     }
 
-    /// Sends a request once. Every status code is a response.
+    /// Sends a request once. A response with an error status is returned as `Ok` too.
     pub fn send(&self, call: &Call<'_>, request: &Request<'_>) -> ApiResult<Response> {
         call.cancel.check()?;
         tracing::debug!(provider = self.provider, operation = request.operation, "sending request");
@@ -242,7 +243,7 @@ impl Response {
     }
 }
 
-/// The asynchronous client below [`Http`].
+/// Builds the asynchronous client that [`Http`] uses.
 pub fn http_client(endpoint: &str, fingerprint: Option<Fingerprint>) -> reqwest::Result<reqwest::Client> {
     client(endpoint, tls::for_endpoint(endpoint, fingerprint))
 }

@@ -16,7 +16,7 @@ use crate::{ApiResult, Call, Provider, ServerDriver, Timing, stored_settings};
 
 /// A provider whose resources are tagged.
 pub trait Cloud: Provider + Args + Serialize + DeserializeOwned + 'static {
-    /// Its name and capabilities.
+    /// The driver's name and capabilities.
     const INFO: DriverInfo;
     /// The flag id and the field name of each secret. These fields must not be serialized.
     const SECRETS: &'static [(&'static str, &'static str)];
@@ -37,7 +37,7 @@ pub trait Cloud: Provider + Args + Serialize + DeserializeOwned + 'static {
     /// The tagged resources, servers first. With `machine`, those of other machines may be left out.
     fn resources(&self, call: &Call<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Resource>>;
 
-    /// Deletes a resource. One that is gone already is not an error.
+    /// Deletes a resource, and succeeds if it is gone already.
     fn delete(&self, call: &Call<'_>, resource: &Resource) -> ApiResult<()>;
 
     /// See [`DriverKind::login_key`].
@@ -53,7 +53,7 @@ pub struct CloudKind<C> {
 }
 
 impl<C: Cloud> CloudKind<C> {
-    /// With these timeouts.
+    /// Creates the driver kind with these timeouts.
     #[must_use]
     pub const fn new(timing: Timing) -> Self {
         Self { timing, cloud: PhantomData }
@@ -112,7 +112,7 @@ impl<C: Cloud> DriverKind for CloudKind<C> {
         Ok(Box::new(ServerDriver::load(C::INFO.name, cloud, data)?.with_timing(self.timing)))
     }
 
-    /// Keeps the stored settings: in another region, what was created already would not be found.
+    /// Resumes a create with the stored settings, because its existing resources would not be found in another region.
     fn resume(&self, request: &CreateRequest<'_>, data: Value) -> Result<Box<dyn Driver>, DriverError> {
         let mut secrets = credentials::load(request.machine)?;
         secrets.extend(credentials::from_command_line(request.flags, C::SECRETS));

@@ -27,14 +27,14 @@ impl Owner {
         Ok(Self { machine: machine.id, store: Some(store) })
     }
 
-    /// As keys and values.
+    /// Returns the owner's labels as keys and values.
     #[must_use]
     pub fn labels(&self) -> Vec<(String, String)> {
         let labels = [(Self::MACHINE_LABEL, Some(self.machine)), (Self::STORE_LABEL, self.store)];
         labels.into_iter().filter_map(|(key, id)| Some((key.to_owned(), id?.to_string()))).collect()
     }
 
-    /// As `KEY-VALUE`, for providers whose tags have no values.
+    /// Returns the owner's labels as `KEY-VALUE`, for providers whose tags have no values.
     #[must_use]
     pub fn tags(&self) -> Vec<String> {
         self.labels().into_iter().map(|(key, value)| format!("{key}-{value}")).collect()
@@ -62,7 +62,7 @@ impl Owner {
         })
     }
 
-    /// Describes one of its resources.
+    /// Describes a resource of this owner.
     #[must_use]
     pub fn resource(self, kind: &str, id: &dyn ToString, name: &str) -> Resource {
         Resource {

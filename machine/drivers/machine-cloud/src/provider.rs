@@ -15,12 +15,13 @@ pub trait Provider: Send {
     /// What the server boots.
     fn system(&self) -> System;
 
-    /// The login on a [`System::Hostos`].
+    /// The user to log in as on a [`System::Hostos`].
     fn login_user(&self) -> &str {
         "core"
     }
 
-    /// The name of the server's type and its architecture, if the provider has types of several. Creates nothing.
+    /// Returns the name and architecture of the server's type, if the provider offers several architectures. Creates
+    /// nothing.
     fn server_type(&self, _call: &Call<'_>) -> ApiResult<Option<(&str, Arch)>> {
         Ok(None)
     }
@@ -28,7 +29,7 @@ pub trait Provider: Send {
     /// Validates settings and credentials. Creates nothing.
     fn check(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()>;
 
-    /// Creates what is missing of the server. It need not be running afterwards.
+    /// Creates the server and its resources, skipping those that exist. The server need not be running afterwards.
     fn create(&self, call: &Call<'_>, launch: &Launch<'_>) -> ApiResult<()>;
 
     /// The machine's server, if it has one.
@@ -52,7 +53,8 @@ pub trait Provider: Send {
         false
     }
 
-    /// See [`machine_core::driver::Driver::set_cluster_peers`]. Without `workstation`, its rules stay as they are.
+    /// Implements [`machine_core::driver::Driver::set_cluster_peers`]. If `workstation` is `None`, the workstation's
+    /// rules stay unchanged.
     fn set_cluster_peers(
         &self,
         _call: &Call<'_>,
@@ -99,9 +101,9 @@ pub enum System {
     Hostos,
 }
 
-/// What a new server is given.
+/// The parameters of a new server.
 pub struct Launch<'a> {
-    /// The machine.
+    /// The machine that the server is created for.
     pub machine: &'a MachineDir,
     /// The tags of every resource.
     pub owner: Owner,
@@ -115,21 +117,21 @@ pub struct Launch<'a> {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default)]
 pub struct Server {
-    /// The provider's id.
+    /// The provider's id of the server.
     pub id: String,
-    /// Its power state.
+    /// The server's power state.
     pub state: State,
-    /// Where this workstation reaches it.
+    /// The address at which this workstation reaches the server.
     pub address: Option<IpAddr>,
-    /// Its address in the provider's network.
+    /// The server's address in the provider's private network.
     pub private_address: Option<IpAddr>,
-    /// Where its ssh server is, if not at `address`.
+    /// The address for ssh, if it differs from `address`.
     pub ssh_address: Option<IpAddr>,
-    /// The port of its ssh server.
+    /// The server's ssh port.
     pub ssh_port: u16,
-    /// The login on a [`System::Linux`].
+    /// The user to log in as on a [`System::Linux`].
     pub ssh_user: String,
-    /// The port of its engine.
+    /// The port of the server's engine.
     pub engine_port: u16,
 }
 

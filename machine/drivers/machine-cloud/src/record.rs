@@ -1,4 +1,4 @@
-//! What `config.json` stores for a server. The keys that docker-machine has too are spelled its way.
+//! The part of `config.json` that describes a server. Keys shared with docker-machine keep docker-machine's spelling.
 
 use std::net::SocketAddr;
 
@@ -34,12 +34,13 @@ pub(crate) struct ServerRecord {
     ssh_key_path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     engine_port: Option<u16>,
-    /// Set once the server has run.
+    /// The provider's id of the server, set once the server has run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) provider_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     provider_settings: Option<Value>,
-    /// The other keys of a record that docker-machine wrote, and `Arch`, which its plugins may have in any form.
+    /// The remaining keys of a record that docker-machine wrote. `Arch` is here too, since plugins may give it any
+    /// type.
     #[serde(flatten)]
     other: Map<String, Value>,
 }
@@ -69,7 +70,7 @@ impl ServerRecord {
         self.provider_id.is_some() || self.is_from_docker_machine()
     }
 
-    /// Takes the addresses of a running server, which may have been stopped and started at its provider.
+    /// Updates the addresses from a running server, which may have been restarted at its provider.
     pub(crate) fn follow(&mut self, server: &Server) {
         let is_reported = server.address.or(server.private_address).is_some();
         // docker-machine's records stay untouched for as long as they are right.

@@ -12,17 +12,17 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// The pause after the n-th try. `jitter` is between 0 and 1: clients that failed together do not
-    /// come back together.
+    /// Returns the pause after this attempt. `jitter`, between 0 and 1, keeps clients that failed together from
+    /// retrying together.
     pub fn pause(self, attempt: u32, jitter: f64) -> Duration {
         let whole = self.first.saturating_mul(1 << attempt.min(16)).min(self.most);
         whole.mul_f64(0.5 + jitter.clamp(0.0, 1.0) / 2.0)
     }
 }
 
-/// How long a refused client is to wait, in DigitalOcean's terms. The limit on bursts sends `Retry-After`. The hourly
-/// limit sends the number of requests that are left, which is 0, and the time in seconds since 1970 when there is one
-/// again.
+/// Returns how long a rate-limited client must wait, following DigitalOcean's headers. The burst limit sends
+/// `Retry-After`. The hourly limit sends `RateLimit-Remaining: 0`, and the Unix time of the next allowed request in
+/// `RateLimit-Reset`.
 pub fn requested_delay<'a>(header: impl Fn(&str) -> Option<&'a str>, now: SystemTime) -> Option<Duration> {
     if let Some(pause) = header("retry-after").and_then(|value| retry_after(value, now)) {
         return Some(pause);
@@ -36,7 +36,7 @@ pub fn requested_delay<'a>(header: impl Fn(&str) -> Option<&'a str>, now: System
     Some(reset.duration_since(now).unwrap_or_default())
 }
 
-/// What `Retry-After` asks for: seconds, or a date.
+/// Parses `Retry-After`, which holds seconds or a date.
 fn retry_after(value: &str, now: SystemTime) -> Option<Duration> {
     match value.trim().parse::<u64>() {
         Ok(seconds) => Some(Duration::from_secs(seconds)),

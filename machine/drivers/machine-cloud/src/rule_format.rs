@@ -4,10 +4,10 @@
 use machine_core::firewall::{Ports, Rules, Source};
 use serde_json::Value;
 
-/// Hetzner's limit for one entry.
+/// Hetzner's limit on the sources of one firewall entry.
 const MAX_SOURCES: usize = 100;
 
-/// How a provider writes one entry of that list.
+/// A provider's JSON format for one entry in a list of firewall rules.
 pub trait RuleFormat {
     /// The JSON pointer to the addresses that an entry admits.
     const SOURCES: &'static str;
@@ -15,7 +15,7 @@ pub trait RuleFormat {
     /// The ports of an inbound entry for TCP or UDP.
     fn ports(entry: &Value) -> Option<Ports>;
 
-    /// A new entry.
+    /// Builds an entry that admits `source` to `ports`.
     fn entry(ports: Ports, source: Source) -> Value;
 
     /// Whether the entry also admits something that is not an address, such as a tag.
@@ -33,7 +33,8 @@ pub trait RuleFormat {
         rules
     }
 
-    /// The list after a change. Providers allow few entries, so the sources of one range share an entry.
+    /// Returns the list with the change applied. Providers allow few entries, so the sources of one port range share an
+    /// entry.
     fn edit(entries: &[Value], add: &Rules, remove: &Rules) -> Vec<Value> {
         let mut entries = entries.to_vec();
         entries.retain_mut(|entry| {

@@ -1,5 +1,4 @@
-//! Which servers are trusted: those of the system's CAs and the public ones, those of a CA file, or the one with a pinned
-//! certificate.
+//! Decides which servers are trusted: by the system's and the public CAs, by a CA file, or by a pinned certificate.
 
 use std::path::Path;
 use std::str::FromStr;
@@ -11,7 +10,8 @@ use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-/// `SSL_CERT_FILE` and `SSL_CERT_DIR` replace the system's CAs. The built-in ones serve systems that have none.
+/// The CAs that are trusted by default. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace the system's CAs. The built-in CAs
+/// serve systems that have none.
 static SYSTEM: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
     let certificates = rustls_native_certs::load_native_certs().certs;
     let mut roots = roots(&certificates);

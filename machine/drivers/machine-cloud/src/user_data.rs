@@ -4,7 +4,8 @@ use std::path::Path;
 
 use machine_core::driver::DriverError;
 
-/// Returns `text`, or else the contents of `file`, or else an empty string. `limit` is the provider's, in bytes.
+/// Returns `text`, or else the contents of `file`, or else an empty string. `limit` is the provider's size limit in
+/// bytes.
 pub fn user_data(text: Option<&str>, file: Option<&Path>, limit: usize) -> Result<String, DriverError> {
     let data = match (text, file) {
         (Some(_), Some(file)) => {

@@ -77,7 +77,7 @@ impl Query {
     }
 }
 
-/// A `tagSet`.
+/// The tags of a resource, from EC2's `tagSet` element.
 #[derive(Default, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Tags {

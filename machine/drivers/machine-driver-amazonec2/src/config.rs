@@ -8,16 +8,16 @@ use machine_core::driver::DriverError;
 /// Keys and values. An indented line below `ec2 =` has the key `ec2.NAME`.
 pub(crate) type Section = BTreeMap<String, String>;
 
-/// Both files, seen from one profile.
+/// The contents of `~/.aws/config` and `~/.aws/credentials`, with one profile selected.
 pub(crate) struct Config {
     /// The selected profile.
     pub(crate) profile: String,
-    /// By their headings in `~/.aws/config`, with the default profile as `profile default`.
+    /// The sections by their headings in `~/.aws/config`. The default profile is `profile default`.
     sections: BTreeMap<String, Section>,
 }
 
 impl Config {
-    /// Without a `profile`, the variables select one.
+    /// Loads both files. If `profile` is `None`, environment variables select the profile.
     pub(crate) fn load(profile: Option<&str>) -> Result<Self, DriverError> {
         let named = profile.map(str::to_owned).filter(|name| !name.is_empty());
         let named = named.or_else(|| variable("AWS_PROFILE")).or_else(|| variable("AWS_DEFAULT_PROFILE"));
@@ -47,7 +47,7 @@ impl Config {
         self.sections.get(&format!("profile {profile}"))
     }
 
-    /// The variable, or else the key of the selected profile.
+    /// Returns the environment variable `name`, or else `key` of the selected profile.
     pub(crate) fn get(&self, name: &str, key: &str) -> Option<String> {
         variable(name).or_else(|| self.value(key))
     }

@@ -18,12 +18,12 @@ use time::{Duration, OffsetDateTime};
 use crate::AmazonEc2;
 use crate::config::{Config, Section};
 
-/// Longer than one call with its retries.
+/// How long before their expiry credentials are renewed: longer than one call with its retries.
 const RENEW_BEFORE: Duration = Duration::minutes(4);
-/// Of profiles that name each other as `source_profile`.
+/// The longest chain of profiles linked by `source_profile`.
 const MAX_CHAIN: usize = 16;
 
-/// By profile. It stays locked during a lookup, so that parallel creates make one.
+/// Fetched credentials by profile. The lock is held during a lookup, so that parallel creates fetch them only once.
 static CACHE: Mutex<BTreeMap<String, Credentials>> = Mutex::new(BTreeMap::new());
 
 #[derive(Clone, Default, Deserialize)]

@@ -22,10 +22,10 @@ use crate::credentials;
 
 const BLOCK: usize = 512 << 10;
 const MAX_CONNECTIONS: usize = 8;
-/// Blocks that are sent together share the uplink, and should arrive well within a request's timeout.
+/// The target duration of a batch. Its blocks share the uplink, and should arrive well within a request's timeout.
 const BATCH_TIME: Duration = Duration::from_secs(10);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
-/// After so long without a block, EBS gives up the snapshot of a killed upload.
+/// The minutes without a new block after which EBS abandons the snapshot of a killed upload.
 const IDLE_MINUTES: u32 = 10;
 
 pub(crate) struct Ebs<'a> {
@@ -89,7 +89,7 @@ impl<'a> Ebs<'a> {
         self.complete(snapshot, &digests)
     }
 
-    /// Returns the block's digest.
+    /// Uploads one block and returns its digest.
     fn put(&self, snapshot: &str, disk: &MemoryDisk, index: usize) -> ApiResult<Vec<u8>> {
         let body = &disk
             .read_at(BLOCK, (index * BLOCK) as u64)
@@ -147,8 +147,8 @@ fn next_batch_size(last_size: usize, took: Duration) -> usize {
     usize::try_from(fitting).unwrap_or(usize::MAX).clamp(1, MAX_CONNECTIONS)
 }
 
-/// AWS has a host for each service. Anything else that serves EC2 is expected to serve EBS too, so that its requests
-/// never go to AWS.
+/// Derives the EBS endpoint from the EC2 endpoint. AWS has a host for each service. Any other EC2 endpoint is expected
+/// to serve EBS too, so that its requests never go to AWS.
 fn endpoint_beside(ec2: &str, region: &str) -> String {
     let is_aws = |host: &str| host.contains(".amazonaws.") || host.ends_with(".api.aws");
     if Url::parse(ec2).is_ok_and(|url| url.host_str().is_some_and(is_aws)) {

@@ -1,7 +1,8 @@
 //! The security groups of an instance. A group of the user's is never changed: ports that it has no rule for are opened
 //! in a second group, which belongs to the machine alone.
 //!
-//! The cluster's rules go there too, because a shared group would open them for other instances.
+//! The cluster's rules also go into the machine's own group, because a shared group would apply them to other
+//! instances.
 
 use std::net::IpAddr;
 
@@ -17,9 +18,9 @@ use crate::api::{Api, Query, Tags};
 use crate::provider::{GROUP, Instance};
 use crate::rules::{self, Rule};
 
-/// Of the groups that rmachine creates, shared ones included.
+/// The description of the groups that rmachine creates, shared groups included.
 const DESCRIPTION: &str = "rmachine";
-/// Of a group's id. EC2 refuses names that begin with it.
+/// The prefix of a group's id. EC2 refuses group names with this prefix.
 const ID_PREFIX: &str = "sg-";
 const AUTHORIZE: &str = "AuthorizeSecurityGroupIngress";
 const REVOKE: &str = "RevokeSecurityGroupIngress";
@@ -71,7 +72,7 @@ pub(crate) fn groups(api: &Api<'_>, filter: impl FnOnce(Query) -> Query) -> ApiR
     api.list(&filter(Query::new("DescribeSecurityGroups")), "securityGroupInfo")
 }
 
-/// What every machine needs, and `--amazonec2-open-port`.
+/// Returns the rules for the ports that every machine needs, and for `--amazonec2-open-port`.
 pub(crate) fn public_rules(settings: &AmazonEc2) -> Result<Vec<Rule>, DriverError> {
     let mut rules = vec![Rule::public("tcp", settings.ssh_port), Rule::public("tcp", ENGINE_PORT)];
     for text in settings.open_port.iter().filter(|text| !text.is_empty()) {
@@ -160,7 +161,8 @@ pub(crate) fn set_cluster_peers(
     }
 }
 
-/// A port that has a rule already is left alone: the user may have restricted its sources.
+/// Returns the `rules` for ports that no group covers yet. Covered ports are left alone, since the user may have
+/// restricted their sources.
 fn uncovered(groups: &[Group], mut rules: Vec<Rule>) -> Vec<Rule> {
     let existing: Vec<Rule> = groups.iter().flat_map(Group::rules).collect();
     rules.retain(|rule| !existing.iter().any(|it| it.covers(rule)));

@@ -56,7 +56,8 @@ fn ubuntu_owner(region: &str) -> &'static str {
     }
 }
 
-/// That of the instance type. Where EC2 does not say, as under a policy for an earlier release, the name decides.
+/// Returns the instance type's architecture. If EC2 does not report it, as under an IAM policy written for an earlier
+/// release, the type's name decides.
 pub(crate) fn architecture(api: &Api<'_>) -> ApiResult<Arch> {
     let (region, name) = (&api.settings.region, &api.settings.instance_type);
     let refuse = |message: String| {
@@ -88,7 +89,7 @@ pub(crate) fn architecture_by_name(instance_type: &str) -> Arch {
     if is_arm(instance_type) { Arch::Arm64 } else { Arch::Amd64 }
 }
 
-/// Graviton's families have a `g` after the generation, as `t4g` and `c7gn`.
+/// Whether the type is of a Graviton family. These have a `g` after the generation, as in `t4g` and `c7gn`.
 fn is_arm(instance_type: &str) -> bool {
     let family = instance_type.split('.').next().unwrap_or_default();
     let generation = family.trim_start_matches(|c: char| !c.is_ascii_digit());

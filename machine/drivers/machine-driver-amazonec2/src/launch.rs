@@ -56,7 +56,7 @@ fn key_pair(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<String> {
     Ok(name)
 }
 
-/// The parameters that follow from the flags alone.
+/// Builds the `RunInstances` query with the parameters that depend only on the flags.
 fn run_instances(settings: &AmazonEc2, image: &Image) -> Query {
     let is_encrypted = settings.encrypt_ebs_volume || settings.kms_key.is_some();
     let is_arn = settings.iam_instance_profile.as_ref().is_some_and(|profile| profile.starts_with("arn:"));

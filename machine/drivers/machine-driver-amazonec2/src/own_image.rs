@@ -19,7 +19,7 @@ pub(crate) const ROOT_DEVICE: &str = "/dev/xvda";
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct OwnImage {
-    /// Its id in the store, which includes a digest.
+    /// The release's id in the store, which includes a digest.
     pub(crate) release: String,
     pub(crate) arch: Arch,
 }
@@ -34,7 +34,7 @@ struct Snapshot {
 }
 
 impl OwnImage {
-    /// The release was chosen by the name of the instance type, which only EC2 can confirm.
+    /// Checks the release's architecture against EC2, since the release was chosen from the instance type's name alone.
     pub(crate) fn check(&self, api: &Api<'_>) -> ApiResult<()> {
         let arch = image::architecture(api)?;
         if arch == self.arch {
@@ -44,7 +44,8 @@ impl OwnImage {
         Err(DriverError::check(message).hint(format!("add `--arch {arch}`")).into())
     }
 
-    /// The available AMI. One that another store has uploaded to this account serves as well.
+    /// Returns the release's AMI once it is available, uploading it if needed. An AMI that another store uploaded to
+    /// this account is reused.
     pub(crate) fn ensure(&self, api: &Api<'_>, machine: &MachineDir) -> ApiResult<Image> {
         let name = self.name();
         let mut tags = claims::add(machine, claims::id(&name))?.labels();
@@ -151,7 +152,7 @@ pub(crate) fn resources(api: &Api<'_>) -> ApiResult<Vec<Resource>> {
     Ok(images.chain(snapshots).collect())
 }
 
-/// Anyone can publish an image of the same name.
+/// Builds a query for this account's images only, since anyone can publish an image of the same name.
 fn own_images() -> Query {
     Query::new("DescribeImages").with("Owner.1", "self")
 }

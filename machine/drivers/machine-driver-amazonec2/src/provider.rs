@@ -76,7 +76,7 @@ pub(crate) struct KeyPair {
     tag_set: Tags,
 }
 
-/// Terminated instances stay listed for a while, and are left out.
+/// Lists instances, without the terminated ones that EC2 still shows for a while.
 pub(crate) fn instances(api: &Api<'_>, query: Query) -> ApiResult<Vec<Instance>> {
     let all = api.list::<Reservation>(&query, "reservationSet")?.into_iter().flat_map(|it| it.instances_set);
     Ok(all.filter(|instance| instance.instance_state.name != "terminated").collect())
@@ -181,7 +181,7 @@ impl Provider for AmazonEc2 {
         Api::new(self, call)?.send(&query.with("InstanceId.1", &server.id)).map(drop)
     }
 
-    /// Unlike a stop, this keeps the public address and works for spot instances.
+    /// Reboots the instance. Unlike a stop, a reboot keeps the public address and works for spot instances.
     fn reboot(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<bool> {
         let api = Api::new(self, call)?;
         let Some(instance) = instance_of(&api, machine)? else { return Ok(false) };
@@ -215,7 +215,7 @@ impl Provider for AmazonEc2 {
         firewall::set_cluster_peers(&api, machine, &instance, members, workstation)
     }
 
-    /// The owner of the VPCs' default groups: unlike STS, that needs no further endpoint.
+    /// Returns the owner of the VPCs' default security groups. Unlike a request to STS, this needs no further endpoint.
     fn account(&self, call: &Call<'_>) -> ApiResult<Option<String>> {
         let groups = firewall::groups(&Api::new(self, call)?, |query| query.filter("group-name", "default"))?;
         let mut owners: BTreeSet<String> = groups.into_iter().map(|group| group.owner_id).collect();

@@ -1,4 +1,4 @@
-//! The inbound rules of security groups as values: which a machine needs, and what must change to get there.
+//! Computes the inbound rules that a machine's security groups need, and the changes that lead to them.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -7,7 +7,7 @@ use kube_core::layout::API_PORT;
 use machine_core::ports::{FLEET_PORT, KV_PEER_PORT, KV_PORT, OVERLAY_PORT, SWARM_PORT};
 
 const INTERNET: &str = "0.0.0.0/0";
-/// The descriptions of the rules that follow a cluster. Rules with others are the user's.
+/// The description that marks a rule as managed for a cluster. Rules without such a mark belong to the user.
 const MEMBER: &str = "rmachine: cluster member";
 const WORKSTATION: &str = "rmachine: workstation";
 
@@ -33,19 +33,19 @@ impl Rule {
         }
     }
 
-    /// Whether this rule decides who reaches the other's ports, whatever the sources are.
+    /// Whether this rule includes the ports of `other`, regardless of their sources.
     pub(crate) fn covers(&self, other: &Self) -> bool {
         let has_ports = self.ports.contains(other.ports.start()) && self.ports.contains(other.ports.end());
         self.protocol == "-1" || self.protocol == other.protocol && has_ports
     }
 
-    /// EC2 does not count the description.
+    /// Whether EC2 considers the two rules equal. It ignores their descriptions.
     pub(crate) fn duplicates(&self, other: &Self) -> bool {
         (&self.protocol, &self.ports, &self.source) == (&other.protocol, &other.ports, &other.source)
     }
 }
 
-/// What a member allows. A group takes 60 rules by default, so neighbouring ports share one.
+/// Returns the rules of a cluster member. A group takes 60 rules by default, so neighbouring ports share a rule.
 pub(crate) fn of_cluster(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec<Rule> {
     let mut rules = Vec::new();
     for member in members.iter().filter(|member| member.is_ipv4()) {
@@ -60,7 +60,8 @@ pub(crate) fn of_cluster(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec
     rules
 }
 
-/// What a member allows besides if it runs Kubernetes. Load balancers and pods' host ports may take any port of a node.
+/// Returns the additional rules of a member that runs Kubernetes. Load balancers and pods' host ports may take any port
+/// of a node.
 pub(crate) fn of_kubernetes(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec<Rule> {
     let of_member = |it| ["tcp", "udp"].map(|protocol| rule(protocol, 0..=u16::MAX, it, MEMBER));
     let workstation = workstation.filter(|it| it.is_ipv4() && !members.contains(it));
@@ -72,14 +73,15 @@ fn rule(protocol: &str, ports: RangeInclusive<u16>, source: &IpAddr, description
     Rule { protocol: protocol.into(), ports, source: format!("{source}/32"), description: description.into() }
 }
 
-/// Names a storage path in its workstation's rules, so that those of a team leave each other's alone.
+/// Marks the workstation's rules with its store, so that a team's workstations leave each other's rules alone.
 pub(crate) fn sign(rules: &mut [Rule], store: &str) {
     for rule in rules.iter_mut().filter(|rule| rule.description == WORKSTATION) {
         rule.description = format!("{WORKSTATION} {store}");
     }
 }
 
-/// The rules of a machine's own group that its cluster no longer needs. If none is wanted, the machine leaves.
+/// Returns the rules of a machine's own group that its cluster no longer needs. An empty `wanted` means that the
+/// machine leaves the cluster.
 pub(crate) fn outdated(existing: &[Rule], wanted: &[Rule], keeps_workstation: bool) -> Vec<Rule> {
     // Earlier releases opened these to the internet.
     let public = [KV_PORT, KV_PEER_PORT, FLEET_PORT].map(|port| Rule::public("tcp", port));

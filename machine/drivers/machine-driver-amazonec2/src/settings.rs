@@ -164,7 +164,7 @@ pub struct AmazonEc2 {
     pub(crate) adopted: Option<Adopted>,
 }
 
-/// What docker-machine created. It has no tags of ours.
+/// The resources that docker-machine created, which lack our tags.
 pub(crate) struct Adopted {
     pub(crate) instance: Option<String>,
     pub(crate) key_pair: Option<String>,
@@ -189,7 +189,7 @@ impl AmazonEc2 {
         })
     }
 
-    /// Takes from the shared settings what the flags leave open. Region and endpoint are then stored with the machine.
+    /// Fills in unset flags from the shared AWS settings. Region and endpoint are then stored with the machine.
     pub(crate) fn apply_shared(&mut self, flags: &ArgMatches) -> Result<(), DriverError> {
         let is_typed =
             |name| flags.value_source(&format!("amazonec2-{name}")) == Some(ValueSource::CommandLine);

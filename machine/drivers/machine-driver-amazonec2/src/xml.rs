@@ -3,7 +3,7 @@
 use roxmltree::{Document, Node};
 use serde_json::Value;
 
-/// `None` unless the text is a document with this root element.
+/// Converts an XML document to JSON. Returns `None` if the text is not a document with this root element.
 pub(crate) fn parse(text: &str, root: &str) -> Option<Value> {
     let document = Document::parse(text).ok()?;
     let element = document.root_element();

@@ -20,22 +20,22 @@ pub enum ApiError {
     Refused {
         /// The operation.
         what: String,
-        /// Its status code.
+        /// The response's status code.
         status: u16,
-        /// Its message.
+        /// DigitalOcean's error message.
         said: String,
     },
-    /// It has no such thing.
+    /// The resource does not exist.
     #[error("DigitalOcean has no such thing: {0}")]
     Gone(String),
-    /// It is unknown whether it was done: no response, or an invalid one.
+    /// The response was missing or invalid, so the request may or may not have had an effect.
     #[error("DigitalOcean did not respond to the request to {what}: {reason}")]
     Lost {
         /// The operation.
         what: String,
-        /// What happened.
+        /// Why there is no valid response.
         reason: String,
-        /// The delay that it requested.
+        /// The delay that DigitalOcean requested.
         after: Option<Duration>,
     },
 }
@@ -82,13 +82,13 @@ impl Drop for CancelOnDrop {
 }
 
 impl Api {
-    /// To this endpoint with this token, which stays in memory.
+    /// Creates a client for the endpoint `base`. The token is kept only in memory.
     pub fn new(base: &str, token: &str, timing: Timing) -> Result<Self, ApiError> {
         http_client(base, None).map_err(ApiError::Setup)?;
         Ok(Self { base: base.to_owned(), token: token.to_owned(), timing })
     }
 
-    /// Its timeouts.
+    /// Returns the client's timeouts.
     #[must_use]
     pub fn timing(&self) -> &Timing {
         &self.timing
@@ -100,7 +100,7 @@ impl Api {
         self.run("list droplets", move |client| client.droplets(&tag)).await
     }
 
-    /// One droplet.
+    /// Fetches the droplet with this id.
     pub async fn droplet(&self, id: u64) -> Result<Droplet, ApiError> {
         self.run("show the droplet", move |client| client.droplet(id)).await
     }

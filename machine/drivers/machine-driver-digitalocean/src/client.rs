@@ -68,7 +68,8 @@ impl<'a> Client<'a> {
         Ok(all)
     }
 
-    /// As [`Self::list`], but empty for a token without that scope, which cannot have created any.
+    /// Lists a collection, or returns an empty list if the token lacks the scope. Such a token cannot have created any
+    /// items.
     pub(crate) fn list_if_allowed<T: DeserializeOwned>(&self, path: &str, field: &str) -> ApiResult<Vec<T>> {
         match self.list(path, field) {
             Err(error) if Rejection::of(&error).is_some_and(|cause| cause.status == 403) => Ok(Vec::new()),

@@ -55,7 +55,7 @@ pub(crate) fn owner_of_tag(tag: &str) -> Option<Owner> {
 }
 
 impl Client<'_> {
-    /// Fails if the droplet would not fit what the cluster has.
+    /// Fails if the droplet is incompatible with the cluster's existing resources.
     pub(crate) fn check_cluster(
         &self,
         machine: &MachineDir,
@@ -133,7 +133,8 @@ impl Client<'_> {
         Ok(resources)
     }
 
-    /// Deletes the resources of a cluster that has lost its last machine, up to one that something else uses.
+    /// Deletes the resources of a cluster that has lost its last machine, and stops at the first resource that is still
+    /// in use.
     pub(crate) fn remove_cluster(&self, owner: Owner) -> ApiResult<()> {
         let firewall = self.firewall(owner)?.map(|it| owner.resource(FIREWALL, &it.id, &it.name));
         let tag = owner.resource(TAG, &tag_of(owner), "of the cluster");
@@ -149,7 +150,8 @@ impl Client<'_> {
         Ok(())
     }
 
-    /// Returns whether it is gone. DigitalOcean itself would delete a firewall that still protects droplets.
+    /// Deletes a resource unless it is in use, and returns whether it is gone. DigitalOcean itself would delete a
+    /// firewall that still protects droplets.
     pub(crate) fn delete_unused(&self, resource: &Resource) -> ApiResult<bool> {
         let Resource { kind, id, machine, store, .. } = resource;
         let owner = Owner { machine: *machine, store: *store };

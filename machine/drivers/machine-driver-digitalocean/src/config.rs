@@ -1,4 +1,4 @@
-//! What `config.json` keeps for a droplet. The first keys are docker-machine's. No token among them.
+//! The part of `config.json` that describes a droplet. It starts with docker-machine's keys, and never holds the token.
 //!
 //! The layout differs from that of the other clouds, because scripts and earlier releases read it.
 
@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 /// DigitalOcean's own API.
 pub const DEFAULT_ENDPOINT: &str = "https://api.digitalocean.com";
-/// Where the token is read from; it is kept nowhere else.
+/// The environment variable that holds the API token.
 pub const TOKEN_VARIABLE: &str = "DIGITALOCEAN_ACCESS_TOKEN";
 
 /// What `config.json` keeps for a droplet.
@@ -22,31 +22,31 @@ pub struct DropletConfig {
     /// User to log in as.
     #[serde(rename = "SSHUser")]
     pub ssh_user: String,
-    /// Where ssh is.
+    /// The droplet's ssh port.
     #[serde(rename = "SSHPort")]
     pub ssh_port: u16,
     /// Private key, relative to the store.
     #[serde(rename = "SSHKeyPath")]
     pub ssh_key_path: String,
-    /// The droplet; 0 before it is made.
+    /// The droplet's id, or 0 before it is created.
     #[serde(rename = "DropletID")]
     pub droplet_id: u64,
     /// The id or URL of our disk image, or the slug of a distribution.
     pub image: String,
-    /// Where it is to be.
+    /// The droplet's region.
     pub region: String,
-    /// How large it is to be.
+    /// The slug of the droplet's size.
     pub size: String,
-    /// Whether it has an IPv6 address as well.
+    /// Whether the droplet also has an IPv6 address.
     #[serde(rename = "IPv6")]
     pub ipv6: bool,
-    /// Whether it is backed up.
+    /// Whether DigitalOcean backs the droplet up.
     pub backups: bool,
-    /// Whether it is monitored.
+    /// Whether DigitalOcean monitors the droplet.
     pub monitoring: bool,
     /// Further tags.
     pub tags: Vec<String>,
-    /// The API, if it is not DigitalOcean's own.
+    /// The URL of the API, if it is not DigitalOcean's own.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub endpoint: String,
     /// The machine's identity, which is in the tag.
@@ -76,12 +76,12 @@ impl DropletConfig {
         }
     }
 
-    /// Only DigitalOcean's own images have slugs.
+    /// Whether the image is a distribution, that is, a slug. Only DigitalOcean's own images have slugs.
     pub(crate) fn boots_distribution(&self) -> bool {
         !self.image.contains("://") && self.image.parse::<u64>().is_err()
     }
 
-    /// The tag by which everything of this machine is found.
+    /// Returns the tag that identifies all resources of this machine.
     #[must_use]
     pub fn tag(&self) -> String {
         format!("rmachine-{}", self.id)
@@ -94,14 +94,14 @@ impl DropletConfig {
     }
 }
 
-/// What only the record of a droplet that docker-machine created has. Such a droplet has no tag of ours.
+/// The additional fields in the record of a droplet that docker-machine created. Such a droplet lacks our tag.
 #[derive(Deserialize)]
 pub(crate) struct Adopted {
     #[serde(rename = "AccessToken")]
     pub(crate) token: String,
     #[serde(rename = "SSHKeyID", default)]
     key: u64,
-    /// Set if the account had the key before.
+    /// The ssh key's fingerprint, set only if the account had the key before the droplet.
     #[serde(rename = "SSHKeyFingerprint", default)]
     fingerprint: String,
 }

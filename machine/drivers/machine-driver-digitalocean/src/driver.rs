@@ -18,29 +18,29 @@ use crate::provider::DropletProvider;
 const CLUSTER_NETWORK: &str = "ClusterNetwork";
 const PRIVATE_ADDRESS: &str = "PrivateIPAddress";
 
-/// One machine as a droplet.
+/// The driver of a machine that is a droplet.
 pub struct DigitalOceanDriver {
     server: ServerDriver,
-    /// As it was loaded, with the keys that only docker-machine knows.
+    /// The record as it was loaded, including the keys that only docker-machine knows.
     record: Value,
 }
 
 impl DigitalOceanDriver {
-    /// A driver for such a droplet; without a token it is read from the environment when it is needed.
+    /// Creates the driver of a droplet. If `token` is `None`, the token is read from the environment when needed.
     #[must_use]
     pub fn new(config: DropletConfig, token: Option<String>) -> Self {
         Self::with_record(json!(config), DropletProvider::new(config, token))
     }
 
-    /// A driver for what `config.json` stores.
+    /// Loads the driver from its part of `config.json`.
     ///
     /// # Errors
-    /// That does not describe a droplet.
+    /// Fails if `data` does not describe a droplet.
     pub fn load(data: Value) -> Result<Self, DriverError> {
         Self::load_with_token(data, None)
     }
 
-    /// Changes its timeouts.
+    /// Sets the driver's timeouts.
     #[must_use]
     pub fn with_timing(self, timing: Timing) -> Self {
         Self { server: self.server.with_timing(timing), ..self }

@@ -1,4 +1,5 @@
-//! Droplets and their actions. A completed `shutdown` was only issued: the droplet's status shows whether it is off.
+//! Droplets and their actions. A `shutdown` action completes as soon as it is issued; only the droplet's status shows
+//! whether the droplet is off.
 
 use std::fmt::Display;
 
@@ -15,9 +16,9 @@ pub(crate) const DROPLETS: &str = "/v2/droplets";
 /// A droplet as the API describes it.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Droplet {
-    /// Its number.
+    /// The droplet's id.
     pub id: u64,
-    /// new, active, off or archive.
+    /// The droplet's status: `new`, `active`, `off` or `archive`.
     pub status: String,
     /// Whether an action is pending. DigitalOcean refuses all others until it is done.
     #[serde(default)]
@@ -41,7 +42,7 @@ struct Address {
 }
 
 impl Droplet {
-    /// Its public IPv4 address, once it has one.
+    /// Returns the droplet's public IPv4 address, once it has one.
     #[must_use]
     pub fn address(&self) -> Option<&str> {
         let public = self.networks.v4.iter().find(|address| address.kind == "public")?;
@@ -71,14 +72,14 @@ impl Client<'_> {
         if config.size.starts_with("gpu-") { self.gpu_droplets(&tag) } else { self.droplets(&tag) }
     }
 
-    /// Droplets with GPUs are listed only on request, and then not by tag.
+    /// Lists the GPU droplets with this tag. The API lists GPU droplets only on request, and cannot filter them by tag.
     pub(crate) fn gpu_droplets(&self, tag: &str) -> ApiResult<Vec<Droplet>> {
         let mut all: Vec<Droplet> = self.list(&format!("{DROPLETS}?type=gpus&"), "droplets")?;
         all.retain(|droplet| droplet.tags.iter().flatten().any(|own| own == tag));
         Ok(all)
     }
 
-    /// Tags outlive their droplets. They cost nothing, so a token that may not delete them is no error.
+    /// Deletes a tag, which would outlive its droplets. Tags cost nothing, so a missing permission is not an error.
     pub(crate) fn delete_tag(&self, tag: &str) -> ApiResult<()> {
         self.delete(&format!("/v2/tags/{tag}")).or_else(|error| match Rejection::of(&error) {
             Some(cause) => {
@@ -93,7 +94,7 @@ impl Client<'_> {
         self.get(&format!("{DROPLETS}/{id}"), "droplet")
     }
 
-    /// Sends the request once.
+    /// Requests a new droplet, without retrying.
     pub(crate) fn create_droplet(
         &self,
         config: &DropletConfig,

@@ -14,7 +14,7 @@ use crate::provider::DropletProvider;
 pub(crate) const FIREWALLS: &str = "/v2/firewalls";
 const ALL_PORTS: &str = "1-65535";
 
-/// An update resets every field that it leaves out.
+/// A firewall as the API describes it. An update resets every field that it omits.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct CloudFirewall {
     #[serde(skip_serializing)]
@@ -29,7 +29,8 @@ pub(crate) struct CloudFirewall {
 }
 
 impl CloudFirewall {
-    /// The name counts too, since users may apply their own firewalls to a cluster's tag.
+    /// Returns the firewall's owner. The name must match as well as the tag, since users may apply their own firewalls
+    /// to a cluster's tag.
     pub(crate) fn owner(&self) -> Option<Owner> {
         let mut owners = self.tags.iter().flatten().filter_map(|tag| owner_of_tag(tag));
         owners.find(|owner| {

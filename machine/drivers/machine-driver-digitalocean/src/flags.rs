@@ -121,7 +121,7 @@ impl DigitalOcean {
         Ok(DigitalOceanDriver::for_create(provider, request, secrets))
     }
 
-    /// As `ssh-keygen -E md5` prints it, or without the prefix.
+    /// Returns the key's fingerprint. The flag may have the prefix that `ssh-keygen -E md5` prints.
     fn fingerprint(&self) -> Option<&str> {
         Some(self.digitalocean_ssh_key_fingerprint.as_ref()?.trim_start_matches("MD5:"))
     }
@@ -155,7 +155,7 @@ impl DigitalOcean {
     }
 }
 
-/// The default key whose public half has this fingerprint, or else one that has no public half beside it.
+/// Finds the default ssh key with this fingerprint, or else a default key without a public key file.
 fn key_in_home(fingerprint: &str) -> Option<PathBuf> {
     let dir = PathBuf::from(credentials::variable("HOME")?).join(".ssh");
     let keys = ["id_rsa", "id_ecdsa", "id_ed25519"].map(|name| dir.join(name));

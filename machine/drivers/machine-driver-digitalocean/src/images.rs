@@ -52,7 +52,8 @@ impl Client<'_> {
         })
     }
 
-    /// The imported images of all stores. A snapshot may carry a machine's tags, but no id that follows from its name.
+    /// Lists the imported images of all stores. A snapshot may carry a machine's tags too, but its owner id is not
+    /// derived from its name.
     pub(crate) fn imported_images(&self) -> ApiResult<Vec<Resource>> {
         let resource = |image: Image| {
             let owner = Owner::from_tags(&image.tags?.join(" "))?;

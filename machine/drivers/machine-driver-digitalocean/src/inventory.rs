@@ -1,4 +1,4 @@
-//! What belongs to machines and clusters in an account, for `rmachine gc`.
+//! Lists the resources of machines and clusters in an account, for `rmachine gc`.
 
 use machine_cloud::{Call, Owner, Timing};
 use machine_core::driver::{Cancel, DriverError};
@@ -20,7 +20,7 @@ pub(crate) struct Account {
 struct Object {
     id: u64,
     name: String,
-    /// Keys have none, and carry them in their name.
+    /// The resource's tags. Ssh keys cannot be tagged, and carry the tags in their name.
     tags: Option<Vec<String>>,
 }
 

@@ -30,7 +30,7 @@ pub fn fingerprint(public: &str) -> Option<String> {
 }
 
 impl Client<'_> {
-    /// The id of the key `public`. If that is not a valid key, the id of the one with this name.
+    /// Finds the id of the key `public`. If `public` is not a valid key, searches by `name`.
     pub(crate) fn find_key(&self, name: &str, public: &str) -> ApiResult<Option<u64>> {
         // A machine's key is named by its tag, which its store's tag may follow.
         let tagged = format!("{name} rmachine-store-");
@@ -42,7 +42,7 @@ impl Client<'_> {
         Ok(key.map(|key: Key| key.id))
     }
 
-    /// As [`Self::find_key`], unless that is a key which the account had before, under a name of the user's.
+    /// Finds the id of a key that the driver added, ignoring a key that the account had before under another name.
     pub(crate) fn find_own_key(&self, tag: &str, public: &str) -> ApiResult<Option<u64>> {
         let Some(fingerprint) = fingerprint(public) else { return self.find_key(tag, public) };
         let key: Option<Key> = optional(self.get(&format!("{KEYS}/{fingerprint}"), "ssh_key"))?;
@@ -59,7 +59,7 @@ impl Client<'_> {
         })
     }
 
-    /// Sends the request once.
+    /// Adds a key to the account, without retrying.
     pub(crate) fn create_key(&self, name: &str, public: &str) -> ApiResult<u64> {
         let request = json!({ "name": name, "public_key": public.trim() });
         Ok(self.send("POST", KEYS, &request)?.field::<Key>("ssh_key")?.id)

@@ -1,4 +1,4 @@
-//! Machines as droplets of DigitalOcean. Life cycle, retries and cleanup are `machine_cloud`'s.
+//! Machines as DigitalOcean droplets. `machine_cloud` provides the life cycle, retries and cleanup.
 //!
 //! A droplet boots our disk image, which DigitalOcean imports from a URL, or a distribution on which the daemons are
 //! installed over ssh.
@@ -26,12 +26,12 @@ pub use keys::fingerprint;
 pub use kind::{DRIVER, DigitalOceanKind};
 pub use machine_cloud::Timing;
 
-/// Name of the driver, as after `-d`.
+/// The name of the driver, as given after `-d`.
 pub const NAME: &str = "digitalocean";
 
 /// Files in a machine's directory.
 pub mod files {
-    /// What may exist at DigitalOcean and must be removed with the machine.
+    /// The list of resources that may exist at DigitalOcean and must be removed with the machine.
     pub const CLEANUP: &str = "digitalocean.cleanup.json";
     /// The public key that a droplet is made with.
     pub const PUBLIC_KEY: &str = "id_ed25519.pub";

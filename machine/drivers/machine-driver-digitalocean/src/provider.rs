@@ -25,13 +25,13 @@ pub(crate) const MAX_USER_DATA: usize = 64 * 1024;
 pub(crate) struct DropletProvider {
     pub(crate) config: DropletConfig,
     pub(crate) adopted: Option<Adopted>,
-    /// For a distribution's cloud-init.
+    /// The user data for a distribution's cloud-init.
     pub(crate) user_data: String,
     /// The fingerprint of a key of the account, which is used instead of a new one.
     pub(crate) existing_key: Option<String>,
     pub(crate) cluster_network: Option<ClusterNetwork>,
     token: Option<String>,
-    /// While it is unknown, the droplet is found by its tag.
+    /// The droplet's id. While the id is unknown, the droplet is found by its tag.
     droplet: Cell<Option<u64>>,
 }
 
@@ -59,7 +59,7 @@ impl DropletProvider {
         Ok(client.droplets_of(&self.config)?.iter().map(|droplet| droplet.id).min())
     }
 
-    /// Every release removes a machine's resources only if this file exists.
+    /// Writes the cleanup file, without which no release of rmachine removes the machine's resources.
     fn mark_for_cleanup(&self, machine: &MachineDir, key_name: &str) -> Result<(), DriverError> {
         let mark = json!({ "endpoint": self.config.endpoint(), "droplet_tag": self.config.tag(), "key_name": key_name });
         machine_store::write_atomic(&machine.dir.join(files::CLEANUP), mark.to_string().as_bytes(), 0o600)

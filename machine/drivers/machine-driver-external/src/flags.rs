@@ -14,7 +14,7 @@ pub(crate) struct Flag {
     pub(crate) help: String,
     #[serde(default)]
     pub(crate) env: String,
-    /// Also gives the flag its type.
+    /// The default value, which also determines the flag's type.
     pub(crate) default: FlagValue,
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn values(matches: &ArgMatches, driver: &str, flags: &[Flag]) -> Flag
 }
 
 impl Flag {
-    /// Distinct from the ids of rmachine's own flags.
+    /// Returns the flag's id for clap, which differs from the ids of rmachine's own flags.
     fn id(&self, driver: &str) -> String {
         format!("{driver}/{}", self.name)
     }
@@ -94,7 +94,7 @@ impl Flag {
     }
 }
 
-/// clap takes static strings, and the command line is built once.
+/// Leaks a string, because clap takes static strings. The command line is built only once.
 fn leak(text: &str) -> &'static str {
     text.to_owned().leak()
 }

@@ -28,13 +28,13 @@ const CORE_DRIVERS: [&str; 13] = [
     "vmwarevcloudair",
     "vmwarevsphere",
 ];
-/// Selects docker-machine's driver where a built-in one has the same name.
+/// The prefix that selects docker-machine's driver where a built-in driver has the same name.
 const FORCE_PLUGIN: &str = "plugin:";
 
 /// The executable of a driver. Its strings are leaked: there is one per machine that a command touches.
 #[derive(Clone, Copy)]
 pub(crate) struct Program {
-    /// As after `-d`.
+    /// The name of the driver, as given after `-d`.
     pub(crate) name: &'static str,
     pub(crate) path: &'static str,
 }
@@ -82,14 +82,14 @@ pub fn all() -> Vec<&'static dyn DriverKind> {
     names.iter().filter_map(|name| find(name)).collect()
 }
 
-/// Relative entries are skipped: the current directory must not supply a driver.
+/// Returns the absolute entries of `PATH`. The current directory must not supply a driver.
 fn search_path() -> Vec<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
         .filter(|dir| dir.is_absolute())
         .collect()
 }
 
-/// Never this program, which may be installed as `docker-machine`.
+/// Finds an executable on `PATH`, skipping rmachine itself, which may be installed as `docker-machine`.
 fn executable(file: &str) -> Option<String> {
     let own = std::env::current_exe().and_then(std::fs::metadata).ok().map(|it| (it.dev(), it.ino()));
     let is_usable = |path: &PathBuf| {

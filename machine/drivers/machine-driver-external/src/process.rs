@@ -15,7 +15,7 @@ use machine_core::driver::{Cancel, DriverError, ErrorKind};
 use crate::lookup::Program;
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// For calls that create, change or remove a machine.
+/// The timeout of calls that create, change or remove a machine.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Overrides [`CHANGE_TIMEOUT`], in seconds.
 const TIMEOUT_VARIABLE: &str = "RMACHINE_DRIVER_TIMEOUT";
@@ -34,7 +34,7 @@ pub(crate) fn quiet(cancel: &Cancel) -> Call<'_> {
     Call { cancel, observer: None, timing: Timing::DEFAULT }
 }
 
-/// Killed when dropped. Its children, which may be virtual machines, are not.
+/// A driver's process, killed on drop. Its children are not killed, since they may be virtual machines.
 pub(crate) struct Process {
     pub(crate) program: Program,
     pub(crate) stdout: Receiver<String>,
@@ -75,7 +75,7 @@ impl Process {
         Ok(Self { program, stdout, child, stderr, stderr_reader })
     }
 
-    /// The next line of its output, within `limit` from `start`.
+    /// Reads the next line of the driver's output, waiting until `limit` after `start`.
     pub(crate) fn read_line(
         &mut self,
         cancel: &Cancel,
@@ -94,7 +94,7 @@ impl Process {
         Err(self.timed_out(during, limit))
     }
 
-    /// Gives it a moment to exit by itself.
+    /// Waits briefly for the process to exit by itself.
     pub(crate) fn wait_for_exit(&mut self) -> Option<std::process::ExitStatus> {
         let start = Instant::now();
         loop {

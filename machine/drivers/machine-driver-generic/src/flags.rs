@@ -1,4 +1,4 @@
-//! The flags of the driver generic, and what they bring along: the user's key and our programs.
+//! The flags of the `generic` driver, and the files that they lead to: the user's key and our programs.
 
 use std::path::PathBuf;
 

@@ -15,41 +15,41 @@ use serde_json::Value;
 
 use crate::retry;
 
-/// As docker-machine: how long its ssh port may take to answer.
+/// The timeout for connecting to the host's ssh port, the same as in docker-machine.
 const DIAL: Duration = Duration::from_secs(15);
-/// For a host to come back after a restart.
+/// How long a host may take to come back after a restart.
 const RESTART: Duration = Duration::from_secs(300);
 
 /// A host that exists already.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct GenericDriver {
-    /// Where it is.
+    /// The host's address.
     #[serde(rename = "IPAddress")]
     pub ip_address: IpAddr,
-    /// Its name here.
+    /// The machine's name in the store.
     pub machine_name: String,
     /// User to log in as; root, or one who may `sudo` without a password.
     #[serde(rename = "SSHUser")]
     pub ssh_user: String,
-    /// Port of its ssh server.
+    /// The host's ssh port.
     #[serde(rename = "SSHPort")]
     pub ssh_port: u16,
     /// Private key, relative to the store.
     #[serde(rename = "SSHKeyPath")]
     pub ssh_key_path: String,
-    /// Port of the engine there.
+    /// The port of the host's engine.
     pub engine_port: u16,
-    /// The static program that holds our daemons, on this workstation; not kept.
+    /// The local path of the static program that holds our daemons. The path is not stored.
     #[serde(skip)]
     pub program: Option<PathBuf>,
 }
 
 impl GenericDriver {
-    /// Name of the driver, as after `-d`.
+    /// The name of the driver, as given after `-d`.
     pub const NAME: &'static str = "generic";
 
-    /// A driver for what `config.json` keeps.
+    /// Loads the driver from its part of `config.json`.
     pub fn load(data: Value) -> Result<Self, DriverError> {
         serde_json::from_value(data)
             .map_err(|error| DriverError::failed("config.json does not describe a host").source(error))
@@ -59,7 +59,7 @@ impl GenericDriver {
         SocketAddr::new(self.ip_address, self.ssh_port)
     }
 
-    /// A wrong key was reported by the `first` login at once; a host that reboots later is waited for.
+    /// Installs the daemons, and waits for a host that reboots meanwhile. The `first` login has ruled out a wrong key.
     pub(crate) fn install(
         &self,
         first: Shell,

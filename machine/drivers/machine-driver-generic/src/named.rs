@@ -1,5 +1,5 @@
-//! What a `generic` host has beyond an address: its architecture, and a name if it is given by one. The name is stored,
-//! certified and printed, and is resolved at each use.
+//! Adds an architecture and an optional host name to a `generic` host. The name is stored, printed and put into the
+//! certificate, and is resolved at each use.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::GenericDriver;
 
-/// In place of the address of a driver that is passed to [`at`].
+/// The placeholder address of a driver that is passed to [`at`].
 pub(crate) const UNRESOLVED: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 const ADDRESS: &str = "IPAddress";
 const ARCH: &str = "Arch";
@@ -20,7 +20,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 
 struct Host {
     name: Option<String>,
-    /// Until the first login, what `--arch` says.
+    /// The host's architecture. Until the first login, this is the value of `--arch`.
     arch: Option<Arch>,
     claim: Claim,
     driver: GenericDriver,
@@ -52,7 +52,7 @@ pub(crate) fn at(
     Ok(Box::new(Host { name: Some(name.to_owned()), arch, claim, driver }))
 }
 
-/// The driver for what `config.json` stores.
+/// Loads the driver from its part of `config.json`.
 pub(crate) fn load(mut data: Value) -> Result<Box<dyn Driver>, DriverError> {
     let stored = data.get_mut(ADDRESS).map(|it| std::mem::replace(it, UNRESOLVED.to_string().into()));
     let arch = data[ARCH].as_str().and_then(Arch::from_name);

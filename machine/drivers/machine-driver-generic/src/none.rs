@@ -1,4 +1,4 @@
-//! `none`: an engine somewhere, known by its URL alone. It is always taken to run.
+//! The `none` driver: an engine known only by its URL, which is always assumed to be running.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use serde_json::Value;
 /// An engine known by its URL.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NoneDriver {
-    /// Its URL.
+    /// The engine's URL.
     #[serde(rename = "URL")]
     url: String,
 }
 
 impl NoneDriver {
-    /// Name of the driver, as after `-d`.
+    /// The name of the driver, as given after `-d`.
     pub const NAME: &'static str = "none";
 
     /// A machine with this URL.
@@ -25,7 +25,7 @@ impl NoneDriver {
         Self { url: url.to_owned() }
     }
 
-    /// A driver for what `config.json` keeps.
+    /// Loads the driver from its part of `config.json`.
     pub fn load(data: Value) -> Result<Self, DriverError> {
         serde_json::from_value(data)
             .map_err(|error| DriverError::failed("config.json does not describe a URL").source(error))

@@ -1,7 +1,8 @@
-//! Outlasts a restart of the host's ssh server. cloud-init restarts it on a new host, just after the first logins succeed.
+//! Retries a login while the host's ssh server restarts. cloud-init restarts the server on a new host, just after the
+//! first logins succeed.
 //!
-//! Unlike on a cloud's new server, address and key are the user's input here. So a refused key fails at once, and a wrong
-//! port soon.
+//! Unlike with a cloud's new server, the address and key come from the user and may be wrong. So a refused key fails at
+//! once, and a wrong port after a few attempts.
 
 use std::error::Error;
 use std::io;

@@ -27,7 +27,7 @@ pub(crate) struct Object {
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) status: Option<String>,
     pub(crate) architecture: Option<String>,
-    /// Of an ssh key.
+    /// The public key, if the resource is an ssh key.
     pub(crate) public_key: Option<String>,
     pub(crate) public_net: Option<PublicNet>,
     #[serde(default)]
@@ -49,7 +49,7 @@ struct Network {
 }
 
 impl PublicNet {
-    /// A server gets a /64, and its images take the first address of that.
+    /// Returns the server's IPv6 address. A server gets a /64, and Hetzner's images use its first address.
     pub(crate) fn ipv6_address(&self) -> Option<IpAddr> {
         let network: Ipv6Addr = self.ipv6.as_ref()?.ip.split('/').next()?.parse().ok()?;
         Some(Ipv6Addr::from_bits(network.to_bits() | 1).into())
@@ -77,7 +77,7 @@ struct ErrorBody {
 }
 
 impl Object {
-    /// A field that is a list.
+    /// Returns the items of a list field.
     pub(crate) fn items(&self, field: &str) -> &[Value] {
         self.other[field].as_array().map_or(&[], Vec::as_slice)
     }
@@ -150,7 +150,7 @@ impl<'a> Api<'a> {
         })
     }
 
-    /// A failed action is reported with HTTP 200.
+    /// Waits for an action and checks its outcome. Hetzner reports a failed action with HTTP 200.
     pub(crate) fn finish(&self, action: &Action) -> ApiResult<()> {
         self.call.wait_for(&format!("Hetzner's action {}", action.id), || {
             let action: Action = self.get(&format!("/actions/{}", action.id), "action")?;

@@ -22,7 +22,7 @@ pub(crate) const KINDS: [&str; 3] = [FIREWALL, NETWORK, GROUP];
 const RANGE: Ipv4Addr = Ipv4Addr::new(172, 16, 0, 0);
 /// Hetzner's limit on the servers of a placement group.
 const MAX_SPREAD: usize = 10;
-/// On a network: where its first server was created.
+/// The label of a network that records the location of its first server.
 const LOCATION_LABEL: &str = "rmachine-location";
 const DEFAULT_ZONE: &str = "eu-central";
 
@@ -31,7 +31,7 @@ pub(crate) fn contains(address: IpAddr) -> bool {
     matches!(address, IpAddr::V4(address) if address.octets()[..2] == RANGE.octets()[..2])
 }
 
-/// Fails if the server would not fit what the cluster has.
+/// Fails if the server is incompatible with the cluster's existing resources.
 pub(crate) fn check(
     settings: &Hetzner,
     api: &Api<'_>,
@@ -147,7 +147,7 @@ fn public_servers(api: &Api<'_>, network: &Object) -> ApiResult<Vec<Object>> {
     Ok(servers)
 }
 
-/// A network spans one zone, so the choice cannot be left to Hetzner.
+/// Chooses the server's location. A network spans only one zone, so the choice cannot be left to Hetzner.
 fn location(settings: &Hetzner, api: &Api<'_>, owner: Owner) -> ApiResult<Object> {
     let network = api.shared(NETWORK, owner)?;
     let zone = network.as_ref().and_then(|network| network.other["subnets"][0]["network_zone"].as_str());
@@ -187,7 +187,8 @@ pub(crate) fn remove(api: &Api<'_>, owner: Owner) -> ApiResult<()> {
     Ok(())
 }
 
-/// Returns whether it is gone. Hetzner itself would delete a network that the user's own servers are attached to.
+/// Deletes a resource unless it is in use, and returns whether it is gone. Hetzner itself would delete a network that
+/// the user's own servers are attached to.
 pub(crate) fn delete_unused(api: &Api<'_>, kind: &str, id: &str) -> ApiResult<bool> {
     let has_users = |it: Object| {
         ["servers", "load_balancers", "applied_to"].iter().any(|field| !it.items(field).is_empty())

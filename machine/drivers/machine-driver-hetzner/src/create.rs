@@ -34,7 +34,7 @@ pub(crate) struct NewServer<'a> {
     pub(crate) public_net: Value,
 }
 
-/// Resolves the names in the flags.
+/// Builds the request for a server, resolving the names in the flags.
 pub(crate) fn describe<'a>(
     settings: &'a Hetzner,
     api: &Api<'_>,
@@ -103,7 +103,8 @@ pub(crate) fn create(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> 
     actions.iter().try_for_each(|action| api.finish(action))
 }
 
-/// A project can have a key only once, so machines share this one. It has no owner, and `rm` keeps it.
+/// Finds or uploads the user's ssh key. A project can hold a key only once, so machines share it: it has no owner, and
+/// `rm` keeps it.
 fn users_key(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<Object> {
     let material = |line: &str| line.split_whitespace().nth(1).map(str::to_owned);
     let Some(wanted) = material(launch.public_key) else {

@@ -1,4 +1,5 @@
-//! The rules of a cluster's firewall. It filters only the public interface, and without outbound rules lets all out.
+//! The rules of a cluster's firewall. The firewall filters only the public interface, and allows all outbound traffic
+//! unless it has outbound rules.
 
 use machine_cloud::{ApiResult, Call, ClusterNetwork, Firewall, RuleFormat};
 use machine_core::driver::MachineDir;

@@ -8,12 +8,12 @@ use serde_json::Value;
 use crate::Hetzner;
 use crate::api::{Api, Object};
 
-/// That of the server type.
+/// Returns the architecture of the server type.
 pub(crate) fn architecture(settings: &Hetzner, api: &Api<'_>) -> ApiResult<Arch> {
     Ok(of_name(api.named("server_types", &settings.server_type)?.architecture.as_deref()))
 }
 
-/// The id or name of the image that the flags mean. It fits the server type.
+/// Returns the id or name of the image that the flags select and that fits the server type.
 pub(crate) fn find(settings: &Hetzner, api: &Api<'_>) -> ApiResult<String> {
     let (arch, name) = (architecture(settings, api)?, &settings.image);
     let refuse = |message: String| {

@@ -118,7 +118,7 @@ pub struct Hetzner {
     pub(crate) adopted: Option<Adopted>,
 }
 
-/// What docker-machine's plugin created. It has no labels of ours.
+/// The resources that docker-machine's plugin created, which lack our labels.
 #[derive(Clone, Copy)]
 pub(crate) struct Adopted {
     pub(crate) server: u64,

@@ -1,11 +1,11 @@
-//! Chooses the disk to install on. A wrong guess destroys data, so the choice is refused wherever there are two answers.
+//! Chooses the disk to install on. A wrong guess destroys data, so an ambiguous choice is an error.
 
 use install_api::{Content, Disk};
 
 #[derive(Debug)]
 pub(crate) struct Choice<'a> {
     pub(crate) disk: &'a Disk,
-    /// Whether this machine was installed on it before, at least in part.
+    /// Whether this machine was installed on the disk before, at least in part.
     pub(crate) is_own: bool,
 }
 
@@ -21,8 +21,8 @@ impl Choice<'_> {
     }
 }
 
-/// `named` is the user's choice, and `former` the [`Choice::stable_name`] of an earlier installation of this machine.
-/// The error completes "no disk was chosen:".
+/// Chooses the disk. `named` is the user's choice, and `former` is the [`Choice::stable_name`] from an earlier
+/// installation of this machine. The error text follows "no disk was chosen:".
 pub(crate) fn choose<'a>(
     disks: &'a [Disk],
     named: Option<&str>,
@@ -71,7 +71,8 @@ fn only_fitting(disks: &[Disk]) -> Result<&Disk, String> {
 mod tests {
     use super::*;
 
-    /// The disks are `sda`, `sdb` and so on. The result ends in `?` if it needs consent.
+    /// Describes the choice among disks named `sda`, `sdb` and so on. The result ends in `?` if the choice needs
+    /// consent.
     fn outcome(kinds: &str, named: Option<&str>, former: Option<&str>) -> String {
         let disk = |(kind, letter)| {
             let mut disk = Disk::default();

@@ -15,9 +15,9 @@ use crate::{NAME, SSH_PORT, USER, power};
 
 pub(crate) struct MetalDriver {
     computer: Computer,
-    /// What `create` asks for, until it is checked.
+    /// The request of `create`, until it has been checked.
     plan: Option<Plan>,
-    /// From then until the installed system runs.
+    /// The checked installation, until the installed system runs.
     setup: Option<Setup>,
     claim: Claim,
 }
@@ -83,7 +83,7 @@ impl Driver for MetalDriver {
         power::restart(&mut self.computer, session)
     }
 
-    /// The computer stays as it is, unless `rm --erase` has erased it.
+    /// Leaves the computer unchanged. Only `rm --erase` erases it.
     fn remove(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
         Ok(())
     }

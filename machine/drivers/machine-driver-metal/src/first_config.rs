@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::USER;
 
-/// Creates the machine's login key if it has none.
+/// Renders the config, and creates the machine's login key if it has none.
 pub(crate) fn render(machine: &MachineDir) -> Result<String, DriverError> {
     let key = machine_provision::generate_login_key(machine)?;
     let users = [USER, "root"].map(|name| json!({ "name": name, "sshAuthorizedKeys": [key] }));

@@ -54,7 +54,7 @@ pub(crate) struct Metal {
     metal_controller_fingerprint: Vec<String>,
 }
 
-/// What the flags say about one machine's installation, and its record does not keep.
+/// The flags for one machine's installation that are not stored in its record.
 #[derive(Clone)]
 pub(crate) struct Options {
     pub(crate) interface: Option<String>,
@@ -125,7 +125,7 @@ impl Metal {
     }
 }
 
-/// The place of a machine among those of its command.
+/// The position of a machine among the machines that one command creates.
 #[derive(Clone, Copy)]
 struct Position {
     index: usize,

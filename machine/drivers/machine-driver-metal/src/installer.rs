@@ -12,7 +12,7 @@ use crate::lan::Found;
 use crate::{SSH_PORT, wait};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
-/// A controller's virtual CD drive can be very slow.
+/// The timeout of an installation, which is long because a controller's virtual CD drive can be very slow.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(1800);
 const MAX_OUTPUT: usize = 1 << 20;
 
@@ -23,7 +23,7 @@ pub(crate) struct Installer<'a> {
 }
 
 impl<'a> Installer<'a> {
-    /// The installer must prove the host key that it announced.
+    /// Connects to the installer, which must present the host key that it announced.
     pub(crate) fn connect(found: &Found, session: &'a Session<'a>) -> Result<Self, DriverError> {
         let failed =
             || DriverError::failed(format!("could not log in to the installer at {}", found.address));
@@ -53,7 +53,7 @@ impl<'a> Installer<'a> {
         )
     }
 
-    /// Without the URL of a `release`, the installer uses its own.
+    /// Installs the system. Without the URL of a `release`, the installer uses the release that it booted.
     pub(crate) fn install(
         &self,
         disk: &str,
@@ -104,7 +104,7 @@ impl<'a> Installer<'a> {
     }
 }
 
-/// Makes the installer's host key the machine's. The installed system keeps it.
+/// Pins the installer's host key for the machine. The installed system keeps that key.
 pub(crate) fn pin(found: &Found, machine: &MachineDir) -> Result<(), DriverError> {
     let failed = || DriverError::failed("could not pin the ssh host key");
     let line = HostKey::from_public(&found.host_key)

@@ -69,7 +69,7 @@ impl BareMetal for MetalKind {
     }
 }
 
-/// `None` if nothing was ever written to the computer.
+/// Logs in to erase the computer. Returns `None` if nothing was ever written to it.
 fn login_to_erase(machine: &MachineDir, data: &Value) -> Result<Option<Shell>, DriverError> {
     let computer = Computer::load(data.clone())?;
     if computer.stage == Stage::Untouched {

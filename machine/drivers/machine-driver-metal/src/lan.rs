@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 const MAX_ANSWERS: usize = 1024;
 
-/// The ports can be opened only once, so the machines of a command share one server.
+/// The PXE server that all machines of a command share, since its ports can be bound only once.
 static SERVING: Mutex<Weak<Lan>> = Mutex::new(Weak::new());
 
 pub(crate) struct Lan {
@@ -32,16 +32,16 @@ pub(crate) struct Lan {
 /// An installer that answered a search.
 pub(crate) struct Found {
     pub(crate) address: Ipv4Addr,
-    /// The first faces the workstation.
+    /// The computer's MAC addresses. The first is on the workstation's network.
     pub(crate) macs: Vec<Mac>,
     pub(crate) model: String,
     pub(crate) host_key: String,
-    /// Whether it was made with this storage path's key.
+    /// Whether the installer was built with this storage path's key.
     pub(crate) is_ours: bool,
 }
 
 impl Lan {
-    /// Without network boot. It needs no privileges.
+    /// Prepares a search for installers without offering network boot, which needs no privileges.
     pub(crate) fn searching(store: &Path, interface: Option<&str>) -> Result<Self, DriverError> {
         let login_key = machine_provision::installer::public_key(store)?;
         Ok(Self { server: None, interface: interface.map(str::to_owned), login_key })
@@ -60,8 +60,8 @@ impl Lan {
         Ok(lan)
     }
 
-    /// The installer on the computer that has this card. It is also asked at `hint`, and where the server has seen it,
-    /// because a firewall may drop the answers to a broadcast.
+    /// Finds the installer on the computer with this MAC address. Also queries `hint` and the address that the PXE
+    /// server saw, because a firewall may drop the answers to a broadcast.
     pub(crate) fn find(&self, mac: Mac, hint: Option<Ipv4Addr>) -> Result<Option<Found>, DriverError> {
         let seen = self.server.as_ref().and_then(|server| server.computer(mac)?.address);
         let mut found = self.search(hint.into_iter().chain(seen))?;
@@ -122,7 +122,7 @@ impl Lan {
 }
 
 impl Found {
-    /// The fingerprint of its host key, as its console shows it.
+    /// Returns the fingerprint of the installer's host key, as its console shows it.
     pub(crate) fn fingerprint(&self) -> String {
         let key = self.host_key.split_whitespace().nth(1).and_then(|key| STANDARD.decode(key).ok());
         format!("SHA256:{}", STANDARD_NO_PAD.encode(Sha256::digest(key.unwrap_or_default())))

@@ -1,4 +1,4 @@
-//! Finds out whether a computer is another machine of the storage path already.
+//! Checks whether a computer already belongs to another machine in the storage path.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use machine_types::MachineName;
 use crate::NAME;
 use crate::record::Computer;
 
-/// The cards of all machines but this one: those of this driver, and the members that `pxe serve` boots.
+/// Returns the MAC addresses of all other machines: this driver's machines, and the members that `pxe serve` boots.
 pub(crate) fn others(machine: &MachineDir) -> Result<BTreeMap<Mac, MachineName>, DriverError> {
     let failed = |error| DriverError::failed("could not list the machines").source(error);
     let store = Store::at(&machine.store).map_err(failed)?;
@@ -34,7 +34,7 @@ pub(crate) fn others(machine: &MachineDir) -> Result<BTreeMap<Mac, MachineName>,
     Ok(owners)
 }
 
-/// Fails if one of these cards is another machine's.
+/// Fails if one of these MAC addresses belongs to another machine.
 pub(crate) fn check_free(machine: &MachineDir, cards: &[Mac]) -> Result<(), DriverError> {
     let owners = others(machine)?;
     match cards.iter().find_map(|mac| owners.get_key_value(mac)) {

@@ -13,7 +13,7 @@ use crate::{owner, terminal};
 
 const MAX_ENTRIES: usize = 1024;
 
-/// There is one terminal, on which a computer keeps its number from one question to the next.
+/// The list on the terminal. It is global so that a computer keeps its number from one question to the next.
 static MENU: Mutex<Menu> = Mutex::new(Menu { entries: Vec::new() });
 
 struct Menu {
@@ -78,7 +78,8 @@ fn visible(lan: &Lan, hint: Option<Ipv4Addr>) -> Result<Vec<Entry>, DriverError>
 }
 
 impl Menu {
-    /// Returns the line to show if the computer is new, or has booted the installer since it was listed.
+    /// Adds or updates an entry. Returns a line to show if the computer is new, or has booted the installer since it
+    /// was listed.
     fn add(&mut self, entry: Entry) -> Option<String> {
         let index =
             self.entries.iter().position(|known| known.mac == entry.mac).unwrap_or(self.entries.len());

@@ -1,4 +1,5 @@
-//! What comes before a machine is recorded: the image, the controller's login, the server, and the choice of the computer.
+//! The preparations before a machine is recorded: the image, the controller's login, the PXE server, and the choice of
+//! the computer.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Sends nothing to the computer's network.
+    /// Builds the plan without sending anything to the computer's network.
     pub(crate) fn new(request: &CreateRequest<'_>, computer: &mut Computer) -> Result<Self, DriverError> {
         let options = machine_driver::flags::parse::<Metal>(request.flags)?.apply(request, computer)?;
         if computer.mac.is_none() && !terminal::is_present() {
@@ -41,7 +42,7 @@ impl Plan {
         Ok(Self { options, release, arch })
     }
 
-    /// Changes no disk and no computer's power.
+    /// Checks the plan without changing any disk or any computer's power state.
     pub(crate) fn check(&self, computer: &mut Computer, session: &Session<'_>) -> Result<Setup, DriverError> {
         let machine = session.place;
         let password = self.options.password.clone().or(stored_password(machine)?);

@@ -15,14 +15,15 @@ use crate::wait::Deadline;
 use crate::{SSH_PORT, USER, wake};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Units and containers have their own timeouts for stopping, one after another.
+/// The timeout of a shutdown. It is long because units and containers stop one after another, each with its own
+/// timeout.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(300);
-/// Of the hosts that claim to be the computer.
+/// The maximum number of hosts that are tried among those that claim to be the computer.
 const MAX_CANDIDATES: usize = 4;
 const POWER_OFF_AT_ONCE: &str = "echo o > /proc/sysrq-trigger";
 const BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
 
-/// What the ssh port shows. A computer that refuses the connection is on.
+/// Infers the computer's state from its ssh port. A computer that refuses the connection is on.
 fn probe(computer: &Computer, limit: Duration) -> State {
     let Some(address) = computer.address else { return State::Stopped };
     match TcpStream::connect_timeout(&(address, SSH_PORT).into(), limit) {
@@ -36,7 +37,7 @@ pub(crate) fn answers(computer: &Computer) -> bool {
     probe(computer, CONNECT_TIMEOUT) == State::Running
 }
 
-/// Only a controller can tell a silent computer from one that is off.
+/// Returns the computer's state. Only a controller can distinguish an unresponsive computer from one that is off.
 pub(crate) fn state(
     computer: &Computer,
     machine: &MachineDir,
@@ -66,7 +67,7 @@ pub(crate) fn start(computer: &Computer, session: &Session<'_>) -> Result<(), Dr
     computer.controller(session)?.map_or_else(|| wake(computer), |controller| controller.power_on())
 }
 
-/// For a caller that waits anyway, while the user can press the button.
+/// Tries to power the computer on. A failure is not fatal: the caller waits, and the user can press the power button.
 pub(crate) fn try_start(computer: &Computer, session: &Session<'_>) {
     if let Err(error) = start(computer, session) {
         session.observer.notice(Event::Warning(error.message));
@@ -117,7 +118,8 @@ pub(crate) fn wait_until(
     }
 }
 
-/// Takes the new address of a cluster's member if its pinned ssh host key answers there, and returns whether it did.
+/// Adopts a cluster member's new address if the host there has the pinned ssh key. Returns whether the address was
+/// adopted.
 fn follow(computer: &mut Computer, machine: &MachineDir) -> bool {
     let id = machine.id.simple().to_string();
     let hints = swarm_node::search::members(None).unwrap_or_default();
@@ -134,7 +136,7 @@ fn follow(computer: &mut Computer, machine: &MachineDir) -> bool {
     found.is_some()
 }
 
-/// Runs the command a moment later, so that its success is not confused with a lost connection.
+/// Runs a shutdown command after a short delay, so that its success is not confused with a lost connection.
 pub(crate) fn shut_down(shell: &Shell, command: &'static str) -> Result<(), DriverError> {
     shell.root(&format!("setsid -f sh -c 'sleep 1; {command}' </dev/null >/dev/null 2>&1")).map(drop)
 }
@@ -176,7 +178,7 @@ fn stop_by_ssh(computer: &Computer, session: &Session<'_>, command: &'static str
     Err(DriverError::new(ErrorKind::TimedOut, message).hint(hint))
 }
 
-/// A running system reboots itself, which needs neither a controller nor Wake-on-LAN.
+/// Restarts the computer. A running system reboots itself, which needs neither a controller nor Wake-on-LAN.
 pub(crate) fn restart(computer: &mut Computer, session: &Session<'_>) -> Result<(), DriverError> {
     if !answers(computer) {
         stop(computer, session)?;

@@ -1,4 +1,4 @@
-//! What `config.json` keeps of a computer, and the connections that follow from it.
+//! The part of `config.json` that describes a computer, and the connections to that computer.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -16,16 +16,16 @@ use crate::controller::{Address, Controller, REQUEST_TIMEOUT};
 use crate::wait::Deadline;
 use crate::{SSH_PORT, USER};
 
-/// The controller's password among the machine's stored credentials.
+/// The key of the controller's password in the machine's stored credentials.
 const PASSWORD: &str = "ControllerPassword";
 const PASSWORD_VARIABLE: &str = "METAL_CONTROLLER_PASSWORD";
-/// Servers test their memory and devices for several minutes.
+/// The default time for a boot. Servers test their memory and devices for several minutes.
 const BOOT_SECONDS: u32 = 900;
 
 /// What is on a computer's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Stage {
-    /// Nothing of this machine.
+    /// Nothing has been written for this machine.
     #[default]
     Untouched,
     /// The machine as it was before `reinstall`.
@@ -39,10 +39,11 @@ pub(crate) enum Stage {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Computer {
-    /// The card by which the user chose the computer; after the installation, the one that faces the workstation.
+    /// The MAC address by which the user chose the computer. After the installation, the MAC address on the
+    /// workstation's network.
     #[serde(rename = "MACAddress")]
     pub(crate) mac: Option<Mac>,
-    /// All its cards.
+    /// All MAC addresses of the computer.
     #[serde(rename = "MACAddresses")]
     pub(crate) cards: Vec<Mac>,
     #[serde(rename = "IPAddress")]
@@ -93,7 +94,7 @@ impl Computer {
         self.cards.iter().copied().chain(self.mac)
     }
 
-    /// For one boot: the firmware's time, and that which the command allows any machine.
+    /// Returns the deadline for one boot: the firmware's time plus the command's timeout.
     pub(crate) fn boot_deadline<'a>(&self, session: &Session<'a>) -> Deadline<'a> {
         let firmware = Duration::from_secs(self.boot_timeout.unwrap_or(BOOT_SECONDS).into());
         Deadline::after(firmware.saturating_add(session.ready_limit), session.cancel)
@@ -111,7 +112,7 @@ impl Computer {
         Shell::connect(machine, self.ssh_address(machine)?, USER).map_err(|error| error.hint(""))
     }
 
-    /// As [`Self::login`], unless another machine has taken the computer over.
+    /// Logs in to the installed system, and fails if another machine has taken the computer over.
     pub(crate) fn login_as_owner(&self, machine: &MachineDir) -> Result<Shell, DriverError> {
         let shell = self.login(machine)?;
         // A reinstallation may not have reached the computer yet.
@@ -122,7 +123,7 @@ impl Computer {
         Ok(shell)
     }
 
-    /// Its management controller, if it has one.
+    /// Returns the computer's management controller, if it has one.
     pub(crate) fn controller<'a>(
         &'a self,
         session: &Session<'a>,
@@ -130,7 +131,7 @@ impl Computer {
         self.controller_with(stored_password(session.place)?.as_deref(), session.cancel, REQUEST_TIMEOUT)
     }
 
-    /// Without a `password`, that of the environment is used.
+    /// Returns the management controller with this `password`, or else with the password from the environment.
     pub(crate) fn controller_with<'a>(
         &'a self,
         password: Option<&str>,

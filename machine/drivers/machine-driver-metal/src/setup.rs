@@ -73,12 +73,13 @@ impl Setup {
         self.wait_for_first_boot(computer, session)
     }
 
-    /// A former system can erase itself, unless the flags call for the installer.
+    /// Whether the former system may erase itself. It may not if the flags require the installer.
     fn may_reset(&self) -> bool {
         self.options.interface.is_none() && self.options.disk.is_none()
     }
 
-    /// The pinned system comes first, because any device can answer a search.
+    /// Determines what the computer runs. Tries the system with the pinned key first, because any device can answer a
+    /// search.
     fn observe(
         &self,
         computer: &mut Computer,
@@ -133,7 +134,7 @@ impl Setup {
         }
     }
 
-    /// Does what can be done from here to make the computer boot.
+    /// Tries to boot the computer remotely.
     fn start(
         &self,
         computer: &Computer,
@@ -171,7 +172,7 @@ impl Setup {
         Ok(())
     }
 
-    /// How far the computer has come, and what to check if it stays there.
+    /// Describes how far the computer has booted, and what the user should check if it is stuck.
     fn progress(&self, computer: &Computer) -> Result<(String, &'static str), DriverError> {
         let mac = self.mac;
         let Some(server) = &self.lan.server else {

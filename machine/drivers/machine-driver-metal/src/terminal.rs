@@ -10,7 +10,7 @@ use nix::sys::termios::{FlushArg, tcflush};
 
 use crate::wait::Deadline;
 
-/// Machines are installed at the same time, and ask one after another.
+/// The lock that makes parallel installations ask their questions one after another.
 static QUESTION: Mutex<()> = Mutex::new(());
 
 pub(crate) fn is_present() -> bool {
@@ -36,7 +36,7 @@ pub(crate) fn line() -> Result<Option<String>, DriverError> {
     }
 }
 
-/// No terminal and no answer both mean no.
+/// Asks a yes-or-no question. Returns `false` if there is no terminal or no answer.
 pub(crate) fn confirm(question: &str, deadline: &Deadline<'_>) -> Result<bool, DriverError> {
     if !is_present() {
         return Ok(false);

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use machine_core::driver::DriverError;
 use machine_pxe::Mac;
 
-/// The discard service, by convention. The card looks only at the payload.
+/// The port of the discard service, used by convention. The card looks only at the payload.
 const PORT: u16 = 9;
 
 /// Sends one magic packet.
@@ -27,7 +27,8 @@ pub(crate) fn send(mac: Mac, address: Ipv4Addr) -> Result<(), DriverError> {
     sent.map(drop).map_err(|error| failed().source(error))
 }
 
-/// `networks` are this workstation's addresses with their masks. The smallest network that has `address` counts.
+/// Returns the broadcast address of the smallest network that contains `address`. `networks` holds this workstation's
+/// addresses with their masks.
 fn broadcast_address(
     networks: impl Iterator<Item = (Ipv4Addr, Ipv4Addr)>,
     address: Ipv4Addr,

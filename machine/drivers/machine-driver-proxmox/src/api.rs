@@ -160,7 +160,7 @@ pub(crate) fn escape(id: &str) -> String {
     form(&[("", id)]).split_off(1)
 }
 
-/// Most errors have status 500, with their text in the status line.
+/// Classifies a failed response. Most errors have status 500, with their text in the status line.
 fn error(path: &str, response: &Response) -> ApiError {
     let fields: BTreeMap<String, String> = response.field("errors").unwrap_or_default();
     let fields: Vec<String> =

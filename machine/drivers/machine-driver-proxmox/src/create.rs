@@ -13,11 +13,11 @@ use crate::api::Api;
 use crate::provider::{UPLOAD, VM, delete_upload, vm_of};
 use crate::{agent, config_drive};
 
-/// As in Proxmox's own dialog: it runs on every node, so the machine can migrate.
+/// The default CPU type, as in Proxmox's own dialog. Every node supports it, so the machine can migrate.
 const CPU_TYPE: &str = "x86-64-v2-AES";
 
-/// Proxmox does not reserve the ids that it suggests. With an id that follows from the machine's, parallel creates do
-/// not race and a repeated request cannot create a second machine.
+/// Derives the VM id from the machine's id, since Proxmox does not reserve the ids that it suggests. Parallel creates
+/// therefore do not race, and a repeated request cannot create a second machine.
 pub(crate) fn vm_id(machine: Uuid) -> u32 {
     10_000_000 + machine.as_fields().0 % 90_000_000
 }
@@ -62,7 +62,8 @@ pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
     Ok(forget(machine, UPLOAD)?)
 }
 
-/// A request of its own, because before Proxmox VE 8.4 only root may add the device, and a machine boots without it.
+/// Adds a random number generator. This is a separate request because before Proxmox VE 8.4 only root may add the
+/// device, and a machine boots without it.
 fn add_rng(api: &Api<'_>, config_path: &str) -> ApiResult<()> {
     let device = [("rng0", "source=/dev/urandom".to_owned())];
     match api.call.retry(|| api.send::<IgnoredAny>("PUT", config_path, &device)) {
@@ -78,7 +79,7 @@ fn volume(api: &Api<'_>, file: &str) -> String {
     format!("{}:import/{file}", api.settings.image_storage)
 }
 
-/// All machines of a release share its image, which therefore has no owner.
+/// Uploads the release's disk image. All machines of the release share the image, so it has no owner.
 fn upload_image(api: &Api<'_>, machine: &MachineDir) -> ApiResult<String> {
     let path = machine.store.join(&api.settings.disk_image);
     let file = format!("hostos-{}", path.file_name().unwrap_or_default().display()).replace('+', "_");
@@ -93,7 +94,7 @@ fn upload_image(api: &Api<'_>, machine: &MachineDir) -> ApiResult<String> {
     Ok(volume)
 }
 
-/// Files have no tags, so the name holds them.
+/// Uploads the config drive. Files cannot be tagged, so the file name holds the tags.
 fn upload_config(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<String> {
     let drive =
         config_drive::build(api.settings, launch.ignition.unwrap_or("{}"), &mac(launch.machine.id, 0))

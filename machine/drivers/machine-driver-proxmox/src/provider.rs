@@ -44,18 +44,18 @@ struct Storage {
 }
 
 impl Vm {
-    /// Its path below `/nodes`. It may have migrated since it was created.
+    /// Returns the VM's current path below `/nodes`, which changes when the VM migrates.
     fn id(&self) -> String {
         format!("{}/qemu/{}", self.node, self.vmid)
     }
 
-    /// A clone that the user made has the same tags, but another id.
+    /// Returns the VM's owner. A clone that the user made has no owner: it has the same tags, but another VM id.
     fn owner(&self) -> Option<Owner> {
         Owner::from_tags(self.tags.as_ref()?).filter(|owner| create::vm_id(owner.machine) == self.vmid)
     }
 }
 
-/// Waits while the virtual machine of `machine` is being created.
+/// Lists the VMs, and waits while the VM of `machine` is being created.
 fn vms(api: &Api<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Vm>> {
     api.call.wait_for("Proxmox to finish creating the virtual machine", || {
         let all: Vec<Vm> = api.get("/cluster/resources?type=vm")?;
@@ -74,7 +74,7 @@ pub(crate) fn vm_of(api: &Api<'_>, machine: &MachineDir) -> ApiResult<Option<Vm>
     Ok(vms(api, None)?.into_iter().find(is_it))
 }
 
-/// The list of all machines lags some seconds behind this.
+/// Fetches a VM's current status. The list of all VMs lags some seconds behind it.
 fn status(api: &Api<'_>, id: &str) -> ApiResult<Status> {
     api.get(&format!("/nodes/{id}/status/current"))
 }

@@ -70,12 +70,12 @@ pub struct Proxmox {
     /// Port of the ssh server, if the Ignition config changes it
     #[arg(id = "proxmox-ssh-port", long, default_value = "22", value_name = "PORT")]
     pub(crate) ssh_port: u16,
-    /// MiB.
+    /// The memory in MiB.
     #[arg(skip = 1024_u32)]
     pub(crate) memory: u32,
     #[arg(skip = 1_u32)]
     pub(crate) cpus: u32,
-    /// MB.
+    /// The size of the disk in MB.
     #[arg(skip = 20_000_u64)]
     pub(crate) disk: u64,
     /// The disk image to upload, relative to the store.
@@ -88,7 +88,7 @@ pub struct Proxmox {
 }
 
 impl Proxmox {
-    /// The address that comes `offset` after `--proxmox-address`, with its prefix length.
+    /// Returns `--proxmox-address` plus `offset`, with its prefix length.
     pub(crate) fn nth_address(&self, offset: usize) -> Result<(Ipv4Addr, u32), DriverError> {
         let parse = || {
             let (address, bits) = self.address.as_ref()?.split_once('/')?;

@@ -1,4 +1,4 @@
-//! Which accelerator to use, by a probe that runs code.
+//! Chooses the accelerator, with a probe that runs code under KVM.
 //!
 //! Each start probes again, which takes milliseconds: the user may have joined the group `kvm` or stopped another
 //! hypervisor since, and a refusal may have been due to load.
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 const DEVICE: &str = "/dev/kvm";
 
-/// What the user wants.
+/// The accelerator that the user requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Accel {
@@ -41,14 +41,14 @@ impl FromStr for Accel {
 /// Which accelerator to use and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// Whether it is KVM.
+    /// Whether the accelerator is KVM.
     pub kvm: bool,
-    /// One sentence.
+    /// The reason for the choice, in one sentence.
     pub reason: String,
 }
 
 impl Verdict {
-    /// The word that QEMU takes.
+    /// Returns QEMU's name for the accelerator.
     #[must_use]
     pub fn as_str(&self) -> &'static str {
         if self.kvm { "kvm" } else { "tcg" }
@@ -66,7 +66,7 @@ pub(crate) fn check(wanted: Accel, arch: Arch) -> Result<(), DriverError> {
     }
 }
 
-/// The accelerator for a start at this moment.
+/// Chooses the accelerator for a start.
 pub(crate) fn choose(wanted: Accel, arch: Arch) -> Result<Verdict, DriverError> {
     check(wanted, arch)?;
     Ok(decide(wanted, arch, || kvm_probe::probe(Path::new(DEVICE))))

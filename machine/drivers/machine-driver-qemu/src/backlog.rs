@@ -10,9 +10,10 @@ use std::os::fd::{AsFd as _, RawFd};
 use crate::forward;
 use crate::qmp::Qmp;
 
-/// The kernel caps it at `net.core.somaxconn`.
+/// The requested listen backlog. The kernel caps it at `net.core.somaxconn`.
 const BACKLOG: i32 = 65_535;
-/// Each port and each connection is a descriptor, and QEMU 7 keeps the usual soft limit of 1,024.
+/// The limit of open files to give QEMU. Each port and connection needs a descriptor, and QEMU 7 keeps the usual soft
+/// limit of 1,024.
 const DESCRIPTORS: u64 = 65_536;
 
 /// Raises the backlog of all forwarded TCP ports; `false` if the kernel does not allow it.

@@ -21,9 +21,9 @@ pub enum Boot {
     /// QEMU loads the kernel from the store: the fastest way.
     #[default]
     Kernel,
-    /// From its own disk by BIOS; the machine updates itself.
+    /// The machine boots from its own disk by BIOS, and updates itself.
     Bios,
-    /// The same by UEFI.
+    /// The machine boots from its own disk by UEFI, and updates itself.
     Uefi,
 }
 
@@ -40,12 +40,13 @@ impl Boot {
         *self == Self::Kernel
     }
 
-    /// The firmware file, where QEMU's own does not do.
+    /// Returns the firmware file, or `None` if QEMU's default is sufficient.
     pub(crate) fn firmware(self, arch: Arch) -> Result<Option<&'static str>, DriverError> {
         (self == Self::Uefi).then(|| emulator::firmware(arch)).transpose()
     }
 
-    /// Directories are announced on the kernel command line, which QEMU sets only when it loads the kernel.
+    /// Fails unless this boot mode supports shared directories. They are announced on the kernel command line, which
+    /// QEMU sets only when it loads the kernel.
     pub(crate) fn check_directories(self) -> Result<(), DriverError> {
         if self.is_direct() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! What can be found out before a machine is made.
+//! The checks that run before a machine is created.
 
 use std::path::PathBuf;
 
@@ -8,13 +8,13 @@ use machine_core::emulator;
 
 use crate::config::{Network, QemuConfig};
 
-/// A start needs room for logs; a machine's disk grows as it is used.
+/// The free bytes that a start needs for logs. The machine's disk grows only as it is used.
 const ROOM: u64 = 64 << 20;
 
-/// MB; ext4 with short block numbers, as the state disk has, ends soon after.
+/// The largest disk in MB. The state disk's ext4 has 32-bit block numbers, and cannot be much larger.
 const LARGEST_DISK: u64 = 17_000_000;
 
-/// The emulator, as a shell would find it.
+/// Finds the emulator as a shell would.
 pub(crate) fn find_program(program: &str, arch: Arch) -> Result<PathBuf, DriverError> {
     let missing = || {
         DriverError::check(format!("`{program}` is not installed"))
@@ -28,7 +28,7 @@ pub(crate) fn find_program(program: &str, arch: Arch) -> Result<PathBuf, DriverE
     std::env::split_paths(&path).map(|dir| dir.join(program)).find(|path| path.is_file()).ok_or_else(missing)
 }
 
-/// Whether QEMU can make a machine of this shape.
+/// Checks that QEMU can create a machine with these settings.
 pub(crate) fn check_shape(config: &QemuConfig) -> Result<(), DriverError> {
     if config.memory < 128 {
         return Err(DriverError::check(format!("{} MiB of memory are too few", config.memory))
@@ -51,7 +51,7 @@ pub(crate) fn check_shape(config: &QemuConfig) -> Result<(), DriverError> {
     Ok(())
 }
 
-/// Whether the disk has room for a start.
+/// Checks that the workstation has enough free disk space for a start.
 pub(crate) fn check_room(machine: &MachineDir) -> Result<(), DriverError> {
     let Ok(stat) = nix::sys::statvfs::statvfs(&machine.store) else { return Ok(()) };
     let free = stat.blocks_available().saturating_mul(stat.fragment_size());

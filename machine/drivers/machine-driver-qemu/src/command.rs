@@ -26,7 +26,7 @@ const FRUGAL: [&str; 3] = [
     "nowatchdog",
 ];
 
-/// The arguments for this machine.
+/// Builds QEMU's arguments for this machine.
 pub(crate) fn arguments(
     config: &QemuConfig,
     options: &QemuOptions,
@@ -143,7 +143,7 @@ fn kernel(
     args.pair("-append", line);
 }
 
-/// The release's words, what any machine of ours needs beside them, then the user's.
+/// Builds the kernel command line: the release's arguments, those that every machine needs, then the user's.
 fn command_line(release: &str, user: &str, arch: Arch, accel: &Verdict) -> String {
     let mut line = release.trim().to_owned();
     let mut need = |key: &str, word: &str| {
@@ -171,8 +171,8 @@ fn command_line(release: &str, user: &str, arch: Arch, accel: &Verdict) -> Strin
     line.trim().to_owned()
 }
 
-/// Sockets for control, console and reports. Reports go to a file: it never makes the guest wait,
-/// and a later command reads it from the start.
+/// Adds the channels for control, console and reports. Reports go to a file, which never blocks the guest and which a
+/// later command can read from the start.
 fn control(args: &mut Arguments, accel: &Verdict, transport: Transport) {
     for (id, socket) in [("control", files::CONTROL), ("query", files::QUERY)] {
         args.pair("-chardev", format!("socket,id={id},path={socket},server=on,wait=off"));
@@ -225,12 +225,12 @@ fn drive(config: &QemuConfig) -> String {
     drive
 }
 
-/// A user's word; QEMU takes a doubled comma for a plain one.
+/// Escapes a value from the user for QEMU by doubling its commas.
 fn no_comma(word: &str) -> String {
     word.replace(',', ",,")
 }
 
-/// A path of the store as seen from the machine's directory, or the path itself.
+/// Makes a path in the store relative to the machine's directory. Other paths are returned unchanged.
 fn from_machine(machine: &MachineDir, path: &Path) -> PathBuf {
     match path.strip_prefix(&machine.store) {
         Ok(inside) => {

@@ -15,18 +15,18 @@ use uuid::Uuid;
 use crate::accel::Accel;
 use crate::boot::Boot;
 
-/// How a machine reaches others.
+/// The kind of network that a machine is attached to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Network {
-    /// Out through QEMU's own stack, in by forwards on loopback.
+    /// QEMU's user-mode network for outbound traffic, with port forwards on loopback for inbound traffic.
     #[default]
     User,
-    /// As `User`, and a second interface on the cluster's switch.
+    /// The user-mode network, and a second interface on the cluster's switch.
     Cluster,
-    /// As `User`, and a second interface on a bridge of this workstation; needs privileges.
+    /// The user-mode network, and a second interface on a bridge of this workstation. Needs privileges.
     Bridge,
-    /// As `User`, and a second interface on a tap of this workstation; needs privileges.
+    /// The user-mode network, and a second interface on a tap device of this workstation. Needs privileges.
     Tap,
 }
 
@@ -34,13 +34,13 @@ pub enum Network {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct PortRange {
-    /// The lowest.
+    /// The lowest port.
     pub first: u16,
-    /// The highest, at least one above.
+    /// The highest port, which is greater than `first`.
     pub last: u16,
 }
 
-/// Below the ports that this workstation's own connections take, above the well-known ones.
+/// The default range lies above the well-known ports and below the ephemeral ports.
 impl Default for PortRange {
     fn default() -> Self {
         Self { first: 20_000, last: 31_999 }
@@ -81,7 +81,7 @@ impl From<PortRange> for String {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct QemuConfig {
-    /// Where its ports are on this workstation.
+    /// The address on this workstation where the machine's ports are forwarded.
     #[serde(rename = "IPAddress")]
     pub ip_address: IpAddr,
     /// The machine's name, for scripts that read it here.
@@ -89,97 +89,98 @@ pub struct QemuConfig {
     /// User to log in as.
     #[serde(rename = "SSHUser")]
     pub ssh_user: String,
-    /// Where ssh is on this workstation; 0 before the first start.
+    /// The forwarded ssh port on this workstation, or 0 before the first start.
     #[serde(rename = "SSHPort")]
     pub ssh_port: u16,
     /// Private key, relative to the store.
     #[serde(rename = "SSHKeyPath")]
     pub ssh_key_path: String,
-    /// Where the engine is on this workstation; 0 before the first start.
+    /// The forwarded engine port on this workstation, or 0 before the first start.
     pub engine_port: u16,
-    /// MiB.
+    /// The memory in MiB.
     pub memory: u32,
     /// Number of virtual CPUs.
     #[serde(rename = "CPU")]
     pub cpu: u32,
-    /// MB of the state disk.
+    /// The size of the state disk in MB.
     pub disk_size: u64,
-    /// The emulator.
+    /// The QEMU executable.
     pub program: String,
-    /// How it reaches others.
+    /// The kind of network that the machine is attached to.
     pub network: Network,
-    /// Bridge to join, when `network` says so.
+    /// The bridge to join with [`Network::Bridge`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub network_bridge: String,
-    /// Tap to use, when `network` says so.
+    /// The tap device to use with [`Network::Tap`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub network_interface: String,
-    /// Socket of the switch to join, when `network` says so; relative to the store.
+    /// The socket of the switch to join, relative to the store, if `network` uses a switch.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub network_switch: String,
-    /// What the user wants.
+    /// The accelerator that the user requested.
     pub accel: Accel,
-    /// What the last start took: `kvm` or `tcg`.
+    /// The accelerator of the last start: `kvm` or `tcg`.
     pub accel_used: String,
-    /// Why it took that.
+    /// Why the last start chose its accelerator.
     pub accel_reason: String,
-    /// Release it boots, a directory in the store's `images/`.
+    /// The release that the machine boots: a directory in the store's `images/`.
     pub image: String,
-    /// Address of its first interface.
+    /// The MAC address of the machine's first interface.
     pub mac: String,
-    /// Ways in.
+    /// The port forwards into the machine.
     pub forwards: Vec<Forward>,
     /// Guest ports whose host port the user chose, so that it must not move.
     pub pinned: Vec<u16>,
     /// Ports of this workstation to choose from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_ports: Option<PortRange>,
-    /// QEMU's word for the cache of the disk, or empty.
+    /// QEMU's cache mode for the disk, or empty for the default.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cache_mode: String,
-    /// QEMU's word for how the disk is read and written, or empty.
+    /// QEMU's I/O mode for the disk, or empty for the default.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub io_mode: String,
     /// Additional kernel arguments.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cmdline: String,
-    /// What the machine's config wants of it, once the machine has reported it.
+    /// The kernel arguments that the Ignition config requests, once the machine has reported them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kernel_arguments: Option<KernelArguments>,
 }
 
-/// The other keys of the same JSON object. New settings go here, so that a literal of [`QemuConfig`] keeps compiling.
+/// Further settings, stored in the same JSON object as [`QemuConfig`]. New settings go here, so that literals of that
+/// struct keep compiling.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 #[non_exhaustive]
 pub struct QemuOptions {
-    /// Its architecture, which [`QemuConfig::program`] must emulate.
+    /// The machine's architecture, which [`QemuConfig::program`] must emulate.
     #[serde(default, skip_serializing_if = "Arch::is_amd64")]
     pub arch: Arch,
-    /// How it boots. With a boot disk, [`QemuConfig::image`] is the release that rmachine installed last.
+    /// How the machine boots. With a boot disk, [`QemuConfig::image`] is the release that rmachine installed last.
     #[serde(default, skip_serializing_if = "Boot::is_direct")]
     pub boot: Boot,
     /// Ports that containers publish are not opened on this workstation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_auto_ports: bool,
-    /// Directories of this workstation that it sees.
+    /// The directories of this workstation that are shared with the machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<Directory>,
-    /// What it is made of from its next start on, if that is something else.
+    /// The machine's resources from its next start on, if they will change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Next>,
 }
 
-/// What a machine is made of from its next start on.
+/// The resources of a machine from its next start on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Next {
-    /// MiB.
+    /// The memory in MiB.
     pub memory: u32,
     /// Number of virtual CPUs.
     #[serde(rename = "CPU")]
     pub cpu: u32,
-    /// MB of the state disk.
+    /// The size of the state disk in MB.
     pub disk_size: u64,
 }
 
@@ -220,7 +221,7 @@ impl QemuConfig {
         config
     }
 
-    /// Adds a way in on loopback. A host port other than 0 is the user's choice and stays.
+    /// Adds a port forward on loopback. A host port other than 0 is the user's choice and never moves.
     pub fn open(&mut self, guest_port: u16, host_port: u16) {
         self.forwards.retain(|forward| forward.guest_port != guest_port);
         self.forwards.push(Forward {
@@ -235,7 +236,7 @@ impl QemuConfig {
         self.note_ports();
     }
 
-    /// Copies the two well-known ports to where old scripts look for them.
+    /// Copies the forwarded ssh and engine ports to the keys where old scripts look for them.
     pub(crate) fn note_ports(&mut self) {
         let host_port = |guest_port| {
             let found = self.forwards.iter().find(|forward| forward.guest_port == guest_port);

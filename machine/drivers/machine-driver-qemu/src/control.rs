@@ -1,4 +1,4 @@
-//! Speaking to one machine's QEMU: being sure that it is this machine's, and ending it.
+//! Connects to a machine's QEMU, verifies its identity, and stops it.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,21 +12,21 @@ use crate::files;
 use crate::process::Process;
 use crate::qmp::{Qmp, QmpError};
 
-/// For a guest to go down by itself after the power button.
+/// How long a guest may take to shut down after the power button is pressed.
 const POWER_DOWN: Duration = Duration::from_secs(30);
-/// For a guest that reports that it is stopping: its units may state up to 30 minutes.
+/// The shutdown timeout for a guest that reports that it is stopping. Its units may request up to 30 minutes.
 const ORDERLY_SHUTDOWN: Duration = Duration::from_secs(31 * 60);
-/// For an answer of a QEMU that is to end in any case.
+/// How long to wait for a reply from a QEMU that will be terminated anyway.
 const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// For a killed process to vanish.
+/// How long a killed process may take to exit.
 const VANISH: Duration = Duration::from_secs(10);
 
-/// For one question to a QEMU that may be busy.
+/// Returns the timeout of one command to a QEMU that may be busy.
 pub(crate) fn qmp_timeout() -> Duration {
     scaled(Duration::from_secs(5))
 }
 
-/// Ends every QEMU that outlived its machine's directory; says how many there were.
+/// Kills every QEMU that outlived its machine's directory, and returns their number.
 pub fn sweep_orphans(dir: &Path) -> usize {
     let orphans = Process::orphans(dir);
     for orphan in &orphans {
@@ -37,7 +37,7 @@ pub fn sweep_orphans(dir: &Path) -> usize {
     orphans.len()
 }
 
-/// Ends whatever QEMU listens in a machine's directory, although nothing else is known of the machine.
+/// Terminates any QEMU that listens in a machine's directory, without needing the machine's record.
 pub fn sweep(dir: &Path) -> Result<(), DriverError> {
     match Qmp::connect(dir, files::CONTROL, qmp_timeout()) {
         Ok(Some(mut qmp)) => quit(&mut qmp),
@@ -46,7 +46,7 @@ pub fn sweep(dir: &Path) -> Result<(), DriverError> {
     }
 }
 
-/// Why a QEMU did not say who it is.
+/// Why a QEMU's identity could not be confirmed.
 pub(crate) enum IdentityError {
     Foreign(String),
     Qmp(QmpError),
@@ -58,7 +58,7 @@ impl From<QmpError> for IdentityError {
     }
 }
 
-/// Whether it is the QEMU of this machine.
+/// Checks that the connected QEMU belongs to this machine.
 pub(crate) fn check_identity(
     qmp: &mut Qmp,
     machine: &MachineDir,
@@ -83,7 +83,7 @@ pub(crate) fn foreign(machine: &MachineDir, uuid: &str) -> DriverError {
     .hint("end that QEMU by hand; rmachine does not touch it")
 }
 
-/// The machine's QEMU, if one runs. It is certain to be this machine's.
+/// Connects to the machine's QEMU, if it is running, and verifies its identity.
 pub(crate) fn connect(machine: &MachineDir, socket: &str) -> Result<Option<Qmp>, DriverError> {
     connect_within(machine, socket, qmp_timeout())
 }
@@ -103,7 +103,8 @@ fn connect_within(machine: &MachineDir, socket: &str, limit: Duration) -> Result
     }
 }
 
-/// Presses the power button until the machine goes down; says whether it did. `is_key`: the button is on a keyboard.
+/// Presses the power button until the machine shuts down, and returns whether it did. With `is_key`, presses a
+/// keyboard's power key instead.
 pub(crate) fn power_down(qmp: &mut Qmp, session: &Session<'_>, is_key: bool) -> Result<bool, DriverError> {
     let (press, arguments) = if is_key {
         ("send-key", json!({ "keys": [{ "type": "qcode", "data": "power" }] }))
@@ -153,7 +154,7 @@ fn is_stopping(machine: &MachineDir) -> bool {
     matches!(watch.phase(), Phase::Stopping(_))
 }
 
-/// Turns the machine off, by asking QEMU or, if it does not respond, by a signal to what is certain to be it.
+/// Powers the machine off by asking QEMU to quit. If QEMU does not respond, verifies the process and sends it a signal.
 pub(crate) fn end(machine: &MachineDir) -> Result<(), DriverError> {
     let process = Process::find(&machine.dir, machine.id);
     // An unresponsive one that we know by its pid is not waited for long.

@@ -1,22 +1,22 @@
-//! The size of a machine whose user names none. Free pages return to the workstation, so unused memory costs little.
+//! The default size of a machine. Free pages return to the workstation, so unused memory costs little.
 
 const MAX_CPUS: u32 = 4;
-/// MiB.
+/// The largest default memory in MiB.
 const MAX_MEMORY: u64 = 4096;
-/// Memory comes in steps of so many MiB, and each CPU needs one.
+/// The granularity of memory in MiB, which is also the memory needed for each CPU.
 const STEP: u32 = 512;
 
 pub(crate) struct DefaultSize {
-    /// MiB.
+    /// The memory in MiB.
     pub(crate) memory: u32,
     cpus: u32,
 }
 
 impl DefaultSize {
-    /// For one of several machines.
+    /// The size of a machine that is one of several.
     pub(crate) const SMALL: Self = Self { memory: 1024, cpus: 1 };
 
-    /// For a machine that takes the place of a local Docker.
+    /// Returns the size for a machine that replaces a local Docker.
     pub(crate) fn on_this_workstation() -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, |count| count.get() as u32);
         Self::on(workstation_os::total_memory().unwrap_or_default(), cpus)
@@ -27,7 +27,7 @@ impl DefaultSize {
         Self { memory: quarter.next_multiple_of(STEP), cpus: cpus.min(MAX_CPUS) }
     }
 
-    /// The CPUs of a machine with so many MiB.
+    /// Returns the number of CPUs for a machine with `memory` MiB.
     pub(crate) fn cpus_for(&self, memory: u32) -> u32 {
         (memory / STEP).clamp(1, self.cpus)
     }

@@ -23,7 +23,7 @@ const LIMIT: Duration = Duration::from_secs(5);
 /// QEMU's name for the socket of the virtiofs device.
 pub(crate) const DEVICE: &str = "virtiofs";
 
-/// What carries a machine's directories, from one start of QEMU to its end.
+/// The transport of a machine's shared directories. It is fixed while QEMU runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Transport {
     Virtiofs,
@@ -41,7 +41,7 @@ fn id(number: u32) -> String {
     format!("directory{number}")
 }
 
-/// Those that a start can have: one that is gone must not keep a machine from booting.
+/// Returns the directories that still exist. A missing directory must not keep a machine from booting.
 fn present(directories: &[Directory]) -> impl Iterator<Item = &Directory> {
     directories.iter().filter(|directory| directory.source.is_dir())
 }
@@ -59,7 +59,7 @@ pub(crate) fn check(directories: &[Directory], image: &Image) -> Result<(), Driv
     apart.map_err(|reason| DriverError::check(reason).hint("share only the larger one, or use a newer image"))
 }
 
-/// Makes room for the sockets of a start, and reports directories that are gone.
+/// Removes stale sockets before a start, and reports directories that are gone.
 pub(crate) fn prepare(directories: &[Directory], session: &Session<'_>) {
     for socket in [DEVICE_SOCKET, CHANNEL_SOCKET, SERVER_SOCKET] {
         // Missing is what we want.
@@ -77,7 +77,7 @@ pub(crate) fn prepare(directories: &[Directory], session: &Session<'_>) {
     }
 }
 
-/// What QEMU is started with.
+/// Builds QEMU's arguments for the shared directories.
 pub(crate) fn arguments(
     transport: Transport,
     directories: &[Directory],
@@ -106,7 +106,7 @@ pub(crate) fn arguments(
     present(directories).flat_map(pair).collect()
 }
 
-/// The kernel's command line, which tells the machine what to wait for.
+/// Adds the directories to the kernel command line, so that the machine waits for them.
 pub(crate) fn announce(line: String, transport: Transport, directories: &[Directory]) -> String {
     match (transport, present(directories).count()) {
         (Transport::Virtiofs, _) => format!("{line} {KERNEL_ARGUMENT}={}", shares::FEATURE),
@@ -115,7 +115,7 @@ pub(crate) fn announce(line: String, transport: Transport, directories: &[Direct
     }
 }
 
-/// The directory with a number that is free, in the range of its kind.
+/// Assigns the directory a free number from the range for its kind.
 pub(crate) fn number(others: &[Directory], directory: Directory) -> Directory {
     let first = if directory.is_on_demand() { FIRST_ON_DEMAND } else { 1 };
     let alike = others.iter().filter(|other| other.is_on_demand() == directory.is_on_demand());
@@ -123,7 +123,7 @@ pub(crate) fn number(others: &[Directory], directory: Directory) -> Directory {
     Directory { number, ..directory }
 }
 
-/// Gives a running machine another port.
+/// Adds a directory's serial port to a running machine.
 pub(crate) fn plug_in(qmp: &mut Qmp, machine: &MachineDir, directory: &Directory) -> Result<(), DriverError> {
     let failed = |error: QmpError| {
         DriverError::failed(format!("could not plug a port into machine `{}`", machine.name)).source(error)
@@ -148,7 +148,8 @@ pub(crate) fn plug_in(qmp: &mut Qmp, machine: &MachineDir, directory: &Directory
     Ok(())
 }
 
-/// Takes a port from a running machine. Not being there is fine: its directory may have been gone at the start.
+/// Removes a directory's serial port from a running machine. The port may be absent, if its directory was missing at
+/// the start.
 pub(crate) fn unplug(qmp: &mut Qmp, machine: &MachineDir, number: u32) -> Result<(), DriverError> {
     let deadline = Instant::now() + LIMIT;
     for command in ["device_del", "chardev-remove"] {

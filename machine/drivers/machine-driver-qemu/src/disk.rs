@@ -1,4 +1,4 @@
-//! A machine's disk after it was made: it grows, is copied while the machine runs, and is replaced while it does not.
+//! Grows a machine's disk, copies it even while the machine runs, and replaces it while the machine is stopped.
 //!
 //! Everything is done by the QEMU that runs the machine or with plain files: `qemu-img` is in another package, which a
 //! workstation may lack.
@@ -21,26 +21,25 @@ use crate::files;
 use crate::process::Process;
 use crate::qmp::{Qmp, QmpError};
 
-/// The drive in QEMU's command line.
+/// The id of the drive on QEMU's command line.
 const DRIVE: &str = "state";
-/// The job that copies, and what it writes to.
+/// The id of the copy job and of its target.
 const COPY: &str = "copy";
 const TICK: Duration = Duration::from_millis(100);
 const REPORT_EVERY: Duration = Duration::from_secs(5);
-/// A copy that has not moved for so long will not.
+/// The time without progress after which a copy is abandoned.
 const STUCK: Duration = Duration::from_secs(60);
-/// For a QEMU that ends by itself to let go of the disk.
+/// How long an exiting QEMU may take to release the disk.
 const LET_GO: Duration = Duration::from_secs(10);
 
-/// The size that a disk must grow to, if it is smaller than its machine's is to be. One that cannot be read is reported
-/// by QEMU.
+/// Returns the configured size if the disk is smaller. Reporting an unreadable disk is left to QEMU.
 pub(crate) fn growth(machine: &MachineDir, config: &QemuConfig) -> Option<u64> {
     let wanted = (config.disk_size * 1_000_000).next_multiple_of(512);
     let now = DiskHeader::read(&machine.dir.join(files::DISK)).ok()?.size;
     (now < wanted).then_some(wanted)
 }
 
-/// Lets the disk of a machine grow that has not begun to run. The machine makes its filesystem as large.
+/// Grows the disk before the guest begins to run. The guest then grows its filesystem.
 pub(crate) fn grow(qmp: &mut Qmp, machine: &MachineDir, size: u64) -> Result<(), DriverError> {
     let grown = qmp.execute("block_resize", json!({ "device": DRIVE, "size": size }), qmp_timeout());
     grown.map(drop).map_err(|error| {
@@ -65,7 +64,7 @@ pub(crate) fn copy(session: &Session<'_>, to: &Path) -> Result<(), DriverError> 
     copied
 }
 
-/// Puts a copy of `from` in the place of the disk, which becomes the new file `old`.
+/// Replaces the disk with a copy of `from`. The previous disk becomes the new file `old`.
 pub(crate) fn replace(session: &Session<'_>, from: &Path, old: &Path) -> Result<(), DriverError> {
     let machine = session.place;
     if connect(machine, files::CONTROL)?.is_some() {
@@ -98,7 +97,7 @@ fn written(machine: &MachineDir, error: StoreError) -> DriverError {
     DriverError::failed(format!("the disk of machine `{}` was not copied", machine.name)).source(error)
 }
 
-/// QEMU closes its sockets before the disk.
+/// Waits until QEMU has released the disk, which it does only after closing its sockets.
 fn wait_until_free(machine: &MachineDir) -> Result<(), DriverError> {
     match Process::find(&machine.dir, machine.id) {
         Some(process) if !process.wait(LET_GO, &|| false) => {
@@ -109,7 +108,7 @@ fn wait_until_free(machine: &MachineDir) -> Result<(), DriverError> {
     }
 }
 
-/// Has QEMU copy what the disk holds now, while the machine goes on writing.
+/// Makes QEMU copy a snapshot of the disk while the machine continues to write.
 fn copy_running(session: &Session<'_>, qmp: &mut Qmp, to: &Path) -> Result<(), DriverError> {
     let machine = session.place;
     let failed = |error: QmpError| {
@@ -180,7 +179,7 @@ fn follow(session: &Session<'_>, qmp: &mut Qmp) -> Result<(), DriverError> {
     }
 }
 
-/// Ends a copy, also one whose rmachine is gone. There being none is fine.
+/// Cancels the copy job if there is one, even if the rmachine that started it has exited.
 fn abandon(qmp: &mut Qmp) -> Result<(), QmpError> {
     let deadline = Instant::now() + qmp_timeout();
     loop {

@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-/// Version 3 as we write it; what QEMU adds to it while it runs lies behind.
+/// The length of the version 3 header as we write it. Fields that QEMU adds come after it.
 const LENGTH: usize = 80;
-/// Of the features that a reader must know: the disk was not closed in an orderly way, which QEMU repairs.
+/// The incompatible-feature bit for a disk that was not closed cleanly. QEMU repairs such a disk.
 const DIRTY: u64 = 1;
 
 /// What the header of a qcow2 disk says.
@@ -14,13 +14,13 @@ const DIRTY: u64 = 1;
 pub struct DiskHeader {
     /// Bytes of the disk as the machine sees it.
     pub size: u64,
-    /// Whether all of the disk is in this file, readable without a key. One from elsewhere could name any file of this
-    /// workstation as a part of it.
+    /// Whether the file holds the whole disk, unencrypted. An untrusted disk could otherwise include any file of this
+    /// workstation.
     pub is_alone: bool,
 }
 
 impl DiskHeader {
-    /// Reads it.
+    /// Reads the header of the disk at `path`.
     ///
     /// # Errors
     /// The file cannot be read, or is not a qcow2 disk.

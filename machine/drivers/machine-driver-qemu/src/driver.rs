@@ -35,50 +35,50 @@ use crate::{
     silence, version,
 };
 
-/// One machine as a QEMU process.
+/// The driver of a machine that is a QEMU process.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct QemuDriver {
     #[serde(flatten)]
     config: QemuConfig,
     #[serde(flatten)]
     options: QemuOptions,
-    /// Without it, each directory gets a serial port.
+    /// The command of the file server. If it is empty, each directory gets a serial port.
     #[serde(skip)]
     file_server: Vec<OsString>,
 }
 
 impl QemuDriver {
-    /// A driver for a machine of this shape.
+    /// Creates the driver of a machine with this config.
     #[must_use]
     pub fn new(config: QemuConfig) -> Self {
         Self { config, options: QemuOptions::default(), file_server: Vec::new() }
     }
 
-    /// The same with other options than the defaults.
+    /// Replaces the default options.
     #[must_use]
     pub fn with_options(self, options: QemuOptions) -> Self {
         Self { options, ..self }
     }
 
-    /// The same machine with another config.
+    /// Returns a copy of the driver with another config.
     pub(crate) fn with_config(&self, config: QemuConfig) -> Self {
         Self { config, options: self.options.clone(), file_server: Vec::new() }
     }
 
-    /// A driver for what `config.json` keeps.
+    /// Loads the driver from its part of `config.json`.
     pub fn load(data: Value) -> Result<Self, DriverError> {
         serde_json::from_value(data).map_err(|error| {
             DriverError::failed("config.json does not describe a QEMU machine").source(error)
         })
     }
 
-    /// What it keeps.
+    /// Returns the machine's stored config.
     #[must_use]
     pub fn config(&self) -> &QemuConfig {
         &self.config
     }
 
-    /// What it keeps beside its config.
+    /// Returns the options that are stored beside the config.
     #[must_use]
     pub fn options(&self) -> &QemuOptions {
         &self.options
@@ -163,7 +163,7 @@ impl QemuDriver {
         Ok(qmp)
     }
 
-    /// Returns once QEMU has set the machine up and detached itself.
+    /// Starts QEMU, and returns once it has set the machine up and detached itself.
     fn run_qemu(
         &self,
         machine: &MachineDir,
@@ -193,7 +193,8 @@ impl QemuDriver {
         Err(did_not_start(&machine.name.to_string(), output))
     }
 
-    /// What the next start tries. A machine that boots from its own disk may run any release.
+    /// Returns the directory transport that the next start tries. A machine that boots from its own disk may run any
+    /// release.
     fn next_transport(&self, image: &Image) -> Transport {
         if directories::has_virtiofs(image) && self.options.boot.is_direct() && !self.file_server.is_empty() {
             Transport::Virtiofs
@@ -202,13 +203,13 @@ impl QemuDriver {
         }
     }
 
-    /// QEMU, if the machine runs with a serial port for each directory.
+    /// Connects to QEMU if the machine is running with a serial port for each directory.
     fn running_with_ports(session: &Session<'_>) -> Result<Option<Qmp>, DriverError> {
         let Some(mut qmp) = Self::running(session)? else { return Ok(None) };
         Ok(file_server::is_connected(&mut qmp)?.is_none().then_some(qmp))
     }
 
-    /// Opens all ways in, and reports which had to move.
+    /// Opens all port forwards, and reports those that had to move to another port.
     fn open_forwards(&mut self, session: &Session<'_>, qmp: &mut Qmp) -> Result<(), DriverError> {
         let id = session.place.id;
         let range = self.config.local_ports.unwrap_or_default();
@@ -227,7 +228,7 @@ impl QemuDriver {
         Ok(())
     }
 
-    /// An interrupted start may have opened some ports, and written none of them down.
+    /// Completes the port forwards after an interrupted start, which may have opened some ports without recording them.
     fn finish_forwards(&mut self, session: &Session<'_>, qmp: &mut Qmp) -> Result<(), DriverError> {
         for open in forward::existing(qmp)? {
             if self.config.forwards.iter().any(|wanted| wanted.guest_port == open.guest_port) {
@@ -572,8 +573,8 @@ impl Driver for QemuDriver {
     }
 }
 
-/// An image of `size` bytes with an empty filesystem. The machine could make it too, but its processor may
-/// be emulated, and the user waits.
+/// Builds a disk image of `size` bytes with an empty filesystem. The machine could format its own disk, but that is
+/// slow on an emulated CPU.
 fn state_disk(size: u64) -> Result<Vec<u8>, FormatError> {
     let options = Options {
         label: STATE_DISK.to_owned(),
@@ -585,7 +586,7 @@ fn state_disk(size: u64) -> Result<Vec<u8>, FormatError> {
     Ok(disk.into_qcow2()?)
 }
 
-/// What the machine is doing, from what QEMU knows and what the guest reported.
+/// Derives the machine's state from QEMU's status and the guest's reports.
 fn combine(status: &str, machine: &MachineDir) -> State {
     match status {
         "paused" | "suspended" | "prelaunch" => return State::Paused,

@@ -1,5 +1,5 @@
-//! Starts the process behind a machine's virtiofs device. It connects to QEMU by itself and ends with it. What it
-//! serves is not known here.
+//! Starts the file server behind a machine's virtiofs device. The server connects to QEMU by itself, and exits when
+//! QEMU does. This module does not know which files it serves.
 
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
@@ -90,7 +90,7 @@ pub(crate) fn is_connected(qmp: &mut Qmp) -> Result<Option<bool>, DriverError> {
     Ok(device.map(|device| !device["filename"].as_str().unwrap_or_default().starts_with("disconnected:")))
 }
 
-/// Whether the machine has a virtiofs device. If its server has ended, another takes over.
+/// Returns whether the machine has a virtiofs device, and starts a new file server if the previous one has exited.
 pub(crate) fn ensure(command: &[OsString], qmp: &mut Qmp, machine: &MachineDir) -> Result<bool, DriverError> {
     match is_connected(qmp)? {
         Some(false) => {}
@@ -132,7 +132,7 @@ fn execute(qmp: &mut Qmp, command: &str) -> Result<Value, DriverError> {
         .map_err(|error| DriverError::failed("could not check the machine's file server").source(error))
 }
 
-/// The path of a socket may be longer than the kernel takes.
+/// Calls `call` with a short path to a socket, since the real path may exceed the kernel's limit.
 fn with_short_path<T>(machine: &MachineDir, name: &str, call: fn(String) -> io::Result<T>) -> io::Result<T> {
     let dir = workstation_os::SocketDir::open(&machine.dir)?;
     call(dir.path(name))

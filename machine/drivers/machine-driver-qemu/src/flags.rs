@@ -103,7 +103,7 @@ pub(crate) struct Qemu {
 }
 
 impl Qemu {
-    /// Lays the flags over a new machine's configuration.
+    /// Applies the flags to a new machine's configuration.
     pub(crate) fn apply(
         &self,
         mut config: QemuConfig,
@@ -153,19 +153,19 @@ impl Qemu {
         QemuOptions { boot: self.qemu_boot, no_auto_ports: self.no_auto_ports, ..QemuOptions::default() }
     }
 
-    /// What is wrong with the flags alone.
+    /// Validates the flags themselves.
     pub(crate) fn check(&self, switch: Option<&str>) -> Result<(), DriverError> {
         self.reject_unsupported()?;
         self.network(switch)?;
         self.qemu_open_port.iter().try_for_each(|ports| parse_ports(ports).map(drop))
     }
 
-    /// Whether it can hold for one machine only.
+    /// Whether the flags fix a host port, so that they can apply to only one machine.
     pub(crate) fn has_fixed_port(&self) -> bool {
         self.qemu_engine_port.or(self.qemu_ssh_port).is_some()
     }
 
-    /// Flags of the third-party driver that would change nothing here are not swallowed.
+    /// Rejects the third-party driver's flags that would have no effect here.
     fn reject_unsupported(&self) -> Result<(), DriverError> {
         let screen = "leave it out: `rmachine logs` and `rmachine ssh` show what happens";
         for (given, flag, hint) in [
@@ -190,7 +190,7 @@ impl Qemu {
         Ok(())
     }
 
-    /// The network asked for, or the one that fits.
+    /// Returns the requested network, or else a suitable default.
     pub(crate) fn network(&self, switch: Option<&str>) -> Result<Network, DriverError> {
         let refuse = |message: &str, hint: &str| Err(DriverError::failed(message).hint(hint));
         match (self.qemu_network.as_deref(), switch) {
@@ -212,7 +212,7 @@ impl Qemu {
     }
 }
 
-/// `GUEST` or `HOST:GUEST`, as guest and host port.
+/// Parses `GUEST` or `HOST:GUEST` into the guest port and the host port.
 fn parse_ports(text: &str) -> Result<(u16, u16), DriverError> {
     let (host, guest) = text.split_once(':').map_or(("0", text), |(host, guest)| (host, guest));
     match (guest.parse(), host.parse()) {
@@ -221,7 +221,7 @@ fn parse_ports(text: &str) -> Result<(u16, u16), DriverError> {
     }
 }
 
-/// Nothing for the default, so that old records stay as they are.
+/// Returns `word`, or an empty string if it is the default, so that old records stay unchanged.
 fn word_unless(word: &str, default: &str) -> String {
     if word == default { String::new() } else { word.to_owned() }
 }

@@ -1,6 +1,6 @@
-//! Ways in from this workstation, opened in a running QEMU. QEMU itself binds each port, so there is
-//! no moment between choosing and taking one. It cannot listen on IPv6: such a forward is only checked here, and served
-//! by the machine's companion.
+//! Opens port forwards in a running QEMU. QEMU itself binds each port, so there is no race between choosing and
+//! binding. QEMU cannot listen on IPv6: such a forward is only checked here, and served by the machine's companion
+//! process.
 //!
 //! A recorded port that has been taken moves with a warning; one that the user chose never moves.
 
@@ -17,12 +17,12 @@ use crate::qmp::Qmp;
 
 const LIMIT: Duration = Duration::from_secs(5);
 const ATTEMPTS: u16 = 64;
-/// So many neighbours are tried before a jump.
+/// The number of consecutive ports that are tried before jumping to another part of the range.
 const RUN: u16 = 16;
 
-/// Opens a way in. Takes the port it had before, or else one of its own choice.
+/// Opens a port forward on its previous host port, or else on a free port.
 ///
-/// With `pinned` only the given port will do.
+/// With `pinned`, only the given host port is tried.
 pub(crate) fn open(
     qmp: &mut Qmp,
     id: Uuid,
@@ -36,7 +36,7 @@ pub(crate) fn open(
     Ok(opened)
 }
 
-/// As [`open`], but the backlog stays 1.
+/// Opens a port forward like [`open`], but leaves the listen backlog at 1.
 pub(crate) fn choose(
     qmp: &mut Qmp,
     id: Uuid,
@@ -65,7 +65,7 @@ pub(crate) fn choose(
     .hint("stop some machines or programs that listen there"))
 }
 
-/// The ways in that a running QEMU has.
+/// Lists the port forwards of a running QEMU.
 pub(crate) fn existing(qmp: &mut Qmp) -> Result<Vec<Forward>, DriverError> {
     Ok(table(qmp)?.lines().filter_map(parse_usernet).collect())
 }
@@ -97,7 +97,7 @@ fn parse_usernet(line: &str) -> Option<Forward> {
     })
 }
 
-/// Closes a way in, unless the companion has it in QEMU's place.
+/// Closes a port forward, unless the companion process serves it instead of QEMU.
 pub(crate) fn close(qmp: &mut Qmp, forward: &Forward) -> Result<(), DriverError> {
     let Forward { protocol, host_address, host_port, .. } = forward;
     if host_address.is_ipv6() {
@@ -113,7 +113,7 @@ pub(crate) fn close(qmp: &mut Qmp, forward: &Forward) -> Result<(), DriverError>
     }
 }
 
-/// Opens exactly this one; says whether its port here was free.
+/// Opens the forward on exactly its host port, and returns whether that port was free.
 pub(crate) fn bind(qmp: &mut Qmp, forward: &Forward) -> Result<bool, DriverError> {
     let Forward { protocol, host_address, host_port, guest_port } = forward;
     if host_address.is_ipv6() {
@@ -143,8 +143,8 @@ fn taken(forward: &Forward) -> DriverError {
     .hint(format!("see who has it with `ss -ltnp 'sport = :{}'`, or choose another port", forward.host_port))
 }
 
-/// The n-th choice of a machine for one of its ports: the same in every start, spread over machines.
-/// A few choices in a row cover a small range completely.
+/// Returns the host port to try at this attempt. The sequence is the same at every start, and differs between machines.
+/// A few consecutive attempts cover a small range completely.
 fn candidate(id: Uuid, range: PortRange, guest_port: u16, attempt: u16) -> u16 {
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
     let (round, step) = (attempt / RUN, attempt % RUN);

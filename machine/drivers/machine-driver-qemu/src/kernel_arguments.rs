@@ -1,16 +1,15 @@
 //! Kernel arguments that a machine's config wants.
 //!
-//! Only QEMU's `-append` can give them, and QEMU reads it when it starts, not when the machine resets. So
-//! a machine that finds them missing on its first boot says which and goes down (`hostos-init` has its
-//! side of it); they are kept in the machine's configuration, and QEMU is started again with them, now
-//! and every time from then on. It happens once: a machine that repeats it is not started a third time.
+//! Only QEMU's `-append` can set these arguments, and a reset of the machine does not read it again. So a machine that
+//! lacks them on its first boot reports them and shuts down (see `hostos-init`). The driver stores them, and passes
+//! them at this and every later start. A machine that repeats the request is not started a third time.
 
 use hostos_config::KernelArguments;
 use machine_core::driver::{DriverError, ErrorKind, Event, Session};
 
 use crate::config::QemuConfig;
 
-/// Keeps what a machine requests.
+/// Stores the kernel arguments that a machine requests.
 pub(crate) fn accept(
     config: &mut QemuConfig,
     session: &Session<'_>,
@@ -27,7 +26,7 @@ pub(crate) fn accept(
     Ok(())
 }
 
-/// The machine does not see what it was given.
+/// Returns the error for a machine that requests kernel arguments a second time.
 pub(crate) fn asked_twice(session: &Session<'_>) -> DriverError {
     let message = format!(
         "machine `{}` asks again for the kernel arguments that it was started with",
@@ -37,7 +36,7 @@ pub(crate) fn asked_twice(session: &Session<'_>) -> DriverError {
         .hint("does the config want an argument that it also forbids, or that `--qemu-cmdline` contradicts?")
 }
 
-/// The command line with what the machine's config wants.
+/// Applies the requested kernel arguments to a command line.
 pub(crate) fn apply(line: String, config: &QemuConfig) -> String {
     config.kernel_arguments.as_ref().and_then(|wanted| wanted.change(&line)).unwrap_or(line)
 }

@@ -145,7 +145,7 @@ impl Hypervisor for Kind {
         Ok(RunningQemu::claim(machine)?.map(|inner| Box::new(InRange { inner, range }) as _))
     }
 
-    /// Settings that name a program, a file or a device of the other workstation are dropped.
+    /// Imports a machine's settings, dropping those that name a program, a file or a device of the other workstation.
     fn import(
         &self,
         name: &MachineName,

@@ -45,7 +45,7 @@ pub use kind::DRIVER;
 pub use qmp::{Qmp, QmpError};
 pub use running::{Ports, RunningQemu};
 
-/// Name of the driver, as after `-d`.
+/// The name of the driver, as given after `-d`.
 pub const NAME: &str = "qemu";
 
 /// Files in a machine's directory.
@@ -56,7 +56,7 @@ pub mod files {
 
     /// Control socket, for the holder of the machine's lock.
     pub const CONTROL: &str = "qmp.sock";
-    /// Control socket for short questions.
+    /// The control socket for short queries.
     pub const QUERY: &str = "query.sock";
     /// The guest's console.
     pub const CONSOLE: &str = "serial.sock";

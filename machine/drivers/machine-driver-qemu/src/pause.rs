@@ -1,4 +1,4 @@
-//! Halting a machine's processors, and letting it go on.
+//! Pauses and resumes a machine.
 
 use machine_core::driver::{DriverError, MachineDir};
 use serde_json::json;
@@ -7,7 +7,7 @@ use crate::control::{connect, qmp_timeout};
 use crate::files;
 use crate::qmp::{Qmp, QmpError};
 
-/// States of QEMU's in which a machine stands still and can go on.
+/// The QEMU states in which a machine is halted and can be resumed.
 const STANDING: [&str; 4] = ["paused", "prelaunch", "suspended", "io-error"];
 
 /// Halts a machine.
@@ -16,13 +16,13 @@ pub(crate) fn pause(machine: &MachineDir) -> Result<(), DriverError> {
     execute(&mut qmp, machine, "stop")
 }
 
-/// Lets a machine go on.
+/// Resumes a machine.
 pub(crate) fn resume(machine: &MachineDir) -> Result<(), DriverError> {
     let mut qmp = connect(machine, files::CONTROL)?.ok_or_else(|| not_running(machine))?;
     go_on(&mut qmp, machine)
 }
 
-/// Lets a machine go on if it stands still: it was paused, an interrupted start left it so, or its disk could not grow.
+/// Resumes a machine if it was halted by a pause, an interrupted start, or a lack of disk space.
 pub(crate) fn go_on(qmp: &mut Qmp, machine: &MachineDir) -> Result<(), DriverError> {
     let status =
         qmp.execute("query-status", json!({}), qmp_timeout()).map_err(|error| failed(machine, error))?;
@@ -32,7 +32,8 @@ pub(crate) fn go_on(qmp: &mut Qmp, machine: &MachineDir) -> Result<(), DriverErr
     Ok(())
 }
 
-/// By default QEMU halts a machine for `ENOSPC` only; the guest gets every other error of its disk.
+/// Whether QEMU has halted the machine for lack of disk space. By default QEMU halts only on `ENOSPC`, and passes other
+/// disk errors to the guest.
 pub(crate) fn waits_for_space(machine: &MachineDir) -> bool {
     let Ok(Some(mut qmp)) = connect(machine, files::QUERY) else { return false };
     has_no_space(&mut qmp)

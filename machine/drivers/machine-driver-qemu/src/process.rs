@@ -1,4 +1,4 @@
-//! Which process a machine's QEMU is, and ending it when it does not listen any more.
+//! Finds the process of a machine's QEMU, and kills it when it no longer responds.
 //!
 //! A pid is believed only if the command line of that process carries the machine's UUID, so that
 //! no other process is ever signalled.
@@ -15,7 +15,7 @@ use workstation_os::{command_line, deleted_open_files, start_time};
 
 use crate::files;
 
-/// How our QEMUs are started, as it stands in their command line.
+/// The arguments that identify our QEMU processes, as they appear in a process's command line.
 const PID_OPTION: &[u8] = b"\0-pidfile\0qemu.pid\0";
 
 /// A QEMU of ours, with the start time that distinguishes it from a later process of the same number.
@@ -37,8 +37,7 @@ impl Process {
         (ours && start_time(pid) == Some(start)).then_some(Self { pid, start })
     }
 
-    /// Every QEMU whose machine's directory `dir` was removed under it: it still holds the disk that was
-    /// there open.
+    /// Finds every QEMU whose machine directory `dir` was removed, by the deleted disk that it still holds open.
     pub(crate) fn orphans(dir: &Path) -> Vec<Self> {
         let disk = dir.join(files::DISK);
         let holders = deleted_open_files(PID_OPTION)
@@ -50,12 +49,12 @@ impl Process {
         orphans
     }
 
-    /// Whether it still runs.
+    /// Whether the process is still running.
     pub(crate) fn is_alive(self) -> bool {
         start_time(self.pid) == Some(self.start)
     }
 
-    /// Waits for its end; says whether it came.
+    /// Waits for the process to exit, and returns whether it did.
     pub(crate) fn wait(self, limit: Duration, give_up: &dyn Fn() -> bool) -> bool {
         let deadline = Instant::now() + limit;
         let mut pause = Duration::from_millis(1);
@@ -69,7 +68,7 @@ impl Process {
         true
     }
 
-    /// Ends it at once. Returns before it is gone.
+    /// Kills the process without waiting for it to exit.
     pub(crate) fn kill(self) {
         if self.is_alive() {
             // It may end by itself in this moment, which is as good.

@@ -1,5 +1,5 @@
-//! QEMU's control protocol: one JSON object a line, replies matched to commands, events kept for
-//! the caller. Every call has a limit.
+//! A client for QMP, QEMU's control protocol of one JSON object per line. It matches replies to commands and queues
+//! events for the caller. Every call has a timeout.
 //!
 //! A socket's path may be longer than the kernel takes, so it is reached through its directory.
 
@@ -25,23 +25,23 @@ pub enum QmpError {
     /// QEMU is gone.
     #[error("QEMU ended")]
     Closed,
-    /// No answer in time.
+    /// QEMU did not reply in time.
     #[error("QEMU did not answer `{command}` within {} ms", limit.as_millis())]
     TimedOut {
-        /// To what.
+        /// The command that got no reply.
         command: String,
-        /// The limit.
+        /// The timeout that expired.
         limit: Duration,
     },
-    /// QEMU refused.
+    /// QEMU rejected the command.
     #[error("QEMU refused `{command}`: {reason}")]
     Refused {
-        /// What.
+        /// The rejected command.
         command: String,
-        /// In its words.
+        /// QEMU's error message.
         reason: String,
     },
-    /// That is not QMP.
+    /// The peer sent something that is not QMP.
     #[error("what listens there does not speak QMP")]
     Protocol,
 }
@@ -102,13 +102,13 @@ impl Qmp {
         }
     }
 
-    /// The text that a command of the human monitor prints; empty means it had nothing to say.
+    /// Runs a command of the human monitor and returns its output, which may be empty.
     pub fn human(&mut self, command_line: &str, limit: Duration) -> Result<String, QmpError> {
         let output = self.execute("human-monitor-command", json!({ "command-line": command_line }), limit)?;
         Ok(output.as_str().unwrap_or_default().trim().to_owned())
     }
 
-    /// The next event, or nothing within `limit`.
+    /// Returns the next event, or `None` if none arrives within `limit`.
     pub fn event(&mut self, limit: Duration) -> Result<Option<Value>, QmpError> {
         if let Some(event) = self.events.pop_front() {
             return Ok(Some(event));

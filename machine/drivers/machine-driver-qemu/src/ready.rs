@@ -24,22 +24,22 @@ use crate::qmp::{Qmp, QmpError};
 /// How long a panicking kernel may still print before it is reported.
 const PANIC_OUTPUT_TIME: Duration = Duration::from_millis(700);
 const TICK: Duration = Duration::from_millis(50);
-/// More than a boot has. Further reports are repetitions.
+/// The maximum number of stages that count as progress. No boot has so many, so further reports are repetitions.
 const MAX_STAGES: usize = 20;
 const SHOWN_LINES: usize = 12;
 
-/// What came of waiting.
+/// The outcome of waiting for a machine.
 pub(crate) enum Outcome {
-    /// It said that it is ready.
+    /// The machine reported that it is ready.
     Ready,
-    /// Nothing at all was heard within the limit.
+    /// The machine printed and reported nothing within the limit.
     Silent,
-    /// It went down to be started with other kernel arguments.
+    /// The machine shut down in order to be started with other kernel arguments.
     Restart(KernelArguments),
 }
 
-/// Waits, for `ready_limit` after each new stage. With `silence_limit` it gives up early on a machine that prints and
-/// reports nothing at all.
+/// Waits until the machine is ready, allowing `ready_limit` after each new stage. With `silence_limit`, gives up early
+/// on a machine that prints and reports nothing.
 pub(crate) fn wait(
     session: &Session<'_>,
     qmp: &mut Qmp,
@@ -99,7 +99,8 @@ pub(crate) fn wait(
     }
 }
 
-/// The most stages that a boot has reported, and since when. A machine that restarts in a loop gets no further.
+/// The highest number of stages that a boot has reported, and when it was reached. A boot loop therefore does not count
+/// as progress.
 struct Progress {
     stages: usize,
     since: Instant,
@@ -114,7 +115,7 @@ impl Progress {
     }
 }
 
-/// The console so far, as much as is needed to see a panic.
+/// The console output that is kept to detect a panic.
 #[derive(Default)]
 struct Console {
     text: Vec<u8>,
@@ -146,19 +147,19 @@ impl Console {
 /// What QEMU reported while we waited.
 enum QemuEvent {
     Nothing,
-    /// It ended.
+    /// QEMU exited.
     End,
-    /// It stopped the machine, because its disk could not grow.
+    /// QEMU halted the machine because its disk could not grow.
     NoSpace,
 }
 
-/// The kernel's word that files in the machine's directory grow.
+/// A watch for writes to the files in the machine's directory.
 struct Growth {
     watch: WriteWatch,
 }
 
 impl Growth {
-    /// Waits for growth, an event of QEMU's or `limit`; says what QEMU reported.
+    /// Waits up to `limit` for a write or a QEMU event, and returns what QEMU reported.
     fn wait(&self, qmp: &mut Qmp, limit: Duration) -> Result<QemuEvent, DriverError> {
         let timeout = PollTimeout::try_from(limit).unwrap_or(PollTimeout::MAX);
         let mut fds =

@@ -1,5 +1,5 @@
-//! Memory, processors and disk of a machine after it was made. What is decided here waits in the machine's
-//! configuration until the next start.
+//! Changes the memory, CPUs and disk size of an existing machine. A change is stored, and takes effect at the next
+//! start.
 
 use machine_core::driver::DriverError;
 use machine_core::resources::{Change, Resources};
@@ -10,17 +10,18 @@ use uuid::Uuid;
 use crate::check::check_shape;
 use crate::config::{Next, QemuConfig, QemuOptions, mac};
 
-/// A release is in memory, compressed, until its machine has copied it to the disk; beside it lives everything else.
+/// The memory that a machine needs in addition to its compressed release, which stays in memory until it is copied to
+/// the disk.
 const BESIDE_RELEASE: u64 = 96 << 20;
 
-/// What a machine is made of now, and from its next start on.
+/// Returns a machine's current resources, and its resources from the next start on.
 pub(crate) fn of(config: &QemuConfig, options: &QemuOptions) -> (Resources, Resources) {
     let now = Resources { memory: config.memory, cpus: config.cpu, disk: config.disk_size };
     let next = |next: Next| Resources { memory: next.memory, cpus: next.cpu, disk: next.disk_size };
     (now, options.next.map_or(now, next))
 }
 
-/// Notes a change for the next start, and says what the machine will be made of.
+/// Records a change for the next start, and returns the resulting resources.
 pub(crate) fn change(
     config: &QemuConfig,
     options: &mut QemuOptions,
@@ -45,7 +46,7 @@ pub(crate) fn change(
     Ok(new)
 }
 
-/// The machine starts: what waited becomes what is.
+/// Applies the pending change when the machine starts.
 pub(crate) fn begin(config: &mut QemuConfig, options: &mut QemuOptions) {
     if let Some(Next { memory, cpu, disk_size }) = options.next.take() {
         config.memory = memory;
@@ -54,14 +55,13 @@ pub(crate) fn begin(config: &mut QemuConfig, options: &mut QemuOptions) {
     }
 }
 
-/// The same machine under another name.
+/// Returns the machine's config under another name.
 pub(crate) fn renamed(config: &QemuConfig, name: &MachineName) -> QemuConfig {
     let QemuConfig { machine_name, ssh_key_path, .. } = QemuConfig::new(name.as_str(), Uuid::nil(), "");
     QemuConfig { machine_name, ssh_key_path, ..config.clone() }
 }
 
-/// Another machine that is made like this one: its address is its own, and its ports here are free ones, for this
-/// machine has the others.
+/// Returns the config of a clone, which gets its own MAC address and its own host ports.
 pub(crate) fn copied(config: &QemuConfig, name: &MachineName, id: Uuid) -> QemuConfig {
     let mut copy = QemuConfig { mac: mac(id, 0), pinned: Vec::new(), ..renamed(config, name) };
     for forward in &mut copy.forwards {

@@ -1,5 +1,5 @@
-//! A running QEMU as a companion process of its machine sees it: it ends with it, and opens and closes ports while
-//! commands work on the machine. Its questions go to the socket for short ones, so it is in no command's way.
+//! A running QEMU as seen by the machine's companion process. The companion exits with QEMU, and opens and closes ports
+//! while commands work on the machine. It uses the query socket, so it blocks no command.
 
 use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,17 +13,17 @@ use crate::process::Process;
 use crate::qmp::Qmp;
 use crate::{backlog, files, forward};
 
-/// The QEMU that a machine has now. The machine's next start brings another one.
+/// A machine's current QEMU process. Each start creates a new process.
 #[derive(Debug)]
 pub struct RunningQemu {
     machine: MachineDir,
     process: OwnedFd,
-    /// Held for its lock. Each start makes this file anew.
+    /// A file that is held only for its lock. Each start recreates the file.
     _claim: File,
 }
 
 impl RunningQemu {
-    /// The machine's QEMU, for one companion alone. Nothing if none runs, or if it has its companion already.
+    /// Claims the machine's QEMU for one companion. Returns `None` if QEMU is not running or is claimed already.
     pub fn claim(machine: &MachineDir) -> Result<Option<Self>, DriverError> {
         let failed = |error: std::io::Error| {
             DriverError::failed(format!("could not watch QEMU of machine `{}`", machine.name)).source(error)
@@ -47,7 +47,7 @@ impl RunningQemu {
         Ok(process.is_alive().then(|| Self { machine: machine.clone(), process: handle, _claim: claim }))
     }
 
-    /// A connection for changes of its ports; short, since others wait for it.
+    /// Connects to QEMU to change its port forwards. Drop the connection soon, since other clients wait for it.
     pub fn ports(&self) -> Result<Ports, DriverError> {
         let ended = || DriverError::failed(format!("machine `{}` is not running", self.machine.name));
         Ok(Ports {
@@ -57,14 +57,14 @@ impl RunningQemu {
     }
 }
 
-/// Readable once QEMU is gone.
+/// The descriptor becomes readable when QEMU exits.
 impl AsFd for RunningQemu {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.process.as_fd()
     }
 }
 
-/// The ports of this workstation that lead into a running machine.
+/// The port forwards of a running machine.
 #[derive(Debug)]
 pub struct Ports {
     qmp: Qmp,
@@ -72,17 +72,17 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// Those that are open.
+    /// Lists the open port forwards.
     pub fn all(&mut self) -> Result<Vec<Forward>, DriverError> {
         forward::existing(&mut self.qmp)
     }
 
-    /// Opens exactly this one; says whether its port here was free.
+    /// Opens the forward on exactly its host port, and returns whether that port was free.
     pub fn open(&mut self, forward: &Forward) -> Result<bool, DriverError> {
         forward::bind(&mut self.qmp, forward)
     }
 
-    /// Opens a port of the machine on loopback, under a free number of `range`.
+    /// Forwards a free loopback port in `range` to a port of the machine.
     pub fn open_anywhere(
         &mut self,
         protocol: Protocol,
@@ -99,7 +99,7 @@ impl Ports {
         backlog::raise(&mut self.qmp)
     }
 
-    /// Closes one.
+    /// Closes a port forward.
     pub fn close(&mut self, forward: &Forward) -> Result<(), DriverError> {
         forward::close(&mut self.qmp, forward)
     }

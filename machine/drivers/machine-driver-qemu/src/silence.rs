@@ -9,17 +9,17 @@ use machine_core::emulator;
 use crate::check::find_program;
 use crate::{Accel, QemuConfig, version};
 
-/// The kernel boots quietly, so a healthy machine is silent until its first program runs. On a busy workstation that
-/// takes many seconds, and emulation would only be slower.
+/// The shortest silence before falling back from KVM. A healthy machine is silent until its first program runs, which
+/// takes many seconds on a busy workstation, where emulation would only be slower.
 const SHORTEST_KVM_TRIAL: Duration = Duration::from_secs(60);
 
-/// After how much silence the machine is started again without KVM, if at all.
+/// Returns how long the machine may be silent before it is restarted without KVM, or `None` if there is no fallback.
 pub(crate) fn kvm_limit(config: &QemuConfig, ready_limit: Duration) -> Option<Duration> {
     let may_fall_back = config.accel == Accel::Auto && config.accel_used == "kvm";
     Some(SHORTEST_KVM_TRIAL.max(ready_limit / 2)).filter(|limit| may_fall_back && *limit < ready_limit)
 }
 
-/// What was tried, and what to try next.
+/// Builds the error for a silent machine, which says what was tried and what to try next.
 pub(crate) fn error(config: &QemuConfig, arch: Arch, session: &Session<'_>) -> DriverError {
     let kvm = config.accel_used == "kvm";
     let installed = find_program(&config.program, arch).and_then(|program| version::installed(&program));

@@ -1,5 +1,5 @@
-//! Which QEMU is installed. Clusters need 7.2: the first with `-netdev stream`, which connects a machine to the
-//! cluster's switch. So does an emulated arm64 machine, for its CPU model.
+//! Checks the installed QEMU's version. Clusters need 7.2 for `-netdev stream`, which connects a machine to the
+//! cluster's switch. An emulated arm64 machine needs 7.2 for its CPU model.
 
 use std::io::{self, Read as _};
 use std::path::Path;
@@ -18,7 +18,7 @@ const FOR_CLUSTERS: Version = (7, 2);
 const FOR_ARM_EMULATION: Version = (7, 2);
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// Whether this QEMU can connect machines as they are to be connected.
+/// Checks that this QEMU supports the machine's kind of network.
 pub(crate) fn check(program: &Path, config: &QemuConfig) -> Result<(), DriverError> {
     if config.network != Network::Cluster {
         return Ok(());
@@ -58,7 +58,7 @@ pub(crate) fn installed(program: &Path) -> Result<Option<Version>, DriverError> 
     Ok(parse(&output))
 }
 
-/// `QEMU emulator version 7.2.22 (Debian 1:7.2+dfsg-7+deb12u18)`.
+/// Parses a line such as `QEMU emulator version 7.2.22 (Debian 1:7.2+dfsg-7+deb12u18)`.
 fn parse(output: &str) -> Option<Version> {
     let (_, version) = output.split_once("version ")?;
     let mut numbers = version.split(|letter: char| !letter.is_ascii_digit());

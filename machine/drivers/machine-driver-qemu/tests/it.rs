@@ -1,4 +1,4 @@
-//! The contract, and the ways in which a machine can fail, on real virtual machines.
+//! Tests the driver contract and boot failures on real virtual machines.
 //!
 //! They need qemu-system-x86_64 and an image: `RMACHINE_IMAGE`, or the one that `cargo xtask image`
 //! left in the target directory.
@@ -13,9 +13,9 @@ use machine_driver_qemu::{QemuConfig, QemuDriver, Qmp, files};
 use machine_store::{Image, Store};
 use uuid::Uuid;
 
-/// A bare config: whatever the image starts by itself is started.
+/// An empty Ignition config, with which the image starts only its default units.
 const IGNITION: &[u8] = br#"{"ignition": {"version": "3.3.0"}}"#;
-/// A loaded machine of two cores that emulates everything.
+/// The boot timeout, long enough for emulation on a busy computer with two cores.
 const READY_LIMIT: Duration = Duration::from_secs(180);
 
 struct Quiet;
@@ -26,7 +26,7 @@ impl Observer for Quiet {
     }
 }
 
-/// A store with one machine to be. Nothing runs any more when it is gone.
+/// A store for one machine. Dropping it stops the machine.
 struct Stage {
     _dir: tempfile::TempDir,
     place: MachineDir,

@@ -3,10 +3,10 @@
 use machine_core::driver::{DriverError, MachineDir};
 use serde_json::Value;
 
-/// A computer outlives its machine. A failed `create` therefore keeps the record, and the repeated one checks again.
-/// `data` is the driver's part of that record.
+/// Erases and reinstalls real computers. A computer outlives its machine, so a failed `create` keeps the record, and a
+/// repeated `create` runs the checks again. `data` is the driver's part of that record.
 pub trait BareMetal {
-    /// Fails if [`Self::erase`] is known to. Changes nothing.
+    /// Fails if [`Self::erase`] is certain to fail. Changes nothing.
     fn check_erase(&self, machine: &MachineDir, data: &Value) -> Result<(), DriverError>;
 
     /// Makes the computer erase the machine's disk and then power off. Returns `false` if no disk was ever written.

@@ -6,7 +6,7 @@ use machine_core::driver::DriverError;
 /// How docker-machine begins an error about a driver's flags. Scripts compare the line, so it is printed verbatim.
 pub const INVALID_FLAGS: &str = "Error setting machine configuration from flags provided";
 
-/// The driver's flags as their struct.
+/// Parses the driver's flags into their struct.
 pub fn parse<T: FromArgMatches>(matches: &ArgMatches) -> Result<T, DriverError> {
     T::from_arg_matches(matches).map_err(|error| DriverError::failed(INVALID_FLAGS).source(error))
 }

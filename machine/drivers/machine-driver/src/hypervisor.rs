@@ -25,7 +25,7 @@ pub trait Hypervisor {
     /// The address that a running machine has on a [`LocalNetwork::Lan`].
     fn lan_address(&self, machine: &MachineDir) -> Option<IpAddr>;
 
-    /// The data with which the machine is attached in this way from its next start on.
+    /// Returns `data`, changed so that the machine uses `attachment` from its next start on.
     fn attach(&self, data: Value, attachment: Attachment) -> Result<Value, DriverError>;
 
     /// Whether ports that containers publish are forwarded from this workstation.
@@ -57,22 +57,22 @@ pub trait Hypervisor {
 /// How other machines reach a local one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LocalNetwork {
-    /// They do not.
+    /// Other machines cannot reach it.
     Isolated,
-    /// Through its cluster's switch.
+    /// Other machines reach it through its cluster's switch.
     Switch,
-    /// Through a bridge or tap of the workstation.
+    /// Other machines reach it through a bridge or tap device of the workstation.
     Lan,
 }
 
 /// How a local machine is connected to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Attachment {
-    /// It is in no cluster.
+    /// The machine is in no cluster.
     Detached,
-    /// Through the switch at this socket, relative to the store.
+    /// The machine uses the switch at this socket, relative to the store.
     Switch(String),
-    /// Through the bridge or tap that it has already.
+    /// The machine uses its existing bridge or tap device.
     Lan,
 }
 

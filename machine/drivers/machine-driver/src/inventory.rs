@@ -9,11 +9,11 @@ use uuid::Uuid;
 pub struct Resource {
     /// The provider's term, such as `server` or `ssh-key`.
     pub kind: String,
-    /// The provider's id.
+    /// The provider's id of the resource.
     pub id: String,
     /// The name shown in the provider's console.
     pub name: String,
-    /// The id of the machine, or one that stands for all machines that share the resource.
+    /// The id of the owning machine, or an id that stands for all machines that share the resource.
     pub machine: Uuid,
     /// The id of the store that created it. Several workstations may share an account.
     pub store: Option<Uuid>,
@@ -24,6 +24,6 @@ pub trait Inventory {
     /// Every resource that is tagged with a machine id, in an order in which they can be deleted.
     fn list(&self, cancel: &Cancel) -> Result<Vec<Resource>, DriverError>;
 
-    /// Deletes a resource. One that is gone already is not an error.
+    /// Deletes a resource, and succeeds if it is gone already.
     fn delete(&self, cancel: &Cancel, resource: &Resource) -> Result<(), DriverError>;
 }

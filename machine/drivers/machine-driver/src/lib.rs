@@ -19,7 +19,7 @@ use serde_json::Value;
 
 /// One value of `create --driver`.
 pub trait DriverKind: Sync {
-    /// Its name and capabilities.
+    /// Returns the driver's name and capabilities.
     fn info(&self) -> DriverInfo;
 
     /// Adds the driver's flags to a command. Only external drivers can fail.
@@ -46,12 +46,12 @@ pub trait DriverKind: Sync {
         false
     }
 
-    /// Present if its machines run on this workstation.
+    /// Returns the hypervisor interface, if the driver's machines run on this workstation.
     fn hypervisor(&self) -> Option<&dyn Hypervisor> {
         None
     }
 
-    /// Present if it installs our image on real computers.
+    /// Returns the bare-metal interface, if the driver installs our image on real computers.
     fn bare_metal(&self) -> Option<&dyn BareMetal> {
         None
     }
@@ -66,11 +66,11 @@ pub trait DriverKind: Sync {
 /// The name and capabilities of a driver.
 #[derive(Clone, Copy, Debug)]
 pub struct DriverInfo {
-    /// As after `-d`.
+    /// The name of the driver, as given after `-d`.
     pub name: &'static str,
-    /// What it creates, for `rmachine driver ls`.
+    /// A description of what the driver creates, for `rmachine driver ls`.
     pub summary: &'static str,
-    /// How much of a machine it manages.
+    /// How much of a machine the driver manages.
     pub scope: Scope,
     /// How the size of a machine is chosen.
     pub sizing: Sizing,
@@ -79,20 +79,20 @@ pub struct DriverInfo {
 /// How much of a machine a driver manages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// It creates and removes the machine.
+    /// The driver creates and removes the machine.
     Machine,
-    /// It installs the daemons on an existing host.
+    /// The driver installs the daemons on an existing host.
     Daemons,
-    /// It only records where an existing engine is.
+    /// The driver only records the address of an existing engine.
     Record,
 }
 
 /// How the size of a machine is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sizing {
-    /// With `--memory`, `--cpus` and `--disk`.
+    /// The size is set by `--memory`, `--cpus` and `--disk`.
     CommonFlags,
-    /// In another way, which this hint explains.
+    /// The size is set in another way, which this hint explains.
     Other(&'static str),
 }
 

@@ -10,7 +10,7 @@ use machine_core::resources::Change;
 
 /// One machine of a `create` command.
 pub struct CreateRequest<'a> {
-    /// Its name, id and future directory.
+    /// The machine's name, id and future directory.
     pub machine: &'a MachineDir,
     /// The parsed command line, including the driver's flags.
     pub flags: &'a ArgMatches,
@@ -18,7 +18,7 @@ pub struct CreateRequest<'a> {
     pub index: usize,
     /// How many machines the command names.
     pub count: usize,
-    /// `--memory`, `--cpus` and `--disk`.
+    /// The values of `--memory`, `--cpus` and `--disk`.
     pub size: Change,
     /// With `--cluster`: the socket of that cluster's switch, relative to the store.
     pub switch: Option<String>,
@@ -31,13 +31,14 @@ pub trait Workstation {
     /// Adds the requested release for amd64, or the default one, to the store and returns its id.
     fn release(&self, requested: Option<&str>) -> Result<String, DriverError>;
 
-    /// A bootable qcow2 image of that release, relative to the store. Its file name identifies the release.
+    /// Returns the path, relative to the store, of a bootable qcow2 image of the requested release. The file name
+    /// identifies the release.
     fn disk_image(&self, requested: Option<&str>) -> Result<PathBuf, DriverError>;
 
     /// Where the disk image of this version is published, if a release server is configured.
     fn disk_image_url(&self) -> Option<String>;
 
-    /// What `--arch` asks for.
+    /// Returns the value of `--arch`.
     fn requested_arch(&self) -> Option<Arch> {
         None
     }
@@ -52,8 +53,8 @@ pub trait Workstation {
         None
     }
 
-    /// As [`Self::release`], for this architecture. Without one it is that of the requested release, or else the
-    /// workstation's own.
+    /// Adds a release for this architecture to the store, like [`Self::release`]. The default architecture is the
+    /// requested release's, or else the workstation's.
     fn release_for(
         &self,
         requested: Option<&str>,
@@ -63,13 +64,13 @@ pub trait Workstation {
         Ok((self.release(requested)?, Arch::Amd64))
     }
 
-    /// As [`Self::disk_image`], for this architecture.
+    /// Returns the path of a bootable disk image for `arch`, like [`Self::disk_image`].
     fn disk_image_for(&self, requested: Option<&str>, arch: Arch) -> Result<PathBuf, DriverError> {
         only_amd64(arch)?;
         self.disk_image(requested)
     }
 
-    /// As [`Self::disk_image_url`], for this architecture.
+    /// Returns the URL of the published disk image for `arch`, like [`Self::disk_image_url`].
     fn disk_image_url_for(&self, arch: Arch) -> Option<String> {
         if arch.is_amd64() { self.disk_image_url() } else { None }
     }

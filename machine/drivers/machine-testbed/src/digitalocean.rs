@@ -1,5 +1,5 @@
-//! DigitalOcean: a new droplet that is invisible at first, one action at a time, a shutdown that is completed before the
-//! droplet is off, unique keys, custom images that are imported from a URL, and pages.
+//! A mock of DigitalOcean. It models droplets that are invisible at first, one action at a time, shutdowns that
+//! complete before the droplet is off, unique keys, images imported from a URL, and pagination.
 
 mod cluster;
 
@@ -14,7 +14,7 @@ use crate::{Host, Request, Response, SECRET, Service};
 /// The status of a droplet that no request finds yet.
 const INVISIBLE: &str = "invisible";
 
-/// One account.
+/// The state of one mock DigitalOcean account.
 #[derive(Default)]
 pub struct DigitalOceanMock {
     /// The user data of the last droplet that booted our image.
@@ -42,9 +42,9 @@ pub struct DigitalOceanMock {
 
 struct Droplet {
     object: Value,
-    /// The statuses that it goes through, the next one last.
+    /// The droplet's future statuses, in reverse order.
     upcoming: Vec<&'static str>,
-    /// For how many more requests its action is pending.
+    /// The number of requests for which the droplet's action stays pending.
     locked: u32,
     _host: Host,
 }
@@ -156,7 +156,7 @@ impl DigitalOceanMock {
         Some(Response::ok(json!({ "ssh_key": self.keys.entry(self.last_id).or_insert(key) })))
     }
 
-    /// In the region `stuck` a droplet never runs, and in `offline` it gets no address.
+    /// Creates a droplet. In the region `stuck` it never runs, and in `offline` it gets no address.
     fn create(&mut self, body: Value) -> Option<Response> {
         if let Some(id) = body.get("vpc_uuid") {
             self.vpcs.iter_mut().find(|vpc| vpc["id"] == *id && vpc["region"] == body["region"])?["was_used"] =
@@ -217,7 +217,7 @@ fn advance_import(image: &mut Value) -> Response {
     Response::ok(json!({ "image": image }))
 }
 
-/// One object per page, so that clients must follow the links.
+/// Returns a page with one object, so that clients must follow the links.
 fn page<'a>(request: &Request, field: &str, mut objects: impl Iterator<Item = &'a Value>) -> Response {
     let number: usize = request.field("page").parse().unwrap_or(1);
     let object = objects.nth(number - 1);

@@ -1,5 +1,6 @@
-//! EC2: signatures, client tokens, new resources that are unknown at first, terminated instances that stay listed, groups
-//! that are in use, a new public address at each start, and pages. It is also the metadata service of an instance's role.
+//! A mock of EC2 and of the instance metadata service. It models signatures, client tokens, new resources that are
+//! unknown at first, terminated instances that stay listed, groups in use, a new public address at each start, and
+//! pagination.
 
 mod images;
 
@@ -47,9 +48,9 @@ pub struct Ec2Mock {
     pub blocks: BTreeMap<u64, Vec<u8>>,
     /// EBS accepts the first block of a snapshot, and loses it.
     pub loses_a_block: bool,
-    /// As under a policy that lacks `DescribeSnapshots`.
+    /// Whether `DescribeSnapshots` is denied, as under a policy that lacks it.
     pub hides_snapshots: bool,
-    /// As under a policy that lacks `DescribeInstanceTypes`.
+    /// Whether `DescribeInstanceTypes` is denied, as under a policy that lacks it.
     hides_types: bool,
     objects: Vec<Object>,
     clock: u64,
@@ -61,7 +62,7 @@ struct Object {
     created: u64,
     attributes: BTreeMap<&'static str, String>,
     tags: BTreeMap<String, String>,
-    /// Its states to come, the current one last.
+    /// The current and future states, in reverse order.
     states: Vec<&'static str>,
     ports: Vec<(String, String)>,
     public_key: String,
@@ -225,7 +226,7 @@ impl Ec2Mock {
         }
     }
 
-    /// The instance type `none.large` has no capacity.
+    /// Launches an instance. The instance type `none.large` has no capacity.
     fn launch(&mut self, request: &Request) -> Outcome {
         if request.field("InstanceType") == "none.large" {
             return Err("InsufficientInstanceCapacity");
@@ -260,7 +261,7 @@ impl Ec2Mock {
         instance.change("StartInstances")
     }
 
-    /// `None` if the attribute is not unique.
+    /// Adds a resource, or returns `None` if its attribute is not unique.
     fn add(
         &mut self,
         request: &Request,

@@ -23,20 +23,20 @@ pub const QUICK: Timing = Timing {
     boot: Duration::from_secs(60),
 };
 
-/// Stands in for both the disk image and the daemons.
+/// The file that stands in for both the disk image and the daemons.
 const PAYLOAD: &str = "1.0.0.qcow2";
 
 /// A machine `w1` whose directory exists.
 pub struct Fixture {
     /// The machine.
     pub machine: MachineDir,
-    /// An Ignition config with its login key.
+    /// An Ignition config with the machine's login key.
     pub ignition: Vec<u8>,
-    /// Whether the program was started under that name, as it is by default.
+    /// Whether the program acts as if started as `docker-machine`, which is the default.
     pub is_docker_machine: bool,
-    /// `--hostos`.
+    /// The value of `--hostos`.
     pub hostos: bool,
-    /// `--cluster`.
+    /// The value of `--cluster`.
     pub cluster: Option<&'static str>,
     /// Whether `--managers` leaves the machine out.
     pub is_worker: bool,
@@ -80,7 +80,7 @@ impl Fixture {
         }
     }
 
-    /// For a driver's calls.
+    /// Returns a session for calling a driver.
     #[must_use]
     pub fn session(&self) -> Session<'_> {
         Session { place: &self.machine, observer: self, cancel: &self.cancel, ready_limit: QUICK.boot }

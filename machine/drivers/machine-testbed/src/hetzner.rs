@@ -1,5 +1,5 @@
-//! Hetzner Cloud: unique names, a server that is locked during an action and passes through `off` when it is new, a
-//! shutdown that succeeds before the server is off, actions that fail with HTTP 200, and pages.
+//! A mock of Hetzner Cloud. It models unique names, servers that are locked during an action and are briefly `off` when
+//! new, shutdowns that succeed before the server is off, actions that fail with HTTP 200, and pagination.
 
 mod cluster;
 
@@ -9,24 +9,24 @@ use serde_json::{Value, json};
 
 use crate::{Host, Request, Response, SECRET, Service};
 
-/// Small, so that clients must follow pages.
+/// The page size, which is small so that clients must follow pages.
 const PAGE: usize = 2;
-/// Added to the id of a server, this is the id of the action that applies its firewall. The firewall 13 fails.
+/// The offset from a server's id to the id of the action that applies its firewall. Applying firewall 13 fails.
 const APPLY_FIREWALL: u64 = 1000;
-/// Other ids below 1000 are images for x86.
+/// The id of the arm64 image. Other ids below 1000 are images for x86.
 const ARM_IMAGE: u64 = 64;
 
 /// Gets a new server's description and its login key, and returns its address.
 type StartGuest = Box<dyn FnMut(&Value, &str) -> std::net::Ipv4Addr + Send>;
 
-/// One project.
+/// The state of one mock Hetzner project.
 #[derive(Default)]
 pub struct HetznerMock {
     /// Starts a real guest for each server, in place of a fake host.
     pub start_guest: Option<StartGuest>,
     /// Servers ignore the power button.
     pub ignores_shutdown: bool,
-    /// How many requests are rejected from now on, because those of this hour are used up.
+    /// The number of further requests to reject for exceeding the hourly rate limit.
     pub over_limit: u32,
     servers: BTreeMap<u64, Server>,
     keys: BTreeMap<u64, Value>,
@@ -37,7 +37,7 @@ pub struct HetznerMock {
 
 struct Server {
     object: Value,
-    /// The statuses that it goes through, the next one last.
+    /// The server's future statuses, in reverse order.
     upcoming: Vec<&'static str>,
     _host: Host,
 }
@@ -112,7 +112,7 @@ impl Service for HetznerMock {
 }
 
 impl HetznerMock {
-    /// As a user may in the console.
+    /// Removes the labels of all servers, as a user may in the console.
     pub fn remove_labels_of_servers(&mut self) {
         self.servers.values_mut().for_each(|server| server.object["labels"] = json!({}));
     }
@@ -152,7 +152,7 @@ impl HetznerMock {
         Response::ok(json!({ collection: objects, "meta": { "pagination": { "next_page": next } } }))
     }
 
-    /// The location `full` has no capacity, and at `broken` the action fails.
+    /// Creates a server. The location `full` has no capacity, and at `broken` the action fails.
     fn create(&mut self, body: Value) -> Response {
         if self.servers.values().any(|server| server.object["name"] == body["name"]) {
             return error(409, "uniqueness_error");
@@ -201,7 +201,7 @@ impl HetznerMock {
         Response::ok(json!({ "action": self.describe(id) }))
     }
 
-    /// An action has the id of its server.
+    /// Describes the object with this id. An action has the same id as its server.
     fn describe(&self, id: u64) -> Value {
         let command = if id > APPLY_FIREWALL { "apply_firewall" } else { "change_server" };
         let has_failed = |server: &Value| {

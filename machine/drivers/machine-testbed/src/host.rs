@@ -22,9 +22,9 @@ use crate::{Request, Response};
 /// The contents of files, by path.
 pub(crate) type Files = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
 
-/// Runs until it is dropped.
+/// A fake Linux host, which runs until it is dropped.
 pub struct Host {
-    /// Its address.
+    /// The host's loopback address.
     pub address: Ipv4Addr,
     system: System,
     _listeners: [Listener; 2],
@@ -42,7 +42,7 @@ struct System {
 }
 
 impl Host {
-    /// Unprivileged, and below the ephemeral ports.
+    /// The host's ssh port, which is unprivileged and below the ephemeral ports.
     pub const SSH_PORT: u16 = 12_222;
 
     /// Admits `user` with any key that occurs in `authorized_keys`.
@@ -98,7 +98,7 @@ impl Host {
         Self { address, system, _listeners: [ssh, engine].map(|listener| listener.expect("a free address")) }
     }
 
-    /// A file that was written to it.
+    /// Returns the contents of a file that was written to the host.
     #[must_use]
     pub fn file(&self, path: &str) -> Option<Vec<u8>> {
         self.system.files.lock().ok()?.get(path).cloned()
@@ -141,7 +141,7 @@ impl System {
         channel.close().await.ok()
     }
 
-    /// `None` is a failure.
+    /// Pretends to run a command. Returns its output, or `None` if it fails.
     fn run(&self, command: &str, input: Vec<u8>) -> Option<&'static str> {
         let mut files = self.files.lock().ok()?;
         if command.contains("cat > ") {

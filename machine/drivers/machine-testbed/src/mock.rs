@@ -25,30 +25,30 @@ pub trait Service: Default + Send + 'static {
 /// What happens to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It has no effect, and a proxy returns an HTML page.
+    /// The request has no effect, and a proxy returns an HTML page.
     Unavailable,
-    /// It is rejected by a rate limit that ends after these seconds.
+    /// The request is rejected by a rate limit that ends after these seconds.
     RateLimit(u32),
-    /// It takes effect, and the status is 500.
+    /// The request takes effect, but the status is 500.
     ErrorAfter,
-    /// It takes effect, and the connection closes.
+    /// The request takes effect, but the connection closes.
     ResetAfter,
-    /// It takes effect, and no response comes.
+    /// The request takes effect, but no response comes.
     HangAfter,
-    /// It takes effect, and the response is cut short.
+    /// The request takes effect, but the response is cut short.
     Truncated,
-    /// It takes effect, and the body is an empty object.
+    /// The request takes effect, but the response is an empty object.
     Garbage,
-    /// It takes effect, and this and all later requests fail for good: the client might as well have been killed.
+    /// The request takes effect, but it and all later requests fail permanently, as if the client had been killed.
     Abort,
 }
 
-/// A request.
+/// An HTTP request to a mock.
 pub struct Request {
     pub(crate) method: String,
     pub(crate) path: String,
     pub(crate) headers: BTreeMap<String, String>,
-    /// From the query or the form.
+    /// The parameters from the query or the form.
     pub(crate) fields: BTreeMap<String, String>,
     pub(crate) body: Vec<u8>,
 }
@@ -72,7 +72,7 @@ pub struct World<S> {
 
 /// A running mock.
 pub struct Mock<S> {
-    /// Its endpoint.
+    /// The mock's endpoint.
     pub url: String,
     world: Arc<Mutex<World<S>>>,
     _listener: Listener,
@@ -108,13 +108,13 @@ impl<S: Service> Mock<S> {
         ))
     }
 
-    /// The flags that point the driver to it.
+    /// Returns the flags that point the driver to this mock.
     #[must_use]
     pub fn flags(&self) -> Vec<String> {
         S::flags(&self.url)
     }
 
-    /// Its state.
+    /// Locks and returns the mock's state.
     pub fn world(&self) -> MutexGuard<'_, World<S>> {
         self.world.lock().expect("the mock has not panicked")
     }
@@ -152,7 +152,7 @@ fn certificates() -> (machine_pki::Pair, machine_pki::Pair) {
 }
 
 impl<S: Service> World<S> {
-    /// `None` hangs.
+    /// Returns the encoded response, or `None` to leave the client waiting.
     fn respond(&mut self, request: &Request) -> Option<String> {
         request.log();
         let number = self.requests.len();
@@ -220,7 +220,7 @@ impl Request {
         Some(Self { method: head.method?.into(), path: path.into(), headers, fields, body })
     }
 
-    /// Appends it to the file `MOCK_REQUESTS`, for `check_requests.py`.
+    /// Appends the request to the file named by `MOCK_REQUESTS`, for `check_requests.py`.
     fn log(&self) {
         let Some(file) = std::env::var_os("MOCK_REQUESTS") else { return };
         let Self { method, path, headers, fields, body } = self;

@@ -20,7 +20,7 @@ use crate::{Host, SECRET};
 
 const RECORDED: &str = include_str!("../../machine-driver-external/src/plugin/gob/responses.hex");
 
-/// Serves until the test ends.
+/// A fake plugin, which serves until the test ends.
 #[derive(Clone, Default)]
 pub struct Plugin {
     account: Arc<Mutex<Account>>,
@@ -35,7 +35,7 @@ pub struct Account {
     pub flags: Option<Value>,
     /// Every call so far.
     pub calls: Vec<String>,
-    /// `Remove` fails.
+    /// Whether `Remove` fails.
     pub is_down: bool,
 }
 
@@ -66,7 +66,7 @@ impl Plugin {
         plugin
     }
 
-    /// Its provider's state.
+    /// Locks and returns the state of the plugin's provider.
     pub fn account(&self) -> MutexGuard<'_, Account> {
         self.account.lock().expect("the plugin has not panicked")
     }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::mock::sha256;
 use crate::{Host, Request, Response, SECRET, Service};
 
-/// `data`, or the text of a status 500.
+/// The `data` of a response, or the text of a status 500.
 type Outcome = Result<Value, String>;
 
 /// The node `pve` with the storages `local` and `local-lvm`.
@@ -41,7 +41,8 @@ struct Vm {
 }
 
 impl Vm {
-    /// The agent is silent at first, and then answers once before the card has its lease.
+    /// Answers a query for the VM's interfaces. The agent is silent at first, and then answers once before the card has
+    /// its lease.
     fn interfaces(&mut self) -> Outcome {
         if self.config.get("agent").is_none_or(|agent| agent != "1") {
             return Err("No QEMU guest agent configured".into());
@@ -179,7 +180,7 @@ impl ProxmoxMock {
         Some(self.task("OK"))
     }
 
-    /// The fake host takes its address and its key from the config drive.
+    /// Creates a VM. Its fake host takes the address and the key from the config drive.
     fn create(&mut self, request: &Request) -> Outcome {
         let id = request.field("vmid").parse().expect("an id");
         if self.vms.contains_key(&id) {

@@ -47,7 +47,7 @@ impl Drop for Listener {
     }
 }
 
-/// From PEM. With `client_ca`, clients need a certificate.
+/// Builds a TLS acceptor from PEM data. With `client_ca`, clients need a certificate.
 pub(crate) fn acceptor(cert: &[u8], key: &[u8], client_ca: Option<&[u8]>) -> Option<TlsAcceptor> {
     let mut clients = None;
     if let Some(ca) = client_ca {

@@ -5,7 +5,7 @@ use russh_sftp::server::Handler;
 
 use crate::host::Files;
 
-/// A file's handle is its path.
+/// An SFTP handler that stores uploads. A file's handle is its path.
 pub(crate) struct Uploads {
     pub(crate) files: Files,
 }

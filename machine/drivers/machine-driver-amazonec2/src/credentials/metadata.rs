@@ -1,4 +1,5 @@
-//! Credentials from the services of the host that rmachine runs on: ECS's or EKS's for containers, and EC2's.
+//! Fetches credentials from the metadata service of the ECS or EKS container, or the EC2 instance, that rmachine runs
+//! in.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::config::is_true;
 
 const INSTANCE_SERVICE: &str = "http://169.254.169.254";
 const INSTANCE_SERVICE_IPV6: &str = "http://[fd00:ec2::254]";
-/// ECS's, then EKS's.
+/// The addresses of the credential agents of ECS (first) and EKS.
 const CONTAINER_HOSTS: [&str; 3] = ["169.254.170.2", "169.254.170.23", "[fd00:ec2::23]"];
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -34,7 +35,7 @@ impl Chain<'_> {
         Ok(Some(call.retry(|| successful(send(&http, &call, "GET", path, &headers)?)?.json())?))
     }
 
-    /// `None` if this is no instance, or one without a role.
+    /// Fetches the credentials of the instance's role. Returns `None` outside EC2, or if the instance has no role.
     pub(super) fn of_instance(&self) -> Result<Option<Credentials>, DriverError> {
         let Some(service) = self.instance_service() else { return Ok(None) };
         let (http, call) = (Http::new("instance metadata", &service, None)?, self.quick());
@@ -65,7 +66,8 @@ impl Chain<'_> {
         Ok(found.map(|response| response.json()).transpose()?)
     }
 
-    /// With a custom endpoint of EC2, the instance's role is used only if the user names the metadata service too.
+    /// Returns the URL of the instance metadata service. With a custom EC2 endpoint, the service is used only if the
+    /// user names it too.
     fn instance_service(&self) -> Option<String> {
         if is_true(variable("AWS_EC2_METADATA_DISABLED")) {
             return None;
@@ -85,7 +87,8 @@ impl Chain<'_> {
     }
 }
 
-/// Plain HTTP is for loopback and the agents of ECS and EKS only.
+/// Returns the URL of the container's credentials. Plain HTTP is allowed only for loopback and the agents of ECS and
+/// EKS.
 fn container_url(relative: Option<String>, full: Option<String>) -> Result<Option<Url>, DriverError> {
     let Some(text) = relative.map(|path| format!("http://{}{path}", CONTAINER_HOSTS[0])).or(full) else {
         return Ok(None);

@@ -9,7 +9,7 @@ use machine_core::driver::DriverError;
 use super::Credentials;
 
 const MAX_OUTPUT: u64 = 1 << 20;
-/// Enough to type a code at its prompt.
+/// The program's timeout, which is long enough to type a code at its prompt.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) fn from_command(line: &str, call: &Call<'_>) -> Result<Credentials, DriverError> {
@@ -28,7 +28,7 @@ pub(super) fn from_cli(profile: &str, call: &Call<'_>) -> Result<Credentials, Dr
     })
 }
 
-/// The program may prompt, so it keeps the terminal.
+/// Runs the program and parses its credentials. The program keeps the terminal, since it may prompt.
 fn run(
     command: &mut Command,
     call: &Call<'_>,

@@ -48,7 +48,7 @@ struct Settings {
 struct JsonRpcProvider {
     program: Program,
     settings: Settings,
-    /// `None` if a stored machine's create ended before the driver was called.
+    /// The driver's flags, or `None` if a stored machine's create ended before the driver was called.
     flags: Option<Value>,
 }
 

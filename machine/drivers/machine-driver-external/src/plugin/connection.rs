@@ -98,7 +98,7 @@ impl<'a> Connection<'a> {
         Err(self.process.timed_out(method, limit))
     }
 
-    /// A driver's error text, of which a panic's has a stack.
+    /// Converts a plugin's error text, which includes a stack trace after a panic.
     pub(super) fn rejection(&self, method: &str, text: &str) -> DriverError {
         let mut lines = text.lines();
         DriverError::failed(format!(

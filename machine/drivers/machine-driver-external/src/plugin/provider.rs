@@ -1,7 +1,7 @@
 //! A plugin as a provider of one server. Each operation starts its own process.
 //!
-//! A plugin that ended during `Create` must find its server before its `Remove` is believed: without the id,
-//! `Remove` succeeds and does nothing.
+//! If a plugin exited during `Create`, its `Remove` is trusted only once it has found its server. Without the server's
+//! id, `Remove` succeeds and does nothing.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -30,7 +30,8 @@ pub(super) struct Plugin {
 }
 
 impl Plugin {
-    /// `Create` must follow in the same process: plugins keep some flags in fields that they do not save.
+    /// Starts the plugin and passes it the flags. `Create` must follow in the same process, since plugins keep some
+    /// flags in fields that they do not save.
     fn configured<'a>(
         &self,
         call: &Call<'a>,
@@ -164,7 +165,8 @@ fn server_state(connection: &mut Connection<'_>) -> Result<State, DriverError> {
     })
 }
 
-/// Plugins return errors from these calls until the server has an address.
+/// Adds the addresses and ports that the plugin reports to `server`. Plugins fail these calls until the server has an
+/// address.
 fn add_endpoints(connection: &mut Connection<'_>, server: &mut Server) -> Result<(), DriverError> {
     let mut get =
         |method| connection.try_call(method, &Value::empty()).map(|reply| reply.unwrap_or(Value::Nil));

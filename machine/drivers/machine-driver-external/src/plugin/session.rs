@@ -12,7 +12,7 @@ use crate::lookup::Program;
 use crate::process::change_timeout;
 
 const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(200);
-/// After Ctrl-C, for the id of a resource that was just requested to arrive.
+/// How long to wait after Ctrl-C for the id of a resource that was just requested.
 const CANCEL_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) struct PluginSession<'a> {

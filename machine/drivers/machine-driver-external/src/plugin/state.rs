@@ -30,7 +30,7 @@ impl PluginState {
         }
     }
 
-    /// `None` if `Create` was never called, or `Remove` has succeeded.
+    /// Loads the plugin's state. Returns `None` if `Create` was never called, or `Remove` has succeeded.
     pub(super) fn load(machine: &MachineDir) -> Result<Option<Self>, DriverError> {
         let path = machine.dir.join(FILE);
         let failed = || DriverError::failed(format!("could not read {}", path.display()));

@@ -11,19 +11,19 @@ pub(super) enum Scheme {
     Ipmi,
 }
 
-/// Where a controller is, and who logs in.
+/// The address of a management controller, and the user to log in as.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct Address {
     text: String,
     pub(super) scheme: Scheme,
     pub(super) user: String,
-    /// An IPv6 address has brackets.
+    /// The controller's host name or address. An IPv6 address is in brackets.
     pub(super) host: String,
     pub(super) port: u16,
     /// Redfish: the path of the computer, or empty for the controller's only one.
     pub(super) system: String,
-    /// IPMI: a request for a boot device also chooses between BIOS and UEFI.
+    /// Whether to boot by BIOS instead of UEFI. IPMI's request for a boot device must choose one.
     pub(super) boots_by_bios: bool,
     /// IPMI: the cipher suite, where ipmitool's choice does not work.
     pub(super) cipher: Option<u8>,
@@ -36,7 +36,7 @@ impl Address {
 }
 
 impl TryFrom<String> for Address {
-    /// It does not repeat the text, which may hold a password.
+    /// A fixed message. It never quotes the input, which may hold a password.
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {

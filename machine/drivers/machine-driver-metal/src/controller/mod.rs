@@ -13,9 +13,9 @@ use machine_core::driver::{Cancel, DriverError, ErrorKind};
 
 use crate::wait::Deadline;
 
-/// Controllers are small computers, and slow.
+/// The timeout of one request, which is long because controllers are slow.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(45);
-/// From an accepted request until the controller reports the new state.
+/// The longest time from an accepted request until the controller reports the new state.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +48,7 @@ pub(crate) struct Controller<'a> {
 }
 
 impl<'a> Controller<'a> {
-    /// Sends nothing yet. `timeout` is for each request.
+    /// Creates a client without connecting. `timeout` applies to each request.
     pub(crate) fn new(
         address: &'a Address,
         password: String,
@@ -85,7 +85,8 @@ impl<'a> Controller<'a> {
         self.protocol.set_next_boot(device)
     }
 
-    /// The power goes off first, since some controllers refuse a boot device while the firmware runs.
+    /// Boots the computer once from `device`. Powers it off first, since some controllers refuse a boot device while
+    /// the firmware runs.
     pub(crate) fn boot_once_from(&self, device: BootDevice) -> Result<(), DriverError> {
         self.power_off()?;
         self.set_next_boot(device)?;

@@ -1,6 +1,6 @@
 //! Redfish: a computer is a JSON resource with its power state, its next boot device and the path of its reset action.
 //!
-//! Each request carries the password, so no session is left open on a controller, which has only a few.
+//! Each request carries the password, so no session is left open. A controller supports only a few sessions.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -23,7 +23,7 @@ pub(super) struct Redfish<'a> {
 struct System {
     path: String,
     body: Value,
-    /// Some controllers accept a change only together with the version that it is based on.
+    /// The resource's version. Some controllers accept a change only if it names this version.
     etag: Option<String>,
 }
 
@@ -76,7 +76,7 @@ impl<'a> Redfish<'a> {
         }
     }
 
-    /// Reads the computer's resource and acts on it, again if the controller is busy.
+    /// Reads the computer's resource and passes it to `work`. Retries while the controller is busy.
     fn with_system<T>(&self, work: impl Fn(System) -> ApiResult<T>) -> Result<T, DriverError> {
         self.call.retry(|| work(self.system()?)).map_err(|error| match error {
             ApiError::Fatal(error) => error,
@@ -133,7 +133,7 @@ fn only_system(collection: &Value, address: &Address) -> Result<String, DriverEr
     }
 }
 
-/// The usual word for an action, unless the controller lists only another one.
+/// Returns the usual `ResetType` for an action, or an alternative if the controller lists only that.
 fn reset_type(action: Action, reset: &Value) -> &'static str {
     let words: &[&str] = match action {
         Action::On => &["On", "ForceOn"],

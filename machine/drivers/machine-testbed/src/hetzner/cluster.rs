@@ -1,5 +1,5 @@
-//! Hetzner's firewalls, networks and placement groups: a firewall in use stays, a network in use does not, a network
-//! spans one zone, and a group takes ten servers.
+//! Mocks Hetzner's firewalls, networks and placement groups. A firewall in use cannot be deleted, but a network in use
+//! can. A network spans one zone, and a group takes ten servers.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use crate::Response;
 const KINDS: [&str; 3] = ["firewall", "network", "placement_group"];
 const LOCATIONS: [(&str, &str); 4] =
     [("ash", "us-east"), ("fsn1", "eu-central"), ("nbg1", "eu-central"), ("full", "eu-central")];
-/// Apart from the ids of servers, and of the user's network and firewall.
+/// The first id of a shared resource, chosen to avoid the ids of servers and of the user's network and firewall.
 const FIRST_ID: u64 = 500;
 
 impl HetznerMock {
@@ -24,7 +24,7 @@ impl HetznerMock {
         &mut self.shared.values_mut().find(|(own, _)| *own == kind).expect("one of that kind").1
     }
 
-    /// As a user may in the console.
+    /// Deletes all firewalls, as a user may in the console.
     pub fn delete_firewalls(&mut self) {
         self.shared.retain(|_, (kind, _)| *kind != "firewall");
     }
@@ -123,7 +123,7 @@ pub(super) fn locations() -> Vec<Value> {
         .collect()
 }
 
-/// No type is offered in fsn1.
+/// Returns the prices of a server type. No type is offered in fsn1.
 pub(super) fn prices() -> Value {
     json!([{ "location": "ash" }, { "location": "nbg1" }])
 }

@@ -61,7 +61,8 @@ fn the_first_machine_creates_what_is_shared_and_the_last_removes_it() {
     machines_share_one_of_each::<DigitalOceanMock>(OCEAN);
 }
 
-/// `entries` finds the list of rules in the mock, and `users` are added there as in the provider's console.
+/// Checks the firewall while members join and leave. `entries` finds the mock's list of rules, to which `users` are
+/// added as if in the provider's console.
 fn members_come_and_go<S: Service>(
     kind: &dyn DriverKind,
     entries: fn(&mut S) -> &mut Value,

@@ -35,7 +35,7 @@ pub(crate) fn assert_one_of_each<S: Service>(mock: &Mock<S>) {
     );
 }
 
-/// Returns the requests, and how many of them the create took.
+/// Runs a machine's life cycle. Returns the requests, and how many of them belong to the create.
 fn life<S: Service>(kind: &dyn DriverKind, fault: Option<(Fault, usize)>) -> (Vec<bool>, usize) {
     println!("{fault:?}");
     let (mock, fixture) = (Mock::<S>::start(), Fixture::default());
@@ -67,7 +67,7 @@ fn transient_faults<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
     life::<S>(&impatient, Some((Fault::HangAfter, last_change)));
 }
 
-/// What follows knows only the record from before the first request.
+/// Aborts creates midway. The following command knows only the record from before the first request.
 fn aborted_creates<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
     let kind = &kind(Timing { settle: Duration::from_secs(3), ..QUICK });
     let (requests, of_create) = life::<S>(kind, None);

@@ -1,4 +1,4 @@
-//! Our image at EC2.
+//! Tests the upload of our image to EC2.
 
 use machine_driver_amazonec2::AmazonEc2;
 use machine_testbed::{Ec2Mock, Mock};

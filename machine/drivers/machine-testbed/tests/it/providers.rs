@@ -12,7 +12,8 @@ use machine_types::State;
 
 use crate::{kind, launch};
 
-/// Like `rmachine create`, this removes what a failure leaves. `flags` lack their prefix.
+/// Creates a machine and, like `rmachine create`, cleans up after a failure. `flags` are given without the driver's
+/// prefix.
 fn create<C: Cloud>(
     fixture: &Fixture,
     mock: &Mock<impl Service>,

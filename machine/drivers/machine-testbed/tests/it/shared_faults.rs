@@ -24,7 +24,7 @@ fn open_and_close_a_port(fixture: &Fixture, driver: &dyn Driver) -> Result<(), D
     Ok(())
 }
 
-/// Only an image outlives its machines.
+/// Asserts that no resource is left except an image, which outlives its machines.
 fn assert_removed<S: Service>(mock: &Mock<S>) {
     assert!(
         mock.resources().iter().all(|kind| ["image", "snapshot"].contains(kind)),
@@ -33,7 +33,7 @@ fn assert_removed<S: Service>(mock: &Mock<S>) {
     );
 }
 
-/// Returns the number of requests.
+/// Runs a machine's life cycle, and returns the number of requests.
 fn life<S: Service>(kind: &dyn DriverKind, fault: Option<(Fault, usize)>) -> usize {
     println!("{fault:?}");
     let mock = Mock::<S>::start();

@@ -8,7 +8,7 @@ use super::{BOOL, BYTES, INT, INTERFACE, STRING, Type, UINT, Value};
 const MAX_MESSAGE: u64 = 16 << 20;
 const MAX_DEPTH: u32 = 16;
 
-/// One direction of a connection. It remembers the types that the sender has defined.
+/// The decoder for one direction of a connection. It remembers the types that the sender has defined.
 pub struct Decoder<R> {
     stream: R,
     /// The unread rest of the current message.
@@ -22,7 +22,7 @@ impl<R: Read> Decoder<R> {
         Self { stream, message: VecDeque::new(), types: BTreeMap::new() }
     }
 
-    /// The next value.
+    /// Reads the next value.
     pub fn read(&mut self) -> Result<Value> {
         self.message.clear();
         let id = self.type_id()?;

@@ -4,7 +4,7 @@ use super::{BOOL, BYTES, INT, INTERFACE, STRING, Type, UINT, Value};
 
 const FIRST_ID: i64 = 65;
 
-/// One direction of a connection. It defines each type once.
+/// The encoder for one direction of a connection. It defines each type once.
 #[derive(Default)]
 pub struct Encoder {
     types: Vec<Type>,

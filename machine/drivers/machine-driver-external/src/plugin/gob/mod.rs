@@ -26,19 +26,19 @@ const INTERFACE: i64 = 8;
 pub enum Value {
     /// A nil interface, or a field that was not sent.
     Nil,
-    /// `bool`
+    /// Go's `bool`.
     Bool(bool),
-    /// `int`
+    /// Go's `int`.
     Int(i64),
-    /// `uint64`
+    /// Go's `uint64`.
     Uint(u64),
-    /// `[]byte`
+    /// Go's `[]byte`.
     Bytes(Vec<u8>),
-    /// `string`
+    /// Go's `string`.
     String(String),
     /// A slice. An empty one is encoded as `[]string`.
     List(Vec<Value>),
-    /// `map[string]interface{}`
+    /// Go's `map[string]interface{}`.
     Map(BTreeMap<String, Value>),
     /// A struct's name and fields.
     Struct(String, Vec<(String, Value)>),
@@ -54,13 +54,13 @@ enum Type {
 }
 
 impl Value {
-    /// A struct.
+    /// Creates a struct with this name and these fields.
     #[must_use]
     pub fn structure<const N: usize>(name: &str, fields: [(&str, Self); N]) -> Self {
         Self::Struct(name.into(), fields.map(|(name, value)| (name.to_owned(), value)).into())
     }
 
-    /// `struct{}`
+    /// Returns Go's empty `struct{}`.
     #[must_use]
     pub fn empty() -> Self {
         Self::structure("", [])
