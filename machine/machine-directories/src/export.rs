@@ -1,4 +1,4 @@
-//! What a share allows: its place on the workstation, whether it may be changed, and what is hidden in it.
+//! The policy of a share: its path on the workstation, whether it is writable, and what is hidden in it.
 
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -10,17 +10,18 @@ use crate::object::{Identity, Stat};
 #[derive(Debug)]
 pub(crate) struct Export {
     pub(crate) number: u32,
-    /// Canonical. A symbolic link in it is never followed: another share might let the machine put one there.
+    /// The share's canonical path. A symbolic link in this path is never followed, since the machine might create one
+    /// through another share.
     pub(crate) source: PathBuf,
     pub(crate) is_read_only: bool,
-    /// By path, since a hidden directory may be created while the machine runs.
+    /// The hidden directories by path, since one may be created while the machine runs.
     hidden_paths: Vec<PathBuf>,
-    /// By identity, since it may be moved or mounted elsewhere.
+    /// The hidden directories by identity, since one may be moved or mounted elsewhere.
     hidden: Vec<Identity>,
 }
 
 impl Export {
-    /// What holds the source itself is not hidden: the user asked for it.
+    /// Creates an export. A directory that contains `source` is not hidden, since the user asked to share `source`.
     pub(crate) fn new(number: u32, source: &Path, is_read_only: bool, hidden: &[PathBuf]) -> Self {
         let mut hidden_paths: Vec<_> = hidden.iter().flat_map(|path| spellings(path)).collect();
         hidden_paths.retain(|path| !source.starts_with(path));
@@ -52,7 +53,7 @@ impl Export {
     }
 }
 
-/// The path with the symbolic links in each of its existing beginnings resolved.
+/// Returns the variants of a path that result from resolving the symbolic links in each of its existing prefixes.
 fn spellings(path: &Path) -> Vec<PathBuf> {
     let resolve = |start: &Path| {
         Some(

@@ -1,5 +1,5 @@
-//! The stream from the machine, cut into sessions and messages. What a machine was writing when it was turned off is
-//! never taken for a whole message.
+//! Splits the stream from the machine into sessions and messages. A message that was cut off by a power-off is never
+//! mistaken for a whole one.
 
 use std::io::{self, ErrorKind, Read};
 
@@ -11,7 +11,7 @@ pub(crate) const HEADER: usize = 40;
 /// What the machine sent.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
-    /// It begins a session, which is called so.
+    /// The start of a session with this id.
     Hello([u8; 16]),
     /// A message; its bytes are in the buffer that was handed over.
     Message,
@@ -22,12 +22,12 @@ pub(crate) enum Frame {
 /// Reads frames from a stream.
 pub(crate) struct Frames<R> {
     stream: R,
-    /// What was read and not used yet lies between `start` and `end`.
+    /// The read buffer. The bytes between `start` and `end` are not consumed yet.
     buffer: Vec<u8>,
     start: usize,
     end: usize,
     in_session: bool,
-    /// The stream was read and held no session so far.
+    /// Whether the stream has so far held only data outside a session.
     complained: bool,
 }
 
@@ -77,7 +77,7 @@ impl<R: Read> Frames<R> {
         }
     }
 
-    /// Takes a whole message; false if the stream does not hold one here.
+    /// Reads a whole message. Returns `false` if no message starts at this position.
     fn message(&mut self, message: &mut Vec<u8>) -> io::Result<Option<bool>> {
         if !self.have(4)? {
             return Ok(None);
@@ -99,7 +99,7 @@ impl<R: Read> Frames<R> {
         Ok(Some(true))
     }
 
-    /// Reads until so many bytes are there; false at the end of the stream.
+    /// Reads until `count` bytes are buffered. Returns `false` at the end of the stream.
     fn have(&mut self, count: usize) -> io::Result<bool> {
         while self.end - self.start < count {
             if !self.fill()? {

@@ -16,12 +16,12 @@ pub(crate) const ROOT: u64 = 1;
 /// A directory's node and a name in it.
 pub(crate) type Name = (u64, OsString);
 
-/// Where a file has a single node.
+/// The scope within which a file has only one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Scope {
-    /// For directories: the kernel allows each only one name.
+    /// One share. Used for directories, since the kernel allows a directory only one name.
     Share(u32),
-    /// For the rest, so that locks and mappings also work between shares that overlap.
+    /// All shares. Used for other files, so that locks and mappings work across overlapping shares.
     Everywhere { is_read_only: bool },
 }
 
@@ -31,7 +31,7 @@ pub(crate) enum Role {
     File,
     /// The top of a share. It stands for a path, whichever file is there.
     Source,
-    /// The root above the shares, and the file of changes.
+    /// The root above the shares, or the file from which the machine reads changes.
     Virtual,
     /// Stands in for a file while a change is replayed. It is never cached.
     Phantom,
@@ -41,15 +41,15 @@ pub(crate) enum Role {
 pub(crate) struct Node {
     pub(crate) role: Role,
     pub(crate) share: u32,
-    /// What the kernel was last shown.
+    /// The attributes that were last sent to the kernel.
     pub(crate) shown: Stat,
-    /// How often the kernel was given this node, less how often it forgot it.
+    /// The kernel's reference count: lookups of this node minus forgets.
     pub(crate) lookups: u64,
     pub(crate) names: Vec<Name>,
-    /// The last name that it lost on the workstation.
+    /// The last name that the file lost on the workstation.
     pub(crate) former: Option<Name>,
     pub(crate) children: HashMap<OsString, u64>,
-    /// Names in it of which the kernel caches for long that they do not exist.
+    /// The names in this directory that the kernel caches as missing, with a long timeout.
     pub(crate) absent: HashSet<OsString>,
     /// The version of the content or the listing in the kernel's cache, if that is known.
     pub(crate) cached: Option<Version>,
@@ -78,12 +78,12 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Numbers begin after `last`.
+    /// Creates a mirror whose node numbers start after `last`.
     pub(crate) fn new(last: u64) -> Self {
         Self { nodes: HashMap::new(), by_key: HashMap::new(), last, watch: Watch::new(), locators: 0 }
     }
 
-    /// A number that was never used.
+    /// Allocates an unused number.
     pub(crate) fn number(&mut self) -> u64 {
         self.last += 1;
         self.last
@@ -190,7 +190,7 @@ impl Nodes {
         }
     }
 
-    /// No lookup returns this node again: the kernel takes it for removed.
+    /// Excludes a node from future lookups, because the kernel considers it removed.
     pub(crate) fn retire(&mut self, id: u64) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         if let Some(key) = node.key.take() {
@@ -207,8 +207,8 @@ impl Nodes {
         }
     }
 
-    /// Drops a node that nothing refers to, and the directories that only it kept. A directory outlives its own lookups
-    /// while the kernel holds a file below it, as it does for an inotify watch.
+    /// Drops an unreferenced node, and the directories that only this node kept alive. A directory outlives its own
+    /// lookups while the kernel holds a file below it, as it does for an inotify watch.
     pub(crate) fn collect(&mut self, id: u64) {
         let is_unused = |node: &Node| {
             matches!(node.role, Role::File | Role::Phantom)
@@ -224,7 +224,7 @@ impl Nodes {
         }
     }
 
-    /// Drops a node whatever refers to it, and returns its parents.
+    /// Drops a node even if it is still referenced, and returns its parents.
     pub(crate) fn remove(&mut self, id: u64) -> Vec<u64> {
         self.retire(id);
         let Some(node) = self.nodes.remove(&id) else { return Vec::new() };

@@ -11,10 +11,10 @@ use rustix::io::{Errno, Result};
 
 use crate::export::Export;
 
-/// Seconds and nanoseconds.
+/// A timestamp as seconds and nanoseconds.
 pub(crate) type Time = (i64, u32);
 
-/// What distinguishes a file from all others, also from a later one that gets its inode number.
+/// A file's unique identity, which differs even from that of a later file with the same inode number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Identity {
     pub(crate) device: (u32, u32),
@@ -23,7 +23,7 @@ pub(crate) struct Identity {
     kind: u32,
 }
 
-/// What changes when a file's content does.
+/// The attributes that change when a file's content changes.
 pub(crate) type Version = (Time, Time, u64);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,7 +40,7 @@ pub(crate) struct Stat {
     pub(crate) links: u32,
     pub(crate) uid: u32,
     pub(crate) gid: u32,
-    /// A container created it or set its owner.
+    /// Whether a container created the file or set its owner.
     pub(crate) has_recorded_owner: bool,
 }
 
@@ -66,7 +66,7 @@ impl Stat {
         })
     }
 
-    /// Of a file that exists only on the machine.
+    /// Makes up attributes for a file that exists only on the machine.
     pub(crate) fn invented(node: u64, kind: FileType) -> Self {
         Self { serial: node | 1 << 63, mode: kind.as_raw_mode() | 0o700, links: 1, ..Self::default() }
     }
@@ -93,7 +93,7 @@ pub(crate) struct Object {
     pub(crate) fd: Arc<OwnedFd>,
     pub(crate) stat: Stat,
     pub(crate) export: Arc<Export>,
-    /// Where it is on the workstation; empty if it was not found under a name that the machine has for it.
+    /// The file's path on the workstation, or empty if the file was not found under a name that the machine knows.
     pub(crate) path: PathBuf,
     pub(crate) parent: Option<Arc<OwnedFd>>,
 }
@@ -134,12 +134,13 @@ impl Object {
         Ok(())
     }
 
-    /// For the calls that do not take an `O_PATH` descriptor.
+    /// Returns a path to the descriptor, for system calls that do not take an `O_PATH` descriptor.
     pub(crate) fn link(&self) -> String {
         link(&self.fd)
     }
 
-    /// Opens a regular file or a directory; a pipe would make us wait, and a device is not the machine's to use.
+    /// Opens a regular file or a directory. Other kinds are refused: a pipe would block, and the machine must not use
+    /// devices.
     pub(crate) fn open(&self, flags: OFlags) -> Result<OwnedFd> {
         if !self.stat.is_file() && !self.stat.is_dir() {
             return Err(Errno::STALE);

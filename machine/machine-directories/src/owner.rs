@@ -12,11 +12,11 @@ use rustix::io::{Errno, Result};
 
 use crate::object::{Identity, Object, Stat, link, overriding};
 
-/// `UID:GID` or `UID:GID:MODE`.
+/// The extended attribute that holds a file's `UID:GID` or `UID:GID:MODE`.
 const ATTRIBUTE: &str = "user.rmachine.owner";
-/// Lines of `INODE.BIRTH=UID:GID`.
+/// The extended attribute in which a directory lists owners, as lines of `INODE.BIRTH=UID:GID`.
 const LIST: &str = "user.rmachine.owners";
-/// ext4 has 4 KiB for all attributes of a file. The oldest lines give way.
+/// The size at which a directory's list drops its oldest lines. ext4 has 4 KiB for all attributes of a file.
 const LIST_BYTES: usize = 3000;
 const MAX_IN_MEMORY: usize = 1 << 20;
 
@@ -24,7 +24,7 @@ const MAX_IN_MEMORY: usize = 1 << 20;
 pub(crate) struct Record {
     pub(crate) uid: u32,
     pub(crate) gid: u32,
-    /// Only if the file cannot really have it.
+    /// The mode, recorded only if the real file cannot have it.
     pub(crate) mode: Option<u32>,
 }
 
@@ -33,7 +33,7 @@ impl Record {
         Self { uid, gid, mode: Some(mode & 0o7777).filter(|mode| *mode != real_mode(kind, *mode)) }
     }
 
-    /// A `chmod` on the workstation overrides the recorded mode.
+    /// Applies the record to `stat`. A `chmod` on the workstation overrides the recorded mode.
     pub(crate) fn apply(self, stat: &mut Stat) {
         (stat.uid, stat.gid, stat.has_recorded_owner) = (self.uid, self.gid, true);
         if let Some(mode) = self.mode.filter(|mode| real_mode(stat.kind(), *mode) == stat.mode & 0o1777) {
@@ -103,7 +103,7 @@ impl Owners {
         Ok(())
     }
 
-    /// The machine has removed this name of a file.
+    /// Updates the records after the machine has removed a name of this file.
     pub(crate) fn removed(&mut self, object: &Object) {
         if object.stat.links == 1 || object.stat.is_dir() {
             self.memory.remove(&object.stat.identity);
@@ -113,7 +113,7 @@ impl Owners {
         }
     }
 
-    /// The machine has given a file a name in another directory.
+    /// Updates the records after the machine has given a file a name in another directory.
     pub(crate) fn moved(&mut self, old: &Object, new_dir: &Object) {
         if let Some(record) = Some(old).filter(|old| !has_attributes(old)).and_then(|old| self.read(old)) {
             relist(&Object { parent: Some(new_dir.fd.clone()), ..old.clone() }, Some(record));

@@ -17,20 +17,20 @@ use crate::wire::{Reply, Request, opcode};
 /// A directory and what a machine may do with it.
 #[derive(Clone, Debug)]
 pub struct Share {
-    /// The directory here.
+    /// The directory on the workstation.
     pub source: PathBuf,
-    /// What the machine receives.
+    /// The description of the mount that is sent to the machine.
     pub mount: Mount,
     /// Directories that the machine cannot enter, wherever below `source` they are.
     pub hidden: Vec<PathBuf>,
 }
 
-/// What became of a mount.
+/// A change in the state of a mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// The machine uses it.
+    /// The machine has mounted the directory.
     Mounted,
-    /// The machine cannot mount it, in its own words.
+    /// The machine could not mount the directory, and sent this message.
     Refused(String),
 }
 

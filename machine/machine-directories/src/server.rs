@@ -18,7 +18,7 @@ use crate::wire::{Reply, Request, opcode};
 
 /// Bytes of a `WRITE` before its data.
 const WRITE_HEADER: usize = HEADER + 40;
-/// How often sources are compared with their paths, and an unanswered doorbell rings again.
+/// The interval for checking that sources are still at their paths, and for repeating an unanswered notification.
 const TICK_MILLISECONDS: u16 = 1000;
 
 /// Answers FUSE requests for any number of shares, which are the entries of its root, named by their numbers. The
@@ -28,11 +28,11 @@ pub struct Server {
     session: Arc<Mutex<Session>>,
 }
 
-/// What became of a request.
+/// The outcome of handling a request.
 pub enum Handled {
-    /// So many bytes of the reply were written: none if the request takes no reply.
+    /// This many bytes of the reply were written, or 0 if the request takes no reply.
     Done(usize),
-    /// It takes long. Run this on another thread; it returns the reply.
+    /// The request is slow. Run this closure on another thread to get the reply.
     Later(Box<dyn FnOnce() -> Vec<u8> + Send>),
 }
 
@@ -80,8 +80,8 @@ impl Server {
         self.session().tree.remove(number);
     }
 
-    /// Answers one request. Both may be split anywhere. The data of reads and writes is not copied; the rest of a request
-    /// is copied before it is parsed, so the buffers may be the machine's memory.
+    /// Answers one request. The request and reply buffers may be split anywhere, and may be the machine's own memory: a
+    /// request is copied before it is parsed. Only the data of reads and writes is not copied.
     pub fn handle(&self, request: &[IoSlice<'_>], reply: &mut [IoSliceMut<'_>]) -> Handled {
         let mut message = gather(request, WRITE_HEADER);
         let is_write = Request::parse(&message).is_ok_and(|request| request.opcode == opcode::WRITE);
@@ -132,7 +132,7 @@ fn gather(parts: &[IoSlice<'_>], limit: usize) -> Vec<u8> {
     bytes
 }
 
-/// Runs until the server is dropped.
+/// Watches for changes until the server is dropped.
 fn watch(
     session: &Weak<Mutex<Session>>,
     mut woken: &UnixStream,

@@ -42,10 +42,10 @@ const LONG: u64 = 600;
 /// The size of `fuse_init_out`.
 const INIT_REPLY_SIZE: usize = 64;
 
-/// What was done, beside the fields of the reply.
+/// How a request was handled, in addition to the fields of its reply.
 pub(crate) enum Done {
     Answered,
-    /// So many bytes are in the reply's buffers, after its header.
+    /// This many bytes follow the header in the reply's buffers.
     Read(usize),
     /// The kernel expects no reply.
     Silent,
@@ -70,13 +70,13 @@ pub(crate) struct Session {
     /// What the current request changes.
     own: Own,
     replayer: Option<Replayer>,
-    /// Over a serial port: the machine passes invalidations of names on to its kernel.
+    /// Whether a machine on a serial port passes invalidations of names on to its kernel.
     can_invalidate: bool,
-    /// Over a serial port: sent before the next reply.
+    /// The notifications to send over the serial port before the next reply.
     pub(crate) notices: Notices,
     /// Threads whose `open` was sent back to look its path up again.
     retrying: HashMap<u32, Instant>,
-    /// Of the current request.
+    /// The sender of the current request.
     caller: Caller,
     loans: Loans,
     /// Removed files that the watching thread is to close.
@@ -85,7 +85,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// A byte is written to `waker` when a change begins to wait.
+    /// Creates a session. It writes a byte to `waker` when a change is queued.
     pub(crate) fn new(transport: Transport, waker: UnixStream) -> Self {
         Self {
             tree: Tree::new(transport),
@@ -217,7 +217,7 @@ impl Session {
         Done::Silent
     }
 
-    /// What the caller is shown of a node's attributes.
+    /// Returns a node's attributes as the caller should see them.
     fn for_caller(
         &mut self,
         id: u64,
@@ -232,7 +232,7 @@ impl Session {
         (stat, validity)
     }
 
-    /// For a node that was just found under one of its names.
+    /// Decides how long the kernel may cache a node that was just found under one of its names.
     fn validity(&self, id: u64, stat: &Stat) -> Validity {
         let nodes = &self.tree.nodes;
         let Some(node) = nodes.get(id) else { return Validity::default() };

@@ -1,5 +1,5 @@
-//! Finds the file of the workstation behind a node. No way leads out of a share: the machine follows symbolic links
-//! itself, here none is followed, and a directory that was moved is used only while it is inside.
+//! Finds the workstation's file behind a node. No path can escape a share: only the machine follows symbolic links, and
+//! a moved directory is used only while it is inside the share.
 
 use std::collections::{BTreeMap, HashMap};
 use std::os::fd::OwnedFd;
@@ -20,7 +20,7 @@ use crate::watch::{Watched, Watcher};
 /// The node of `hostos_api::changes::FILE`.
 pub(crate) const CHANGES: u64 = 2;
 
-/// Changes below a longer path could not be replayed, so such a directory is not watched.
+/// The longest path of a watched directory. Changes below a longer path could not be replayed.
 const LONGEST_WATCHED_PATH: usize = 3500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(crate) enum Transport {
 pub(crate) struct Source {
     pub(crate) export: Arc<Export>,
     pub(crate) node: u64,
-    /// The file that was there last. It is served while the path leads nowhere.
+    /// The file that was last at the source path. It is served while that path does not exist.
     last: Object,
     /// The directory that holds the source.
     pub(crate) parent: Option<Watched>,
@@ -137,7 +137,7 @@ impl Tree {
         }
     }
 
-    /// Catches up with a share's source. True if another file is there now.
+    /// Reopens a share's source path, and returns whether another file is there now.
     pub(crate) fn follow(&mut self, number: u32) -> bool {
         let Some(source) = self.sources.get_mut(&number) else { return false };
         let (watch, watcher) = (&mut self.nodes.watch, Watcher::Share(number));
@@ -181,12 +181,12 @@ impl Tree {
         }
     }
 
-    /// The file that has a name now.
+    /// Opens the file that currently has this name.
     pub(crate) fn at(&self, (parent, name): &Name) -> Result<Object> {
         self.dir(*parent)?.child(name)
     }
 
-    /// Whether the kernel is right about a name.
+    /// Whether the kernel's cached entry for this name is still correct.
     pub(crate) fn is_current(&self, name: &Name) -> bool {
         self.nodes.at(name).is_some_and(|(_, node)| {
             node.role == Role::Source
@@ -226,7 +226,8 @@ impl Tree {
         Object::new(Arc::clone(&handle.file), &handle.export, PathBuf::new())
     }
 
-    /// The file that has replaced this one on the workstation. A container that has a single file mounted goes on with it.
+    /// Returns the file that has replaced this node's file on the workstation. A container that mounts the single file
+    /// continues with the replacement.
     pub(crate) fn successor(&self, id: u64) -> Option<Object> {
         let node = self.nodes.get(id).filter(|node| node.role == Role::File && node.shown.is_file())?;
         let object = self.at(node.names.first().or(node.former.as_ref())?).ok()?;
@@ -238,7 +239,7 @@ impl Tree {
         self.nodes.by_key(key(object))
     }
 
-    /// Counts that the kernel is given a file under a name.
+    /// Records a lookup that gives the kernel this file under `name`.
     pub(crate) fn enter(&mut self, name: &Name, mut object: Object) -> Result<(u64, Stat)> {
         let id = self.node_of(&object).unwrap_or_else(|| self.add_node(&mut object));
         if !self.nodes.bind(name, id) {
@@ -248,7 +249,7 @@ impl Tree {
         self.count_lookup(id, &object)
     }
 
-    /// The same for a new file without a name.
+    /// Records a lookup of a new file that has no name.
     pub(crate) fn enter_unnamed(&mut self, mut object: Object) -> Result<(u64, Stat)> {
         let id = self.add_node(&mut object);
         self.count_lookup(id, &object)
@@ -279,7 +280,7 @@ impl Tree {
         id
     }
 
-    /// What the machine is shown of a file.
+    /// Returns a file's attributes as the machine sees them.
     pub(crate) fn present(&mut self, object: &Object) -> Stat {
         let mut stat = object.stat;
         stat.serial = self.serial(stat.identity.device, stat.identity.inode);
@@ -289,7 +290,7 @@ impl Tree {
         stat
     }
 
-    /// Inode numbers of several filesystems become those of one.
+    /// Maps a device and inode number to an inode number that is unique across filesystems.
     pub(crate) fn serial(&mut self, device: (u32, u32), inode: u64) -> u64 {
         let index = self.devices.iter().position(|known| *known == device).unwrap_or_else(|| {
             self.devices.push(device);
@@ -318,7 +319,7 @@ impl Tree {
 }
 
 impl Source {
-    /// The file at the source, or else the last one, wherever it went.
+    /// Returns the file at the source path, or else the file that was last there.
     fn object(&self) -> Result<Object> {
         let at_source = Export::open(&self.export.source)
             .and_then(|fd| Object::new(Arc::new(fd), &self.export, self.export.source.clone()));
@@ -334,7 +335,7 @@ impl Source {
         Object::new(Arc::clone(&self.last.fd), &self.export, path)
     }
 
-    /// Where a directory is now, if that is in the share.
+    /// Finds a directory's current location, provided that it is still in the share.
     fn locate(&self, locator: &Arc<OwnedFd>) -> Option<Object> {
         let path = std::fs::read_link(link(locator)).ok()?;
         let is_inside = path.starts_with(&self.last.path) && !self.export.hides_path(&path);

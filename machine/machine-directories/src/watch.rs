@@ -12,7 +12,7 @@ use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
 use crate::object::link;
 
-/// Directories that are watched at most: the system allows this user only so many, and editors need some.
+/// The maximum number of watched directories. The system limits each user's watches, and editors need some too.
 const MAX_WATCHES: usize = 32 * 1024;
 /// Events that are read at once, so that a busy writer cannot hold up requests.
 const BATCH: usize = 32 * 1024;
@@ -24,22 +24,22 @@ const LOCAL: [u32; 7] =
 /// On whose behalf a directory is watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Watcher {
-    /// Its own node.
+    /// The directory's own node.
     Node(u64),
-    /// The share of this number, whose source is in it.
+    /// The share with this number, whose source is in the directory.
     Share(u32),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Watched {
     descriptor: i32,
-    /// False where other computers write too.
+    /// Whether inotify sees every change. It does not on filesystems that other computers write to.
     pub(crate) sees_all: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Event {
-    /// Nothing if the system has dropped events.
+    /// The watcher that the event is for, or `None` if the system has dropped events.
     pub(crate) watcher: Option<Watcher>,
     pub(crate) flags: ReadFlags,
     pub(crate) cookie: u32,
@@ -48,7 +48,7 @@ pub(crate) struct Event {
 
 #[derive(Debug)]
 pub(crate) struct Watch {
-    /// Nothing if the user has no instance left. Files are served all the same, with short caches.
+    /// The inotify instance, or `None` if the user has none left. Files are then served with short cache timeouts.
     pub(crate) events: Option<Arc<OwnedFd>>,
     watchers: HashMap<i32, Vec<Watcher>>,
 }
@@ -86,7 +86,7 @@ impl Watch {
         }
     }
 
-    /// What happened since the last call, once for each watcher.
+    /// Returns the events since the last call, with a copy for each watcher.
     pub(crate) fn read(&mut self) -> Vec<Event> {
         let mut found = Vec::new();
         let Some(events) = &self.events else { return found };

@@ -1,5 +1,5 @@
-//! The shapes of FUSE's protocol, version 7.31, as `include/uapi/linux/fuse.h` has them. The names of fields are the
-//! kernel's. Only what the server uses is here.
+//! The messages of FUSE 7.31, as defined in `include/uapi/linux/fuse.h` and with the kernel's field names. Only what
+//! the server uses is here.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use crate::frames::HEADER;
 use crate::object::Stat;
 
-/// What the kernel asks for.
+/// The opcodes of the kernel's requests.
 pub(crate) mod opcode {
     pub(crate) const LOOKUP: u32 = 1;
     pub(crate) const FORGET: u32 = 2;
@@ -55,7 +55,7 @@ pub(crate) mod opcode {
     pub(crate) const STATX: u32 = 52;
 }
 
-/// Abilities, agreed on in `INIT`.
+/// The capability flags that `INIT` negotiates.
 pub(crate) mod ability {
     pub(crate) const ASYNC_READ: u32 = 1;
     pub(crate) const ATOMIC_O_TRUNC: u32 = 1 << 3;
@@ -70,7 +70,7 @@ pub(crate) mod ability {
     pub(crate) const HANDLE_KILLPRIV_V2: u32 = 1 << 28;
 }
 
-/// Which fields of `SETATTR` count.
+/// The flags that mark the valid fields of `SETATTR`.
 pub(crate) mod set {
     pub(crate) const MODE: u32 = 1;
     pub(crate) const UID: u32 = 1 << 1;
@@ -92,7 +92,7 @@ pub(crate) mod opened {
     pub(crate) const NOFLUSH: u32 = 1 << 5;
 }
 
-/// Who wants what of which file.
+/// A FUSE request: its caller, operation and node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Request<'a> {
     pub(crate) opcode: u32,
@@ -106,7 +106,7 @@ pub(crate) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// A message, which is at least as long as its header.
+    /// Parses a message, which must be at least as long as its header.
     pub(crate) fn parse(message: &'a [u8]) -> Result<Self, Errno> {
         let mut fields = Fields { rest: message };
         fields.u32()?;
@@ -124,7 +124,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The fields of a message, one after the other.
+/// A cursor that reads the fields of a message in order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fields<'a> {
     pub(crate) rest: &'a [u8],
@@ -145,7 +145,7 @@ impl<'a> Fields<'a> {
         self.take().map(u64::from_le_bytes)
     }
 
-    /// Bytes up to a zero.
+    /// Reads a NUL-terminated string.
     pub(crate) fn text(&mut self) -> Result<&'a OsStr, Errno> {
         let end = self.rest.iter().position(|byte| *byte == 0).ok_or(Errno::INVAL)?;
         let text = &self.rest[..end];
@@ -153,7 +153,8 @@ impl<'a> Fields<'a> {
         Ok(OsStr::from_bytes(text))
     }
 
-    /// The name of a file in a directory. The kernel sends no other, but a machine need not be honest.
+    /// Reads and validates the name of a directory entry. An honest kernel sends only valid names, but the machine is
+    /// not trusted.
     pub(crate) fn name(&mut self) -> Result<&'a OsStr, Errno> {
         let name = self.text()?;
         let is_plain = !matches!(name.as_bytes(), b"" | b"." | b"..") && !name.as_bytes().contains(&b'/');
@@ -161,7 +162,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// An answer or a notice: a header, whose length and result are filled in at the end, and fields.
+/// A reply or notification under construction. The length and result in its header are filled in last.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) buffer: Vec<u8>,
@@ -177,7 +178,7 @@ impl Reply {
         Self { buffer: bytes }
     }
 
-    /// The whole message.
+    /// Fills in the header and returns the whole message.
     pub(crate) fn finish(self, code: i32, unique: u64) -> Vec<u8> {
         self.finish_before(0, code, unique)
     }
@@ -208,7 +209,7 @@ impl Reply {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// `fuse_entry_out`: a file that was looked up.
+    /// Appends a `fuse_entry_out` for a file that was looked up.
     pub(crate) fn entry(&mut self, node: u64, validity: Validity, stat: &Stat) {
         self.u64(node);
         self.u64(0); // generation: numbers are never used again
@@ -218,19 +219,19 @@ impl Reply {
         self.stat(stat);
     }
 
-    /// `fuse_entry_out` without a node: the kernel may remember for so long that the name does not exist.
+    /// Appends a `fuse_entry_out` without a node, so that the kernel caches the name as missing for `seconds`.
     pub(crate) fn no_entry(&mut self, seconds: u64) {
         self.entry(0, Validity { name: seconds, attributes: 0 }, &Stat::default());
     }
 
-    /// `fuse_attr_out`.
+    /// Appends a `fuse_attr_out`.
     pub(crate) fn attributes(&mut self, seconds: u64, stat: &Stat) {
         self.u64(seconds);
         self.u64(0);
         self.stat(stat);
     }
 
-    /// `fuse_statx_out`.
+    /// Appends a `fuse_statx_out`.
     pub(crate) fn statx(&mut self, seconds: u64, stat: &Stat) {
         let mut mask = StatxFlags::BASIC_STATS;
         mask.set(StatxFlags::BTIME, stat.identity.born != (0, 0));
@@ -250,14 +251,14 @@ impl Reply {
         self.bytes(&[0; 128]);
     }
 
-    /// `fuse_open_out`.
+    /// Appends a `fuse_open_out`.
     pub(crate) fn opened(&mut self, handle: u64, flags: u32) {
         self.u64(handle);
         self.u32(flags | opened::NOFLUSH);
         self.u32(0);
     }
 
-    /// `fuse_attr`.
+    /// Appends a `fuse_attr`.
     fn stat(&mut self, stat: &Stat) {
         for value in [stat.serial, stat.size, stat.blocks] {
             self.u64(value);
@@ -275,7 +276,7 @@ impl Reply {
         }
     }
 
-    /// `fuse_dirent`, filled up to eight bytes.
+    /// Appends a `fuse_dirent`, padded to a multiple of eight bytes.
     pub(crate) fn directory_entry(&mut self, inode: u64, offset: u64, kind: u32, name: &OsStr) {
         self.u64(inode);
         self.u64(offset);
@@ -303,7 +304,7 @@ pub(crate) struct Validity {
     pub(crate) attributes: u64,
 }
 
-/// Messages that answer no request, one after the other.
+/// A buffer of FUSE notifications: messages that answer no request.
 #[derive(Debug, Default)]
 pub(crate) struct Notices {
     pub(crate) buffer: Vec<u8>,
@@ -313,7 +314,7 @@ impl Notices {
     const INVALID_INODE: i32 = 2;
     const STORE: i32 = 4;
 
-    /// The offset -1 leaves cached content alone, so the kernel waits for no page.
+    /// Invalidates a node's attributes. The offset -1 leaves cached content alone, so the kernel waits for no page.
     pub(crate) fn invalidate_attributes(&mut self, node: u64) {
         self.add(Self::INVALID_INODE, &[node, u64::MAX, 0], &[]);
     }

@@ -1,15 +1,15 @@
-//! An answer over HTTP, before its bytes are sent.
+//! HTTP responses as values.
 
 use std::sync::Arc;
 
 use serde_json::Value;
 
-/// An answer over HTTP.
+/// An HTTP response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     /// The status code.
     pub status: u16,
-    /// Its media type.
+    /// The media type of the body.
     pub media: &'static str,
     /// The body.
     pub body: Arc<[u8]>,
@@ -36,7 +36,7 @@ impl Answer {
         Self { status: 200, media: "application/octet-stream", body }
     }
 
-    /// The head that goes before the body.
+    /// Formats the status line and the headers.
     #[must_use]
     pub fn head(&self) -> String {
         let reason = match self.status {

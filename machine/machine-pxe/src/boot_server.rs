@@ -27,24 +27,24 @@ use crate::{Answer, Mac, Subnet, tftp};
 
 const UNREADABLE: &str = "the inventory of machines cannot be read";
 
-/// Who knows the cluster.
+/// The boot server's interface to the cluster.
 pub trait Host: Send + Sync {
-    /// Decides about name and address of a machine that may boot.
+    /// Chooses the name and address of a machine that may boot.
     ///
     /// # Errors
-    /// A sentence that says why it has none.
+    /// Returns a message that says why the machine gets no name or address.
     fn place(&self, known: &Known) -> Result<(String, Ipv4Addr), String>;
 
-    /// The secret part of a machine's Ignition config: what makes it a member.
+    /// Returns the secret part of a machine's Ignition config, which makes the machine a member.
     ///
     /// # Errors
-    /// A sentence that says why it has none.
+    /// Returns a message that says why the machine gets no config.
     fn config(&self, known: &Known) -> Result<Value, String>;
 
     /// The name of a machine on a real network, where the cluster does not choose the address.
     ///
     /// # Errors
-    /// A sentence that says why it has none.
+    /// Returns a message that says why the machine gets no name.
     fn name(&self, known: &Known) -> Result<String, String> {
         self.place(known).map(|(name, _)| name)
     }
@@ -52,7 +52,7 @@ pub trait Host: Send + Sync {
     /// The addresses of the cluster's members, which are not leased to other machines.
     ///
     /// # Errors
-    /// A sentence that says why they are unknown.
+    /// Returns a message that says why the addresses are unknown.
     fn addresses(&self) -> Result<Vec<Ipv4Addr>, String> {
         Ok(Vec::new())
     }
@@ -66,13 +66,13 @@ pub trait Host: Send + Sync {
 /// How a server is set up.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Our address.
+    /// The server's own address.
     pub server: Ipv4Addr,
-    /// Where our HTTP is, such as `http://10.0.0.2`.
+    /// The base URL of the HTTP server, such as `http://10.0.0.2`.
     pub base: String,
-    /// Whether another server gives the addresses.
+    /// Whether another DHCP server assigns the addresses.
     pub proxy: bool,
-    /// Whether everybody may boot.
+    /// Whether any machine may boot without approval.
     pub any: bool,
     /// The file of the [`Inventory`].
     pub book: PathBuf,
@@ -84,7 +84,7 @@ pub struct Config {
     pub cmdline: String,
 }
 
-/// A place that machines boot from.
+/// A server that machines boot from over the network.
 pub struct BootServer {
     config: Config,
     groups: Groups,
@@ -127,7 +127,7 @@ impl BootServer {
         }
     }
 
-    /// The same, serving the release's directory as `/assets/release` for `hostos install`.
+    /// Also serves the release's directory as `/assets/release`, for `hostos install`.
     #[must_use]
     #[deprecated(note = "it serves only amd64: use `of_releases`")]
     #[doc(hidden)]
@@ -136,15 +136,15 @@ impl BootServer {
         self
     }
 
-    /// The same where machines that are not approved get one of these addresses and a script that asks again every few
-    /// seconds. That is for networks of machines that have nothing else to boot: others would never get to their disks.
+    /// Gives each unapproved machine one of these addresses, and a script that retries every few seconds. Use this only
+    /// where machines have nothing else to boot, since they would never reach their disks.
     #[must_use]
     pub fn holding(mut self, addresses: Vec<Ipv4Addr>) -> Self {
         self.hold = Some(Mutex::new(Hold::new(addresses)));
         self
     }
 
-    /// Our address.
+    /// Returns the server's own address.
     #[must_use]
     pub fn server(&self) -> Ipv4Addr {
         self.config.server
@@ -156,8 +156,8 @@ impl BootServer {
         self.dhcp_on(67, message)
     }
 
-    /// The same for a message on this port. A proxy answers on port 67 who looks for a server; a request there is meant
-    /// for the network's own. On port 4011 it answers the clients that come back for the file.
+    /// Answers a DHCP message on this port. On port 67 a proxy answers only discovers, since a request there is meant
+    /// for the network's own server. On port 4011 it answers the clients that return for the boot file.
     #[must_use]
     pub fn dhcp_on(&self, port: u16, message: &[u8]) -> Option<Vec<u8>> {
         let Some(mut question) = Question::parse(message) else { return self.system_lease(message) };
@@ -199,7 +199,7 @@ impl BootServer {
         })
     }
 
-    /// Why we have nothing that this client can start.
+    /// Returns the reason why this client cannot boot any of our releases, if there is one.
     fn obstacle(&self, question: &Question) -> Option<String> {
         let firmware = question.foreign_firmware().unwrap_or("64-bit x86");
         match question.kernel_arch() {
@@ -213,7 +213,7 @@ impl BootServer {
         }
     }
 
-    /// Notes a machine that no approval can help.
+    /// Records a machine that cannot boot even if it is approved.
     fn refuse(&self, question: &Question, reason: &str) {
         let trouble = format!("cannot boot: {reason}");
         self.update(|inventory| {
@@ -225,7 +225,7 @@ impl BootServer {
         });
     }
 
-    /// Keeps the server's own reason for `pxe ls`, until the machine asks again or makes progress.
+    /// Records a server-side failure for `pxe ls`, until the machine retries or makes progress.
     fn note_failure(&self, mac: Mac, trouble: String) {
         tracing::warn!(%mac, trouble, "a machine was not served");
         self.update(|inventory| {
@@ -257,7 +257,7 @@ impl BootServer {
         self.hold.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner).assigned(mac)
     }
 
-    /// Notes a machine; answers it if it may boot.
+    /// Records a machine's request, and returns the machine if it may boot.
     fn heard(&self, mac: Mac, uuid: Option<Uuid>) -> Option<Known> {
         let labels = labels(mac, uuid);
         let named = self.groups.names(&labels);
@@ -280,10 +280,10 @@ impl BootServer {
             .ok()
     }
 
-    /// A file for TFTP: iPXE only.
+    /// Returns a file for TFTP. Only iPXE's files are served.
     ///
     /// # Errors
-    /// The message for the client.
+    /// Returns the error message to send to the client.
     pub fn tftp(&self, read_request: &tftp::ReadRequest) -> Result<Arc<[u8]>, String> {
         self.loader(&read_request.file)
     }
@@ -353,7 +353,7 @@ impl BootServer {
         read.map_or_else(Answer::not_found, Answer::binary)
     }
 
-    /// For a machine that may boot and asks from its own address.
+    /// Answers only a machine that may boot and that sends the request from its own address.
     fn for_machine(
         &self,
         request: &Request,
@@ -399,8 +399,8 @@ impl BootServer {
         })
     }
 
-    /// What a machine loads. Unless its profile names a config by itself, the kernel command line has the URL of the one
-    /// that makes the machine a member, with a fresh secret.
+    /// Chooses what a machine loads. Unless its profile names a config, the kernel command line gets the URL of the
+    /// member's config, with a fresh secret.
     fn boot(&self, known: &Known, request: &Request) -> Result<Boot, String> {
         let base = &self.config.base;
         let selected = self.groups.choose(&request.labels).map_err(|error| error.to_string())?;
@@ -470,7 +470,7 @@ impl BootServer {
         self.groups.ignition(group, profile, request).map(Some).map_err(|error| error.to_string())
     }
 
-    /// The open part of a config: where the secret part is, and what the profile adds.
+    /// Serves the public part of a config: the URL of the secret part, and the profile's additions.
     fn ignition(&self, secret: &str) -> Answer {
         let known = match self.update(|inventory| inventory.owner(secret, now()).cloned()) {
             Some(Ok(known)) => known,
@@ -495,7 +495,7 @@ impl BootServer {
         Answer::json(&json!({ "ignition": { "version": "3.3.0", "config": { "merge": sources } } }))
     }
 
-    /// The secret part, once.
+    /// Serves the secret part of a config, only once.
     fn secret(&self, secret: &str, peer: IpAddr) -> Answer {
         let gone = |refused: Refused| Answer::text(410, format!("{refused}\n"));
         let lost = || Answer::text(500, format!("{UNREADABLE}\n"));

@@ -1,8 +1,8 @@
-//! DHCP as firmware speaks it when it boots from the network (RFC 2131, 2132, 4578; the PXE
-//! specification for proxies): reading a question, writing an answer. Only bytes.
+//! Parses and answers the DHCP messages of firmware that boots from the network (RFC 2131, 2132, 4578, and the PXE
+//! specification for proxies). This module does no I/O.
 //!
-//! As a **full** server the answer has an address in it; as a **proxy** it has boot data alone, beside
-//! the answer of the network's own server.
+//! A **full** server's answer includes an address. A **proxy**'s answer has only boot data, and accompanies the answer
+//! of the network's own server.
 
 use std::net::Ipv4Addr;
 
@@ -12,38 +12,38 @@ use uuid::Uuid;
 
 use crate::Mac;
 
-/// Seconds; a machine that boots needs an address for minutes.
+/// The lease time in seconds. A booting machine needs its address only for minutes.
 const LEASE: u32 = 3600;
 /// The option by which a relay finds the client's port again (RFC 3046).
 const RELAY_INFORMATION: u8 = 82;
 
-/// What a client asks for.
+/// The type of a client's DHCP message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Is anybody there?
+    /// The client is looking for servers.
     Discover,
-    /// That one, please.
+    /// The client requests an offer from one server.
     Request,
 }
 
-/// A question of firmware.
+/// A DHCP message from firmware.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
-    /// What it asks for.
+    /// The message type.
     pub kind: Kind,
-    /// Who asks.
+    /// The client's MAC address.
     pub mac: Mac,
-    /// The machine's own identity, if it has one.
+    /// The machine's UUID, if it has one.
     pub uuid: Option<Uuid>,
-    /// RFC 4578's number of what it can run.
+    /// The client's architecture type, as numbered in RFC 4578.
     pub arch: u16,
-    /// Whether it is iPXE already.
+    /// Whether the client is iPXE already.
     pub is_ipxe: bool,
-    /// Whether it boots over HTTP by itself.
+    /// Whether the firmware itself boots over HTTP.
     pub is_http: bool,
-    /// The server it speaks to, once it chose.
+    /// The server that the client has chosen, if any.
     pub server: Option<Ipv4Addr>,
-    /// The address it wants.
+    /// The address that the client requests.
     pub wanted: Option<Ipv4Addr>,
     pub(crate) packet: Packet,
     guid: Vec<u8>,
@@ -56,7 +56,7 @@ pub enum Loader {
     Script(String),
     /// A file by TFTP.
     Tftp(&'static str),
-    /// A file by HTTP, for firmware that can.
+    /// A file by HTTP, for firmware that supports HTTP boot.
     Http(String),
 }
 
@@ -69,7 +69,7 @@ pub const ARM64_LOADER: &str = "ipxe-arm64.efi";
 pub(crate) const IPXE_LOADERS: [&str; 3] = [BIOS_LOADER, EFI_LOADER, ARM64_LOADER];
 
 impl Question {
-    /// A question of firmware; nothing if it is anything else, such as an operating system's.
+    /// Parses a DHCP message from firmware. Returns `None` for anything else, such as an operating system's message.
     #[must_use]
     pub fn parse(message: &[u8]) -> Option<Self> {
         let packet = Packet::decode(message)?;
@@ -118,12 +118,12 @@ impl Question {
         }
     }
 
-    /// Whether it is the PXE client of UEFI on x86-64.
+    /// Whether the client is the PXE client of UEFI on x86-64.
     pub(crate) fn can_start_shim(&self) -> bool {
         self.is_plain_uefi() && matches!(self.arch, 7 | 9)
     }
 
-    /// Whether an answer with this address fits: a request may be for another one.
+    /// Whether the client would accept this address. A request may name another address.
     pub(crate) fn wants(&self, address: Ipv4Addr) -> bool {
         self.kind == Kind::Discover || self.wanted.is_none_or(|wanted| wanted == address)
     }
@@ -149,8 +149,8 @@ impl Question {
         }
     }
 
-    /// Whether UEFI itself asks, not iPXE. As a client of a proxy it gets no option 43, since some firmware ignores offers
-    /// that tell it to skip the discovery. It asks again on port 4011 then.
+    /// Whether the client is UEFI itself, not iPXE. A proxy sends such a client no option 43, since some firmware
+    /// ignores offers that skip the discovery. The client then asks again on port 4011.
     fn is_plain_uefi(&self) -> bool {
         !self.is_ipxe && !self.is_http && self.arch >= 6
     }
@@ -179,7 +179,7 @@ impl Question {
         self.lease_with(server, address, &settings, loader)
     }
 
-    /// The same with the options of a real network.
+    /// Builds a full server's answer with the options of a real network.
     pub(crate) fn lease_with(
         &self,
         server: Ipv4Addr,
@@ -254,7 +254,7 @@ impl Question {
     }
 }
 
-/// Discovery control: no menus, no multicast, load the file that is named here.
+/// Adds the discovery control option: no menus, no multicast, and load the named file.
 fn skip_discovery(question: &Question, answer: &mut Packet) {
     if !question.is_http {
         answer.add(option::VENDOR, &[6, 1, 8, option::END]);
@@ -272,7 +272,7 @@ fn name(loader: &Loader) -> &str {
 pub(crate) mod tests {
     use super::*;
 
-    /// A question as firmware asks it.
+    /// Builds a DHCP message as firmware sends it.
     pub(crate) fn ask(mac: Mac, kind: u8, options: &[(u8, &[u8])]) -> Vec<u8> {
         let kind = if kind == 1 { MessageType::Discover } else { MessageType::Request };
         let mut packet = Packet::new(kind, u32::from_be_bytes(*b"xid!"), mac.0);

@@ -1,5 +1,5 @@
-//! Ethernet, IPv4 and UDP around a datagram, and the router advertisement that ends iPXE's wait for
-//! IPv6. Only bytes.
+//! Encodes and decodes UDP datagrams in Ethernet frames, and builds the router advertisement that ends iPXE's wait for
+//! IPv6. This module does no I/O.
 
 use std::net::Ipv4Addr;
 
@@ -11,7 +11,7 @@ const IPV6: [u8; 2] = [0x86, 0xdd];
 const UDP: u8 = 17;
 const ICMPV6: u8 = 58;
 
-/// A UDP datagram as it came.
+/// A received UDP datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Datagram<'a> {
     pub(crate) from_mac: Mac,
@@ -69,7 +69,7 @@ pub(crate) fn frame(
     frame
 }
 
-/// Whether a frame asks for routers.
+/// Whether a frame is an IPv6 router solicitation.
 pub(crate) fn is_router_solicitation(frame: &[u8]) -> bool {
     frame.len() > ETHERNET + 40
         && frame[12..14] == IPV6
@@ -77,8 +77,7 @@ pub(crate) fn is_router_solicitation(frame: &[u8]) -> bool {
         && frame[ETHERNET + 40] == 133
 }
 
-/// An advertisement of a router that routes nothing and hands out nothing: a client that waits for one goes
-/// on without IPv6.
+/// Builds a router advertisement without routes or addresses, so that a waiting client continues without IPv6.
 pub(crate) fn router_advertisement(from: Mac) -> Vec<u8> {
     let [a, b, c, d, e, f] = from.0;
     let source = [0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f];

@@ -11,7 +11,7 @@ pub(crate) struct FileCache {
     contents: Mutex<BTreeMap<Version, Arc<[u8]>>>,
 }
 
-/// A file that the user replaces is read again, while running downloads finish with its old contents.
+/// Identifies a version of a file. A replaced file is read again, while running downloads finish with the old contents.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Version {
     path: PathBuf,

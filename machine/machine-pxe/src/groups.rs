@@ -18,18 +18,18 @@ use crate::Mac;
 /// A set of machines and what they boot.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub struct Group {
-    /// Its id; the file's name if it has none.
+    /// The group's id, which defaults to the name of its file.
     #[serde(default)]
     pub id: String,
-    /// For people.
+    /// The group's display name.
     #[serde(default)]
     pub name: String,
-    /// What its machines boot.
+    /// The id of the profile that the group's machines boot.
     pub profile: String,
-    /// Which machines; none means all.
+    /// The labels that a machine must have. An empty selector matches all machines.
     #[serde(default, deserialize_with = "null_is_empty")]
     pub selector: BTreeMap<String, String>,
-    /// For templates and `/metadata`.
+    /// The values for templates and `/metadata`.
     #[serde(default, deserialize_with = "null_is_empty")]
     pub metadata: BTreeMap<String, Value>,
 }
@@ -43,26 +43,26 @@ struct GroupFile {
     unknown: BTreeMap<String, Value>,
 }
 
-/// What to boot.
+/// A profile: what the machines of a group boot.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub struct Profile {
-    /// Its id.
+    /// The profile's id.
     pub id: String,
-    /// For people.
+    /// The profile's display name.
     #[serde(default)]
     pub name: String,
-    /// Kernel and arguments; without it, the release's own.
+    /// The kernel and its arguments, which default to the release's.
     #[serde(default, deserialize_with = "null_is_empty")]
     pub boot: Boot,
-    /// A file in `ignition/`.
+    /// The name of the profile's file in `ignition/`.
     #[serde(default)]
     pub ignition_id: String,
-    /// A file in `generic/`.
+    /// The name of the profile's file in `generic/`.
     #[serde(default)]
     pub generic_id: String,
 }
 
-/// How to boot it.
+/// The kernel, initramfs images and arguments of a profile.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub struct Boot {
     /// URL or path of the kernel.
@@ -77,15 +77,15 @@ pub struct Boot {
 }
 
 impl Boot {
-    /// Whether a kernel argument says where the machine's config is: `ignition.config.url`, `flatcar.config.url`, or what
-    /// installers call it.
+    /// Whether a kernel argument has the URL of the machine's config: `ignition.config.url`, `flatcar.config.url`, or
+    /// an installer's equivalent.
     pub(crate) fn names_a_config(&self) -> bool {
         let mut keys = self.args.iter().filter_map(|arg| arg.split('=').next());
         keys.any(|key| key.ends_with(".config.url") || key.ends_with(".ignition_url"))
     }
 }
 
-/// Go writes empty lists and maps as `null`, and reads them so.
+/// Deserializes `null` as an empty list or map, as Go does.
 fn null_is_empty<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
@@ -105,38 +105,38 @@ pub struct Groups {
 /// Why the directories cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum GroupsError {
-    /// A file or directory.
+    /// A file or directory could not be read.
     #[error("could not read {}", path.display())]
     Read {
-        /// Which.
+        /// The path that could not be read.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// A file that is not what it should be.
+    /// A file could not be parsed.
     #[error("{} is not a valid group or profile", path.display())]
     Parse {
-        /// Which.
+        /// The invalid file.
         path: PathBuf,
-        /// Why.
+        /// The parser's error.
         #[source]
         source: serde_json::Error,
     },
-    /// A group names what is not there.
+    /// A group names a profile that does not exist.
     #[error("group `{group}` names the profile `{profile}`, which does not exist")]
     NoProfile {
-        /// Which group.
+        /// The id of the group.
         group: String,
-        /// The profile it names.
+        /// The id of the missing profile.
         profile: String,
     },
     /// A template that is missing or broken.
     #[error("{}: {reason}", path.display())]
     Template {
-        /// Which.
+        /// The path of the template.
         path: PathBuf,
-        /// Why.
+        /// Why the template cannot be used.
         reason: String,
     },
 }
@@ -145,7 +145,7 @@ impl Groups {
     /// Reads the directories below `dir`.
     ///
     /// # Errors
-    /// `dir`, or one of them, is unreadable.
+    /// `dir` or one of its subdirectories is unreadable.
     pub fn load(dir: &Path) -> Result<Self, GroupsError> {
         fs::metadata(dir).map_err(|source| GroupsError::Read { path: dir.to_owned(), source })?;
         let mut problems = Vec::new();
@@ -183,7 +183,7 @@ impl Groups {
         Ok(loaded)
     }
 
-    /// What is wrong in the directories, a sentence each. Machines of a group without its profile do not boot.
+    /// Returns a message for each problem in the directories. Machines of a group whose profile is missing do not boot.
     #[must_use]
     pub fn problems(&self) -> &[String] {
         &self.problems
@@ -195,7 +195,7 @@ impl Groups {
         self.choose(labels).ok()?
     }
 
-    /// The same, where a group without its profile is an error.
+    /// Returns a machine's group and profile, and treats a missing profile as an error.
     ///
     /// # Errors
     /// The profile of the machine's group does not exist.
@@ -210,8 +210,8 @@ impl Groups {
             .ok_or_else(|| GroupsError::NoProfile { group: group.id.clone(), profile: group.profile.clone() })
     }
 
-    /// Whether a group names this machine by its hardware address or identity: that is an approval. Its other selectors
-    /// may be of a later request.
+    /// Whether a group names this machine by its MAC address or UUID, which counts as an approval. The group's other
+    /// selectors may match only a later request.
     #[must_use]
     pub fn names(&self, labels: &Labels) -> bool {
         self.groups.iter().any(|group| {
@@ -240,7 +240,7 @@ impl Groups {
     }
 }
 
-/// Whether a selector names a machine by what DHCP shows of it.
+/// Whether a selector identifies a machine by something that its DHCP message contains.
 fn is_identity((key, _): &(&String, &String)) -> bool {
     ["mac", "uuid"].contains(&key.as_str())
 }

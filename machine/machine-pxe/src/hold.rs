@@ -6,10 +6,10 @@ use std::net::Ipv4Addr;
 
 use crate::Mac;
 
-/// Seconds.
+/// The seconds of silence after which a machine's address is freed.
 const SILENCE: u64 = 60;
 
-/// Who waits, and where.
+/// The waiting machines and their addresses.
 #[derive(Debug, Default)]
 pub(crate) struct Hold {
     addresses: Vec<Ipv4Addr>,

@@ -21,7 +21,7 @@ use crate::Mac;
 use crate::interface::Interface;
 use crate::sockets::Sockets;
 
-/// A firewall must admit this number for UDP anyway, and no web server of the workstation uses it.
+/// The HTTP port. A firewall must admit this number for UDP anyway, and no web server of the workstation uses it.
 const HTTP_PORT: u16 = 4011;
 
 /// What a [`Server`] serves, and where.
@@ -37,7 +37,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// Anyone on the network can read `ignition`. The storage path may hold the user's own build of iPXE.
+    /// Creates the options. Anyone on the network can read `ignition`. `store_root` may hold the user's own build of
+    /// iPXE.
     #[must_use]
     pub fn new(interface: &str, release_dir: PathBuf, ignition: String, store_root: &Path) -> Self {
         let loaders = crate::loader_dirs(store_root);
@@ -98,7 +99,7 @@ impl Server {
         self.installer.computers().heard.clone()
     }
 
-    /// One of [`Self::computers`].
+    /// Returns the computer with this MAC address, if it has requested a boot.
     #[must_use]
     pub fn computer(&self, mac: Mac) -> Option<Computer> {
         self.installer.computers().find(mac).cloned()

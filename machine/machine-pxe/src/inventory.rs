@@ -1,5 +1,5 @@
-//! What is known of machines that boot from the network: who may, how far each came, and the one-time
-//! secrets. The inventory is a file that server and commands change in turns; time and randomness come in.
+//! The inventory of machines that boot from the network: their approval, their progress and their one-time secrets. The
+//! server and the commands take turns to change its file. Time and randomness are passed in.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -15,56 +15,57 @@ use uuid::Uuid;
 
 use crate::Mac;
 
-/// Seconds from the script to the config: a kernel and an initramfs are loaded in between.
+/// The lifetime of a secret in seconds. It must cover loading the kernel and the initramfs.
 const SECRET_LIFE: u64 = 600;
-/// Unapproved machines are forgotten when there are more.
+/// The number of machines beyond which unapproved machines are forgotten.
 const MAX_MACHINES: usize = 4096;
 const HAS_PROFILE: &str = "has the config of its profile";
 
-/// Everybody who asked.
+/// All machines that have requested a boot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
-    /// By hardware address.
+    /// The machines by MAC address.
     pub machines: BTreeMap<Mac, Known>,
 }
 
-/// One machine.
+/// A machine in the inventory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Known {
-    /// Its hardware address.
+    /// The machine's MAC address.
     pub mac: Mac,
-    /// Its firmware's identity.
+    /// The UUID that the machine's firmware reports.
     pub uuid: Option<Uuid>,
-    /// What it is to be called.
+    /// The name to give the machine.
     pub name: Option<String>,
-    /// Whether it may boot.
+    /// Whether the machine may boot.
     pub approval: Approval,
-    /// How far it came.
+    /// How far the machine's boot has progressed.
     pub progress: Progress,
-    /// The address it was given.
+    /// The address that the machine was given.
     pub address: Option<Ipv4Addr>,
-    /// When it was last heard of, in seconds since 1970.
+    /// The time of the machine's last request, in seconds since 1970.
     pub seen: u64,
-    /// What it did then.
+    /// A description of the machine's last request.
     pub did: String,
-    /// The query of its request for a boot script: labels that select its group.
+    /// The parameters of the machine's request for a boot script, which select its group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Why it cannot boot, whether it is approved or not.
+    /// Why the machine cannot boot, regardless of its approval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
-    /// Whether it runs a script that asks again every few seconds until it is approved.
+    /// Whether the machine runs a script that retries every few seconds until it is approved.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     secret: Option<Secret>,
-    /// Entries of 0.4.0 and before have none, and keep their firmware's UUID as their id.
+    /// The machine's id. Entries from 0.4.0 and earlier have none, and use their firmware's UUID instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     id: Option<Uuid>,
-    /// The digest of the secret of its last boot, which is still good for reporting an installation.
+    /// The digest of the last boot's secret, which stays valid for reporting an installation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     spent: Option<String>,
-    /// Set once it has reported an installation: the `install_again` of its group at that time, or empty.
+    /// The group's `install_again` value (possibly empty) when the machine reported its installation, or `None` before
+    /// that report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) installed: Option<String>,
 }
@@ -73,27 +74,27 @@ pub struct Known {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Approval {
-    /// It may not.
+    /// The machine may not boot.
     No,
-    /// The next time.
+    /// The machine may boot once.
     Once,
-    /// Always.
+    /// The machine may always boot.
     Always,
 }
 
-/// How far a machine came.
+/// How far a machine's boot has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Progress {
-    /// It asked and waits for approval.
+    /// The machine has requested a boot and waits for approval.
     Discovered,
-    /// It may boot.
+    /// The machine may boot.
     Approved,
-    /// It received its boot script.
+    /// The machine has received its boot script.
     Loading,
-    /// It has its config.
+    /// The machine has received its config.
     Configured,
-    /// The cluster sees it.
+    /// The machine has joined the cluster.
     Joined,
 }
 
@@ -106,13 +107,13 @@ struct Secret {
 /// Why a machine is not given its config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// It is not approved.
+    /// The machine is not approved.
     #[error("this machine is not approved")]
     Unapproved,
-    /// It is another machine than the one that was heard of.
+    /// The request comes from a different machine than the recorded one.
     #[error("this is another machine")]
     Foreign,
-    /// The secret was used, ran out, or never was.
+    /// The secret is used, expired or unknown.
     #[error("this secret was used already, or is too old")]
     Spent,
 }
@@ -139,10 +140,10 @@ impl Inventory {
         Ok(done)
     }
 
-    /// The inventory as it is.
+    /// Reads the inventory from its file.
     ///
     /// # Errors
-    /// It cannot be read, or is damaged.
+    /// The file cannot be read, or is damaged.
     pub fn read(path: &Path) -> io::Result<Self> {
         match fs::read(path) {
             Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
@@ -151,7 +152,7 @@ impl Inventory {
         }
     }
 
-    /// Takes notice of a machine that asks.
+    /// Records a machine's request.
     pub fn hear(&mut self, mac: Mac, uuid: Option<Uuid>, now: u64) -> &mut Known {
         if self.machines.len() >= MAX_MACHINES && !self.machines.contains_key(&mac) {
             self.machines.retain(|_, known| known.approval != Approval::No);
@@ -163,7 +164,7 @@ impl Inventory {
         known
     }
 
-    /// Lets a machine boot, whether it was heard of or not, and even if it is installed.
+    /// Approves a machine, even if it is unknown so far or installed already.
     pub fn approve(&mut self, mac: Mac, name: Option<String>, approval: Approval) {
         let known = self.machines.entry(mac).or_insert_with(|| Known::new(mac));
         known.approval = approval;
@@ -174,10 +175,10 @@ impl Inventory {
         }
     }
 
-    /// Gives a machine that may boot a new secret, and takes back the one before.
+    /// Gives an approved machine a new secret, and revokes the previous secret.
     ///
     /// # Errors
-    /// It may not, or it is another one than was heard of under that address.
+    /// The machine is not approved, or differs from the machine recorded for that MAC address.
     pub fn give_secret(
         &mut self,
         mac: Mac,
@@ -200,7 +201,7 @@ impl Inventory {
         Ok(secret)
     }
 
-    /// Notes that a machine got the config that its profile names by itself; that uses up an approval for once.
+    /// Records that a machine got the config that its profile names. This uses up a one-time approval.
     pub fn served(&mut self, mac: Mac, now: u64) {
         if let Some(known) = self.machines.get_mut(&mac) {
             if known.approval == Approval::Once {
@@ -210,7 +211,7 @@ impl Inventory {
         }
     }
 
-    /// The machine whose secret this is, which stays good.
+    /// Returns the machine that owns this secret, without spending the secret.
     ///
     /// # Errors
     /// No machine has this secret.
@@ -222,7 +223,7 @@ impl Inventory {
         self.machines.values().find(is_it).ok_or(Refused::Spent)
     }
 
-    /// Takes a secret for good; its machine gets its config this once.
+    /// Spends a secret and returns its machine, which may then get its config once.
     ///
     /// # Errors
     /// The secret is spent or expired.
@@ -276,14 +277,14 @@ impl Known {
         }
     }
 
-    /// What fleet and the journal call it.
+    /// Returns the machine's id in fleet and in the journal.
     #[must_use]
     pub fn machine_id(&self) -> Uuid {
         let firmware = self.uuid.filter(|uuid| !uuid.is_nil());
         self.id.or(firmware).unwrap_or_else(|| id_of(self.mac))
     }
 
-    /// Whether it has reported an installation, and is left to boot from its disk.
+    /// Whether the machine has reported an installation, and is left to boot from its disk.
     #[must_use]
     pub fn is_installed(&self) -> bool {
         self.installed.is_some()
@@ -295,7 +296,7 @@ impl Known {
         self.progress == Progress::Joined || self.did == HAS_PROFILE
     }
 
-    /// Notes that it came so far.
+    /// Records the machine's progress.
     pub fn did(&mut self, progress: Progress, what: &str, now: u64) {
         self.progress = progress;
         self.trouble = None;
@@ -304,7 +305,8 @@ impl Known {
     }
 }
 
-/// Boards of one model often share their firmware's UUID, but no two on a network share a hardware address.
+/// Derives a machine's id from its MAC address. The firmware's UUID is unsuitable, since boards of one model often
+/// share it.
 fn id_of(mac: Mac) -> Uuid {
     let mut bytes = [0; 16];
     bytes.copy_from_slice(&Sha256::digest(mac.0)[..16]);

@@ -11,13 +11,13 @@
 //! Groups, profiles and [`templates`] are matchbox's, as are the paths `/boot.ipxe`, `/ipxe`, `/grub`, `/ignition`,
 //! `/generic`, `/metadata` and `/assets`.
 //!
-//! Decisions are values to values ([`dhcp`], [`tftp`], [`groups`], [`Inventory`], [`BootServer`]); bytes are moved by
-//! [`wire`], a port of a cluster's switch with a TCP of its own, so that nothing needs root, and by
-//! [`sockets`], for a network of this workstation.
+//! The decisions are pure functions ([`dhcp`], [`tftp`], [`groups`], [`Inventory`], [`BootServer`]). Two transports
+//! move the bytes. [`wire`] is a port of a cluster's switch with its own TCP stack, and needs no root. [`sockets`]
+//! serves a network of this workstation.
 //!
-//! While this server is on a switch, the switch leaves firmware's DHCP requests to it. What a bare machine receives
-//! is not encrypted, so it holds no key: the machine creates its own, and a member signs it for an invitation that
-//! is valid once and for that machine alone, over TLS that the token's digest pins.
+//! While this server is on a switch, the switch leaves firmware's DHCP requests to it. What a bare machine receives is
+//! not encrypted, so it holds no key. The machine creates its own key, which a member signs in exchange for a one-time
+//! invitation for that machine. The exchange uses TLS, pinned by the token's digest.
 
 mod answer;
 mod boot_server;

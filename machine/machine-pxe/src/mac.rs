@@ -1,4 +1,4 @@
-//! Hardware addresses, in the spellings of firmware and people.
+//! MAC addresses, in the notations that firmware and people use.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[serde(try_from = "String", into = "String")]
 pub struct Mac(pub [u8; 6]);
 
-/// A text that is no hardware address.
+/// The error for a text that is not a valid MAC address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not the hardware address of a network card: write it as 52:54:00:12:34:56")]
 pub struct MacError(String);
@@ -18,8 +18,8 @@ pub struct MacError(String);
 impl FromStr for Mac {
     type Err = MacError;
 
-    /// Six groups between colons or dashes, in which a leading zero may be missing, three between dots, or twelve digits
-    /// on end.
+    /// Parses six groups separated by colons or dashes (leading zeros are optional), three groups separated by dots, or
+    /// twelve hex digits.
     fn from_str(text: &str) -> Result<Self, MacError> {
         let bad = || MacError(text.to_owned());
         let mac = Self::read(text.trim()).ok_or_else(bad)?;
@@ -51,7 +51,7 @@ impl fmt::Display for Mac {
 impl TryFrom<String> for Mac {
     type Error = MacError;
 
-    /// A file may hold any address.
+    /// Parses an address from a file, where any address is accepted.
     fn try_from(text: String) -> Result<Self, MacError> {
         Self::read(&text).ok_or(MacError(text))
     }

@@ -1,10 +1,10 @@
-//! The kernel's ARP table. Beside a router's DHCP server, it is all that shows which card has an address.
+//! The kernel's ARP table. When a router serves DHCP, only this table shows which card has an address.
 
 use std::net::IpAddr;
 
 use crate::Mac;
 
-/// The card of a host that has just connected, unless a router is in between.
+/// Returns the MAC address of a host that has just connected, unless a router is in between.
 pub(crate) fn card_at(address: IpAddr) -> Option<Mac> {
     find(&std::fs::read_to_string("/proc/thread-self/net/arp").ok()?, address)
 }

@@ -17,7 +17,7 @@ pub struct Release {
     pub kernel: Arc<[u8]>,
     /// The initramfs.
     pub initramfs: Arc<[u8]>,
-    /// Its own words for the kernel command line.
+    /// The release's own kernel arguments.
     pub cmdline: String,
 }
 
@@ -27,12 +27,12 @@ pub(crate) const INITRAMFS: &str = "initramfs";
 /// What a server offers.
 pub(crate) struct Releases {
     pub(crate) by_arch: BTreeMap<Arch, Release>,
-    /// The whole releases, for `hostos install`.
+    /// The directories of the releases, for `hostos install`.
     pub(crate) dirs: BTreeMap<Arch, PathBuf>,
 }
 
 impl Releases {
-    /// The first script of iPXE. It reports its architecture if there is a choice to make.
+    /// Returns iPXE's first script, which reports the client's architecture if several are served.
     pub(crate) fn first_script(&self) -> String {
         let arch = if self.by_arch.keys().all(Arch::is_amd64) { "" } else { "&arch=${buildarch}" };
         format!(
@@ -80,7 +80,7 @@ pub fn loader_dirs(store_root: &Path) -> Vec<PathBuf> {
 /// Reads one of iPXE's files from the first of `dirs` that has it.
 ///
 /// # Errors
-/// A sentence that says how to install it.
+/// Returns a message that says how to install iPXE.
 pub fn read_loader(dirs: &[PathBuf], file: &str) -> Result<Arc<[u8]>, String> {
     cached_loader(dirs, file, &FileCache::default())
 }

@@ -1,4 +1,4 @@
-//! Scripts for iPXE and GRUB. Only text.
+//! Generates the scripts for iPXE and GRUB.
 
 use hostos_api::Arch;
 
@@ -18,13 +18,13 @@ pub(crate) struct Boot {
 /// An initramfs image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Initrd {
-    /// Under this name the kernel finds it on UEFI.
+    /// The name by which the kernel finds the image on UEFI.
     name: String,
     url: String,
 }
 
 impl Initrd {
-    /// From a URL or path, with options of iPXE's `initrd` before it: `--name main /assets/initrd.img`.
+    /// Parses a URL or path, optionally preceded by options of iPXE's `initrd`: `--name main /assets/initrd.img`.
     pub(crate) fn parse(text: &str, absolute: impl Fn(&str) -> String) -> Self {
         let words: Vec<&str> = text.split_whitespace().collect();
         let path = words.last().copied().unwrap_or_default();
@@ -89,7 +89,8 @@ fn grub_word(word: &str) -> String {
     if needs_quotes { format!("\"{word}\"") } else { word.to_owned() }
 }
 
-/// For a machine that is not approved: it asks again every few seconds, from a new address once it is approved.
+/// Returns the script for an unapproved machine. The script retries every few seconds, and gets a new address after the
+/// approval.
 pub(crate) fn wait(mac: Mac, base: &str) -> String {
     format!(
         "#!ipxe\n:again\n\

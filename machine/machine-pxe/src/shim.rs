@@ -16,7 +16,7 @@ use crate::{Answer, script};
 /// The name under which firmware loads shim.
 const SHIM: &str = "shimx64.efi";
 pub(crate) const LOADER: Loader = Loader::Tftp(SHIM);
-/// GRUB in a release. The one for disks does not look for a script on the network.
+/// The network GRUB in a release. The GRUB for disks does not look for a script on the network.
 const GRUB_FILE: &str = "grub-net-efi.zst";
 
 /// Whether this is a kernel or an initramfs, which only GRUB requests by TFTP.
@@ -33,7 +33,8 @@ pub(crate) struct SignedLoaders {
 }
 
 impl SignedLoaders {
-    /// Unpacks them for the HTTP server at `base`. Releases for arm64, and those before 0.5.0, have none.
+    /// Unpacks a release's signed loaders for the HTTP server at `base`. Releases for arm64, and those before 0.5.0,
+    /// have none.
     pub(crate) fn of_release(dir: &Path, base: &str) -> Result<Option<Self>, String> {
         if !dir.join(GRUB_FILE).exists() {
             return Ok(None);
@@ -47,7 +48,7 @@ impl SignedLoaders {
         Ok(Some(Self { shim: unpack(SHIM_FILE)?, grub: unpack(GRUB_FILE)?, http_root }))
     }
 
-    /// A file by the name that firmware, shim or GRUB requests. The menu and its files are those that `http` answers.
+    /// Returns the file that firmware, shim or GRUB requests. The menu and its files come from `http`.
     pub(crate) fn file(&self, name: &str, http: impl Fn(&str) -> Answer) -> Option<Arc<[u8]>> {
         let fetch = || {
             let answer = http(&format!("/{name}"));

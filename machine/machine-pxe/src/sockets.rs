@@ -1,8 +1,9 @@
 //! The boot server on a network of this workstation: DHCP on 67 (and 68 and 4011 for a proxy), TFTP on 69, HTTP. Ports below 1024 need
 //! privileges. One thread for each socket and each HTTP connection.
 //!
-//! DHCP is tied to the interface that has the address: questions of other networks are not heard, answers to everybody
-//! leave there whatever the default route says, and other networks may have a server on the same port.
+//! The DHCP sockets are bound to the interface that has the server's address. So requests from other networks are not
+//! received, broadcasts leave on that interface regardless of the default route, and other networks may have a server
+//! on the same port.
 
 mod sudo;
 
@@ -28,21 +29,21 @@ use crate::sublease::Subleases;
 use crate::tftp::{self, ReadRequest, Step, Transfer};
 use crate::{Answer, BootServer, shim};
 
-/// How often a thread looks whether it is to end.
+/// How often a thread checks whether it should stop.
 const TURN: Duration = Duration::from_millis(200);
 const LIMIT: Duration = Duration::from_secs(30);
 const MAX_HEAD: usize = 4096;
 const BUSY: &[u8] = b"HTTP/1.1 503 Too Many Connections\r\nRetry-After: 5\r\nContent-Length: 0\r\n\r\n";
-/// For the whole head of a request.
+/// The timeout for reading all headers of a request.
 const HEAD_LIMIT: Duration = Duration::from_secs(10);
-/// Of HTTP, and as many transfers of TFTP: some racks that are switched on together.
+/// The maximum number of HTTP connections, and also of TFTP transfers. It allows for several racks that boot together.
 const CONNECTIONS: usize = 512;
-/// Room for a datagram of each of them.
+/// The size of the receive buffer, with room for one datagram from each client.
 const RECEIVE_BUFFER: usize = CONNECTIONS * 2048;
 const ALL_SERVERS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::BROADCAST, 67);
 const ALL_CLIENTS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::BROADCAST, 68);
 
-/// The decisions of a server, which the sockets carry.
+/// The logic of a server, separate from its sockets.
 pub(crate) trait Service: Sync {
     /// The answer to a message on port 67 or 4011.
     fn dhcp(&self, port: u16, message: &[u8]) -> Option<Vec<u8>>;
@@ -61,7 +62,7 @@ pub(crate) trait Service: Sync {
 pub struct Sockets {
     address: Ipv4Addr,
     dhcp: UdpSocket,
-    /// Port 4011, of a proxy.
+    /// A proxy's socket on port 4011.
     boot_server: Option<UdpSocket>,
     /// Port 68, where a proxy hears the offers of the network's own server.
     offers: Option<UdpSocket>,
@@ -69,7 +70,7 @@ pub struct Sockets {
     http: TcpListener,
 }
 
-/// Which port was not to be had.
+/// The error for a port that could not be bound.
 #[derive(Debug, thiserror::Error)]
 #[error("could not bind {what}")]
 pub struct BindError {
@@ -79,7 +80,8 @@ pub struct BindError {
 }
 
 impl Sockets {
-    /// Binds them. DHCP hears everybody on the interface with this address, since clients without one send to everybody.
+    /// Binds the sockets. DHCP listens on the whole interface that has `address`, since clients without an address
+    /// broadcast.
     ///
     /// # Errors
     /// No interface has the address, a port is taken, or needs privileges.
@@ -139,7 +141,8 @@ impl Sockets {
         });
     }
 
-    /// One thread reads both ports, and port 67 first, so that a discover is known before the router's answer to it.
+    /// Serves DHCP. One thread reads both ports, port 67 first, so that a discover is known before the router's answer
+    /// to it.
     fn serve_dhcp(&self, service: &dyn Service, stop: &AtomicBool) {
         let mut buffer = [0; 2048];
         let mut subleases = Subleases::new(self.address);
@@ -182,7 +185,8 @@ impl Sockets {
     }
 }
 
-/// Tied to the interface before the port is taken, so that it conflicts with servers of the same interface only.
+/// Opens a broadcast socket. It is bound to the interface before the port, so that it conflicts only with servers on
+/// the same interface.
 fn broadcast_socket(interface: &str, own: SocketAddrV4) -> io::Result<UdpSocket> {
     let fd = socket(AddressFamily::Inet, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
     setsockopt(&fd, sockopt::BindToDevice, &interface.into())?;
@@ -214,7 +218,8 @@ fn first_readable(sockets: &[&UdpSocket]) -> Option<usize> {
     polled.iter().position(|socket| socket.any() == Some(true))
 }
 
-/// The interface may have several addresses; clients compare the sender with the server that the answer names.
+/// Sends a reply from the address `own`. The interface may have several addresses, and clients compare the sender with
+/// the server that the reply names.
 fn send_from(socket: &UdpSocket, own: Ipv4Addr, to: SocketAddrV4, reply: &[u8]) -> nix::Result<usize> {
     let source = in_pktinfo {
         ipi_ifindex: 0,

@@ -14,7 +14,7 @@ use dhcp_packet::{MessageType, Packet, option};
 use crate::dhcp::{Kind, Question};
 use crate::{Mac, shim};
 
-/// Beyond this number, earlier exchanges are forgotten. Firmware repeats one that was still open.
+/// The number of exchanges beyond which earlier ones are forgotten. Firmware repeats an unfinished exchange.
 const MAX_EXCHANGES: usize = 4096;
 const COPIED: [u8; 4] = [option::SUBNET_MASK, option::ROUTER, option::DNS, option::LEASE_TIME];
 

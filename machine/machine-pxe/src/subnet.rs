@@ -8,7 +8,7 @@ use dhcp_packet::{MessageType, Packet, option};
 
 use crate::interface::Interface;
 
-/// The second file names the servers behind systemd's local resolver.
+/// The files that list name servers. The second lists the servers behind systemd's local resolver.
 const RESOLVER_FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
 /// What a full DHCP server on a real network hands out.
@@ -41,7 +41,7 @@ impl Subnet {
         Ok(subnet)
     }
 
-    /// Its range is `.10` to `.250` beside the server, or all of a network that is smaller than a /24.
+    /// Creates a subnet whose range is `.10` to `.250` in the server's /24, or the whole network if that is smaller.
     pub(crate) fn new(server: Ipv4Addr, mask: Ipv4Addr) -> Self {
         let [a, b, c, _] = server.octets();
         let range = if mask.octets()[3] == 0 {
@@ -57,7 +57,7 @@ impl Subnet {
     /// Checks that the range and the gateway are in the network.
     ///
     /// # Errors
-    /// A message that names the address.
+    /// Returns a message that names the address outside the network.
     pub fn check(&self) -> Result<(), String> {
         let network = format!("{}/{}", self.server & self.mask, self.mask.to_bits().count_ones());
         match [*self.range.start(), *self.range.end(), self.gateway]
@@ -120,7 +120,7 @@ impl Subnet {
         Some(answer.encode())
     }
 
-    /// The gateway in this network of a default route in the kernel's table.
+    /// Finds a default route in the kernel's table whose gateway is in this network, and returns the gateway.
     fn default_route(&self, table: &str) -> Option<Ipv4Addr> {
         let gateway = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
             [_, "00000000", gateway, ..] => Some(u32::from_str_radix(gateway, 16).ok()?.to_ne_bytes().into()),

@@ -13,7 +13,7 @@ impl Groups {
     /// is a template. Butane and cloud-config are translated.
     ///
     /// # Errors
-    /// It does not exist, or cannot be filled or translated.
+    /// The file does not exist, or cannot be rendered or translated.
     pub fn ignition(
         &self,
         group: &Group,
@@ -54,7 +54,7 @@ impl Groups {
     /// The generic file of a profile, which is a template.
     ///
     /// # Errors
-    /// It does not exist, or cannot be filled.
+    /// The file does not exist, or cannot be rendered.
     pub fn generic(
         &self,
         group: &Group,
@@ -64,10 +64,10 @@ impl Groups {
         self.filled("generic", &profile.generic_id, group, request)
     }
 
-    /// A template of a directory, filled with a group's metadata and the machine's labels.
+    /// Renders a template with a group's metadata and the machine's labels.
     ///
     /// # Errors
-    /// It is not there, does not parse, or asks for what the metadata do not have.
+    /// The template is missing or invalid, or uses a value that the metadata lack.
     pub fn fill(
         &self,
         directory: &str,
@@ -108,14 +108,14 @@ impl Groups {
 /// A request of a machine over HTTP.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
-    /// Its parameters.
+    /// The request's parameters.
     pub labels: Labels,
-    /// They as they were sent.
+    /// The raw query string.
     pub query: String,
 }
 
 impl Request {
-    /// From what stands after `?`.
+    /// Parses a query string, without its `?`.
     #[must_use]
     pub fn parse(query: &str) -> Self {
         let mut labels = Labels::new();
@@ -132,7 +132,7 @@ impl Request {
     }
 }
 
-/// What templates can name: the group's metadata, its selectors, and the request.
+/// Returns the variables for templates: the group's metadata, its selectors, and the request.
 #[must_use]
 pub fn variables(group: &Group, request: &Request) -> Map<String, Value> {
     let mut variables: Map<String, Value> = group.metadata.clone().into_iter().collect();

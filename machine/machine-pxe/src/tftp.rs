@@ -1,5 +1,5 @@
-//! TFTP for firmware, read only (RFC 1350, 2347, 2348, 2349): one transfer as a value that is told what
-//! came and says what to send.
+//! Read-only TFTP for firmware (RFC 1350, 2347, 2348, 2349). A transfer is a state machine that takes received
+//! datagrams and returns those to send.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,23 +17,23 @@ const OPTIONS: u16 = 6;
 const RESEND: Duration = Duration::from_secs(1);
 const TRIES: u32 = 8;
 const BLOCK: usize = 512;
-/// What fits into an Ethernet frame.
+/// The largest block that fits into an Ethernet frame.
 const MAX_BLOCK: usize = 1468;
-/// The most blocks that a pipelined transfer has under way.
+/// The maximum number of unacknowledged blocks in a pipelined transfer.
 const WINDOW: u64 = 16;
-/// A window that shrank after a loss grows by one in so many blocks.
+/// The number of blocks after which a window that shrank from a loss grows by one.
 const GROWTH_INTERVAL: u64 = 2048;
 
 /// A request to read a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadRequest {
-    /// Its name, without leading slashes.
+    /// The file's name, without leading slashes.
     pub file: String,
     options: Vec<(String, String)>,
 }
 
 impl ReadRequest {
-    /// A request; nothing if it is no read request.
+    /// Parses a read request. Returns `None` for any other datagram.
     #[must_use]
     pub fn parse(datagram: &[u8]) -> Option<Self> {
         if datagram.get(..2)? != READ.to_be_bytes() {
@@ -51,7 +51,7 @@ impl ReadRequest {
     }
 }
 
-/// A refusal, to be sent as it is.
+/// Encodes an error packet with this text.
 #[must_use]
 pub fn refusal(text: &str) -> Vec<u8> {
     let mut datagram = [ERROR.to_be_bytes(), 1_u16.to_be_bytes()].concat();
@@ -65,7 +65,7 @@ pub fn refusal(text: &str) -> Vec<u8> {
 pub struct Transfer {
     content: Arc<[u8]>,
     block_size: usize,
-    /// The block that waits for its acknowledgement; 0 is the options'.
+    /// The block that awaits its acknowledgement. Block 0 stands for the options.
     block: u64,
     /// The highest block that was sent.
     highest: u64,
@@ -76,19 +76,19 @@ pub struct Transfer {
     tries: u32,
 }
 
-/// What a transfer wants.
+/// The next action of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Send this.
+    /// Send this datagram.
     Send(Vec<u8>),
-    /// Nothing yet.
+    /// There is nothing to send yet.
     Wait,
-    /// It is over.
+    /// The transfer has ended.
     Done,
 }
 
 impl Transfer {
-    /// Begins one; the first datagram is to be sent.
+    /// Begins a transfer, and returns it with the first datagram to send.
     #[must_use]
     pub fn begin(read_request: &ReadRequest, content: Arc<[u8]>, now: Instant) -> (Self, Vec<u8>) {
         let mut granted = Vec::new();
@@ -127,8 +127,8 @@ impl Transfer {
         (transfer, first)
     }
 
-    /// The same with several blocks under way, which saves most round trips. That is beyond RFC 1350, and only for a client
-    /// that is known to take blocks in their order and to drop others, as GRUB does.
+    /// Allows several unacknowledged blocks, which saves most round trips. This goes beyond RFC 1350: use it only for a
+    /// client that accepts blocks in order and drops others, as GRUB does.
     pub(crate) fn pipelined(self) -> Self {
         Self { window: Some(WINDOW), ..self }
     }
@@ -145,7 +145,7 @@ impl Transfer {
         Some(self.data(self.highest))
     }
 
-    /// A datagram of the client.
+    /// Handles a datagram from the client.
     pub fn take(&mut self, datagram: &[u8], now: Instant) -> Step {
         let (Some(code), Some(number)) = (word(datagram, 0), word(datagram, 2)) else { return Step::Wait };
         // Block numbers are 16 bits and wrap around.
@@ -173,7 +173,7 @@ impl Transfer {
         Step::Send(self.last.clone())
     }
 
-    /// Time passes; what got lost is sent again, for a while.
+    /// Retransmits after a timeout, and eventually gives up.
     pub fn tick(&mut self, now: Instant) -> Step {
         if now.saturating_duration_since(self.sent) < RESEND {
             return Step::Wait;

@@ -29,7 +29,7 @@ const CONNECTIONS: usize = 16;
 const TRANSFERS: usize = 64;
 const MAX_HEAD: usize = 4096;
 const SEND_BUFFER: usize = 256 * 1024;
-/// A connection that does nothing for so long is dropped.
+/// The time after which an idle connection is dropped.
 const IDLE: Duration = Duration::from_secs(30);
 const ADVERTISE: Duration = Duration::from_secs(3);
 const QUEUE: usize = 4096;
@@ -113,7 +113,7 @@ struct Connection {
     head: Vec<u8>,
     answer: Option<Answer>,
     sent: usize,
-    /// The head of the answer counts as the first bytes.
+    /// The response's headers, which are sent before its body.
     first: Vec<u8>,
     since: Instant,
 }
@@ -159,7 +159,7 @@ impl<'a> Server<'a> {
         Stamp::from_micros(i64::try_from(self.began.elapsed().as_micros()).unwrap_or(i64::MAX))
     }
 
-    /// How long nothing needs to be done unless a frame comes.
+    /// Returns how long the server may sleep unless a frame arrives.
     fn pause(&mut self) -> Duration {
         let stamp = self.stamp();
         let wanted =
@@ -231,7 +231,7 @@ impl<'a> Server<'a> {
         }
     }
 
-    /// Everything that time or new frames make possible.
+    /// Does all work that elapsed time or new frames allow.
     fn go_on(&mut self) -> io::Result<()> {
         let now = Instant::now();
         if now.saturating_duration_since(self.advertised) >= ADVERTISE {

@@ -11,13 +11,13 @@ use crate::lease::{Leases, Network};
 const ETHERNET: usize = 14;
 const IP: usize = 20;
 const UDP: usize = 8;
-/// Machines come and go, their addresses stay; a long lease only means fewer questions.
+/// The lease time. Machines keep their addresses anyway, so a long lease only saves requests.
 const LEASE_SECONDS: u32 = 24 * 3600;
 
 /// The switch's own hardware address.
 pub(crate) const OWN: Mac = Mac([0x02, 0x72, 0x6d, 0x61, 0x63, 0x01]);
 
-/// The answer to a frame if it is a question for us, and whether a lease is new.
+/// Answers a frame that is a DHCP request for the switch, and returns whether the lease is new.
 pub(crate) fn answer(frame: &[u8], network: Network, leases: &mut Leases) -> Option<(Vec<u8>, bool)> {
     let request = request(frame)?;
     if request.address(option::SERVER).is_some_and(|server| server != network.switch()) {
@@ -45,7 +45,7 @@ pub(crate) fn is_request(frame: &[u8]) -> bool {
     request(frame).is_some()
 }
 
-/// Whether firmware asks that boots from the network.
+/// Whether the frame is a DHCP request from firmware that boots from the network.
 pub(crate) fn is_firmware(frame: &[u8]) -> bool {
     let boots = |class: &[u8]| class.starts_with(b"PXEClient") || class.starts_with(b"HTTPClient");
     request(frame).is_some_and(|request| request.option(option::VENDOR_CLASS).is_some_and(boots))
@@ -63,8 +63,8 @@ fn request(frame: &[u8]) -> Option<Packet> {
     Packet::decode(datagram.get(UDP..)?).filter(|packet| !packet.kind.is_reply())
 }
 
-/// Ethernet, IP and UDP around the answer. It is sent to the broadcast address, which every client
-/// takes, but to the one hardware address.
+/// Wraps an answer in Ethernet, IP and UDP headers. It goes to the client's MAC address, and to the IP broadcast
+/// address, which every client accepts.
 fn wrap(to: Mac, from: Ipv4Addr, payload: &[u8]) -> Vec<u8> {
     let length = |bytes: usize| u16::try_from(bytes).expect("an answer is short").to_be_bytes();
     let mut frame = Vec::with_capacity(ETHERNET + IP + UDP + payload.len());

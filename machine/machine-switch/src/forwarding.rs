@@ -1,4 +1,4 @@
-//! Which port a frame leaves by: learned from where its destination last spoke.
+//! Chooses a frame's output port, by learning where each MAC address last sent from.
 
 use std::collections::BTreeMap;
 
@@ -15,21 +15,21 @@ pub enum Egress {
     One(Port),
     /// To every port but the one it came from.
     Flood,
-    /// Nowhere: it is no frame, or its destination is behind the port it came from.
+    /// The frame is dropped: it is malformed, or its destination is on the port that it came from.
     Drop,
 }
 
-/// Addresses that one table holds; a guest that invents more only makes the switch flood.
+/// The maximum number of addresses in the table. A guest that invents more only makes the switch flood.
 const CAPACITY: usize = 4096;
 
-/// What the switch learned.
+/// The switch's table of learned MAC addresses.
 #[derive(Debug, Default)]
 pub struct Forwarding {
     table: BTreeMap<Mac, Port>,
 }
 
 impl Forwarding {
-    /// Decides about a frame that came in by `from`, and learns from it.
+    /// Learns the source of a frame that arrived on `from`, and decides where the frame goes.
     pub fn frame(&mut self, from: Port, frame: &[u8]) -> Egress {
         let Some((destination, source)) = addresses(frame) else { return Egress::Drop };
         if !source.is_group() && (self.table.len() < CAPACITY || self.table.contains_key(&source)) {

@@ -11,7 +11,7 @@ const HEADER: usize = 14;
 pub struct Mac(pub [u8; 6]);
 
 impl Mac {
-    /// Whether it stands for many.
+    /// Whether this is a multicast or broadcast address.
     #[must_use]
     pub fn is_group(self) -> bool {
         self.0[0] & 1 == 1

@@ -9,14 +9,14 @@ use crate::frame::Mac;
 /// The cluster's network: a /24 whose first address is the switch itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network {
-    /// Its address, with a last byte of 0.
+    /// The network's address, whose last byte is 0.
     pub base: Ipv4Addr,
 }
 
 impl Network {
-    /// Bits of the network.
+    /// The network's prefix length.
     pub const PREFIX: u8 = 24;
-    /// First and last machine.
+    /// The range of the last byte of machines' addresses.
     pub const HOSTS: std::ops::RangeInclusive<u8> = 10..=250;
 
     /// The switch's own address.
@@ -25,7 +25,7 @@ impl Network {
         self.host(1)
     }
 
-    /// The mask.
+    /// Returns the network mask.
     #[must_use]
     pub fn mask(self) -> Ipv4Addr {
         Ipv4Addr::new(255, 255, 255, 0)
@@ -44,7 +44,7 @@ pub struct Leases {
 }
 
 impl Leases {
-    /// From lines `MAC LAST-BYTE`; others are passed over.
+    /// Parses lines of the form `MAC LAST-BYTE`, and skips other lines.
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let line = |line: &str| {
@@ -73,13 +73,13 @@ impl Leases {
         self.given.insert(mac, last);
     }
 
-    /// As [`Self::parse`] reads it.
+    /// Formats the leases for [`Self::parse`].
     #[must_use]
     pub fn to_text(&self) -> String {
         self.given.iter().map(|(mac, last)| format!("{mac} {last}\n")).collect()
     }
 
-    /// The address of a machine, and whether it is new. Nothing when all are given.
+    /// Returns a machine's address and whether its lease is new, or `None` if no address is free.
     pub fn address(&mut self, network: Network, mac: Mac) -> Option<(Ipv4Addr, bool)> {
         if let Some(last) = self.given.get(&mac) {
             return Some((network.host(*last), false));

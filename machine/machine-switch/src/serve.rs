@@ -1,4 +1,4 @@
-//! Moves frames between connections until there has been none for a while.
+//! Forwards frames between connections, and exits after a while without any connection.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,50 +21,48 @@ use crate::forwarding::{Egress, Forwarding, Port};
 use crate::frame::MAX_FRAME;
 use crate::lease::{Leases, Network};
 
-/// Frames that wait for a slow machine before the next are dropped, as on any Ethernet.
+/// The number of frames that are queued for a slow machine before further frames are dropped.
 const QUEUE: usize = 1024;
-/// More connections than machines that a network has addresses for.
+/// The maximum number of connections, which exceeds the number of addresses in a network.
 const MAX_PORTS: usize = 256;
 
-/// Sent instead of a frame's length, it says that no machine will come back: the switch ends as soon as it has no
-/// connection, unless a new one arrives first.
+/// A marker, sent instead of a frame's length, that no machine will return. The switch then exits once it has no
+/// connection, unless a new connection arrives first.
 pub const DISMISS: u32 = u32::MAX;
 
-/// What to serve.
+/// The settings of a switch.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The socket; one that nothing listens on is replaced.
+    /// The path of the listening socket. A stale socket there is replaced.
     pub socket: PathBuf,
-    /// Where given addresses are kept.
+    /// The file that stores the leases.
     pub leases: PathBuf,
-    /// Reserved addresses, in the same form; read again at every request. It need
-    /// not be there.
+    /// An optional file of reserved addresses, in the format of the leases. It is read again at every request.
     pub reserved: PathBuf,
-    /// While this file is there, firmware that boots from the network is answered by a boot server on the
-    /// wire instead.
+    /// A marker file. While it exists, the switch leaves firmware's DHCP requests to a boot server.
     pub firmware: PathBuf,
-    /// The network.
+    /// The network whose addresses the switch leases.
     pub network: Network,
-    /// How long to go on without any machine.
+    /// How long the switch keeps running without any machine.
     pub idle: Duration,
 }
 
 /// Why the switch cannot work.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// Another switch is there already, which is as good.
+    /// Another switch is serving this socket already, and can be used instead.
     #[error("another switch serves {}", .0.display())]
     Taken(PathBuf),
     /// The socket cannot be made.
     #[error("could not listen on {}", path.display())]
     Listen {
-        /// Which.
+        /// The path of the socket.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// No more connections come.
+    /// Accepting a connection failed.
     #[error("could not take a connection")]
     Accept(#[source] io::Error),
 }

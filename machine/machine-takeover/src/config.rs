@@ -36,7 +36,7 @@ impl Kept {
         config.to_string()
     }
 
-    /// The installer adds its host key.
+    /// Renders the config for the installed disk. The installer adds its host key to it.
     pub(crate) fn for_disk(&self, machine: &MachineDir) -> Result<String, DriverError> {
         let config = first_config::render(machine, &self.users(), self.files())?;
         let parsed: Value = serde_json::from_str(&config).expect("a rendered config is JSON");

@@ -12,9 +12,9 @@ use crate::{refused, step, survey, warn};
 
 /// Where `install.sh` runs, in the installer's memory.
 const DIRECTORY: &str = "/run/takeover";
-/// A controller's disks may appear after the ssh server has started.
+/// How long to wait for the disk, which may appear after the ssh server has started.
 const DISK_TIMEOUT: Duration = Duration::from_secs(30);
-/// A further card may get its lease after the ssh server has started.
+/// How long to wait for DHCP. A further card may get its lease after the ssh server has started.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time in which the user can react to a warning, before the disk is written.
 const READING_TIME: Duration = Duration::from_secs(15);
@@ -24,7 +24,7 @@ pub(crate) fn is_under_way(shell: &Shell) -> Result<bool, DriverError> {
     exists(shell, "under-way")
 }
 
-/// Also succeeds if the connection breaks once the installer has its order.
+/// Makes the installer write the disk. A broken connection is not an error once the installer has received the command.
 pub(crate) fn install(shell: &Shell, record: &mut Record, session: &Session<'_>) -> Result<(), DriverError> {
     // A disk that an earlier attempt has begun to write can no longer be recognised.
     if !exists(shell, "disk")? {
@@ -54,14 +54,14 @@ pub(crate) fn install(shell: &Shell, record: &mut Record, session: &Session<'_>)
     }
 }
 
-/// Why an installer is idle after the connection broke. Without a result, it never got its order.
+/// Explains why the installer is idle after the connection broke. If it has no result, it never received the command.
 pub(crate) fn failure(shell: &Shell, record: &mut Record, session: &Session<'_>) -> DriverError {
     let read = format!("cd {DIRECTORY} && cat result log || printf 'untouched\\nthe connection broke'");
     let concluded = shell.run(&read).and_then(|output| conclude(&output, record, session));
     concluded.err().unwrap_or_else(|| DriverError::failed("the installer has not restarted"))
 }
 
-/// Records the result of `install.sh`, which its log follows in `output`.
+/// Records the result of `install.sh`. `output` holds that result, followed by the log.
 fn conclude(output: &str, record: &mut Record, session: &Session<'_>) -> Result<(), DriverError> {
     let mut lines = output.lines();
     let result = lines.next();
@@ -74,7 +74,8 @@ fn conclude(output: &str, record: &mut Record, session: &Session<'_>) -> Result<
         .evidence(lines.map(str::to_owned).collect()))
 }
 
-/// The disk's path under our kernel, whose names for its drivers also settle whether it can boot from there.
+/// Finds the disk's path under our kernel, and checks by the kernel's driver names that our system can boot from the
+/// disk.
 fn find_disk(shell: &Shell, record: &Record) -> Result<String, DriverError> {
     let start = Instant::now();
     let disk = loop {

@@ -12,9 +12,9 @@ use crate::plan::{Plan, drivers_of};
 use crate::record::Record;
 use crate::{Request, step, watch};
 
-/// What the command that jumps has printed.
+/// The file with the output of the kexec command.
 pub(crate) const LOG: &str = "/run/rmachine-takeover.log";
-/// Ctrl-C is noticed between two pieces of a file.
+/// The size of the pieces in which a file is uploaded. Ctrl-C is noticed between pieces.
 const PIECE: usize = 8 << 20;
 
 pub(crate) fn jump(plan: Plan, request: &dyn Request, session: &Session<'_>) -> Result<Record, DriverError> {

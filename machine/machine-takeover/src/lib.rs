@@ -26,7 +26,7 @@ use record::Record;
 use takeover_core::{Facts, Obstacle, SURVEY, Stage};
 use watch::Running;
 
-/// What the command that creates the machine decides.
+/// The decisions that a takeover leaves to the command that creates the machine.
 pub trait Request {
     /// The first login on the old system.
     fn log_in(&self, session: &Session<'_>) -> Result<Shell, DriverError>;
@@ -43,17 +43,18 @@ pub trait Request {
     /// The image that the user has named.
     fn named_image(&self) -> Option<&str>;
 
-    /// That image, or else the default one of a flavor.
+    /// Returns the image that the user has named, or else the flavor's default image.
     fn image(&self, flavor: Flavor, arch: Arch) -> Result<Image, DriverError>;
 
-    /// Learns how long the old system has run, before any check can fail.
+    /// Receives the old system's uptime. It is called before any check can fail.
     fn note_uptime(&self, uptime: std::time::Duration) -> Result<(), DriverError>;
 
     /// Fails unless the user accepts this loss, or the server is too new to hold anything.
     fn confirm(&self, loss: &str) -> Result<(), DriverError>;
 }
 
-/// Returns when the server runs our image from its disk. `false` means that it did so before, and was left alone.
+/// Takes the server over, and returns once it runs our image from its disk. Returns `false` if the server ran our image
+/// already and was left alone.
 pub fn run(request: &dyn Request, session: &Session<'_>) -> Result<bool, DriverError> {
     let earlier = Record::load(session.place)?;
     if let Some(record) = &earlier
@@ -101,13 +102,13 @@ pub fn has_begun(machine: &MachineDir) -> bool {
     Record::path(machine).exists()
 }
 
-/// What the server is left with, for the end of a command that has failed.
+/// Describes the state in which a failed command leaves the server.
 pub fn closing_note(machine: &MachineDir) -> Result<String, DriverError> {
     Ok(Record::load(machine)?
         .map_or_else(|| Stage::Untouched.note(0), |record| record.stage.note(record.deadline)))
 }
 
-/// Where an interrupted command has left the server, unless that is the beginning.
+/// Determines where an interrupted command left the server, if it got past the beginning.
 fn resume(
     earlier: Option<Record>,
     request: &dyn Request,
@@ -150,7 +151,7 @@ fn survey(shell: &Shell) -> Result<Facts, DriverError> {
     Facts::parse(&output).map_err(refused)
 }
 
-/// The last line that a command prints. Login scripts may have written before.
+/// Runs a command and returns its last line of output, since login scripts may print before it.
 fn last_line(shell: &Shell, command: &str) -> Result<String, DriverError> {
     Ok(shell.run(command)?.lines().last().unwrap_or_default().to_owned())
 }

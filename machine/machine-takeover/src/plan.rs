@@ -23,11 +23,11 @@ pub(crate) struct Plan {
     pub(crate) image: Image,
     pub(crate) disk: Disk,
     pub(crate) kept: Kept,
-    /// Where the old system gets the release.
+    /// The directory on the old system to which the release is copied.
     pub(crate) directory: String,
 }
 
-/// `None` if the server runs our image already.
+/// Plans the takeover. Returns `None` if the server runs our image already.
 pub(crate) fn make(request: &dyn Request, session: &Session<'_>) -> Result<Option<Plan>, DriverError> {
     let shell = settled_login(request, session)?;
     if shell.run("grep -qsx ID=rmachine /etc/os-release").is_ok() {
@@ -90,7 +90,7 @@ pub fn drivers_of(image: &Image) -> Result<Drivers, DriverError> {
     serde_json::from_slice(&bytes).map_err(|error| unusable().source(error))
 }
 
-/// A login after cloud-init, which configures the network, and may restart sshd or the server.
+/// Logs in once cloud-init has finished. cloud-init configures the network, and may restart sshd or the server.
 fn settled_login(request: &dyn Request, session: &Session<'_>) -> Result<Shell, DriverError> {
     let shell = request.log_in(session)?;
     match wait_for_cloud_init(&shell, session) {
@@ -102,7 +102,8 @@ fn settled_login(request: &dyn Request, session: &Session<'_>) -> Result<Shell, 
     }
 }
 
-/// The machine's key, and those that the login accepts without restrictions. Among them is that of an ssh-agent.
+/// Returns the machine's key and all keys that the login accepts without restrictions, which include an ssh-agent's
+/// key.
 fn login_keys(shell: &Shell, session: &Session<'_>) -> Result<BTreeSet<String>, DriverError> {
     let listed = shell.run("cat ~/.ssh/authorized_keys; echo; cat ~/.ssh/authorized_keys2 || true")?;
     let own = generate_login_key(session.place)?;

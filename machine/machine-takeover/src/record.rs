@@ -1,4 +1,4 @@
-//! What a repeated command needs to know. It is stored from just before the jump, and holds no secret.
+//! The state that a repeated command needs. It is first stored just before the kexec, and holds no secret.
 
 use std::path::PathBuf;
 
@@ -18,7 +18,7 @@ pub(crate) struct Record {
     pub(crate) stage: Stage,
     /// The seconds after which the installer resets the server.
     pub(crate) deadline: u64,
-    /// The id of the old system's boot that was told to jump.
+    /// The old system's boot id when the kexec was requested.
     pub(crate) old_boot: String,
     /// The public ssh key of the installer and of the installed system.
     pub(crate) host_key: String,

@@ -1,4 +1,4 @@
-//! Waits until one of the three systems answers and has something for the workstation to do.
+//! Waits until the old system, the installer or the installed system answers and needs the workstation to act.
 
 use std::error::Error;
 use std::time::{Duration, Instant};
@@ -12,14 +12,14 @@ use crate::record::Record;
 use crate::{Request, install, last_line};
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// A wait covers a shutdown, the installer's deadline, and the firmware's next boot.
+/// The length of a wait in timeouts. It must cover a shutdown, the installer's deadline, and the firmware's next boot.
 const TIMEOUTS: u32 = 5;
 
 /// What the server runs.
 pub(crate) enum Running {
     /// The old system, after a restart.
     Old,
-    /// The very boot that was told to jump, with what that command has printed.
+    /// The old system, still in the boot that should have run kexec, with the output of that command.
     NeverJumped(Vec<String>),
     /// Our installer, which is neither writing nor about to restart.
     Installer(Box<Shell>),
@@ -55,7 +55,7 @@ pub(crate) fn boot_id(shell: &Shell) -> Result<String, DriverError> {
     last_line(shell, "cat /proc/sys/kernel/random/boot_id")
 }
 
-/// An error is a reason to look again.
+/// Determines which system the server runs. The caller retries after an error.
 fn observe(
     record: &Record,
     may_jump: bool,

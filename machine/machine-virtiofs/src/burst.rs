@@ -1,16 +1,16 @@
 //! Decides when to poll for the next request instead of sleeping. Waking a thread takes about as long as most requests, and a
 //! guest that waits that long halts its CPU, which must then be woken too.
 //!
-//! That holds only while a CPU is free. On a busy workstation a thread that polls waits for a whole time slice of another
-//! program, whereas one that is woken runs at once.
+//! Polling helps only while a CPU is free. On a busy workstation a polling thread waits for a whole time slice of
+//! another program, whereas a woken thread runs at once.
 
 use std::time::{Duration, Instant};
 
-/// Longer than an emulated guest needs between two requests.
+/// How long to poll: longer than an emulated guest needs between two requests.
 const WINDOW: Duration = Duration::from_micros(750);
 /// Requests in quick succession that begin a burst. Reading one file takes fewer.
 const THRESHOLD: u32 = 8;
-/// After polling has lost the CPU, it is suspended for so many times the loss.
+/// After losing the CPU, polling is suspended for this multiple of the lost time.
 const PENALTY: u32 = 50;
 const LONGEST_SUSPENSION: Duration = Duration::from_secs(1);
 
@@ -28,7 +28,7 @@ impl Burst {
         self.ends = Some(answered + WINDOW);
     }
 
-    /// The polling thread has offered its CPU to others, and got it back.
+    /// Records when the polling thread yielded its CPU and when it got the CPU back.
     pub(crate) fn yielded(&mut self, offered: Instant, returned: Instant) {
         let lost = returned - offered;
         if lost > WINDOW {

@@ -19,19 +19,20 @@ use crate::workers::Workers;
 
 const INDIRECT_DESCRIPTORS: u64 = 1 << 28;
 const EVENT_INDEX: u64 = 1 << 29;
-/// We offer none, but QEMU 7.2 allows no memory regions to a back end that cannot be asked for them.
+/// The feature bit for protocol extensions. We offer no extension, but without this bit QEMU 7.2 allows a back end no
+/// memory regions.
 const PROTOCOL_FEATURES: u64 = 1 << 30;
 const VERSION_1: u64 = 1 << 32;
 
-/// One for `FORGET` and one for all other requests.
+/// The number of rings: one for `FORGET`, and one for all other requests.
 const RINGS: usize = 2;
 const FORGETS: usize = 0;
-/// No program waits for a `FORGET`, and each removed file causes one. While they collect, the guest neither kicks nor is
-/// interrupted for them.
+/// How long `FORGET` requests accumulate without kicks or interrupts. Each removed file causes one, and no program
+/// waits for it.
 const FORGET_DELAY: Duration = Duration::from_millis(20);
 /// Requests of one ring that are served before the others get a turn.
 const BATCH: usize = 64;
-/// Threads for deferred replies. Further work is done on the spot.
+/// The maximum number of threads for deferred replies. Further work runs in the event loop.
 const MAX_DEFERRED: usize = 64;
 
 /// A deferred reply that is ready.
@@ -49,7 +50,7 @@ pub(crate) struct Device<H> {
     busy: [bool; RINGS],
     /// When the waiting `FORGET`s are served.
     forgets_due: Option<Instant>,
-    /// None with one CPU, which the guest needs.
+    /// The polling state, or `None` if there is only one CPU, which the guest needs.
     burst: Option<Burst>,
     deferred: Workers<Finished>,
 }
@@ -86,7 +87,8 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
         }
     }
 
-    /// Marks the rings that were kicked; says whether QEMU's socket and the wake-up pipe are readable.
+    /// Waits for events and marks the rings that were kicked. Returns whether QEMU's socket and the wake-up pipe are
+    /// readable.
     fn wait(&mut self, qemu: &UnixStream) -> io::Result<(bool, bool)> {
         let kicks =
             || self.rings.iter().enumerate().filter_map(|(index, ring)| Some((index, ring.kick.as_ref()?)));
@@ -161,7 +163,7 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
         Ok(())
     }
 
-    /// A guest that corrupts a ring loses it until it resets the device.
+    /// Stops a ring that the guest has corrupted, until the guest resets the device.
     fn stop_if_broken(&mut self, index: usize, result: io::Result<()>) {
         if let Err(error) = result {
             eprintln!("virtiofs queue {index} is stopped until the machine reboots: {error}");

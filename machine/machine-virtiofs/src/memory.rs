@@ -36,7 +36,7 @@ impl Memory {
         Ok(Self { guest: GuestMemoryMmap::from_ranges_with_files(ranges).map_err(invalid)?, regions })
     }
 
-    /// QEMU names the rings by their addresses in its own process.
+    /// Translates an address in QEMU's process, by which QEMU names the rings, to a guest address.
     pub(crate) fn translate(&self, qemu_address: u64) -> io::Result<GuestAddress> {
         let within = |region: &Region| {
             let offset =

@@ -1,7 +1,7 @@
 //! The vhost-user messages by which QEMU hands over a device's queues.
 //!
-//! No extension is offered. So there is no state beyond what QEMU repeats whenever the machine resumes, so a new
-//! back end can take over from one that was killed.
+//! No protocol extension is offered, so the only state is what QEMU repeats whenever the machine resumes. A new back
+//! end can therefore take over from one that was killed.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, IoSliceMut, Read as _, Write as _};
@@ -27,7 +27,7 @@ pub(crate) const GET_PROTOCOL_FEATURES: u32 = 15;
 pub(crate) const SET_PROTOCOL_FEATURES: u32 = 16;
 pub(crate) const SET_VRING_ENABLE: u32 = 18;
 
-/// Request, flags and the size of the payload.
+/// The size of a message's header: the request, the flags and the payload's size.
 const HEADER: usize = 12;
 /// Flags: version 1, and "this is a reply".
 const REPLY_FLAGS: u32 = 0b101;

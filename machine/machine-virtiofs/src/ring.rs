@@ -9,7 +9,7 @@ use virtio_queue::{Queue, QueueOwnedT as _, QueueT as _};
 use crate::memory::{Buffers, Memory};
 use crate::message::invalid;
 
-/// QEMU's limit.
+/// QEMU's limit on the size of a ring.
 const MAX_SIZE: u16 = 1024;
 
 /// A request as the guest queued it.
@@ -21,9 +21,9 @@ pub(crate) struct Chain {
 
 pub(crate) struct Ring {
     pub(crate) queue: Queue,
-    /// Readable when the guest has queued requests. Only a ring that runs has one.
+    /// The descriptor that becomes readable when the guest has queued requests. Only a running ring has it.
     pub(crate) kick: Option<File>,
-    /// Interrupts the guest.
+    /// The descriptor that interrupts the guest.
     pub(crate) call: Option<File>,
 }
 
@@ -32,7 +32,7 @@ impl Ring {
         Ok(Self { queue: Queue::new(MAX_SIZE).map_err(invalid)?, kick: None, call: None })
     }
 
-    /// Goes on from where the guest's memory says that the last back end stopped.
+    /// Starts the ring where the previous back end stopped, as recorded in the guest's memory.
     pub(crate) fn start(&mut self, memory: &Memory, kick: File) -> io::Result<()> {
         let used = self.queue.used_idx(&memory.guest, Ordering::Acquire).map_err(invalid)?;
         self.queue.set_next_used(used.0);
@@ -46,7 +46,7 @@ impl Ring {
         self.kick = None;
     }
 
-    /// The next request. After `None` the guest kicks for the one after.
+    /// Takes the next request. Once this has returned `None`, the guest kicks when it queues another.
     pub(crate) fn pop(&mut self, memory: &Memory) -> io::Result<Option<Chain>> {
         let guest = &memory.guest;
         let mut next = self.queue.iter(guest).map_err(invalid)?.next();

@@ -15,7 +15,7 @@ use crate::message::*;
 use crate::{Reply, serve};
 
 const RAM: u64 = 1 << 16;
-/// Where QEMU has the guest's memory.
+/// The address of the guest's memory in QEMU's process.
 const QEMU: u64 = 0x7f00_0000_0000;
 const DESCRIPTORS: u64 = 0x1000;
 const AVAILABLE: u64 = 0x2000;
@@ -124,7 +124,7 @@ impl Guest {
         put(&self.queued.to_le_bytes(), AVAILABLE + 2);
     }
 
-    /// In the order of their completion.
+    /// Returns the replies in the order of their completion.
     fn replies(&self) -> Vec<String> {
         let get = |address, size: u8| {
             let mut bytes = vec![0; size.into()];

@@ -11,11 +11,12 @@ const MAX_IDLE: usize = 4;
 
 struct Job<T> {
     work: Box<dyn FnOnce() -> T + Send>,
-    /// The thread's only sender, which it returns with the result. It ends when that is dropped.
+    /// The only sender to the worker thread, which returns it with the result. The thread exits when the sender is
+    /// dropped.
     worker: Sender<Self>,
 }
 
-/// Its descriptor is readable while a result waits.
+/// A pool of worker threads. Its descriptor is readable while a result is waiting.
 pub(crate) struct Workers<T> {
     running: usize,
     idle: Vec<Sender<Job<T>>>,
@@ -45,7 +46,7 @@ impl<T: Send + 'static> Workers<T> {
         self.running
     }
 
-    /// No work waits for other work.
+    /// Runs `work` on an idle thread or a new one, so that it never waits for other work.
     pub(crate) fn start(&mut self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<()> {
         let worker = self.idle.pop().map_or_else(|| self.spawn(), Ok)?;
         let job = Job { work: Box::new(work), worker: worker.clone() };

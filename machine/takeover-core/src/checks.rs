@@ -8,15 +8,15 @@ use crate::disk::Disk;
 use crate::network::Network;
 use crate::{Facts, Obstacle};
 
-/// The ways that remain where kexec is forbidden.
+/// The hint that lists the alternatives where kexec is forbidden.
 pub const WITHOUT_KEXEC: &str = "boot the provider's rescue system, and write the file of `rmachine image disk` to the \
      disk there; or leave out `--hostos`, which installs our daemons on the present system";
 
 const MIB: u64 = 1 << 20;
-/// For the installer's kernel and programs.
+/// The memory that the installer's kernel and programs need.
 const INSTALLER_MEMORY: u64 = 128 * MIB;
 
-/// The server's architecture, if it is ours and the `requested` one.
+/// Returns the server's architecture, and fails if it is unsupported or differs from `requested`.
 pub fn architecture(facts: &Facts, requested: Option<Arch>) -> Result<Arch, Obstacle> {
     let system = facts.text("system");
     let Some(found) = system.strip_prefix("Linux ").and_then(|name| name.parse::<Arch>().ok()) else {
@@ -33,7 +33,7 @@ pub fn architecture(facts: &Facts, requested: Option<Arch>) -> Result<Arch, Obst
     }
 }
 
-/// Fails if kexec is known to. A locked-down kernel may trust our kernel's signature, which only loading it shows.
+/// Fails if kexec is certain to fail. Only an attempt shows whether a locked-down kernel trusts our kernel's signature.
 pub fn kexec(facts: &Facts) -> Result<(), Obstacle> {
     if facts.has("container") {
         let hint = "use a virtual machine or a real computer, or leave out `--hostos`";
@@ -94,7 +94,8 @@ pub fn directory(facts: &Facts, release_bytes: u64) -> Result<String, Obstacle> 
     })
 }
 
-/// Each kernel holds the initramfs twice for a moment: the old one to load it, and ours to unpack it.
+/// Checks that the server has enough memory. Both kernels briefly hold the initramfs twice: the old kernel to load it,
+/// and ours to unpack it.
 pub(crate) fn memory(facts: &Facts, initramfs: u64) -> Result<(), Obstacle> {
     let needs = [
         ("MemTotal:", "memory", 2 * initramfs + INSTALLER_MEMORY, "use a larger server"),

@@ -1,6 +1,6 @@
 //! Which disk holds the old system, below partitions, LVM, RAID and encryption, and how our kernel finds it again.
 //!
-//! Two kernels may number disks differently, so a name never identifies one across the jump.
+//! Two kernels may number disks differently, so a device name does not identify a disk across the kexec.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,7 +19,7 @@ const NAME_IT: &str = "name the whole disk that the firmware boots from with `--
 pub struct Disk {
     name: String,
     size: u64,
-    /// The digest of its first two sectors, which hold the id of its partition table.
+    /// The digest of the disk's first two sectors, which hold the id of its partition table.
     head: String,
     serial: String,
     modules: Vec<String>,
@@ -29,9 +29,9 @@ pub struct Disk {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Choice {
-    /// The disk.
+    /// The disk to erase.
     pub disk: Disk,
-    /// The mount points of the filesystems that are on it, wholly or in part.
+    /// The mount points of the filesystems that are wholly or partly on the disk.
     pub mounts: Vec<String>,
     /// The other disks of the old system, from which the firmware might still boot it.
     pub others: Vec<String>,
@@ -66,13 +66,13 @@ pub fn choose(facts: &Facts, named: Option<&str>) -> Result<Choice, Obstacle> {
 }
 
 impl Disk {
-    /// Its device under the kernel that reported it.
+    /// Returns the disk's device path under the kernel that reported it.
     #[must_use]
     pub fn path(&self) -> String {
         format!("/dev/{}", self.name)
     }
 
-    /// The same disk in the facts of another boot. Any doubt is a failure.
+    /// Finds this disk in the facts of another boot, and fails if the match is uncertain.
     pub fn find_again(&self, facts: &Facts) -> Result<Self, Obstacle> {
         let mut found = all(facts);
         found.retain(|other| {
@@ -91,7 +91,7 @@ impl Disk {
         }
     }
 
-    /// The drivers that a release lacks to boot from it.
+    /// Returns the drivers that a release lacks to boot from this disk.
     #[must_use]
     pub fn missing_drivers(&self, drivers: &Drivers) -> Vec<String> {
         let lacking = self.modules.iter().filter(|module| !drivers.boot.contains(*module));
@@ -117,7 +117,8 @@ fn all(facts: &Facts) -> Vec<Disk> {
     disks.filter(|disk| disk.size > 0).collect()
 }
 
-/// All block devices that a mount rests on. Btrfs has no device's number, and `/dev/root` is no device's name.
+/// Returns all block devices below a mount. Both `number` and `source` are needed: Btrfs reports no real device number,
+/// and `/dev/root` is not a real device name.
 fn devices_below<'a>(facts: &'a Facts, number: &str, source: &'a str) -> BTreeSet<&'a str> {
     let by_number = facts.rows("block").find(|[_, own]| *own == number);
     let mut pending = vec![by_number.map_or(source.trim_start_matches("/dev/"), |[name, _]| name)];

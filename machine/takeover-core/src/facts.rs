@@ -14,7 +14,7 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// Skips what login scripts print.
+    /// Parses the output of [`SURVEY`], skipping what login scripts print.
     pub fn parse(output: &str) -> Result<Self, Obstacle> {
         let row = |line: &str| {
             let mut fields =
@@ -31,13 +31,13 @@ impl Facts {
         Ok(facts)
     }
 
-    /// The name of its operating system, for people.
+    /// Returns the display name of the server's operating system.
     #[must_use]
     pub fn system_name(&self) -> &str {
         if self.text("name").is_empty() { self.text("system") } else { self.text("name") }
     }
 
-    /// How long its kernel has run; the longest possible time if that is not known.
+    /// Returns the server's uptime, or the longest possible duration if it is unknown.
     #[must_use]
     pub fn uptime(&self) -> Duration {
         let seconds = self.text("uptime").split('.').next().and_then(|seconds| seconds.parse().ok());

@@ -17,7 +17,7 @@ pub use stage::Stage;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Obstacle {
-    /// What is in the way.
+    /// A description of the obstacle.
     pub message: String,
     /// What the user can do instead.
     pub hint: &'static str,

@@ -11,11 +11,11 @@ use serde_json::Value;
 use crate::facts::modules;
 use crate::{Facts, Obstacle};
 
-/// Files of the user's config usually sort before these, and so take precedence.
+/// The path prefix of the generated files. The user's files usually sort before them, and so take precedence.
 const PREFIX: &str = "/etc/systemd/network/70-kept-";
-/// Links are stacked no deeper than a VLAN on a bridge on a VLAN on a bond on a card.
+/// The deepest stack of links: a VLAN on a bridge on a VLAN on a bond on a card.
 const DEPTH: usize = 5;
-/// With this metric, a gateway that the old system has ignored never wins.
+/// The metric for a gateway that the old system ignored, so that it is never preferred.
 const LAST_METRIC: u32 = 65535;
 const USUAL_RULES: [&str; 3] = ["from all lookup local", "from all lookup main", "from all lookup default"];
 
@@ -25,7 +25,7 @@ const USUAL_RULES: [&str; 3] = ["from all lookup local", "from all lookup main",
 pub struct Network {
     /// The text of each file, by its path.
     pub files: BTreeMap<String, String>,
-    /// What the old system has and the new one will not.
+    /// Warnings about settings of the old system that are not carried over.
     pub warnings: Vec<String>,
     /// The IPv4 addresses that the old system has from DHCP.
     pub leases: Vec<String>,
@@ -70,11 +70,11 @@ pub fn keep(facts: &Facts, login: Option<IpAddr>) -> Result<Network, Obstacle> {
     Ok(network)
 }
 
-/// What `ip -j` has printed.
+/// The old system's network, as printed by `ip -j`.
 struct Old<'a> {
     facts: &'a Facts,
     links: Vec<Value>,
-    /// Those of IPv4, and those of IPv6.
+    /// The IPv4 routes and the IPv6 routes.
     routes: [Vec<Value>; 2],
 }
 
@@ -94,7 +94,7 @@ impl Old<'_> {
             || depth > 0 && upper.any(|upper| self.carries_address(upper, depth - 1))
     }
 
-    /// Its modules, if it is a card.
+    /// Returns the link's kernel modules, if the link is a network card.
     fn card(&self, link: &Value) -> Option<Vec<String>> {
         self.facts.rows("card").find(|[name, _]| link["ifname"] == *name).map(|[_, drivers]| modules(drivers))
     }
@@ -131,7 +131,7 @@ impl Old<'_> {
         network.files.insert(format!("{PREFIX}{name}.network"), file);
     }
 
-    /// dhcpcd puts the MTU of a lease on its routes, and leaves the link's alone.
+    /// Returns the link's effective MTU. dhcpcd sets a lease's MTU on the routes instead of the link.
     fn mtu(&self, link: &Value) -> Value {
         let leased = self.routes[0]
             .iter()
@@ -140,7 +140,7 @@ impl Old<'_> {
         of_routes.chain(link["mtu"].as_u64()).min().into()
     }
 
-    /// Takes no more from a lease than the old system has taken.
+    /// Returns the DHCP options that use only those parts of a lease that the old system used.
     fn lease_options(&self, link: &Value) -> String {
         let routes = || self.routes[0].iter().filter(|route| route["dev"] == link["ifname"]);
         if let Some(route) = routes().find(|route| route["dst"] == "default") {
@@ -155,7 +155,8 @@ impl Old<'_> {
         }
     }
 
-    /// networkd names itself by a DUID, and a DHCP server may grant the same address to no other name.
+    /// Returns the settings that keep the old DHCP client id. networkd identifies itself by a DUID, and a server may
+    /// grant the same address only to the same id.
     fn client_id(&self, link: &Value) -> Option<String> {
         let index = link["ifindex"].to_string();
         let [_, hex] = self.facts.rows("client-id").find(|[own, _]| *own == index)?;
@@ -238,7 +239,7 @@ fn is_static(route: &Value) -> bool {
     !["kernel", "dhcp", "ra", "redirect"].contains(&text(&route["protocol"]))
 }
 
-/// Whether it has one next hop, of its own family.
+/// Whether the route has one next hop, in the route's own address family.
 fn is_plain(route: &Value) -> bool {
     route["dev"].is_string() && route["via"].is_null() && ["", "unicast"].contains(&text(&route["type"]))
 }
@@ -297,7 +298,7 @@ fn addresses(link: &Value) -> impl Iterator<Item = &Value> {
     all.filter(|address| ["global", "site"].contains(&text(&address["scope"])))
 }
 
-/// A resolver on the server itself ends with the old system.
+/// Returns the name servers to keep. A resolver on the server itself is omitted, since it ends with the old system.
 fn name_servers(facts: &Facts) -> Vec<IpAddr> {
     let mut servers = Vec::new();
     for server in facts.rows("nameserver").filter_map(|[text]| text.split(' ').next()?.parse::<IpAddr>().ok())

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// An order to the server is recorded before it is sent.
+/// The stage of a takeover. Each command to the server is recorded before it is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -14,7 +14,7 @@ pub enum Stage {
     Jumped,
     /// The installer was told to write the disk, which it finishes without the workstation.
     Writing,
-    /// The installer has failed in the middle of that, and stays in memory.
+    /// The installer failed while writing the disk, and is still running from memory.
     Damaged,
     /// The installer has reported that the disk is written.
     Written,
@@ -23,7 +23,8 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// The closing note of a command that ends here. `deadline` is the installer's, in seconds.
+    /// Returns the closing note for a command that ends at this stage. `deadline` is the installer's deadline in
+    /// seconds.
     #[must_use]
     pub fn note(self, deadline: u64) -> String {
         match self {

@@ -20,7 +20,8 @@ use rustix::process::{
     Pid, PidfdFlags, PidfdGetfdFlags, Resource, Rlimit, getrlimit, pidfd_getfd, pidfd_open, prlimit,
 };
 
-/// When a process started, which tells it from a later one with its PID. `None` once it has ended, also as a zombie.
+/// Returns a process's start time, which distinguishes it from a later process with the same PID. Returns `None` once
+/// it has exited, even if it is a zombie.
 pub fn start_time(pid: i32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The name in parentheses may hold anything, so count from the last one, to field 22.
@@ -51,8 +52,8 @@ pub fn is_in_control_group(name: &str) -> bool {
     groups.lines().any(|line| line.rsplit('/').next() == Some(name))
 }
 
-/// The deleted files that processes still have open, of those whose [`command_line`] contains `marker`, which must
-/// not be empty. What another user's process has open is left out.
+/// Lists the deleted files that are held open by processes whose [`command_line`] contains `marker`, which must not be
+/// empty. Other users' processes are skipped.
 pub fn deleted_open_files(marker: &[u8]) -> Vec<(i32, PathBuf)> {
     let entries = |dir: &str| fs::read_dir(dir).into_iter().flatten().flatten();
     let is_marked =
@@ -120,7 +121,7 @@ pub fn adopt_descendants() -> io::Result<()> {
     Ok(nix::sys::prctl::set_child_subreaper(true)?)
 }
 
-/// Readable after a write to a file, or to any file in a directory.
+/// A descriptor that becomes readable after a write to a file, or to any file in a directory.
 #[derive(Debug)]
 pub struct WriteWatch {
     inotify: Inotify,
@@ -145,14 +146,14 @@ impl AsFd for WriteWatch {
     }
 }
 
-/// Readable after something happened, until it is cleared. It does not say what.
+/// A descriptor that is readable from an event until it is cleared. It does not identify the event.
 #[derive(Debug)]
 pub struct Notifications {
     fd: OwnedFd,
 }
 
 impl Notifications {
-    /// A file is removed or replaced, or it or a directory above it is renamed.
+    /// Notifies when the file is removed, replaced or renamed, or when a directory above it is renamed.
     pub fn of_displacement(path: &Path) -> io::Result<Self> {
         let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
         // The number of links is an attribute.
@@ -163,7 +164,7 @@ impl Notifications {
         inotify.as_fd().try_clone_to_owned().map(|fd| Self { fd })
     }
 
-    /// The [`routes`] change.
+    /// Notifies when the [`routes`] change.
     pub fn of_routes() -> io::Result<Self> {
         // Routes that go with their address are not reported themselves.
         let groups = nix::libc::RTMGRP_IPV4_ROUTE | nix::libc::RTMGRP_IPV4_IFADDR;
@@ -174,14 +175,14 @@ impl Notifications {
         Ok(Self { fd: events })
     }
 
-    /// This process is sent one of these signals, which it has blocked.
+    /// Notifies when this process receives one of these signals, which it must have blocked.
     pub fn of_signals(signals: &[Signal]) -> io::Result<Self> {
         let mask: SigSet = signals.iter().copied().collect();
         let events = SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
         events.as_fd().try_clone_to_owned().map(|fd| Self { fd })
     }
 
-    /// Forgets what has happened so far, and returns whether anything has. Never blocks.
+    /// Discards the pending events, and returns whether there were any. Never blocks.
     pub fn clear(&self) -> bool {
         let mut buffer = [0_u8; 4096];
         let reads = std::iter::repeat_with(|| rustix::io::read(&self.fd, &mut buffer[..]));

@@ -13,7 +13,7 @@ use crate::owner::{Record, real_mode};
 use crate::wire::{REPLY_HEADER, Reply, Request, Validity, opcode, set};
 
 impl Session {
-    /// The attributes of a node whose file is `object`, or is gone.
+    /// Returns the current attributes of a node. `object` is its file, or `None` if the file is gone.
     pub(super) fn current(&mut self, id: u64, object: Option<&Object>) -> Result<(Stat, Validity), Errno> {
         let stat = object.map(|object| self.tree.present(object));
         let node = self.tree.nodes.get_mut(id).ok_or(Errno::STALE)?;
@@ -128,7 +128,7 @@ impl Session {
         self.tree.owners.write(object, wanted)
     }
 
-    /// Keeps the kernel's cache of a file valid across a change that went through it.
+    /// Keeps the kernel's cache of a file valid after the machine itself has changed the file.
     pub(super) fn changed_by_machine(&mut self, id: u64, before: &Stat, after: &Stat) {
         let Some(node) = self.tree.nodes.get_mut(id) else { return };
         if node.cached == Some(before.version()) {
@@ -140,7 +140,8 @@ impl Session {
         }
     }
 
-    /// Only over a serial port, where the kernel checks no permissions and every container may do what root may.
+    /// Answers `ACCESS`. This request occurs only over a serial port, where the kernel checks no permissions and every
+    /// container has root's access.
     pub(super) fn access(&mut self, request: Request<'_>) -> Outcome {
         const EXECUTE: u32 = 1;
         const WRITE: u32 = 2;
@@ -170,7 +171,7 @@ impl Session {
     }
 }
 
-/// What `chown` and a write by an ordinary user do to a set-uid or set-gid program.
+/// Clears the set-uid and set-gid bits, as `chown` and a write by an ordinary user do.
 pub(super) fn drop_privileges(stat: &mut Stat) {
     if !stat.is_dir() {
         stat.mode &= if stat.mode & 0o010 == 0 { !0o4000 } else { !0o6000 };

@@ -13,11 +13,12 @@ use super::Session;
 use crate::nodes::{Name, Node, ROOT, Role};
 use crate::watch::{Event, Watcher};
 
-/// A change waits so long for the events that belong to it: the other half of a rename, more writes, the close.
+/// How long a change waits for related events: the other half of a rename, more writes, or the close.
 pub(crate) const PAUSE: Duration = Duration::from_millis(3);
-/// Changes that may wait. Each takes a few round trips, so more would keep the cache outdated for many seconds.
+/// The maximum number of queued changes. Each takes a few round trips, so more would keep the cache outdated for many
+/// seconds.
 const MAX_WAITING: usize = 2048;
-/// How far back a change is looked for that a new one belongs to.
+/// The number of recent changes that are searched for one to merge a new change into.
 const NEARBY: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,13 +29,13 @@ pub(super) enum What {
     MoveAway(u32),
     Rename(Name),
     Modify,
-    /// Modified and closed.
+    /// The file was modified and closed.
     Write,
     Close,
     Attributes,
-    /// Without an event: the name is looked up again.
+    /// The name is looked up again, without causing an event.
     Check,
-    /// Without an event: the node that the kernel has under this name gets its attributes again.
+    /// The kernel refetches the attributes of the node with this name, without causing an event.
     Refresh,
 }
 
@@ -46,7 +47,7 @@ pub(super) struct Pending {
     pub(super) since: Instant,
 }
 
-/// What a request changes: names in any way, nodes in their content or attributes.
+/// The names that a request changes, and the nodes whose content or attributes it changes.
 #[derive(Debug, Default)]
 pub(super) struct Own {
     pub(super) names: Vec<Name>,
@@ -67,7 +68,7 @@ impl Own {
 #[derive(Debug)]
 pub(super) struct Queue {
     pub(super) waiting: VecDeque<Pending>,
-    /// Since when changes are missing from it.
+    /// The time since which the queue has been losing changes.
     lost: Option<Instant>,
     /// The machine was notified and has not fetched everything yet.
     pub(super) has_rung: bool,
@@ -225,7 +226,8 @@ impl Session {
         }
     }
 
-    /// The machine's kernel reports a change only in the share through which it was made.
+    /// Whether the node is visible in several shares. The machine's kernel reports a change only in the share through
+    /// which it was made.
     fn is_in_several_shares(&self, id: u64) -> bool {
         let nodes = &self.tree.nodes;
         let names = nodes.get(id).into_iter().flat_map(|node| &node.names);
@@ -269,7 +271,7 @@ impl Session {
         }
     }
 
-    /// inotify does not report it when a directory further above a source is replaced.
+    /// Checks each source against its path, because inotify does not report that a directory further up was replaced.
     pub(crate) fn follow_sources(&mut self) {
         self.read_events();
         for number in self.tree.sources.keys().copied().collect::<Vec<_>>() {
@@ -283,7 +285,8 @@ impl Session {
         times.any(|since| since <= time)
     }
 
-    /// Without a share or a waiting change, the watching thread sleeps until it is woken.
+    /// Whether the watching thread needs periodic ticks. Without a share or a queued change, it sleeps until it is
+    /// woken.
     pub(crate) fn needs_ticks(&self) -> bool {
         !self.tree.sources.is_empty() || self.queue.is_busy()
     }

@@ -22,17 +22,17 @@ use crate::wire::{Fields, REPLY_HEADER, Reply, Request, Validity, opcode, opened
 
 /// Over a serial port, files up to this size are sent along with their first `OPEN`.
 const SMALL_FILE: usize = 16 << 10;
-/// An `open` that was sent back returns within this time.
+/// The time within which the kernel retries an `open` that was rejected as stale.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// `FUSE_OPEN_KILL_SUIDGID`.
+/// The kernel's flag `FUSE_OPEN_KILL_SUIDGID`.
 const OPEN_DROPS_PRIVILEGES: u32 = 1;
-/// `FUSE_WRITE_CACHE` and `FUSE_WRITE_KILL_SUIDGID`.
+/// The kernel's flags `FUSE_WRITE_CACHE` and `FUSE_WRITE_KILL_SUIDGID`.
 const WRITE_OF_MAPPING: u32 = 1;
 const WRITE_DROPS_PRIVILEGES: u32 = 1 << 2;
 
 impl Session {
-    /// An `open` sees the file as it is now, also before the change was replayed.
+    /// Opens the file as it is now, even if its latest change has not been replayed yet.
     pub(super) fn open(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let (id, mut body) = (request.node, request.body);
         let (flags, extra) = (open_flags(body.u32()?), body.u32()?);
@@ -261,7 +261,7 @@ impl Session {
         Ok(Done::Answered)
     }
 
-    /// A disk takes its time; others are served meanwhile.
+    /// Syncs a file as deferred work, so that other requests are served meanwhile.
     pub(super) fn fsync(&mut self, request: Request<'_>) -> Outcome {
         let mut body = request.body;
         let (handle, is_data_only) = (body.u64()?, body.u32()? & 1 != 0);
@@ -280,7 +280,7 @@ struct Window {
 }
 
 impl Window {
-    /// Its part of the next buffer.
+    /// Returns the part of the next buffer that is inside the window.
     fn of(&mut self, length: usize) -> std::ops::Range<usize> {
         let start = self.skip.min(length);
         let count = self.take.min(length - start);
@@ -289,10 +289,11 @@ impl Window {
     }
 }
 
-/// Empty for reading. Appending is decided for each write, and the kernel follows synchronous writes with an `FSYNC`.
+/// Translates the machine's open flags; the result is empty for reading. Appending is decided for each write, and the
+/// kernel follows synchronous writes with an `FSYNC`.
 ///
-/// The machine may be of another architecture. The flags used here, `O_EXCL` and `O_APPEND` have the same numbers on
-/// amd64 and arm64; `O_DIRECTORY`, `O_NOFOLLOW`, `O_DIRECT` and `O_LARGEFILE` have each other's, and must not pass.
+/// The machine may have another architecture. The flags used here, `O_EXCL` and `O_APPEND` have the same values on
+/// amd64 and arm64. `O_DIRECTORY`, `O_NOFOLLOW`, `O_DIRECT` and `O_LARGEFILE` do not, and must not be passed on.
 fn open_flags(flags: u32) -> OFlags {
     OFlags::from_bits_retain(flags) & (OFlags::WRONLY | OFlags::RDWR | OFlags::TRUNC)
 }

@@ -1,9 +1,9 @@
 //! Lets a container use the user's files whatever its uid is.
 //!
-//! The machine's kernel checks permissions against one cached owner and mode for each file, and fetches them once more
-//! before it denies access. So a stranger (neither root nor the user) is shown such a file as its own: a loan. The
-//! kernel may apply another thread's reply between that fetch and the check. Replies that can arrive at that moment
-//! therefore grant the stranger access too. None of them is cached, so `stat` does not show them.
+//! The machine's kernel checks permissions against one cached owner and mode for each file, and refetches them before
+//! it denies access. So another uid (neither root nor the user) is shown as the file's temporary owner; this module
+//! calls that a loan. The kernel may apply another thread's reply between the fetch and the check, so replies that can
+//! arrive at that moment grant the other uid access too. Those replies are not cached, so `stat` does not show them.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::object::Stat;
 use crate::wire::Validity;
 
-/// A loan lasts so long after the stranger last depended on it.
+/// How long a uid stays a file's temporary owner after it last needed to be.
 const TERM: Duration = Duration::from_secs(2);
 
 /// Who sent a request.
@@ -26,7 +26,7 @@ pub(super) enum Caller {
 #[derive(Debug)]
 struct Loan {
     uid: u32,
-    /// When the stranger last did what the mode allows only to the owner.
+    /// When the temporary owner last did something that the mode allows only to the owner.
     needed: Option<Instant>,
     /// The next reply to the replaying thread puts the true attributes back into the cache.
     is_due: bool,
@@ -45,7 +45,8 @@ pub(super) struct Loans {
 }
 
 impl Loans {
-    /// Adapts the attributes of one of the user's files to the caller. Only those of a `GETATTR` reach a program directly.
+    /// Adapts the attributes of one of the user's files to the caller. Only the attributes in a `GETATTR` reply reach a
+    /// program directly.
     pub(super) fn adapt(
         &mut self,
         id: u64,
@@ -80,15 +81,15 @@ impl Loans {
         validity.attributes = 0;
     }
 
-    /// A stranger has depended on the loan of this node, if there is one.
+    /// Extends this node's temporary ownership, if it has one, because the temporary owner has needed it.
     pub(super) fn renew(&mut self, id: u64) {
         if let Some(loan) = self.by_node.get_mut(&id) {
             (loan.needed, loan.is_due) = (Some(Instant::now()), false);
         }
     }
 
-    /// The nodes whose loans end now. The kernel must fetch their attributes again: it caches nothing of a lent file,
-    /// and does not let the user change its mode.
+    /// Returns the nodes whose temporary ownership ends now. The kernel must refetch their attributes: until then it
+    /// caches nothing of these files, and does not let the user change their modes.
     pub(super) fn expire(&mut self) -> Vec<u64> {
         self.by_node.retain(|_, loan| !loan.is_due);
         let unneeded = self.by_node.iter_mut().filter(|(_, loan)| !loan.is_needed());

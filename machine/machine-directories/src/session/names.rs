@@ -20,9 +20,9 @@ use crate::owner::{Record, real_mode};
 use crate::tree::CHANGES;
 use crate::wire::{ENTRY_SIZE, REPLY_HEADER, Reply, Request, Validity, directory_entry_size, opcode, opened};
 
-/// Missing names of a directory that the kernel may cache for long.
+/// The maximum number of missing names per directory that the kernel may cache with a long timeout.
 const MAX_ABSENT: usize = 1024;
-/// Of removed files that wait to be closed: the bytes of one, and their number.
+/// The largest removed file whose close is deferred.
 const MAX_KEPT_BYTES: u64 = 64 << 10;
 const MAX_KEPT_FILES: usize = 64;
 const SET_GID: u32 = 0o2000;
@@ -111,13 +111,14 @@ impl Session {
         Ok((dir, name))
     }
 
-    /// The same for a change that could redirect the way to a hidden directory.
+    /// Returns the directory in which a name is about to change, and refuses a change that could redirect the path to a
+    /// hidden directory.
     fn redirect_in(&mut self, parent: u64, name: &OsStr) -> Result<(Object, Name), Errno> {
         let (dir, name) = self.change_in(parent, name)?;
         if dir.export.leads_to_hidden(&dir.path.join(&name.1)) { Err(Errno::ACCESS) } else { Ok((dir, name)) }
     }
 
-    /// Gives a new file to its creator, and replies with it.
+    /// Makes the caller the owner of a new file, and replies with the file's entry.
     pub(super) fn created(
         &mut self,
         request: Request<'_>,
@@ -198,8 +199,8 @@ impl Session {
         Ok(Done::Answered)
     }
 
-    /// The last close frees a removed file, which takes longer than the removal. A large one is not kept, since the next
-    /// request may need its space, nor one on NFS, where it would keep a name.
+    /// Defers closing a removed file, since the last close frees it and takes longer than the removal. A large file is
+    /// closed at once, since the next request may need its space. So is a file on NFS, where it would keep a name.
     fn close_later(&mut self, parent: u64, object: Object) {
         let is_small = object.stat.is_file() && object.stat.size <= MAX_KEPT_BYTES;
         if is_small
@@ -213,7 +214,7 @@ impl Session {
         }
     }
 
-    /// The machine has taken a name from a file.
+    /// Records that the machine has removed a name of a file.
     fn removed(&mut self, name: &Name, object: &Object) {
         self.tree.owners.removed(object);
         let Some(id) = self.tree.nodes.unbind(name) else { return };
@@ -268,7 +269,8 @@ impl Session {
         Ok(Done::Answered)
     }
 
-    /// The kernel takes what it has cached along to the new name, also what a waiting change was to correct.
+    /// Records a rename by the machine. The kernel moves its cached entry to the new name, even if a queued change was
+    /// about to correct that entry.
     fn renamed(&mut self, from: &Name, to: &Name) {
         if self.queue.mentions(from) {
             self.queue.push(What::Check, to.clone(), false);
@@ -293,7 +295,8 @@ impl Session {
         Ok(Done::Answered)
     }
 
-    /// Offsets are those of the workstation's filesystem, so they stay valid while names come and go.
+    /// Lists a directory. The offsets come from the workstation's filesystem, so they stay valid while entries are
+    /// added and removed.
     pub(super) fn readdir(&mut self, request: Request<'_>, reply: &mut Reply) -> Outcome {
         let mut body = request.body;
         let (_handle, offset, size) = (body.u64()?, body.u64()?, body.u32()?);

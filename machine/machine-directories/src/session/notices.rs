@@ -50,7 +50,7 @@ impl Session {
         }
     }
 
-    /// A file that is gone shows as a change of its directory.
+    /// Returns the path that the machine should touch: the file, or its directory if the file is gone.
     fn to_touch(&self, name: &Name) -> Option<PathBuf> {
         let dir = self.tree.nodes.path(name.0)?;
         Some(if self.tree.at(name).is_ok() { dir.join(&name.1) } else { dir })

@@ -1,9 +1,9 @@
 //! Hands changes to the machine's replaying thread, and answers its system calls (see `hostos_api::changes`).
 //!
-//! That thread is shown the mirror, and its calls change only the mirror. A file that the mirror lacks, such as an
-//! editor's temporary file that is long gone, is played by a phantom. Other threads see the truth all along, so the
-//! kernel may have learnt of a change before its replay. Such a replay is refused where it would harm a correct entry.
-//! After any replay that did not happen, its names are looked up again: an event may be lost, the cache is always right.
+//! The replaying thread sees the mirror, and its calls change only the mirror. A phantom node stands in for a file that
+//! the mirror lacks, such as an editor's deleted temporary file. Other threads always see the real files, so the kernel
+//! may learn of a change before its replay. Such a replay is refused if it would harm a correct entry. The names of a
+//! skipped replay are looked up again, so an event may be lost, but the cache stays correct.
 
 use std::path::PathBuf;
 
@@ -35,13 +35,13 @@ impl Replayer {
 #[derive(Debug)]
 struct Step {
     pending: Pending,
-    /// It only looks a path up, where a directory has moved to.
+    /// Whether the step only looks up the path that a directory has moved to.
     is_search: bool,
     has_happened: bool,
 }
 
 impl Session {
-    /// Nothing if the request is an ordinary one.
+    /// Answers a request of the replaying thread. Returns `None` for an ordinary request.
     pub(super) fn answer_replayer(&mut self, request: Request<'_>, reply: &mut Reply) -> Option<Outcome> {
         if request.node == CHANGES && !self.is_serial() {
             match request.opcode {
@@ -118,7 +118,7 @@ impl Session {
         Ok(Done::Answered)
     }
 
-    /// The system call for a change, unless the machine has no way to its directory.
+    /// Plans the system call that replays a change. There is none if the machine has no path to the change's directory.
     fn plan(&mut self, mut pending: Pending) -> (Option<Change>, Step) {
         let known = if pending.what == What::Create { None } else { self.tree.nodes.at(&pending.name) };
         pending.is_dir = known.map_or(pending.is_dir, |(_, node)| node.shown.is_dir());
@@ -221,7 +221,8 @@ impl Session {
         self.tree.nodes.at(name).is_some_and(|(_, node)| node.shown.is_dir()) && self.tree.is_current(name)
     }
 
-    /// The kernel may know a real file by another name. A real directory would be watched for nobody.
+    /// Replies with the real file, which the kernel may know by another name, or else with a phantom. A directory gets
+    /// a phantom, to avoid a useless watch.
     fn file_or_phantom(&mut self, name: &Name, is_dir: bool, reply: &mut Reply) -> Outcome {
         match self.tree.at(name) {
             Ok(object) if object.stat.is_file() && !is_dir => {
@@ -273,7 +274,8 @@ impl Session {
         Ok(Done::Answered)
     }
 
-    /// The kernel marks a removed directory as dead for good.
+    /// Removes a name from the mirror. A directory's node is retired too, since the kernel marks a removed directory as
+    /// permanently dead.
     fn displace(&mut self, name: &Name) {
         let is_dir = self.tree.nodes.at(name).is_some_and(|(_, node)| node.shown.is_dir());
         let unbound = self.tree.nodes.unbind(name);

@@ -108,7 +108,7 @@ fn supported(name: &OsStr) -> Result<&OsStr, Errno> {
     if is_users || is_acl(name) { Ok(name) } else { Err(Errno::OPNOTSUPP) }
 }
 
-/// A caller without room asks for the size.
+/// Replies with `bytes` if they fit into `room`. A `room` of 0 requests only their size.
 fn reply_within(room: u32, bytes: &[u8], reply: &mut Reply) -> Outcome {
     match room as usize {
         0 => reply.u64(bytes.len() as u64),

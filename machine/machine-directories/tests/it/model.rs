@@ -32,7 +32,7 @@ enum Op {
     List,
 }
 
-/// Few names, so that operations meet.
+/// Returns the paths to operate on. There are few, so that operations collide.
 fn paths() -> Vec<PathBuf> {
     ["a", "b", "c", "d", "a/a", "a/b", "b/a", "b/b", "a/a/a", "b/a/a"].map(PathBuf::from).into()
 }
@@ -60,7 +60,7 @@ fn random(rng: &mut StdRng, is_machine: bool) -> (PathBuf, Op) {
     (path, op)
 }
 
-/// The error number, if any.
+/// Applies an operation and returns its error number, if any.
 fn apply(top: &Path, (path, op): &(PathBuf, Op)) -> Option<i32> {
     let (path, mut options) = (top.join(path), File::options());
     let options = options.write(true).mode(0o644);
@@ -87,7 +87,7 @@ fn apply(top: &Path, (path, op): &(PathBuf, Op)) -> Option<i32> {
     run().err().map(|error| error.raw_os_error().expect("from the system"))
 }
 
-/// Attributes first, since opening and listing refresh the cache.
+/// Describes a tree. Reads the attributes first, since opening and listing refresh the cache.
 fn state(top: &Path, more: fn(&fs::Metadata) -> String) -> Vec<String> {
     let attributes = |path: &PathBuf| {
         let describe = |it: fs::Metadata| {
@@ -130,7 +130,8 @@ fn seeds() -> Range<u64> {
     0..std::env::var("SHARE_SEEDS").map_or(3, |count| count.parse().expect("a number"))
 }
 
-/// A link made on the workstation causes no event for the file's other names, so the machine has to meet the new one.
+/// Makes the machine look up a hard link that the workstation created, since a link causes no event for the file's
+/// other names.
 fn show_link(dir: &Mounted, there: &Path, (path, op): &(PathBuf, Op)) {
     if matches!(op, Op::Link(_)) {
         dir.settle();

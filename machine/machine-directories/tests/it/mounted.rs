@@ -39,12 +39,12 @@ pub(crate) enum Transport {
 pub(crate) struct Mounted {
     /// The directory on the workstation.
     pub(crate) here: PathBuf,
-    /// The same as a container sees it.
+    /// The directory as a container sees it.
     pub(crate) there: PathBuf,
     /// Over virtiofs: the root above the shares. `here` is number 1.
     pub(crate) root: PathBuf,
     pub(crate) server: Option<Server>,
-    /// Over a serial port: what the machine is notified of, below the directory.
+    /// The changed paths that the machine is notified of over a serial port, relative to the directory.
     pub(crate) changes: Option<Receiver<String>>,
     /// Requests that a program had to wait for.
     pub(crate) round_trips: Arc<AtomicUsize>,
@@ -63,7 +63,7 @@ impl Mounted {
         Self::new(Transport::Virtiofs, false)
     }
 
-    /// Nothing where this user may not mount.
+    /// Mounts a new directory, or returns `None` if this user may not mount.
     pub(crate) fn new(transport: Transport, read_only: bool) -> Option<Self> {
         let is_alone = test_kit::own_mounts();
         let fuse = OpenOptions::new().read(true).write(true).open("/dev/fuse");
@@ -147,12 +147,12 @@ impl Drop for Mounted {
     }
 }
 
-/// As the engine does for a container.
+/// Creates a bind mount, as the engine does for a container.
 pub(crate) fn bind(source: &Path, target: &Path) {
     as_user(0, || mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)).expect("bound");
 }
 
-/// The saved uid stays 0, which is the way back.
+/// Switches to this user. The saved uid stays 0, so that the thread can switch back.
 fn become_user(id: u32) {
     let (uid, gid) = (Uid::from_raw(id), Gid::from_raw(id));
     set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT).expect("root");
@@ -205,7 +205,7 @@ fn pass(mut fuse: &File, server: &Server, round_trips: &AtomicUsize, on_read: im
 }
 
 const READ: u8 = 15;
-/// FORGET, RELEASE, RELEASEDIR and BATCH_FORGET.
+/// The opcodes that no program waits for: FORGET, RELEASE, RELEASEDIR and BATCH_FORGET.
 const IN_BACKGROUND: [u8; 4] = [2, 18, 29, 42];
 
 fn carry(fuse: File, mut port: UnixStream, round_trips: Arc<AtomicUsize>) -> Receiver<String> {

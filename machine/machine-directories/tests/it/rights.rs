@@ -51,7 +51,7 @@ fn the_users_files_are_the_users_and_open_to_every_container() {
     }
 }
 
-/// Long enough for loans to come up for expiry.
+/// Runs long enough for temporary ownerships to expire.
 #[test]
 fn another_uid_is_never_denied_while_changes_are_replayed_and_root_looks() {
     let Some(dir) = Mounted::virtiofs() else { return };

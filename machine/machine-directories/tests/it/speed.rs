@@ -1,4 +1,4 @@
-//! What a source tree costs in round trips, and that the caching which saves them hides no change.
+//! Counts the round trips that a source tree costs, and checks that caching hides no change.
 
 use std::{
     fs,
@@ -9,7 +9,7 @@ use std::{
 
 use crate::mounted::{Mounted, Transport, as_user, sh};
 
-/// `FILES=20000` is the full size.
+/// Set `FILES=20000` to run at full size.
 #[test]
 fn a_source_tree_takes_few_round_trips() {
     for dir in Mounted::each(false) {

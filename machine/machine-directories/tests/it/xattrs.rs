@@ -1,4 +1,4 @@
-//! ACLs, user attributes, unnamed files and birth times, beside a local directory.
+//! Compares ACLs, user attributes, unnamed files and birth times with those of a local directory.
 
 use std::fs;
 use std::os::fd::AsRawFd as _;

@@ -22,7 +22,7 @@ impl BootServer {
         }
     }
 
-    /// Whether it is installed, and its group has not requested another installation since.
+    /// Whether the machine is installed, and its group has not requested another installation since.
     pub(super) fn boots_from_disk(&self, known: &Known) -> bool {
         let Some(fulfilled) = &known.installed else { return false };
         self.install_request(known).is_none_or(|request| request == *fulfilled)

@@ -13,7 +13,7 @@ use crate::sockets::Service;
 use crate::{Answer, Known, Mac, Subnet};
 
 impl BootServer {
-    /// The same, where UEFI on x86-64 starts the release's shim and GRUB, which Secure Boot accepts.
+    /// Makes UEFI on x86-64 start the release's shim and GRUB, which Secure Boot accepts.
     ///
     /// # Errors
     /// A message that names the release's unreadable file.
@@ -24,7 +24,7 @@ impl BootServer {
         Ok(self)
     }
 
-    /// The same as the only DHCP server of this network, for approved machines and their operating systems.
+    /// Makes this server the network's only DHCP server, for approved machines and their operating systems.
     #[must_use]
     pub fn leasing(mut self, subnet: Subnet) -> Self {
         self.subnet = Some(subnet);

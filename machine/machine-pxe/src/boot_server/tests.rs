@@ -18,7 +18,7 @@ impl Host for Fixed {
     }
 }
 
-/// A cluster that cannot be asked at first.
+/// A cluster that is unreachable at first.
 struct Away {
     is_unreachable: std::sync::atomic::AtomicBool,
 }

@@ -17,19 +17,19 @@ const MAX_COMPUTERS: usize = 4096;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Computer {
-    /// The hardware address of the card that it boots from.
+    /// The MAC address of the card that the computer boots from.
     pub mac: Mac,
-    /// Its firmware's UUID, which other computers may share.
+    /// The firmware's UUID, which other computers may share.
     pub uuid: Option<Uuid>,
-    /// The kind of its firmware, such as `BIOS` or `UEFI`.
+    /// The kind of firmware, such as `BIOS` or `UEFI`.
     pub firmware: &'static str,
-    /// How far its last boot came.
+    /// The stage that the computer's last boot reached.
     pub stage: Stage,
     /// The installer's address from [`Stage::Started`] on. Before that it is the firmware's, which may differ.
     pub address: Option<Ipv4Addr>,
-    /// Why the server cannot boot it.
+    /// Why the server cannot boot the computer.
     pub failure: Option<String>,
-    /// The time of its last request.
+    /// The time of the computer's last request.
     pub last_heard: Instant,
 }
 
@@ -37,17 +37,17 @@ pub struct Computer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Stage {
-    /// Its firmware got no answer.
+    /// The firmware has requested a boot, but got no answer.
     Asking,
-    /// Its firmware was offered a boot loader.
+    /// The firmware was offered a boot loader.
     Offered,
-    /// It has requested the boot loader.
+    /// The firmware has requested the boot loader.
     Loader,
-    /// Its boot loader has the script that names kernel and initramfs.
+    /// The boot loader has the script that names kernel and initramfs.
     Kernel,
     /// The installer runs, and has fetched its config.
     Started,
-    /// It is left to boot from its disk.
+    /// The computer is left to boot from its disk.
     Installed,
 }
 
@@ -65,7 +65,7 @@ impl fmt::Display for Stage {
 }
 
 impl Computer {
-    /// What to check if it stays at its stage.
+    /// Returns what the user should check if the computer is stuck at its stage.
     #[must_use]
     pub fn advice(&self) -> &'static str {
         match self.stage {
@@ -86,7 +86,7 @@ impl Computer {
         }
     }
 
-    /// Notes a request from this address.
+    /// Records that the computer has reached `stage`, with a request from `address`.
     pub(super) fn reach(&mut self, stage: Stage, address: Ipv4Addr) {
         self.stage = stage;
         self.address = Some(address);

@@ -27,7 +27,7 @@ impl Sockets {
     /// Like [`Self::bind`], but through sudo if this process lacks the privilege. sudo may prompt for a password.
     ///
     /// # Errors
-    /// A message for the user.
+    /// Returns a message for the user if the ports cannot be opened.
     pub fn open(address: Ipv4Addr, http_port: u16, proxy: bool) -> Result<Self, String> {
         Self::bind(address, http_port, proxy).or_else(|error| match error.source.kind() {
             io::ErrorKind::PermissionDenied => Self::through_sudo(address, http_port, proxy).map_err(|cause| {

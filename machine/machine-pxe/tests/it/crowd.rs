@@ -26,7 +26,7 @@ const SERVER: Ipv4Addr = Ipv4Addr::LOCALHOST;
 const TIMEOUT: Option<Duration> = Some(Duration::from_secs(120));
 const LOADER_SIZE: usize = 75_000;
 const KERNEL_SIZE: usize = 1 << 20;
-/// More than a socket's buffers take, so that the server has to hold it while the client does not read.
+/// An initramfs size beyond a socket's buffers, so that the server must hold the file while the client does not read.
 const INITRAMFS_SIZE: usize = 8 << 20;
 
 #[test]
@@ -102,7 +102,7 @@ fn files() -> tempfile::TempDir {
     dir
 }
 
-/// No client reads its initramfs before the server is sending it to all of them.
+/// Boots all clients. None reads its initramfs before the server is sending to all of them.
 fn boot_all() {
     let before = peak_memory();
     let loading = at_once(clients(), |client| {
@@ -179,7 +179,7 @@ impl Client {
         String::from_utf8(Packet::decode(&offer[..length]).unwrap().file).unwrap()
     }
 
-    /// The length of the file.
+    /// Fetches a file by TFTP and returns its length.
     fn tftp(&self, file: &str) -> usize {
         let socket = self.udp(69);
         socket.send(format!("\0\x01{file}\0octet\0").as_bytes()).unwrap();

@@ -20,8 +20,8 @@ const CLIENTS: &str = "MACHINE_PXE_CLIENTS";
 const SERVER: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 2);
 const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 20);
 
-/// The server's address is the second of `lab`; `net` has the default route. The far ends of both cables are in a
-/// namespace of their own.
+/// The script that sets up the network. The server has the second address of `lab`, and `net` has the default route.
+/// The far ends of both links are in a separate namespace.
 const SETUP: &str = "set -e
 unshare --net sleep 60 >/dev/null 2>&1 &
 clients=$!
@@ -87,7 +87,7 @@ mod inside {
         BootServer::new(config, Groups::default(), release, Box::new(Fixed))
     }
 
-    /// As firmware: without an address, to everybody on one cable.
+    /// Opens a socket that broadcasts on one link without having an address, as firmware does.
     fn client(interface: &str) -> UdpSocket {
         let fd =
             socket(AddressFamily::Inet, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None).expect("a socket");
